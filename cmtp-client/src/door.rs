@@ -4,21 +4,35 @@
 //! not listen: serve [`Gateway::router`] on a listener that only trusted programs can reach.
 //!
 //! Start from [`Gateway`] and [`GatewayConfig`]. [`Scope`] limits the targets that clients may
-//! call.
+//! call. With [`ApiConfig`], the door is a reverse proxy for one API, and stores each exchange in a
+//! [`ProofStore`].
 
+mod api;
+mod body;
+mod error_log;
 mod gateway;
 mod guard;
+mod headers;
 mod location;
+mod memory;
 mod problem;
+mod proofs;
 mod recent;
+mod relay;
 mod request;
 mod response;
+mod routes;
 mod scope;
+mod stream;
 mod target;
+mod targets;
 mod warnings;
 
+pub use self::api::ApiConfig;
 pub use self::gateway::{Gateway, GatewayConfig};
 pub use self::guard::guard;
 pub use self::problem::http_status;
+pub use self::proofs::{ProofFile, ProofLimits, ProofStore};
 pub use self::recent::{Exchange, Recent};
+pub use self::routes::RoutesError;
 pub use self::scope::Scope;

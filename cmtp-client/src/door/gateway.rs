@@ -1,32 +1,26 @@
 //! Forwarding of HTTP requests to a node, under the door's persona.
 
-use std::io;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use axum::Router;
-use axum::body::{Body, Bytes};
+use axum::body::HttpBody;
 use axum::extract::{Request, State};
-use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
-use axum::middleware::from_fn;
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use cmtp_codec::{Layer, Link};
-use cmtp_spec::{FieldIndex, limits};
-use futures::{FutureExt, stream};
-use tokio::time::Instant;
-use uuid::Uuid;
+use futures::FutureExt;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
-use crate::connection::channel::{Channel, ChannelError};
-use crate::connection::streaming::Streaming;
+use crate::connection::channel::Channel;
+use crate::door::api::ApiConfig;
+use crate::door::error_log::ErrorLog;
+use crate::door::guard::{self, Policy};
+use crate::door::memory::Memory;
 use crate::door::problem::Problem;
-use crate::door::recent::{EXCHANGE_MAX, Exchange, Recent};
-use crate::door::request::{HttpRequest, allowed};
+use crate::door::recent::Recent;
+use crate::door::routes::{RouteCache, RoutesError};
 use crate::door::scope::Scope;
 use crate::door::warnings::Warnings;
-use crate::door::{guard, response, target};
-use crate::message::error::CallError;
-use crate::message::request::PreparedRequest;
-use crate::message::response::Answer;
 use crate::trust::known_logs::{LogBroken, LogSeen};
 
 /// An HTTP gateway to one node.
@@ -34,6 +28,8 @@ use crate::trust::known_logs::{LogBroken, LogSeen};
 /// The path of an HTTP request names a target, such as `/0xS:echo`. The gateway checks the target
 /// against its [`Scope`], sends the request on its [`Channel`], and returns the verified response
 /// with a `cmtp-message-id` header. Its own errors are `application/problem+json` (RFC 9457).
+///
+/// With [`GatewayConfig::api`], the path is instead that of the API, and passes unchanged.
 ///
 /// HTTP clients are not authenticated. Every client acts with the channel's identity.
 ///
@@ -50,10 +46,17 @@ use crate::trust::known_logs::{LogBroken, LogSeen};
 /// ```
 #[derive(Debug)]
 pub struct Gateway {
-    channel: Channel,
-    scope: Scope,
-    recent: Recent,
-    warnings: Warnings,
+    pub(super) channel: Channel,
+    pub(super) scope: Scope,
+    pub(super) api: Option<ApiConfig>,
+    pub(super) routes: RouteCache,
+    pub(super) memory: Arc<Memory>,
+    pub(super) recent: Recent,
+    pub(super) warnings: Warnings,
+    pub(super) errors: ErrorLog,
+    /// The exchanges that continue after their HTTP client has left.
+    pub(super) tasks: TaskTracker,
+    pub(super) closing: CancellationToken,
     /// The first inconsistency seen in the node's log. It is stored here because a new connection
     /// would not know of it.
     broken: OnceLock<Arc<LogBroken>>,
@@ -65,46 +68,52 @@ pub struct Gateway {
 pub struct GatewayConfig {
     /// The targets that HTTP clients may call. Default: all reads and no writes.
     pub scope: Scope,
+    /// The API for which the gateway is a reverse proxy. Default: none, so that paths are targets.
+    pub api: Option<ApiConfig>,
     /// Whether to store the latest exchanges for [`Gateway::recent`]. Default: `false`.
     pub record_recent: bool,
-    /// Receives warnings for the operator. Default: they are logged with `tracing`.
+    /// Receives warnings and rejected requests for the operator. Default: they are logged with
+    /// `tracing`.
     pub warn: fn(&str),
 }
 
 impl Default for GatewayConfig {
     fn default() -> Self {
         let warn = |warning: &str| tracing::warn!("{warning}");
-        Self { scope: Scope::default(), record_recent: false, warn }
-    }
-}
-
-/// A complete response, or a streamed one with its first chunk.
-enum NodeResponse {
-    Complete(Box<Answer>),
-    Streamed(Box<Streaming>, Bytes),
-}
-
-impl NodeResponse {
-    /// The targets that the request's name resolved to, as the node signed them.
-    fn resolved(&self) -> Vec<&str> {
-        match self {
-            Self::Complete(answer) => {
-                let layers = answer.replay().message.links.iter().filter_map(Link::layer);
-                layers.filter_map(|layer| layer.text(FieldIndex::RESOLVED)).collect()
-            }
-            Self::Streamed(streaming, _) => {
-                streaming.resolved().iter().map(String::as_str).collect()
-            }
-        }
+        Self { scope: Scope::default(), api: None, record_recent: false, warn }
     }
 }
 
 impl Gateway {
     /// Creates a gateway that sends its requests on `channel`.
     pub fn new(channel: Channel, config: GatewayConfig) -> Arc<Self> {
-        let GatewayConfig { scope, record_recent, warn } = config;
-        let (recent, warnings) = (Recent::new(record_recent), Warnings::new(warn));
-        Arc::new(Self { channel, scope, recent, warnings, broken: OnceLock::new() })
+        let GatewayConfig { mut scope, api, record_recent, warn } = config;
+        if let Some(api) = &api {
+            scope.include_root(&api.name);
+        }
+        Arc::new(Self {
+            channel,
+            scope,
+            api,
+            routes: RouteCache::default(),
+            memory: Arc::default(),
+            recent: Recent::new(record_recent),
+            warnings: Warnings::new(warn),
+            errors: ErrorLog::new(warn),
+            tasks: TaskTracker::new(),
+            closing: CancellationToken::new(),
+            broken: OnceLock::new(),
+        })
+    }
+
+    /// Checks that the node offers the API of [`GatewayConfig::api`] to this caller, if there is
+    /// one.
+    ///
+    /// # Errors
+    /// [`RoutesError`] gives the cause and the fix. Requests fail with it too.
+    pub async fn check_api(&self) -> Result<(), RoutesError> {
+        let Some(api) = &self.api else { return Ok(()) };
+        self.routes.api(&self.channel, &api.name).await.map(drop)
     }
 
     /// Returns the latest exchanges. It is empty unless [`GatewayConfig::record_recent`] is set.
@@ -112,123 +121,70 @@ impl Gateway {
         &self.recent
     }
 
-    /// Returns a router that forwards every path to the node, with [`guard`](guard::guard) applied.
+    /// Returns a router that forwards every path to the node, with the checks of
+    /// [`guard`](guard::guard). Use it on a Unix socket, where `Host` is a placeholder.
     pub fn router(self: &Arc<Self>) -> Router {
-        Router::new().fallback(respond).layer(from_fn(guard::guard)).with_state(Arc::clone(self))
+        self.router_with(Policy { accepts_any_label: true, has_page: self.api.is_none() })
     }
 
-    async fn forward(self: Arc<Self>, http: Request) -> Result<Response, Problem> {
-        let (head, body) = http.into_parts();
-        let target = target::read(head.uri.path());
-        let target = target.map_err(|error| Problem::bad_request(error.to_string()))?;
-        if head.method == Method::OPTIONS {
-            let allow = [(header::ALLOW, allowed(&target))];
-            return Ok((StatusCode::NO_CONTENT, allow).into_response());
-        }
-        self.scope.check(&target)?;
-        self.check_log()?;
-        let is_write = target.is_write();
-        let failed = |error: ChannelError| Problem::from_error(&error, is_write);
-        let connection = self.channel.connect_within(TIMEOUT).await.map_err(failed)?;
-        let body_max = connection.settings().body_max;
-        let http_request = HttpRequest::read(target.clone(), head, body, body_max).await?;
-        let prepared = self.channel.prepare(http_request.request.clone()).await.map_err(failed)?;
-        let received = match is_write {
-            true => self.write(&prepared).await,
-            false => self.read(&prepared, http_request.wants_exchange).await,
-        };
-        self.check_log()?;
-        let received = received.map_err(failed)?;
-        // Anyone may register a name, so the scope applies to its target too.
-        self.scope.check_resolved(received.resolved())?;
-        let mut response = match received {
-            NodeResponse::Complete(answer) => {
-                let mut response = response::whole(&answer, &http_request);
-                self.warnings.check_token(&answer);
-                self.warnings.add(&target, &answer, response.headers_mut());
-                let (method, status) = (http_request.method.as_str(), response.status().as_u16());
-                self.recent.add(|| Exchange::new(&prepared, method, status).with(&answer));
-                response
-            }
-            NodeResponse::Streamed(streaming, first) => {
-                self.stream(*streaming, first, &http_request.method)
-            }
-        };
-        let id = Uuid::from_bytes(prepared.message_id()).to_string();
-        if let Ok(id) = HeaderValue::try_from(id) {
-            response.headers_mut().insert(MESSAGE_ID, id);
-        }
-        Ok(response)
+    /// Like [`Gateway::router`], for a TCP port on the loopback interface: `Host` must be
+    /// `localhost` or a loopback address.
+    pub fn loopback_router(self: &Arc<Self>) -> Router {
+        self.router_with(Policy { accepts_any_label: false, has_page: false })
     }
 
-    async fn write(&self, request: &PreparedRequest) -> Result<NodeResponse, ChannelError> {
-        let answer = self.channel.send_until_answered(request, TIMEOUT).await?;
-        Ok(NodeResponse::Complete(Box::new(answer)))
+    /// Ends all streamed responses, and waits until the exchanges in flight are over and their
+    /// proofs are stored. New requests are rejected with 503.
+    pub async fn close(&self) {
+        self.closing.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
     }
 
-    /// Sends a read, and retries once if the connection is lost before the response starts.
-    async fn read(
-        &self,
-        request: &PreparedRequest,
-        whole: bool,
-    ) -> Result<NodeResponse, ChannelError> {
-        let started = Instant::now();
-        match self.read_once(request, whole).await {
-            Err(error) if error.is_retryable() && started.elapsed() < TIMEOUT => {
-                self.read_once(request, whole).await
-            }
-            received => received,
-        }
+    /// Logs a connection that the listener has rejected, within the rate limit of the gateway's
+    /// log.
+    pub fn log_rejection(&self, message: &str) {
+        self.errors.log(|| message.to_owned());
     }
 
-    async fn read_once(
-        &self,
-        request: &PreparedRequest,
-        whole: bool,
-    ) -> Result<NodeResponse, ChannelError> {
-        let connection = self.channel.connect_within(TIMEOUT).await?;
-        let streaming = connection.open_prepared(request).await?;
-        let mut streaming = streaming.begins_within(TIMEOUT).keeping();
-        let mut bytes = 0;
-        while let Some(chunk) = streaming.next().await? {
-            if chunk.is_sealed() && !streaming.is_over() {
-                if !whole {
-                    if !self.recent.is_enabled() {
-                        streaming.forget();
-                    }
-                    return Ok(NodeResponse::Streamed(Box::new(streaming), chunk.data));
-                }
-                bytes += chunk.data.len() as u64;
-                if bytes > BUFFERED_MAX {
-                    return Err(CallError::TooLarge { max: BUFFERED_MAX }.into());
-                }
-            }
-        }
-        let answer = streaming.finish().await?.into_answer();
-        Ok(NodeResponse::Complete(Box::new(answer.ok_or(CallError::Lost)?)))
+    fn router_with(self: &Arc<Self>, policy: Policy) -> Router {
+        let respond = move |State(gateway): State<Arc<Self>>, http| gateway.respond(http, policy);
+        Router::new().fallback(respond).with_state(Arc::clone(self))
     }
 
-    /// Forwards each chunk once the node has signed it. If the stream is cut, the HTTP body is
-    /// aborted.
-    fn stream(self: &Arc<Self>, streaming: Streaming, first: Bytes, method: &Method) -> Response {
-        let deciding = streaming.deciding().cloned();
-        let status = deciding.as_ref().map_or(cmtp_spec::Status::OK, |layer| layer.status);
-        let exchange = Exchange::new(streaming.request(), method.as_str(), status.0);
-        let sent = first.len();
-        let state = ResponseStream { gateway: Arc::clone(self), streaming, exchange, sent };
-        let rest = stream::try_unfold(Some(state), |state| async move {
-            match state {
-                Some(state) => state.next().await,
-                None => Ok(None),
+    async fn respond(self: Arc<Self>, http: Request, policy: Policy) -> Response {
+        let (method, uri) = (http.method().clone(), http.uri().clone());
+        let has_body = !http.body().is_end_stream();
+        let mut response = self.forward(http, policy).await.unwrap_or_else(|problem| {
+            let mut response = problem.into_response();
+            if has_body {
+                // The body may be unread, and then the connection cannot be used again.
+                let close = HeaderValue::from_static("close");
+                response.headers_mut().insert(header::CONNECTION, close);
             }
+            response
         });
-        let first = stream::once(async { Ok::<_, io::Error>(first) });
-        let body = Body::from_stream(futures::StreamExt::chain(first, rest));
-        response::streamed(status, deciding.iter().flat_map(Layer::fields), body)
+        self.errors.log_response(&method, uri.path(), &response);
+        if self.api.is_none() {
+            guard::add_default_headers(response.headers_mut());
+        }
+        response
+    }
+
+    async fn forward(self: &Arc<Self>, http: Request, policy: Policy) -> Result<Response, Problem> {
+        guard::check(http.uri(), http.headers(), policy)?;
+        guard::check_upgrade(http.headers())?;
+        if self.closing.is_cancelled() {
+            return Err(Problem::unavailable("the door is stopping"));
+        }
+        match &self.api {
+            Some(api) => self.proxy(api, http).await,
+            None => self.call_target(http).await,
+        }
     }
 
     /// Fails with 502 if the node's log was found to be inconsistent.
-    fn check_log(&self) -> Result<(), Problem> {
+    pub(super) fn check_log(&self) -> Result<(), Problem> {
         match self.broken_log() {
             Some(broken) => {
                 let detail = format!("do not rely on this node: its log is inconsistent: {broken}");
@@ -254,46 +210,3 @@ impl Gateway {
         let _known = self.broken.set(broken);
     }
 }
-
-/// The remainder of a streamed response.
-struct ResponseStream {
-    gateway: Arc<Gateway>,
-    streaming: Streaming,
-    exchange: Exchange,
-    sent: usize,
-}
-
-impl ResponseStream {
-    async fn next(mut self) -> io::Result<Option<(Bytes, Option<Self>)>> {
-        while let Some(chunk) = self.streaming.next().await.map_err(io::Error::other)? {
-            if chunk.is_sealed() {
-                self.sent = self.sent.saturating_add(chunk.data.len());
-                if self.sent > EXCHANGE_MAX {
-                    self.streaming.forget();
-                }
-                return Ok(Some((chunk.data, Some(self))));
-            }
-        }
-        let ending = self.streaming.finish().await.map_err(io::Error::other)?;
-        let is_cut = ending.is_cut();
-        let exchange = self.exchange;
-        self.gateway.recent.add(|| match ending.into_answer() {
-            Some(answer) => exchange.with(&answer),
-            None => exchange,
-        });
-        if is_cut { Err(io::Error::other("the stream was cut")) } else { Ok(None) }
-    }
-}
-
-async fn respond(State(gateway): State<Arc<Gateway>>, http: Request) -> Response {
-    gateway.forward(http).await.unwrap_or_else(IntoResponse::into_response)
-}
-
-/// The header with the message id, for finding the exchange in the node's journal or with
-/// `cmtp verify --id`.
-const MESSAGE_ID: HeaderName = HeaderName::from_static("cmtp-message-id");
-/// Equal to the node's service deadline. The HTTP client, which might wait longer, then gets an
-/// error.
-const TIMEOUT: Duration = Duration::from_secs(limits::SERVICE_DEADLINE);
-/// Maximum size of a stream that is buffered to be returned as one exchange, in bytes.
-const BUFFERED_MAX: u64 = 2 * limits::BODY_MAX;

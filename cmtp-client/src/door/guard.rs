@@ -1,12 +1,11 @@
 //! Protection against DNS rebinding and cross-site requests from browsers.
 
-use std::net::IpAddr;
-
 use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use cmtp_codec::http::is_loopback_host;
 
 use crate::door::problem::Problem;
 
@@ -19,26 +18,53 @@ use crate::door::problem::Problem;
 /// - Responses get headers that prevent caching, content sniffing and scripts, unless the handler
 ///   has set them.
 ///
-/// [`Gateway::router`](crate::door::Gateway::router) already applies it. Add it to any other routes
+/// [`Gateway::router`](crate::door::Gateway::router) already makes these checks. Add it to any other routes
 /// on the same listener with [`axum::middleware::from_fn`].
 pub async fn guard(request: Request, next: Next) -> Response {
-    let mut response = match check(request.uri(), request.headers()) {
+    let policy = Policy { accepts_any_label: true, has_page: true };
+    let mut response = match check(request.uri(), request.headers(), policy) {
         Ok(()) => next.run(request).await,
         Err(problem) => problem.into_response(),
     };
-    let headers = response.headers_mut();
-    for (name, value) in DEFAULT_HEADERS {
-        headers.entry(name).or_insert(HeaderValue::from_static(value));
-    }
+    add_default_headers(response.headers_mut());
     response
 }
 
-fn check(uri: &Uri, headers: &HeaderMap) -> Result<(), Problem> {
+/// The exceptions that a listener needs from the checks.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Policy {
+    /// Whether `Host` may be any name without dots.
+    pub(super) accepts_any_label: bool,
+    /// Whether `/` is a static page, or an error, so that any site may link to it.
+    pub(super) has_page: bool,
+}
+
+/// Adds the headers that prevent caching, content sniffing and scripts, unless they are set.
+pub(super) fn add_default_headers(headers: &mut HeaderMap) {
+    for (name, value) in DEFAULT_HEADERS {
+        headers.entry(name).or_insert(HeaderValue::from_static(value));
+    }
+}
+
+/// Rejects a WebSocket handshake, which would otherwise reach the service as a plain request. Other
+/// upgrades, such as `h2c`, are optional and ignored.
+pub(super) fn check_upgrade(headers: &HeaderMap) -> Result<(), Problem> {
+    let offers = headers.get_all(header::UPGRADE).iter().filter_map(|it| it.to_str().ok());
+    if offers.flat_map(|it| it.split(',')).any(|it| it.trim().eq_ignore_ascii_case("websocket")) {
+        let detail = "WebSockets cannot pass through the door; use server-sent events, or connect \
+                      to the service directly";
+        return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail));
+    }
+    Ok(())
+}
+
+/// Rejects a request for another host or from another site's page.
+pub(super) fn check(uri: &Uri, headers: &HeaderMap, policy: Policy) -> Result<(), Problem> {
     let host = single(headers, &header::HOST)?;
     let host =
         host.ok_or_else(|| Problem::bad_request("the request has no Host header; add one"))?;
     let authority = uri.authority().map_or(host, Authority::as_str);
-    if let Some(foreign) = [host, authority].into_iter().find(|host| !is_local(host)) {
+    if let Some(foreign) = [host, authority].into_iter().find(|host| !is_local(host, policy)) {
         let detail = format!("this door serves only localhost, not {foreign}");
         return Err(Problem::new(StatusCode::MISDIRECTED_REQUEST, detail));
     }
@@ -52,7 +78,9 @@ fn check(uri: &Uri, headers: &HeaderMap) -> Result<(), Problem> {
     let site = single(headers, &SEC_FETCH_SITE)?;
     // The browser treats the file that `--open` launches as another site. The page at `/` is static
     // and contains no data.
-    let opens_page = uri.path() == "/" && single(headers, &SEC_FETCH_DEST)? == Some("document");
+    let opens_page = policy.has_page
+        && uri.path() == "/"
+        && single(headers, &SEC_FETCH_DEST)? == Some("document");
     if !opens_page && site.is_some_and(|site| !["same-origin", "none"].contains(&site)) {
         return Err(Problem::new(StatusCode::FORBIDDEN, FOREIGN_PAGE));
     }
@@ -73,15 +101,14 @@ pub(super) fn single<'a>(
     text.map_err(|_other| Problem::bad_request(format!("the {name} header is not ASCII")))
 }
 
-/// Whether a `Host` is local: a loopback address, or a single label, which a website can't rebind
-/// to this machine.
-fn is_local(host: &str) -> bool {
+/// Whether a `Host` is local. A website can't rebind a single label to this machine, but the local
+/// network's name service can.
+fn is_local(host: &str, policy: Policy) -> bool {
     let Ok(host) = host.parse::<Authority>() else { return false };
     let name = host.host();
-    let address = name.trim_matches(['[', ']']).parse::<IpAddr>();
-    let is_word =
+    let is_label =
         !name.is_empty() && name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-');
-    !host.as_str().contains('@') && address.map_or(is_word, |it| it.to_canonical().is_loopback())
+    !host.as_str().contains('@') && (is_loopback_host(name) || policy.accepts_any_label && is_label)
 }
 
 const SEC_FETCH_DEST: HeaderName = HeaderName::from_static("sec-fetch-dest");
@@ -102,8 +129,10 @@ mod tests {
 
     #[test]
     fn only_local_hosts_are_accepted() {
+        let policy = Policy { accepts_any_label: true, has_page: false };
+        assert!(!is_local("d", Policy { accepts_any_label: false, ..policy }));
         for own in ["d", "localhost", "LOCALHOST:80", "127.0.0.1:8080", "[::1]", "127.9.9.9"] {
-            assert!(is_local(own), "{own}");
+            assert!(is_local(own, policy), "{own}");
         }
         for foreign in [
             "evil.example",
@@ -114,7 +143,7 @@ mod tests {
             "d@localhost",
             "localhost.",
         ] {
-            assert!(!is_local(foreign), "{foreign}");
+            assert!(!is_local(foreign, policy), "{foreign}");
         }
     }
 }

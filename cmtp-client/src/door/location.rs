@@ -1,16 +1,29 @@
-//! Rewriting of `Location` headers from an HTTP service's paths to the door's targets.
+//! Rewriting of URLs in headers from an HTTP service's paths to the door's targets.
 
-use axum::http::{HeaderValue, header::LOCATION};
+use axum::http::{HeaderMap, HeaderValue, header};
 use cmtp_codec::Link;
-use cmtp_spec::{FieldIndex, Step};
+use cmtp_codec::http::strip_origin;
+use cmtp_spec::{FieldIndex, Step, binding};
 
+use crate::door::headers::rewrite_urls;
 use crate::door::target;
 use crate::message::response::Answer;
 
-/// Returns a response's `location` field as a door path, or `None` if no target maps to it.
-pub(super) fn door_path(answer: &Answer) -> Option<HeaderValue> {
-    let location = answer.fields().find(|field| field.name.as_str() == LOCATION.as_str())?;
-    map_location(std::str::from_utf8(&location.value).ok()?, answer)?.try_into().ok()
+/// Changes the URLs in `headers` to paths of the door. A location that no target maps to is
+/// removed, and such a link stays as it is.
+pub(super) fn map_urls(answer: &Answer, headers: &mut HeaderMap) {
+    let base = answer.status_details().layer.and_then(|layer| layer.literal(binding::HTTP_BASE));
+    let map = |url: &str| {
+        map_location(base.and_then(|base| strip_origin(url, base)).unwrap_or(url), answer)
+    };
+    for name in [header::LOCATION, header::CONTENT_LOCATION] {
+        let mapped =
+            headers.remove(&name).and_then(|url| map(std::str::from_utf8(url.as_bytes()).ok()?));
+        headers.extend(
+            mapped.and_then(|path| HeaderValue::try_from(path).ok()).map(|path| (name, path)),
+        );
+    }
+    rewrite_urls(headers, &header::LINK, |url| map(url).filter(|_| !url.starts_with(['?', '#'])));
 }
 
 fn map_location(location: &str, answer: &Answer) -> Option<String> {

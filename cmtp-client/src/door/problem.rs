@@ -2,11 +2,16 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use cmtp_codec::DecodeErrorKind;
+use cmtp_codec::http::is_service_error;
 use cmtp_spec::{Remedy, Status, remedies};
 use serde_json::{Map, Value, json};
 
 use crate::connection::channel::ChannelError;
+use crate::door::error_log::Cause;
+use crate::door::routes::RoutesError;
 use crate::message::error::CallError;
+use crate::message::request::PrepareError;
 use crate::message::response::Answer;
 
 /// An error from the node or from the door itself.
@@ -19,6 +24,8 @@ pub(crate) struct Problem {
     remedy: Option<String>,
     retry_after: Option<u64>,
     is_outcome_unknown: bool,
+    /// Whether an HTTP service sent the status, without a body.
+    is_of_service: bool,
     allow: Option<&'static str>,
 }
 
@@ -34,12 +41,32 @@ impl Problem {
             remedy: known.remedy().map(|remedy| remedy.0.to_owned()),
             retry_after: None,
             is_outcome_unknown: false,
+            is_of_service: false,
             allow: None,
         }
     }
 
     pub(super) fn bad_request(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, detail)
+    }
+
+    pub(super) fn bad_gateway(detail: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_GATEWAY, detail)
+    }
+
+    /// Creates a 503 for a request that was not sent, and may succeed in a moment.
+    pub(super) fn unavailable(detail: impl Into<String>) -> Self {
+        Self { retry_after: Some(1), ..Self::new(StatusCode::SERVICE_UNAVAILABLE, detail) }
+    }
+
+    /// If `is_unknown`, reports that a write may have been executed.
+    pub(super) fn with_unknown_outcome(self, is_unknown: bool) -> Self {
+        if !is_unknown {
+            return self;
+        }
+        let status = http_status(Status(self.status.as_u16()), true);
+        let problem = Self { status, is_outcome_unknown: true, retry_after: None, ..self };
+        problem.with_remedy(remedies::LOOK_BEFORE_RETRY)
     }
 
     pub(super) fn with_remedy(self, remedy: Remedy) -> Self {
@@ -51,17 +78,31 @@ impl Problem {
         Self { allow: Some(methods), ..self }
     }
 
-    /// Converts an error response that has no body.
+    /// Converts an error response that has no body, or a stream that was cut before its head was
+    /// forwarded.
     pub(super) fn from_response(answer: &Answer, is_write: bool) -> Self {
-        let (status, is_outcome_unknown) =
-            (answer.status(), is_write && answer.is_outcome_unknown());
+        if answer.is_success() {
+            let cause = answer.cut_because().unwrap_or_default();
+            return Self::bad_gateway(format!("the response ended early: {cause}"));
+        }
+        let status = answer.status();
+        let is_outcome_unknown = is_write && answer.is_outcome_unknown();
+        let is_of_service = answer.status_details().layer.is_some_and(is_service_error);
+        // [IDM-11] This 422 follows the door's own retry, and says nothing about the request.
+        let is_repeated = is_outcome_unknown && !is_of_service && status == Status::ID_REUSED;
+        let sent = if is_repeated { Status::INTERNAL_ERROR } else { status };
+        let http = http_status(sent, is_outcome_unknown && !is_of_service);
         Self {
-            status: http_status(status, is_outcome_unknown),
-            title: status.to_string(),
+            status: http,
+            title: match http.canonical_reason().filter(|_| is_of_service) {
+                Some(reason) => reason.to_owned(),
+                None => status.to_string(),
+            },
             detail: answer.detail().unwrap_or_default().to_owned(),
             remedy: answer.remedy().map(str::to_owned),
             retry_after: answer.retry_after(),
             is_outcome_unknown,
+            is_of_service,
             allow: None,
         }
     }
@@ -70,6 +111,9 @@ impl Problem {
     pub(super) fn from_error(error: &ChannelError, is_write: bool) -> Self {
         let is_outcome_unknown = is_write && error.is_outcome_unknown();
         let status = match error {
+            ChannelError::Prepare(PrepareError::Layer(DecodeErrorKind::LimitExceeded)) => {
+                Status::FIELDS_TOO_LARGE
+            }
             ChannelError::Prepare(_) | ChannelError::Call { source: CallError::Prepare(_), .. } => {
                 Status::BAD_REQUEST
             }
@@ -81,15 +125,27 @@ impl Problem {
             ChannelError::Call { source: CallError::TooLate, .. } => Status::TOO_LATE,
             _ => Status::UNAVAILABLE,
         };
-        let http = http_status(status, is_outcome_unknown);
-        let problem = Self { is_outcome_unknown, ..Self::new(http, error.to_string()) };
-        let problem = Self { title: status.to_string(), ..problem };
-        if is_outcome_unknown { problem.with_remedy(remedies::LOOK_BEFORE_RETRY) } else { problem }
+        let problem = Self::new(http_status(status, false), error.to_string());
+        Self { title: status.to_string(), ..problem }.with_unknown_outcome(is_outcome_unknown)
+    }
+}
+
+impl From<RoutesError> for Problem {
+    fn from(error: RoutesError) -> Self {
+        let status = match &error {
+            RoutesError::Rejected { status, .. } => http_status(*status, false),
+            // A 404 would look like the service's own.
+            RoutesError::NotListed { .. } => StatusCode::FORBIDDEN,
+            RoutesError::Unsupported => StatusCode::BAD_GATEWAY,
+            RoutesError::Call(_) => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Self::new(status, error.to_string())
     }
 }
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
+        let cause = (!self.is_of_service).then(|| Cause(self.detail.clone()));
         let mut body = Map::new();
         // RFC 9457 section 4.2.1: without a type, the title would have to be HTTP's reason phrase.
         let name = self.title.to_ascii_lowercase().replace(' ', "-");
@@ -104,6 +160,9 @@ impl IntoResponse for Problem {
         insert_optional("retry-after", self.retry_after.map(Value::from));
         insert_optional("outcome-unknown", self.is_outcome_unknown.then_some(Value::Bool(true)));
         let mut response = (self.status, format!("{:#}\n", Value::Object(body))).into_response();
+        if let Some(cause) = cause {
+            response.extensions_mut().insert(cause);
+        }
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM));
         if let Some(seconds) = self.retry_after {

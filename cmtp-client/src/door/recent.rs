@@ -7,7 +7,6 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::message::request::PreparedRequest;
-use crate::message::response::Answer;
 
 /// The latest exchanges of a [`Gateway`](crate::door::Gateway), in memory.
 ///
@@ -48,9 +47,8 @@ impl Exchange {
         }
     }
 
-    pub(super) fn with(self, answer: &Answer) -> Self {
-        let stored = answer.to_saved().to_stored();
-        Self { stored: (stored.len() <= EXCHANGE_MAX).then_some(stored), ..self }
+    pub(super) fn with(self, stored: Option<Bytes>) -> Self {
+        Self { stored: stored.filter(|stored| stored.len() <= EXCHANGE_MAX), ..self }
     }
 }
 

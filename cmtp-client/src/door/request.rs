@@ -1,18 +1,16 @@
-//! Conversion of HTTP requests to CMTP requests.
+//! Conversion of HTTP requests for a target to CMTP requests.
 
-use std::time::Duration;
-
-use axum::body::{Body, HttpBody};
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header, request};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use cmtp_codec::http::{Headers, is_reserved, is_secret};
 use cmtp_codec::{Field, Fqmn};
-use cmtp_spec::{FieldIndex, binding, limits, remedies};
-use futures::StreamExt;
-use tokio::time::timeout;
+use cmtp_spec::{FieldIndex, binding, remedies};
 use uuid::{Uuid, Variant, Version};
 
 use crate::door::guard::single;
+use crate::door::headers::{end_to_end, is_for_this_hop, query_field};
 use crate::door::problem::Problem;
+use crate::door::routes::{Route, VALIDITY_MAX};
 use crate::message::request::Request;
 
 /// A parsed HTTP request.
@@ -28,73 +26,131 @@ pub(super) struct HttpRequest {
 }
 
 impl HttpRequest {
-    /// Parses the method, query and headers, and reads a body of at most `body_max` bytes.
-    pub(super) async fn read(
+    /// Parses the method, query and headers. `route` is the target's route, if the node lists one.
+    pub(super) fn read(
         target: Fqmn,
-        head: request::Parts,
-        body: Body,
-        body_max: u64,
+        head: &request::Parts,
+        route: Option<&Route>,
     ) -> Result<Self, Problem> {
         let request::Parts { method, uri, headers, .. } = head;
         let is_write = target.is_write();
-        check_method(&target, &method)?;
+        check_method(&target, method)?;
         // RFC 9110 section 14.5: the part would be stored as the whole value.
-        if is_write && headers.contains_key(header::CONTENT_RANGE) {
+        if is_write && headers.contains_key(header::CONTENT_RANGE) && !is_http(route) {
             return Err(Problem::bad_request(
                 "partial writes are not supported; send the whole body, without Content-Range",
             ));
         }
-        let wants_exchange = accepts_exchange(&headers);
-        let id = single(&headers, &IDEMPOTENCY_KEY)?.map(message_id).transpose()?;
-        let mut request = Request::new(target);
+        let id = single(headers, &IDEMPOTENCY_KEY)?.map(message_id).transpose()?;
+        let mut passed = Headers::default();
         // Chapter 26: GET and HEAD are reads, and other methods are writes. A read with a body has
         // no HTTP method.
         if is_write || method != Method::POST {
-            request = request.field(field(binding::HTTP_METHOD, method.as_str())?);
+            passed.fields.push(field(binding::HTTP_METHOD, method.as_str())?);
         }
-        if let Some(query) = uri.query() {
-            if !query.bytes().all(|byte| byte.is_ascii_graphic()) {
-                return Err(Problem::bad_request("the query is not ASCII; percent-encode it"));
-            }
-            request = request.field(field(binding::HTTP_QUERY, query)?);
-        }
+        passed.fields.extend(query_field(uri)?);
         for name in CONTENT_HEADERS {
-            if let Some(value) = single(&headers, &name)? {
-                request = request.field(field(name.as_str(), value)?);
+            if let Some(value) = single(headers, &name)? {
+                passed.fields.push(field(name.as_str(), value)?);
             }
         }
         for name in PRECONDITIONS {
-            if let Some(value) = single(&headers, &name)? {
-                request = request.field(precondition(&name, value, is_write)?);
+            if let Some(value) = single(headers, &name)? {
+                passed.fields.push(precondition(&name, value, is_write, route)?);
             }
         }
-        // A retry must produce the same request, but may spell these headers differently.
-        if id.is_none() && !wants_exchange {
-            for name in PREFERENCES {
-                let value = single(&headers, &name)?.filter(|value| *value != "*/*");
-                if let Some(value) = value {
-                    request = request.field(field(name.as_str(), value)?);
-                }
+        let (wants_exchange, accepted) = split_accept(headers);
+        passed.fields.extend(accepted.map(|types| field("accept", &types)).transpose()?);
+        let others =
+            end_to_end(headers).filter(|(name, _)| !is_converted(name) && passes(name, route));
+        // A retry must produce the same request, but gets a new trace.
+        let mut others: Vec<_> =
+            others.filter(|(name, _)| id.is_none() || !PER_ATTEMPT.contains(name)).collect();
+        others.sort_by_key(|(name, _)| *name);
+        for (name, value) in others {
+            match is_route_secret(name, route) {
+                true => passed.push_secret(name, value)?,
+                false => passed.push(name, value)?,
             }
         }
-        let body = read_body(body, body_max).await?;
-        let may_have_body = ![Method::GET, Method::HEAD, Method::DELETE].contains(&method);
+        let mut request = passed.fields.into_iter().fold(Request::new(target), Request::field);
+        // [HTP-13] Even an empty list keeps the response's secret headers out of the journal.
+        let lists_secrets =
+            |it: &Route| it.http && it.headers.iter().any(|name| is_secret(name, &[]));
+        if !passed.secrets.is_empty() || route.is_some_and(lists_secrets) {
+            request = request.secrets(passed.secrets);
+        }
+        let request = match (id, route) {
+            (Some(id), _) => request.repeatable(id).valid_for(VALIDITY_MAX),
+            (None, Some(route)) => request.valid_for(route.validity()),
+            (None, None) => request,
+        };
+        let if_none_match = single(headers, &header::IF_NONE_MATCH)?.map(str::to_owned);
+        Ok(Self { request, is_write, method: method.clone(), wants_exchange, if_none_match })
+    }
+
+    /// Adds the body, if the method has one.
+    pub(super) fn set_body(&mut self, body: Bytes) -> Result<(), Problem> {
+        let method = &self.method;
+        let may_have_body = ![Method::GET, Method::HEAD, Method::DELETE].contains(method);
         if !may_have_body && !body.is_empty() {
             return Err(Problem::bad_request(format!(
                 "a {method} request can't have a body; use POST or PUT"
             )));
         }
         // An empty body is a value. Only DELETE removes one.
-        if may_have_body && (is_write || !body.is_empty()) {
-            request = request.body(body);
+        if may_have_body && (self.is_write || !body.is_empty()) {
+            self.request = self.request.clone().body(body);
         }
-        let request = match id {
-            Some(id) => request.repeatable(id).valid_for(REPEATABLE),
-            None => request,
-        };
-        let if_none_match = single(&headers, &header::IF_NONE_MATCH)?.map(str::to_owned);
-        Ok(Self { request, is_write, method, wants_exchange, if_none_match })
+        Ok(())
     }
+}
+
+/// Returns the headers that will not reach the service, apart from those that clients add by
+/// themselves.
+pub(super) fn dropped_headers(headers: &HeaderMap, route: Option<&Route>) -> Vec<String> {
+    let is_expected = |name: &str| {
+        !is_for_this_hop(name) && !AUTOMATIC.contains(&name) && !name.starts_with("sec-")
+    };
+    let names = end_to_end(headers).map(|(name, _)| name);
+    let dropped =
+        names.filter(|name| !is_converted(name) && !passes(name, route) && is_expected(name));
+    let mut dropped: Vec<_> = dropped.map(str::to_owned).collect();
+    dropped.dedup();
+    dropped
+}
+
+/// Whether the door handles a header separately, whatever the route.
+fn is_converted(name: &str) -> bool {
+    let mut converted = CONTENT_HEADERS.iter().chain(&PRECONDITIONS);
+    converted.any(|it| it == name) || [header::ACCEPT, IDEMPOTENCY_KEY].iter().any(|it| it == name)
+}
+
+/// Whether any other header is forwarded to `route`.
+fn passes(name: &str, route: Option<&Route>) -> bool {
+    let Some(route) = route.filter(|_| name != "accept-language") else {
+        return name == "accept-language";
+    };
+    let is_listed = route.headers.iter().any(|listed| listed == name);
+    // Without a prefix, such a name would be taken for one of CMTP's own fields.
+    let is_own =
+        FieldIndex::from_name(name).and_then(FieldIndex::field).is_some_and(|it| it.is_own());
+    match (&route.api, route.http) {
+        _ if is_reserved(name) => false,
+        (Some(_), _) => true,
+        _ if is_own || name.starts_with("http-") => false,
+        (None, true) => is_listed || name.starts_with("content-") || HTTP_DEFAULTS.contains(&name),
+        // A NATS service has no SECRETS, so the credential would be journalled.
+        (None, false) => is_listed && !is_secret(name, &[]),
+    }
+}
+
+fn is_http(route: Option<&Route>) -> bool {
+    route.is_some_and(|route| route.http)
+}
+
+fn is_route_secret(name: &str, route: Option<&Route>) -> bool {
+    is_secret(name, route.and_then(|it| it.api.as_ref()).map_or(&[], |api| &api.secrets))
 }
 
 /// Returns the `Allow` header for a target.
@@ -127,11 +183,23 @@ fn check_method(target: &Fqmn, method: &Method) -> Result<(), Problem> {
     Err(problem.allowing(allowed(target)))
 }
 
-/// Whether `Accept` lists `application/cmtp`.
-fn accepts_exchange(headers: &HeaderMap) -> bool {
-    let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|it| it.to_str().ok());
-    let types = accepted.flat_map(|it| it.split(',')).filter_map(|it| it.split(';').next());
-    types.into_iter().any(|it| it.trim().eq_ignore_ascii_case(EXCHANGE))
+/// Returns whether `Accept` asks for `application/cmtp`, and its other types, if they say anything.
+fn split_accept(headers: &HeaderMap) -> (bool, Option<String>) {
+    let lines = headers.get_all(header::ACCEPT).iter().filter_map(|it| it.to_str().ok());
+    let lines: Vec<_> = lines.collect();
+    let is_exchange = |range: &&str| {
+        range.split(';').next().is_some_and(|it| it.trim().eq_ignore_ascii_case(EXCHANGE))
+    };
+    let line = lines.join(", ");
+    let (exchange, others): (Vec<_>, Vec<_>) = line.split(',').partition(is_exchange);
+    // RFC 9110 section 12.4.2: a weight of 0 means "not acceptable".
+    let is_zero = |parameter: &str| {
+        let weight = parameter.trim().to_ascii_lowercase();
+        weight.strip_prefix("q=").and_then(|it| it.parse::<f32>().ok()) == Some(0.0)
+    };
+    let wants_exchange = exchange.iter().any(|range| !range.split(';').any(is_zero));
+    let others = others.join(",").trim().to_owned();
+    (wants_exchange, Some(others).filter(|it| !["", "*/*"].contains(&it.as_str())))
 }
 
 /// Parses an `Idempotency-Key` as a message id, so that retries take effect only once.
@@ -145,8 +213,13 @@ fn message_id(key: &str) -> Result<Uuid, Problem> {
     id.filter(is_good).ok_or_else(|| Problem::bad_request(NO_ID))
 }
 
-fn precondition(name: &HeaderName, value: &str, is_write: bool) -> Result<Field, Problem> {
-    if *name != header::IF_MATCH {
+fn precondition(
+    name: &HeaderName,
+    value: &str,
+    is_write: bool,
+    route: Option<&Route>,
+) -> Result<Field, Problem> {
+    if *name != header::IF_MATCH || is_http(route) {
         return field(name.as_str(), value);
     }
     if !is_write {
@@ -165,33 +238,6 @@ fn field(name: &str, value: &str) -> Result<Field, Problem> {
     field.map_err(|error| Problem::bad_request(format!("invalid field {name}: {error}")))
 }
 
-async fn read_body(body: Body, max: u64) -> Result<Bytes, Problem> {
-    let too_large = || {
-        let detail = format!("the body exceeds the node's limit of {max} bytes");
-        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail)
-    };
-    if body.size_hint().lower() > max {
-        return Err(too_large());
-    }
-    let mut parts = body.into_data_stream();
-    let read = async {
-        let mut body = BytesMut::new();
-        while let Some(part) = parts.next().await {
-            let part = part
-                .map_err(|error| Problem::bad_request(format!("can't read the body: {error}")))?;
-            if (body.len() + part.len()) as u64 > max {
-                return Err(too_large());
-            }
-            body.extend_from_slice(&part);
-        }
-        Ok(body.freeze())
-    };
-    timeout(BODY_TIMEOUT, read).await.unwrap_or_else(|_elapsed| {
-        let detail = format!("the body did not arrive within {} s", BODY_TIMEOUT.as_secs());
-        Err(Problem::new(StatusCode::REQUEST_TIMEOUT, detail))
-    })
-}
-
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const NO_ID: &str = "the Idempotency-Key must be a UUIDv7 such as \
                      019b4240-5c00-7abc-8def-0123456789ab; generate one per request and reuse it \
@@ -207,13 +253,13 @@ const PRECONDITIONS: [HeaderName; 4] = [
     header::IF_MODIFIED_SINCE,
     header::IF_UNMODIFIED_SINCE,
 ];
-const PREFERENCES: [HeaderName; 2] = [header::ACCEPT, header::ACCEPT_LANGUAGE];
+/// [HTP-5] Further headers that every HTTP route passes.
+const HTTP_DEFAULTS: [&str; 4] = ["if-range", "last-event-id", "traceparent", "tracestate"];
+/// Headers that differ between the attempts of one request.
+const PER_ATTEMPT: [&str; 3] = ["traceparent", "tracestate", "x-request-id"];
+/// Headers that HTTP libraries add to every request.
+const AUTOMATIC: [&str; 5] = ["accept-encoding", "host", "traceparent", "tracestate", "user-agent"];
 
-/// Validity of a repeatable request, from the time in its id. It is below the node's limit to allow
-/// for clock skew.
-const REPEATABLE: Duration = Duration::from_secs(limits::NOT_AFTER_MAX - 600);
-/// Equal to the node's own timeout for a request body.
-const BODY_TIMEOUT: Duration = Duration::from_secs(limits::BODY_TIMEOUT);
 /// The media type of a stored exchange.
 pub(super) const EXCHANGE: &str = "application/cmtp";
 /// Prefix of the entity tag for a State version. It distinguishes these from a service's numeric

@@ -1,36 +1,55 @@
-//! Conversion of CMTP responses to HTTP responses.
+//! Conversion of CMTP responses for a target to HTTP responses.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use cmtp_codec::Field;
-use cmtp_spec::{FieldIndex, Status};
+use cmtp_codec::http::{is_reserved, is_service_error};
+use cmtp_codec::{Field, Layer};
+use cmtp_spec::FieldIndex;
 use futures::stream;
 
-use crate::door::location;
+use crate::connection::streaming::Streaming;
+use crate::door::memory::Memory;
 use crate::door::problem::{Problem, http_status};
+use crate::door::relay::stream_head;
 use crate::door::request::{EXCHANGE, HttpRequest, STATE_TAG};
+use crate::door::routes::Route;
+use crate::door::{headers, location};
 use crate::message::response::Answer;
 
 /// Converts a complete response. The HTTP body is the response's body, or the stored exchange if
 /// the client requested that.
-pub(super) fn whole(answer: &Answer, http_request: &HttpRequest) -> Response {
-    let is_outcome_unknown = http_request.is_write && answer.is_outcome_unknown();
+pub(super) fn whole(
+    answer: &Answer,
+    http_request: &HttpRequest,
+    route: Option<&Route>,
+    memory: &Arc<Memory>,
+) -> Response {
+    let layer = answer.status_details().layer;
+    // Only a status that the node made is changed to prevent a retry.
+    let is_of_service = layer.is_some_and(is_service_error);
+    let is_outcome_unknown = http_request.is_write && answer.is_outcome_unknown() && !is_of_service;
     let status = http_status(answer.status(), is_outcome_unknown);
-    let mut headers = headers(answer.fields());
-    headers.extend(location::door_path(answer).map(|path| (header::LOCATION, path)));
+    let mut headers =
+        layer.map(|layer| headers(layer, answer.secrets(), route)).unwrap_or_default();
+    location::map_urls(answer, &mut headers);
     if http_request.wants_exchange {
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(EXCHANGE));
-        headers.remove(header::CONTENT_ENCODING);
-        return (status, headers, answer.to_saved().to_stored()).into_response();
+        return exchange(status, headers, memory.charge(answer.to_saved().to_stored()));
     }
-    let body = answer.body().filter(|body| !body.is_empty());
     // A service's error response to HEAD has a content type but no body.
-    let has_content = body.is_some() || headers.contains_key(header::CONTENT_TYPE);
-    if !answer.is_success() && !has_content {
-        return Problem::from_response(answer, http_request.is_write).into_response();
+    let has_content = answer.body().is_some_and(|body| !body.is_empty())
+        || headers.contains_key(header::CONTENT_TYPE);
+    if answer.is_cut() || !answer.is_success() && !has_content {
+        let mut response = Problem::from_response(answer, http_request.is_write).into_response();
+        if is_of_service {
+            headers.remove(header::CONTENT_LENGTH);
+            headers.remove(header::CONTENT_ENCODING);
+            response.headers_mut().extend(headers);
+        }
+        return response;
     }
     let tag = headers.get(header::ETAG).and_then(|it| it.to_str().ok());
     if !http_request.is_write
@@ -40,29 +59,80 @@ pub(super) fn whole(answer: &Answer, http_request: &HttpRequest) -> Response {
     {
         return (StatusCode::NOT_MODIFIED, headers).into_response();
     }
-    let body = match body {
-        Some(body) => Body::from(body),
-        // The length is unknown. An empty body would be sent with `Content-Length: 0`.
-        None if http_request.method == Method::HEAD => {
-            Body::from_stream(stream::empty::<Result<Bytes, Infallible>>())
-        }
-        None => Body::empty(),
-    };
+    let body = complete_body(answer, &http_request.method, &mut headers, memory);
     (status, headers, body).into_response()
 }
 
-/// Builds the HTTP response for a streamed body.
-pub(super) fn streamed<'a>(
-    status: Status,
-    fields: impl Iterator<Item = &'a Field>,
-    body: Body,
-) -> Response {
-    (http_status(status, false), headers(fields), body).into_response()
+/// Returns the status and headers of a streamed response.
+pub(super) fn streamed(
+    streaming: &Streaming,
+    route: Option<&Route>,
+) -> Result<(StatusCode, HeaderMap), Problem> {
+    let layer = stream_head(streaming)?;
+    let mut headers = headers(layer, streaming.secrets(), route);
+    // These hold the service's own paths.
+    headers.remove(header::LOCATION);
+    headers.remove(header::CONTENT_LOCATION);
+    Ok((http_status(layer.status, false), headers))
 }
 
-/// Selects the headers that describe the body or the result. Cookies and connection headers are
-/// dropped.
-fn headers<'a>(fields: impl Iterator<Item = &'a Field>) -> HeaderMap {
+/// Returns the body of a complete response, and removes a length from `headers` that the body
+/// itself determines.
+pub(super) fn complete_body(
+    answer: &Answer,
+    method: &Method,
+    headers: &mut HeaderMap,
+    memory: &Arc<Memory>,
+) -> Body {
+    let body = answer.body().filter(|body| !body.is_empty());
+    if method != Method::HEAD && answer.status().0 != StatusCode::NOT_MODIFIED {
+        headers.remove(header::CONTENT_LENGTH);
+    }
+    match body {
+        Some(body) => Body::from(memory.charge(body)),
+        // An empty body would be sent with `Content-Length: 0`.
+        None if method == Method::HEAD => {
+            Body::from_stream(stream::empty::<Result<Bytes, Infallible>>())
+        }
+        None => Body::empty(),
+    }
+}
+
+/// Builds the response whose body is a stored exchange.
+fn exchange(status: StatusCode, mut headers: HeaderMap, stored: Bytes) -> Response {
+    for name in [header::CONTENT_ENCODING, header::CONTENT_LENGTH, header::CONTENT_RANGE] {
+        headers.remove(name);
+    }
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(EXCHANGE));
+    headers.insert(STATUS, status.as_u16().into());
+    // These statuses allow no body, or make a client discard it.
+    let hides_body = status.is_redirection() || [204, 205].contains(&status.as_u16());
+    (if hides_body { StatusCode::OK } else { status }, headers, stored).into_response()
+}
+
+/// Returns the headers of a response from `route`. An HTTP route has already selected them.
+fn headers<'a>(
+    layer: &'a Layer,
+    secrets: impl Iterator<Item = (&'a str, &'a Bytes)>,
+    route: Option<&Route>,
+) -> HeaderMap {
+    let mut headers = match route {
+        Some(route) if route.http => headers::of_service(layer, secrets),
+        _ => select(layer.fields(), route.map_or(&[], |route| &route.headers)),
+    };
+    // A service's response must never run as a page with the door's origin.
+    headers.remove(header::CONTENT_SECURITY_POLICY);
+    if headers.contains_key(header::VARY) {
+        headers.append(header::VARY, HeaderValue::from_static("accept"));
+    }
+    if let Some(seconds) = layer.number(FieldIndex::RETRY_AFTER) {
+        headers.insert(header::RETRY_AFTER, seconds.into());
+    }
+    headers
+}
+
+/// Selects the headers that describe the body or the result, and the `listed` ones.
+fn select<'a>(fields: impl Iterator<Item = &'a Field>, listed: &[String]) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for field in fields {
         if field.name.index() == Some(FieldIndex::STATE_VERSION) {
@@ -71,10 +141,15 @@ fn headers<'a>(fields: impl Iterator<Item = &'a Field>) -> HeaderMap {
                 headers.insert(header::ETAG, tag);
             }
         }
-        let name = FORWARDED.iter().find(|name| name.as_str() == field.name.as_str());
+        let name = field.name.as_str();
+        let is_listed = listed.iter().any(|listed| listed == name) && !is_reserved(name);
         // Invalid values are dropped, which prevents header injection.
-        if let (Some(name), Ok(value)) = (name, HeaderValue::from_bytes(&field.value)) {
-            headers.entry(name).or_insert(value);
+        if (is_listed || FORWARDED.iter().any(|forwarded| forwarded == name))
+            && let (Ok(name), Ok(value)) =
+                (HeaderName::try_from(name), HeaderValue::from_bytes(&field.value))
+            && (is_listed || !headers.contains_key(&name))
+        {
+            headers.append(name, value);
         }
     }
     headers
@@ -86,6 +161,8 @@ fn matches_tag(tag: &str, known: &str) -> bool {
     known.trim() == "*" || known.split(',').any(|it| strong(it) == strong(tag))
 }
 
+/// The header with the response's own status, if the body is the exchange.
+const STATUS: HeaderName = HeaderName::from_static("cmtp-status");
 const FORWARDED: [HeaderName; 9] = [
     header::CONTENT_TYPE,
     header::CONTENT_ENCODING,
@@ -95,7 +172,7 @@ const FORWARDED: [HeaderName; 9] = [
     header::CONTENT_RANGE,
     header::ETAG,
     header::LAST_MODIFIED,
-    header::RETRY_AFTER,
+    header::LOCATION,
 ];
 
 #[cfg(test)]
@@ -112,7 +189,7 @@ mod tests {
             Field::new("connection", "close").unwrap(),
             Field::number(FieldIndex::STATE_VERSION, 7),
         ];
-        let headers = headers(fields.iter());
+        let headers = select(fields.iter(), &[]);
         assert_eq!(headers.len(), 2);
         assert_eq!(headers["content-type"], "text/plain");
         assert_eq!(headers["etag"], "\"state-7\"");

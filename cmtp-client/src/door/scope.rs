@@ -1,6 +1,7 @@
 //! The door's allowlist of targets: `--scope` and `--write`.
 
 use axum::http::StatusCode;
+use cmtp_codec::http::ApiName;
 use cmtp_codec::session::SessionTarget;
 use cmtp_codec::{Fqmn, Pattern};
 
@@ -49,6 +50,27 @@ impl Scope {
             }
         }
         Ok(())
+    }
+
+    /// Lets a pattern for everything below `api` cover its root too, which is the path `/`.
+    pub(super) fn include_root(&mut self, api: &ApiName) {
+        for patterns in [&mut self.read, &mut self.write] {
+            if patterns.iter().any(|pattern| pattern.includes(api.below())) {
+                patterns.push(api.root().clone());
+            }
+        }
+    }
+
+    /// Checks one reading of a path of `api`.
+    pub(super) fn check_path(&self, api: &ApiName, reading: &Fqmn) -> Result<(), Problem> {
+        if reading.is_write() && self.write.is_empty() {
+            let detail = format!(
+                "this door is read-only; to allow writes, restart it with: --write '{}'",
+                api.below()
+            );
+            return Err(Problem::new(StatusCode::FORBIDDEN, detail));
+        }
+        self.check(reading)
     }
 
     /// Checks each target that a name resolved to.

@@ -1,4 +1,4 @@
-//! Warnings about writes that reached no service, and about the door's own token.
+//! Warnings about writes that reached no service, dropped headers and the door's own token.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +12,7 @@ use cmtp_view::printable;
 use crate::api::unrouted;
 use crate::message::response::Answer;
 
-/// Warns in each response, and once per prefix in the log.
+/// Warns in each response, and once per prefix or header in the log.
 #[derive(Debug)]
 pub(super) struct Warnings {
     log: fn(&str),
@@ -35,6 +35,17 @@ impl Warnings {
             (self.log)(&format!(
                 "the node rejects the door's token: {cause}. Restart the door with a new token, or with a session (cmtp login)"
             ));
+        }
+    }
+
+    /// Logs each header that the door drops for the first time. `advice` gives the cause or the fix.
+    pub(super) fn log_dropped(&self, names: &[String], advice: &str) {
+        for name in names {
+            let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+            // A prefix has no colon, so the two kinds of keys differ.
+            if logged.len() < LOGGED_MAX && logged.insert(format!("{name}:")) {
+                (self.log)(&format!("the header {name} was not forwarded; {advice}"));
+            }
         }
     }
 

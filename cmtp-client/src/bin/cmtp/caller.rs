@@ -48,7 +48,7 @@ pub(crate) struct CallerArgs {
     pub(crate) pin: Option<PublicKey>,
     /// If the node requires a session, open one without prompting and retry.
     #[arg(long)]
-    login: bool,
+    pub(crate) login: bool,
 }
 
 impl CallerArgs {

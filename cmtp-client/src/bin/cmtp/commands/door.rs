@@ -1,19 +1,31 @@
 //! `cmtp door`.
 
-mod listener;
+mod connections;
 mod page;
+#[cfg(target_os = "linux")]
+mod peer;
+mod port;
+mod socket;
 
+use std::future::pending;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use cmtp_client::door::{Gateway, GatewayConfig, Scope};
+use cmtp_client::door::{ApiConfig, Gateway, GatewayConfig, ProofLimits, ProofStore, Scope};
+use cmtp_client::program::raise_descriptor_limit;
+use cmtp_client::{Home, text};
 use cmtp_codec::Pattern;
+use cmtp_codec::http::ApiName;
+use tokio::time::timeout;
 
 use crate::caller::CallerArgs;
-use crate::commands::door::listener::{Socket, serve};
 use crate::commands::door::page::Page;
+use crate::commands::door::port::{Port, loopback_address};
+use crate::commands::door::socket::Socket;
 use crate::connect::with_channel;
 use crate::endpoint::NodeArg;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
@@ -21,9 +33,17 @@ use crate::terminal::{self, say};
 
 /// Run the door, a local HTTP proxy to a node.
 ///
-/// The HTTP path is the target, so programs need no CMTP library. Like `cmtp call`, the door calls
-/// the node with your identity and verifies each response. By default, programs may read everything
-/// that you may, and write nothing. --scope restricts reads, and --write allows writes.
+/// The door calls the node with your identity and verifies each response, so programs need no CMTP
+/// library. By default, programs may read everything that you may, and write nothing. --scope
+/// restricts reads, and --write allows writes.
+///
+/// With --for, the door is a reverse proxy for one API. A program changes only its base URL, and
+/// the door stores a proof of each call (see `cmtp proofs`):
+///
+///   cmtp door cmtp://127.0.0.1 --for orders --listen 127.0.0.1:9000 --write '0xS:orders:**' &
+///   curl http://127.0.0.1:9000/v1/orders/7
+///
+/// Without --for, the HTTP path is the target:
 ///
 ///   cmtp door cmtp://127.0.0.1 --socket ~/.cmtp-door/socket &
 ///   curl --unix-socket ~/.cmtp-door/socket http://d/0xS:echo -d hi
@@ -33,16 +53,28 @@ use crate::terminal::{self, say};
 ///   cmtp door cmtp://127.0.0.1 --socket ~/.cmtp-door/socket --write '0xS:0x001:**'
 ///   cmtp door cmtp://127.0.0.1 --open
 ///
-/// Anyone who can reach the socket calls as you, so its directory must be private (mode 0700). The
-/// door runs until Ctrl-C or SIGTERM.
+/// Anyone who can use the door calls as you. The socket's directory must therefore be private (mode
+/// 0700), and the port serves only your own programs. The door logs rejected requests to standard
+/// error, and runs until Ctrl-C or SIGTERM.
 ///
-/// Exit codes: 0 success, 2 usage error, 3 connection or trust error.
+/// Exit codes: 0 success, 2 usage error, 3 connection or trust error, or the node does not offer
+/// you the API.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Door {
     #[command(flatten)]
     node: NodeArg,
-    /// Unix socket to listen on, in a private directory [default: door/socket in CMTP_HOME]
+    /// Name of the node's API to be a reverse proxy for, such as orders. Implies --login.
+    #[arg(long = "for", value_name = "API")]
+    api: Option<ApiName>,
+    /// Loopback address to listen on, such as 127.0.0.1:9000; port 0 picks a free port.
+    #[arg(long, value_name = "ADDRESS", value_parser = loopback_address)]
+    listen: Option<SocketAddr>,
+    /// Let programs of all users call through the port, as in a pod with a sidecar.
+    #[arg(long, requires = "listen")]
+    any_user: bool,
+    /// Unix socket to listen on, in a private directory [default without --listen: door/socket in
+    /// CMTP_HOME]
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
     /// Open a browser page that lists and verifies each call through this door.
@@ -52,43 +84,159 @@ pub(crate) struct Door {
     /// itself and one for its target.
     #[arg(long, value_name = "PATTERN", value_parser = Pattern::parse)]
     scope: Vec<Pattern>,
-    /// Allow writes to this pattern, such as '0xS:0x001:**'; may be repeated.
+    /// Allow writes to this pattern, such as '0xS:orders:**'; may be repeated.
     #[arg(long, value_name = "PATTERN", value_parser = write_pattern)]
     write: Vec<Pattern>,
+    #[command(flatten)]
+    keep: KeepArgs,
     #[command(flatten)]
     caller: CallerArgs,
 }
 
+/// The options for the proofs of `--for`.
+#[derive(Args)]
+struct KeepArgs {
+    /// Directory for the proofs [default: proofs/API in CMTP_HOME]
+    #[arg(long, value_name = "DIR", requires = "api")]
+    keep: Option<PathBuf>,
+    /// Disk space for the proofs, at least 1MB. The oldest are removed beyond it, and one proof
+    /// may use a quarter [default: 1GiB]
+    #[arg(long, value_name = "SIZE", requires = "api", value_parser = size)]
+    keep_max: Option<u64>,
+    /// Age at which a proof is removed, such as 12h or 365d [default: 30d]
+    #[arg(long, value_name = "DURATION", requires = "api", value_parser = age)]
+    keep_for: Option<Duration>,
+}
+
 impl Door {
-    pub(crate) fn run(self) -> Outcome {
+    pub(crate) fn run(mut self) -> Outcome {
         let url = self.node.url()?;
+        self.caller.login |= self.api.is_some();
         let caller = Arc::new(self.caller.caller().map_err(Failure::usage)?);
+        let home = caller.home.as_ref();
+        let socket = self.socket_path(home).map_err(Failure::usage)?;
+        raise_descriptor_limit();
         let mut config = GatewayConfig::default();
         config.scope = Scope { read: self.scope, write: self.write };
         config.record_recent = self.open;
-        config.warn = |warning| say!("cmtp: {warning}");
-        let home = caller.home.as_ref();
-        let socket = self.socket.or_else(|| Some(home?.file("door/socket")));
-        let socket =
-            socket.context("--socket: there is no CMTP_HOME for the default socket; pass a path");
-        let socket = socket.map_err(Failure::usage)?;
+        config.warn = warn;
         with_channel(&caller, &url, self.caller.pin, async |channel| {
-            let (_socket, listener) = Socket::bind(&socket)?;
-            let mut shutdown = catch_signals()?;
-            let gateway = Gateway::new(channel.clone(), config);
-            let path = terminal::printable(&socket.display().to_string());
-            terminal::write_line(&format!("door to {} listens on {path}", url.authority()))?;
-            let _launcher = match self.open {
-                true => {
-                    Some(Page::open(&gateway, channel, &caller, url.authority(), &socket).await?)
-                }
-                false => None,
+            let port = match self.listen {
+                Some(address) => Some(Port::bind(address, self.any_user).await?),
+                None => None,
             };
-            let Err(signal) = shutdown.or(serve(listener, gateway.router())).await;
+            let (_socket, listener) = socket.as_deref().map(Socket::bind).transpose()?.unzip();
+            let mut shutdown = catch_signals()?;
+            config.api = self.api.map(|name| self.keep.open(name, home)).transpose()?;
+            let proofs = config.api.as_ref().map(|api| api.proofs.path().to_owned());
+            let gateway = Gateway::new(channel.clone(), config);
+            gateway.check_api().await.map_err(Failure::no_node)?;
+            if let Some(proofs) = proofs {
+                say!(
+                    "cmtp: proofs are stored in {}",
+                    terminal::printable(&proofs.display().to_string())
+                );
+                if !caller.is_stored {
+                    say!(
+                        "cmtp: no identity, so calls are signed with a temporary key; create one: cmtp id new"
+                    );
+                }
+            }
+            let port_url = port.as_ref().map(|port| format!("http://{}", port.address));
+            for address in
+                port_url.into_iter().chain(socket.iter().map(|it| it.display().to_string()))
+            {
+                let address = terminal::printable(&address);
+                terminal::write_line(&format!("door to {} listens on {address}", url.authority()))?;
+            }
+            let _launcher = match socket.as_deref().filter(|_| self.open) {
+                Some(socket) => {
+                    Some(Page::open(&gateway, channel, &caller, url.authority(), socket).await?)
+                }
+                None => None,
+            };
+            let on_port = async {
+                let Some(port) = port else { return pending().await };
+                port.serve(&gateway).await
+            };
+            let on_socket = async {
+                let Some(listener) = listener else { return pending().await };
+                connections::serve(listener, gateway.router(), Arc::clone(&gateway), |_peer| Ok(()))
+                    .await
+            };
+            let serving = async {
+                tokio::select! {
+                    never = on_port => never,
+                    never = on_socket => never,
+                }
+            };
+            let Err(signal) = shutdown.or(serving).await;
+            if !matches!(shutdown.or(timeout(DRAIN_TIMEOUT, gateway.close())).await, Ok(Ok(()))) {
+                say!("cmtp: calls in flight were abandoned, and have no proof");
+            }
             say!("cmtp: stopped by {signal}");
             Ok(Exit::Success)
         })
     }
+
+    /// Returns the socket to listen on, if any. The page of `--open` needs its private directory.
+    fn socket_path(&self, home: Option<&Home>) -> anyhow::Result<Option<PathBuf>> {
+        if self.socket.is_some() || self.listen.is_some() && !self.open {
+            return Ok(self.socket.clone());
+        }
+        let home =
+            home.context("--socket: there is no CMTP_HOME for the default socket; pass a path");
+        Ok(Some(home?.file("door/socket")))
+    }
+}
+
+impl KeepArgs {
+    /// Opens the store for the proofs of the API `name`.
+    fn open(self, name: ApiName, home: Option<&Home>) -> anyhow::Result<ApiConfig> {
+        let path = match self.keep {
+            Some(path) => text::path(&path).context("--keep")?,
+            None => {
+                let home =
+                    home.context("--keep: there is no CMTP_HOME for the proofs; pass a directory");
+                home?.file("proofs").join(name.as_str())
+            }
+        };
+        let mut limits = ProofLimits::default();
+        limits.bytes = self.keep_max.unwrap_or(limits.bytes);
+        limits.age = self.keep_for.unwrap_or(limits.age);
+        let proofs = ProofStore::open(&path, limits, warn);
+        let cause =
+            || format!("can't store proofs in {}; choose a directory with --keep", path.display());
+        Ok(ApiConfig::new(name, proofs.with_context(cause)?))
+    }
+}
+
+fn warn(message: &str) {
+    say!("cmtp: {message}");
+}
+
+/// Parses the value of `--keep-max`: bytes, or a number with a unit such as `500MB` or `2GiB`.
+fn size(text: &str) -> Result<u64, &'static str> {
+    let text = text.trim().to_ascii_lowercase();
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let (prefix, suffix) = unit.split_at(unit.ceil_char_boundary(1));
+    let power = ["k", "m", "g", "t"].iter().zip(1..).find(|(it, _)| **it == prefix);
+    let factor = match (power, suffix) {
+        (Some((_, power)), "b") => Some(1000_f64.powi(power)),
+        (Some((_, power)), "" | "i" | "ib") => Some(1024_f64.powi(power)),
+        _ => ["", "b"].contains(&unit).then_some(1.0),
+    };
+    let bytes =
+        number.trim().parse::<f64>().ok().zip(factor).map(|(number, factor)| number * factor);
+    let bytes = bytes.filter(|bytes| (1e6..1e18).contains(bytes));
+    bytes.map(|bytes| bytes as u64).ok_or("expected a size of at least 1MB, such as 500MB or 20GiB")
+}
+
+/// Parses the value of `--keep-for`.
+fn age(text: &str) -> anyhow::Result<Duration> {
+    // A bare number would mean seconds, and remove nearly all proofs.
+    anyhow::ensure!(text.trim().parse::<f64>().is_err(), "add a unit, such as {}d", text.trim());
+    Some(text::duration(text)?).filter(|age| !age.is_zero()).context("expected a positive duration")
 }
 
 /// Parses a `--write` pattern. Its opcode may be in the read or the write form.
@@ -100,3 +248,6 @@ fn write_pattern(text: &str) -> Result<Pattern, cmtp_codec::PatternError> {
         _ => Pattern::parse(text),
     }
 }
+
+/// Time for the calls in flight to finish after a stop signal.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);

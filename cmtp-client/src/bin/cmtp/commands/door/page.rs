@@ -29,7 +29,7 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use crate::caller::Caller;
-use crate::commands::door::listener::serve;
+use crate::commands::door::connections::serve;
 use crate::commands::door::page::access::Access;
 use crate::commands::door::page::launcher::Launcher;
 use crate::rejection::Rejection;
@@ -62,7 +62,9 @@ impl Page {
         let page =
             Arc::new(Self { gateway, channel, caller, address, url, access: Access::new()? });
         let link = page.link()?;
-        tokio::spawn(serve(listener, Arc::clone(&page).router()));
+        // Access needs a link from the terminal, so any user may connect.
+        let (router, gateway) = (Arc::clone(&page).router(), Arc::clone(&page.gateway));
+        tokio::spawn(serve(listener, router, gateway, |_peer| Ok(())));
         Launcher::open(socket, &link).context("--open")
     }
 

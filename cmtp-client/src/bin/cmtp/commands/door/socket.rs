@@ -1,21 +1,13 @@
-//! The door's Unix socket and its HTTP connections.
+//! The door's Unix socket.
 
-use std::convert::Infallible;
 use std::fs::{self, DirBuilder};
 use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
-use axum::Router;
-use axum::serve::Listener;
-use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use tokio::net::UnixListener;
-use tokio::sync::Semaphore;
 
 /// A Unix socket that only its owner can reach. Dropping it removes the file.
 #[derive(Debug)]
@@ -70,27 +62,4 @@ fn remove_stale(path: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// Serves requests until the future is dropped.
-pub(crate) async fn serve(mut listener: impl Listener, router: Router) -> Infallible {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS));
-    loop {
-        // The semaphore is never closed.
-        let permit = Arc::clone(&permits).acquire_owned().await;
-        let (stream, _peer) = listener.accept().await;
-        let router = TowerToHyperService::new(router.clone());
-        tokio::spawn(async move {
-            let _permit = permit;
-            let mut http = http1::Builder::new();
-            // The timer enables hyper's 30 s timeout for reading a request head.
-            http.timer(TokioTimer::new()).max_buf_size(HEAD_MAX).max_header_size(HEAD_MAX);
-            // The peer is gone, so there is no one to report an error to.
-            let _ended = http.serve_connection(TokioIo::new(stream), router).await;
-        });
-    }
-}
-
 const OWNER_ONLY: u32 = 0o700;
-/// Enough for one user's programs. Each connection may hold a body in memory.
-const CONNECTIONS: usize = 64;
-/// Maximum size of a request head, in bytes.
-const HEAD_MAX: usize = 64 << 10;

@@ -1,0 +1,212 @@
+//! The door as a reverse proxy for one API. See `cmtp-spec/spec/26-http.md`.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::{self, HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header, request};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use cmtp_codec::http::{
+    ApiName, ApiPath, Headers, is_reserved, is_safe_method, is_secret, is_service_error,
+    is_supported_method, strip_origin,
+};
+use cmtp_codec::{Field, Fqmn, Layer};
+use cmtp_spec::binding;
+use percent_encoding::{CONTROLS, utf8_percent_encode};
+
+use crate::door::body::read_body;
+use crate::door::gateway::Gateway;
+use crate::door::headers;
+use crate::door::problem::{Problem, http_status};
+use crate::door::proofs::ProofStore;
+use crate::door::recent::Exchange;
+use crate::door::relay::{NodeResponse, Relay, stream_head};
+use crate::door::response::complete_body;
+use crate::door::routes::ApiRoute;
+use crate::door::stream::{ResponseStream, announced_length};
+use crate::message::request::Request;
+use crate::message::response::Answer;
+
+/// The API that a [`Gateway`] is a reverse proxy for.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ApiConfig {
+    /// The name of the node's API route.
+    pub name: ApiName,
+    /// The store for the proof of each exchange.
+    pub proofs: Arc<ProofStore>,
+}
+
+impl ApiConfig {
+    /// Creates the settings for the API `name`.
+    pub fn new(name: ApiName, proofs: ProofStore) -> Self {
+        Self { name, proofs: Arc::new(proofs) }
+    }
+}
+
+/// An HTTP request without its body, in CMTP terms.
+struct ApiRequest {
+    target: Fqmn,
+    /// Every target that a server might take the path for.
+    readings: Vec<Fqmn>,
+    headers: Headers,
+    /// The reserved headers that the client may have expected to pass.
+    dropped: Vec<String>,
+}
+
+impl Gateway {
+    /// Forwards a request to the API, and stores the proof before the response leaves.
+    pub(super) async fn proxy(
+        self: &Arc<Self>,
+        api: &ApiConfig,
+        http: http::Request<Body>,
+    ) -> Result<Response, Problem> {
+        let (head, body) = http.into_parts();
+        let body_max = self.connect().await?;
+        let route = self.routes.api(&self.channel, &api.name).await?;
+        let settings =
+            route.api.as_ref().ok_or_else(|| Problem::bad_gateway("not an API route"))?;
+        let ApiRequest { target, readings, headers, dropped } =
+            ApiRequest::read(&head, &api.name, settings)?;
+        readings.iter().try_for_each(|reading| self.scope.check_path(&api.name, reading))?;
+        let (body, charge) = read_body(body, body_max, &self.memory).await?;
+        api.proofs
+            .check_space(body.len())
+            .map_err(|cause| Problem::new(StatusCode::INSUFFICIENT_STORAGE, cause))?;
+        let is_write = target.is_write();
+        let request = Request::new(target).valid_for(route.validity());
+        let mut request = headers.fields.into_iter().fold(request, Request::field);
+        if !headers.secrets.is_empty() {
+            request = request.secrets(headers.secrets);
+        }
+        if !body.is_empty() {
+            request = request.body(body);
+        }
+        let request = self.channel.prepare(request).await;
+        let request = request.map_err(|error| Problem::from_error(&error, false))?;
+        let relay = Relay { request, method: head.method, is_write, is_buffered: false };
+        let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
+        let origin = format!("http://{}", host.unwrap_or("localhost"));
+        let (gateway, proofs) = (Arc::clone(self), Arc::clone(&api.proofs));
+        let exchange = self.tasks.track_future(async move {
+            let _charge = charge;
+            let response = gateway.exchange(&relay, &proofs, &origin).await;
+            relay.identify(response.unwrap_or_else(IntoResponse::into_response))
+        });
+        let mut response = match is_write {
+            // A write gets its proof even if the client leaves.
+            true => tokio::spawn(exchange).await.map_err(|panic| {
+                Problem::new(StatusCode::INTERNAL_SERVER_ERROR, panic.to_string())
+                    .with_unknown_outcome(true)
+            })?,
+            false => exchange.await,
+        };
+        headers::report_dropped(response.headers_mut(), &dropped);
+        self.warnings.log_dropped(&dropped, "this name is reserved");
+        Ok(response)
+    }
+
+    /// Relays a request, and converts the response for a client that reaches the door at `origin`.
+    async fn exchange(
+        self: &Arc<Self>,
+        relay: &Relay,
+        proofs: &ProofStore,
+        origin: &str,
+    ) -> Result<Response, Problem> {
+        let (mut response, has_proof) = match self.relay(relay).await? {
+            NodeResponse::Complete { answer, stored } => {
+                let response = self
+                    .complete(&answer, relay, origin)
+                    .unwrap_or_else(IntoResponse::into_response);
+                drop(answer);
+                let (method, status) = (relay.method.as_str(), response.status().as_u16());
+                self.recent.add(|| {
+                    Exchange::new(&relay.request, method, status).with(Some(stored.clone()))
+                });
+                (response, proofs.store(relay.id(), stored).await)
+            }
+            NodeResponse::Streamed(streaming) => {
+                let layer = stream_head(&streaming)?;
+                let (status, headers) = (
+                    http_status(layer.status, false),
+                    response_headers(layer, streaming.secrets(), origin),
+                );
+                let proof = proofs.begin(relay.id(), announced_length(&streaming)).await;
+                let has_proof = proof.is_some();
+                let body =
+                    ResponseStream::new(self, *streaming, relay).with_proof(proof).into_body();
+                ((status, headers, body).into_response(), has_proof)
+            }
+        };
+        if !has_proof {
+            response.headers_mut().insert(PROOF, HeaderValue::from_static("lost"));
+        }
+        Ok(response)
+    }
+
+    fn complete(&self, answer: &Answer, relay: &Relay, origin: &str) -> Result<Response, Problem> {
+        let is_of_service =
+            |layer: &&Layer| answer.is_success() && !answer.is_cut() || is_service_error(layer);
+        let layer = answer.status_details().layer.filter(is_of_service);
+        let layer = layer.ok_or_else(|| Problem::from_response(answer, relay.is_write))?;
+        let mut headers = response_headers(layer, answer.secrets(), origin);
+        let body = complete_body(answer, &relay.method, &mut headers, &self.memory);
+        Ok((http_status(answer.status(), false), headers, body).into_response())
+    }
+}
+
+impl ApiRequest {
+    fn read(head: &request::Parts, api: &ApiName, route: &ApiRoute) -> Result<Self, Problem> {
+        let method = head.method.as_str();
+        if !is_supported_method(method) {
+            let detail = format!("the method {method} cannot pass through the door");
+            return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail));
+        }
+        // Some clients send bytes outside ASCII as they are.
+        let text = utf8_percent_encode(head.uri.path(), CONTROLS).to_string();
+        let path = ApiPath::parse(&text)
+            .map_err(|error| Problem::new(http_status(error.status(), false), error.to_string()))?;
+        // [HTP-18]
+        let is_listed_read = || head.method == Method::POST && path.is_listed_read(&route.reads);
+        let is_write = !is_safe_method(method) && !is_listed_read();
+        let (target, readings) = (path.target(api, is_write), path.readings(api, is_write));
+        let (mut headers, mut dropped) = (Headers::default(), Vec::new());
+        for (name, value) in [(binding::HTTP_METHOD, method), (binding::HTTP_PATH, &text)] {
+            let field = Field::new(name, value.to_owned());
+            headers.fields.push(field.map_err(|error| Problem::bad_request(error.to_string()))?);
+        }
+        headers.fields.extend(headers::query_field(&head.uri)?);
+        // [HTP-20] Every header passes, unless it is reserved.
+        for (name, value) in headers::end_to_end(&head.headers) {
+            if is_reserved(name) && !["host", "idempotency-key"].contains(&name) {
+                dropped.extend((!headers::is_for_this_hop(name)).then(|| name.to_owned()));
+            } else if is_secret(name, &route.secrets) {
+                headers.push_secret(name, value)?;
+            } else {
+                headers.push(name, value)?;
+            }
+        }
+        dropped.dedup();
+        Ok(Self { target, readings, headers, dropped })
+    }
+}
+
+/// Returns the service's headers, with links to the upstream changed to lead to `origin`.
+fn response_headers<'a>(
+    layer: &'a Layer,
+    secrets: impl Iterator<Item = (&'a str, &'a Bytes)>,
+    origin: &str,
+) -> HeaderMap {
+    let mut headers = headers::of_service(layer, secrets);
+    if let Some(base) = layer.literal(binding::HTTP_BASE) {
+        for name in [header::LOCATION, header::CONTENT_LOCATION, header::LINK] {
+            headers::rewrite_urls(&mut headers, &name, |url| {
+                Some(format!("{origin}{}", strip_origin(url, base)?))
+            });
+        }
+    }
+    headers
+}
+
+/// The header that tells a client that the door could not store the proof.
+const PROOF: HeaderName = HeaderName::from_static("cmtp-proof");

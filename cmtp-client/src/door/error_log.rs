@@ -1,0 +1,64 @@
+//! The log of requests that the door or the node rejected.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use axum::http::{Method, StatusCode};
+use axum::response::Response;
+use cmtp_view::printable;
+
+/// A log with a rate limit, so that a client in a retry loop cannot fill the disk.
+#[derive(Debug)]
+pub(super) struct ErrorLog {
+    write: fn(&str),
+    window: Mutex<Window>,
+}
+
+/// The cause of an error response that no service made, as an extension of the response.
+#[derive(Clone, Debug)]
+pub(super) struct Cause(pub(super) String);
+
+#[derive(Debug)]
+struct Window {
+    start: Instant,
+    /// Errors since `start`, including those that were not logged.
+    count: u64,
+}
+
+impl ErrorLog {
+    pub(super) fn new(write: fn(&str)) -> Self {
+        Self { write, window: Mutex::new(Window { start: Instant::now(), count: 0 }) }
+    }
+
+    /// Logs a response if the door or the node made it. The query is omitted, as it may be secret.
+    pub(super) fn log_response(&self, method: &Method, path: &str, response: &Response) {
+        // These are ordinary results of the key-value store.
+        let is_ordinary = [StatusCode::NOT_FOUND, StatusCode::PRECONDITION_FAILED];
+        if let Some(Cause(cause)) = response.extensions().get()
+            && !is_ordinary.contains(&response.status())
+        {
+            let path = &path[..path.floor_char_boundary(PATH_MAX)];
+            self.log(|| format!("{} {method} {path}: {cause}", response.status().as_u16()));
+        }
+    }
+
+    pub(super) fn log(&self, message: impl FnOnce() -> String) {
+        let mut window = self.window.lock().unwrap_or_else(PoisonError::into_inner);
+        if window.start.elapsed() >= WINDOW {
+            if window.count > LINES_MAX {
+                (self.write)(&format!("further errors not logged: {}", window.count - LINES_MAX));
+            }
+            *window = Window { start: Instant::now(), count: 0 };
+        }
+        window.count += 1;
+        if window.count <= LINES_MAX {
+            (self.write)(&printable(&message()));
+        }
+    }
+}
+
+/// At most `LINES_MAX` lines are logged in each `WINDOW`.
+const WINDOW: Duration = Duration::from_secs(10);
+const LINES_MAX: u64 = 50;
+/// Maximum bytes of a path in a line.
+const PATH_MAX: usize = 200;

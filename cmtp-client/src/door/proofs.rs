@@ -1,0 +1,96 @@
+//! The door's store of proofs: one file for each exchange.
+
+mod directory;
+mod file;
+mod log;
+mod partial;
+mod writer;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use uuid::Uuid;
+
+pub use self::file::ProofFile;
+pub(super) use self::partial::PartialProof;
+use crate::door::proofs::directory::Directory;
+use crate::door::proofs::writer::Writer;
+
+/// A directory with a file `ID.cmtp` for each exchange, in the format that `cmtp verify` reads.
+///
+/// A stored proof survives a crash or a power cut. The oldest proofs are removed to stay within the
+/// [limits](ProofLimits). Other files in the directory are left alone, and several stores may share
+/// one. Dropping the store blocks until its files are synced.
+#[derive(Debug)]
+pub struct ProofStore {
+    directory: Arc<Directory>,
+    writer: Writer,
+}
+
+/// The limits of a [`ProofStore`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ProofLimits {
+    /// Maximum disk space of all proofs, in bytes. One proof may use a quarter of it. Default: 1
+    /// GiB.
+    pub bytes: u64,
+    /// Maximum age of a proof. Default: 30 days.
+    pub age: Duration,
+}
+
+impl Default for ProofLimits {
+    fn default() -> Self {
+        Self { bytes: 1 << 30, age: Duration::from_secs(30 * 24 * 3600) }
+    }
+}
+
+impl ProofStore {
+    /// Opens or creates the directory `path`, and restores the proofs that a crash lost. `warn`
+    /// receives messages about removed and lost proofs.
+    ///
+    /// # Errors
+    /// If the directory cannot be read or written.
+    pub fn open(path: impl Into<PathBuf>, limits: ProofLimits, warn: fn(&str)) -> io::Result<Self> {
+        let directory = Arc::new(Directory::create(path.into(), limits, warn)?);
+        Ok(Self { writer: Writer::start(Arc::clone(&directory))?, directory })
+    }
+
+    /// Returns the directory.
+    pub fn path(&self) -> &Path {
+        self.directory.path()
+    }
+
+    /// Checks that a proof with a request body of `bytes` could be stored. The error gives the
+    /// cause and the fix.
+    pub(super) fn check_space(&self, bytes: usize) -> Result<(), String> {
+        self.directory.check_space(bytes as u64).map_err(|error| {
+            let path = self.path().display();
+            format!(
+                "the request was not sent, because its proof could not be stored in {path}: {error}"
+            )
+        })
+    }
+
+    /// Stores a proof durably, and returns whether that succeeded.
+    pub(super) async fn store(&self, id: Uuid, proof: Bytes) -> bool {
+        if proof.len() <= LOGGED_MAX {
+            return self.writer.write(id, proof).await;
+        }
+        let Some(partial) = self.begin(id, Some(proof.len() as u64)).await else { return false };
+        let Some(partial) = partial.append(proof).await else { return false };
+        partial.finish().await
+    }
+
+    /// Starts a proof that is written in parts, or returns `None` if that fails. `length` is its
+    /// minimum size, if known.
+    pub(super) async fn begin(&self, id: Uuid, length: Option<u64>) -> Option<PartialProof> {
+        PartialProof::create(Arc::clone(&self.directory), id, length.unwrap_or_default()).await
+    }
+}
+
+/// Maximum size of a proof that goes through the write-ahead log, in bytes. For a larger one, its
+/// own sync costs less than a second copy.
+const LOGGED_MAX: usize = 256 << 10;

@@ -1,0 +1,216 @@
+//! The limits on a directory of proofs.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use cmtp_base::text::format_duration;
+use cmtp_spec::limits;
+use uuid::Uuid;
+
+use crate::door::error_log::ErrorLog;
+use crate::door::proofs::{ProofFile, ProofLimits};
+
+/// A directory of proofs, and the space that they use. Its methods block on the disk.
+#[derive(Debug)]
+pub(super) struct Directory {
+    path: PathBuf,
+    limits: ProofLimits,
+    log: ErrorLog,
+    usage: Mutex<Usage>,
+    /// Whether the latest write failed.
+    is_failing: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Usage {
+    /// The files that are no longer written, oldest first.
+    closed: VecDeque<ProofFile>,
+    /// The space of the files that are being written.
+    open: HashMap<Uuid, u64>,
+    /// The space of all files, in bytes.
+    space: u64,
+    /// Files that were removed since the last log line about that, and the time of that line.
+    removed: u64,
+    reported: Option<Instant>,
+}
+
+impl Usage {
+    fn ids(&self) -> impl Iterator<Item = Uuid> {
+        self.closed.iter().map(|file| file.id).chain(self.open.keys().copied())
+    }
+}
+
+impl Directory {
+    /// Creates the directory if it is missing. Call [`Directory::scan`] next.
+    pub(super) fn create(path: PathBuf, limits: ProofLimits, warn: fn(&str)) -> io::Result<Self> {
+        let (usage, is_failing) = Default::default();
+        let directory = Self { path, limits, log: ErrorLog::new(warn), usage, is_failing };
+        directory.ensure_exists()?;
+        Ok(directory)
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Reads the sizes and ages of the files that are not known yet, such as those of another door,
+    /// and applies the limits.
+    pub(super) fn scan(&self) -> io::Result<()> {
+        let known: HashSet<_> = self.usage().ids().collect();
+        // The lock is not held here, because a full directory takes a moment to list.
+        let mut found = ProofFile::list_except(&self.path, |id| known.contains(id))?;
+        drop(known);
+        let mut usage = self.usage();
+        if !found.is_empty() {
+            let known: HashSet<_> = usage.ids().collect();
+            found.retain(|file| !known.contains(&file.id));
+            usage.space += found.iter().map(ProofFile::space).sum::<u64>();
+            usage.closed.extend(found);
+            usage.closed.make_contiguous().sort_by_key(|file| file.time);
+        }
+        self.remove_oldest(&mut usage, 0);
+        Ok(())
+    }
+
+    /// Removes the proofs that have expired.
+    pub(super) fn expire(&self) {
+        self.remove_oldest(&mut self.usage(), 0);
+    }
+
+    /// Checks that a proof of `bytes` is within the limit for one file.
+    pub(super) fn check_size(&self, bytes: u64) -> io::Result<()> {
+        // Without this limit, one download could replace all other proofs.
+        let max = (self.limits.bytes / 4).min(limits::STORED_MAX);
+        if bytes <= max {
+            return Ok(());
+        }
+        let limit = if max < limits::STORED_MAX {
+            "a quarter of --keep-max"
+        } else {
+            "the limit for a stored exchange"
+        };
+        Err(io::Error::new(ErrorKind::FileTooLarge, format!("it exceeds {max} bytes, {limit}")))
+    }
+
+    /// Checks that a proof of about `bytes` would fit on the disk.
+    pub(super) fn check_space(&self, bytes: u64) -> io::Result<()> {
+        self.check_size(bytes)?;
+        let disk = rustix::fs::statvfs(&self.path).or_else(|_removed| {
+            self.ensure_exists()?;
+            Ok::<_, io::Error>(rustix::fs::statvfs(&self.path)?)
+        })?;
+        // Some file systems report no totals, because they have no such limits.
+        let has_bytes = disk.f_blocks == 0
+            || disk.f_bavail.saturating_mul(disk.f_frsize) >= 2 * bytes + RESERVE;
+        if !has_bytes || disk.f_files > 0 && disk.f_favail == 0 {
+            let advice = "the disk is full; free some space, or lower --keep-max";
+            return Err(io::Error::new(ErrorKind::StorageFull, advice));
+        }
+        // Quotas and permissions show only in a write.
+        if self.is_failing.load(Ordering::Relaxed) {
+            tempfile::NamedTempFile::new_in(&self.path)?.write_all(&[0])?;
+            self.is_failing.store(false, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Reserves the space for `file` at its given size, and removes the oldest proofs if necessary.
+    /// [`Directory::close`] or [`Directory::discard`] must follow, even after an error.
+    pub(super) fn reserve(&self, file: &ProofFile) -> io::Result<()> {
+        self.check_size(file.size)?;
+        let mut usage = self.usage();
+        let more =
+            file.space().saturating_sub(usage.open.get(&file.id).copied().unwrap_or_default());
+        // Evicting cannot help if the files being written already use the space.
+        if usage.open.values().sum::<u64>() + more > self.limits.bytes {
+            let cause = "the responses in flight use all of --keep-max";
+            return Err(io::Error::new(ErrorKind::FileTooLarge, cause));
+        }
+        self.remove_oldest(&mut usage, more);
+        usage.space += more;
+        *usage.open.entry(file.id).or_default() += more;
+        Ok(())
+    }
+
+    /// Marks a file as written, so that it can be removed later.
+    pub(super) fn close(&self, file: ProofFile) {
+        let mut usage = self.usage();
+        let reserved = usage.open.remove(&file.id).unwrap_or_default();
+        usage.space = (usage.space + file.space()).saturating_sub(reserved);
+        usage.closed.push_back(file);
+    }
+
+    /// Removes a file that could not be written, and logs the loss.
+    pub(super) fn discard(&self, file: &ProofFile, error: &io::Error) {
+        // It may never have been created.
+        let _missing = fs::remove_file(file.path(&self.path));
+        let mut usage = self.usage();
+        usage.space =
+            usage.space.saturating_sub(usage.open.get(&file.id).copied().unwrap_or_default());
+        usage.open.remove(&file.id);
+        self.is_failing.fetch_or(error.kind() != ErrorKind::FileTooLarge, Ordering::Relaxed);
+        self.warn(|| format!("the proof of {} is lost: {error}", file.id));
+    }
+
+    /// Makes the directory's entries durable.
+    pub(super) fn sync(&self) -> io::Result<()> {
+        File::open(&self.path)?.sync_all()
+    }
+
+    pub(super) fn warn(&self, message: impl FnOnce() -> String) {
+        self.log.log(|| format!("{}: {}", self.path.display(), message()));
+    }
+
+    /// Removes proofs until none has expired and `more` bytes fit.
+    fn remove_oldest(&self, usage: &mut Usage, more: u64) {
+        let ProofLimits { bytes, age } = self.limits;
+        let is_expired = |file: &ProofFile| file.time.elapsed().is_ok_and(|elapsed| elapsed > age);
+        while let Some(&file) = usage.closed.front()
+            && (usage.space + more > bytes || is_expired(&file))
+        {
+            usage.closed.pop_front();
+            usage.space = usage.space.saturating_sub(file.space());
+            match fs::remove_file(file.path(&self.path)) {
+                Ok(()) => usage.removed += 1,
+                // The user or another door has removed it.
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) => {
+                    self.warn(|| format!("can't remove the proof of {}: {error}", file.id))
+                }
+            }
+        }
+        if usage.removed > 0 && usage.reported.is_none_or(|time| time.elapsed() >= REPORT_INTERVAL)
+        {
+            let (count, age) = (std::mem::take(&mut usage.removed), format_duration(age));
+            let proofs = if count == 1 {
+                "the oldest proof".to_owned()
+            } else {
+                format!("the {count} oldest proofs")
+            };
+            self.warn(|| format!("removed {proofs} (--keep-max {bytes} bytes, --keep-for {age})"));
+            usage.reported = Some(Instant::now());
+        }
+    }
+
+    fn ensure_exists(&self) -> io::Result<()> {
+        let missing: Vec<_> = self.path.ancestors().take_while(|it| !it.exists()).collect();
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
+        // A new directory is durable only once its parent is.
+        let created = missing.into_iter().filter(|it| !it.as_os_str().is_empty());
+        created.map(|it| it.join("..")).try_for_each(|parent| File::open(parent)?.sync_all())
+    }
+
+    fn usage(&self) -> MutexGuard<'_, Usage> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Free bytes that the disk must have besides those for the request, for a typical response.
+const RESERVE: u64 = 1 << 20;
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);

@@ -1,0 +1,95 @@
+//! The names and metadata of proof files.
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use uuid::Uuid;
+
+/// A file of a [`ProofStore`](super::ProofStore).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ProofFile {
+    /// The message id of the exchange.
+    pub id: Uuid,
+    /// The time at which the file was last written.
+    pub time: SystemTime,
+    /// The size in bytes.
+    pub size: u64,
+    /// Whether the file has its final seal. If not, its response is still being streamed, or the
+    /// connection to the node was lost.
+    pub is_complete: bool,
+}
+
+impl ProofFile {
+    /// Lists the proofs in a directory, oldest first. Their contents are not read.
+    ///
+    /// # Errors
+    /// If the directory cannot be read.
+    pub fn list(directory: &Path) -> io::Result<Vec<Self>> {
+        Self::list_except(directory, |_| false)
+    }
+
+    pub(super) fn list_except(
+        directory: &Path,
+        is_known: impl Fn(&Uuid) -> bool,
+    ) -> io::Result<Vec<Self>> {
+        let mut files = Vec::new();
+        for entry in fs::read_dir(directory)? {
+            let entry = entry?;
+            let name = entry.file_name().to_str().and_then(parse_name);
+            let Some((id, is_complete)) = name.filter(|(id, _)| !is_known(id)) else { continue };
+            // A running door may have removed the file in the meantime.
+            if let Some(metadata) = entry.metadata().ok().filter(fs::Metadata::is_file) {
+                files.push(Self {
+                    id,
+                    time: metadata.modified()?,
+                    size: metadata.len(),
+                    is_complete,
+                });
+            }
+        }
+        files.sort_unstable_by_key(|file| file.time);
+        Ok(files)
+    }
+
+    /// Returns the file's path, given the directory that it is in.
+    pub fn path(&self, directory: &Path) -> PathBuf {
+        let extension = if self.is_complete { COMPLETE } else { PARTIAL };
+        directory.join(format!("{}{extension}", self.id))
+    }
+
+    /// Describes a file that is being written now.
+    pub(super) fn new(id: Uuid, size: u64, is_complete: bool) -> Self {
+        Self { id, time: SystemTime::now(), size, is_complete }
+    }
+
+    /// Creates or truncates the file, readable only by its owner.
+    pub(super) fn create(&self, directory: &Path) -> io::Result<File> {
+        OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(self.path(directory))
+    }
+
+    /// Returns the disk space that the file uses, in bytes.
+    pub(super) const fn space(&self) -> u64 {
+        self.size.div_ceil(BLOCK) * BLOCK
+    }
+}
+
+/// Returns the id in a file name, and whether the file is complete.
+fn parse_name(name: &str) -> Option<(Uuid, bool)> {
+    let (text, extension) = name.split_at_checked(uuid::fmt::Hyphenated::LENGTH)?;
+    let id = Uuid::try_parse(text).ok().filter(|_| !text.contains(char::is_uppercase))?;
+    [COMPLETE, PARTIAL].contains(&extension).then_some((id, extension == COMPLETE))
+}
+
+const COMPLETE: &str = ".cmtp";
+const PARTIAL: &str = ".cmtp.part";
+/// The block size of common file systems, in bytes.
+const BLOCK: u64 = 4096;

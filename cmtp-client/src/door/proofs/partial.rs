@@ -1,0 +1,82 @@
+//! A proof that is written in parts, for a streamed or large response.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::task::spawn_blocking;
+use uuid::Uuid;
+
+use crate::door::proofs::ProofFile;
+use crate::door::proofs::directory::Directory;
+
+/// An open file `ID.cmtp.part`. If it is dropped before its final seal, the file keeps that name.
+#[derive(Debug)]
+pub(crate) struct PartialProof {
+    directory: Arc<Directory>,
+    /// `None` once the file was discarded.
+    entry: Option<ProofFile>,
+    file: File,
+}
+
+impl PartialProof {
+    /// Creates the file for a proof of at least `length` bytes. Logs a failure.
+    pub(super) async fn create(directory: Arc<Directory>, id: Uuid, length: u64) -> Option<Self> {
+        let create = move || {
+            let entry = ProofFile::new(id, 0, false);
+            let created = directory.check_size(length).and_then(|()| {
+                directory.reserve(&entry)?;
+                entry.create(directory.path())
+            });
+            let file = created.inspect_err(|error| directory.discard(&entry, error)).ok()?;
+            Some(Self { directory, entry: Some(entry), file })
+        };
+        spawn_blocking(create).await.ok()?
+    }
+
+    /// Appends bytes. After a failure, which is logged, the file is removed.
+    pub(crate) async fn append(self, bytes: Bytes) -> Option<Self> {
+        self.update(move |directory, entry, file| {
+            *entry = ProofFile::new(entry.id, entry.size + bytes.len() as u64, false);
+            directory.reserve(entry)?;
+            file.write_all(&bytes)
+        })
+        .await
+    }
+
+    /// Makes the file durable under its final name, and returns whether that succeeded.
+    pub(crate) async fn finish(self) -> bool {
+        let finished = self.update(|directory, entry, file| {
+            file.sync_data()?;
+            let complete = ProofFile::new(entry.id, entry.size, true);
+            fs::rename(entry.path(directory.path()), complete.path(directory.path()))?;
+            *entry = complete;
+            directory.sync()
+        });
+        finished.await.is_some()
+    }
+
+    /// Runs `work` on a thread that may block, and discards the file if it fails.
+    async fn update(
+        mut self,
+        work: impl FnOnce(&Directory, &mut ProofFile, &mut File) -> io::Result<()> + Send + 'static,
+    ) -> Option<Self> {
+        let update = move || {
+            let mut entry = self.entry.take()?;
+            let result = work(&self.directory, &mut entry, &mut self.file);
+            result.inspect_err(|error| self.directory.discard(&entry, error)).ok()?;
+            self.entry = Some(entry);
+            Some(self)
+        };
+        spawn_blocking(update).await.ok()?
+    }
+}
+
+impl Drop for PartialProof {
+    fn drop(&mut self) {
+        if let Some(entry) = self.entry {
+            self.directory.close(entry);
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! One exchange with the node, up to the head of its response.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::{HeaderName, HeaderValue, Method};
+use axum::response::Response;
+use bytes::Bytes;
+use cmtp_codec::{Layer, Link};
+use cmtp_spec::{FieldIndex, limits};
+use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
+
+use crate::connection::channel::ChannelError;
+use crate::connection::retry::RetryBackoff;
+use crate::connection::streaming::Streaming;
+use crate::door::gateway::Gateway;
+use crate::door::problem::Problem;
+use crate::message::error::CallError;
+use crate::message::request::PreparedRequest;
+use crate::message::response::Answer;
+
+/// A request to relay to the node.
+pub(super) struct Relay {
+    pub(super) request: PreparedRequest,
+    pub(super) method: Method,
+    pub(super) is_write: bool,
+    /// Whether a streamed response is collected, and returned as a complete one.
+    pub(super) is_buffered: bool,
+}
+
+/// A complete response, or a streamed one whose head is verified.
+pub(super) enum NodeResponse {
+    Complete {
+        answer: Box<Answer>,
+        /// The exchange in stored form, if the gateway stores exchanges.
+        stored: Bytes,
+    },
+    Streamed(Box<Streaming>),
+}
+
+impl NodeResponse {
+    /// The targets that the request's name resolved to, as the node signed them.
+    pub(super) fn resolved(&self) -> Vec<&str> {
+        match self {
+            Self::Complete { answer, .. } => {
+                let layers = answer.replay().message.links.iter().filter_map(Link::layer);
+                layers.filter_map(|layer| layer.text(FieldIndex::RESOLVED)).collect()
+            }
+            Self::Streamed(streaming) => streaming.resolved().iter().map(String::as_str).collect(),
+        }
+    }
+}
+
+impl Relay {
+    pub(super) const fn id(&self) -> Uuid {
+        Uuid::from_bytes(self.request.message_id())
+    }
+
+    /// Adds the header by which the exchange can be found.
+    pub(super) fn identify(&self, mut response: Response) -> Response {
+        if let Ok(id) = HeaderValue::try_from(self.id().to_string()) {
+            response.headers_mut().insert(MESSAGE_ID, id);
+        }
+        response
+    }
+}
+
+impl Gateway {
+    /// Connects if necessary, and returns the node's limit for a request body in bytes.
+    pub(super) async fn connect(&self) -> Result<u64, Problem> {
+        self.check_log()?;
+        let connection = self.channel.connect_within(CONNECT_TIMEOUT).await;
+        Ok(connection.map_err(|error| Problem::from_error(&error, false))?.settings().body_max)
+    }
+
+    /// Sends a request and waits for the head of its response.
+    pub(super) async fn relay(self: &Arc<Self>, relay: &Relay) -> Result<NodeResponse, Problem> {
+        let received = self.send_with_retries(relay).await;
+        // A write may have been executed, which a 502 would deny.
+        self.check_log().map_err(|problem| problem.with_unknown_outcome(relay.is_write))?;
+        let received = received?;
+        if let NodeResponse::Complete { answer, .. } = &received {
+            self.warnings.check_token(answer);
+        }
+        Ok(received)
+    }
+
+    /// Sends the same bytes again if no response arrived, for as long as that is safe.
+    async fn send_with_retries(&self, relay: &Relay) -> Result<NodeResponse, Problem> {
+        let (mut backoff, mut is_unknown) = (RetryBackoff::new(), false);
+        let mut retry_until = None;
+        let failed = |error: ChannelError, is_unknown| {
+            Problem::from_error(&error.after(is_unknown), relay.is_write)
+        };
+        loop {
+            let left = retry_until.map_or(CONNECT_TIMEOUT, |until| until - Instant::now());
+            let connection = self.channel.connect_within(left).await;
+            let connection = connection.map_err(|error| failed(error, is_unknown))?;
+            let opened = timeout(OPEN_TIMEOUT, connection.open_prepared(&relay.request)).await;
+            let Ok(opened) = opened else {
+                let detail =
+                    "the node accepts no more concurrent requests and streams from this door";
+                return Err(
+                    Problem::unavailable(detail).with_unknown_outcome(relay.is_write && is_unknown)
+                );
+            };
+            let error = match async { self.read_head(opened?, relay, is_unknown).await }.await {
+                Ok(received) => return Ok(received),
+                Err(error) => error,
+            };
+            // [IDM-2] The node recognizes a repeated write. [HTP-14] It would send a read again.
+            let is_post = self.api.is_some() && relay.method == Method::POST;
+            let may_repeat = relay.is_write || !is_post && !is_unknown;
+            let is_safe = may_repeat || !error.is_outcome_unknown();
+            is_unknown |= error.is_outcome_unknown();
+            let until = *retry_until.get_or_insert_with(|| Instant::now() + CONNECT_TIMEOUT);
+            let is_in_time =
+                |wait: &Duration| Instant::now() + *wait < until && !relay.request.is_over();
+            match backoff.after_error(&error).filter(is_in_time).filter(|_| is_safe) {
+                Some(wait) => sleep(wait).await,
+                None => return Err(failed(error.into(), is_unknown)),
+            }
+        }
+    }
+
+    /// Reads until the response is over, or turns out to be a stream. `is_unknown` is whether an
+    /// earlier attempt has an unknown outcome.
+    async fn read_head(
+        &self,
+        streaming: Streaming,
+        relay: &Relay,
+        is_unknown: bool,
+    ) -> Result<NodeResponse, CallError> {
+        let mut streaming = streaming.keeping();
+        if self.api.is_some() || self.recent.is_enabled() {
+            streaming = streaming.recording();
+        }
+        streaming.wait_for_head().await?;
+        if !streaming.is_over() && !relay.is_buffered {
+            streaming.forget();
+            return Ok(NodeResponse::Streamed(Box::new(streaming)));
+        }
+        let mut bytes = 0;
+        while let Some(chunk) = streaming.next().await? {
+            bytes += if chunk.is_sealed() { chunk.data.len() as u64 } else { 0 };
+            if bytes > BUFFERED_MAX && !streaming.is_over() {
+                return Err(CallError::TooLarge { max: BUFFERED_MAX });
+            }
+        }
+        let stored = streaming.take_recorded();
+        let answer = streaming.finish().await?.into_answer().ok_or(CallError::Lost)?;
+        let answer = Box::new(answer.with_unknown_attempt(is_unknown));
+        Ok(NodeResponse::Complete { answer, stored })
+    }
+}
+
+/// Returns the layer with the status and the headers of a streamed response.
+pub(super) fn stream_head(streaming: &Streaming) -> Result<&Layer, Problem> {
+    let missing = || Problem::bad_gateway("the node streams a response without a status");
+    streaming.deciding().ok_or_else(missing)
+}
+
+/// The header with the message id, for finding the exchange in the node's journal or with
+/// `cmtp proofs`.
+const MESSAGE_ID: HeaderName = HeaderName::from_static("cmtp-message-id");
+/// Time to reach the node, both at first and after a connection was lost.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(limits::SERVICE_DEADLINE);
+/// Time to wait for one of the connection's request streams.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(limits::SERVICE_DEADLINE / 2);
+/// Maximum size of a stream that is buffered to be returned as one exchange, in bytes.
+const BUFFERED_MAX: u64 = 2 * limits::BODY_MAX;

@@ -1,0 +1,197 @@
+//! The node's routes to services, as a gateway needs to know them (`[SES-22]`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cmtp_codec::http::ApiName;
+use cmtp_codec::{Fqmn, Pattern};
+use cmtp_spec::{Status, limits};
+use cmtp_view::printable;
+use serde::Deserialize;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::connection::channel::{Channel, ChannelError};
+use crate::session::targets_request_with_routes;
+
+/// A route to a service outside the node.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) struct Route {
+    /// A pattern, with the opcode to call it with.
+    target: String,
+    pub(super) http: bool,
+    /// The headers that pass in addition to the default ones.
+    pub(super) headers: Vec<String>,
+    timeout_ms: u64,
+    pub(super) api: Option<ApiRoute>,
+}
+
+/// The settings of an API route.
+#[derive(Debug, Deserialize)]
+pub(super) struct ApiRoute {
+    name: String,
+    pub(super) reads: Vec<String>,
+    pub(super) secrets: Vec<String>,
+}
+
+impl Route {
+    /// Returns how long a request must stay valid, so that the route's timeout is the one that
+    /// applies even if the clocks differ.
+    pub(super) fn validity(&self) -> Duration {
+        (Duration::from_millis(self.timeout_ms) + CLOCK_MARGIN).min(VALIDITY_MAX)
+    }
+
+    /// Returns the pattern in its read form, and whether the route is for writes.
+    fn pattern(&self) -> Option<(Pattern, bool)> {
+        let (opcode, rest) = self.target.split_once(':')?;
+        let pattern = Pattern::parse(&format!("{}:{rest}", opcode.trim_end_matches('W')));
+        Some((pattern.ok()?, opcode.ends_with('W')))
+    }
+}
+
+/// The node's latest list of routes.
+#[derive(Debug, Default)]
+pub(super) struct RouteCache(Mutex<Option<Arc<Listing>>>);
+
+#[derive(Debug)]
+struct Listing {
+    time: Instant,
+    /// The value of [`Channel::reconnects`]. A new connection may reach a reconfigured node.
+    connection: u64,
+    routes: Result<Vec<ListedRoute>, RoutesError>,
+}
+
+#[derive(Debug)]
+struct ListedRoute {
+    pattern: Pattern,
+    is_write: bool,
+    route: Arc<Route>,
+}
+
+impl RouteCache {
+    /// Returns the API route called `name`.
+    pub(super) async fn api(
+        &self,
+        channel: &Channel,
+        name: &ApiName,
+    ) -> Result<Arc<Route>, RoutesError> {
+        let find = |listing: Arc<Listing>| {
+            let routes = listing.routes.as_ref().map_err(Clone::clone)?;
+            let apis =
+                || routes.iter().filter_map(|it| Some((&it.route, &it.route.api.as_ref()?.name)));
+            let found = apis().find(|(_, listed)| *listed == name.as_str());
+            found.map(|(route, _)| Arc::clone(route)).ok_or_else(|| {
+                let mut offered: Vec<_> = apis().map(|(_, name)| printable(name)).collect();
+                offered.sort_unstable();
+                offered.dedup();
+                RoutesError::NotListed { name: name.to_string(), offered }
+            })
+        };
+        match find(self.listing(channel, AGE_MAX).await) {
+            Err(_stale) => find(self.listing(channel, AGE_IF_MISSING).await),
+            found => found,
+        }
+    }
+
+    /// Returns the route for `target`, if the node lists one. The list is refreshed sooner if the
+    /// route is not `is_sufficient`.
+    pub(super) async fn of_target(
+        &self,
+        channel: &Channel,
+        target: &Fqmn,
+        is_sufficient: impl Fn(Option<&Route>) -> bool,
+    ) -> Option<Arc<Route>> {
+        let find = |listing: Arc<Listing>| {
+            let covers =
+                |it: &&ListedRoute| it.is_write == target.is_write() && it.pattern.covers(target);
+            listing.routes.iter().flatten().find(covers).map(|listed| Arc::clone(&listed.route))
+        };
+        let found = find(self.listing(channel, AGE_MAX).await);
+        if is_sufficient(found.as_deref()) {
+            found
+        } else {
+            find(self.listing(channel, AGE_IF_MISSING).await)
+        }
+    }
+
+    /// Returns a listing that is at most `age_max` old. Concurrent callers share one request.
+    async fn listing(&self, channel: &Channel, age_max: Duration) -> Arc<Listing> {
+        let mut cached = self.0.lock().await;
+        let is_fresh = |listing: &&Arc<Listing>| {
+            let has_failed =
+                matches!(listing.routes, Err(RoutesError::Call(_) | RoutesError::Rejected { .. }));
+            let age_max = if has_failed { AGE_IF_MISSING } else { age_max };
+            listing.connection == channel.reconnects() && listing.time.elapsed() < age_max
+        };
+        if let Some(listing) = cached.as_ref().filter(is_fresh) {
+            return Arc::clone(listing);
+        }
+        let routes = Box::pin(fetch(channel)).await;
+        let listing = Listing { time: Instant::now(), connection: channel.reconnects(), routes };
+        Arc::clone(cached.insert(Arc::new(listing)))
+    }
+}
+
+/// The reason that a gateway cannot use an API.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RoutesError {
+    /// The node did not respond.
+    #[error("can't list the node's routes: {0}")]
+    Call(Arc<ChannelError>),
+    /// The node rejected the request for its routes.
+    #[error("the node does not list its routes: {} {status}: {detail}", status.0)]
+    Rejected {
+        /// The status of the rejection.
+        status: Status,
+        /// The node's message.
+        detail: String,
+    },
+    /// The node is too old, and would ignore paths and secret headers.
+    #[error("the node does not support API routes; ask its operator to upgrade it")]
+    Unsupported,
+    /// The node has no such API, or the caller may not use it.
+    #[error(
+        "the node offers you no API {name}{}; its operator must serve it (cmtpd serve --api \
+         {name}=URL) and permit you 0xS:{name} in a policy",
+        if offered.is_empty() { String::new() } else { format!(", only {}", offered.join(", ")) }
+    )]
+    NotListed {
+        /// The requested API.
+        name: String,
+        /// The APIs that the caller may use.
+        offered: Vec<String>,
+    },
+}
+
+async fn fetch(channel: &Channel) -> Result<Vec<ListedRoute>, RoutesError> {
+    #[derive(Deserialize)]
+    struct Body {
+        routes: Vec<Route>,
+    }
+    let call = async {
+        let request = channel.prepare(targets_request_with_routes()?).await?;
+        channel.send_until_answered(&request, TIMEOUT).await
+    };
+    let answer = call.await.map_err(|error: ChannelError| RoutesError::Call(error.into()))?;
+    if !answer.is_success() {
+        let detail = printable(answer.detail().unwrap_or_default());
+        return Err(RoutesError::Rejected { status: answer.status(), detail });
+    }
+    let body: Body = serde_json::from_slice(&answer.body().unwrap_or_default())
+        .map_err(|_no_routes| RoutesError::Unsupported)?;
+    let listed = body.routes.into_iter().filter_map(|route| {
+        let (pattern, is_write) = route.pattern()?;
+        Some(ListedRoute { pattern, is_write, route: Arc::new(route) })
+    });
+    Ok(listed.collect())
+}
+
+const AGE_MAX: Duration = Duration::from_secs(60);
+/// Maximum age of a list that lacks what a request needs.
+const AGE_IF_MISSING: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(limits::SERVICE_DEADLINE);
+const CLOCK_MARGIN: Duration = Duration::from_secs(30);
+/// Maximum validity of a request. It is below the node's limit to allow for clock skew.
+pub(super) const VALIDITY_MAX: Duration = Duration::from_secs(limits::NOT_AFTER_MAX - 600);

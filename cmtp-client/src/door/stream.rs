@@ -1,0 +1,202 @@
+//! Forwarding of a streamed response, and the recording of its proof.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::{Bytes, BytesMut};
+use cmtp_spec::limits;
+use futures::stream;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::connection::streaming::Streaming;
+use crate::door::gateway::Gateway;
+use crate::door::proofs::PartialProof;
+use crate::door::recent::{EXCHANGE_MAX, Exchange};
+use crate::door::relay::Relay;
+
+/// A streamed response whose head is verified.
+pub(super) struct ResponseStream {
+    gateway: Arc<Gateway>,
+    streaming: Streaming,
+    exchange: Exchange,
+    is_write: bool,
+    /// The number of bytes that the HTTP client still expects, if the service announced a length.
+    remaining: Option<u64>,
+    proof: Option<PartialProof>,
+    /// The exchange for [`Gateway::recent`], while it is small enough.
+    recent: Option<BytesMut>,
+}
+
+/// A message to the HTTP body. A channel that closes without `End` aborts the body.
+enum Part {
+    Data(Bytes),
+    End,
+}
+
+impl ResponseStream {
+    pub(super) fn new(gateway: &Arc<Gateway>, streaming: Streaming, relay: &Relay) -> Self {
+        let status = streaming.deciding().map_or(0, |layer| layer.status.0);
+        Self {
+            gateway: Arc::clone(gateway),
+            exchange: Exchange::new(&relay.request, relay.method.as_str(), status),
+            is_write: relay.is_write,
+            remaining: announced_length(&streaming),
+            streaming,
+            proof: None,
+            recent: gateway.recent.is_enabled().then(BytesMut::new),
+        }
+    }
+
+    /// Writes the exchange to `proof` as it arrives.
+    pub(super) fn with_proof(self, proof: Option<PartialProof>) -> Self {
+        Self { proof, ..self }
+    }
+
+    /// Returns a body with each chunk that the node has signed. It is aborted if the stream is cut.
+    pub(super) fn into_body(self) -> Body {
+        let (sender, receiver) = mpsc::channel(1);
+        let tasks = self.gateway.tasks.clone();
+        tasks.spawn(self.run(sender));
+        Body::from_stream(stream::try_unfold(receiver, async |mut receiver| {
+            match receiver.recv().await {
+                Some(Part::Data(data)) => Ok(Some((data, receiver))),
+                Some(Part::End) => Ok(None),
+                None => Err(io::Error::other("the stream was cut")),
+            }
+        }))
+    }
+
+    async fn run(mut self, client: mpsc::Sender<Part>) {
+        let forwarded = self.forward(&client).await;
+        let (client, last) = match forwarded {
+            Ok(Some(last)) => (Some(client), last),
+            Ok(None) => {
+                drop(client);
+                if self.proof.is_none() || !self.await_seal().await {
+                    return;
+                }
+                (None, Bytes::new())
+            }
+            Err(error) => return self.log_end(&error),
+        };
+        self.record().await;
+        let Self { gateway, streaming, exchange, proof, recent, .. } = self;
+        if let Some(proof) = proof {
+            proof.finish().await;
+        }
+        let Ok(ending) = streaming.finish().await else { return };
+        if let (Some(cause), Some(_)) = (ending.cut_because(), &client) {
+            gateway.errors.log(|| ended_early(&exchange, cause));
+        }
+        gateway.recent.add(|| exchange.with(recent.map(BytesMut::freeze)));
+        if let Some(client) = client.filter(|_| !ending.is_cut())
+            && send(&client, Part::Data(last)).await
+        {
+            send(&client, Part::End).await;
+        }
+    }
+
+    /// Forwards chunks until the response is over. Returns `None` if the client or the door quits
+    /// first.
+    ///
+    /// The last chunk of a known length is returned instead, so that the proof is stored before the
+    /// client has the whole response.
+    async fn forward(&mut self, client: &mpsc::Sender<Part>) -> Result<Option<Bytes>, String> {
+        let mut last = Bytes::new();
+        loop {
+            self.record().await;
+            let chunk = tokio::select! {
+                biased;
+                () = self.gateway.closing.cancelled() => return Ok(None),
+                () = client.closed() => return Ok(None),
+                chunk = self.streaming.next() => chunk.map_err(|error| error.to_string())?,
+            };
+            let Some(chunk) = chunk else { return Ok(Some(last)) };
+            if !chunk.is_sealed() {
+                continue;
+            }
+            if let Some(remaining) = &mut self.remaining {
+                let left = remaining.checked_sub(chunk.data.len() as u64);
+                *remaining = left.ok_or("the body exceeds its announced length")?;
+            }
+            if self.remaining == Some(0) {
+                last = chunk.data;
+                continue;
+            }
+            let is_sent = tokio::select! {
+                is_sent = send(client, Part::Data(chunk.data)) => is_sent,
+                () = self.gateway.closing.cancelled() => false,
+            };
+            if !is_sent {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Ends a response that nobody reads any more, and returns whether its final seal arrived.
+    async fn await_seal(&mut self) -> bool {
+        // Some clients leave after their API's own end marker, just before the stream ends. Cutting
+        // a write there would make its outcome unknown.
+        if self.is_write && self.record_until(Instant::now() + WRITE_GRACE).await {
+            return true;
+        }
+        self.streaming.stop();
+        self.record_until(Instant::now() + SEAL_TIMEOUT).await
+    }
+
+    /// Records without forwarding, and returns whether the response was over by `deadline`.
+    async fn record_until(&mut self, deadline: Instant) -> bool {
+        loop {
+            self.record().await;
+            tokio::select! {
+                biased;
+                () = sleep_until(deadline) => return false,
+                chunk = self.streaming.next() => match chunk {
+                    Ok(Some(_)) => {}
+                    end => return end.is_ok(),
+                },
+            }
+        }
+    }
+
+    /// Stores the part of the exchange that has been verified since the last call.
+    async fn record(&mut self) {
+        let bytes = self.streaming.take_recorded();
+        if bytes.is_empty() {
+            return;
+        }
+        self.recent.take_if(|recent| recent.len() + bytes.len() > EXCHANGE_MAX);
+        if let Some(recent) = &mut self.recent {
+            recent.extend_from_slice(&bytes);
+        }
+        if let Some(proof) = self.proof.take() {
+            self.proof = proof.append(bytes).await;
+        }
+    }
+
+    fn log_end(&self, cause: &str) {
+        self.gateway.errors.log(|| ended_early(&self.exchange, cause));
+    }
+}
+
+/// Returns the length that the service announced for a streamed body.
+pub(super) fn announced_length(streaming: &Streaming) -> Option<u64> {
+    streaming.deciding()?.literal("http-content-length")?.parse().ok()
+}
+
+/// Passes a part to the HTTP client. Returns `false` if the client has left or stopped reading.
+async fn send(client: &mpsc::Sender<Part>, part: Part) -> bool {
+    matches!(timeout(READ_TIMEOUT, client.send(part)).await, Ok(Ok(())))
+}
+
+fn ended_early(Exchange { method, target, id, .. }: &Exchange, cause: &str) -> String {
+    format!("the response to {method} {target} ({id}) ended early: {cause}")
+}
+
+/// Time for a client to read a chunk. It is below the node's limit, after which no seal would come.
+const READ_TIMEOUT: Duration = Duration::from_secs(limits::ANSWER_TIMEOUT - 10);
+const WRITE_GRACE: Duration = Duration::from_secs(1);
+const SEAL_TIMEOUT: Duration = Duration::from_secs(limits::SERVICE_DEADLINE);

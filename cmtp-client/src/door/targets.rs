@@ -1,0 +1,70 @@
+//! The door for all targets of a node, whose paths are targets such as `/0xS:echo`.
+
+use std::sync::Arc;
+
+use axum::extract::Request;
+use axum::http::{Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+
+use crate::door::body::read_body;
+use crate::door::gateway::Gateway;
+use crate::door::problem::Problem;
+use crate::door::recent::Exchange;
+use crate::door::relay::{NodeResponse, Relay};
+use crate::door::request::{HttpRequest, allowed, dropped_headers};
+use crate::door::routes::Route;
+use crate::door::stream::ResponseStream;
+use crate::door::{headers, response, target};
+
+impl Gateway {
+    /// Forwards a request to the target that its path names.
+    pub(super) async fn call_target(self: &Arc<Self>, http: Request) -> Result<Response, Problem> {
+        let (head, body) = http.into_parts();
+        let target = target::read(head.uri.path());
+        let target = target.map_err(|error| Problem::bad_request(error.to_string()))?;
+        if head.method == Method::OPTIONS {
+            let allow = [(header::ALLOW, allowed(&target))];
+            return Ok((StatusCode::NO_CONTENT, allow).into_response());
+        }
+        self.scope.check(&target)?;
+        let body_max = self.connect().await?;
+        let passes_all = |route: Option<&Route>| dropped_headers(&head.headers, route).is_empty();
+        let route = self.routes.of_target(&self.channel, &target, passes_all).await;
+        let route = route.as_deref();
+        let mut http_request = HttpRequest::read(target.clone(), &head, route)?;
+        let (body, _charge) = read_body(body, body_max, &self.memory).await?;
+        http_request.set_body(body)?;
+        let request = self.channel.prepare(http_request.request.clone()).await;
+        let relay = Relay {
+            request: request.map_err(|error| Problem::from_error(&error, false))?,
+            method: head.method.clone(),
+            is_write: target.is_write(),
+            is_buffered: http_request.wants_exchange,
+        };
+        let received = self.relay(&relay).await?;
+        // Anyone may register a name, so the scope applies to its target too.
+        self.scope.check_resolved(received.resolved())?;
+        let mut response = match received {
+            NodeResponse::Complete { answer, stored } => {
+                let mut response = response::whole(&answer, &http_request, route, &self.memory);
+                self.warnings.add(&target, &answer, response.headers_mut());
+                let (method, status) = (relay.method.as_str(), response.status().as_u16());
+                self.recent
+                    .add(|| Exchange::new(&relay.request, method, status).with(Some(stored)));
+                response
+            }
+            NodeResponse::Streamed(streaming) => {
+                let (status, headers) = response::streamed(&streaming, route)?;
+                (status, headers, ResponseStream::new(self, *streaming, &relay).into_body())
+                    .into_response()
+            }
+        };
+        let dropped = dropped_headers(&head.headers, route);
+        headers::report_dropped(response.headers_mut(), &dropped);
+        self.warnings.log_dropped(
+            &dropped,
+            "list it under `headers` in the node's route, or use an API route and --for",
+        );
+        Ok(relay.identify(response))
+    }
+}
