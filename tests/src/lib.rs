@@ -4,6 +4,7 @@
 
 pub mod archive;
 pub mod clock;
+pub mod door;
 pub mod forged;
 pub mod help;
 pub mod http;

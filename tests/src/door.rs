@@ -1,0 +1,94 @@
+//! A door on a TCP port, as a reverse proxy for an API.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
+use std::process::{Child, Command, ExitStatus, Stdio};
+
+use tempfile::NamedTempFile;
+
+use crate::{Home, Node, signal};
+
+/// A `cmtp door --for` on a free loopback port, killed on drop.
+#[derive(Debug)]
+pub struct ApiDoor {
+    /// The address and port, such as `127.0.0.1:40123`.
+    pub address: String,
+    /// The directory of the proofs.
+    pub proofs: PathBuf,
+    process: Child,
+    log: NamedTempFile,
+}
+
+impl ApiDoor {
+    /// Starts a door for `api` that may write, with a token for all of the node's services.
+    ///
+    /// # Panics
+    /// If it does not start.
+    pub fn start(node: &Node, home: &Home, api: &str, options: &[&str]) -> Self {
+        let token = node.grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+        let mut command = home.command();
+        command.args(["door", &format!("cmtp://{}", node.address), "--token", &token]);
+        Self::spawn(command.args(["--for", api, "--write", &format!("0xS:{api}:**")]).args(options))
+    }
+
+    /// Adds `--listen` to a `cmtp door --for` command, starts it and waits until it listens.
+    ///
+    /// # Panics
+    /// If it does not start. The message has its log.
+    pub fn spawn(command: &mut Command) -> Self {
+        let log = NamedTempFile::new().expect("the temporary directory is writable");
+        let stderr: File = log.reopen().expect("the file exists");
+        command.args(["--listen", "127.0.0.1:0"]).stdout(Stdio::piped()).stderr(stderr);
+        let mut process = command.spawn().expect("cmtp is built");
+        let mut lines = BufReader::new(process.stdout.take().expect("stdout is piped")).lines();
+        let line = lines.next().and_then(Result::ok).unwrap_or_default();
+        std::thread::spawn(move || lines.for_each(drop));
+        let mut door = Self { address: String::new(), proofs: PathBuf::new(), process, log };
+        let log = door.log();
+        let after = |text: &str, start| Some(text.split_once(start)?.1.lines().next()?.to_owned());
+        door.address = after(&line, "listens on http://").unwrap_or_else(|| panic!("{log}"));
+        door.proofs = after(&log, "proofs are stored in ").expect("the door has --for").into();
+        door
+    }
+
+    /// Returns the URL of a path, which starts with `/`.
+    pub fn url(&self, path: &str) -> String {
+        format!("http://{}{path}", self.address)
+    }
+
+    /// Returns the file for the value of a `cmtp-message-id` header.
+    pub fn proof(&self, id: &str) -> PathBuf {
+        self.proofs.join(format!("{id}.cmtp"))
+    }
+
+    /// Returns what the door has written to standard error so far.
+    ///
+    /// # Panics
+    /// If the log cannot be read.
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.log.path()).expect("the log is text")
+    }
+
+    /// Returns the process id.
+    pub fn id(&self) -> u32 {
+        self.process.id()
+    }
+
+    /// Stops the door with SIGTERM, and waits until it has exited.
+    ///
+    /// # Panics
+    /// If it is not running.
+    pub fn stop(&mut self) -> ExitStatus {
+        signal(self.id(), "TERM");
+        self.process.wait().expect("the door is a child process")
+    }
+}
+
+impl Drop for ApiDoor {
+    fn drop(&mut self) {
+        // The process may have exited already.
+        let _ended = self.process.kill();
+        let _ended = self.process.wait();
+    }
+}
