@@ -8,6 +8,7 @@ mod checks;
 mod cursor;
 mod inline;
 mod list;
+mod preconditions;
 mod rows;
 mod values;
 mod version;

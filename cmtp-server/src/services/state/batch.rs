@@ -28,7 +28,7 @@ pub(crate) struct Batch {
 
 impl Batch {
     pub(crate) fn read(state: &State, call: &Call<'_>) -> Result<Self, Refusal> {
-        check(call, None, "each key of a batch may have an if_state_version")?;
+        check(call, &[], "each key of a batch may have an if_state_version")?;
         if text(call.origin, TTL)?.is_some() {
             return Err(bad("each value of a batch has a ttl of its own"));
         }

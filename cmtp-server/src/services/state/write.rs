@@ -9,6 +9,7 @@ use crate::refusal::Refusal;
 use crate::services::order::{Command, Decision, View, key};
 use crate::services::service::{Call, Reply};
 use crate::services::state::State;
+use crate::services::state::preconditions::Preconditions;
 use crate::services::state::rows::{KeyState, Rows, ttl};
 use crate::services::state::values::Values;
 use crate::services::state::version::{TTL, Value};
@@ -29,6 +30,7 @@ pub(crate) struct Put {
     rows: Rows,
     values: Arc<Values>,
     write: Write,
+    preconditions: Preconditions,
 }
 
 impl Write {
@@ -64,20 +66,28 @@ impl Write {
 
 impl Put {
     pub(crate) fn read(state: &State, call: &Call<'_>) -> Result<Self, Refusal> {
-        check(call, Some(FieldIndex::IF_STATE_VERSION), "its own is if-state-version")?;
+        let [if_match, if_none_match] = Preconditions::FIELDS;
+        check(call, &["if-state-version", if_match, if_none_match], "its own is if-state-version")?;
         let write = Write {
             key: key(call.target),
             value: Value::of(call.origin),
             ttl: ttl(call.origin)?,
             expected: call.origin.number(FieldIndex::IF_STATE_VERSION),
         };
-        Ok(Self { rows: state.rows.clone(), values: Arc::clone(&state.values), write })
+        let preconditions = Preconditions::read(call.origin)?;
+        Ok(Self {
+            rows: state.rows.clone(),
+            values: Arc::clone(&state.values),
+            write,
+            preconditions,
+        })
     }
 }
 
 impl Command for Put {
     fn decide(&self, view: &View<'_>, now: u64) -> Result<Decision, Refusal> {
         let (written, is_new) = self.write.decide(&self.rows, view, now)?;
+        self.preconditions.check(&self.write.key, (!is_new).then(|| written.version - 1))?;
         let status = if is_new { Status::CREATED } else { Status::OK };
         let mut fields = vec![Field::number(FieldIndex::STATE_VERSION, written.version)];
         fields.extend(self.write.ttl.and_then(|ttl| Field::new(TTL, ttl.to_string()).ok()));
@@ -94,14 +104,14 @@ impl Command for Put {
 }
 
 /// Rejects arguments, and conditions other than `known`, which would otherwise be ignored.
-pub(crate) fn check(call: &Call<'_>, known: Option<FieldIndex>, hint: &str) -> Result<(), Refusal> {
+pub(crate) fn check(call: &Call<'_>, known: &[&str], hint: &str) -> Result<(), Refusal> {
     if call.args().is_some() {
         // A caller that sends the value as an argument has no body, which would remove the key.
         return Err(Refusal::new(Status::BAD_REQUEST, ARGUMENTS));
     }
     let is_unknown = |name: &Name| {
         let is_condition = ["if-", "if_"].iter().any(|it| name.as_str().starts_with(it));
-        is_condition && known.is_none_or(|known| name.index() != Some(known))
+        is_condition && !known.contains(&name.as_str())
     };
     match call.origin.fields().find(|field| is_unknown(&field.name)) {
         Some(field) => {
