@@ -22,14 +22,21 @@ async function keyOf(id) {
   return keys.get(id);
 }
 
+/** Returns a header's values as they are signed. With `;bs`, each is in base64 (RFC 9421 section 2.1.3). */
+function joined(request, name, bs) {
+  const values = request.headersDistinct[name] ?? [];
+  return values.map((value) => (bs ? `:${Buffer.from(value, "latin1").toString("base64")}:` : value)).join(", ");
+}
+
 /** The DID of who calls; throws where it is not the node that says so. */
 async function caller(request, body) {
   const { headers, method, url } = request;
   const parameters = (headers["signature-input"] ?? "").replace("cmtp=", "");
   const [path, query = ""] = url.split(/\?(.*)/s);
   const values = { "@method": method, "@path": path, "@query": `?${query}`, "@signature-params": parameters };
-  const covered = [...parameters.split(")")[0].matchAll(/"([^"]+)"/g)].map(([, name]) => name);
-  const text = [...covered, "@signature-params"].map((name) => `"${name}": ${values[name] ?? headers[name]}`).join("\n");
+  const components = [...`${parameters.split(")")[0]} "@signature-params"`.matchAll(/"([^"]+)"(;bs)?/g)];
+  const covered = components.map(([, name]) => name);
+  const text = components.map(([id, name, bs]) => `${id}: ${values[name] ?? joined(request, name, bs)}`).join("\n");
   const signature = Buffer.from((headers.signature ?? "").replace("cmtp=", ""), "base64");
   const key = await keyOf(/keyid="([^"]+)"/.exec(parameters)?.[1]);
   const isSigned = verify(null, Buffer.from(text, "latin1"), key, signature);

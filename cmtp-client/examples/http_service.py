@@ -15,15 +15,24 @@ SERVICE = "0xS:greeter"  # the target of its route
 SIGNED = {"@method", "@path", "@query", "content-digest", "cmtp-caller", "cmtp-service"}  # at least
 
 
+def encoded(data):
+    return base64.b64encode(data).decode()
+
+
+def joined(headers, name, bs):
+    """Returns a header's values as they are signed. With `;bs`, each is in base64 (RFC 9421 section 2.1.3)."""
+    values = [value.strip(" \t") for value in headers.get_all(name, [])]
+    return ", ".join(f":{encoded(value.encode('latin-1'))}:" if bs else value for value in values)
+
+
 def caller(request, body, secret):
     """The DID of who calls; PermissionError where it is not the node that says so."""
     headers = request.headers
     parameters = headers.get("signature-input", "").removeprefix("cmtp=")
     path, _, query = request.path.partition("?")
     values = {"@method": request.command, "@path": path, "@query": f"?{query}", "@signature-params": parameters}
-    covered = re.findall(r'"([^"]+)"', parameters.partition(")")[0]) + ["@signature-params"]
-    text = "\n".join(f'"{name}": {values.get(name) or ", ".join(headers.get_all(name, []))}' for name in covered)
-    encoded = lambda digest: base64.b64encode(digest).decode()
+    covered = dict(re.findall(r'"([^"]+)"(;bs)?', parameters.partition(")")[0])) | {"@signature-params": ""}
+    text = "\n".join(f'"{name}"{bs}: {values.get(name) or joined(headers, name, bs)}' for name, bs in covered.items())
     signature = f"cmtp=:{encoded(hmac.digest(secret, text.encode('latin-1'), 'sha256'))}:"
     is_signed = hmac.compare_digest(signature.encode(), headers.get("signature", "").encode())
     if not is_signed or not SIGNED <= set(covered):

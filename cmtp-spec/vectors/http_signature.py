@@ -36,11 +36,18 @@ def value(headers: Headers, name: str) -> str:
     return ", ".join(values)
 
 
+def wrapped(headers: Headers, name: str) -> str:
+    """All headers of a name, each as a byte sequence: RFC 9421, section 2.1.3."""
+    values = [value.strip(" \t").encode() for own, value in headers if own == name]
+    require(values, "HTP-7", f"no {name}")
+    return ", ".join(f":{base64.b64encode(value).decode()}:" for value in values)
+
+
 def signed_text(request: dict, headers: Headers, parameters: str) -> str:
     """RFC 9421, section 2.5."""
     derived = {"@method": request["method"], "@path": request["path"], "@query": "?" + request["query"]}
-    covered = re.findall(r'"([^"]+)"', parameters.partition(")")[0])
-    lines = [f'"{name}": {derived[name] if name in derived else value(headers, name)}' for name in covered]
+    covered = re.findall(r'"([^"]+)"(;bs)?', parameters.partition(")")[0])
+    lines = [f'"{name}"{bs}: {derived[name] if name in derived else (wrapped if bs else value)(headers, name)}' for name, bs in covered]
     return "\n".join(lines + [f'"@signature-params": {parameters}'])
 
 
@@ -54,7 +61,9 @@ def run_sign(case: dict) -> dict:
     headers = case["headers"] + [["content-digest", digest(case["payload"])]]
     names = ["@method", "@path", "@query", *dict.fromkeys(name for name, _ in headers)]
     key, algorithm = (did_of(case["node"]), "hmac-sha256") if "secret" in case else (thumbprint(public_key(case["seed"])), "ed25519")
-    parameters = (f'({" ".join(f"{chr(34)}{name}{chr(34)}" for name in names)});created={case["created"] // 1_000_000};'
+    binary = {name for name, value in headers if not value.isascii()}
+    covered = [f'"{name}"' + ";bs" * (name in binary) for name in names]
+    parameters = (f'({" ".join(covered)});created={case["created"] // 1_000_000};'
                   f'expires={-(-case["expires"] // 1_000_000)};keyid="{key}";alg="{algorithm}";tag="cmtp"')
     text = signed_text(case, headers, parameters)
     return {"text": text, "added": [["content-digest", digest(case["payload"])], ["signature-input", f"cmtp={parameters}"],
@@ -108,6 +117,8 @@ def make(File, seed, at: int):
     case("a header that passed", "Text", more=[("content-type", "application/json")])
     case("one header twice", "Text", by_secret, more=[("x-trace", "a"), ("x-trace", "b")])
     case("spaces around a value", "Text", more=[("x-trace", " a  b ")])
+    case("a header outside ASCII", "Text", more=[("x-name", "Zoë")])
+    case("one header twice, once outside ASCII", "Text", by_secret, more=[("x-name", "Ada, L."), ("x-name", " voilà ")])
 
     f.group("http-check", service="0xS:orders:**")
     for by, known, how in ((by_key, {"key": public_key(seed("http"))}, "key"), (by_secret, {"secret": by_secret["secret"]}, "secret")):
@@ -139,6 +150,10 @@ def _checks(f, request: tuple, signer: tuple, seed) -> None:
         case(f"another {name}", "Forged", "HTP-7", changed(name, "0xS:**"))
     case("one more caller", "Forged", "HTP-7", [["cmtp-caller", did_of(public_key(seed("other")))], *made()])
     case("a caller that is not signed", "Forged", "HTP-7", made(headers=told[:1] + told[2:]) + [told[1]])
+    named = made(headers=[["x-name", "Ada, L."], ["x-name", " voilà "], *told])
+    case("a header outside ASCII", "Text", headers=named)
+    case("another header outside ASCII", "Forged", "HTP-7", changed("x-name", "Zoë", named))
+    case("two such headers joined", "Forged", "HTP-7", [["x-name", "Ada, L., voilà"], *named[2:]])
     case("no signature", "Forged", "HTP-7", told)
     case("for another service of the same node", "OtherService", "HTP-7", made(headers=changed("cmtp-service", "0xS:stock:**", told)))
     case("by another", "OtherService", "HTP-7", made(by | ({"secret": "f" * 32} if "secret" in by else {"seed": seed("other")})))

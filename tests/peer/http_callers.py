@@ -14,7 +14,7 @@ spec.loader.exec_module(example)
 def asked(test):
     headers = email.message.Message()
     for name, value in test["headers"]:
-        headers.add_header(name, value)
+        headers.add_header(name, value.encode().decode("latin-1"))  # as http.server decodes it
     path = test["path"] + ("?" + test["query"] if test["query"] else "")
     return types.SimpleNamespace(headers=headers, path=path, command=test["method"])
 
