@@ -182,6 +182,7 @@ class Journalled:
     id: bytes
     opcode: int
     last_type: str = ""
+    has_intent: bool = False
     lost: bool = False
     erased: int = 0
     assembler: Assembler = field(default_factory=lambda: Assembler("stored"))
@@ -343,7 +344,10 @@ class Audit:
         message = self.open.get(begin)
         require(message, "begin", f"no open message began with entry {begin}")
         require((message.id, message.opcode) == (entry["message_id"], entry["opcode"]), "begin", "another message than the one that it joins")
-        after = {"": ("intent", "segment", *END_TYPES), "intent": ("outcome",), "segment": ("segment", "exchange", "refusal")}[message.last_type]
+        message.has_intent |= kind == "intent"
+        # [HTP-22] A streamed write has segments between its intent and its outcome.
+        later = ("segment", "outcome") if message.has_intent else ("segment", "exchange", "refusal")
+        after = later if message.last_type else ("intent", "segment", *END_TYPES)
         require(kind in after, "begin", f"{kind} after {message.last_type}")
         message.last_type = kind
         return message
