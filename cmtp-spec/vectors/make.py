@@ -13,6 +13,8 @@ import itertools
 import json
 import sys
 
+import api
+import api_cases
 import caller
 import contracts
 import ed25519
@@ -106,6 +108,12 @@ def decoded(one: Frame, stream: str, case: dict) -> dict:
             return {"pairs": [[number(a), number(b)] for a, b in pairs]}
         case "goaway":
             return {"stream": number(decode_goaway(payload))}
+        case "stop":
+            return {"stream": number(decode_stop(payload))}
+        case "secrets":
+            headers = decode_secrets(payload)
+            same(payload, encode_secrets(headers))
+            return {"headers": [[name.decode(), value.hex()] for name, value in headers]}
         case "keys":
             keys = KeyList.decode(payload)
             same(payload, keys.encode())
@@ -463,11 +471,35 @@ def run_http_check(group, case):
     return http_signature.run_check(group["service"], case)
 
 
+def run_api_path(group, case):
+    try:
+        return api_cases.run_path(group["api"], case["path"])
+    except Malformed as error:
+        error.extra = {"status": 414 if error.kind == "limit" else 400}
+        raise
+
+
+def run_api_reads(group, case):
+    return {"isRead": api.is_listed_read(case["path"].encode(), group["reads"])}
+
+
+def run_api_field(group, case):
+    return {"field": api.field_name(case["header"])}
+
+
+def run_api_secret(group, case):
+    return {"isSecret": api.is_secret(case["header"], group["secrets"])}
+
+
+def run_idempotency_key(group, case):
+    return {"key": api.idempotency_key(case["caller"], case["value"])}
+
+
 def run_token(group, case):
     return tokens.read_token(case["token"], bytes.fromhex(group["root"]), [bytes.fromhex(key) for key in group["keys"]], case["now"])
 
 
-NAMED_KINDS = {"FRM-3": "unknown-critical", "FRM-13": "unknown-critical", "FRM-5": "unexpected", "QUI-19": "unexpected"}
+NAMED_KINDS = {"FRM-3": "unknown-critical", "FRM-13": "unknown-critical", "FRM-5": "unexpected", "FRM-22": "unexpected", "QUI-19": "unexpected"}
 
 
 def run_contract_message(group, case):
@@ -662,6 +694,13 @@ def numbered(name: str | int, value: bytes | str = b"") -> bytes:
     return varint(FIELD.get(name, name)) + varint(len(value)) + value
 
 
+def secrets(*headers: tuple[bytes, bytes]) -> bytes:
+    return frame("secrets", encode_secrets(list(headers)))
+
+
+COOKIE = (b"cookie", b"id=7")
+
+
 def flip(data: bytes, at: int, bit=1) -> bytes:
     return data[:at] + bytes([data[at] ^ bit]) + data[at + 1:] if at >= 0 else flip(data, len(data) + at, bit)
 
@@ -700,7 +739,8 @@ def make_frame() -> File:
              Truncated=("MISSING_BYTES", "a frame that is cut is an error, or a value", "CNV-4"),
              Form=("SECOND_ENCODING", "a form that is not defined, or not here; a varint in a longer form", "FRM-9 FRM-18 CNV-1"),
              Order=("SECOND_ENCODING", "pairs or items in another order, or twice", "FRM-19 FRM-12"),
-             Text=("SECOND_ENCODING", "a CHECKPOINT in another spelling", "FRM-20 LOG-7"))
+             Text=("SECOND_ENCODING", "a CHECKPOINT in another spelling", "FRM-20 LOG-7"),
+             Secrets=("BASIC", "the headers of SECRETS, and their limits", "FRM-21"))
     end_, signature = b"\0" + salt("end"), some("signature", 64)
     admitted = admit()
     sealed = seal_of([origin(), admitted])
@@ -790,6 +830,38 @@ def make_frame() -> File:
     f.case("CHECKPOINT, 64 hashes", "Text", "FRM-20", input=frame("checkpoint", Growth(3, [ZERO] * 64, growth.checkpoint).encode().encode()))
     f.case("CHECKPOINT, too long", "Limit", "LIM-2", input=varint(0x15) + varint(20481))
     f.case("LAYER on a control stream", "WrongStream", "FRM-5", input=admitted.encode(), layer=1)
+    f.case("SECRETS on a control stream", "WrongStream", "FRM-5", input=secrets(COOKIE))
+    f.case("STOP", "Payload", input=frame("stop", varint(400)))
+    f.case("STOP, the largest", "Payload", input=frame("stop", varint(2 ** 62 - 1)))
+    f.case("STOP, empty", "Missing", "FRM-1", input=frame("stop", b""))
+    f.case("STOP, a byte left over", "Trailing", "FRM-1", input=frame("stop", b"\4\0"))
+    f.case("STOP, the stream in two bytes", "Form", "CNV-1", input=frame("stop", b"\x40\4"))
+    f.case("STOP, too long", "Limit", "LIM-2", input=varint(FRAME["stop"]) + varint(9))
+    f.group("frame", stream="request")
+    f.case("STOP on a request stream", "WrongStream", "FRM-5", input=frame("stop", varint(0)))
+    count, name, value = (LIMIT[limit] for limit in ("fields-max", "field-name-max", "field-value-max"))
+    f.case("SECRETS", "Payload Secrets", input=secrets(COOKIE))
+    f.case("SECRETS, names unsorted and repeated", "Secrets", input=secrets((b"x-key", b"1"), COOKIE, (b"x-key", b"2")))
+    f.case("SECRETS, an empty value and a binary one", "Secrets", input=secrets((b"x-key", b""), (b"cookie", b"\0\r\n\xff")))
+    f.case("SECRETS, a name of the static table", "Secrets", input=secrets((b"etag", b"1"), (b"target", b"\xff")))
+    f.case("SECRETS, the most headers", "Secrets", input=secrets(*[(b"a", b"")] * count))
+    f.case("SECRETS, the longest name and value", "Secrets", input=secrets((b"a" * name, b"b" * value)))
+    f.case("SECRETS, no header", "Secrets", "FRM-21", input=secrets())
+    f.case("SECRETS, a header too many", "Secrets Limit", "FRM-21", input=secrets(*[(b"a", b"")] * (count + 1)))
+    f.case("SECRETS, a name that is too long", "Secrets Limit", "FRM-21", input=secrets((b"a" * (name + 1), b"")))
+    f.case("SECRETS, a value that is too long", "Secrets Limit", "FRM-21", input=secrets((b"a", b"b" * (value + 1))))
+    for bad in (b"", b"Cookie", b"a,b", b"a b", b"\xc3\xa9"):
+        f.case(f"SECRETS, the name {bad}", "Secrets", "FRM-21", input=secrets((bad, b"1")))
+    f.case("SECRETS, empty", "Missing", "FRM-1", input=frame("secrets", b""))
+    f.case("SECRETS, fewer headers than its count", "Missing", "FRM-1", input=frame("secrets", b"\2\1a\1b"))
+    f.case("SECRETS, a value that is cut", "Missing", "FRM-1", input=frame("secrets", b"\1\1a\2b"))
+    f.case("SECRETS, a byte left over", "Trailing", "FRM-1", input=frame("secrets", b"\1\1a\1b\0"))
+    f.case("SECRETS, the count in two bytes", "Form", "CNV-1", input=frame("secrets", b"\x40\1\1a\1b"))
+    f.case("SECRETS, too long", "Limit", "LIM-2", input=varint(FRAME["secrets"]) + varint(LIMIT["secrets-frame-max"] + 1))
+    f.case("SECRETS without its last byte", "Truncated", "incomplete", input=secrets(COOKIE)[:-1])
+    f.group("frame", stream="stored")
+    f.case("SECRETS in a file", "WrongStream", "FRM-5", input=secrets(COOKIE))
+    f.case("STOP in a file", "WrongStream", "FRM-5", input=frame("stop", varint(0)))
     return f
 
 
@@ -1769,6 +1841,13 @@ def make_stored() -> File:
     case("unlogged: a consent that was refused with 401, its origin withheld", "Handshake", withhold(message([origin("0xIW:session:consent", body=b"{}", signed=True), admit(401)], unlogged=True), 0))
     case("unlogged: a hello whose refusing layer is withheld", "Handshake", withhold(message([hello[0], admit(400)], unlogged=True), 1))
     case("unlogged: a consent whose refusing layer is withheld", "Handshake", withhold(message([origin("0xIW:session:consent", body=b"{}", signed=True), admit(429)], unlogged=True), 1))
+    second = len(MAGIC) + 1 + len(read[0].encode())
+    case("SECRETS after the origin", "Shape", base.encode()[:second] + secrets(COOKIE) + base.encode()[second:], "FRM-5?")
+    case("STOP", "Shape", base.encode()[:second] + frame("stop", varint(0)) + base.encode()[second:], "FRM-5?")
+    begun = [write[0], admit(), step("dispatch", time=2000), step("serve", 200, time=3000), step("segment", body=b"one", time=4000)]
+    case("a streamed write", "Whole", message([*begun, step("segment", time=5000, flags=COMPLETE), step("commit", time=6000)], [5], opcode=0x21, type=2))
+    lost = step("segment", 502, time=5000, flags=CUT, fields=[("remedy", "look-before-retry"), ("outcome-unknown", b"")])
+    case("a streamed write that was cut", "Whole", message([*begun, lost], [5], opcode=0x21, type=2, flags=ENTRY_FLAG["cut"] | ENTRY_FLAG["outcome-unknown"]))
     return f
 
 
@@ -1928,6 +2007,7 @@ def make_process() -> File:
              Refused=("FALSE_AUDIT", "something follows a refusal", "PRC-10"),
              Effect=("FALSE_AUDIT", "a write that was dispatched and not committed says exactly once what came of it, and nothing else says so", "PRC-6"),
              Resolves=("OVERSTRICT", "how often a name is resolved binds the node; the process check does not count", "PRC-1 PRC-9"),
+             StreamedWrite=("FALSE_AUDIT", "a streamed write ends with a commit, or is cut with an unknown outcome", "HTP-22 HTP-23 PRC-1 PRC-5 PRC-6"),
              Unknown=("FALSE_AUDIT", "an opcode or a step that is not known", "PRC-1 PRC-3"))
     f.group("process")
 
@@ -2014,6 +2094,10 @@ def make_process() -> File:
     case("0xR", "origin admit resolve resolve resolve resolve serve=200", "Resolves")
     case("0xS", "origin admit 4000 serve=200", "Unknown", "PRC-1")
     case("0xS", "origin admit 4000=500", "Unknown", "PRC-1")
+    for end, expect in (("segment segment+complete commit", "valid"), ("segment segment=502+cut?", "valid"), ("segment=502+cut?", "valid"),
+                        ("segment segment+complete", "PRC-1"), ("segment segment+cut?", "PRC-1"), ("segment commit", "PRC-5"), ("segment segment=502?", "PRC-5"),
+                        ("segment segment=502+cut", "PRC-6"), ("segment=502+cut? commit", "PRC-10"), ("commit segment+complete", "PRC-1")):
+        case("0xSW", f"origin! admit dispatch serve=200 {end}", "StreamedWrite", expect)
     return f
 
 
@@ -2030,7 +2114,8 @@ def make_message() -> File:
              BodyUnread=("AMBIGUITY", "the node refused before the body came: layer 0 is closed without it", "QUI-17 FRM-17 HSH-5"),
              Order=("CONFUSION", "frames out of place", "FRM-5 FRM-7 FRM-8 LAY-4"),
              BadChain=("FORGERY", "hashes, signatures or receipts do not agree", "HSH-5 LAY-9 RCP-4 RCP-5 RCP-10 RCP-14 LOG-11 LOG-16"),
-             Handshake=("MISSING_PROOF", "unlogged is for the handshake, and for no write of it that was done", "RCP-10 SES-3"))
+             Handshake=("MISSING_PROOF", "unlogged is for the handshake, and for no write of it that was done", "RCP-10 SES-3"),
+             Secrets=("SMUGGLING", "SECRETS appears once, between layer 0 and layer 1, and changes no hash", "FRM-22 QUI-19"))
     auth, token = frame("auth", b"\1" + some("proof", 64) + TOKEN), frame("auth", b"\0" + H(TOKEN))
     bare, full = origin(), origin(args='["Dexter"]', body=b"hello", signed=True)
     skip = Frame(0x21, b"later").encode()
@@ -2171,6 +2256,25 @@ def make_message() -> File:
     for comment, layers, expect in unlogged_exchanges():
         data = b"".join(layer.encode() for layer in layers[1:]) + seal_of(layers, unlogged=True).encode()
         answer(f"unlogged: {comment}", "Handshake", data, expect, layers[0])
+    hidden = secrets(COOKIE)
+    answer("SECRETS first: the same hashes", "Secrets", hidden + good)
+    answer("SECRETS after 16 unknown odd frames", "Secrets Unknown", skip * 16 + hidden + good)
+    answer("SECRETS twice", "Secrets", hidden * 2 + good, "FRM-22")
+    answer("SECRETS after layer 1", "Secrets", frames[0] + hidden + good[len(frames[0]):], "FRM-22")
+    answer("SECRETS within a body", "Secrets", good.replace(frame("body", b"hello Dexter"), frame("body", b"hello Dexter") + hidden), "FRM-22")
+    answer("SECRETS after SEAL", "Secrets After", good + hidden, "QUI-19")
+    answer("SECRETS alone", "Secrets Cut", hidden, "QUI-18")
+    answer("STOP", "Order", frame("stop", varint(0)) + good, "FRM-5")
+
+    f.group("request")
+    ask("SECRETS last: the same hash", "Secrets", bare.encode() + hidden)
+    ask("AUTH, an origin with a body, SECRETS, an unknown odd frame", "Secrets", token + full.encode() + hidden + skip)
+    ask("SECRETS twice", "Secrets", bare.encode() + hidden * 2, "FRM-22")
+    ask("SECRETS before the origin", "Secrets", hidden + bare.encode(), "FRM-22")
+    ask("SECRETS within the origin's body", "Secrets", head + hidden + frame("body", b"hello") + end_, "FRM-22")
+    ask("a layer after SECRETS", "Secrets OnlyOrigin", bare.encode() + hidden + admit().encode(), "QUI-19?")
+    ask("SECRETS that is cut", "Secrets Cut", bare.encode() + hidden[:-1], "QUI-18")
+    ask("STOP after the origin", "Order", bare.encode() + frame("stop", varint(0)), "FRM-5")
     return f
 
 
@@ -2772,6 +2876,7 @@ FILES = [make_varint, make_frame, make_field, make_leaf, make_body, make_layer, 
          make_stored, make_fqmn, make_subject, make_pattern, make_process, make_message, make_envelope, make_checkpoint, make_log_proof,
          make_consistency, make_policy, make_token, lambda: make_identity(File), lambda: policies.make(File), lambda: caller.make(File, key_list, seed, T0),
          lambda: http_signature.make(File, seed, T0), lambda: contracts.make(File),
+         lambda: api_cases.add_cases(File("api", **api_cases.NOTES)), lambda: api_cases.add_key_cases(File("idempotency-key", **api_cases.KEY_NOTES)),
          *(lambda make=make: make(File) for make in session.MAKERS)]
 
 

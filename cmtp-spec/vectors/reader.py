@@ -105,6 +105,26 @@ def decode_goaway(payload: bytes) -> int:
     with exactly(payload) as cursor:
         return cursor.varint()
 
+
+def decode_stop(payload: bytes) -> int:
+    with exactly(payload) as cursor:
+        return cursor.varint()
+
+
+def decode_secrets(payload: bytes) -> list[tuple[bytes, bytes]]:
+    headers = []
+    with exactly(payload) as cursor:
+        for _ in range(within(cursor.varint(), "fields-max", "FRM-21")):
+            name = cursor.take(within(cursor.varint(), "field-name-max", "FRM-21"))
+            require(_NAME.fullmatch(name), "FRM-21", "not a name")
+            headers.append((name, cursor.take(within(cursor.varint(), "field-value-max", "FRM-21"))))
+        require(headers, "FRM-21", "no header")
+    return headers
+
+
+def encode_secrets(headers: list[tuple[bytes, bytes]]) -> bytes:
+    return varint(len(headers)) + b"".join(varint(len(part)) + part for header in headers for part in header)
+
 # --- chapter 3: fields and layers ---------------------------------------------------------------------------------------
 
 EFFECT_FIELDS = ("outcome-unknown", "no-effect")
@@ -650,6 +670,7 @@ class Assembler:
         self.open: Layer | None = None
         self.pieces: list[bytes] = []
         self.unknown = self.segments = 0
+        self.secrets: list[tuple[bytes, bytes]] = []
 
     def feed(self, frame: Frame) -> None:
         message = self.message
@@ -661,7 +682,7 @@ class Assembler:
         require(not message.seal, "STO-1" if self.stream == "stored" else "QUI-19", "a frame after SEAL", "unexpected")
         if frame.name in ("body", "end"):
             require(self.open, "FRM-8", f"{frame.name} without an open layer")
-        else:
+        elif frame.name != "secrets":
             require(not self.open, "FRM-7", f"{frame.name} within a layer")
         getattr(self, f"_{frame.name}")(frame.payload)
 
@@ -702,6 +723,11 @@ class Assembler:
         unread = bool(layers[0].flags & BODY_UNREAD) if self.stream == "stored" else None
         self.message.seal = Seal.decode(payload, "seal", self.stream, len(layers), unread)
 
+    def _secrets(self, payload: bytes) -> None:
+        follows_origin = len(self.message.layers) == 1 and not self.open
+        require(follows_origin and not self.secrets, "FRM-22", "SECRETS follows the origin, once", "unexpected")
+        self.secrets = decode_secrets(payload)
+
     def _auth(self, payload: bytes) -> None:
         raise Malformed("QUI-9", "AUTH comes first, and once", "unexpected")
 
@@ -726,7 +752,7 @@ def read_request(data: bytes) -> tuple[Auth | None, Layer]:
             continue
         first = first and frame.name is None                             # FRM-2
         done = assembler.message.layers and not assembler.open
-        require(not done or frame.name is None, "QUI-19", "a frame after the origin's end", "unexpected")
+        require(not done or frame.name in (None, "secrets"), "QUI-19", "a frame after the origin's end", "unexpected")
         assembler.feed(frame)
     require(assembler.message.layers, "QUI-18", "no origin")
     require(not assembler.open, "QUI-18", "the stream ends within the origin")

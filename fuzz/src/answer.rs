@@ -74,8 +74,9 @@ fn read_answer(origin: &Layer, bytes: &[u8]) -> Option<Message> {
             Some(Part::Link(link)) => links.push(*link),
             Some(Part::Interim(seal)) => interims.push((assembler.number(), *seal)),
             Some(Part::Seal(seal)) => sealed = Some(*seal),
+            // [FRM-22] SECRETS is not part of the message.
+            Some(Part::Secrets(_)) | None => {}
             Some(other) => panic!("{other:?} in an answer"),
-            None => {}
         }
     }
     assembler.finish().ok()?;

@@ -91,7 +91,7 @@ impl Reading {
 fn assemble(source: Source, reading: &Reading) {
     let mut assembler = Assembler::new(source, BODY_MAX);
     let mut chain = Chain::default();
-    let (mut links, mut sealed) = (0, false);
+    let (mut links, mut sealed, mut has_secrets) = (0, false, false);
     for frame in reading.frames.iter().cloned() {
         let was_open = assembler.open_layer().is_some();
         let part = match assembler.take(frame) {
@@ -119,6 +119,12 @@ fn assemble(source: Source, reading: &Reading) {
             Some(Part::Seal(seal)) => {
                 assert!(source != Source::Request && (seal.receipt.is_some() != seal.unlogged));
                 sealed = true;
+            }
+            Some(Part::Secrets(secrets)) => {
+                // [FRM-21] [FRM-22] A response does not repeat the origin.
+                assert!(source != Source::Stored && !secrets.is_empty() && !has_secrets);
+                assert_eq!((links, was_open), (i32::from(source == Source::Request), false));
+                has_secrets = true;
             }
             Some(other) => panic!("an unknown part: {other:?}"),
             None => assert!(was_open || assembler.open_layer().is_some()),

@@ -79,6 +79,7 @@ fn parts(source: Source, data: &[u8]) {
             Part::Link(link) => link.encode(&mut encoded),
             Part::Interim(seal) => Frame::Interim(seal.clone()).encode(&mut encoded),
             Part::Seal(seal) => Frame::Seal(seal.clone()).encode(&mut encoded),
+            Part::Secrets(secrets) => Frame::Secrets(secrets.clone()).encode(&mut encoded),
             other => panic!("an unknown part: {other:?}"),
         }
     }

@@ -9,6 +9,7 @@
     reason = "a test fails by panicking, and a panic within a case is that case's failure"
 )]
 
+mod api;
 mod envelopes;
 mod frames;
 mod identity;
@@ -87,6 +88,7 @@ files! {
     session_message: "session-message";
     session: "session";
     scope: "scope";
+    api: "api";
 }
 
 #[test]
@@ -368,6 +370,10 @@ fn check_of(group: &str) -> fn(&Case) -> Outcome {
         "session-jti" => session::jti,
         "includes" => session::includes,
         "offer" => session::offer,
+        "api-path" => api::path,
+        "api-reads" => api::reads,
+        "api-field" => api::field,
+        "api-secret" => api::secret,
         other => panic!("no check for the group type {other}"),
     }
 }
@@ -482,7 +488,8 @@ fn to_salt(value: &Value) -> Salt {
 }
 
 /// Vector files that other crates run, because they implement the features under test.
-const OTHER_CRATES: &[&str] = &["caller", "contract", "http-signature", "revoked", "token"];
+const OTHER_CRATES: &[&str] =
+    &["caller", "contract", "http-signature", "idempotency-key", "revoked", "token"];
 
 /// Keys that any case may have.
 const COMMON: [&str; 7] = ["tcId", "comment", "flags", "result", "rule", "kind", "assumes"];

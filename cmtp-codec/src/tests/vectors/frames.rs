@@ -242,13 +242,18 @@ fn check_placement(
     signed: bool,
 ) -> Result<(), Stop> {
     let mut assembler = match (stream, frame) {
-        // The transport reads control streams, and accepts only these four frames (FRM-5).
+        // The transport reads control streams, and accepts only these frames (FRM-5).
         (
             "control",
-            Frame::Settings(_) | Frame::Goaway(_) | Frame::Keys(_) | Frame::Checkpoint(_),
+            Frame::Settings(_)
+            | Frame::Goaway(_)
+            | Frame::Keys(_)
+            | Frame::Checkpoint(_)
+            | Frame::Stop(_),
         ) => return Ok(()),
         ("control", _) => return Err(Kind::Unexpected.into()),
         (_, Frame::Body(_) | Frame::End(_)) => assembler_in_body(stream, signed),
+        (_, Frame::Secrets(_)) => assembler_at(source(stream, 1), 1, LayerFlags(0)),
         (_, Frame::Auth(_)) => assembler_at(source(stream, 0), 0, LayerFlags(0)),
         _ => {
             let layers = layer.unwrap_or(2);

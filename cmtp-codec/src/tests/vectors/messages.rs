@@ -125,7 +125,9 @@ fn read_request(input: &[u8]) -> Result<(Layer, bool), Stop> {
     let parts = read_to_end(&mut assembler, input)?;
     let auth = matches!(parts.first(), Some(Part::Auth(_)));
     match &parts[usize::from(auth)..] {
-        [Part::Link(link)] => Ok((link.layer().unwrap().clone(), auth)),
+        [Part::Link(link)] | [Part::Link(link), Part::Secrets(_)] => {
+            Ok((link.layer().unwrap().clone(), auth))
+        }
         other => panic!("one origin expected, {other:?} found"),
     }
 }

@@ -153,3 +153,27 @@ pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempote
 const PATH_OVERRIDES: [&str; 2] = ["x-original-url", "x-rewrite-url"];
 const METHOD_OVERRIDES: [&str; 3] =
     ["x-http-method", "x-http-method-override", "x-method-override"];
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use data_encoding::HEXLOWER;
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn idempotency_key_vectors() {
+        // [HTP-21]
+        let file =
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../cmtp-spec/vectors/idempotency-key.json");
+        let file: Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
+        let tests = file["testGroups"][0]["tests"].as_array().unwrap();
+        assert_eq!(file["numberOfTests"], tests.len());
+        for test in tests {
+            let bytes = |key: &str| HEXLOWER.decode(test[key].as_str().unwrap().as_bytes());
+            let caller = PublicKey(bytes("caller").unwrap().try_into().unwrap());
+            assert_eq!(test["key"], idempotency_key(&caller, &bytes("value").unwrap()));
+        }
+    }
+}

@@ -1,0 +1,137 @@
+"""API routes (chapter 26): the target and readings of a path, header names, and the idempotency key."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import uuid
+from collections.abc import Callable, Iterator
+from itertools import product
+from urllib.parse import unquote_to_bytes
+
+from base import FIELD, LIMIT, OWN_FIELDS, require
+
+RESERVED_PREFIXES = ("cmtp-", "nats-", "proxy-", "signature", "x-forwarded-")
+RESERVED_NAMES = (
+    "connection content-digest content-length expect forwarded host http-method http-query idempotency-key keep-alive te "
+    "trailer transfer-encoding upgrade"
+).split()
+SECRET_WORDS = ("auth", "credential", "jwt", "key", "password", "secret", "session", "token")
+OWN_NAMES = [name for name, number in FIELD.items() if number >= OWN_FIELDS]
+
+
+def check_path(path: bytes) -> None:
+    """Rejects a path that breaks HTP-15. Only the length has the kind `limit`."""
+    require(len(path) <= LIMIT["http-path-max"], "HTP-15", "longer than http-path-max", "limit")
+    require(re.fullmatch(rb"/[!-~]*", path) and not re.search(rb"[?#]", path), "HTP-15", "not a path")
+    require(not path.startswith((b"//", b"/\\")), "HTP-15", "a browser may read it as a host")
+    for reading in _all_segments(path):
+        for segment in reading:
+            require(segment not in (b".", b".."), "HTP-15", "a dot segment")
+            require(not re.search(rb"[\x00-\x1f\x7f]", segment), "HTP-15", "a control byte")
+
+
+def target(root: str, path: bytes) -> str:
+    """Returns the target of a path. `root` is `0xS:N` or `0xSW:N`."""
+    return _target(root, _segments(path))
+
+
+def readings(root: str, path: bytes) -> set[str]:
+    return {_target(root, segments) for segments in _all_segments(path)}
+
+
+def folded_readings(root: str, path: bytes) -> set[str]:
+    folds: list[Callable[[str], str]] = [str.lower, lambda text: text.upper().lower()]
+    return {
+        _target(root, [fold(segment.decode()).encode() if _is_utf8(segment) else segment for segment in segments])
+        for segments in _all_segments(path)
+        for fold in folds
+    }
+
+
+def is_listed_read(path: bytes, reads: list[str]) -> bool:
+    """Returns whether a POST to this path may have the read form (HTP-18)."""
+    text = path.decode()
+    listed = any(text.startswith(entry[:-1]) if entry.endswith("*") else text == entry for entry in reads)
+    return listed and len({tuple(segments) for segments in _all_segments(path)}) == 1
+
+
+def field_name(header: str) -> str | None:
+    """Returns the field that carries a header, or None if the header does not pass (HTP-5, HTP-20)."""
+    if header in ("host", "idempotency-key"):
+        return f"http-{header}"
+    dashed = header.replace("_", "-")
+    if dashed in RESERVED_NAMES or dashed.startswith(RESERVED_PREFIXES):
+        return None
+    return f"http-{header}" if header in OWN_NAMES or header.startswith("http-") else header
+
+
+def is_secret(header: str, listed: list[str]) -> bool:
+    dashed = header.replace("_", "-")
+    if dashed == "idempotency-key":
+        return False
+    named = ["cookie", "set-cookie", *(name.replace("_", "-") for name in listed)]
+    return dashed in named or any(word in dashed for word in SECRET_WORDS)
+
+
+def idempotency_key(caller: bytes, value: bytes) -> str:
+    """Returns the header that the service gets in place of the caller's (HTP-21)."""
+    key = uuid.UUID(bytes=hashlib.sha256(caller + b"\0" + value).digest()[:16], version=4)
+    return f'"{key}"' if re.fullmatch(rb'".*"', value, re.DOTALL) else str(key)
+
+
+def _all_segments(path: bytes) -> Iterator[list[bytes]]:
+    return (_segments(path, *switches) for switches in product((False, True), repeat=5))
+
+
+def _segments(
+    path: bytes,
+    cut_before: bool = False,
+    decode_twice: bool = False,
+    split: bool = False,
+    cut_after: bool = False,
+    drop_empty: bool = False,
+) -> list[bytes]:
+    """Steps 1 to 3."""
+    segments = path[1:].split(b"/")
+    if cut_before:
+        segments = [segment.partition(b";")[0] for segment in segments]
+    for _ in range(1 + decode_twice):
+        segments = [unquote_to_bytes(segment) for segment in segments]
+    if split:
+        segments = [part for segment in segments for part in re.split(rb"[/\\]", segment)]
+    if cut_after:
+        segments = [segment.partition(b";")[0] for segment in segments]
+    if drop_empty:
+        segments = [segment for segment in segments if segment]
+    return segments[:-1] if segments[-1:] == [b""] else segments
+
+
+def _target(root: str, segments: list[bytes]) -> str:
+    """Steps 4 to 6."""
+    elements = [*root.split(":"), *map(_element, segments)]
+    if _fits(elements):
+        return ":".join(elements)
+    counts = range(min(len(elements), LIMIT["target-segments-max"]), 0, -1)
+    return next(":".join(kept) for count in counts if _fits(kept := [*elements[:count], "~-"]))
+
+
+def _element(segment: bytes) -> str:
+    if not _is_utf8(segment):
+        segment = b"~" + re.sub(rb"[\x80-\xff]", _escape, segment)
+    elif not segment or (segment.startswith((b"~", b"0x")) and not re.fullmatch(rb"0x[0-9a-f]{3,}", segment)):
+        segment = b"~" + segment
+    return re.sub(rb'[\x00-\x20\x7f"%*:\[\]]', _escape, segment).decode()
+
+
+def _escape(byte: re.Match[bytes]) -> bytes:
+    return b"%%%02X" % byte[0][0]
+
+
+def _fits(elements: list[str]) -> bool:
+    size = len(":".join(elements).encode())
+    return bool(len(elements) <= LIMIT["target-segments-max"] and size <= LIMIT["target-max"])
+
+
+def _is_utf8(segment: bytes) -> bool:
+    return segment.decode(errors="ignore").encode() == segment
