@@ -7,6 +7,7 @@
 mod headers;
 mod name;
 mod path;
+mod reading;
 mod secrets;
 
 use cmtp_spec::{FieldIndex, Step, binding};

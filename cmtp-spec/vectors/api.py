@@ -5,8 +5,7 @@ from __future__ import annotations
 import hashlib
 import re
 import uuid
-from collections.abc import Callable, Iterator
-from itertools import product
+from collections.abc import Callable
 from urllib.parse import unquote_to_bytes
 
 from base import FIELD, LIMIT, OWN_FIELDS, require
@@ -18,6 +17,9 @@ RESERVED_NAMES = (
 ).split()
 SECRET_WORDS = ("auth", "credential", "jwt", "key", "password", "secret", "session", "token")
 OWN_NAMES = [name for name, number in FIELD.items() if number >= OWN_FIELDS]
+VARIANTS_MAX = 64
+
+Segments = tuple[bytes, ...]
 
 
 def check_path(path: bytes) -> None:
@@ -25,26 +27,28 @@ def check_path(path: bytes) -> None:
     require(len(path) <= LIMIT["http-path-max"], "HTP-15", "longer than http-path-max", "limit")
     require(re.fullmatch(rb"/[!-~]*", path) and not re.search(rb"[?#]", path), "HTP-15", "not a path")
     require(not path.startswith((b"//", b"/\\")), "HTP-15", "a browser may read it as a host")
-    for reading in _all_segments(path):
-        for segment in reading:
+    variants = _variants(path)
+    require(len(variants) <= VARIANTS_MAX, "HTP-15", "too many variants")
+    for variant in variants:
+        for segment in variant:
             require(segment not in (b".", b".."), "HTP-15", "a dot segment")
             require(not re.search(rb"[\x00-\x1f\x7f]", segment), "HTP-15", "a control byte")
 
 
 def target(root: str, path: bytes) -> str:
     """Returns the target of a path. `root` is `0xS:N` or `0xSW:N`."""
-    return _target(root, _segments(path))
+    return _target(root, _decode(tuple(path[1:].split(b"/"))))
 
 
 def readings(root: str, path: bytes) -> set[str]:
-    return {_target(root, segments) for segments in _all_segments(path)}
+    return {_target(root, segments) for segments in _variants(path)}
 
 
 def folded_readings(root: str, path: bytes) -> set[str]:
     folds: list[Callable[[str], str]] = [str.lower, lambda text: text.upper().lower()]
     return {
-        _target(root, [fold(segment.decode()).encode() if _is_utf8(segment) else segment for segment in segments])
-        for segments in _all_segments(path)
+        _target(root, tuple(fold(part.decode()).encode() if _is_utf8(part) else part for part in segments))
+        for segments in _variants(path)
         for fold in folds
     }
 
@@ -53,7 +57,7 @@ def is_listed_read(path: bytes, reads: list[str]) -> bool:
     """Returns whether a POST to this path may have the read form (HTP-18)."""
     text = path.decode()
     listed = any(text.startswith(entry[:-1]) if entry.endswith("*") else text == entry for entry in reads)
-    return listed and len({tuple(segments) for segments in _all_segments(path)}) == 1
+    return listed and len(_variants(path)) == 1
 
 
 def field_name(header: str) -> str | None:
@@ -80,35 +84,39 @@ def idempotency_key(caller: bytes, value: bytes) -> str:
     return f'"{key}"' if re.fullmatch(rb'".*"', value, re.DOTALL) else str(key)
 
 
-def _all_segments(path: bytes) -> Iterator[list[bytes]]:
-    return (_segments(path, *switches) for switches in product((False, True), repeat=5))
+def _variants(path: bytes) -> set[Segments]:
+    variants = _round({tuple(path[1:].split(b"/"))})
+    variants = _round(set(map(_decode, variants)))
+    return _round(variants | set(map(_decode, variants)))
 
 
-def _segments(
-    path: bytes,
-    cut_before: bool = False,
-    decode_twice: bool = False,
-    split: bool = False,
-    cut_after: bool = False,
-    drop_empty: bool = False,
-) -> list[bytes]:
-    """Steps 1 to 3."""
-    segments = path[1:].split(b"/")
-    if cut_before:
-        segments = [segment.partition(b";")[0] for segment in segments]
-    for _ in range(1 + decode_twice):
-        segments = [unquote_to_bytes(segment) for segment in segments]
-    if split:
-        segments = [part for segment in segments for part in re.split(rb"[/\\]", segment)]
-    if cut_after:
-        segments = [segment.partition(b";")[0] for segment in segments]
-    if drop_empty:
-        segments = [segment for segment in segments if segment]
-    return segments[:-1] if segments[-1:] == [b""] else segments
+def _round(variants: set[Segments]) -> set[Segments]:
+    switches: list[Callable[[Segments], Segments]] = [
+        _end,
+        lambda segments: tuple(part for segment in segments for part in segment.split(b"/")),
+        lambda segments: tuple(part for segment in segments for part in segment.split(b"\\")),
+        lambda segments: tuple(segment.partition(b";")[0] for segment in segments),
+        lambda segments: (*filter(None, segments[:-1]), segments[-1]),
+    ]
+    for switch in switches:
+        variants = variants | set(map(switch, variants))
+    return variants
 
 
-def _target(root: str, segments: list[bytes]) -> str:
-    """Steps 4 to 6."""
+def _end(segments: Segments) -> Segments:
+    for count, segment in enumerate(segments):
+        if end := re.search(rb"[?#]", segment):
+            return (*segments[:count], segment[: end.start()])
+    return segments
+
+
+def _decode(segments: Segments) -> Segments:
+    return tuple(map(unquote_to_bytes, segments))
+
+
+def _target(root: str, segments: Segments) -> str:
+    """Steps 3 to 6."""
+    segments = segments if segments[-1] else segments[:-1]
     elements = [*root.split(":"), *map(_element, segments)]
     if _fits(elements):
         return ":".join(elements)

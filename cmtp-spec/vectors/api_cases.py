@@ -15,6 +15,7 @@ NOTES = {
     "Truncated": ("OFF_BY_ONE", "a path at or above a limit of targets", "HTP-16 FQN-5"),
     "Syntax": ("CONFUSION", "not a path, or one that may be read as a host", "HTP-15"),
     "Climbs": ("BYPASS", "a dot segment or a control byte in some reading", "HTP-15"),
+    "Variants": ("DENIAL_OF_SERVICE", "a path with so many readings that its checks are expensive", "HTP-15"),
     "Reads": ("BYPASS", "a POST is taken for a read although the route does not list it", "HTP-18"),
     "Field": ("CONFUSION", "a header is lost, or is taken for one of CMTP's own fields", "HTP-5 HTP-20"),
     "Secret": ("LEAK", "a credential is stored, or another header is kept out of the evidence", "HTP-12"),
@@ -28,14 +29,15 @@ ACCEPTED = {
     "Escaped": """/users//ada /a// /a/// /~ada /~ /~- /%7Eada /0x /0x1 /0xS/x /0xSW /0xabc /0xABC /0X1 /%30x1
         /%FF /a%c3 /~%ff /%C3%A9%FF:x /%C0%AE%C0%AE /%ED%A0%80""",
     "Readings": r"""/@scope%2Fname /a%2fb /a\b /a%5Cb /%2561 /a%252Fb /%25252e /a;x/b /a%3Bx/b /a%253Bx /;x /a/;x /a/;x/b
-        /%2F /%2Fa /a%2F /a%2F%2Fb /a%2Fb;x%2Fy/c /%25%36%31""",
+        /%2F /%2Fa /a%2F /a%2F%2Fb /a%2Fb;x%2Fy/c /%25%36%31 /a%2Fb%252Fc /a%2Fb\c /a\b%2Fc /a%2F%2562%3B%252Fx/c
+        /a%3F/b /a%23b/c /a//b%252F%252Fc /get/https%3A%2F%2Fa%2Fb%252Fc%3Fq%3D1""",
     "Folded": """/ADMIN/Users /%41 /%2541 /%C3%89 /u%C5%BFers /adm%C4%B1n /%E2%84%AAey /%C4%B0 /stra%C3%9Fe
         /%CE%9F%CE%A3 /A%FF/B /A%2FB""",
 }
 REJECTED = {
     "Syntax": ["", "a", "*", "http://a/", "/a b", "/a?b", "/a#b", "/a\tb", "/a\x7f", "/é", "//", "//a", "/\\a"],
     "Climbs": r"""/. /.. /a/./b /a/../b /a/.. /%2e /%2E%2e/a /.%2e /%252e%252e /a%2F..%2Fb /a\..\b /a%5C.. /a%255C..
-        /..;x/a /..%3Bx /..%253Bx /a%2F..;x /a;%2F.. /%00 /a%0d%0ab /%1f /%7F /%2500 /a;%00""".split(),
+        /..;x/a /..%3Bx /..%253Bx /a%2F..;x /a;%2F.. /a/..%3Fb /%00 /a%0d%0ab /%1f /%7F /%2500 /a;%00""".split(),
 }
 HEADERS = """x-tenant x_tenant content-type path method subject target journal retry-after message_id http-path http-secrets
     http-base http-host http-x http_x host idempotency-key idempotency_key connection content-digest expect forwarded
@@ -96,6 +98,8 @@ def _paths(file: File) -> None:
     for flag, paths in REJECTED.items():
         for path in paths:
             file.case(path, flag, "HTP-15", path=path)
+    file.case("64 variants", "Variants", path=r"/a%2F\%5C%3B%5C%253Ba;")
+    file.case("65 variants", "Variants", "HTP-15", path=r"/a%2F;%255C\/%3F%252F")
 
 
 def _limits(file: File) -> None:

@@ -1,12 +1,12 @@
 //! The path of a request to an API route, and the targets that it may mean.
 
-use std::borrow::Cow;
 use std::fmt::Write;
 
 use cmtp_spec::{Opcode, Status, limits};
 
 use crate::fqmn::{Fqmn, encode_segment, parse};
 use crate::http::ApiName;
+use crate::http::reading::{READINGS_MAX, Reading};
 
 /// A valid `http-path`.
 ///
@@ -24,11 +24,9 @@ use crate::http::ApiName;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiPath<'a> {
     text: &'a str,
-    /// The distinct lists of segments, starting with the one that no switch modifies.
-    readings: Vec<Vec<Segment<'a>>>,
+    /// The distinct readings, starting with the one that no switch modifies.
+    readings: Vec<Reading>,
 }
-
-type Segment<'a> = Cow<'a, [u8]>;
 
 impl<'a> ApiPath<'a> {
     /// Parses a path, without its query.
@@ -46,18 +44,7 @@ impl<'a> ApiPath<'a> {
         if rest.starts_with(['/', '\\']) {
             return Err(PathError::LooksLikeHost);
         }
-        let is_plain = !rest.contains(['%', ';', '\\']) && !rest.contains("//");
-        let mut readings = Vec::new();
-        for switches in 0..if is_plain { 1 } else { Switches::COMBINATIONS } {
-            let mut segments = Switches(switches).read(rest);
-            // [HTP-15] … or that in any reading has a dot segment or a control character.
-            segments.iter().try_for_each(|segment| check_segment(segment))?;
-            // Further segments cannot be part of a target.
-            segments.truncate(limits::TARGET_SEGMENTS_MAX as usize);
-            if !readings.contains(&segments) {
-                readings.push(segments);
-            }
-        }
+        let readings = Reading::all(rest)?;
         Ok(Self { text, readings })
     }
 
@@ -68,12 +55,12 @@ impl<'a> ApiPath<'a> {
 
     /// Returns the target of a request for this path.
     pub fn target(&self, api: &ApiName, is_write: bool) -> Fqmn {
-        target(api, is_write, self.readings.first().map_or(&[], Vec::as_slice))
+        target(api, is_write, self.readings.iter().take(1).flat_map(Reading::segments))
     }
 
     /// Returns every target that a server might take the path for, starting with [`Self::target`].
     pub fn readings(&self, api: &ApiName, is_write: bool) -> Vec<Fqmn> {
-        distinct(self.readings.iter().map(|segments| target(api, is_write, segments)))
+        distinct(self.readings.iter().map(|reading| target(api, is_write, reading.segments())))
     }
 
     /// Returns the readings of a server that ignores case, unless they are among
@@ -85,13 +72,14 @@ impl<'a> ApiPath<'a> {
         // The second also maps letters such as `ſ` and `ı` to ASCII, as Java and .NET do.
         let folds: [fn(&str) -> String; 2] =
             [str::to_lowercase, |text| text.to_uppercase().to_lowercase()];
-        let folded = self.readings.iter().flat_map(|segments| {
+        let folded = self.readings.iter().flat_map(|reading| {
             folds.map(|fold| {
-                let segments = segments.iter().map(|segment| match std::str::from_utf8(segment) {
-                    Ok(text) => Cow::Owned(fold(text).into_bytes()),
-                    Err(_binary) => segment.clone(),
-                });
-                target(api, is_write, &segments.collect::<Vec<_>>())
+                let segments =
+                    reading.segments().map(|segment| match std::str::from_utf8(segment) {
+                        Ok(text) => fold(text).into_bytes(),
+                        Err(_binary) => segment.to_vec(),
+                    });
+                target(api, is_write, segments)
             })
         });
         let readings = self.readings(api, is_write);
@@ -130,6 +118,12 @@ pub enum PathError {
     /// A reading has a control character.
     #[error("the path has an encoded control character; remove it")]
     Control,
+    /// The path has too many readings.
+    #[error(
+        "the path mixes encoded separators, so that servers may read it in more than \
+         {READINGS_MAX} ways; send such a value in the query"
+    )]
+    TooManyReadings,
 }
 
 impl PathError {
@@ -142,84 +136,7 @@ impl PathError {
     }
 }
 
-/// One way to read a path, as a bit set.
-#[derive(Clone, Copy)]
-struct Switches(u8);
-
-impl Switches {
-    const CUT_BEFORE: u8 = 1;
-    const DECODE_TWICE: u8 = 1 << 1;
-    const SPLIT: u8 = 1 << 2;
-    const CUT_AFTER: u8 = 1 << 3;
-    const DROP_EMPTY: u8 = 1 << 4;
-    const COMBINATIONS: u8 = 1 << 5;
-
-    /// Returns the segments of a path without its leading slash.
-    fn read(self, path: &str) -> Vec<Segment<'_>> {
-        let is_on = |switch| self.0 & switch != 0;
-        let is_separator = |byte: &u8| b"/\\".contains(byte);
-        let mut segments = Vec::new();
-        for raw in path.split('/') {
-            let raw = Cow::Borrowed(raw.as_bytes());
-            let mut segment = decode(if is_on(Self::CUT_BEFORE) { cut(raw) } else { raw });
-            if is_on(Self::DECODE_TWICE) {
-                segment = decode(segment);
-            }
-            if is_on(Self::SPLIT) && segment.iter().any(is_separator) {
-                segments.extend(segment.split(is_separator).map(|part| part.to_vec().into()));
-            } else {
-                segments.push(segment);
-            }
-        }
-        if is_on(Self::CUT_AFTER) {
-            segments = segments.into_iter().map(cut).collect();
-        }
-        if is_on(Self::DROP_EMPTY) {
-            segments.retain(|segment| !segment.is_empty());
-        }
-        segments.pop_if(|last| last.is_empty());
-        segments
-    }
-}
-
-/// Cuts a segment at its first `;`.
-fn cut(segment: Segment<'_>) -> Segment<'_> {
-    match segment.iter().position(|byte| *byte == b';') {
-        Some(end) => segment[..end].to_vec().into(),
-        None => segment,
-    }
-}
-
-/// Percent-decodes a segment, and leaves an invalid escape as it is.
-fn decode(segment: Segment<'_>) -> Segment<'_> {
-    if !segment.contains(&b'%') {
-        return segment;
-    }
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    let (mut decoded, mut rest) = (Vec::with_capacity(segment.len()), &segment[..]);
-    while let [first, tail @ ..] = rest {
-        if let [b'%', high, low, after @ ..] = rest
-            && let (Some(high), Some(low)) = (digit(*high), digit(*low))
-        {
-            decoded.push((high << 4 | low) as u8);
-            rest = after;
-        } else {
-            decoded.push(*first);
-            rest = tail;
-        }
-    }
-    decoded.into()
-}
-
-fn check_segment(segment: &[u8]) -> Result<(), PathError> {
-    match segment {
-        b"." | b".." => Err(PathError::DotSegment),
-        _ if segment.iter().any(u8::is_ascii_control) => Err(PathError::Control),
-        _ => Ok(()),
-    }
-}
-
-fn target(api: &ApiName, is_write: bool, segments: &[Segment<'_>]) -> Fqmn {
+fn target(api: &ApiName, is_write: bool, segments: impl Iterator<Item: AsRef<[u8]>>) -> Fqmn {
     let opcode = if is_write { Opcode::SW } else { Opcode::S };
     let fits = |elements: usize, bytes: usize| {
         elements as u64 <= limits::TARGET_SEGMENTS_MAX && bytes as u64 <= limits::TARGET_MAX
@@ -229,7 +146,7 @@ fn target(api: &ApiName, is_write: bool, segments: &[Segment<'_>]) -> Fqmn {
     let mut prefix = text.len();
     for (elements, segment) in (3..).zip(segments) {
         text.push(':');
-        push_element(&mut text, segment);
+        push_element(&mut text, segment.as_ref());
         if !fits(elements, text.len()) {
             text.truncate(prefix);
             text.push_str(TRUNCATED);
