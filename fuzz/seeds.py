@@ -129,7 +129,15 @@ def envelope() -> Iterator[Seed]:
         yield name, hashlib.sha256(data).digest()[:2] + data
 
 
-TARGETS = {target.__name__: target for target in (message, round_trip, chain, answer, fqmn, stored, audit, envelope)}
+def api() -> Iterator[Seed]:
+    for name, _, case in cases("api"):
+        yield name, (case["path"] if "path" in case else f"{case['header']}:1").encode()
+    yield "link", b'<http://a/?q="x">; title="\\"<no>", </b>; rel=next'
+    yield "many-secrets", b"cookie:a=1\nx-key:\xff\n" * 65
+    yield "large-secrets", (b"cookie:" + b"a" * 16_384 + b"\n") * 4
+
+
+TARGETS = {target.__name__: target for target in (message, round_trip, chain, answer, fqmn, stored, audit, envelope, api)}
 
 
 def main() -> int:

@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod answer;
+mod api;
 mod audit;
 mod chain;
 mod envelope;
@@ -16,9 +17,11 @@ mod fqmn;
 mod message;
 mod node;
 mod round_trip;
+mod routers;
 mod stored;
 
 pub use crate::answer::answer;
+pub use crate::api::api;
 pub use crate::audit::audit;
 pub use crate::chain::chain;
 pub use crate::envelope::envelope;

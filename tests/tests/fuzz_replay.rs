@@ -46,6 +46,29 @@ fn envelope() {
     replay("envelope", cmtp_fuzz::envelope, 120);
 }
 
+#[test]
+fn api() {
+    replay("api", cmtp_fuzz::api, 180);
+}
+
+#[test]
+fn api_with_generated_paths() {
+    // [HTP-15] [HTP-17] Servers disagree on these pieces, and most of all on their combinations.
+    let pieces =
+        r"a B / / . ; \ % %2F %5C %3B %3F %23 %2e %61 %252F %255C %253B %2561 %C3%89 %FF ~ 0x";
+    let pieces: Vec<_> = pieces.split(' ').collect();
+    // A linear congruential generator with a fixed seed, so that every run has the same paths.
+    let mut state = 1_u64;
+    let mut below = |bound: usize| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (state >> 33) as usize % bound
+    };
+    for _ in 0..2_000 {
+        let path: String = (0..=below(8)).map(|_| pieces[below(pieces.len())]).collect();
+        cmtp_fuzz::api(format!("/{path}").as_bytes());
+    }
+}
+
 /// Runs `body` on every input of `target`. Fails if there are fewer than `least` seeds.
 fn replay(target: &str, body: fn(&[u8]), least: usize) {
     let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz");
