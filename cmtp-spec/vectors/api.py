@@ -12,9 +12,9 @@ from base import FIELD, LIMIT, OWN_FIELDS, require
 
 RESERVED_PREFIXES = ("cmtp-", "nats-", "proxy-", "signature", "x-forwarded-")
 RESERVED_NAMES = (
-    "connection content-digest content-length expect forwarded host http-method http-query idempotency-key keep-alive te "
-    "trailer transfer-encoding upgrade"
-).split()
+    "connection", "content-digest", "content-length", "expect", "forwarded", "host", "http-method", "http-query",
+    "idempotency-key", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade",
+)
 SECRET_WORDS = ("auth", "credential", "jwt", "key", "password", "secret", "session", "token")
 OWN_NAMES = [name for name, number in FIELD.items() if number >= OWN_FIELDS]
 VARIANTS_MAX = 64

@@ -34,18 +34,16 @@ ACCEPTED = {
     "Folded": """/ADMIN/Users /%41 /%2541 /%C3%89 /u%C5%BFers /adm%C4%B1n /%E2%84%AAey /%C4%B0 /stra%C3%9Fe
         /%CE%9F%CE%A3 /A%FF/B /A%2FB""",
 }
-REJECTED = {
-    "Syntax": ["", "a", "*", "http://a/", "/a b", "/a?b", "/a#b", "/a\tb", "/a\x7f", "/é", "//", "//a", "/\\a"],
-    "Climbs": r"""/. /.. /a/./b /a/../b /a/.. /%2e /%2E%2e/a /.%2e /%252e%252e /a%2F..%2Fb /a\..\b /a%5C.. /a%255C..
-        /..;x/a /..%3Bx /..%253Bx /a%2F..;x /a;%2F.. /a/..%3Fb /%00 /a%0d%0ab /%1f /%7F /%2500 /a;%00""".split(),
-}
+MALFORMED = ["", "a", "*", "http://a/", "/a b", "/a?b", "/a#b", "/a\tb", "/a\x7f", "/é", "//", "//a", "/\\a"]
+CLIMBING = r"""/. /.. /a/./b /a/../b /a/.. /%2e /%2E%2e/a /.%2e /%252e%252e /a%2F..%2Fb /a\..\b /a%5C.. /a%255C..
+    /..;x/a /..%3Bx /..%253Bx /a%2F..;x /a;%2F.. /a/..%3Fb /%00 /a%0d%0ab /%1f /%7F /%2500 /a;%00"""
 HEADERS = """x-tenant x_tenant content-type path method subject target journal retry-after message_id http-path http-secrets
     http-base http-host http-x http_x host idempotency-key idempotency_key connection content-digest expect forwarded
     http-method http_query keep-alive te trailer transfer_encoding upgrade cmtp-caller cmtp_caller cmtp nats-msg-id
-    proxy-authorization signature signature-input x-forwarded-for x_forwarded_host x-forwarded""".split()
+    proxy-authorization signature signature-input x-forwarded-for x_forwarded_host x-forwarded"""
 SECRET_HEADERS = """cookie set-cookie set_cookie x-cookie-banner authorization www-authenticate x-author x-credentials
     x-jwt-assertion x-api-key x-password client_secret mcp-session-id x-csrftoken idempotency-key idempotency_key
-    x-idempotency-key x-tenant x-pin x_pin x-pin-2 x-otp""".split()
+    x-idempotency-key x-tenant x-pin x_pin x-pin-2 x-otp"""
 
 
 class File(Protocol):
@@ -73,10 +71,10 @@ def add_cases(file: File) -> File:
     _limits(file)
     _reads(file)
     file.group("api-field")
-    for header in HEADERS:
+    for header in HEADERS.split():
         file.case(header, "Field", header=header)
     file.group("api-secret", secrets=["x-pin", "x_otp", "idempotency-key"])
-    for header in SECRET_HEADERS:
+    for header in SECRET_HEADERS.split():
         file.case(header, "Secret", header=header)
     return file
 
@@ -95,7 +93,7 @@ def _paths(file: File) -> None:
     for flag, text in ACCEPTED.items():
         for path in text.split():
             file.case(path, flag, path=path)
-    for flag, paths in REJECTED.items():
+    for flag, paths in (("Syntax", MALFORMED), ("Climbs", CLIMBING.split())):
         for path in paths:
             file.case(path, flag, "HTP-15", path=path)
     file.case("64 variants", "Variants", path=r"/a%2F\%5C%3B%5C%253Ba;")
