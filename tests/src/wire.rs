@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use aws_lc_rs::signature::Ed25519KeyPair;
 use bytes::BytesMut;
@@ -94,7 +94,7 @@ impl Wire {
     /// If the node violates chapter 9.
     pub async fn connect_from(from: IpAddr, node: &Node) -> Self {
         let endpoint = Endpoint::client(SocketAddr::from((from, 0))).expect("a socket");
-        let config = client_config(&[binding::ALPN], TransportConfig::default());
+        let config = client_config(&[binding::ALPN], keeping_alive());
         let address = node.address.parse().expect("an address");
         let dialled = endpoint.connect_with(config, address, "cmtp.invalid").expect("a dial").await;
         Self::over(endpoint, dialled.expect("a connection")).await
@@ -398,7 +398,7 @@ pub async fn dial(
     alpn: &str,
 ) -> Result<(Endpoint, Connection), quinn::ConnectionError> {
     let address = node.address.parse().expect("an address");
-    dial_with(address, &[alpn], TransportConfig::default()).await
+    dial_with(address, &[alpn], keeping_alive()).await
 }
 
 /// Like [`dial`], with an address, any number of ALPNs and QUIC parameters.
@@ -610,4 +610,11 @@ impl rustls::client::danger::ServerCertVerifier for AnyCertificate {
     fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
         vec![rustls::SignatureScheme::ED25519]
     }
+}
+
+/// Returns QUIC parameters with which a connection survives however long a test leaves it unused.
+fn keeping_alive() -> TransportConfig {
+    let mut transport = TransportConfig::default();
+    transport.keep_alive_interval(Some(Duration::from_secs(limits::IDLE_TIMEOUT / 4)));
+    transport
 }
