@@ -20,7 +20,7 @@ use cmtp_spec::{BusAuth, FieldIndex, binding, http_headers};
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use http_body_util::Full;
 use hyper::header::{
-    ACCEPT_ENCODING, CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue, VIA,
+    ACCEPT_ENCODING, CONNECTION, CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue, VIA,
 };
 use hyper::{Method, Request};
 use tokio::time::Instant;
@@ -160,6 +160,9 @@ impl HttpService {
             // Unless the caller requested an encoding, it may be unable to decode one.
             headers.entry(ACCEPT_ENCODING).or_insert(HeaderValue::from_static("identity"));
         }
+        if may_be_read_as_request(&line.method, &body) {
+            headers.insert(CONNECTION, HeaderValue::from_static("close"));
+        }
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = line.method.clone();
         *request.uri_mut() = line.uri.clone();
@@ -216,10 +219,17 @@ impl HttpService {
         }
         headers.extend(self.credentials.iter().cloned());
         headers.entry(VIA).or_insert(VIA_NODE);
-        if body.is_empty() && [Method::POST, Method::PUT, Method::PATCH].contains(&line.method) {
+        if body.is_empty() && METHODS_WITH_BODY.contains(&line.method) {
             headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
     }
+}
+
+/// [HTP-24] Whether a service that leaves this body unread might execute it as the next request on
+/// the connection, which no policy has authorized.
+fn may_be_read_as_request(method: &Method, body: &[u8]) -> bool {
+    let has_request_line = || body.windows(5).any(|bytes| bytes == b"HTTP/");
+    !body.is_empty() && (!METHODS_WITH_BODY.contains(method) || has_request_line())
 }
 
 /// Returns the key by which a service recognizes a retried write. It includes the caller, so two
@@ -231,3 +241,4 @@ fn idempotency_key(call: &Call<'_>) -> String {
 
 /// The node's entry in the header `via`.
 const VIA_NODE: HeaderValue = HeaderValue::from_static("CMTP/0 cmtpd");
+const METHODS_WITH_BODY: [Method; 3] = [Method::POST, Method::PUT, Method::PATCH];

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use cmtp_spec::limits;
 use http_body_util::Full;
-use hyper::body::Incoming;
-use hyper::header::HOST;
+use hyper::body::{Body, Incoming};
+use hyper::header::{CONNECTION, HOST};
 use hyper::{Request, Response};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -59,6 +59,7 @@ pub(super) struct HttpExchange {
 pub(super) struct Lease {
     sender: Sender,
     upstream: Arc<Upstream>,
+    is_reusable: bool,
     _permit: Portion<'static>,
 }
 
@@ -95,6 +96,8 @@ impl Connections {
         let permit = timeout(half(), self.slots.acquire_slot(account)).await;
         let permit = permit.map_err(|_elapsed| HttpFailure::Full)?;
         let has_host = request.headers().contains_key(HOST);
+        let is_last = request.headers().contains_key(CONNECTION);
+        let has_body = !request.body().is_end_stream();
         let mut last = HttpFailure::Unreachable;
         for upstream in self.in_order() {
             if !has_host {
@@ -102,7 +105,14 @@ impl Connections {
             }
             match upstream.send(request, options, CONNECT_TIMEOUT.min(half())).await {
                 Ok((response, sender)) => {
-                    let lease = Lease { sender, upstream: Arc::clone(upstream), _permit: permit };
+                    // A server that rejects a request often leaves its body unread.
+                    let is_reusable = !is_last && (!has_body || response.status().is_success());
+                    let lease = Lease {
+                        sender,
+                        upstream: Arc::clone(upstream),
+                        is_reusable,
+                        _permit: permit,
+                    };
                     return Ok(HttpExchange { response, lease });
                 }
                 // [HTP-14] If a connection fails, a node MUST try the other upstreams.
@@ -232,6 +242,9 @@ impl Lease {
 
     /// Returns the connection to the pool. Its response must have been read to the end.
     pub(super) async fn release(mut self) {
+        if !self.is_reusable {
+            return;
+        }
         let since = Instant::now();
         // A server may respond without reading the whole request, and never accept another.
         if !matches!(timeout(READY_TIMEOUT, self.sender.ready()).await, Ok(Ok(()))) {
