@@ -59,14 +59,14 @@ impl ApiSettings {
 }
 
 impl Config {
-    /// Adds an API route with default settings after the existing routes, as `cmtpd serve --api`
+    /// Adds an API route with default settings before the existing routes, as `cmtpd serve --api`
     /// does. Adding a name again adds an upstream.
     ///
     /// If the node and the upstreams are on loopback addresses, the node permits every caller to
     /// use the API until one of the operator's policies names it.
     ///
     /// # Errors
-    /// [`ConfigError`] if the URL is invalid, or the configuration file has an API of that name.
+    /// [`ConfigError`] if the URL is invalid, or another route serves a part of the API.
     pub fn add_api(&mut self, name: &ApiName, url: &str) -> Result<(), ConfigError> {
         let is_same = |route: &RouteConfig| {
             api_of(route).is_some_and(|(_, api)| api.is_added && api.name == *name)
@@ -82,8 +82,18 @@ impl Config {
         if let Destination::Http(http) = &mut route.to {
             http.api.iter_mut().for_each(|api| api.is_added = true);
         }
+        // The permit goes by name, so no other service may be reachable under that name.
+        let is_inside = |other: &&RouteConfig| {
+            other.target == *name.root() || name.below().includes(&other.target)
+        };
+        if let Some(other) = self.routes.iter().filter(|it| !is_same(it)).find(is_inside) {
+            let expected = "this route serves a part of the API; make the API a route after it";
+            let error = HttpRouteError::ApiKey { key: "--api", expected };
+            return Err(ConfigError::Http { target: other.target.to_string(), error });
+        }
         self.routes.retain(|route| !is_same(route));
-        self.push_route(route)
+        self.routes.insert(0, route);
+        Ok(())
     }
 
     /// Appends a route, unless it repeats the name of an API and so could never be used.
@@ -181,6 +191,11 @@ mod tests {
         assert_eq!(config.routes.len(), 4);
         assert_eq!(config.local_apis(), ["a".parse().unwrap()]);
         config.add_api(&"shop".parse().unwrap(), "http://127.0.0.1:4").unwrap_err();
+        let inside = "[[route]]\ntarget = \"0xSW:a:billing:*\"\nto = \"local:echo\"";
+        let mut other = Config::from_toml(inside).unwrap();
+        other.add_api(&"a".parse().unwrap(), "http://127.0.0.1:4").unwrap_err();
+        other.add_api(&"b".parse().unwrap(), "http://127.0.0.1:4").unwrap();
+        assert!(api_of(&other.routes[0]).is_some());
         config.listen = "0.0.0.0:4433".parse().unwrap();
         assert_eq!(config.local_apis(), []);
     }
