@@ -12,7 +12,9 @@ mod secrets;
 
 use cmtp_spec::{FieldIndex, Step, binding};
 
-pub use self::headers::{Headers, HeadersTooLarge, header_name, is_reserved, is_secret, link_urls};
+pub use self::headers::{
+    Headers, HeadersTooLarge, header_name, is_reserved, is_secret, link_urls, with_hyphens,
+};
 pub use self::name::{ApiName, ApiNameError};
 pub use self::path::{ApiPath, PathError};
 pub use self::secrets::Secrets;

@@ -64,17 +64,17 @@ def field_name(header: str) -> str | None:
     """Returns the field that carries a header, or None if the header does not pass (HTP-5, HTP-20)."""
     if header in ("host", "idempotency-key"):
         return f"http-{header}"
-    dashed = header.replace("_", "-")
+    dashed = re.sub(r"[^0-9A-Za-z]", "-", header)
     if dashed in RESERVED_NAMES or dashed.startswith(RESERVED_PREFIXES):
         return None
     return f"http-{header}" if header in OWN_NAMES or header.startswith("http-") else header
 
 
 def is_secret(header: str, listed: list[str]) -> bool:
-    dashed = header.replace("_", "-")
+    dashed = re.sub(r"[^0-9A-Za-z]", "-", header)
     if dashed == "idempotency-key":
         return False
-    named = ["cookie", "set-cookie", *(name.replace("_", "-") for name in listed)]
+    named = ["cookie", "set-cookie", *(re.sub(r"[^0-9A-Za-z]", "-", name) for name in listed)]
     return dashed in named or any(word in dashed for word in SECRET_WORDS)
 
 

@@ -90,7 +90,7 @@ pub fn header_name(field: &Field) -> Option<&str> {
 
 /// Returns whether a header belongs to the node or to the connection, and so never passes.
 pub fn is_reserved(name: &str) -> bool {
-    // [HTP-5] A node MUST pass none of these in either direction, also with `_` for `-`.
+    // [HTP-5] A node MUST pass none of these in either direction, with any punctuation for `-`.
     let name = with_hyphens(name);
     RESERVED.contains(&&*name) || RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
@@ -130,9 +130,11 @@ fn is_own(name: &str) -> bool {
     FieldIndex::from_name(name).and_then(FieldIndex::field).is_some_and(|field| field.is_own())
 }
 
-/// Replaces `_` with `-`. WSGI, CGI and PHP do not distinguish the two.
-fn with_hyphens(name: &str) -> Cow<'_, str> {
-    if name.contains('_') { name.replace('_', "-").into() } else { name.into() }
+/// Replaces each punctuation mark in a header's name with `-`. Servers that pass headers as
+/// variables, as in CGI, WSGI and PHP, do not distinguish them.
+pub fn with_hyphens(name: &str) -> Cow<'_, str> {
+    let is_mark = |it: char| it.is_ascii_punctuation() && it != '-';
+    if name.contains(is_mark) { name.replace(is_mark, "-").into() } else { name.into() }
 }
 
 const PREFIX: &str = "http-";
@@ -185,7 +187,7 @@ mod tests {
             assert_eq!(headers.fields[0].name.as_str(), field);
             assert_eq!(header_name(&headers.fields[0]), Some(header));
         }
-        for name in ["http-path", "http-accept", "http-http-method", "cmtp_caller", "subject"] {
+        for name in ["http-path", "http-accept", "http-http-method", "cmtp.caller", "subject"] {
             assert_eq!(header_name(&Field::new(name, "1").unwrap()), None, "{name}");
         }
     }

@@ -1,10 +1,12 @@
 //! Mapping of a CMTP request to HTTP, as an API route does it.
 
-use cmtp_codec::http::{ApiPath, is_loopback_host, is_safe_method, is_supported_method};
+use cmtp_codec::http::{
+    ApiPath, is_loopback_host, is_safe_method, is_supported_method, with_hyphens,
+};
 use cmtp_codec::{Digest, Fqmn, Layer, PublicKey};
 use cmtp_spec::{Status, binding, remedies};
 use hyper::Method;
-use hyper::header::{HOST, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::uri::Authority;
 use url::form_urlencoded;
 
@@ -60,7 +62,15 @@ impl ApiMapper {
         let readings = Readings { required, folded: parsed.folded_readings(api, is_write) };
         let method = self.method(is_write, literal(origin, binding::HTTP_METHOD)?, &parsed)?;
         let line = RequestLine::new(method, path, target, origin)?;
-        check_overrides(&line, headers, !is_write || !self.methods.is_empty())?;
+        let is_method_fixed = !is_write || !self.methods.is_empty();
+        check_overrides(headers, is_method_fixed)?;
+        let body = origin.data().map_or(&[][..], |body| body);
+        if is_method_fixed
+            && line.method == Method::POST
+            && has_method_parameter(&line.query, headers, body)
+        {
+            return Err(bad("the parameter _method would change what was authorized; remove it"));
+        }
         self.filter_host(headers);
         if let Some(key) = headers.get(IDEMPOTENCY_KEY) {
             let key = idempotency_key(&origin.actor, key.as_bytes());
@@ -118,27 +128,39 @@ impl ApiMapper {
     }
 }
 
-/// [HTP-19] Rejects anything by which a service might replace the path or, if `is_method_fixed`,
+/// [HTP-19] Rejects a header by which a service might replace the path or, if `is_method_fixed`,
 /// the method.
-fn check_overrides(
-    line: &RequestLine,
-    headers: &HeaderMap,
-    is_method_fixed: bool,
-) -> Result<(), Refusal> {
-    for name in headers.keys().map(HeaderName::as_str).filter(|name| name.starts_with('x')) {
-        let name = name.replace('_', "-");
-        if PATH_OVERRIDES.contains(&&*name) || is_method_fixed && METHOD_OVERRIDES.contains(&&*name)
-        {
-            let detail = format!("the header {name} would change what was authorized; remove it");
-            return Err(bad(detail));
+fn check_overrides(headers: &HeaderMap, is_method_fixed: bool) -> Result<(), Refusal> {
+    let is_override = |name: &&HeaderName| {
+        let name = with_hyphens(name.as_str());
+        PATH_OVERRIDES.contains(&&*name) || is_method_fixed && METHOD_OVERRIDES.contains(&&*name)
+    };
+    match headers.keys().find(is_override) {
+        Some(name) => {
+            Err(bad(format!("the header {name} would change what was authorized; remove it")))
         }
+        None => Ok(()),
     }
-    let has_parameter =
-        || form_urlencoded::parse(line.query.as_bytes()).any(|it| it.0 == "_method");
-    if is_method_fixed && line.method == Method::POST && has_parameter() {
-        return Err(bad("the parameter _method would change what was authorized; remove it"));
-    }
-    Ok(())
+}
+
+/// [HTP-19] Whether the query or a form has the parameter by which Rails, Laravel and others replace
+/// the method of a `POST`.
+fn has_method_parameter(query: &str, headers: &HeaderMap, body: &[u8]) -> bool {
+    // PHP reads `.method` and `[method` as `_method`.
+    let is_in = |form| {
+        form_urlencoded::parse(form).any(|(name, _)| with_hyphens(name.trim_start()) == "-method")
+    };
+    let is_in_body = |kind: &[u8]| match kind.to_ascii_lowercase() {
+        kind if kind.starts_with(b"multipart/") => {
+            let is_name = |it: &[u8]| matches!(it, [b'"' | b'=', name @ .., b'"' | b';' | b'\r' | b' '] if name == b"_method");
+            body.windows(9).any(is_name)
+        }
+        kind => (kind.is_empty() || kind.starts_with(FORM)) && is_in(body),
+    };
+    // Some servers take a body without a type for a form.
+    let mut kinds = headers.get_all(CONTENT_TYPE).iter().map(HeaderValue::as_bytes).peekable();
+    let has_no_type = kinds.peek().is_none();
+    is_in(query.as_bytes()) || has_no_type && is_in(body) || kinds.any(is_in_body)
 }
 
 /// [HTP-21] Returns a UUID that depends on the caller and on the caller's key.
@@ -150,6 +172,7 @@ fn idempotency_key(caller: &PublicKey, key: &[u8]) -> String {
 }
 
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+const FORM: &[u8] = b"application/x-www-form-urlencoded";
 const PATH_OVERRIDES: [&str; 2] = ["x-original-url", "x-rewrite-url"];
 const METHOD_OVERRIDES: [&str; 3] =
     ["x-http-method", "x-http-method-override", "x-method-override"];
