@@ -60,12 +60,18 @@ impl HttpRequest {
             }
         }
         let (wants_exchange, accepted) = split_accept(headers);
+        // A retry must produce the same request, but may spell its preferences differently. They
+        // matter only to an HTTP service.
+        let has_preferences = id.is_none() || is_http(route);
+        let accepted = accepted.filter(|_| has_preferences);
         passed.fields.extend(accepted.map(|types| field("accept", &types)).transpose()?);
         let others =
             end_to_end(headers).filter(|(name, _)| !is_converted(name) && passes(name, route));
-        // A retry must produce the same request, but gets a new trace.
-        let mut others: Vec<_> =
-            others.filter(|(name, _)| id.is_none() || !PER_ATTEMPT.contains(name)).collect();
+        let is_per_attempt = |name: &str| {
+            id.is_some() && PER_ATTEMPT.contains(&name)
+                || name == "accept-language" && !has_preferences
+        };
+        let mut others: Vec<_> = others.filter(|(name, _)| !is_per_attempt(name)).collect();
         others.sort_by_key(|(name, _)| *name);
         for (name, value) in others {
             match is_route_secret(name, route) {
