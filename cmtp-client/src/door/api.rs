@@ -70,9 +70,7 @@ impl Gateway {
             ApiRequest::read(&head, &api.name, settings)?;
         readings.iter().try_for_each(|reading| self.scope.check_path(&api.name, reading))?;
         let (body, charge) = read_body(body, body_max, &self.memory).await?;
-        api.proofs
-            .check_space(body.len())
-            .map_err(|cause| Problem::new(StatusCode::INSUFFICIENT_STORAGE, cause))?;
+        api.proofs.check_space(body.len())?;
         let is_write = target.is_write();
         let request = Request::new(target).valid_for(route.validity());
         let mut request = headers.fields.into_iter().fold(request, Request::field);
@@ -138,6 +136,8 @@ impl Gateway {
                 ((status, headers, body).into_response(), has_proof)
             }
         };
+        // The proof is stored first, because it is evidence against such a node.
+        self.check_log_after(relay)?;
         if !has_proof {
             response.headers_mut().insert(PROOF, HeaderValue::from_static("lost"));
         }

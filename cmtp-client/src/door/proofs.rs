@@ -11,11 +11,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use bytes::Bytes;
 use uuid::Uuid;
 
 pub use self::file::ProofFile;
 pub(super) use self::partial::PartialProof;
+use crate::door::problem::Problem;
 use crate::door::proofs::directory::Directory;
 use crate::door::proofs::writer::Writer;
 
@@ -63,14 +65,15 @@ impl ProofStore {
         self.directory.path()
     }
 
-    /// Checks that a proof with a request body of `bytes` could be stored. The error gives the
-    /// cause and the fix.
-    pub(super) fn check_space(&self, bytes: usize) -> Result<(), String> {
+    /// Checks that a proof with a request body of `bytes` could be stored.
+    pub(super) fn check_space(&self, bytes: usize) -> Result<(), Problem> {
         self.directory.check_space(bytes as u64).map_err(|error| {
+            let status = match error.kind() {
+                io::ErrorKind::FileTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+                _ => StatusCode::INSUFFICIENT_STORAGE,
+            };
             let path = self.path().display();
-            format!(
-                "the request was not sent, because its proof could not be stored in {path}: {error}"
-            )
+            Problem::new(status, format!("the request was not sent, because its proof could not be stored in {path}: {error}"))
         })
     }
 

@@ -74,16 +74,21 @@ impl Gateway {
         Ok(connection.map_err(|error| Problem::from_error(&error, false))?.settings().body_max)
     }
 
-    /// Sends a request and waits for the head of its response.
+    /// Sends a request and waits for the head of its response. Call
+    /// [`Gateway::check_log_after`] before the response leaves.
     pub(super) async fn relay(self: &Arc<Self>, relay: &Relay) -> Result<NodeResponse, Problem> {
         let received = self.send_with_retries(relay).await;
-        // A write may have been executed, which a 502 would deny.
-        self.check_log().map_err(|problem| problem.with_unknown_outcome(relay.is_write))?;
-        let received = received?;
+        let received = received.or_else(|problem| self.check_log_after(relay).and(Err(problem)))?;
         if let NodeResponse::Complete { answer, .. } = &received {
             self.warnings.check_token(answer);
         }
         Ok(received)
+    }
+
+    /// Fails if the node's log was found to be inconsistent while `relay` was in flight.
+    pub(super) fn check_log_after(&self, relay: &Relay) -> Result<(), Problem> {
+        // A write may have been executed, which a 502 would deny.
+        self.check_log().map_err(|problem| problem.with_unknown_outcome(relay.is_write))
     }
 
     /// Sends the same bytes again if no response arrived, for as long as that is safe.

@@ -76,11 +76,14 @@ impl ResponseStream {
             Ok(None) => {
                 drop(client);
                 if self.proof.is_none() || !self.await_seal().await {
-                    return;
+                    return self.abandon().await;
                 }
                 (None, Bytes::new())
             }
-            Err(error) => return self.log_end(&error),
+            Err(cause) => {
+                self.gateway.errors.log(|| ended_early(&self.exchange, &cause));
+                return self.abandon().await;
+            }
         };
         self.record().await;
         let Self { gateway, streaming, exchange, proof, recent, .. } = self;
@@ -177,8 +180,12 @@ impl ResponseStream {
         }
     }
 
-    fn log_end(&self, cause: &str) {
-        self.gateway.errors.log(|| ended_early(&self.exchange, cause));
+    /// Stores what has been verified of a response that gets no final seal.
+    async fn abandon(mut self) {
+        self.record().await;
+        if let Some(proof) = self.proof {
+            proof.abandon().await;
+        }
     }
 }
 

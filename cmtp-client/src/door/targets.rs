@@ -42,6 +42,7 @@ impl Gateway {
             is_buffered: http_request.wants_exchange,
         };
         let received = self.relay(&relay).await?;
+        self.check_log_after(&relay)?;
         // Anyone may register a name, so the scope applies to its target too.
         self.scope.check_resolved(received.resolved())?;
         let mut response = match received {

@@ -18,8 +18,8 @@ pub struct ProofFile {
     pub time: SystemTime,
     /// The size in bytes.
     pub size: u64,
-    /// Whether the file has its final seal. If not, its response is still being streamed, or the
-    /// connection to the node was lost.
+    /// Whether the file has its final seal. If not, its response is still being streamed, the
+    /// connection to the node was lost, or the rest did not fit.
     pub is_complete: bool,
 }
 

@@ -35,14 +35,23 @@ impl PartialProof {
         spawn_blocking(create).await.ok()?
     }
 
-    /// Appends bytes. After a failure, which is logged, the file is removed.
+    /// Appends bytes that end with a seal. After a failure, which is logged, the file keeps the
+    /// earlier parts.
     pub(crate) async fn append(self, bytes: Bytes) -> Option<Self> {
         self.update(move |directory, entry, file| {
-            *entry = ProofFile::new(entry.id, entry.size + bytes.len() as u64, false);
-            directory.reserve(entry)?;
-            file.write_all(&bytes)
+            let grown = ProofFile::new(entry.id, entry.size + bytes.len() as u64, false);
+            directory.reserve(&grown)?;
+            file.write_all(&bytes)?;
+            *entry = grown;
+            Ok(())
         })
         .await
+    }
+
+    /// Makes the parts so far durable, because no final seal will follow.
+    pub(crate) async fn abandon(self) {
+        self.update(|directory, _entry, file| file.sync_data().and_then(|()| directory.sync()))
+            .await;
     }
 
     /// Makes the file durable under its final name, and returns whether that succeeded.
@@ -57,17 +66,27 @@ impl PartialProof {
         finished.await.is_some()
     }
 
-    /// Runs `work` on a thread that may block, and discards the file if it fails.
+    /// Runs `work` on a thread that may block. If it fails, the file is closed.
     async fn update(
         mut self,
         work: impl FnOnce(&Directory, &mut ProofFile, &mut File) -> io::Result<()> + Send + 'static,
     ) -> Option<Self> {
         let update = move || {
             let mut entry = self.entry.take()?;
-            let result = work(&self.directory, &mut entry, &mut self.file);
-            result.inspect_err(|error| self.directory.discard(&entry, error)).ok()?;
-            self.entry = Some(entry);
-            Some(self)
+            let Err(error) = work(&self.directory, &mut entry, &mut self.file) else {
+                self.entry = Some(entry);
+                return Some(self);
+            };
+            // The earlier parts still prove the request and the start of its response.
+            if entry.size > 0
+                && self.file.set_len(entry.size).and_then(|()| self.file.sync_data()).is_ok()
+            {
+                self.entry = Some(entry);
+                self.directory.warn(|| format!("the proof of {} is incomplete: {error}", entry.id));
+            } else {
+                self.directory.discard(&entry, &error);
+            }
+            None
         };
         spawn_blocking(update).await.ok()?
     }
