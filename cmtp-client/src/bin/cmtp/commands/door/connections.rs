@@ -2,19 +2,37 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, Version};
 use axum::serve::Listener;
 use cmtp_client::door::Gateway;
 use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use serde_json::json;
 use tokio::io::{self, AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
+
+/// An accepted connection.
+pub(super) trait Connection: AsyncRead + AsyncWrite + Unpin + Sized {
+    /// Closes the connection with an error, if the transport has one.
+    fn reset(self) {}
+}
+
+impl Connection for UnixStream {}
+
+impl Connection for TcpStream {
+    fn reset(self) {
+        // If this fails, the connection is already broken.
+        let _broken = self.set_zero_linger();
+    }
+}
 
 /// Serves requests until the future is dropped. A connection for which `check_peer` returns an
 /// error gets 403.
@@ -23,7 +41,10 @@ pub(super) async fn serve<L: Listener>(
     router: Router,
     gateway: Arc<Gateway>,
     check_peer: impl Fn(&L::Addr) -> Result<(), String>,
-) -> Infallible {
+) -> Infallible
+where
+    L::Io: Connection,
+{
     let (permits, rejections) =
         (Arc::new(Semaphore::new(CONNECTIONS)), Arc::new(Semaphore::new(REJECTIONS)));
     loop {
@@ -59,23 +80,24 @@ pub(super) async fn serve<L: Listener>(
     }
 }
 
-async fn serve_connection(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    router: Router,
-    gateway: &Gateway,
-) {
+async fn serve_connection(mut stream: impl Connection, router: Router, gateway: &Gateway) {
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
-    http.max_buf_size(HEAD_MAX).max_header_size(HEAD_MAX);
-    let served = http.serve_connection(TokioIo::new(&mut stream), TowerToHyperService::new(router));
-    // Other errors mean that the peer is gone or idle.
-    if let Err(error) = served.await
-        && error.is_parse()
-    {
-        gateway.log_rejection(&format!(
-            "invalid HTTP request: {error}; percent-encode \", <, > and spaces in the URL, and send \
-             at most 100 headers and {HEAD_MAX} bytes before the body"
-        ));
+    http.max_buf_size(HEAD_MAX).max_header_size(HEAD_MAX).max_headers(HEADERS_MAX);
+    let (router, is_http_10) = (TowerToHyperService::new(router), AtomicBool::new(false));
+    let service = service_fn(|request| {
+        is_http_10.store(request.version() == Version::HTTP_10, Ordering::Relaxed);
+        router.call(request)
+    });
+    match http.serve_connection(TokioIo::new(&mut stream), service).await {
+        Err(error) if error.is_parse() => gateway.log_rejection(&format!(
+            "invalid HTTP request: {error}; percent-encode \", <, >, ` and spaces in the URL, and \
+             send at most {HEADERS_MAX} headers and {HEAD_MAX} bytes before the body"
+        )),
+        // HTTP/1.0 has no chunks, so an orderly close would make a cut stream look complete.
+        Err(_cut) if is_http_10.load(Ordering::Relaxed) => return stream.reset(),
+        // Other errors mean that the peer is gone or idle.
+        _ => {}
     }
     linger(stream).await;
 }
@@ -112,6 +134,8 @@ const CONNECTIONS: usize = 1024;
 const REJECTIONS: usize = 256;
 /// Maximum size of a request head, in bytes.
 const HEAD_MAX: usize = 64 << 10;
+/// As many as a layer has fields, so that the gateway's own error explains its lower limit.
+const HEADERS_MAX: usize = cmtp_spec::limits::FIELDS_MAX as usize;
 /// Time to wait for the next request's head, as in nginx.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 const LINGER_TIMEOUT: Duration = Duration::from_secs(10);
