@@ -1,6 +1,6 @@
 //! The `.cmtp` file format for stored messages (`cmtp-spec/spec/12-stored.md`).
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use cmtp_spec::{FrameType, binding, limits};
 
@@ -18,7 +18,7 @@ impl Unverified<Message> {
     /// # Errors
     /// Returns [`StoredError`] with the byte offset and layer at which decoding failed.
     pub fn from_stored(file: impl Into<Bytes>) -> Result<Self, StoredError> {
-        let file = file.into();
+        let mut file = file.into();
         let in_header = |error| StoredError { error, place: None };
         // [STO-4] A file above `stored-max` bytes MUST be rejected.
         if file.len() as u64 > limits::STORED_MAX {
@@ -37,7 +37,9 @@ impl Unverified<Message> {
             varint::Read::Incomplete => return Err(in_header(Kind::EndsEarly.at(after_magic))),
             varint::Read::NotMinimal => return Err(in_header(Kind::NotMinimal.at(after_magic))),
         };
-        read_frames(file.slice(header..), header as u64).map(Self::new)
+        // A slice would share the buffer, and the reader would then copy it.
+        file.advance(header);
+        read_frames(file, header as u64).map(Self::new)
     }
 }
 
