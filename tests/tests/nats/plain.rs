@@ -151,6 +151,9 @@ async fn the_demonstration_runs_over_nats() {
     for arguments in [&[][..], &["--nats", &server.url]] {
         let output = demo(arguments);
         assert!(output.status.success(), "{}{}", text(&output.stdout), text(&output.stderr));
-        assert!(text(&output.stdout).contains("Hello, Dexter!"));
+        let printed = text(&output.stdout);
+        for expected in [r#""status": "shipped""#, "The door stored a proof", "Hello, Dexter!"] {
+            assert!(printed.contains(expected), "{expected}: {printed}");
+        }
     }
 }

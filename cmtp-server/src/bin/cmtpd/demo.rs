@@ -1,5 +1,8 @@
 //! `cmtpd demo`: a guided tour, from starting a node to detecting a forgery.
 
+mod api;
+
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -7,7 +10,8 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use cmtp_client::bus::{self, BusUrl};
 use cmtp_client::{
-    Answer, Client, ClientConfig, Connection, Identity, NodeUrl, Request, Style, Trust, tree,
+    Answer, Channel, Client, ClientConfig, Connection, Identity, NodeUrl, Request, Style, Trust,
+    tree,
 };
 use cmtp_codec::{
     Chain, Entry, Field, Fqmn, Invalid, Link, Message, Pattern, PublicKey, Receipt, Scope,
@@ -18,12 +22,13 @@ use cmtp_spec::Status;
 use futures::StreamExt;
 use tokio::task::JoinHandle;
 
+use crate::demo::api::{HttpServer, ProvenCall};
 use crate::terminal::print_line;
 
 /// Run a demo that starts a node, calls it, verifies responses and detects forgeries.
 ///
-/// The demo uses a real node, real QUIC connections and real keys. It runs in a temporary directory
-/// on a free loopback port, and leaves nothing behind.
+/// The demo uses a real node, HTTP API and door, with real QUIC connections and keys. It runs in a
+/// temporary directory on free loopback ports, and leaves nothing behind.
 ///
 ///   cmtpd demo
 ///   cmtpd demo --nats nats://127.0.0.1:4222      # with a service on a NATS server
@@ -43,7 +48,8 @@ impl Demo {
 
 async fn demo(nats: Option<BusUrl>) -> anyhow::Result<()> {
     let data = tempfile::tempdir()?;
-    let config = config(data.path(), nats.as_ref())?;
+    let http_api = HttpServer::start_api().await?;
+    let config = config(data.path(), http_api.address, nats.as_ref())?;
     if let Some(url) = &nats {
         serve_on_nats(url).await.with_context(|| {
             format!("can't start a service on {url}; check that a nats-server is running there")
@@ -62,21 +68,30 @@ async fn demo(nats: Option<BusUrl>) -> anyhow::Result<()> {
 
     let identity = Arc::new(Identity::ephemeral()?);
     let token = grant(data.path(), identity.did())?;
-    print_line("2  A new identity gets a token for values, names, events and contracts:")?;
+    print_line("2  A new identity gets a token for APIs, values, names, events and contracts:")?;
     print_line(format_args!(
         "   {}\n   The token has {} bytes and works only with this identity's key.\n",
         identity.did(),
         token.len()
     ))?;
 
-    let config = ClientConfig { token: Some(token), ..ClientConfig::new(Arc::clone(&identity)) };
-    let client = Client::new(config)?;
+    let new_client = || {
+        let token = Some(token.clone());
+        Client::new(ClientConfig { token, ..ClientConfig::new(Arc::clone(&identity)) })
+    };
+    let channel =
+        Channel::new(new_client()?, address.ip().to_string(), address.port(), Trust::Pinned(did));
+    let call = api::call_through_door(channel, did).await?;
+    print_api_call(http_api.address, address, &call)?;
+    http_api.stop().await?;
+
+    let client = new_client()?;
     let connection = client.connect(address, "localhost", Trust::Pinned(did)).await?;
 
     let request = Request::new(Fqmn::parse("0xS:echo")?).body("hello, CMTP");
     let response = connection.call(request).await?;
     print_line(format_args!(
-        "3  cmtp call cmtp://{address}/0xS:echo --data 'hello, CMTP'\n   {}\n",
+        "4  cmtp call cmtp://{address}/0xS:echo --data 'hello, CMTP'\n   {}\n",
         text(&response)?
     ))?;
 
@@ -84,7 +99,7 @@ async fn demo(nats: Option<BusUrl>) -> anyhow::Result<()> {
     let registered = connection.call(Request::new(register)).await?;
     ensure!(registered.is_success(), "{}", registered.detail().unwrap_or_default());
     print_line(format_args!(
-        "4  cmtp name register cmtp://{address}/helloworld.mcom 0xS:0x001:hello_world"
+        "5  cmtp name register cmtp://{address}/helloworld.mcom 0xS:0x001:hello_world"
     ))?;
     let named = call_named(&connection, &format!("cmtp://{address}/helloworld.mcom")).await?;
     print_line(format_args!(
@@ -97,14 +112,14 @@ async fn demo(nats: Option<BusUrl>) -> anyhow::Result<()> {
     let rejected = stranger.call(Request::new(Fqmn::parse("0xS:echo")?)).await?;
     ensure!(rejected.status() == Status::IDENTITY_REQUIRED, "{}", rejected.status());
     print_line(format_args!(
-        "5  A call without a token is rejected: {} {}",
+        "6  A call without a token is rejected: {} {}",
         rejected.status().0,
         rejected.status()
     ))?;
     print_line(format_args!("   fix: {}\n", rejected.remedy().unwrap_or_default()))?;
 
     print_line(
-        "6  The response from step 4 has one layer per processing step, each signed or attested:\n",
+        "7  The response from step 5 has one layer per processing step, each signed or attested:\n",
     )?;
     print_line(indent(&tree(named.replay(), Style::Plain)))?;
 
@@ -112,7 +127,7 @@ async fn demo(nats: Option<BusUrl>) -> anyhow::Result<()> {
     let verdict = verify(&file, did)?;
     ensure!(verdict == Verdict::Authentic, "the saved response is {verdict:?}, not authentic");
     print_line(format_args!(
-        "7  The response is saved ({} bytes) and verified offline against the node's DID: authentic.\n",
+        "8  The response is saved ({} bytes) and verified offline against the node's DID: authentic.\n",
         file.len()
     ))?;
 
@@ -121,7 +136,7 @@ async fn demo(nats: Option<BusUrl>) -> anyhow::Result<()> {
     flipped[offset] ^= 1;
     let error = expect_invalid(&flipped, did)?;
     print_line(format_args!(
-        "8  Flipping one bit of byte {offset} (\"Dexter\" becomes \"Eexter\") is detected:\n   {error}\n"
+        "9  Flipping one bit of byte {offset} (\"Dexter\" becomes \"Eexter\") is detected:\n   {error}\n"
     ))?;
 
     let forged = forge(named.to_saved())?;
@@ -131,7 +146,7 @@ async fn demo(nats: Option<BusUrl>) -> anyhow::Result<()> {
     );
     let error = expect_invalid(&forged, did)?;
     print_line(
-        "9  A forger replaces the body, recomputes every hash and seals it with their own key.",
+        "10 A forger replaces the body, recomputes every hash and seals it with their own key.",
     )?;
     print_line(format_args!("   The hashes match, but verification fails: {error}\n"))?;
 
@@ -139,7 +154,7 @@ async fn demo(nats: Option<BusUrl>) -> anyhow::Result<()> {
     let write = connection.prepare(Request::new(color).body("blue"))?;
     let written = connection.send(&write).await?;
     ensure!(written.status() == Status::CREATED, "{}", written.status());
-    print_line(format_args!("10 cmtp put cmtp://{address}/0x001:color blue"))?;
+    print_line(format_args!("11 cmtp put cmtp://{address}/0x001:color blue"))?;
     print_line(format_args!(
         "   201 created. Journal entry {} was on disk before the response was sent.",
         entry(&written)?
@@ -156,14 +171,14 @@ async fn demo(nats: Option<BusUrl>) -> anyhow::Result<()> {
     ensure!(entry(&replayed)? == entry(&written)?, "the recorded response names another entry");
     let read = connection.call(Request::new(Fqmn::parse("0xS:0x001:color")?)).await?;
     print_line(
-        "11 The node restarts, and the same write is sent again. It gets the recorded response",
+        "12 The node restarts, and the same write is sent again. It gets the recorded response",
     )?;
     print_line(format_args!(
         "   and is not executed twice. 0xS:0x001:color reads: {}\n",
         text(&read)?
     ))?;
 
-    print_line(format_args!("12 cmtp contract deploy cmtp://{address}/greeter greeter.wasm"))?;
+    print_line(format_args!("13 cmtp contract deploy cmtp://{address}/greeter greeter.wasm"))?;
     print_line(format_args!("   cmtp contract call cmtp://{address}/greeter greet Ada"))?;
     print_line(format_args!("   {}\n", greet(&connection).await?))?;
 
@@ -174,12 +189,26 @@ async fn demo(nats: Option<BusUrl>) -> anyhow::Result<()> {
     let check = check_journal(&settings.data.join(JOURNAL), &did, |_entry| {})?;
     ensure!(check.faults.is_empty() && check.open == 0, "{check:?}");
     print_line(format_args!(
-        "13 The journal is checked (cmtpd journal check): {} entries, {} messages.",
+        "14 The journal is checked (cmtpd journal check): {} entries, {} messages.",
         check.report.entries, check.messages
     ))?;
     print_line("   Every layer, seal and receipt is valid.\n")?;
     print_line(NEXT)?;
     Ok(())
+}
+
+/// Prints the commands that correspond to a call through the door, and their results.
+fn print_api_call(upstream: SocketAddr, node: SocketAddr, call: &ProvenCall) -> anyhow::Result<()> {
+    let (name, path, ProvenCall { door, body, proof_size }) = (api::NAME, api::PATH, call);
+    print_line(format_args!(
+        "3  An unmodified HTTP API runs behind the node. Its caller changes only the base URL:
+   cmtpd serve --api {name}=http://{upstream}
+   cmtp door cmtp://{node} --for {name} --listen {door}
+   curl http://{door}{path}
+   {body}
+   cmtp verify $(cmtp proofs --last)
+   The door stored a proof of the call ({proof_size} bytes). It is authentic.\n"
+    ))
 }
 
 /// A node that serves requests in this process.
@@ -215,7 +244,11 @@ fn entry(response: &Answer) -> anyhow::Result<u64> {
     receipt.and_then(Receipt::index).context("the response has no receipt with an entry index")
 }
 
-fn config(data: &std::path::Path, nats: Option<&BusUrl>) -> anyhow::Result<Config> {
+fn config(
+    data: &std::path::Path,
+    upstream: SocketAddr,
+    nats: Option<&BusUrl>,
+) -> anyhow::Result<Config> {
     let to = if nats.is_some() { format!("nats:{SUBJECT}") } else { "local:hello".to_owned() };
     let text = format!(
         r#"
@@ -227,6 +260,7 @@ fn config(data: &std::path::Path, nats: Option<&BusUrl>) -> anyhow::Result<Confi
     );
     let mut config = Config::from_toml(&text)?;
     config.data = data.to_owned();
+    config.add_api(&api::NAME.parse()?, &format!("http://{upstream}"))?;
     if let Some(url) = nats {
         config.bus = Bus::Nats(url.clone());
     }
@@ -344,9 +378,8 @@ fn indent(text: &str) -> String {
 
 const SUBJECT: &str = "demo.hello";
 
-const NEXT: &str = "Next, run your own node:
-   cmtp id new                                        create an identity and print its DID
-   cmtpd serve &                                      start the node
-   cmtp login cmtp://127.0.0.1:4433                   open a session; no token is needed
-   cmtp call cmtp://127.0.0.1:4433/0xS:echo --data hi --save hi.cmtp -v
-   cmtp verify hi.cmtp";
+const NEXT: &str = "Next, put your own API behind a node:
+   cmtpd serve --api orders=http://127.0.0.1:8080 &
+   cmtp door cmtp://127.0.0.1 --for orders --listen 127.0.0.1:9000 &
+   curl http://127.0.0.1:9000/
+   cmtp verify $(cmtp proofs --last)";
