@@ -85,6 +85,15 @@ mod tests {
     }
 
     #[test]
+    fn the_file_has_an_api_route_with_its_own_keys() {
+        let effective = Config::from_toml(&uncommented()).unwrap().to_toml();
+        let effective: Table = toml::from_str(&effective).unwrap();
+        for key in ["api", "to", "reads", "secrets", "hosts", "methods"] {
+            assert!(effective["route"][0].get(key).is_some(), "{key}");
+        }
+    }
+
+    #[test]
     fn the_file_has_every_key_and_its_default() {
         let (all, default) = (uncommented(), Config::default().to_toml());
         let (all, default): (Table, Table) =
