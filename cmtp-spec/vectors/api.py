@@ -94,9 +94,10 @@ def _round(variants: set[Segments]) -> set[Segments]:
     switches: list[Callable[[Segments], Segments]] = [
         _end,
         lambda segments: tuple(part for segment in segments for part in segment.split(b"/")),
+        _drop_empty,
         lambda segments: tuple(part for segment in segments for part in segment.split(b"\\")),
         lambda segments: tuple(segment.partition(b";")[0] for segment in segments),
-        lambda segments: (*filter(None, segments[:-1]), segments[-1]),
+        _drop_empty,
     ]
     for switch in switches:
         variants = variants | set(map(switch, variants))
@@ -108,6 +109,10 @@ def _end(segments: Segments) -> Segments:
         if end := re.search(rb"[?#]", segment):
             return (*segments[:count], segment[: end.start()])
     return segments
+
+
+def _drop_empty(segments: Segments) -> Segments:
+    return (*filter(None, segments[:-1]), segments[-1])
 
 
 def _decode(segments: Segments) -> Segments:

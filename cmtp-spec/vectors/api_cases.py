@@ -30,7 +30,7 @@ ACCEPTED = {
         /%FF /a%c3 /~%ff /%C3%A9%FF:x /%C0%AE%C0%AE /%ED%A0%80""",
     "Readings": r"""/@scope%2Fname /a%2fb /a\b /a%5Cb /%2561 /a%252Fb /%25252e /a;x/b /a%3Bx/b /a%253Bx /;x /a/;x /a/;x/b
         /%2F /%2Fa /a%2F /a%2F%2Fb /a%2Fb;x%2Fy/c /%25%36%31 /a%2Fb%252Fc /a%2Fb\c /a\b%2Fc /a%2F%2562%3B%252Fx/c
-        /a%3F/b /a%23b/c /a//b%252F%252Fc /get/https%3A%2F%2Fa%2Fb%252Fc%3Fq%3D1""",
+        /a%3F/b /a%23b/c /a//\b%255Cc /a//b%252F%252Fc /get/https%3A%2F%2Fa%2Fb%252Fc%3Fq%3D1""",
     "Folded": """/ADMIN/Users /%41 /%2541 /%C3%89 /u%C5%BFers /adm%C4%B1n /%E2%84%AAey /%C4%B0 /stra%C3%9Fe
         /%CE%9F%CE%A3 /A%FF/B /A%2FB""",
 }
@@ -96,8 +96,8 @@ def _paths(file: File) -> None:
     for flag, paths in (("Syntax", MALFORMED), ("Climbs", CLIMBING.split())):
         for path in paths:
             file.case(path, flag, "HTP-15", path=path)
-    file.case("64 variants", "Variants", path=r"/a%2F\%5C%3B%5C%253Ba;")
-    file.case("65 variants", "Variants", "HTP-15", path=r"/a%2F;%255C\/%3F%252F")
+    file.case("64 variants", "Variants", path=r"/a%253B%2F%252F\%255C/%3F")
+    file.case("65 variants", "Variants", "HTP-15", path="/a%255C/%2F%3F%3B%252F\\")
 
 
 def _limits(file: File) -> None:

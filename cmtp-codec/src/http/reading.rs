@@ -112,9 +112,11 @@ fn add(readings: &mut Vec<Reading>, reading: Reading) -> Result<(), PathError> {
     if readings.len() > READINGS_MAX { Err(PathError::TooManyReadings) } else { Ok(()) }
 }
 
-const SWITCHES: [fn(&Reading) -> Reading; 5] = [
+const SWITCHES: [fn(&Reading) -> Reading; 6] = [
     Reading::end,
     |reading| reading.split(b'/'),
+    // A proxy may merge slashes before the server splits or cuts.
+    Reading::drop_empty,
     |reading| reading.split(b'\\'),
     Reading::cut,
     Reading::drop_empty,
