@@ -48,7 +48,7 @@ pub(crate) struct Load {
 
 /// All cells, in the order of the table.
 pub(crate) fn cells(stage: &Stage) -> Vec<Cell> {
-    use Service::{Get, Http, Layered, Local, Plain, Publish, Put};
+    use Service::{Api, Get, Http, Layered, Local, Plain, Publish, Put};
     let cell = |key, name, setup| Cell { key, name, in_flight: 64, size: None, setup };
     let peer = |key, name, peer, threads| cell(key, name, Setup::Peer(peer, threads));
     let bench = |connections, signed, verify| Caller::Bench { connections, signed, verify };
@@ -58,6 +58,7 @@ pub(crate) fn cells(stage: &Stage) -> Vec<Cell> {
     let by = |caller| Cmtp { caller, ..usual };
     let over = |service| Cmtp { service, ..usual };
     let door = Cmtp { service: Http, ..by(Caller::Door) };
+    let api = Cmtp { service: Api, ..by(Caller::ApiDoor) };
     let wide = |cell| Cell { in_flight: 256, ..cell };
     let large = |cell| Cell { size: Some(64 << 10), ..cell };
     let ten = |cell| Cell { in_flight: 10, ..cell };
@@ -108,6 +109,7 @@ pub(crate) fn cells(stage: &Stage) -> Vec<Cell> {
         cell("http-nginx", "the same behind nginx", Setup::Nginx),
         cmtp("http-async", "the same behind **CMTP**, door and node, `async`", door),
         cmtp("http-wal", "the same, `wal`", Cmtp { mode: "wal", ..door }),
+        cmtp("http-api", "the same as an API route, each proof stored, `async`", api),
         single(cell("curl", "`curl` to the gateway without the check", Setup::Curl)),
         single(cmtp("call", "`cmtp call`, one after the other", by(Caller::Shell))),
     ];

@@ -34,6 +34,8 @@ pub(crate) enum Service {
     Layered,
     /// The HTTP service that the nginx cell also uses.
     Http,
+    /// The same service on an API route.
+    Api,
     /// Reads of State.
     Get,
     /// Writes to `keys` keys of State.
@@ -53,6 +55,8 @@ pub(crate) enum Caller {
     Shell,
     /// HTTP through `cmtp door`.
     Door,
+    /// HTTP through `cmtp door --for` on a port, which stores the proof of each call.
+    ApiDoor,
 }
 
 impl Cmtp {
@@ -67,7 +71,8 @@ impl Cmtp {
 
     fn measure_in(self, fresh: &Path, load: Load, stage: &Stage) -> anyhow::Result<Measure> {
         let data = if self.is_old { stage.day()? } else { fresh };
-        let http = (self.service == Service::Http).then(|| serve(stage, "http", 2)).transpose()?;
+        let is_http = matches!(self.service, Service::Http | Service::Api);
+        let http = is_http.then(|| serve(stage, "http", 2)).transpose()?;
         let http = http.as_ref().map(|service| service.word(0)).transpose()?;
         let node = self.node(data, stage, http)?;
         let layered =
@@ -137,6 +142,16 @@ impl Cmtp {
                 command.args(["--path", &format!("/{TARGET}")]);
                 measure(load.arguments(&mut command), &door)
             }
+            Caller::ApiDoor => {
+                let mut command = node.command("door", stage);
+                command.args(["--for", API, "--listen", "127.0.0.1:0"]);
+                // The proofs share a disk with the journal.
+                let door = Process::start(command.arg("--keep").arg(data.join("proofs")))?;
+                let (_, address) = door.ready.split_once("http://").context("the door's URL")?;
+                let mut command = load_peer(stage, "http", address);
+                command.args(["--path", "/v1/orders/7"]);
+                measure(load.arguments(&mut command), &door)
+            }
         }
     }
 
@@ -184,6 +199,9 @@ impl Cmtp {
                 return format!(
                     "{journal}[[route]]\ntarget = \"{TARGET}\"\nto = \"http://{http}/\"\n"
                 );
+            }
+            Service::Api => {
+                return format!("{journal}[[route]]\napi = \"{API}\"\nto = \"http://{http}\"\n");
             }
         };
         let bus = format!("bus = \"nats={}\"\n", stage.nats);
@@ -259,6 +277,8 @@ fn layered(stage: &Stage, node: &str) -> anyhow::Result<Process> {
 const DAY: u64 = 10 * 24 * 60 * 60;
 /// The target that is routed to an external service.
 const TARGET: &str = "0xS:0x001:bench";
+/// The name of the API route.
+const API: &str = "bench";
 /// The subject of the example of a layered service.
 const LAYERED_SUBJECT: &str = "demo.hello";
 /// Maximum number of calls while waiting for a layered service to respond.

@@ -159,7 +159,7 @@ const CEILINGS: [(&str, &str); 3] =
     [("async", "ceiling"), ("plain", "ceiling-plain"), ("layered", "ceiling-nats")];
 /// Ratios that the node must reach. A ceiling is the minimum cost of the node's work, so it is more
 /// informative than a peer on a machine with few cores.
-const FLOORS: [Floor; 10] = [
+const FLOORS: [Floor; 12] = [
     Floor { of: "async", to: "ceiling", least: 0.75, goal: 0.9 },
     Floor { of: "async", to: "h3", least: 1.6, goal: 2.0 },
     Floor { of: "async", to: "tonic", least: 2.4, goal: 3.0 },
@@ -167,6 +167,9 @@ const FLOORS: [Floor; 10] = [
     Floor { of: "plain", to: "gateway", least: 2.4, goal: 3.0 },
     Floor { of: "layered", to: "gateway", least: 1.8, goal: 2.4 },
     Floor { of: "http-async", to: "http-nginx", least: 0.5, goal: 0.5 },
+    // An API route must be no slower than a target route, which has 0.18 of nginx.
+    Floor { of: "http-api", to: "http-nginx", least: 0.18, goal: 0.5 },
+    Floor { of: "http-api", to: "http-async", least: 1.0, goal: 1.0 },
     Floor { of: "put-one", to: "put", least: 0.5, goal: 0.5 },
     Floor { of: "wal-256", to: "async-256", least: 0.8, goal: 0.8 },
     Floor { of: "async-verified", to: "async", least: 0.85, goal: 0.9 },
