@@ -117,7 +117,9 @@ impl Gateway {
             // [IDM-2] The node recognizes a repeated write. [HTP-14] It would send a read again.
             let is_post = self.api.is_some() && relay.method == Method::POST;
             let may_repeat = relay.is_write || !is_post && !is_unknown;
-            let is_safe = may_repeat || !error.is_outcome_unknown();
+            // [QUI-28] A client MUST NOT continue with a node whose log shrank or forked.
+            let is_safe =
+                (may_repeat || !error.is_outcome_unknown()) && self.broken_log().is_none();
             is_unknown |= error.is_outcome_unknown();
             let until = *retry_until.get_or_insert_with(|| Instant::now() + CONNECT_TIMEOUT);
             let is_in_time =
