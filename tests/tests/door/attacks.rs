@@ -223,7 +223,7 @@ fn meanings(door: &Door) -> Vec<Attack> {
         attack(
             "a tag that State does not know",
             &write("if-match: \"1\""),
-            400,
+            412,
             &write(&format!("if-match: {tag}")),
         ),
         attack(

@@ -46,8 +46,8 @@ fn state_versions_are_etags() {
     assert_eq!(put("\nif-match: \"state-1\"", "red").status, 200);
     let late = put("\nif-match: \"state-1\"", "green");
     assert_eq!((late.status, late.problem("title")), (412, "version-conflict".into()));
-    // A tag that is not a State version is rejected, not ignored.
-    assert_eq!(put("\nif-match: \"1\"", "green").status, 400);
+    // A tag that is not a State version does not match.
+    assert_eq!(put("\nif-match: \"1\"", "green").status, 412);
     // An empty value is still a value. Only DELETE removes a key.
     assert_eq!(put("", "").status, 200);
     assert_eq!((read("").status, read("").text()), (200, String::new()));
@@ -69,10 +69,12 @@ fn a_write_with_an_idempotency_key_runs_once() {
     let key = uuid();
     let first = put(&door, &key, "*/*", "one");
     assert_eq!((first.status, first.header("cmtp-message-id")), (201, Some(key.as_str())));
-    // Quote the key as the draft specifies, and vary a field that a proxy may change.
-    let again = put(&door, &format!("\"{key}\""), "text/plain", "one");
+    // Quote the key as the draft specifies. A retry may also request the exchange.
+    let again = put(&door, &format!("\"{key}\""), "application/cmtp", "one");
     assert_eq!((again.status, again.header("etag")), (201, Some("\"state-1\"")), "{again:?}");
     assert_eq!(put(&door, &key, "*/*", "two").problem("title"), "id-reused");
+    // Other accepted types reach the service, so they make a different request.
+    assert_eq!(put(&door, &key, "text/plain", "one").problem("title"), "id-reused");
     // Idempotency keys are per caller.
     let other = Door::open(&node, &["--write", "0xS:0x001:**"]);
     let theirs = put(&other, &key, "*/*", "one");

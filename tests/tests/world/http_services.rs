@@ -294,8 +294,13 @@ async fn each_failure_reports_its_cause_and_write_outcome() {
         assert_eq!((answer.status().0, outcome(&answer)), (status, came), "{target}: {detail}");
         assert!(detail.contains(says) && !detail.contains("127.0.0.1"), "{target}: {detail}");
         let read = ask(&connection, "GET", &format!("0xS:{target}")).await;
-        // A read can be retried.
-        let status = if target == "odd:reset" { 503 } else { status };
+        let status = match target {
+            // A read can be retried.
+            "odd:reset" => 503,
+            // A read above `body-max` is streamed.
+            "odd:endless" => 200,
+            _ => status,
+        };
         assert_eq!((read.status().0, outcome(&read)), (status, "said"), "{target}: {read:?}");
     }
     let answer = ask(&connection, "GET", "0xS:odd:invalid").await;
@@ -304,6 +309,10 @@ async fn each_failure_reports_its_cause_and_write_outcome() {
     assert_eq!(ask(&connection, "GET", "0xS:odd:broken").await.retry_after(), Some(9));
     let answer = ask(&connection, "POST", "0xSW:odd:below").await;
     assert_eq!(field(&answer, "location").as_deref(), Some("/odd/8"));
+    let answer = ask(&connection, "GET", "0xS:odd:endless").await;
+    assert!(!answer.is_cut() && answer.body().as_deref() == Some(&[b'x'; 5000][..]), "{answer:?}");
+    // This service announces more than it sends.
+    assert!(ask(&connection, "GET", "0xS:odd:large").await.is_cut());
     // An unbounded response is streamed byte for byte.
     let answer = ask(&connection, "GET", "0xS:odd:events").await;
     assert_eq!(answer.body().as_deref(), Some(&b"data: 0\n\ndata: 1\n\ndata: 2\n\n"[..]));
