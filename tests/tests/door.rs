@@ -2,8 +2,15 @@
 
 mod attacks;
 mod calls;
+mod connections;
+mod errors;
+mod exchanges;
+mod headers;
 mod languages;
+mod locations;
+mod mock;
 mod scene;
 mod scope;
 mod services;
+mod streams;
 mod verified;

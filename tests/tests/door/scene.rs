@@ -1,5 +1,6 @@
 //! A node, and a door to it.
 
+use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -15,6 +16,8 @@ pub struct Door {
     /// The owner's token for the node.
     pub token: String,
     pub socket: PathBuf,
+    /// The first line of output, which has the port if there is one.
+    pub announcement: String,
     process: Child,
 }
 
@@ -30,18 +33,28 @@ pub struct Answer {
 impl Door {
     /// Starts a door for a new user, who may call all services and write to State.
     pub fn open(node: &Node, options: &[&str]) -> Self {
-        let home = Home::new();
+        Self::open_as(Home::new(), node, options)
+    }
+
+    /// Like [`Door::open`], for the user of `home`.
+    pub fn open_as(home: Home, node: &Node, options: &[&str]) -> Self {
         let grant = ["--scope", "0xS:**", "--scope", "0xR:**", "--write", "0xS:**"];
         let token = node.grant(&home.did, &grant);
         let socket = home.file("door/socket");
         let mut command = home.command();
         command.args(["door", &format!("cmtp://{}", node.address), "--token", &token, "--socket"]);
         command.arg(&socket).args(options).stdout(Stdio::piped());
-        let mut process = command.spawn().unwrap();
+        let mut process = command.stderr(File::create(home.file(LOG)).unwrap()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(process.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        assert!(line.contains("listens on"), "{line}");
-        Self { home, token, socket, process }
+        let door = Self { home, token, socket, announcement: line, process };
+        assert!(door.announcement.contains("listens on"), "{}", door.log());
+        door
+    }
+
+    /// Returns what the door has written to standard error so far.
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.home.file(LOG)).unwrap()
     }
 
     /// Sends these bytes, and reads until the door closes the connection.
@@ -98,8 +111,12 @@ impl Answer {
     }
 
     pub fn header(&self, name: &str) -> Option<&str> {
-        let mut lines = self.head.lines().filter_map(|line| line.split_once(": "));
-        lines.find_map(|(it, value)| (it == name).then_some(value))
+        self.headers(name).first().copied()
+    }
+
+    /// Returns all values of a header.
+    pub fn headers(&self, name: &str) -> Vec<&str> {
+        header_values(&self.head, name)
     }
 
     pub fn text(&self) -> String {
@@ -114,6 +131,12 @@ impl Answer {
     }
 }
 
+/// Returns the values of the header `name` in the head of an HTTP message.
+pub fn header_values<'a>(head: &'a str, name: &str) -> Vec<&'a str> {
+    let lines = head.lines().filter_map(|line| line.split_once(": "));
+    lines.filter_map(|(it, value)| (it == name).then_some(value)).collect()
+}
+
 /// Returns a new UUIDv7, as a client program would generate it.
 pub fn uuid() -> String {
     static COUNT: AtomicU64 = AtomicU64::new(1);
@@ -121,3 +144,5 @@ pub fn uuid() -> String {
     let (count, time) = (COUNT.fetch_add(1, Ordering::Relaxed), format!("{time:012x}"));
     format!("{}-{}-7000-8000-{count:012x}", &time[..8], &time[8..])
 }
+
+const LOG: &str = "door.log";
