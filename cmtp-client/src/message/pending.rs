@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use cmtp_base::files::{Existing, directory_of, sync_directory, write_whole};
+use cmtp_codec::http::Secrets;
 use cmtp_codec::{
     Assembler, Chain, DecodeError, DecodeErrorKind, FrameReader, Layer, Link, LinkError, Part,
     PublicKey, Source,
@@ -129,6 +130,15 @@ impl Pending {
     pub fn keep(path: &Path, request: PreparedRequest) -> io::Result<Self> {
         write_whole(path, &request.to_bytes(), Existing::Keep)?;
         Ok(Self { path: path.to_owned(), request })
+    }
+
+    /// Sets the secret headers of a loaded request, because the file has only their names.
+    ///
+    /// The node rejects the request unless these are the headers that it names.
+    #[must_use]
+    pub fn with_secrets(mut self, secrets: Secrets) -> Self {
+        self.request.secrets = (!secrets.is_empty()).then(|| Arc::new(secrets));
+        self
     }
 
     /// Returns the request.
