@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cmtp_codec::{Digest, Layer, Link, ProcessVerdict, PublicKey, Unverified, Verdict};
 use cmtp_spec::FieldIndex;
-use cmtp_view::{SavedFile, article, target_text, value};
+use cmtp_view::{HttpRequest, SavedFile, StatusText, article, target_text, value};
 use serde_json::{Value, json};
 
 /// Allocates an input buffer of `length` bytes, for the trusted node's DID followed by the file.
@@ -64,7 +64,8 @@ fn verify_exchange(did: &[u8], file: &[u8]) -> Result<Value, String> {
         },
         "target": target_text(&replay),
         "status": status.0,
-        "status_name": status.to_string(),
+        "status_text": StatusText::of(&replay.message).to_string(),
+        "request": HttpRequest::of(&replay.message).map(|request| request.to_string()),
         "time": replay.message.links.first().map(Link::time),
         "id": id,
         "body": response.and_then(Layer::data).and_then(|body| str::from_utf8(body).ok()),

@@ -6,7 +6,7 @@ use cmtp_codec::{
     Seal, Verdict,
 };
 use cmtp_spec::{FieldIndex, LayerFlags, binding};
-use cmtp_view::value;
+use cmtp_view::{HttpRequest, SecretNames, StatusText, value};
 use data_encoding::BASE64;
 use serde_json::{Map, Value, json};
 
@@ -16,6 +16,10 @@ use crate::message::response::{deciding_layer, response_body};
 ///
 /// `headers` and `body` have the shape of a CMesh message. `verdict`, `process`, `layers` and
 /// `seal` hold the evidence. A body that is not UTF-8 is in `body_base64`.
+///
+/// `status_name` is CMTP's name for the status, and `status_text` the text to show to people, such
+/// as `404 Not Found` from an HTTP service. `http_request` is null unless the exchange is with an
+/// API route. `secret_headers` names the headers whose values are not part of the evidence.
 ///
 /// ```no_run
 /// # fn example(response: &cmtp_client::Answer) {
@@ -39,7 +43,14 @@ pub fn json(replay: &Replay) -> Value {
         }),
     );
     put_body(&mut view, "body", body.as_deref());
-    view.insert("status_name".to_owned(), json!(message.status().to_string()));
+    let status = message.status();
+    let name = StatusText::cmtp(status, None).name();
+    let name = name.map_or_else(|| status.0.to_string(), str::to_owned);
+    view.insert("status_name".to_owned(), json!(name));
+    view.insert("status_text".to_owned(), json!(StatusText::of(message).to_string()));
+    view.insert("http_request".to_owned(), json!(HttpRequest::of(message).map(http_request)));
+    let SecretNames { request, response, .. } = SecretNames::of(message);
+    view.insert("secret_headers".to_owned(), json!({ "request": request, "response": response }));
     view.insert(
         "target".to_owned(),
         json!(origin.and_then(|layer| layer.text(FieldIndex::TARGET))),
@@ -59,6 +70,11 @@ pub(crate) const fn verdict(verdict: Verdict) -> &'static str {
         Verdict::Consistent => "consistent",
         Verdict::Authentic => "authentic",
     }
+}
+
+fn http_request(request: HttpRequest<'_>) -> Value {
+    let HttpRequest { method, path, query, may_hide_query, .. } = request;
+    json!({ "method": method, "path": path, "query": query, "may_hide_query": may_hide_query })
 }
 
 fn standing(standing: &LogInclusion) -> Value {

@@ -5,7 +5,9 @@ use std::fmt::Write;
 use cmtp_codec::{Body, Digest, Fqmn, Grade, Layer, Link, LogInclusion, Replay, Verdict};
 use cmtp_spec::{FieldIndex, Status, Step};
 
+use crate::http::{HttpRequest, SecretNames};
 use crate::render::Style;
+use crate::status::StatusText;
 use crate::value;
 use crate::walk::branches;
 
@@ -62,15 +64,17 @@ fn header(replay: &Replay) -> String {
 fn facts(replay: &Replay) -> String {
     let links = &replay.message.links;
     let origin = links.first();
-    let status = replay.message.status();
     let mut rows = vec![
         ("Caller", origin.map(|origin| origin.actor().to_string())),
         ("Target", target(replay).map(value::printable)),
+    ];
+    rows.extend(HttpRequest::of(&replay.message).map(|it| ("HTTP request", Some(it.to_string()))));
+    rows.extend([
         ("Request body", origin.and_then(Link::layer).and_then(body_text)),
         ("Sent", origin.map(|origin| value::time(origin.time()))),
         ("Node", node(replay)),
-        ("Response", Some(format!("{} {status}", status.0))),
-    ];
+        ("Response", Some(StatusText::of(&replay.message).to_string())),
+    ]);
     let bodies = links.iter().skip(1).filter_map(Link::layer).filter_map(body_text);
     rows.extend(bodies.map(|body| ("", Some(body))));
     rows.push(("Completed", links.last().map(|last| value::time(last.time()))));
@@ -186,7 +190,10 @@ fn not_proved(replay: &Replay) -> Vec<String> {
     }
     open.push("That the clocks were right: the caller and the node reported the times.");
     open.push("That the content is true, or which person holds a key.");
-    open.into_iter().map(str::to_owned).collect()
+    let secrets = SecretNames::of(&replay.message).text().map(|names| {
+        format!("The values of the secret headers, which were sent but not stored: {names}.")
+    });
+    open.into_iter().map(str::to_owned).chain(secrets).collect()
 }
 
 fn list(title: &str, items: &[String]) -> String {

@@ -8,6 +8,8 @@ use cmtp_codec::{
 };
 use cmtp_spec::{FieldIndex, LayerFlags, Status};
 
+use crate::http::{HttpRequest, SecretNames, is_http_dispatch};
+use crate::status::StatusText;
 use crate::value;
 
 /// Plain or coloured output.
@@ -78,6 +80,12 @@ pub fn tree(replay: &Replay, style: Style) -> String {
     }
     tree.seal(&message.seal);
     tree.verdict(replay);
+    if let Some(request) = HttpRequest::of(message) {
+        tree.line(&format!("request  {request}"));
+    }
+    if let Some(names) = SecretNames::of(message).text() {
+        tree.line(&format!("secrets  sent, but not part of the evidence: {names}"));
+    }
     tree.out
 }
 
@@ -111,12 +119,14 @@ pub(crate) struct Branch {
 pub(crate) struct Tree {
     out: String,
     style: Style,
+    /// Whether an earlier layer passed the request to an HTTP service.
+    is_http: bool,
     pub(crate) branches: Vec<Branch>,
 }
 
 impl Tree {
     pub(crate) const fn new(style: Style) -> Self {
-        Self { out: String::new(), style, branches: Vec::new() }
+        Self { out: String::new(), style, is_http: false, branches: Vec::new() }
     }
 
     fn title(&mut self, links: &[Link]) {
@@ -134,11 +144,12 @@ impl Tree {
         head: Option<&Digest>,
         grade: Option<Grade>,
     ) {
+        self.is_http |= is_http_dispatch(link);
         let mut title = self.paint(Paint::Bold, &format!("{number} {}", link.step()));
         if link.status() != Status::NONE {
             let paint =
                 if link.status() >= Status::BAD_REQUEST { Paint::Red } else { Paint::Green };
-            let status = format!("{} {}", link.status().0, link.status());
+            let status = StatusText::of_link(link, self.is_http).to_string();
             let _infallible = write!(title, "  {}", self.paint(paint, &status));
         }
         let _infallible =

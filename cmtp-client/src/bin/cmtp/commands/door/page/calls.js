@@ -41,10 +41,10 @@ const marks = { authentic: ["✓", "authentic"], consistent: ["?", "not proved"]
 function row(id, call) {
   const [mark, word] = marks[call.verdict] ?? ["–", "too large to store, not verified"];
   const time = make("time", {}, new Date(call.time / 1000).toLocaleTimeString());
-  const status = call.html ? `${call.status} ${call.status_name}, ${word}` : word;
+  const status = call.html ? `${call.status_text}, ${word}` : word;
   return make("li", {}, make("a", { href: `#/calls/${id}` },
     make("span", { className: call.verdict ?? "quiet", ariaHidden: "true" }, mark),
-    make("span", {}, call.target), time, make("small", {}, status)));
+    make("span", {}, call.request ?? call.target), time, make("small", {}, status)));
 }
 
 // Shows a call; whether there is one with this id.

@@ -1,0 +1,160 @@
+//! The names of statuses.
+
+use std::fmt;
+
+use cmtp_codec::http::is_service_error;
+use cmtp_codec::{Link, Message};
+use cmtp_spec::{FieldIndex, Status, Step, remedies};
+
+use crate::http::is_http_dispatch;
+
+/// A status with the name that its source would use, such as `404 Not Found` or `404 not-found`.
+///
+/// CMTP shares its numbers with HTTP, but gives some of them a narrower meaning.
+///
+/// ```
+/// use cmtp_spec::Status;
+/// use cmtp_view::StatusText;
+///
+/// assert_eq!(StatusText::cmtp(Status(422), None).to_string(), "422 id-reused");
+/// assert_eq!(StatusText::http(Status(422)).to_string(), "422 Unprocessable Entity");
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StatusText {
+    status: Status,
+    name: Option<&'static str>,
+}
+
+impl StatusText {
+    /// Names the status of a message.
+    pub fn of(message: &Message) -> Self {
+        match message.answer() {
+            Some(link) => Self::of_link(link, message.links.iter().any(is_http_dispatch)),
+            None => Self::cmtp(Status::NONE, None),
+        }
+    }
+
+    /// Names a status from an HTTP service.
+    pub const fn http(status: Status) -> Self {
+        Self { status, name: reason_phrase(status) }
+    }
+
+    /// Names a status from a node or a CMTP service. `remedy` is that of its layer.
+    pub fn cmtp(status: Status, remedy: Option<&str>) -> Self {
+        // A node also uses 405 for a method that the route lacks. The write form would not help.
+        let lacks_method =
+            status == Status::WRITE_FORM_REQUIRED && remedy == Some(remedies::FIX_REQUEST.0);
+        Self { status, name: status.name().filter(|_| !lacks_method).or(reason_phrase(status)) }
+    }
+
+    /// Returns the name without the number, or `None` if the status is unknown.
+    pub const fn name(self) -> Option<&'static str> {
+        self.name
+    }
+
+    /// Names the status of a layer. `is_http` is whether the request went to an HTTP service.
+    pub(crate) fn of_link(link: &Link, is_http: bool) -> Self {
+        let is_served = is_http && link.step() == Step::SERVE;
+        match link.layer() {
+            Some(layer) if is_service_error(layer) || is_served && !layer.refuses() => {
+                Self::http(layer.status)
+            }
+            // The reason phrase also fits a failure that the node reports.
+            None if is_served => Self::http(link.status()),
+            layer => Self::cmtp(link.status(), layer.and_then(|it| it.text(FieldIndex::REMEDY))),
+        }
+    }
+}
+
+impl fmt::Display for StatusText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.name {
+            Some(name) => write!(f, "{} {name}", self.status.0),
+            None => write!(f, "{}", self.status.0),
+        }
+    }
+}
+
+/// Returns the usual reason phrase of a final status in IANA's registry.
+const fn reason_phrase(status: Status) -> Option<&'static str> {
+    Some(match status.0 {
+        200 => "OK",
+        201 => "Created",
+        202 => "Accepted",
+        203 => "Non-Authoritative Information",
+        204 => "No Content",
+        205 => "Reset Content",
+        206 => "Partial Content",
+        207 => "Multi-Status",
+        208 => "Already Reported",
+        226 => "IM Used",
+        300 => "Multiple Choices",
+        301 => "Moved Permanently",
+        302 => "Found",
+        303 => "See Other",
+        304 => "Not Modified",
+        305 => "Use Proxy",
+        307 => "Temporary Redirect",
+        308 => "Permanent Redirect",
+        400 => "Bad Request",
+        401 => "Unauthorized",
+        402 => "Payment Required",
+        403 => "Forbidden",
+        404 => "Not Found",
+        405 => "Method Not Allowed",
+        406 => "Not Acceptable",
+        407 => "Proxy Authentication Required",
+        408 => "Request Timeout",
+        409 => "Conflict",
+        410 => "Gone",
+        411 => "Length Required",
+        412 => "Precondition Failed",
+        413 => "Payload Too Large",
+        414 => "URI Too Long",
+        415 => "Unsupported Media Type",
+        416 => "Range Not Satisfiable",
+        417 => "Expectation Failed",
+        421 => "Misdirected Request",
+        422 => "Unprocessable Entity",
+        423 => "Locked",
+        424 => "Failed Dependency",
+        425 => "Too Early",
+        426 => "Upgrade Required",
+        428 => "Precondition Required",
+        429 => "Too Many Requests",
+        431 => "Request Header Fields Too Large",
+        451 => "Unavailable For Legal Reasons",
+        500 => "Internal Server Error",
+        501 => "Not Implemented",
+        502 => "Bad Gateway",
+        503 => "Service Unavailable",
+        504 => "Gateway Timeout",
+        505 => "HTTP Version Not Supported",
+        506 => "Variant Also Negotiates",
+        507 => "Insufficient Storage",
+        508 => "Loop Detected",
+        510 => "Not Extended",
+        511 => "Network Authentication Required",
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_fit_the_source_and_are_never_hexadecimal() {
+        for (text, expected) in [
+            (StatusText::cmtp(Status(401), None), "401 token-invalid"),
+            (StatusText::http(Status(401)), "401 Unauthorized"),
+            (StatusText::cmtp(Status(204), None), "204 No Content"),
+            (StatusText::cmtp(Status(299), None), "299"),
+            (StatusText::http(Status(461)), "461"),
+            (StatusText::cmtp(Status(405), Some("use-write-form")), "405 write-form-required"),
+            (StatusText::cmtp(Status(405), Some("fix-request")), "405 Method Not Allowed"),
+        ] {
+            assert_eq!(text.to_string(), expected);
+        }
+    }
+}
