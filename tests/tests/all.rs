@@ -42,6 +42,7 @@ mod operator_json;
 mod page;
 mod personas;
 mod policy;
+mod proofs;
 mod providers;
 mod readme;
 mod reference;

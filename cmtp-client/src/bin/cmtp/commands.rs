@@ -14,6 +14,7 @@ pub(crate) mod login;
 pub(crate) mod ls;
 pub(crate) mod manual;
 pub(crate) mod name;
+pub(crate) mod proofs;
 pub(crate) mod prove;
 pub(crate) mod publish;
 pub(crate) mod services;

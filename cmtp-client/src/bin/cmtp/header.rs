@@ -8,15 +8,25 @@ use data_encoding::HEXLOWER_PERMISSIVE;
 
 /// Parses `name: value`. CMTP's own fields use their display form: a number, a DID or hex digits.
 pub(crate) fn field(text: &str) -> anyhow::Result<Field> {
-    let (name, value) = text
-        .split_once(':')
-        .ok_or_else(|| anyhow!("expected NAME: VALUE, such as 'accept: text/plain'"))?;
-    let (name, value) = (Name::new(name.trim())?, value.trim());
+    let (name, value) = split(text)?;
     if name.index().is_none() {
         check_spelling(name.as_str())?;
     }
+    encoded(&name, value)
+}
+
+/// Splits `name: value`.
+pub(crate) fn split(text: &str) -> anyhow::Result<(Name, &str)> {
+    let (name, value) = text
+        .split_once(':')
+        .ok_or_else(|| anyhow!("expected NAME: VALUE, such as 'accept: text/plain'"))?;
+    Ok((Name::new(name.trim())?, value.trim()))
+}
+
+/// Builds a field from the display form of its value.
+pub(crate) fn encoded(name: &Name, value: &str) -> anyhow::Result<Field> {
     // One string, because clap does not print an error's causes.
-    let value = encode(&name, value).map_err(|error| anyhow!("{name}: {error}"))?;
+    let value = encode(name, value).map_err(|error| anyhow!("{name}: {error}"))?;
     Ok(Field::new(name.as_str(), value)?)
 }
 

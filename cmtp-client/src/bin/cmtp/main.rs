@@ -14,6 +14,7 @@ mod connect;
 mod endpoint;
 mod exit;
 mod header;
+mod http;
 mod inclusion;
 mod output;
 mod passphrase;
@@ -30,7 +31,7 @@ use cmtp_client::text;
 
 use crate::commands::{
     audit, bench, call, contract, disclose, door, group, id, inspect, jetstream, login, ls, manual,
-    name, prove, publish, services, state, subscribe, verify,
+    name, proofs, prove, publish, services, state, subscribe, verify,
 };
 use crate::exit::Failure;
 
@@ -80,10 +81,11 @@ enum Command {
     #[command(subcommand)]
     Contract(contract::Contract),
     Door(Box<door::Door>),
+    Proofs(proofs::Proofs),
     Sessions(login::ListSessions),
     Logout(login::Logout),
     Inspect(inspect::Inspect),
-    Verify(verify::Verify),
+    Verify(Box<verify::Verify>),
     Prove(prove::Prove),
     Disclose(disclose::Disclose),
     #[command(subcommand)]
@@ -125,7 +127,7 @@ Environment:
 
 Exit codes:
   0    Success
-  1    Rejected: the response has a status of 400 or more
+  1    Rejected: the response has a status of 400 or more, or no proof matches
   2    Usage error: an invalid command line, or a problem with a file that it names
   3    Connection or trust error: the node is unreachable, or is not the expected one
   4    Verification failed; the message names the layer
@@ -167,6 +169,7 @@ fn main() -> ExitCode {
         Command::Logout(logout) => logout.run(),
         Command::Sessions(sessions) => sessions.run(),
         Command::Inspect(inspect) => inspect.run(color),
+        Command::Proofs(proofs) => proofs.run(),
         Command::Prove(prove) => prove.run(),
         Command::Services(services) => services.run(),
         Command::Verify(verify) => verify.run(color),

@@ -4,7 +4,8 @@ use std::env;
 
 use cmtp_client::{Answer, CallError, ChannelError, Ending};
 use cmtp_codec::{Field, Fqmn, PublicKey};
-use cmtp_spec::{FieldIndex, Remedy, Status, Step, remedies};
+use cmtp_spec::{FieldIndex, Remedy, Status, Step, binding, remedies};
+use cmtp_view::StatusText;
 
 use crate::caller::Caller;
 use crate::exit::{Exit, Failure};
@@ -60,9 +61,29 @@ impl Rejection {
         })
     }
 
-    /// Whether `step` rejected the request with `status`.
+    /// Whether `step` rejected the request with `status`, in CMTP's meaning of that status.
     pub(crate) fn is(&self, step: Step, status: Status) -> bool {
-        (self.step, self.status) == (step, status)
+        (self.step, self.status) == (step, status) && !self.is_of_http_service()
+    }
+
+    /// [HTP-10] Whether the status is an HTTP service's own.
+    fn is_of_http_service(&self) -> bool {
+        let detail = self.detail.as_deref().unwrap_or_default();
+        self.step == Step::SERVE && detail.starts_with(binding::HTTP_SERVICE_ERROR)
+    }
+
+    /// Returns the status with its name, and the cause.
+    fn summary(&self) -> String {
+        let status = StatusText::cmtp(self.status, self.remedy.as_deref());
+        match &self.detail {
+            // The detail repeats the status, and then says whether the body is omitted.
+            Some(detail) if self.is_of_http_service() => {
+                let rest = detail.find("; ").map_or("", |start| &detail[start..]);
+                format!("{} (from the service){rest}", StatusText::http(self.status))
+            }
+            Some(detail) => format!("{status}: {detail}"),
+            None => status.to_string(),
+        }
     }
 
     /// Whether the node accepted no token. It sends such a caller no checkpoint of its log.
@@ -78,10 +99,10 @@ impl Rejection {
 
     /// Prints the error to standard error, with advice for `caller`, who called `target` at `node`.
     pub(crate) fn show(&self, caller: &Caller, target: &Fqmn, node: Option<PublicKey>) {
-        let status = self.status;
-        match &self.detail {
-            Some(detail) => say!("{} {status}: {detail}", status.0),
-            None => say!("{} {status}", status.0),
+        say!("{}", self.summary());
+        // A read has no effect.
+        if self.outcome_unknown && target.is_write() {
+            say!("{UNKNOWN}");
         }
         if self.is_cut {
             say!("the stream was cut here: the output is incomplete");
@@ -131,10 +152,6 @@ impl Rejection {
         if let Some(seconds) = self.retry_after {
             say!("try again after {seconds} s");
         }
-        // A read has no effect.
-        if self.outcome_unknown && target.is_write() {
-            say!("{UNKNOWN}");
-        }
     }
 
     /// Returns the error and its advice as prose, for the door's page.
@@ -150,7 +167,7 @@ impl Rejection {
                  pass the resulting token (--token TOKEN)."
             );
         }
-        let detail = self.detail.clone().unwrap_or_else(|| self.status.to_string());
+        let detail = self.detail.clone().unwrap_or_else(|| self.summary());
         match self.advice(caller, target) {
             Some(advice) => {
                 format!("The request to {name} failed: {detail}. What to do: {advice}.")
@@ -175,8 +192,23 @@ impl Rejection {
     /// Returns the next step for the user.
     fn advice(&self, caller: &Caller, target: &Fqmn) -> Option<String> {
         let remedy = self.remedy.as_deref()?;
+        if self.is_of_http_service() {
+            match self.status.0 {
+                401 | 403 | 407 => return Some(SERVICE_CREDENTIALS.to_owned()),
+                // Only the service knows what is missing.
+                404 => return None,
+                _ => {}
+            }
+        }
         if remedy == remedies::LOOK_BEFORE_RETRY.0 && !target.is_write() {
             return Some(RETRY.to_owned());
+        }
+        // The message has already said that the outcome is unknown.
+        if remedy == remedies::LOOK_BEFORE_RETRY.0
+            && self.outcome_unknown
+            && !self.is_unauthenticated()
+        {
+            return Some(CHECK.to_owned());
         }
         // [IDM-10] The usual advice ends with "call again", which makes a new write.
         if self.outcome_unknown && target.is_write() && self.is_unauthenticated() {
@@ -319,6 +351,9 @@ const UNSET: &str = "; or unset CMTP_TOKEN, which overrides your session";
 const UNKNOWN: &str = "the write may or may not have taken effect";
 
 const RENEW_AND_CHECK: &str = "get a new token (cmtp login URL, or ask the node's operator), then check whether the write took effect before you make a new one";
+const CHECK: &str = "check before you call again";
+const SERVICE_CREDENTIALS: &str =
+    "check the service's own credentials, such as -H 'authorization: …', or ask its operator";
 const RETRY: &str = "call again";
 const SPELLING: &str = "check the target's spelling: case and a trailing slash matter";
 const LIST_TARGETS: &str = "cmtp ls URL lists what you may call";

@@ -11,6 +11,7 @@ use anyhow::Context;
 use clap::ColorChoice;
 use cmtp_client::Style;
 pub(crate) use cmtp_client::{PrintableJson as Json, printable};
+use rustix::fs::{FileType, fstat};
 use terminal_size::{Width, terminal_size_of};
 
 /// Returns the color style for `stream`.
@@ -95,6 +96,7 @@ impl BodyOut {
     /// Writes a part. Returns whether the reader is still there.
     pub(crate) fn write(&mut self, part: &[u8]) -> anyhow::Result<bool> {
         if !self.is_terminal {
+            self.ends_line = part.last().map_or(self.ends_line, |last| *last == b'\n');
             return write_on(part);
         }
         let bytes = [&std::mem::take(&mut self.incomplete), part].concat();
@@ -111,16 +113,37 @@ impl BodyOut {
 
     /// Ends the line that the last part left open.
     pub(crate) fn end(mut self) -> anyhow::Result<()> {
+        if !self.is_terminal {
+            return Ok(());
+        }
         if !self.incomplete.is_empty() {
             self.skip(self.incomplete.len());
         }
         if self.ends_line { Ok(()) } else { write_out(b"\n") }
     }
 
+    /// Like [`BodyOut::end`], for when a message on standard error follows.
+    ///
+    /// A piped body must stay unchanged, so its line is ended on standard error.
+    pub(crate) fn end_before_message(self) -> anyhow::Result<()> {
+        if !self.is_terminal && !self.ends_line && may_share_line() {
+            say!("");
+        }
+        self.end()
+    }
+
     fn skip(&mut self, bytes: usize) {
         say!("cmtp: {bytes} bytes of binary data not shown; to save them: cmtp … > FILE");
         self.ends_line = true;
     }
+}
+
+/// Whether standard output may end up next to standard error, as with `2>&1` or `| cat`.
+fn may_share_line() -> bool {
+    let (Ok(out), Ok(error)) = (fstat(io::stdout()), fstat(io::stderr())) else { return false };
+    let is_piped = FileType::from_raw_mode(out.st_mode) == FileType::Fifo;
+    (out.st_dev, out.st_ino) == (error.st_dev, error.st_ino)
+        || is_piped && io::stderr().is_terminal()
 }
 
 /// Splits `bytes` into text and an incomplete last character. Returns `None` for invalid UTF-8 or a
@@ -158,8 +181,10 @@ pub(crate) fn read_in(max: u64) -> anyhow::Result<Vec<u8>> {
 /// Reads a file. Fails beyond `max` bytes.
 pub(crate) fn read_file(path: &str, max: u64) -> anyhow::Result<Vec<u8>> {
     let read = || -> io::Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        std::fs::File::open(path)?.take(max.saturating_add(1)).read_to_end(&mut bytes)?;
+        let (file, mut bytes) = (std::fs::File::open(path)?, Vec::new());
+        // A growing buffer would copy a large file several times.
+        bytes.try_reserve_exact(file.metadata()?.len().min(max).try_into().unwrap_or_default())?;
+        file.take(max.saturating_add(1)).read_to_end(&mut bytes)?;
         Ok(bytes)
     };
     let bytes = read().with_context(|| format!("can't read {path}"))?;

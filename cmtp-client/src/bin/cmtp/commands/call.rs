@@ -2,7 +2,7 @@
 
 mod entries;
 mod exchange;
-mod http;
+mod secrets;
 mod state;
 
 use std::env;
@@ -24,7 +24,7 @@ use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::inclusion::ReceiptLevel;
 use crate::terminal::{self, say};
-use crate::{header, inclusion};
+use crate::{header, http, inclusion};
 
 /// Call a target, verify the response and print its body.
 ///
@@ -50,6 +50,11 @@ use crate::{header, inclusion};
 ///
 ///   cmtp call 'cmtp://node.example/0xS:orders?page=2'
 ///   cmtp call cmtp://node.example/0xSW:orders:7 -X DELETE
+///   cmtp call cmtp://node.example/0xS:orders:7 -H "authorization: Bearer $KEY"
+///
+/// On a route to an HTTP service, credentials such as authorization and cookie are secret headers.
+/// Only their names are signed, journalled and stored by --save or --pending. To learn the route,
+/// the command makes one more request. Any other target, and an older node, gets them as fields.
 ///
 /// A streamed response is printed as the node seals its parts; Ctrl-C cancels it. A stream lasts at
 /// most as long as the session (cmtp login) or the token. If it is cut short, the command exits 6.
@@ -98,7 +103,7 @@ pub(crate) struct Call {
     /// Print the whole response as JSON.
     #[arg(long)]
     json: bool,
-    /// Print the tree of layers to standard error.
+    /// Print the tree of layers and the response's secret headers to standard error.
     #[arg(short, long)]
     verbose: bool,
     /// Validity of the request, 1s to 1h; exits 3 if no response has started by then.
@@ -148,8 +153,7 @@ impl Call {
             let span = Duration::from_secs(self.timeout);
             // If a trust prompt used up the whole timeout, start it again.
             let left = span.checked_sub(started.elapsed()).unwrap_or(span);
-            let (request, policy) = (self.with_validity(request, left), policy.as_ref());
-            let until = Instant::now() + left;
+            let (policy, until) = (policy.as_ref(), Instant::now() + left);
             let context = CallContext {
                 channel: &channel,
                 state_request: &state_request,
@@ -250,6 +254,7 @@ impl Call {
         }
     }
 
+    /// Builds the request without the `-H` fields, whose form depends on the route.
     fn request(&self, target: Fqmn) -> anyhow::Result<Request> {
         let guard = self.state_request(&target)?.guard();
         let mut request = Request::new(target);
@@ -273,7 +278,7 @@ impl Call {
                 None => data.clone().into_bytes(),
             });
         }
-        Ok(self.fields.iter().cloned().fold(request, Request::field))
+        Ok(request)
     }
 
     /// Loads the `--pending` request, which must be for the same target as the command line.
@@ -297,6 +302,7 @@ impl Call {
             let args = saved.args().map(|args| format!(":{args}")).unwrap_or_default();
             bail!("{} holds a request to another target: {}{args}", named(), saved.target());
         }
+        let pending = secrets::restore(pending, &self.fields).with_context(named)?;
         say!("cmtp: sending the request that {} holds", named());
         Ok(Some(pending))
     }

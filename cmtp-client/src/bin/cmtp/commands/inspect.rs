@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 
 use anyhow::bail;
+use bytes::Bytes;
 use clap::{Args, ColorChoice};
 use cmtp_client::Style;
 use cmtp_codec::{PublicKey, Unverified};
@@ -48,9 +49,9 @@ pub(crate) struct Inspect {
 impl Inspect {
     pub(crate) fn run(self, color: ColorChoice) -> Outcome {
         verify::check_known_nodes(self.pin.as_ref())?;
-        let bytes = self.read()?;
+        let bytes = Bytes::from(self.read()?);
         let style = terminal::style(&io::stdout(), color);
-        match verify::replay(&bytes, self.pin, None) {
+        match verify::replay_by(bytes.clone(), self.pin, None, None) {
             Ok(replay) => {
                 let shown = if self.json {
                     format!("{:#}\n", terminal::Json(&cmtp_client::json(&replay)))
@@ -97,8 +98,8 @@ impl Inspect {
 }
 
 /// Formats the readable part of an invalid message.
-fn salvaged(bytes: &[u8], style: Style) -> String {
-    if let Ok(message) = Unverified::from_stored(bytes.to_vec()) {
+fn salvaged(bytes: &Bytes, style: Style) -> String {
+    if let Ok(message) = Unverified::from_stored(bytes.clone()) {
         let message = message.untrusted();
         return cmtp_client::untrusted_tree(&message.links, Some(&message.seal), style);
     }

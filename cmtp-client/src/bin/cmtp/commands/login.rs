@@ -294,7 +294,8 @@ impl ListSessions {
 
 fn rejected(response: &Answer) -> Exit {
     let (status, detail) = (response.status(), response.detail().unwrap_or_default());
-    eprintln!("{} {status}: {}", status.0, terminal::printable(detail));
+    let status = cmtp_view::StatusText::cmtp(status, response.remedy());
+    eprintln!("{status}: {}", terminal::printable(detail));
     Exit::Rejected
 }
 

@@ -1,5 +1,7 @@
 //! `cmtp verify`.
 
+mod asked;
+mod expected_fields;
 mod expected_request;
 
 use std::io;
@@ -7,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::anyhow;
+use bytes::Bytes;
 use clap::{Args, ColorChoice};
 use cmtp_client::audit::read_key_list;
 use cmtp_client::{Home, HomeError, KnownKeys, KnownNodes, Paint, text};
@@ -16,6 +19,7 @@ use cmtp_codec::{
     Verified,
 };
 use cmtp_spec::{LayerFlags, binding, limits};
+use cmtp_view::{HttpRequest, SecretNames, StatusText};
 use serde_json::json;
 
 use crate::commands::verify::expected_request::{ExpectedRequest, RequestMatcher};
@@ -31,12 +35,15 @@ use crate::{inclusion, terminal};
 ///                         anyone can create such a file
 ///   invalid     (exit 4)  a check failed; the output names the layer or the seal
 ///
-/// The next line gives its status in the node's log: promised, proved or witnessed.
+/// For a proof from `cmtp door --for`, the HTTP request follows. Secret headers are named, because
+/// their values are not part of the evidence. The next line gives the exchange's status in the
+/// node's log: promised, proved or witnessed.
 ///
 ///   cmtp call cmtp://127.0.0.1:4433/0xS:echo --data hi --save response.cmtp
 ///   cmtp verify response.cmtp
 ///   cmtp verify response.cmtp --pin did:key:z6Mk…
 ///   cmtp verify response.cmtp --asked 0xS:echo --data hi     also check the request
+///   cmtp verify $(cmtp proofs --last) -X DELETE --asked 'orders/v1/orders/7?force=1'
 ///   cmtp verify response.cmtp --policy witnesses.policy
 ///   cmtp verify response.cmtp --json | jq .verdict,.standing
 ///   cmtp verify --pin did:key:z6Mk… *.cmtp
@@ -45,8 +52,8 @@ use crate::{inclusion, terminal};
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Verify {
-    /// Files from `cmtp call --save`. With several, the worst result sets the exit code: 4, then 2,
-    /// then 5.
+    /// Files from `cmtp call --save` or `cmtp proofs`. With several, the worst result sets the exit
+    /// code: 4, then 2, then 5.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
     /// DID of the node to trust [default: every node in CMTP_HOME/known_nodes]
@@ -98,10 +105,11 @@ impl Verify {
         let asks_for_witnesses = policy.as_ref().is_some_and(|it| it.asks_for_witnesses());
         let latest = self.key_list.as_deref().map(read_key_list).transpose();
         let latest = latest.map_err(Failure::usage)?.map(Arc::new);
-        let verified = replay_by(&bytes, self.pin, policy, latest.clone()).and_then(|replay| {
-            check_process(&replay)?;
-            Ok(replay)
-        });
+        let verified =
+            replay_by(bytes.into(), self.pin, policy, latest.clone()).and_then(|replay| {
+                check_process(&replay)?;
+                Ok(replay)
+            });
         let matched = match (matcher, &verified) {
             (Some(matcher), Ok(replay)) => Some(matcher.check(replay)),
             _ => None,
@@ -129,7 +137,6 @@ impl Verify {
             let other = other.context(format!("{file}: not the response to this request"));
             return Err(Failure::invalid(other));
         }
-        let status = replay.message.status();
         let style = terminal::style(&io::stdout(), color);
         let (exit, text) = match missing(&replay, self.pin.as_ref(), latest.as_deref()) {
             None if asks_for_witnesses && !is_witnessed(&replay) => {
@@ -142,7 +149,7 @@ impl Verify {
             None => {
                 let node = replay.message.seal.keys.as_ref().map(|keys| keys.root.to_string());
                 let node = node.unwrap_or_default();
-                let status = format!("status {} {status}", status.0);
+                let status = format!("status {}", StatusText::of(&replay.message));
                 let authentic = style.paint(Paint::Green, "authentic");
                 let last = replay.message.links.last();
                 let is_cut = last.is_some_and(|it| it.flags().0 & LayerFlags::CUT.0 != 0);
@@ -156,6 +163,12 @@ impl Verify {
         };
         if !self.json {
             terminal::write_line(&text)?;
+            if let Some(request) = HttpRequest::of(&replay.message) {
+                terminal::write_line(&format!("  {request}"))?;
+            }
+            if let Some(names) = SecretNames::of(&replay.message).text() {
+                terminal::write_line(&format!("  sent, but not part of the evidence: {names}"))?;
+            }
             let receipt = replay.message.seal.receipt.as_ref();
             // Chapter 13: the merge delay is 0 if there is no log.
             let has_log = receipt.is_none_or(|it| it.statement.merge_delay > 0);
@@ -183,19 +196,21 @@ pub(crate) fn replay(
     pin: Option<PublicKey>,
     policy: Option<Arc<Policy>>,
 ) -> anyhow::Result<Verified<Replay>> {
-    replay_by(bytes, pin, policy, None)
+    replay_by(Bytes::copy_from_slice(bytes), pin, policy, None)
 }
 
-/// Like [`replay`], with the key list `latest` instead of the last one that the node sent.
-fn replay_by(
-    bytes: &[u8],
+/// Like [`replay`], without a copy of the file. `latest` replaces the last key list that the node
+/// sent.
+pub(crate) fn replay_by(
+    bytes: Bytes,
     pin: Option<PublicKey>,
     policy: Option<Arc<Policy>>,
     latest: Option<Arc<Verified<KeyList>>>,
 ) -> anyhow::Result<Verified<Replay>> {
-    let message = Unverified::from_stored(bytes.to_vec()).map_err(|error| {
+    let has_magic = bytes.starts_with(&binding::STORED_MAGIC);
+    let message = Unverified::from_stored(bytes).map_err(|error| {
         let error = anyhow::Error::from(error);
-        match bytes.starts_with(&binding::STORED_MAGIC) {
+        match has_magic {
             true => error,
             false => error.context(FOREIGN),
         }

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use cmtp_client::{
-    Answer, CallError, Channel, Existing, Pending, PreparedRequest, Request, Streaming, Style,
-    write_whole,
+    Answer, CallError, Channel, ChannelError, Existing, Pending, PreparedRequest, Request,
+    Streaming, Style, write_whole,
 };
 use cmtp_codec::log::Policy;
 use cmtp_codec::{LogInclusion, Replay};
 use cmtp_spec::Status;
 use tokio::time::{Instant, timeout};
 
+use crate::commands::call::secrets::Routes;
 use crate::commands::call::{Call, entries, state};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::inclusion::{self, ReceiptLevel};
@@ -37,7 +38,7 @@ impl CallContext<'_> {
     }
 
     /// Returns the conversion for a missing response. A write's outcome is then unknown.
-    fn failed(&self) -> fn(cmtp_client::ChannelError) -> Failure {
+    fn failed(&self) -> fn(ChannelError) -> Failure {
         if self.state_request.target.is_write() { failed_write } else { failed }
     }
 }
@@ -65,6 +66,22 @@ impl Call {
         pending: Option<Pending>,
     ) -> Outcome<CallResult> {
         let (channel, failed) = (context.channel, context.failed());
+        let (target, mut routes) = (context.state_request.target, Routes::default());
+        if pending.is_none() && Routes::are_needed(target, &self.fields) {
+            let response = self.list_routes(context).await?;
+            match (Routes::read(&response), Rejection::of(&response)) {
+                (Some(listed), _) => routes = listed,
+                // Without a valid token the node journals nothing, but a pending file would have
+                // the credentials.
+                (None, Some(it)) if !it.is_unauthenticated() || self.pending.is_some() => {
+                    say!("cmtp: {NOT_SENT}");
+                    return Ok(CallResult::Rejected(it));
+                }
+                (None, _) => {}
+            }
+        }
+        let request = routes.add_fields(request, target, &self.fields)?;
+        let request = self.with_validity(request, context.left());
         let pending = match (pending, &self.pending) {
             (Some(pending), _) => Some(pending),
             (None, Some(path)) => {
@@ -75,7 +92,7 @@ impl Call {
             (None, None) => None,
         };
         if let Some(pending) = pending {
-            let response = self.send(context, pending.request()).await;
+            let response = self.send(context, pending.request()).await.map_err(failed);
             let response = response.inspect_err(|_| self.report_pending())?;
             let result = self.show(context, &response).await?;
             let path = self.pending.as_deref().unwrap_or(Path::new("")).display().to_string();
@@ -86,21 +103,31 @@ impl Call {
         }
         if self.retry.is_some() {
             let prepared = channel.prepare(request).await.map_err(failed)?;
-            let response = self.send(context, &prepared).await?;
+            let response = self.send(context, &prepared).await.map_err(failed)?;
             return self.show(context, &response).await;
         }
         let streaming = channel.open(request).await.map_err(failed)?;
         self.stream(context, streaming.begins_within(context.left())).await
     }
 
+    /// Requests the node's routes.
+    async fn list_routes(&self, context: &CallContext<'_>) -> Outcome<Answer> {
+        let request = self.with_validity(Routes::request()?, context.left());
+        let call = async { self.send(context, &context.channel.prepare(request).await?).await };
+        call.await.map_err(|error| failed(error).about(NOT_SENT.to_owned()))
+    }
+
     /// Sends a prepared request once, or repeatedly with `--retry`.
-    async fn send(&self, context: &CallContext<'_>, request: &PreparedRequest) -> Outcome<Answer> {
+    async fn send(
+        &self,
+        context: &CallContext<'_>,
+        request: &PreparedRequest,
+    ) -> Result<Answer, ChannelError> {
         if self.retry.is_some() {
-            return context.channel.send(request).await.map_err(context.failed());
+            return context.channel.send(request).await;
         }
         let sent = timeout(context.left(), context.channel.send_once(request)).await;
-        let sent = sent.unwrap_or_else(|_elapsed| Err(CallError::TimedOut.into()));
-        sent.map_err(context.failed())
+        sent.unwrap_or_else(|_elapsed| Err(CallError::TimedOut.into()))
     }
 
     /// Reads a streamed response, and prints each part once it is sealed.
@@ -128,8 +155,9 @@ impl Call {
                 entries.take(&chunk.data);
             }
         }
-        out.end()?;
-        let ending = streaming.finish().await.map_err(|error| failed(error, has_started))?;
+        let ending = streaming.finish().await.map_err(|error| failed(error, has_started));
+        self.end_body(out, ending.as_ref().is_ok_and(|it| it.is_success() && !it.is_cut()))?;
+        let ending = ending?;
         let result = match Rejection::of_ending(&ending) {
             Some(rejection) => CallResult::Rejected(rejection),
             None if ending.is_cut() => CallResult::cut(ending.cut_because()),
@@ -151,7 +179,7 @@ impl Call {
         if let Some(body) = response.body().filter(|_| !self.json) {
             let mut out = BodyOut::new();
             out.write(&body)?;
-            out.end()?;
+            self.end_body(out, response.is_success() && !response.is_cut())?;
         }
         context.state_request.print_note(response.status(), response.fields());
         self.report(context, response).await?;
@@ -160,6 +188,11 @@ impl Call {
             None if response.is_cut() => CallResult::cut(response.cut_because()),
             None => CallResult::Complete,
         })
+    }
+
+    /// Ends the body, so that a status or a tree starts on a new line.
+    fn end_body(&self, out: BodyOut, is_complete: bool) -> anyhow::Result<()> {
+        if is_complete && !self.verbose { out.end() } else { out.end_before_message() }
     }
 
     /// Waits for the receipt, then handles `--verbose`, `--save` and `--json`.
@@ -177,6 +210,9 @@ impl Call {
         if self.verbose {
             let tree = terminal::fitted(&io::stderr(), cmtp_client::tree(&receipted, style));
             say!("{}", tree.trim_end());
+            for (name, value) in response.secrets() {
+                say!("secret   {name}: {}", terminal::printable(&String::from_utf8_lossy(value)));
+            }
         }
         if let Some(path) = &self.save {
             let file = receipted.to_saved().to_stored();
@@ -204,6 +240,8 @@ fn has_no_entry(replay: &Replay) -> bool {
 
 /// The audit stream, whose lines give a resume position (chapter 19).
 const AUDIT: &str = "0xE:audit";
+const NOT_SENT: &str =
+    "the request was not sent, because the node did not say which headers are secret";
 const INTERRUPTED: &str = "the response was interrupted: the output is incomplete";
 const UNKNOWN_CAUSE: &str =
     "the node gave no reason; the token may have expired, or the node stopped";

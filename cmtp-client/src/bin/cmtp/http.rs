@@ -5,7 +5,7 @@ use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::binding;
 
 /// Parses a method, in any case.
-pub(super) fn method(typed: &str) -> anyhow::Result<String> {
+pub(crate) fn method(typed: &str) -> anyhow::Result<String> {
     let is_word =
         (1..=20).contains(&typed.len()) && typed.bytes().all(|it| it.is_ascii_alphabetic());
     ensure!(is_word, "expected a method such as PUT or DELETE");
@@ -13,7 +13,7 @@ pub(super) fn method(typed: &str) -> anyhow::Result<String> {
 }
 
 /// Splits a URL's path into target and query. A `?` in arguments or at the end starts no query.
-pub(super) fn split_query(path: &str) -> (&str, Option<&str>) {
+pub(crate) fn split_query(path: &str) -> (&str, Option<&str>) {
     let target = path.split(":[").next().unwrap_or_default();
     let split = target.find('?').and_then(|at| Some((&path[..at], path.get(at + 1..)?)));
     split
@@ -22,7 +22,11 @@ pub(super) fn split_query(path: &str) -> (&str, Option<&str>) {
 }
 
 /// Rejects a method that does not match the target's form, and names the right target.
-pub(super) fn check_form(method: &str, target: &Fqmn) -> anyhow::Result<()> {
+pub(crate) fn check_form(method: &str, target: &Fqmn) -> anyhow::Result<()> {
+    // [HTP-18] These are reads on an API route and writes on a target route, so the node decides.
+    if ["OPTIONS", "QUERY"].contains(&method) {
+        return Ok(());
+    }
     // [HTP-2] `GET` and `HEAD` are reads; any other method is a write.
     let is_read = ["GET", "HEAD"].contains(&method);
     let (opcode, rest) = target.target().split_once(':').unwrap_or_default();
@@ -36,7 +40,7 @@ pub(super) fn check_form(method: &str, target: &Fqmn) -> anyhow::Result<()> {
 }
 
 /// [HTP-1] Returns the fields that carry method and query.
-pub(super) fn fields(method: Option<&str>, query: Option<&str>) -> anyhow::Result<Vec<Field>> {
+pub(crate) fn fields(method: Option<&str>, query: Option<&str>) -> anyhow::Result<Vec<Field>> {
     let all = [(binding::HTTP_METHOD, method), (binding::HTTP_QUERY, query)];
     let present = all.into_iter().filter_map(|(name, value)| Some((name, value?)));
     present.map(|(name, value)| Ok(Field::new(name, value.to_owned())?)).collect()
@@ -69,6 +73,8 @@ mod tests {
         };
         check("get", "0xS:a").unwrap();
         check("DELETE", "0xSW:a:7").unwrap();
+        check("OPTIONS", "0xS:a").unwrap();
+        check("OPTIONS", "0xSW:a").unwrap();
         for (method, target, expected) in [
             ("DELETE", "0xS:a:7", "DELETE writes: call 0xSW:a:7"),
             ("HEAD", "0xSW:a", "HEAD reads: call 0xS:a"),

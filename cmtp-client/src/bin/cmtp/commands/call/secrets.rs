@@ -1,0 +1,100 @@
+//! Keeps the credentials among the `-H` options out of the journal (`[HTP-12]`).
+
+use anyhow::{Context, anyhow, ensure};
+use cmtp_client::{Answer, Pending, Request};
+use cmtp_codec::http::{Secrets, header_name, is_secret};
+use cmtp_codec::{Field, Fqmn, Pattern};
+use cmtp_spec::{Opcode, Status, binding};
+use serde::Deserialize;
+
+/// The routes that a node lists (`[SES-22]`).
+#[derive(Default, Deserialize)]
+pub(super) struct Routes {
+    routes: Vec<Route>,
+}
+
+#[derive(Deserialize)]
+struct Route {
+    /// A pattern, with the opcode to call it with.
+    target: String,
+    http: bool,
+    api: Option<Api>,
+}
+
+#[derive(Deserialize)]
+struct Api {
+    secrets: Vec<String>,
+}
+
+impl Routes {
+    /// Returns whether the route of `target` could treat one of `fields` as secret.
+    pub(super) fn are_needed(target: &Fqmn, fields: &[Field]) -> bool {
+        // A route may list any name, but these are never credentials.
+        let is_candidate = |name: &str| !["accept", "content-type"].contains(&name);
+        [Opcode::S, Opcode::SW, Opcode::R].contains(&target.opcode())
+            && fields.iter().filter_map(header_name).any(is_candidate)
+    }
+
+    pub(super) fn request() -> anyhow::Result<Request> {
+        Ok(Request::new(Fqmn::parse(binding::SESSION_TARGETS)?.with_words(["http"])?))
+    }
+
+    /// Reads the response to [`Routes::request`]. An older node lists no routes. Returns `None` if
+    /// the node might list them another time.
+    pub(super) fn read(response: &Answer) -> Option<Self> {
+        let unsupported =
+            [Status::BAD_REQUEST, Status::FORBIDDEN, Status::NOT_FOUND, Status::NOT_IMPLEMENTED];
+        (response.is_success() || unsupported.contains(&response.status())).then(|| {
+            serde_json::from_slice(&response.body().unwrap_or_default()).unwrap_or_default()
+        })
+    }
+
+    /// Adds `fields` to a request for `target`. On an HTTP route, credentials become secrets.
+    pub(super) fn add_fields(
+        &self,
+        mut request: Request,
+        target: &Fqmn,
+        fields: &[Field],
+    ) -> anyhow::Result<Request> {
+        let route = self.routes.iter().find(|route| route.covers(target)).filter(|it| it.http);
+        let listed = route.map(|route| route.api.as_ref().map_or(&[][..], |api| &api.secrets));
+        let mut secrets = Secrets::default();
+        for field in fields {
+            match header_name(field).filter(|name| listed.is_some_and(|it| is_secret(name, it))) {
+                Some(name) => push(&mut secrets, name, field)?,
+                None => request = request.field(field.clone()),
+            }
+        }
+        Ok(if secrets.is_empty() { request } else { request.secrets(secrets) })
+    }
+}
+
+impl Route {
+    fn covers(&self, target: &Fqmn) -> bool {
+        let Some((opcode, rest)) = self.target.split_once(':') else { return false };
+        // An API route serves both forms, even if the caller may use only one.
+        let has_form = self.api.is_some() || opcode.ends_with('W') == target.is_write();
+        let pattern = Pattern::parse(&format!("{}:{rest}", opcode.trim_end_matches('W')));
+        has_form && pattern.is_ok_and(|pattern| pattern.covers(target))
+    }
+}
+
+/// Gives a stored request its secret headers again, because its file has only their names.
+pub(super) fn restore(pending: Pending, fields: &[Field]) -> anyhow::Result<Pending> {
+    let mut secrets = Secrets::default();
+    for name in Secrets::named_by(pending.request().origin()) {
+        let mut given = fields.iter().filter(|field| header_name(field) == Some(name)).peekable();
+        ensure!(
+            given.peek().is_some(),
+            "the request has the secret header {name}, whose value is not stored; pass it again \
+             with -H"
+        );
+        given.try_for_each(|field| push(&mut secrets, name, field))?;
+    }
+    Ok(pending.with_secrets(secrets))
+}
+
+fn push(secrets: &mut Secrets, name: &str, field: &Field) -> anyhow::Result<()> {
+    let pushed = secrets.push(name, field.value.clone());
+    pushed.map_err(|error| anyhow!("{error}")).with_context(|| format!("the header {name}"))
+}

@@ -1,0 +1,213 @@
+//! `cmtp proofs`.
+
+mod listing;
+mod summary;
+
+use std::cmp::Reverse;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+use anyhow::{Context, anyhow, ensure};
+use clap::Args;
+use cmtp_client::{Home, program, text};
+use cmtp_codec::http::ApiName;
+use serde_json::Value;
+use uuid::Uuid;
+
+use crate::commands::proofs::listing::{COLUMNS, Entry, Proof, subdirectories};
+use crate::commands::proofs::summary::RequestSummary;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::http;
+use crate::output::Format;
+use crate::terminal::{self, printable, say};
+
+/// List or find the proofs that `cmtp door --for` has stored.
+///
+/// Prints the newest proofs first, each with the time at which it was stored (UTC). With ID or
+/// --last, it prints only the path of one file. This command verifies nothing: it shows what the
+/// files claim. Use `cmtp verify` to check one.
+///
+///   cmtp proofs
+///   cmtp proofs --for orders --method POST --status 5xx --since 2h
+///   cmtp proofs --path /v1/orders/7 --json | jq -r '.[].file'
+///   cmtp verify $(cmtp proofs --last)
+///   cmtp inspect $(cmtp proofs 3f9a1c)
+///
+/// A proof is marked incomplete while its response is streamed, and stays so if the connection to
+/// the node was lost. It is marked damaged if the file can't be read to its end.
+///
+/// Exit codes: 0 success, 1 no proof matches or ID matches several, 2 usage error.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Proofs {
+    /// The cmtp-message-id of a response, or a unique start or end of it.
+    #[arg(value_parser = id_digits, conflicts_with_all = ["last", "limit"])]
+    id: Option<String>,
+    /// Print the path of the newest complete proof that matches.
+    #[arg(long, conflicts_with = "limit")]
+    last: bool,
+    /// Only proofs of this API.
+    #[arg(long = "for", value_name = "API")]
+    api: Option<ApiName>,
+    /// Only requests whose path with its query contains this text.
+    #[arg(long, value_name = "TEXT")]
+    path: Option<String>,
+    /// Only requests with this method, such as POST.
+    #[arg(long, value_parser = http::method)]
+    method: Option<String>,
+    /// Only responses with this status, such as 404, or of this class, such as 5xx.
+    #[arg(long, value_parser = statuses)]
+    status: Option<RangeInclusive<u16>>,
+    /// Only proofs stored since this time, such as 2h or 2026-12-24T20:00Z.
+    #[arg(long, value_name = "TIME", value_parser = text::time)]
+    since: Option<SystemTime>,
+    /// Maximum number of proofs to list, at least 1.
+    #[arg(long, value_name = "N", default_value_t = 20, value_parser = limit)]
+    limit: usize,
+    /// The door's --keep directory [default: every directory in CMTP_HOME/proofs]
+    #[arg(long, value_name = "DIR")]
+    keep: Option<PathBuf>,
+    #[command(flatten)]
+    format: Format,
+}
+
+impl Proofs {
+    pub(crate) fn run(self) -> Outcome {
+        let root = match &self.keep {
+            Some(path) => text::path(path).context("--keep")?,
+            None => Home::from_env().context("no directory of proofs; pass --keep")?.file("proofs"),
+        };
+        let directories = match (&self.keep, &self.api) {
+            (Some(_), _) => vec![root.clone()],
+            (None, Some(api)) => {
+                Vec::from_iter(Some(root.join(api.as_str())).filter(|path| path.exists()))
+            }
+            (None, None) => subdirectories(&root)?,
+        };
+        let entries = Entry::list(&directories)?;
+        let proofs = self.find(&entries)?;
+        let is_listing = self.id.is_none() && !self.last;
+        if is_listing {
+            self.format.print_if_json(&Value::from_iter(proofs.iter().map(Proof::json)))?;
+        }
+        match proofs.as_slice() {
+            [] => {
+                let root = printable(&root.to_string_lossy());
+                return Err(Failure::new(Exit::Rejected, self.no_match(&root, entries.len())));
+            }
+            _ if is_listing && self.format.json => {}
+            _ if is_listing => terminal::write_out(table(&proofs).as_bytes())?,
+            [proof] => {
+                let path = terminal::one_line(&proof.path.to_string_lossy());
+                self.format.print(&path, &proof.json())?;
+                if let Some(fault) = proof.fault() {
+                    say!("cmtp: this proof is {fault}");
+                }
+            }
+            _ => {
+                let table = table(&proofs);
+                let cause = anyhow!("several proofs match; pass more digits\n{}", table.trim_end());
+                return Err(Failure::new(Exit::Rejected, cause));
+            }
+        }
+        Ok(Exit::Success)
+    }
+
+    /// Returns the newest matches, and opens no more files than that takes.
+    fn find(&self, entries: &[Entry<'_>]) -> anyhow::Result<Vec<Proof>> {
+        let limit = if self.last { 1 } else { self.limit };
+        let is_recent = |entry: &Entry<'_>| self.since.is_none_or(|since| entry.file.time >= since);
+        let entries = &entries[..entries.partition_point(is_recent)];
+        // File times are coarse, so the requests' own times order the files that share one.
+        let ties = entries.chunk_by(|one, other| one.file.time == other.file.time);
+        let mut proofs = Vec::new();
+        for tie in ties.flat_map(|tie| tie.chunks(TIE_MAX)) {
+            let start = proofs.len();
+            for entry in tie.iter().filter(|entry| self.matches_name(entry)) {
+                let proof = entry.read(|request| self.matches_request(request))?;
+                proofs.extend(proof.filter(|proof| self.matches_response(proof)));
+            }
+            proofs[start..].sort_by_key(|proof| Reverse(proof.request.as_ref().map(|it| it.time)));
+            if proofs.len() >= limit {
+                break;
+            }
+        }
+        proofs.truncate(limit);
+        Ok(proofs)
+    }
+
+    fn matches_name(&self, entry: &Entry<'_>) -> bool {
+        let Some(digits) = &self.id else { return entry.file.is_complete || !self.last };
+        let mut buffer = Uuid::encode_buffer();
+        let id = entry.file.id.simple().encode_lower(&mut buffer);
+        id.starts_with(digits) || id.ends_with(digits)
+    }
+
+    fn matches_request(&self, request: Option<&RequestSummary>) -> bool {
+        // Without `--keep`, the directory has selected the API, also for a damaged file.
+        let api = self.api.as_ref().filter(|_| self.keep.is_some());
+        let Some(request) = request else {
+            return api.is_none() && self.method.is_none() && self.path.is_none();
+        };
+        api.is_none_or(|api| request.api.as_deref() == Some(api.as_str()))
+            && (self.method.is_none() || request.method == self.method)
+            && self.path.as_ref().is_none_or(|text| request.path.contains(text))
+    }
+
+    fn matches_response(&self, proof: &Proof) -> bool {
+        let has_status = |range: &RangeInclusive<u16>| {
+            proof.response.status.is_some_and(|status| range.contains(&status.0))
+        };
+        self.status.as_ref().is_none_or(has_status) && (!self.last || proof.fault().is_none())
+    }
+
+    /// Explains an empty result, given the `count` of proofs in or below `root`.
+    fn no_match(&self, root: &str, count: usize) -> anyhow::Error {
+        let of_api = self.api.as_ref().map(|api| format!(" of {api}")).unwrap_or_default();
+        if count == 0 {
+            return anyhow!(
+                "no proofs{of_api} in {root}; `cmtp door --for API` stores them, and if it has \
+                 --keep, pass the same here"
+            );
+        }
+        let count = terminal::count(count, "proof");
+        let complete = if self.last { "complete " } else { "" };
+        anyhow!(
+            "no {complete}proof{of_api} matches among {count} in {root}; the door removes old \
+             proofs (--keep-for, --keep-max)"
+        )
+    }
+}
+
+fn table(proofs: &[Proof]) -> String {
+    program::table([COLUMNS.map(str::to_owned)].into_iter().chain(proofs.iter().map(Proof::row)))
+}
+
+/// Parses all or part of a message id, and returns its digits in lower case.
+fn id_digits(typed: &str) -> anyhow::Result<String> {
+    let digits = text::value(typed).replace('-', "").to_ascii_lowercase();
+    ensure!(
+        (1..=32).contains(&digits.len()) && digits.bytes().all(|it| it.is_ascii_hexdigit()),
+        "expected a message id, or its first or last digits; to search by path, use --path"
+    );
+    Ok(digits)
+}
+
+/// Parses a status or a class of statuses.
+fn statuses(typed: &str) -> anyhow::Result<RangeInclusive<u16>> {
+    let range = match typed.to_ascii_lowercase().strip_suffix("xx") {
+        Some(class) => class.parse::<u8>().map(u16::from).map(|it| it * 100..=it * 100 + 99),
+        None => typed.parse().map(|status| status..=status),
+    };
+    let range = range.ok().filter(|range| (100..600).contains(range.start()));
+    range.context("expected a status from 100 to 599, or a class such as 5xx")
+}
+
+fn limit(typed: &str) -> anyhow::Result<usize> {
+    typed.parse().ok().filter(|limit| *limit > 0).context("expected a whole number of at least 1")
+}
+
+/// Maximum number of files with the same time that are read to order them. A copy of a directory
+/// may give all files one time.
+const TIE_MAX: usize = 256;
