@@ -112,7 +112,7 @@ fn files_are_served_by_pythons_own_server() {
     let output = scene.call("0xS:files:none", &[]);
     assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stdout).contains("File not found"), "{output:?}");
-    assert!(text(&output.stderr).contains("404 not-found: the service answers 404"), "{output:?}");
+    assert!(text(&output.stderr).contains("404 Not Found (from the service)"), "{output:?}");
     // [HTP-3]
     for climbing in ["0xS:files:..:secret.txt", "0xS:files:../secret.txt"] {
         let output = scene.call(climbing, &[]);
