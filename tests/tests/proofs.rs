@@ -101,6 +101,8 @@ impl From<Output> for Run {
 }
 
 /// Responds as the last segment of the path selects, by default with the request's head.
+///
+/// That is in upper case, so that a search for a header's value does not find the response.
 fn serve(stream: TcpStream) {
     let (mut stream, mut head) = (BufReader::new(stream), String::new());
     while !head.ends_with("\r\n\r\n") {
@@ -127,7 +129,7 @@ fn serve(stream: TcpStream) {
         "busy" if IS_BUSY.swap(false, Ordering::Relaxed) => complete(503, ""),
         last => match last.parse() {
             Ok(status @ 200..600) => complete(status, "no newline"),
-            _ => complete(200, &head),
+            _ => complete(200, &head.to_uppercase()),
         },
     };
     stream.get_mut().write_all(response.as_bytes()).unwrap();
@@ -150,11 +152,8 @@ fn set_age(path: &Path, hours: u64) {
     File::options().write(true).open(path).unwrap().set_modified(time).unwrap();
 }
 
-fn contains(path: &Path, marker: &str) -> bool {
-    if path.is_dir() {
-        return fs::read_dir(path).unwrap().any(|entry| contains(&entry.unwrap().path(), marker));
-    }
-    path.is_file() && String::from_utf8_lossy(&fs::read(path).unwrap()).contains(marker)
+fn contains(path: &str, marker: &str) -> bool {
+    String::from_utf8_lossy(&fs::read(path).unwrap()).contains(marker)
 }
 
 #[test]
@@ -206,12 +205,12 @@ fn proofs_are_listed_and_found() {
     let proof = fs::read(path(4)).unwrap();
     let name = |end| door.proofs.join(format!("ffffffff-0000-7000-8000-00000000000{end}"));
     fs::write(name("1.cmtp.part"), &proof[..proof.len() - 1]).unwrap();
-    let start = proof.windows(9).position(|bytes| bytes == b"/a?page=3").unwrap();
+    let start = proof.windows(6).position(|bytes| bytes == b"page=3").unwrap();
     let mut hostile = proof[..proof.len() - 1].to_vec();
-    hostile[start..start + 9].copy_from_slice(b"/\x1b[2J\nabc");
+    hostile[start..start + 6].copy_from_slice(b"\x1b[2J\na");
     fs::write(name("2.cmtp"), hostile).unwrap();
     fs::write(name("3.cmtp"), "text").unwrap();
-    let marked = ["200 incomplete", "200 damaged", r"/\u{1b}[2J\nabc", "  damaged"];
+    let marked = ["200 incomplete", "200 damaged", r"/a?\u{1b}[2J\na", "  damaged"];
     scene.cmtp("proofs").expect(0, &marked).lacks(&["\x1b"]);
     for (options, index) in [
         ("--last", 4),
@@ -338,19 +337,19 @@ fn statuses_of_a_service_have_their_http_names() {
 #[test]
 fn call_keeps_credentials_out_of_the_evidence() {
     // [HTP-12] [HTP-13] [SES-22]
-    let mut scene = Scene::new();
+    let scene = Scene::new();
     let (saved, pending) = (scene.file("saved.cmtp"), scene.file("pending"));
     for (target, name) in
         [("0xS:shop", "authorization"), ("0xSW:shop:a", "x-pin"), ("0xS:plain:a", "authorization")]
     {
         let run = scene.call(&format!("{target} -H {name}:{SECRET} -H x-b:{FIELD} --save {saved}"));
-        run.expect(0, &[&format!("{name}: {SECRET}")]);
-        assert!(contains(saved.as_ref(), FIELD) && !contains(saved.as_ref(), SECRET), "{target}");
+        run.expect(0, &[&format!("{name}: {SECRET}").to_uppercase()]);
+        assert!(contains(&saved, FIELD) && !contains(&saved, SECRET), "{target}");
     }
     scene.call("0xS:shop -v").expect(0, &[&format!("set-cookie: {COOKIE}")]);
     // Other services have no secret headers.
     scene.call(&format!("0xS:echo -H x-token:{FIELD} --save {saved}")).expect(0, &[]);
-    assert!(contains(saved.as_ref(), FIELD));
+    assert!(contains(&saved, FIELD));
 
     let busy = format!("0xS:shop:busy --timeout 10m --pending {pending}");
     let with_secret = format!("{busy} -H authorization:{SECRET}");
@@ -358,24 +357,22 @@ fn call_keeps_credentials_out_of_the_evidence() {
     run.expect(1, &["511", "was not sent"]);
     assert!(!Path::new(&pending).exists());
     scene.call(&with_secret).expect(1, &["503 Service Unavailable", "is stored in"]);
-    assert!(contains(pending.as_ref(), "authorization") && !contains(pending.as_ref(), SECRET));
+    assert!(contains(&pending, "authorization") && !contains(&pending, SECRET));
     scene.call(&busy).expect(2, &["secret header authorization", "pass it again"]);
-    scene.call(&with_secret).expect(0, &["sending the request", SECRET]);
+    scene.call(&with_secret).expect(0, &["sending the request", &SECRET.to_uppercase()]);
 
-    // The service's echo has the value too, so this request is one that it does not echo.
-    let unique = format!("{SECRET}-not-echoed");
-    let write = format!("0xSW:shop:204 -H cookie:{unique} -H x-b:{FIELD}-journalled --retry 1m");
-    scene.call(&write).expect(0, &[]);
-    scene.node.kill();
-    assert!(contains(scene.node.data(), &format!("{FIELD}-journalled")));
-    assert!(!contains(scene.node.data(), &unique));
+    let run =
+        scene.call(&format!("0xSW:shop:a -H cookie:{SECRET} -H x-b:{FIELD} --retry 1m --json"));
+    let index = run.expect(0, &["COOKIE: "]).json()["seal"]["r0"]["index"].to_string();
+    let entry = Run::from(scene.node.cmtpd(&["journal", "export", &index]));
+    entry.expect(0, &[FIELD]).lacks(&[SECRET]);
 }
 
 #[test]
 fn call_sends_options_and_prints_downloads() {
     // [HTP-18]
     let scene = Scene::new();
-    scene.call("0xS:shop:a -X OPTIONS").expect(0, &["OPTIONS /a HTTP/1.1"]);
+    scene.call("0xS:shop:a -X OPTIONS").expect(0, &["OPTIONS /A HTTP/1.1"]);
     assert_eq!(scene.call("0xS:shop:events").expect(0, &[]).out, "data: 1\n\n");
     let run = scene.call("0xS:shop:large");
     assert_eq!((run.exit, run.out.len()), (0, LARGE), "{}", run.error);
