@@ -69,12 +69,10 @@ fn a_write_with_an_idempotency_key_runs_once() {
     let key = uuid();
     let first = put(&door, &key, "*/*", "one");
     assert_eq!((first.status, first.header("cmtp-message-id")), (201, Some(key.as_str())));
-    // Quote the key as the draft specifies. A retry may also request the exchange.
-    let again = put(&door, &format!("\"{key}\""), "application/cmtp", "one");
+    // Quote the key as the draft specifies, and vary a field that a proxy may change.
+    let again = put(&door, &format!("\"{key}\""), "text/plain", "one");
     assert_eq!((again.status, again.header("etag")), (201, Some("\"state-1\"")), "{again:?}");
     assert_eq!(put(&door, &key, "*/*", "two").problem("title"), "id-reused");
-    // Other accepted types reach the service, so they make a different request.
-    assert_eq!(put(&door, &key, "text/plain", "one").problem("title"), "id-reused");
     // Idempotency keys are per caller.
     let other = Door::open(&node, &["--write", "0xS:0x001:**"]);
     let theirs = put(&other, &key, "*/*", "one");
