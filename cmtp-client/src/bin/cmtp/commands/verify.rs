@@ -3,6 +3,7 @@
 mod asked;
 mod expected_fields;
 mod expected_request;
+mod partial;
 
 use std::io;
 use std::path::PathBuf;
@@ -23,6 +24,7 @@ use cmtp_view::{HttpRequest, SecretNames, StatusText};
 use serde_json::json;
 
 use crate::commands::verify::expected_request::{ExpectedRequest, RequestMatcher};
+use crate::commands::verify::partial::Prefix;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::{inclusion, terminal};
 
@@ -33,6 +35,8 @@ use crate::{inclusion, terminal};
 ///   authentic   (exit 0)  signed by a node that you trust, and unchanged since
 ///   consistent  (exit 5)  all checks pass, but nothing ties it to a node that you trust;
 ///                         anyone can create such a file
+///   incomplete  (exit 5)  a door's .cmtp.part file, valid as far as it goes; --asked and
+///                         --policy are not checked
 ///   invalid     (exit 4)  a check failed; the output names the layer or the seal
 ///
 /// For a proof from `cmtp door --for`, the HTTP request follows. Secret headers are named, because
@@ -105,6 +109,9 @@ impl Verify {
         let asks_for_witnesses = policy.as_ref().is_some_and(|it| it.asks_for_witnesses());
         let latest = self.key_list.as_deref().map(read_key_list).transpose();
         let latest = latest.map_err(Failure::usage)?.map(Arc::new);
+        if file.ends_with(".cmtp.part") {
+            return self.verify_partial(file, bytes.into(), latest);
+        }
         let verified =
             replay_by(bytes.into(), self.pin, policy, latest.clone()).and_then(|replay| {
                 check_process(&replay)?;
@@ -187,6 +194,45 @@ impl Verify {
             }
         }
         Ok(exit)
+    }
+
+    /// Verifies a door's proof of a stream that has no final seal. It is never authentic, because
+    /// it does not show how the exchange ended.
+    fn verify_partial(
+        &self,
+        file: &str,
+        bytes: Bytes,
+        latest: Option<Arc<Verified<KeyList>>>,
+    ) -> Outcome {
+        let known = if self.pin.is_none() { known_nodes()? } else { None };
+        let keys_of = |node: &PublicKey| {
+            let is_known = || known.as_ref().is_some_and(|known| known.holds(node));
+            let is_trusted = self.pin.map_or_else(is_known, |pin| pin == *node);
+            latest.clone().or_else(|| known_keys(node)).filter(|_| is_trusted)
+        };
+        let verified = partial::verify(bytes, keys_of);
+        if self.json {
+            let mut view = match &verified {
+                Ok(Prefix { layers, node }) => {
+                    json!({ "verdict": "incomplete", "sealed_layers": layers, "node": node.map(|it| it.to_string()) })
+                }
+                Err(fault) => json!({ "verdict": "invalid", "fault": format!("{fault:#}") }),
+            };
+            view["file"] = json!(file);
+            terminal::write_line(&format!("{:#}", terminal::Json(&view)))?;
+        }
+        let Prefix { layers, node } = verified
+            .map_err(|fault| Failure::invalid(fault.context(format!("{file}: invalid"))))?;
+        let signer = match node {
+            Some(node) => format!("are signed by {node}"),
+            None => "are consistent, but not tied to a node; pass --pin and --key-list".to_owned(),
+        };
+        if !self.json {
+            terminal::write_line(&format!(
+                "incomplete: the response has no end, and its first {layers} layers {signer}"
+            ))?;
+        }
+        Ok(Exit::NotAuthentic)
     }
 }
 
