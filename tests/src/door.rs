@@ -4,6 +4,8 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Mutex;
+use std::sync::mpsc::{self, Receiver};
 
 use tempfile::NamedTempFile;
 
@@ -18,6 +20,7 @@ pub struct ApiDoor {
     pub proofs: PathBuf,
     process: Child,
     log: NamedTempFile,
+    output: Mutex<Receiver<String>>,
 }
 
 impl ApiDoor {
@@ -43,8 +46,11 @@ impl ApiDoor {
         let mut process = command.spawn().expect("cmtp is built");
         let mut lines = BufReader::new(process.stdout.take().expect("stdout is piped")).lines();
         let line = lines.next().and_then(Result::ok).unwrap_or_default();
-        std::thread::spawn(move || lines.for_each(drop));
-        let mut door = Self { address: String::new(), proofs: PathBuf::new(), process, log };
+        let (sender, output) = mpsc::channel();
+        std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|it| sender.send(it)));
+        let output = Mutex::new(output);
+        let mut door =
+            Self { address: String::new(), proofs: PathBuf::new(), process, log, output };
         let log = door.log();
         let after = |text: &str, start| Some(text.split_once(start)?.1.lines().next()?.to_owned());
         door.address = after(&line, "listens on http://").unwrap_or_else(|| panic!("{log}"));
@@ -68,6 +74,16 @@ impl ApiDoor {
     /// If the log cannot be read.
     pub fn log(&self) -> String {
         fs::read_to_string(self.log.path()).expect("the log is text")
+    }
+
+    /// Waits for the next line of standard output that contains `start`, and returns the rest of it.
+    ///
+    /// # Panics
+    /// If the door exits first.
+    pub fn output_after(&self, start: &str) -> String {
+        let lines = self.output.lock().expect("no reader has panicked");
+        let rest = lines.iter().find_map(|line| Some(line.split_once(start)?.1.to_owned()));
+        rest.unwrap_or_else(|| panic!("the door never printed {start:?}: {}", self.log()))
     }
 
     /// Returns the process id.

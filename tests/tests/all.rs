@@ -1,5 +1,6 @@
 //! Every integration test, in one program, so that it is linked once. `tests/run MODULE::` runs one module.
 
+mod api;
 mod attacks;
 mod audit;
 mod audit_stream;

@@ -1,0 +1,19 @@
+//! API routes and `cmtp door --for`. See `cmtp-spec/spec/26-http.md`.
+//!
+//! Client and upstream use plain sockets, so the tests control every byte and its order.
+
+mod access;
+mod client;
+mod downloads;
+mod headers;
+mod message;
+mod methods;
+mod paths;
+mod port;
+mod proofs;
+mod retries;
+mod scene;
+mod secrets;
+mod streams;
+mod upstream;
+mod upstreams;

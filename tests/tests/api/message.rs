@@ -1,0 +1,73 @@
+//! The part of HTTP/1.1 that the client and the upstream share.
+
+use std::io::{self, BufRead, ErrorKind};
+use std::time::Duration;
+
+/// A request or a response.
+#[derive(Clone, Debug, Default)]
+pub struct Message {
+    /// The request line or status line.
+    pub line: String,
+    /// The names are in lower case.
+    pub headers: Vec<(String, String)>,
+    pub body: Vec<u8>,
+}
+
+impl Message {
+    pub fn read_head(reader: &mut impl BufRead) -> io::Result<Self> {
+        let mut message = Self { line: read_line(reader)?, ..Self::default() };
+        while let Some((name, value)) = read_line(reader)?.split_once(':') {
+            message.headers.push((name.to_ascii_lowercase(), value.trim().to_owned()));
+        }
+        Ok(message)
+    }
+
+    pub fn values(&self, name: &str) -> Vec<&str> {
+        self.headers.iter().filter(|it| it.0 == name).map(|it| it.1.as_str()).collect()
+    }
+
+    /// Returns the value of a header that must appear exactly once.
+    #[track_caller]
+    pub fn header(&self, name: &str) -> &str {
+        let [value] = self.values(name)[..] else { panic!("expected one {name}: {self}") };
+        value
+    }
+
+    pub fn length(&self) -> Option<usize> {
+        self.values("content-length").first().map(|length| length.parse().unwrap())
+    }
+
+    pub fn status(&self) -> u16 {
+        self.line.split(' ').nth(1).unwrap().parse().unwrap()
+    }
+
+    pub fn id(&self) -> &str {
+        self.header("cmtp-message-id")
+    }
+
+    pub fn text(&self) -> String {
+        String::from_utf8_lossy(&self.body).into_owned()
+    }
+
+    /// Parses the body of an error that the door or the node made.
+    #[track_caller]
+    pub fn problem(&self) -> serde_json::Value {
+        assert_eq!(self.header("content-type"), "application/problem+json", "{self}");
+        serde_json::from_slice(&self.body).unwrap()
+    }
+}
+
+impl std::fmt::Display for Message {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:.200} {:?} {:.500}", self.line, self.headers, self.text())
+    }
+}
+
+pub fn read_line(reader: &mut impl BufRead) -> io::Result<String> {
+    let mut line = String::new();
+    reader.read_line(&mut line)?;
+    Ok(line.strip_suffix("\r\n").ok_or(ErrorKind::UnexpectedEof)?.to_owned())
+}
+
+/// A socket timeout that only a hanging test reaches.
+pub const PATIENCE: Option<Duration> = Some(Duration::from_secs(120));
