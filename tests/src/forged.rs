@@ -137,7 +137,8 @@ impl ForgedConnection<'_> {
         self.seal(request, vec![admit], false).await;
     }
 
-    /// Responds with a message and its fields. A write also gets a commit and a receipt.
+    /// Responds with a message and its fields. A write also gets a commit and a receipt, and the
+    /// list of targets a receipt.
     ///
     /// # Panics
     /// If the client has disconnected.
@@ -154,7 +155,8 @@ impl ForgedConnection<'_> {
         if is_write {
             layers.push(self.layer(Step::COMMIT));
         }
-        self.seal(request, layers, is_write).await;
+        let is_listing = target(&request.origin).target() == binding::SESSION_TARGETS;
+        self.seal(request, layers, is_write || is_listing).await;
     }
 
     async fn seal(&self, request: ForgedRequest, layers: Vec<Layer>, has_receipt: bool) {
@@ -195,8 +197,9 @@ impl ForgedConnection<'_> {
     fn receipt(&self, origin: &Layer, layers: u32, seal: Digest) -> Receipt {
         let (time, message_id) = (now(), origin.fixed(FieldIndex::MESSAGE_ID).expect("an id"));
         let opcode = target(origin).opcode();
-        let (entry_type, status) = (EntryType::OUTCOME, Status::OK);
-        let flags = EntryFlags(0);
+        let is_write = target(origin).is_write();
+        let entry_type = if is_write { EntryType::OUTCOME } else { EntryType::EXCHANGE };
+        let (status, flags) = (Status::OK, EntryFlags(0));
         let entry = Entry { entry_type, opcode, flags, status, layers, time, message_id, seal };
         let statement = Statement {
             log_origin: log_origin(&self.node.root.public(), 0),

@@ -118,13 +118,15 @@ fn every_reading_must_be_permitted_and_in_scope() {
         for path in ["/public/x", "/public/a%2Fb", "/public/X;v=1", "/%70ublic/x"] {
             scene.passes(door, &get(path));
         }
-        // Without its empty segment, the last path is not below `public`.
-        let is_policy = door.address == doors[0].address;
-        let paths = ["/private", "/public%2Fx", "/public;v=1/x", "/PUBLIC/x", "/public//"];
-        for path in &paths[..paths.len() - usize::from(is_policy)] {
+        for path in ["/private", "/public%2Fx", "/public;v=1/x", "/PUBLIC/x"] {
             scene.rejects(door, &get(path), 403);
             scene.passes(&unrestricted, &get(path));
         }
+    }
+    // One reading is `0xS:shop:public`, which the `permit` covers and the pattern does not.
+    scene.passes(&doors[0], &get("/public//"));
+    for door in &doors[1..] {
+        scene.rejects(door, &get("/public//"), 403);
     }
     let read_only = scene.rejects(&doors[0], &Call::new("POST /public/x"), 403);
     assert!(read_only.text().contains("--write '0xS:shop:**'"), "{read_only}");

@@ -69,8 +69,8 @@ fn only_the_oldest_proofs_are_removed() {
 fn two_doors_share_a_directory() {
     let scene = Scene::new(SHOP);
     let first = scene.door(&[]);
-    let mut ids = vec![upload(&first, 1)];
     let mut stream = scene.stream(&first, "GET /feed");
+    let mut ids = vec![upload(&first, 1)];
     stream.pass("data: 1\n\n");
     let mut second = scene.door(&[]);
     ids.extend([&first, &second, &first, &second].map(|door| upload(door, 1)));

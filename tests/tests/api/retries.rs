@@ -21,16 +21,26 @@ async fn open(
     let write = request("0xSW:shop:chat", &[("http-path", "/chat"), (HOLD, "1")]);
     let write = connection.prepare(write.valid_for(Duration::from_secs(900))).unwrap();
     let mut streaming = connection.open_prepared(&write).await.unwrap();
+    let expected = event.to_owned();
+    let reading = tokio::spawn(async move {
+        loop {
+            let chunk = streaming.next().await.unwrap().unwrap();
+            if chunk.is_sealed() && chunk.data == expected {
+                return streaming;
+            }
+        }
+    });
+    let held = respond(scene, event);
+    (write, reading.await.unwrap(), held)
+}
+
+/// Waits for a request, and starts its response with `event`.
+fn respond(scene: &Scene, event: &str) -> Held {
     let mut held = scene.upstream.held();
     scene.upstream.take_one();
     held.begin_events(&[]);
     held.chunk(event);
-    loop {
-        let chunk = streaming.next().await.unwrap().unwrap();
-        if chunk.is_sealed() && chunk.data == event {
-            return (write, streaming, held);
-        }
-    }
+    held
 }
 
 fn id(write: &PreparedRequest) -> String {
@@ -66,13 +76,9 @@ async fn a_streamed_write_is_executed_once_and_can_be_erased() {
     // Without `http-path` the same response is not streamed, so it is recorded and sent again.
     let buffered = request("0xSW:shop:chat", &[(HOLD, "1")]).valid_for(Duration::from_secs(900));
     let buffered = connection.prepare(buffered).unwrap();
-    let streaming = connection.open_prepared(&buffered).await.unwrap();
-    let mut held = scene.upstream.held();
-    scene.upstream.take_one();
-    held.begin_events(&[]);
-    held.chunk("buffered");
-    held.chunk("");
-    assert!(streaming.finish().await.unwrap().is_success());
+    let answer = tokio::spawn(connection.open_prepared(&buffered).await.unwrap().finish());
+    respond(&scene, "buffered").chunk("");
+    assert!(answer.await.unwrap().unwrap().is_success());
 
     let (killed, _streaming, _held) = open(&scene, &connection, &events[2]).await;
     let writes = [complete, abandoned, killed];
