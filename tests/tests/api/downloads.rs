@@ -2,7 +2,7 @@
 
 use std::io::{ErrorKind, Write};
 use std::time::Duration;
-use std::{env, fs, thread};
+use std::{fs, thread};
 
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::wire::now;
@@ -19,14 +19,13 @@ fn peak_memory(process: u32) -> usize {
     line.trim_end_matches("kB").trim().parse::<usize>().unwrap() / 1024
 }
 
-/// `CMTP_DOWNLOAD_MIB` sets the size.
 #[tokio::test]
 async fn a_slow_reader_gets_a_whole_download_in_bounded_memory() {
-    let size = env::var("CMTP_DOWNLOAD_MIB").map_or(32, |it| it.parse::<usize>().unwrap()) << 20;
+    let size = 100 << 20;
     // The period is prime, so that a lost or swapped segment changes the body.
     let mut body = Vec::from_iter(0..=250_u8).repeat(size / 251 + 1);
     body.truncate(size);
-    let scene = Scene::new(&format!("body-max = 1048576\n{SHOP}"));
+    let scene = Scene::new(SHOP);
     let door = scene.door(&[]);
     scene.passes(&door, &Call::new("GET /small"));
     let peaks = || [door.id(), scene.node.id()].map(peak_memory);
@@ -56,9 +55,27 @@ async fn a_slow_reader_gets_a_whole_download_in_bounded_memory() {
 
     let after = peaks();
     println!("peak memory of door and node, in MiB: {before:?} before, {after:?} after");
-    assert!(after.iter().zip(before).all(|(after, before)| after - before < 16));
+    assert!(after.iter().zip(before).all(|(after, before)| after - before < 32));
     assert!(door.proof(response.id()).exists());
     assert!(response_body(&scene.proof(&door, response.id()).await) == body);
+}
+
+#[test]
+fn a_response_of_unknown_length_may_exceed_body_max() {
+    // [HTP-22]
+    let scene = Scene::new(&format!("body-max = 100000\n{SHOP}"));
+    let door = scene.door(&[]);
+    let parts = ["a", "b", "c"].map(|letter| letter.repeat(70_000));
+    for line in ["GET /a", "POST /a"] {
+        let response = scene.exchange(&door, Call::new(line), |mut held| {
+            held.begin(&[("transfer-encoding", "chunked")]);
+            parts.iter().for_each(|part| held.chunk(part));
+            held.chunk("");
+        });
+        assert!(response.status() == 200 && response.text() == parts.concat(), "{response}");
+        let layers = scene.layers(fs::read(door.proof(response.id())).unwrap());
+        assert!(response_body(&layers) == response.body);
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Headers that are not secret.
 
 use cmtp_codec::{Digest, PublicKey};
+use cmtp_spec::Step;
 use cmtp_tests::Home;
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::load::Caller;
@@ -134,7 +135,8 @@ async fn links_to_the_upstream_lead_back_to_the_door() {
         assert!(response.values("http-base").is_empty(), "{response}");
         scene.upstream.take_one();
         // The proof has the header as the service sent it.
-        let serve = scene.proof(&door, response.id()).await.pop().unwrap();
+        let layers = scene.proof(&door, response.id()).await;
+        let serve = layers.iter().find(|layer| layer.step == Step::SERVE).unwrap();
         assert!(serve.fields().any(|it| it.name.as_str() == name && it.value == sent), "{serve:?}");
         assert_eq!(serve.literal("http-base"), value.contains("BASE").then_some(&*upstream));
     }

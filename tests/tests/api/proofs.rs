@@ -87,7 +87,8 @@ fn nothing_is_sent_while_the_disk_is_full() {
     let (body, mut ballast) = (vec![b'x'; 100_000], None);
     let response = scene.exchange(&door, Call::new("POST /a"), |held| {
         ballast = Some(volume.fill());
-        held.respond(200, &[], &body);
+        // A success could become a stream on a slow machine, and a stream's head leaves early.
+        held.respond(409, &[], &body);
     });
     scene.upstream.take_one();
     assert!(response.header("cmtp-proof") == "lost" && response.body == body);
