@@ -39,6 +39,7 @@ claim_target
 # Where tests/install puts things, and where the tests look for them.
 export CMTP_BIN="$CARGO_TARGET_DIR/debug"
 export CMTP_VENV="$CARGO_TARGET_DIR/venv"
+export CMTP_PARITY_VENV="$CARGO_TARGET_DIR/parity-venv"
 export CMTP_CONTRACTS="$CARGO_TARGET_DIR/contracts"
 export CMTP_GO_AUDIT="$CARGO_TARGET_DIR/go-audit"
 export CMTP_VERIFIER="$CARGO_TARGET_DIR/wasm32-unknown-unknown/browser/cmtp_browser.wasm"

@@ -41,6 +41,7 @@ mod nats_py;
 mod operator;
 mod operator_json;
 mod page;
+mod parity;
 mod personas;
 mod policy;
 mod proofs;
