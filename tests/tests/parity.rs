@@ -19,17 +19,17 @@ use serde_json::Value;
 
 #[tokio::test]
 async fn every_endpoint_of_httpbin() {
-    check_parity("httpbin_calls.py", 1).await;
+    check_parity("httpbin_calls.py", 260).await;
 }
 
 #[tokio::test]
 async fn fastapi_with_a_generated_client() {
-    check_parity("fastapi_calls.py", 1).await;
+    check_parity("fastapi_calls.py", 17).await;
 }
 
 #[tokio::test]
 async fn django_with_sessions_and_csrf() {
-    check_parity("django_calls.py", 1).await;
+    check_parity("django_calls.py", 18).await;
 }
 
 #[tokio::test]

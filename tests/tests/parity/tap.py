@@ -56,6 +56,9 @@ class Tap:
             parser.receive_data(data)
             while isinstance(parser.next_event(), h11.Request | h11.Data):
                 pass
+            if parser.their_state is h11.DONE and (following := parser.trailing_data[0]):
+                del request[-len(following) :]
+                record_request(following)
 
         with client, socket.create_connection(("127.0.0.1", self._port)) as server:
             responses = spawn(copy, server, client, lambda data: response.extend(data))
