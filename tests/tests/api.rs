@@ -15,5 +15,6 @@ mod retries;
 mod scene;
 mod secrets;
 mod streams;
+mod truncation;
 mod upstream;
 mod upstreams;

@@ -137,3 +137,36 @@ fn statuses_of_the_service_pass_with_their_bodies() {
     assert_eq!(Call::new("HEAD /a").to(&door).length(), Some(2));
     scene.verify(proofs);
 }
+
+#[test]
+fn a_body_cannot_pass_for_the_next_request() {
+    // [HTP-24]
+    let scene = Scene::new(SHOP);
+    let door = scene.door(&[]);
+    for (line, body, expected) in [
+        ("POST /a", "{}", &[][..]),
+        ("GET /a", "{}", &["close"]),
+        ("POST /a", "DELETE /admin HTTP/1.1\r\n\r\n", &["close"]),
+    ] {
+        let arrived = scene.passes(&door, &Call::new(line).body(body));
+        assert_eq!(arrived.values("connection"), expected, "{line} {body}");
+    }
+}
+
+#[test]
+fn a_form_cannot_override_the_method_of_a_read() {
+    // [HTP-19]
+    let scene = Scene::new(&format!("{SHOP}reads = [\"/search\"]"));
+    let door = scene.door(&[]);
+    let part = "--b\r\ncontent-disposition: form-data; name=\"_method\"\r\n\r\nDELETE\r\n--b--\r\n";
+    for (kind, body) in [
+        ("application/x-www-form-urlencoded", "q=1&_method=DELETE"),
+        ("application/x-www-form-urlencoded", "%2Emethod=DELETE"),
+        ("multipart/form-data; boundary=b", part),
+    ] {
+        let call = |line, body: &str| Call::new(line).header("content-type", kind).body(body);
+        scene.rejects(&door, &call("POST /search", body), 400);
+        scene.passes(&door, &call("POST /search", &body.replace("method", "payment_method")));
+        scene.passes(&door, &call("POST /orders", body));
+    }
+}

@@ -1,0 +1,61 @@
+//! Responses and proofs that end early never pass for complete ones.
+
+use std::fs;
+use std::io::{ErrorKind, Read, Write};
+use std::net::TcpStream;
+
+use cmtp_tests::until;
+
+use super::message::PATIENCE;
+use super::scene::{SHOP, Scene};
+use super::upstream::HOLD;
+
+#[test]
+fn a_cut_stream_resets_an_http_10_connection() {
+    let scene = Scene::new(SHOP);
+    let door = scene.door(&[]);
+    for (is_cut, expected) in [(false, Ok(())), (true, Err(ErrorKind::ConnectionReset))] {
+        let mut client = TcpStream::connect(&door.address).unwrap();
+        client.set_read_timeout(PATIENCE).unwrap();
+        write!(client, "GET /events HTTP/1.0\r\nhost: localhost\r\n{HOLD}: 1\r\n\r\n").unwrap();
+        let mut upstream = scene.upstream.held();
+        upstream.begin_events(&[]);
+        client.read_exact(&mut [0; 12]).unwrap();
+        if !is_cut {
+            upstream.chunk("");
+        }
+        drop(upstream);
+        let end = client.read_to_end(&mut Vec::new());
+        assert_eq!(end.map(drop).map_err(|error| error.kind()), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_stream_that_outgrows_its_proof_keeps_the_signed_start() {
+    let scene = Scene::new(SHOP);
+    let door = scene.door(&["--keep-max", "1MB"]);
+    let mut stream = scene.stream(&door, "POST /events");
+    stream.pass("data: the first event\n\n");
+    let large = "x".repeat(300_000);
+    stream.upstream.chunk(&large);
+    stream.upstream.chunk("");
+    assert_eq!(stream.client.finish().unwrap().body, large.as_bytes());
+    until("the door logs it", async || door.log().contains("is incomplete")).await;
+    assert!(!door.proof(&stream.id).exists());
+
+    let part = door.proof(&stream.id).with_extension("cmtp.part");
+    let verify = |pin: &str| {
+        let output =
+            scene.home.command().args(["verify", "--pin", pin]).arg(&part).output().unwrap();
+        (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap())
+    };
+    let (code, verdict) = verify(&scene.node.did);
+    assert!(code == 5 && verdict.starts_with("incomplete: "), "{verdict}");
+    assert!(verdict.contains(&format!("signed by {}", scene.node.did)), "{verdict}");
+    assert!(verify(&scene.home.did).1.contains("not tied to a node"));
+    let mut bytes = fs::read(&part).unwrap();
+    let event = bytes.windows(15).position(|bytes| bytes == b"the first event").unwrap();
+    bytes[event] ^= 1;
+    fs::write(&part, bytes).unwrap();
+    assert_eq!(verify(&scene.node.did).0, 4);
+}
