@@ -58,7 +58,7 @@ fn only_the_oldest_proofs_are_removed() {
 
     // One proof may use a quarter of the space.
     scene.upstream.take();
-    scene.rejects(&door, &Call::new("PUT /a").body(vec![0; 260_000]), 507);
+    scene.rejects(&door, &Call::new("PUT /a").body(vec![0; 260_000]), 413);
     let body = vec![0; 260_000];
     let response = scene.exchange(&door, Call::new("GET /a"), |it| it.respond(200, &[], &body));
     assert!(response.header("cmtp-proof") == "lost" && response.body == body);

@@ -178,6 +178,9 @@ def without_added_headers(exchange):
         # The framing of a request body is hop-by-hop, and a proxy need not state the length 0.
         if echo["headers"].get("Content-Length") == "0":
             del echo["headers"]["Content-Length"]
+        # The node closes its connection after a body that the service might not read (HTP-24).
+        if echo["headers"].get("Connection") == "close":
+            del echo["headers"]["Connection"]
         echo["headers"] = {name: value for name, value in echo["headers"].items() if name not in ADDED}
         echoes.append(echo)
         text = text[end:]
