@@ -553,7 +553,7 @@ mod tests {
             ),
             ("\n[limits]\nin-flight-max = 0", 2, "limits.in-flight-max is 0", "choose 1 to"),
             ("[limits]\nin-flight-mux = 1", 2, "in-flight-mux", "`in-flight-max`"),
-            ("[[route]]\nto = \"nats\"", 1, "[[route]]", "missing field `target`"),
+            ("[[route]]\nto = \"nats\"", 1, "[[route]]", "needs either `target` or `api`"),
             (
                 "[[route]]\ntarget = \"0xS:a\"\nto = \"nats\"\n[[route]]\ntarget = \"0xS:**\"\nto = \"kafka:x\"",
                 4,

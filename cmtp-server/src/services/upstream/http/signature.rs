@@ -150,7 +150,7 @@ mod tests {
             for pair in test["headers"].as_array().unwrap() {
                 let [name, value] = [0, 1].map(|at| pair[at].as_str().unwrap());
                 let name: HeaderName = name.parse().unwrap();
-                headers.append(name, value.parse().unwrap());
+                headers.append(name, HeaderValue::from_bytes(value.as_bytes()).unwrap());
             }
             let validity = number("created")..number("expires");
             signer.sign(&mut headers, &line, &bytes("payload"), validity);
