@@ -76,3 +76,12 @@ async fn the_connection_after_the_limit_gets_503() {
     assert_eq!(Message::read_head(&mut BufReader::new(last)).unwrap().status(), 200);
     until("a connection is free", async || Call::new("GET /a").to(&door).status() == 200).await;
 }
+
+#[test]
+fn a_write_pattern_outside_the_api_gets_a_warning() {
+    let scene = Scene::new(SHOP);
+    let door = scene.door(&["--write", "0xS:shp:**", "--write", "0xS:*:v1", "--write", "0xS:**"]);
+    let warning = "--write 0xS:shp:** matches nothing in this API; did you mean '0xS:shop:**'?";
+    let log = door.log();
+    assert!(log.contains(warning) && log.matches("matches nothing").count() == 1, "{log}");
+}

@@ -116,6 +116,14 @@ impl Door {
         let home = caller.home.as_ref();
         let socket = self.socket_path(home).map_err(Failure::usage)?;
         raise_descriptor_limit();
+        if let Some(api) = &self.api {
+            for pattern in self.write.iter().filter(|pattern| !reaches(pattern, api)) {
+                say!(
+                    "cmtp: --write {pattern} matches nothing in this API; did you mean '{}'?",
+                    api.below()
+                );
+            }
+        }
         let mut config = GatewayConfig::default();
         config.scope = Scope { read: self.scope, write: self.write };
         config.record_recent = self.open;
@@ -237,6 +245,13 @@ fn age(text: &str) -> anyhow::Result<Duration> {
     // A bare number would mean seconds, and remove nearly all proofs.
     anyhow::ensure!(text.trim().parse::<f64>().is_err(), "add a unit, such as {}d", text.trim());
     Some(text::duration(text)?).filter(|age| !age.is_zero()).context("expected a positive duration")
+}
+
+/// Returns whether `pattern` can match a target of `api`.
+fn reaches(pattern: &Pattern, api: &ApiName) -> bool {
+    let (pattern, root) = (pattern.to_string(), api.root().to_string());
+    let mut pairs = pattern.split(':').zip(root.split(':'));
+    pairs.all(|(own, wanted)| own == wanted || own.starts_with('*'))
 }
 
 /// Parses a `--write` pattern. Its opcode may be in the read or the write form.
