@@ -368,7 +368,8 @@ impl Ending {
     }
 }
 
-/// Returns a valid, unsigned origin for `target` at the node whose root key is `audience`.
+/// Returns a valid, unsigned origin for `target` at the node whose root key is `audience`. It
+/// lasts five minutes, so that a table of cases can share it on a busy machine.
 ///
 /// # Panics
 /// If there is no randomness.
@@ -383,7 +384,7 @@ pub fn origin(audience: PublicKey, key: &SigningKey, target: &str) -> Layer {
         .with_public(Field::bytes(FieldIndex::MESSAGE_ID, id.to_vec()))
         .with_public(Field::key(FieldIndex::AUDIENCE, audience))
         .with_public(Field::bytes(FieldIndex::TARGET, target.to_owned()))
-        .with_public(Field::number(FieldIndex::NOT_AFTER, now + 20_000_000))
+        .with_public(Field::number(FieldIndex::NOT_AFTER, now + 300_000_000))
 }
 
 /// Dials the node with any ALPN, without verifying the certificate.
@@ -485,7 +486,7 @@ pub struct Forge {
 }
 
 impl Forge {
-    /// Creates a token from `node` for `holder`, valid for a minute, for all State and Registrar
+    /// Creates a token from `node` for `holder`, valid for ten minutes, for all State and Registrar
     /// reads.
     ///
     /// # Panics
@@ -499,7 +500,7 @@ impl Forge {
             header: json!({"alg": "EdDSA", "typ": "cmtp+jwt", "kid": key.multibase()}),
             claims: json!({
                 "iss": node.did, "aud": node.did, "sub": holder.to_string(),
-                "iat": now, "nbf": now, "exp": now + 60, "jti": "op.test",
+                "iat": now, "nbf": now, "exp": now + 600, "jti": "op.test",
                 "scope": {"read": ["0xS:**", "0xR:**"], "write": ["0xS:**"]},
                 "cnf": {"jwk": {"kty": "OKP", "crv": "Ed25519", "x": x}},
             }),

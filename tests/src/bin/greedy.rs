@@ -431,7 +431,7 @@ const LEAST: f64 = 0.8;
 /// The echo payload.
 const MARK: &[u8] = &[0x5a; 256];
 const ANSWER_MAX: usize = 1 << 16;
-/// An origin from `wire::origin` is valid for 20 seconds.
+/// Shorter than the validity of an origin from `wire::origin`.
 const FRESH: Duration = Duration::from_secs(10);
 /// Together, these fields roughly fill a LAYER frame.
 const FIELDS: usize = 120;

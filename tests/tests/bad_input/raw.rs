@@ -43,7 +43,7 @@ impl Raw {
                 field(FieldIndex::MESSAGE_ID, &id),
                 field(FieldIndex::AUDIENCE, &root.0),
                 field(FieldIndex::TARGET, b"0xS:echo"),
-                field(FieldIndex::NOT_AFTER, &(now + 20_000_000).to_be_bytes()),
+                field(FieldIndex::NOT_AFTER, &(now + 300_000_000).to_be_bytes()),
             ],
             private_count: None,
             private: Vec::new(),

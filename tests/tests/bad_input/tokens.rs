@@ -125,8 +125,8 @@ fn table(scene: &Scene) -> Vec<(&'static str, String)> {
         // [ADM-4]
         ("expired by one second", times(now - 60, now - 60, now - 1)),
         ("expired now", times(now - 60, now - 60, now)),
-        ("not yet valid", claim("/nbf", json!(now + 30))),
-        ("iat behind nbf", times(now + 5, now, now + 60)),
+        ("not yet valid", claim("/nbf", json!(now + 500))),
+        ("iat behind nbf", times(now + 500, now, now + 600)),
         ("exp before iat", times(now, now, now - 900)),
         ("a life too long by one second", times(now, now, now + limits::TOKEN_LIFETIME_MAX + 1)),
         ("exp of 2^64 − 1", claim("/exp", json!(u64::MAX))),
