@@ -84,6 +84,7 @@ crate::registry! {
         REVOKED = 13, "revoked", "A grant, token or persona was revoked; F is the digest of the line that identifies it.";
         EXPIRED = 14, "expired", "Messages reached the end of their retention period; F is the digest of the lines that list them.";
         CHANGES = 15, "changes", "The contract rows that the request of the next entry read and changed; F is their digest.";
+        MEMBERS = 16, "members", "The members of a cluster; F is the digest of the JSON text that lists them.";
     }
 }
 
@@ -1037,6 +1038,16 @@ pub mod binding {
     pub const NODE_STATUS: &str = "0xI:status";
     /// Target that lists all of a node's sessions for its operator.
     pub const NODE_SESSIONS: &str = "0xI:status:sessions";
+    /// Target that reports a cluster's members to its operator.
+    pub const CLUSTER_STATUS: &str = "0xC:status";
+    /// Target that returns a witness policy whose quorum is a majority of a cluster's voters.
+    pub const CLUSTER_WITNESSES: &str = "0xC:witnesses";
+    /// TLS ALPN of the connections between the members of a cluster.
+    pub const MEMBER_ALPN: &str = "cmtp-member/0";
+    /// Default UDP port of the connections between the members of a cluster.
+    pub const MEMBER_PORT: u16 = 4434;
+    /// TLS exporter label for the proof of an invitation to a cluster.
+    pub const EXPORTER_LABEL_JOIN: &str = "EXPORTER-cmtp/0 join";
     /// Literal public field of an origin: the method of the request to an HTTP service.
     pub const HTTP_METHOD: &str = "http-method";
     /// Literal private field of an origin: the query string of the request to an HTTP service.
