@@ -10,6 +10,8 @@ use cmtp_spec::binding;
 
 /// A node's address and a target: `cmtp://[did@]host[:port]/fqmn-or-name`.
 ///
+/// For a cluster, the URL may list several addresses, such as `cmtp://a,b:4500/0xS:echo`.
+///
 /// ```
 /// use cmtp_client::NodeUrl;
 ///
@@ -23,8 +25,11 @@ pub struct NodeUrl {
     /// The node's DID, if the URL pins it.
     pub did: Option<PublicKey>,
     /// A lowercase host name or an IP address. An IPv6 address has no brackets.
+    ///
+    /// If the URL lists several addresses, this is that list with all ports, such as `a:4433,b:4500`.
+    /// Every function that takes a host and a port accepts it.
     pub host: String,
-    /// The UDP port.
+    /// The UDP port of the first address.
     pub port: u16,
     /// The FQMN or name, verbatim. Only white space around the whole URL is trimmed.
     pub path: String,
@@ -67,19 +72,40 @@ impl NodeUrl {
             Some((did, address)) => (Some(read_did(did)?), address),
             None => (None, authority),
         };
-        let (host, port) = split_port(address)?;
+        let (host, port) = match &addresses(address)?[..] {
+            [only] => only.clone(),
+            all => {
+                let listed: Vec<_> =
+                    all.iter().map(|(host, port)| self::authority(host, *port)).collect();
+                (listed.join(","), all.first().map_or(0, |(_, port)| *port))
+            }
+        };
         // White space next to a colon is treated as a typo. Arguments may contain any white space.
         let target = path.split(":[").next().unwrap_or_default();
         if target.split(':').any(|element| element != element.trim()) {
             return Err(UrlError::Blank);
         }
-        Ok(Self { did, host: check_host(host)?, port, path: path.to_owned() })
+        Ok(Self { did, host, port, path: path.to_owned() })
     }
 }
 
 /// Formats `host:port`, with brackets around an IPv6 address.
 pub(crate) fn authority(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    match host {
+        list if list.contains(',') => list.to_owned(),
+        ipv6 if ipv6.contains(':') => format!("[{ipv6}]:{port}"),
+        _ => format!("{host}:{port}"),
+    }
+}
+
+/// [CLU-30] Parses a comma-separated list of `host[:port]`.
+pub(crate) fn addresses(list: &str) -> Result<Vec<(String, u16)>, UrlError> {
+    if list.split(',').count() > ADDRESSES_MAX {
+        return Err(UrlError::Addresses);
+    }
+    let parse =
+        |address| split_port(address).and_then(|(host, port)| Ok((check_host(host)?, port)));
+    list.split(',').map(parse).collect()
 }
 
 impl FromStr for NodeUrl {
@@ -129,6 +155,9 @@ pub enum UrlError {
     /// The port is not a number from 1 to 65535.
     #[error("the port must be a number from 1 to 65535")]
     Port,
+    /// The URL lists more addresses than a cluster can have members.
+    #[error("the URL has more than {ADDRESSES_MAX} addresses")]
+    Addresses,
 }
 
 fn read_did(typed: &str) -> Result<PublicKey, UrlError> {
@@ -167,6 +196,8 @@ fn check_host(host: &str) -> Result<String, UrlError> {
     }
     Ok(host.to_ascii_lowercase())
 }
+
+const ADDRESSES_MAX: usize = 16;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -239,6 +270,23 @@ mod tests {
         ];
         for (text, error) in table {
             assert_eq!(text.parse::<NodeUrl>(), Err(error), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_url_may_list_several_addresses() {
+        // [CLU-30]
+        let url: NodeUrl = "cmtp://A,b:4500,[::1]/0xS:echo:[1,2]".parse().unwrap();
+        assert_eq!((url.host.as_str(), url.port), ("a:4433,b:4500,[::1]:4433", 4433));
+        assert_eq!(url.to_string(), "cmtp://a:4433,b:4500,[::1]:4433/0xS:echo:[1,2]");
+        assert_eq!(url.to_string().parse(), Ok(url));
+        let many = format!("cmtp://{}a", "a,".repeat(16));
+        for (text, error) in [
+            ("cmtp://a,", UrlError::Host),
+            ("cmtp://a,b:0", UrlError::Port),
+            (&many, UrlError::Addresses),
+        ] {
+            assert_eq!(NodeUrl::of_node(text), Err(error), "{text}");
         }
     }
 }

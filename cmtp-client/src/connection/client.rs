@@ -15,7 +15,6 @@ use crate::connection::Connection;
 use crate::connection::tls_sessions::{CaCheck, TlsProfile, TlsSessions};
 use crate::identity::Identity;
 use crate::identity::token::{Token, TokenError};
-use crate::quic;
 use crate::quic::control::Control;
 use crate::quic::error::ConnectError;
 use crate::quic::exchange::ResponseLimits;
@@ -23,6 +22,7 @@ use crate::quic::wire::{Established, Wire};
 use crate::session::{Authenticator, Login, Sessions};
 use crate::trust::known_logs::KnownLogs;
 use crate::trust::{KeyListNumbers, Trust, Untrusted};
+use crate::{quic, url};
 
 /// Configuration for a [`Client`].
 #[derive(Clone)]
@@ -186,7 +186,7 @@ impl Client {
     }
 
     /// Resolves `host`, tries its addresses with staggered starts, and returns the first connection
-    /// that succeeds.
+    /// that succeeds. `host` may also list a cluster's members, as in [`NodeUrl`](crate::NodeUrl).
     ///
     /// # Errors
     /// As [`Client::connect`]. A trust error takes precedence over an unreachable address.
@@ -196,28 +196,32 @@ impl Client {
         port: u16,
         trust: Trust,
     ) -> Result<Connection, ConnectError> {
+        let members = match url::addresses(host) {
+            Ok(members) if members.len() > 1 => members,
+            _ => return self.connect_to_host(host, port, trust).await,
+        };
+        let connect = |(host, port): (String, u16)| {
+            let client = Arc::clone(self);
+            async move { client.connect_to_host(&host, port, trust).await }
+        };
+        race(host, members.into_iter().map(connect)).await
+    }
+
+    async fn connect_to_host(
+        self: &Arc<Self>,
+        host: &str,
+        port: u16,
+        trust: Trust,
+    ) -> Result<Connection, ConnectError> {
         let name = || host.to_owned();
         let addresses = tokio::net::lookup_host((host, port)).await;
         let addresses =
             addresses.map_err(|source| ConnectError::Lookup { host: name(), source })?;
-        let mut attempts = JoinSet::new();
-        for (turn, address) in (0..).zip(addresses) {
+        let connect = |address| {
             let (client, host) = (Arc::clone(self), name());
-            attempts.spawn(async move {
-                tokio::time::sleep(HEAD_START * turn).await;
-                client.connect(address, &host, trust).await
-            });
-        }
-        let mut failed: Option<ConnectError> = None;
-        while let Some(attempt) = attempts.join_next().await {
-            match attempt {
-                Ok(Ok(connection)) => return Ok(connection),
-                Ok(Err(error)) if failed.is_none() || !error.is_retryable() => failed = Some(error),
-                // An aborted task counts as a failed attempt.
-                Ok(Err(_)) | Err(_) => {}
-            }
-        }
-        Err(failed.unwrap_or_else(|| ConnectError::NoAddress { host: name() }))
+            async move { client.connect(address, &host, trust).await }
+        };
+        race(host, addresses.map(connect)).await
     }
 
     /// Returns the caller's identity.
@@ -369,6 +373,30 @@ const fn ca_check(address: SocketAddr, trust: Trust) -> CaCheck {
         Trust::FirstUse if !address.ip().is_loopback() => CaCheck::Optional,
         Trust::FirstUse | Trust::Pinned(_) | Trust::Known { .. } => CaCheck::Skip,
     }
+}
+
+/// Starts the attempts to reach `host` one after another, and returns the first that succeeds.
+async fn race<F>(host: &str, attempts: impl Iterator<Item = F>) -> Result<Connection, ConnectError>
+where
+    F: Future<Output = Result<Connection, ConnectError>> + Send + 'static,
+{
+    let mut running = JoinSet::new();
+    for (turn, attempt) in (0..).zip(attempts) {
+        running.spawn(async move {
+            tokio::time::sleep(HEAD_START * turn).await;
+            attempt.await
+        });
+    }
+    let mut failed: Option<ConnectError> = None;
+    while let Some(attempt) = running.join_next().await {
+        match attempt {
+            Ok(Ok(connection)) => return Ok(connection),
+            Ok(Err(error)) if failed.is_none() || !error.is_retryable() => failed = Some(error),
+            // An aborted task counts as a failed attempt.
+            Ok(Err(_)) | Err(_) => {}
+        }
+    }
+    Err(failed.unwrap_or_else(|| ConnectError::NoAddress { host: host.to_owned() }))
 }
 
 fn transport(idle_timeout: Duration) -> TransportConfig {

@@ -58,8 +58,8 @@ pub enum ConnectError {
     },
     /// The caller's deadline passed without a response from the node.
     #[error(
-        "no response from {host} port {port}; check that the node is running and that firewalls \
-         allow UDP to that port"
+        "no response from {}; check that the node is running and that firewalls allow UDP to that port",
+        if host.contains(',') { host.clone() } else { format!("{host} port {port}") }
     )]
     Unanswered {
         /// The remote host name or address.
