@@ -1,11 +1,12 @@
 //! `cmtp login`, `cmtp logout` and `cmtp sessions`.
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
 use cmtp_client::session::{Again, Login as LoginRequest, LoginError, Offer, ScopeTexts, Session};
-use cmtp_client::{Answer, Connection, KnownNodes, text};
+use cmtp_client::{Answer, Channel, Connection, KnownNodes, text};
 use cmtp_spec::{Status, limits};
 use jiff::Timestamp;
 use serde_json::json;
@@ -110,24 +111,10 @@ impl Login {
         }
         let request = self.request(&caller)?;
         with_channel(&caller, &url, self.caller.pin, async |channel| {
-            let connection = channel.connect().await.map_err(Failure::no_node)?;
-            let offered = connection.begin_login(&request).await.map_err(|it| self.failed(it))?;
-            if !self.yes {
-                match confirm_offer(offered.offer()).await {
-                    Some(true) => {}
-                    Some(false) => {
-                        eprintln!("cmtp: no session was opened");
-                        return Ok(Exit::Rejected);
-                    }
-                    None => {
-                        return Err(Failure::usage(anyhow!(
-                            "no terminal to confirm the node's offer; accept it with --yes"
-                        )));
-                    }
-                }
-            }
-            let offer = offered.offer().clone();
-            let session = offered.consent().await.map_err(|it| self.failed(it))?;
+            let Some((connection, offer, session)) = self.open(channel, &request).await? else {
+                eprintln!("cmtp: no session was opened");
+                return Ok(Exit::Rejected);
+            };
             let again = self.always.then(|| Again { scope: request.scope.clone() });
             let session = Session { again, ..session };
             let node = connection.node();
@@ -139,6 +126,37 @@ impl Login {
             self.print(&offer, &session)?;
             Ok(Exit::Success)
         })
+    }
+
+    /// Runs the handshake. Returns `None` if the user declines the offer.
+    ///
+    /// If the node restarts or fails over while the user decides, the handshake starts again. The
+    /// user is asked again only if the offer has changed.
+    async fn open(
+        &self,
+        channel: &Channel,
+        request: &LoginRequest,
+    ) -> Outcome<Option<(Connection, Offer, Session)>> {
+        let mut connection = channel.connect().await.map_err(Failure::no_node)?;
+        let (mut accepted, mut attempts) = (None, 1..ATTEMPTS);
+        loop {
+            let offered = connection.begin_login(request).await.map_err(|it| self.failed(it))?;
+            let (offer, terms) = (offered.offer().clone(), shown(offered.offer()));
+            if !self.yes
+                && accepted.as_ref() != Some(&terms)
+                && !confirm_offer(terms.clone()).await?
+            {
+                return Ok(None);
+            }
+            accepted = Some(terms);
+            match offered.consent().await {
+                Ok(session) => return Ok(Some((connection, offer, session))),
+                Err(LoginError::Call(lost)) if lost.is_retryable() && attempts.next().is_some() => {
+                }
+                Err(error) => return Err(self.failed(error)),
+            }
+            connection = channel.connect_within(RECONNECT).await.map_err(Failure::no_node)?;
+        }
     }
 
     /// [ISS-15] A node does not say why it rejects a provider's token, so refer to its operator.
@@ -311,9 +329,11 @@ async fn replace(connection: &Connection, before: &Session, session: &Session) {
 }
 
 /// Prompts the user to accept the offer, while the connection stays alive.
-async fn confirm_offer(offer: &Offer) -> Option<bool> {
-    let prompt = shown(offer);
-    tokio::task::spawn_blocking(move || terminal::confirm(&prompt)).await.ok()?
+async fn confirm_offer(prompt: String) -> Outcome<bool> {
+    let answer = tokio::task::spawn_blocking(move || terminal::confirm(&prompt)).await;
+    answer.ok().flatten().ok_or_else(|| {
+        Failure::usage(anyhow!("no terminal to confirm the node's offer; accept it with --yes"))
+    })
 }
 
 fn shown(offer: &Offer) -> String {
@@ -353,6 +373,8 @@ fn date(seconds: u64) -> String {
     time.map_or_else(|| seconds.to_string(), |time| time.to_string())
 }
 
+const ATTEMPTS: u32 = 3;
+const RECONNECT: Duration = Duration::from_secs(30);
 const DAY: u64 = 86_400;
 /// The token must fit in a handshake message.
 const OUTSIDE_MAX: u64 = limits::SESSION_MESSAGE_MAX;
