@@ -13,6 +13,7 @@ mod paths;
 mod retention;
 mod route;
 mod session;
+mod shared;
 mod state;
 mod upstream;
 
@@ -42,8 +43,8 @@ pub use crate::config::issuers::{
 use crate::config::journal::{JournalSettings, JournalTable};
 use crate::config::log::LogTable;
 pub use crate::config::log::{LogSettings, WitnessSettings};
-pub(crate) use crate::config::paths::INDEX;
 use crate::config::paths::POLICIES;
+pub(crate) use crate::config::paths::{CLUSTER, INDEX};
 pub use crate::config::paths::{JOURNAL, LOG, MINED};
 pub use crate::config::retention::RetentionSettings;
 use crate::config::retention::RetentionTable;
@@ -52,6 +53,7 @@ pub use crate::config::route::{Destination, RouteConfig};
 pub(crate) use crate::config::route::{is_passable, read_spelling, spelled};
 pub use crate::config::session::SessionSettings;
 use crate::config::session::SessionTable;
+pub(crate) use crate::config::shared::shared_part;
 pub use crate::config::state::StateSettings;
 pub(crate) use crate::config::upstream::HttpServer;
 use crate::limits::Limits;

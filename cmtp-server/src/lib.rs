@@ -10,9 +10,10 @@
 //!
 //! Start with [`Config`], [`Node`] and [`Listener`]. A route leads to a [`Service`], and a program
 //! that embeds the node registers its own in [`Services`]. For an example, run
-//! `cargo run -p cmtp-server --example embedded`.
+//! `cargo run -p cmtp-server --example embedded`. [`cluster`] runs a node on several machines.
 
 mod clock;
+pub mod cluster;
 mod config;
 mod descriptors;
 mod doors;

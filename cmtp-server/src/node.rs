@@ -1,13 +1,15 @@
 //! The node: startup, reload, background tasks and monitoring.
 
 pub(crate) mod backup;
+pub(crate) mod epoch;
 pub(crate) mod erase_closed;
 mod error;
 pub(crate) mod keys;
-mod monitor;
+pub(crate) mod monitor;
 mod open;
 pub(crate) mod recovery;
 mod reload;
+pub(crate) mod replica;
 mod warnings;
 
 use std::path::PathBuf;
@@ -15,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_client::Identity;
-use cmtp_codec::{Digest, PublicKey, SignatureError};
+use cmtp_codec::{Digest, PublicKey};
 pub use error::NodeError;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -75,11 +77,6 @@ impl Node {
     /// Returns [`NodeError::Key`] if the key's seed is rejected. No such seed is known.
     pub fn identity(&self) -> Result<Identity, NodeError> {
         Ok(self.pipeline.iam.keys.get().identity()?)
-    }
-
-    /// [HTP-11] Returns the JWK Set with which HTTP services verify the caller's identity.
-    pub(crate) fn jwk_set(&self) -> Result<serde_json::Value, SignatureError> {
-        Ok(self.pipeline.iam.keys.get().http_key()?.jwk_set())
     }
 
     /// Returns the counts of rejections before a token was accepted.

@@ -8,11 +8,12 @@ mod online;
 mod root;
 mod rotate;
 
-use std::fmt;
 use std::path::Path;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
+use std::{fmt, io};
 
 use aws_lc_rs::hmac;
+use cmtp_base::files::Existing;
 use cmtp_client::Identity;
 use cmtp_codec::log::{NoteKind, NoteSigner, VerifierKey, log_origin};
 use cmtp_codec::{
@@ -27,7 +28,7 @@ use crate::node_keys::online::OnlineKeys;
 pub(crate) use crate::node_keys::online::RotationTime;
 pub use crate::node_keys::root::{Passphrase, RootKey};
 pub use crate::node_keys::rotate::Rotation;
-pub(crate) use crate::node_keys::rotate::rotate;
+pub(crate) use crate::node_keys::rotate::{Succession, rotate};
 
 /// The keys and secrets of a running node: one online key per use, and the key list that its root
 /// key signed.
@@ -41,6 +42,17 @@ pub struct NodeKeys {
     layer: SigningKey,
     log: (PublicKey, Seed),
     secrets: Secrets,
+    text: SecretText,
+    is_member: bool,
+}
+
+/// The content of the online keys file, which is redacted in debug output.
+struct SecretText(String);
+
+impl fmt::Debug for SecretText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("…")
+    }
 }
 
 /// A key seed that is redacted in debug output.
@@ -109,6 +121,33 @@ impl NodeKeys {
         Self::new(online)?.ok_or_else(|| NodeKeysError::Malformed { path: path() })
     }
 
+    /// Parses the result of [`Self::secret_text`].
+    pub(crate) fn from_secret_text(text: &[u8]) -> io::Result<Self> {
+        let online = str::from_utf8(text).ok().and_then(OnlineKeys::parse);
+        let keys = online.and_then(|online| Self::new(online).ok().flatten());
+        keys.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "invalid online keys"))
+    }
+
+    /// Returns all secrets and the list, for another member of the cluster.
+    pub(crate) fn secret_text(&self) -> &str {
+        &self.text.0
+    }
+
+    /// Whether the keys were stored for a cluster member.
+    pub(crate) const fn is_member(&self) -> bool {
+        self.is_member
+    }
+
+    /// Stores the keys in the data directory `data`, for a cluster member or a single node.
+    pub(crate) fn save(&self, data: &Path, is_member: bool) -> Result<(), NodeKeysError> {
+        OnlineKeys { is_member, ..self.online()? }.save(data, Existing::Replace)
+    }
+
+    fn online(&self) -> Result<OnlineKeys, NodeKeysError> {
+        OnlineKeys::parse(&self.text.0)
+            .ok_or_else(|| NodeKeysError::Unfit { path: online::FILE.into() })
+    }
+
     /// Returns a value that changes when the keys on disk do, or `None` if the file's metadata
     /// cannot be read.
     pub(crate) async fn stamp(data: &Path) -> Option<KeysFileStamp> {
@@ -122,7 +161,8 @@ impl NodeKeys {
 
     /// Returns `None` if the list's signature is invalid or the list lacks one of the keys.
     fn new(online: OnlineKeys) -> Result<Option<Self>, NodeKeysError> {
-        let OnlineKeys { seeds, secret, stored, list } = online;
+        let text = SecretText(online.to_text());
+        let OnlineKeys { seeds, secret, stored, list, is_member } = online;
         let Ok(list) = list.verify() else { return Ok(None) };
         let keys = Self {
             tls: SigningKey::from_seed(&seeds.tls)?,
@@ -131,6 +171,8 @@ impl NodeKeys {
             log: (SigningKey::from_seed(&seeds.log)?.public(), Seed(seeds.log)),
             secrets: Secrets::new(&secret, stored),
             list,
+            text,
+            is_member,
         };
         let is_listed = |key_use| keys.list.lists(key_use, &keys.current(key_use));
         let is_complete = USES.into_iter().all(is_listed);
@@ -145,7 +187,8 @@ impl NodeKeys {
         let seeds =
             online::Seeds { tls: *seed, token: *seed, layer: *seed, log: root.derived(LOG_KEY) };
         let list = KeyList::sign(root.key(), 1, online::legacy_keys(&root)?);
-        let online = OnlineKeys { seeds, secret: *seed, stored: Vec::new(), list };
+        let online =
+            OnlineKeys { seeds, secret: *seed, stored: Vec::new(), list, is_member: false };
         Self::new(online)?.ok_or(NodeKeysError::Crypto(SignatureError::Mismatch))
     }
 
@@ -279,6 +322,8 @@ fn random() -> Result<[u8; 32], NodeKeysError> {
     Ok(seed)
 }
 
+/// Time for KEYS to reach connected clients before the first seal with a new key.
+pub(crate) const KEYS_ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(100);
 /// The key uses for which the node has a key of its own.
 const USES: [KeyUse; 4] = [KeyUse::TLS, KeyUse::TOKEN, KeyUse::LAYER, KeyUse::LOG];
 /// Derivation purpose of the seed for the node's own persona.

@@ -1,6 +1,7 @@
 //! Services: the built-in ones, and those added by a program that embeds the node.
 
 pub(crate) mod assembly;
+pub(crate) mod consensus;
 pub(crate) mod events;
 pub(crate) mod evidence;
 mod fields;
@@ -19,6 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::services::assembly::Assembly;
+use crate::services::consensus::ConsensusService;
 use crate::services::events::audit::Audit;
 use crate::services::events::channels::Channels;
 use crate::services::evidence::erase::Eraser;
@@ -53,8 +55,8 @@ const TABLE: &[BuiltIn] = &[
 
 const REGISTRAR: &[&str] = &["0xR:list", "0xR:whois:*", "0xRW:*:**"];
 
-/// The components of the built-in services. The eraser, session and operator services have no name,
-/// so no configured route can reach them.
+/// The components of the built-in services. The eraser, session, operator and consensus services
+/// have no name, so no configured route can reach them.
 pub(crate) struct BuiltIns {
     pub(crate) state: State,
     pub(crate) registrar: Registrar,
@@ -64,6 +66,8 @@ pub(crate) struct BuiltIns {
     pub(crate) log: Arc<LogService>,
     pub(crate) sessions: Arc<SessionService>,
     pub(crate) operator: Arc<OperatorService>,
+    /// `None` on a single node.
+    pub(crate) consensus: Option<Arc<ConsensusService>>,
     pub(crate) journal: Follower,
 }
 

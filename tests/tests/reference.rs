@@ -51,7 +51,8 @@ fn variables() {
         for file in files(&root().join(directory), &["rs"]) {
             let text = fs::read_to_string(&file).unwrap();
             let is_name = |it: &&str| it.chars().all(|it| it == '_' || it.is_ascii_uppercase());
-            let names = text.split('"').filter(is_name);
+            // Only a unit test reads CMTP_SEEDS.
+            let names = text.split('"').filter(is_name).filter(|it| *it != "CMTP_SEEDS");
             for name in names.filter(|it| it.starts_with("CMTP_") || it.starts_with("CMTPD_")) {
                 assert!(page.contains(&format!("| `{name}` |")), "{}: {name}", file.display());
             }
@@ -148,7 +149,7 @@ async fn metrics() {
     let page = format!(
         "# Metrics\n\nA node serves these at `/metrics`. Those for NATS, the audit stream and \
          witnesses appear only if the\nfeature is configured. See \
-         [Monitoring](../operations/monitoring.md).\n\n{}",
+         [Monitoring](../operations/monitoring.md), which also lists the metrics of a cluster.\n\n{}",
         table(["Name", "Type", "Labels", "Meaning"], BTreeSet::from_iter(rows))
     );
     check("metrics", &page);

@@ -64,7 +64,11 @@ fn citations() -> (BTreeSet<String>, BTreeSet<String>) {
             // The workspace directory may have any name.
             let place = file.strip_prefix(&sources).expect("a file of the folder");
             let is_test = file.ends_with("tests.rs")
-                || place.components().any(|part| part.as_os_str() == "vectors");
+                || place.components().any(|part| {
+                    ["vectors", "simulation", "simulation.rs"]
+                        .iter()
+                        .any(|it| part.as_os_str() == *it)
+                });
             let (live, test) = match text.find("\n#[cfg(test)]") {
                 _ if is_test => ("", text.as_str()),
                 Some(at) => text.split_at(at),

@@ -10,3 +10,5 @@ pub(crate) const INDEX: &str = "index";
 pub(crate) const POLICIES: &str = "policies";
 /// The directory of the miner's positions, relative to the data directory.
 pub const MINED: &str = "mined";
+/// The directory of a cluster member's identity and Raft log.
+pub(crate) const CLUSTER: &str = "cluster";

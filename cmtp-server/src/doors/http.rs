@@ -6,7 +6,7 @@ pub(crate) mod server;
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use axum::Router;
@@ -23,14 +23,49 @@ use tower_http::services::ServeDir;
 
 use crate::doors::http::server::{Bounds, serve};
 use crate::node::Node;
+use crate::node_keys::NodeKeys;
 use crate::pipeline::metrics::plain;
 use crate::storage::log::CHECKPOINT;
 
 /// The node's HTTP server. It serves until it is dropped.
 pub struct Http {
     listener: TcpListener,
-    node: Arc<Node>,
+    node: Arc<dyn Pages>,
     hosts: Arc<[String]>,
+}
+
+/// The content of the endpoints: that of a single node, or of a cluster member in any role.
+pub(crate) trait Pages: Send + Sync {
+    /// Returns the reason why requests cannot be served, if any.
+    fn trouble(&self) -> Option<String>;
+    fn warnings(&self) -> Vec<String>;
+    /// Returns all metrics as OpenMetrics text.
+    fn metrics_text(&self) -> String;
+    fn keys(&self) -> Arc<NodeKeys>;
+    /// Returns the directory that has one subdirectory per log.
+    fn log_root(&self) -> PathBuf;
+}
+
+impl Pages for Node {
+    fn trouble(&self) -> Option<String> {
+        self.monitor().trouble()
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.monitor().warnings()
+    }
+
+    fn metrics_text(&self) -> String {
+        self.monitor().metrics_text()
+    }
+
+    fn keys(&self) -> Arc<NodeKeys> {
+        self.pipeline().iam.keys.get()
+    }
+
+    fn log_root(&self) -> PathBuf {
+        Self::log_root(self)
+    }
 }
 
 impl Http {
@@ -39,6 +74,10 @@ impl Http {
     /// # Errors
     /// Returns the system's error if the address cannot be bound.
     pub async fn bind(node: Arc<Node>, listen: SocketAddr) -> io::Result<Self> {
+        Self::bind_pages(node, listen).await
+    }
+
+    pub(crate) async fn bind_pages(node: Arc<dyn Pages>, listen: SocketAddr) -> io::Result<Self> {
         Ok(Self { listener: TcpListener::bind(listen).await?, node, hosts: Arc::default() })
     }
 
@@ -96,8 +135,8 @@ fn is_allowed_host(host: &str, hosts: &[String]) -> bool {
     is_address || names.any(|own| own.eq_ignore_ascii_case(name))
 }
 
-async fn health(State(node): State<Arc<Node>>) -> Response {
-    let (status, first) = match node.monitor().trouble() {
+async fn health(State(node): State<Arc<dyn Pages>>) -> Response {
+    let (status, first) = match node.trouble() {
         None => (StatusCode::OK, "ok".to_owned()),
         Some(trouble) => (StatusCode::SERVICE_UNAVAILABLE, trouble),
     };
@@ -108,8 +147,8 @@ async fn health(State(node): State<Arc<Node>>) -> Response {
 }
 
 /// Serves OpenMetrics if the client accepts it, and otherwise the older text format.
-async fn metrics(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response {
-    let text = node.monitor().metrics_text();
+async fn metrics(State(node): State<Arc<dyn Pages>>, headers: HeaderMap) -> Response {
+    let text = node.metrics_text();
     let mut accepted = headers.get_all(header::ACCEPT).iter().filter_map(|it| it.to_str().ok());
     let (content_type, text) = if accepted.any(|it| it.contains("application/openmetrics-text")) {
         (OPEN_METRICS, text)
@@ -120,13 +159,13 @@ async fn metrics(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response 
 }
 
 /// [HTP-11] Serves the key with which the node signs requests to HTTP services.
-async fn jwk_set(State(node): State<Arc<Node>>) -> Response {
+async fn jwk_set(State(node): State<Arc<dyn Pages>>) -> Response {
     // A key that was rotated after a compromise must not stay in caches.
     let headers =
         [(header::CONTENT_TYPE, "application/jwk-set+json"), (header::CACHE_CONTROL, "no-cache")];
-    node.jwk_set().map_or_else(
+    node.keys().http_key().map_or_else(
         |_error| StatusCode::INTERNAL_SERVER_ERROR.into_response(),
-        |set| (headers, set.to_string()).into_response(),
+        |key| (headers, key.jwk_set().to_string()).into_response(),
     )
 }
 
@@ -149,7 +188,7 @@ async fn set_log_headers(request: Request, next: Next) -> Response {
 
 /// [LOG-6] Serves the log's files from disk. Having no extension, they are
 /// `application/octet-stream`.
-fn log(root: &Path) -> Router<Arc<Node>> {
+fn log(root: &Path) -> Router<Arc<dyn Pages>> {
     let compression = CompressionLayer::new().gzip(true).compress_when(SizeAbove::new(COMPRESS));
     let files = ServeDir::new(root).append_index_html_on_directories(false);
     Router::new().fallback_service(files).layer(from_fn(set_log_headers)).layer(compression)

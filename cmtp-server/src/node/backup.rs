@@ -19,16 +19,18 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::PublicKey;
 
 use crate::clock::now;
-use crate::config::{INDEX, JOURNAL, LOG, MINED};
+use crate::config::{CLUSTER, INDEX, JOURNAL, LOG, MINED};
 use crate::node::backup::files::{
     chown_like_data, chown_tree, copy_dir, copy_file, create_private_dir, ignore_missing,
 };
 use crate::node::backup::journal::JournalCopy;
 use crate::node::backup::tree::LogCopy;
 use crate::node::erase_closed::finish_in_copy;
+use crate::node::replica::is_importing;
 use crate::node_keys::{NodeKeys, NodeKeysError};
 use crate::services::evidence::erase::EraseError;
 use crate::storage::journal::{JournalOpenError, is_in_use};
@@ -62,6 +64,9 @@ pub struct BackedUp {
 /// [`BackupError`] names the file. No partial copy is left.
 pub fn back_up(data: &Path, to: &Path) -> Result<BackedUp, BackupError> {
     let keys = Arc::new(NodeKeys::load(data)?);
+    if is_importing(data) {
+        return Err(BackupError::CatchingUp);
+    }
     let _held = cmtp_base::hold_records(&data.join(JOURNAL));
     let is_new = prepare_destination(data, to)?;
     let staging = to.join(UNFINISHED);
@@ -89,6 +94,11 @@ pub fn back_up(data: &Path, to: &Path) -> Result<BackedUp, BackupError> {
 /// Such a backup lacks whatever the node did after it was made.
 pub(crate) fn is_copy(data: &Path) -> bool {
     data.join(COPIED).exists()
+}
+
+/// Records that `data`, whose journal has `entries` entries, may lack later ones.
+pub(crate) fn mark_as_copy(data: &Path, entries: u64) -> io::Result<()> {
+    write_whole(&data.join(COPIED), copied_note(entries).as_bytes(), Existing::Replace)
 }
 
 /// Removes the backup marker once the new log exists, which makes `data` a normal data directory.
@@ -164,9 +174,12 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
         copy_file(&data.join(name), &to.join(name)).or_else(ignore_missing)?;
     }
     let is_running = was_running || is_node_running(data)?;
-    if is_running {
-        let note = to.join(COPIED);
-        fs::write(&note, copied_note(entries)).map_err(at(&note))?;
+    if is_importing(data) {
+        return Err(BackupError::CatchingUp);
+    }
+    // The rest of a member's cluster may have run on.
+    if is_running || data.join(CLUSTER).exists() {
+        mark_as_copy(to, entries).map_err(at(&to.join(COPIED)))?;
     }
     let bytes = chown_tree(to, data)?;
     let dir = File::open(to).map_err(at(to))?;
@@ -257,6 +270,9 @@ pub enum BackupError {
         /// The destination.
         path: PathBuf,
     },
+    /// The data directory belongs to a cluster member that is still copying the journal.
+    #[error("this member is still catching up with its cluster; wait, or back up another member")]
+    CatchingUp,
     /// The journal is incomplete or damaged.
     #[error(transparent)]
     Journal(#[from] JournalOpenError),
@@ -281,7 +297,7 @@ const UNFINISHED: &str = "unfinished";
 const KEYS: [&str; 2] = ["node.key", "online.keys"];
 /// Names that the general copy skips: they are copied separately, belong to the process, or hold in
 /// plain text what the journal encrypts.
-const EXCLUDED: [&str; 6] = [JOURNAL, LOG, KEYS[0], KEYS[1], "address", INDEX];
+const EXCLUDED: [&str; 7] = [JOURNAL, LOG, KEYS[0], KEYS[1], "address", CLUSTER, INDEX];
 const LOST_AND_FOUND: &str = "lost+found";
 const TEMPORARY_PREFIX: &str = ".cmtp-";
 /// Maximum time from the record of an erasure to its completion, in microseconds.

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::clock;
-use crate::config::{INDEX, JOURNAL, LogSettings};
+use crate::config::{CLUSTER, INDEX, JOURNAL, LogSettings};
 use crate::node::recovery::{RecoveredState, derive_rows};
 use crate::node_keys::NodeKeys;
 use crate::services::evidence::destroy::move_and_destroy;
@@ -50,6 +50,9 @@ pub async fn erase_closed(
         derive_rows,
     };
     let found = RecoveredJournal::recover(&config.folder, segment_bytes, &keys.public())?;
+    if data.join(CLUSTER).exists() {
+        return Err(EraseError::Member);
+    }
     let rows = state::Rows::of_node(&index, &keys);
     let recovered = RecoveredState::read(&found, &rows, clock::now())?;
     let journal = Arc::new(Journal::start(&config, Arc::clone(&keys), found)?);

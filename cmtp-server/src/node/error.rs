@@ -20,6 +20,15 @@ pub enum NodeError {
     /// The node's keys cannot be loaded or used.
     #[error(transparent)]
     Key(#[from] NodeKeysError),
+    /// The data directory belongs to a cluster member.
+    #[error(
+        "{} belongs to a cluster member, and cannot run as a single node; to restore a member's backup, run \
+         `cmtpd cluster recover`; if only its directory `cluster` is lost, remove the member and join again with an empty data directory", data.display()
+    )]
+    Member {
+        /// The data directory.
+        data: std::path::PathBuf,
+    },
     /// The policies cannot be loaded.
     #[error(transparent)]
     Policy(#[from] PolicyError),

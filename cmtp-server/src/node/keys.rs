@@ -76,9 +76,9 @@ fn newest_mark(root: &Path, keys: &NodeKeys) -> Result<Mark, LogError> {
 }
 
 /// The mark of a log without a checkpoint.
-const EMPTY_MARK: Mark = Mark { size: 0, root: Digest(EMPTY) };
+pub(crate) const EMPTY_MARK: Mark = Mark { size: 0, root: Digest(EMPTY) };
 /// SHA-256 of the empty string, which is the hash of an empty tree.
 const EMPTY: [u8; 32] = tlog_tiles::tlog::EMPTY_HASH.0;
 /// Slightly more than the default checkpoint interval.
-const CHECKPOINT_WAIT: Duration = Duration::from_millis(1_100);
+pub(crate) const CHECKPOINT_WAIT: Duration = Duration::from_millis(1_100);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -9,12 +9,14 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::clock::now;
+use crate::node::epoch::Standby;
 use crate::node::warnings::Warnings;
 use crate::pipeline::Pipeline;
 use crate::pipeline::metrics;
 use crate::services::operator::NodeStatus;
 use crate::services::upstream::nats::{AuditMetrics, BusMetrics};
-use crate::storage::journal::{Disk, JournalMetrics};
+use crate::storage::cluster::Consensus;
+use crate::storage::journal::{Disk, Journal, JournalMetrics};
 
 /// The source of a node's health and metrics reports.
 pub(crate) struct Monitor {
@@ -25,16 +27,26 @@ pub(crate) struct Monitor {
     publishes: bool,
     /// The witnesses that cosign the log.
     witnesses: Vec<VerifierKey>,
-    /// The start time, in seconds since 1970.
-    started: u64,
+    cluster: Option<Arc<Consensus>>,
 }
 
 /// Metrics of the subsystems outside the request pipeline.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Counters {
     pub(super) journal: JournalMetrics,
     pub(super) bus: BusMetrics,
     pub(super) audit: AuditMetrics,
+    started: StartTime,
+}
+
+/// The start of the process, in seconds since 1970.
+#[derive(Clone, Copy)]
+struct StartTime(u64);
+
+impl Default for StartTime {
+    fn default() -> Self {
+        Self(now() / 1_000_000)
+    }
 }
 
 /// The cardinality is low, because the operator configures the witnesses.
@@ -49,9 +61,9 @@ impl Monitor {
         counters: Counters,
         publishes: bool,
         witnesses: Vec<VerifierKey>,
+        cluster: Option<Arc<Consensus>>,
     ) -> Self {
-        let (warnings, started) = (Warnings::default(), now() / 1_000_000);
-        Self { pipeline, counters, warnings, publishes, witnesses, started }
+        Self { pipeline, counters, warnings: Warnings::default(), publishes, witnesses, cluster }
     }
 
     /// Returns the full status report for the operator.
@@ -66,21 +78,8 @@ impl Monitor {
     /// Returns the reason why the node cannot serve requests, if any.
     pub(crate) fn trouble(&self) -> Option<String> {
         let is_draining = || self.pipeline.traffic.is_draining();
-        self.journal_trouble()
+        journal_trouble(&self.pipeline.ledger.journal)
             .or_else(|| is_draining().then(|| "the node is shutting down".to_owned()))
-    }
-
-    /// Returns the reason why the journal cannot accept entries, if any.
-    fn journal_trouble(&self) -> Option<String> {
-        let journal = &self.pipeline.ledger.journal;
-        if let Some(reason) = journal.failure() {
-            return Some(format!("the journal failed: {reason}"));
-        }
-        let condition = journal.condition();
-        if let Some(stall) = condition.stall() {
-            return Some(format!("the journal's disk has been stalled for {} s", stall.as_secs()));
-        }
-        condition.shortage().map(|shortage| shortage.to_string())
     }
 
     /// Returns the active warnings, one sentence each.
@@ -91,6 +90,7 @@ impl Monitor {
         all.extend(self.pipeline.ledger.trouble());
         all.extend(self.pipeline.ledger.wait(now()));
         all.extend(self.pipeline.iam.policies.trouble());
+        all.extend(self.cluster.iter().flat_map(|cluster| cluster.status().warnings()));
         all
     }
 
@@ -98,7 +98,12 @@ impl Monitor {
     pub(crate) fn metrics_text(&self) -> String {
         metrics::text(|registry| {
             let Pipeline { iam, metrics, traffic, ledger, .. } = &*self.pipeline;
-            self.register_health(registry);
+            let health = HealthReport {
+                is_healthy: self.trouble().is_none(),
+                warnings: self.warnings().len(),
+            };
+            self.counters.register_health(registry, &ledger.journal, health);
+            self.cluster.iter().for_each(|cluster| cluster.status().register(registry));
             metrics.register(registry, traffic.exchanges.len());
             iam.policies.register(registry);
             self.counters.journal.register(registry);
@@ -110,36 +115,9 @@ impl Monitor {
         })
     }
 
-    fn register_health(&self, registry: &mut Registry) {
-        let help = "Start time of the node since the Unix epoch";
-        registry.register_with_unit("start_time", help, Unit::Seconds, gauge(self.started));
-        let help = "Whether the node serves requests; if not, /healthz gives the reason";
-        registry.register("healthy", help, gauge(self.trouble().is_none().into()));
-        let help = "Number of active warnings, which /healthz lists";
-        registry.register("warnings", help, gauge(self.warnings().len() as u64));
-        let help = "Whether the journal accepts entries";
-        registry.register("journal_writable", help, gauge(self.journal_trouble().is_none().into()));
-        // Querying a stalled disk would block the scrape too.
-        let journal = &self.pipeline.ledger.journal;
-        let is_stalled = journal.condition().stall().is_some();
-        let disk = if is_stalled { None } else { journal.reserve().disk() };
-        if let Some(Disk { free, size }) = disk {
-            let help = "Free space on the journal's disk";
-            registry.register_with_unit("disk_free", help, Unit::Bytes, gauge(free));
-            let help = "Size of the journal's disk";
-            registry.register_with_unit("disk_size", help, Unit::Bytes, gauge(size));
-        }
-    }
-
     fn register_log(&self, registry: &mut Registry) {
-        let (durable, tree) =
-            (self.pipeline.ledger.journal.follow().durable(), self.pipeline.log.checkpoint());
-        let help = "Number of durable entries in the journal";
-        registry.register("journal_length", help, gauge(durable));
-        let help = "Number of entries that the transparency log's last checkpoint covers";
-        registry.register("log_length", help, gauge(tree.size));
-        let help = "Number of durable entries that no checkpoint covers yet";
-        registry.register("log_lag", help, gauge(durable.saturating_sub(tree.size)));
+        let tree = self.pipeline.log.checkpoint();
+        register_lengths(registry, self.pipeline.ledger.journal.entries(), tree.size);
         if self.witnesses.is_empty() {
             return;
         }
@@ -153,6 +131,81 @@ impl Monitor {
         let help = "Whether this witness cosigned the last checkpoint";
         registry.register("log_cosigned", help, cosigned);
     }
+}
+
+/// A summary of a node's health.
+struct HealthReport {
+    is_healthy: bool,
+    warnings: usize,
+}
+
+impl Counters {
+    fn register_health(&self, registry: &mut Registry, journal: &Journal, health: HealthReport) {
+        let help = "Start time of the node since the Unix epoch";
+        registry.register_with_unit("start_time", help, Unit::Seconds, gauge(self.started.0));
+        let help = "Whether the node serves requests; if not, /healthz gives the reason";
+        registry.register("healthy", help, gauge(health.is_healthy.into()));
+        let help = "Number of active warnings, which /healthz lists";
+        registry.register("warnings", help, gauge(health.warnings as u64));
+        let help = "Whether the journal accepts entries";
+        registry.register(
+            "journal_writable",
+            help,
+            gauge(journal_trouble(journal).is_none().into()),
+        );
+        // Querying a stalled disk would block the scrape too.
+        let is_stalled = journal.condition().stall().is_some();
+        let disk = if is_stalled { None } else { journal.reserve().disk() };
+        if let Some(Disk { free, size }) = disk {
+            let help = "Free space on the journal's disk";
+            registry.register_with_unit("disk_free", help, Unit::Bytes, gauge(free));
+            let help = "Size of the journal's disk";
+            registry.register_with_unit("disk_size", help, Unit::Bytes, gauge(size));
+        }
+    }
+}
+
+impl Standby {
+    /// Returns the metrics of a member that does not lead, as OpenMetrics text.
+    pub(crate) fn metrics_text(&self, cluster: &Consensus, is_healthy: bool) -> String {
+        metrics::text(|registry| {
+            let journal = self.replica.journal();
+            let health = HealthReport { is_healthy, warnings: self.warnings().len() };
+            self.counters.register_health(registry, journal, health);
+            cluster.status().register(registry);
+            self.counters.journal.register(registry);
+            register_lengths(registry, journal.entries(), self.replica.logged());
+            self.counters.bus.register(registry);
+        })
+    }
+
+    /// Returns the warnings of a member that does not lead, one sentence each.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let mut all = self.counters.bus.troubles.lines();
+        all.extend(journal_trouble(self.replica.journal()));
+        all
+    }
+}
+
+/// Returns the reason why the journal cannot accept entries, if any.
+fn journal_trouble(journal: &Journal) -> Option<String> {
+    if let Some(reason) = journal.failure() {
+        return Some(format!("the journal failed: {reason}"));
+    }
+    let condition = journal.condition();
+    if let Some(stall) = condition.stall() {
+        return Some(format!("the journal's disk has been stalled for {} s", stall.as_secs()));
+    }
+    condition.shortage().map(|shortage| shortage.to_string())
+}
+
+fn register_lengths(registry: &mut Registry, durable: u64, logged: u64) {
+    let help = "Number of durable entries in the journal";
+    registry.register("journal_length", help, gauge(durable));
+    let help = "Number of entries that the transparency log's last checkpoint covers";
+    registry.register("log_length", help, gauge(logged));
+    let help = "Number of durable entries that no checkpoint covers yet";
+    registry.register("log_lag", help, gauge(durable.saturating_sub(logged)));
 }
 
 fn gauge(value: u64) -> Gauge {

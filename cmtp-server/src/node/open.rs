@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use cmtp_spec::{EntryType, limits};
+use futures::future::join_all;
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::clock::now;
-use crate::config::{Config, INDEX, JOURNAL, LOG};
+use crate::config::{CLUSTER, Config, INDEX, JOURNAL, LOG};
 use crate::node::Node;
 use crate::node::backup;
 use crate::node::error::{NodeError, unless_full};
@@ -17,6 +18,7 @@ use crate::node::reload::{Backends, digest, live};
 use crate::node_keys::{CurrentKeys, NodeKeys};
 use crate::pipeline::{Pipeline, Subsystems};
 use crate::services::assembly::Assembly;
+use crate::services::consensus::ConsensusService;
 use crate::services::events::channels::Channels;
 use crate::services::events::jetstream::AuditStream;
 use crate::services::evidence::erase::Eraser;
@@ -24,19 +26,38 @@ use crate::services::evidence::log::LogService;
 use crate::services::iam::Iam;
 use crate::services::iam::issuers::Issuers;
 use crate::services::iam::policies::ActivePolicies;
-use crate::services::iam::sessions::{GrantLimits, SessionService, Sessions};
+use crate::services::iam::sessions::{GrantLimits, Grants, SessionService, Sessions};
 use crate::services::operator::OperatorService;
 use crate::services::order::Order;
 use crate::services::registrar::Registrar;
 use crate::services::state::{self, State};
 use crate::services::upstream::nats::Bus;
 use crate::services::{BuiltIns, Local, Services};
+use crate::storage::cluster::Consensus;
 use crate::storage::index::Index;
-use crate::storage::journal::{Draft, Journal, JournalConfig, RecoveredJournal};
+use crate::storage::journal::{Draft, Journal, JournalConfig, JournalReport, RecoveredJournal};
 use crate::storage::ledger::{Ledger, RebuildError};
 use crate::storage::log::{Cosigners, KnownCheckpoints, LogConfig, LogError, TransparencyLog};
 use crate::storage::quota::Quota;
 use crate::storage::writes::Writes;
+
+/// The storage and the connections that a node is assembled on.
+pub(super) struct Foundation<'a> {
+    pub(super) keys: Arc<NodeKeys>,
+    pub(super) policies: ActivePolicies,
+    pub(super) counters: Counters,
+    pub(super) index: Arc<Index>,
+    pub(super) journal: Arc<Journal>,
+    pub(super) log: Arc<TransparencyLog>,
+    pub(super) grants: Grants,
+    /// The time at which a successor log was opened, in microseconds since 1970.
+    pub(super) followed: Option<u64>,
+    pub(super) report: JournalReport,
+    pub(super) bus: Option<Bus>,
+    /// Identity providers whose keys are already cached.
+    pub(super) issuers: &'a Issuers,
+    pub(super) cluster: Option<Arc<Consensus>>,
+}
 
 impl Node {
     /// Opens a node with only the built-in services. See [`Node::open_with`].
@@ -56,6 +77,10 @@ impl Node {
     /// [`NodeError`] names the cause.
     pub async fn open_with(config: &Config, services: Services) -> Result<Self, NodeError> {
         let keys = Arc::new(NodeKeys::load_or_create(&config.data)?);
+        // [CLU-1]
+        if keys.is_member() || config.data.join(CLUSTER).exists() {
+            return Err(NodeError::Member { data: config.data.clone() });
+        }
         let policies = ActivePolicies::open(config)?;
         let counters = Counters::default();
         let folder = config.data.join(JOURNAL);
@@ -64,9 +89,6 @@ impl Node {
         let (index, recovered) = read(config, &found, &keys)?;
         let RecoveredState { notes, grants, erased, unfinished } = recovered;
         policies.check(notes.policy)?;
-        let secret = keys.derived("erased writes");
-        let writes = Writes::open(Arc::clone(&index), &secret, config.limits.writes_max);
-        let writes = Arc::new(writes.map_err(RebuildError::from)?);
         let journal = JournalConfig {
             folder,
             segment_bytes: config.journal.segment_bytes,
@@ -80,7 +102,55 @@ impl Node {
         // These notes are written with the first entry, which may be the opening of a new log.
         journal.begin(Arc::clone(&keys), notes.missing(&keys)?);
         let (log, followed) = open_log(config, &keys, &journal).await?;
-        let log = Arc::new(log);
+        let bus = Bus::open(&config.bus, &keys, counters.bus.clone()).await?;
+        let foundation = Foundation {
+            keys: Arc::clone(&keys),
+            policies,
+            counters,
+            index,
+            journal,
+            log: Arc::new(log),
+            grants,
+            followed: followed.or(notes.followed),
+            report,
+            bus,
+            issuers: &Issuers::default(),
+            cluster: None,
+        };
+        let node = Self::assemble(config, services, foundation)?;
+        node.backends.local.shared.eraser.finish_interrupted(&erased).await;
+        close_unfinished(&node, unfinished).await?;
+        match node.journal_initial(&notes, config).await {
+            Ok(()) => *node.changing.lock().await = Some(digest(config)),
+            Err(error) => unless_full(error)?,
+        }
+        node.retire(&keys).await?;
+        Ok(node)
+    }
+
+    /// Builds the services and the pipeline. Journals nothing.
+    pub(super) fn assemble(
+        config: &Config,
+        services: Services,
+        foundation: Foundation<'_>,
+    ) -> Result<Self, NodeError> {
+        let Foundation {
+            keys,
+            policies,
+            counters,
+            index,
+            journal,
+            log,
+            grants,
+            followed,
+            report,
+            bus,
+            issuers,
+            cluster,
+        } = foundation;
+        let secret = keys.derived("erased writes");
+        let writes = Writes::open(Arc::clone(&index), &secret, config.limits.writes_max);
+        let writes = Arc::new(writes.map_err(RebuildError::from)?);
         let most =
             GrantLimits { grants: config.limits.grants_max, personas: config.limits.personas_max };
         let sessions = Arc::new(Sessions::new(Arc::clone(&journal), grants.with_limits(most))?);
@@ -93,7 +163,8 @@ impl Node {
             Arc::clone(&writes),
             state.clone(),
             Some(Arc::clone(&sessions)),
-        );
+        )
+        .in_cluster(cluster.clone());
         let current = CurrentKeys::new(Arc::clone(&keys));
         let assembly =
             Assembly::new(keys.public(), state.clone(), journal.follow(), config.compiler);
@@ -114,13 +185,19 @@ impl Node {
                 node: keys.public(),
             }),
             operator: Arc::new(OperatorService::new(current.clone(), Arc::clone(&sessions))),
+            consensus: cluster.clone().map(|consensus| {
+                Arc::new(ConsensusService {
+                    consensus,
+                    keys: current.clone(),
+                    journal: journal.follow(),
+                })
+            }),
             journal: journal.follow(),
         };
-        let bus = Bus::open(&config.bus, &keys, counters.bus.clone()).await?;
         let publishing = publish(config, bus.as_ref(), &journal, &counters)?;
         let backends = Backends { local: Local::open(shared, services), bus };
-        let live = live(config, &backends, &Issuers::default(), &keys)?;
-        let no_writes_until = followed.or(notes.followed).map(writes_resume_at);
+        let live = live(config, &backends, issuers, &keys)?;
+        let no_writes_until = followed.map(writes_resume_at);
         let quota = Quota::new(
             config.limits.address_journal_max,
             config.journal.segment_bytes,
@@ -133,12 +210,12 @@ impl Node {
         let pipeline = Arc::new(Pipeline::new(subsystems, config.limits.clone(), live));
         let witnesses = config.log.witnesses.iter().map(|witness| witness.key.clone()).collect();
         let publishes = publishing.is_some();
-        let monitor = Monitor::new(Arc::clone(&pipeline), counters, publishes, witnesses);
+        let monitor = Monitor::new(Arc::clone(&pipeline), counters, publishes, witnesses, cluster);
         let monitor = Arc::new(monitor);
         // A weak reference avoids a cycle, because the node owns its services.
         let watched = Arc::downgrade(&monitor);
         backends.local.shared.operator.shows(move || Some(watched.upgrade()?.status()));
-        let node = Self {
+        Ok(Self {
             pipeline,
             changing: tokio::sync::Mutex::default(),
             backends,
@@ -146,19 +223,7 @@ impl Node {
             monitor,
             data: config.data.clone(),
             report,
-        };
-        node.backends.local.shared.eraser.finish_interrupted(&erased).await;
-        // [JRN-6] Close the messages that a crash left open before accepting requests.
-        for pieces in unfinished {
-            let closed = node.pipeline.ledger.close_message(&pieces).await;
-            closed.map(|_closed| ()).or_else(unless_full)?;
-        }
-        match node.journal_initial(&notes, config).await {
-            Ok(()) => *node.changing.lock().await = Some(digest(config)),
-            Err(error) => unless_full(error)?,
-        }
-        node.retire(&keys).await?;
-        Ok(node)
+        })
     }
 
     /// Journals the pending notes, and the configuration and the policies if they have changed.
@@ -182,6 +247,16 @@ impl Node {
     }
 }
 
+/// [JRN-6] Closes the messages that a crash or a failover left open.
+pub(super) async fn close_unfinished(
+    node: &Node,
+    unfinished: Vec<Vec<u64>>,
+) -> Result<(), RebuildError> {
+    // Concurrently, so that they share commits.
+    let closing = unfinished.iter().map(|pieces| node.pipeline.ledger.close_message(pieces));
+    join_all(closing).await.into_iter().try_for_each(|closed| closed.map(drop).or_else(unless_full))
+}
+
 /// Opens the index and recovers the node's state. A damaged index is rebuilt from the journal.
 fn read(
     config: &Config,
@@ -201,7 +276,7 @@ fn read(
 
 /// Opens the index. If its file is not writable, as on a full disk, it stays in memory until a
 /// restart.
-fn open_index(config: &Config, found: &RecoveredJournal) -> Index {
+pub(super) fn open_index(config: &Config, found: &RecoveredJournal) -> Index {
     let path = config.data.join(INDEX);
     Index::open(&path, found.seals()).unwrap_or_else(|error| {
         tracing::warn!(%error, path = %path.display(), "cannot open the index file; keeping the index in memory until the next restart");

@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::io;
 
+use bytes::Bytes;
 use cmtp_codec::Digest;
 use cmtp_codec::journal::{Commit, Degree, Erasure, Expiry, Record};
 use cmtp_codec::log::log_origin;
@@ -13,7 +14,7 @@ use crate::services::events::{channels, groups};
 use crate::services::iam::sessions::{self, Grants, Unreadable};
 use crate::services::{assembly, registrar, state};
 use crate::storage::index::{Index, Row};
-use crate::storage::journal::{Draft, Pending, RecoveredJournal, unfinished};
+use crate::storage::journal::{Draft, History, Pending, RecoveredJournal, unfinished};
 use crate::storage::ledger::RebuildError;
 use crate::storage::writes;
 
@@ -74,26 +75,15 @@ impl RecoveredState {
         state_rows: &state::Rows,
         now: u64,
     ) -> Result<Self, RebuildError> {
-        let index = &**state_rows.index();
-        groups::migrate_named_rows(state_rows)?;
-        registrar::index_lookalikes(index)?;
-        let mut erased = ErasedProgress { found, notes: None, start: index.next() };
-        let mut forgotten = writes::forgotten(index)?;
-        let (mut applied, mut was_far_behind) = (Ok(()), false);
-        found.read(index.next(), |commit| {
-            if applied.is_ok() {
-                was_far_behind |= index.lacks(found.report().entries.saturating_sub(commit.first));
-                applied = apply_commit(state_rows, commit, &mut forgotten, &mut erased, now);
-            }
-        })?;
-        applied?;
-        registrar::drop_hints(index)?;
-        if was_far_behind {
-            // Persist now, or a crash would leave more to replay than normal traffic ever does.
-            index.keep();
-        }
+        let history = found.history();
+        replay(&history, state_rows, now, |_, _| Ok(Vec::new()))?;
+        Self::load(&history, state_rows.index(), now)
+    }
+
+    /// Reads the state from an index that covers the whole journal.
+    pub(crate) fn load(history: &History, index: &Index, now: u64) -> Result<Self, RebuildError> {
         // [SES-17] Revocations survive a restart.
-        let grants = Grants::load(index, |at| found.piece(at), now)?;
+        let grants = Grants::load(index, |at| history.piece(at), now)?;
         let grants = grants.map_err(|Unreadable(seal)| RebuildError::Revocation(seal))?;
         let mut unfinished = unfinished::unfinished(index)?;
         // A streamed write is in both lists.
@@ -109,16 +99,55 @@ impl RecoveredState {
     }
 }
 
+/// Applies the entries of `history` that the index lacks. `more_rows` adds to each entry's rows.
+pub(crate) fn replay(
+    history: &History,
+    state_rows: &state::Rows,
+    now: u64,
+    more_rows: impl Fn(u64, &Record) -> io::Result<Vec<Row>>,
+) -> Result<(), RebuildError> {
+    let index = &**state_rows.index();
+    groups::migrate_named_rows(state_rows)?;
+    registrar::index_lookalikes(index)?;
+    let mut erased = ErasedProgress { found: history, notes: None, start: index.next() };
+    let (mut applied, mut was_far_behind) = (Ok(()), false);
+    history.read(index.next(), |commit| {
+        if applied.is_ok() {
+            was_far_behind |= index.lacks(history.entries().saturating_sub(commit.first));
+            applied = apply_commit(state_rows, commit, &mut erased, now, &more_rows);
+        }
+    })?;
+    applied?;
+    registrar::drop_hints(index)?;
+    if was_far_behind {
+        // Persist now, or a crash would leave more to replay than normal traffic ever does.
+        index.keep();
+    }
+    Ok(())
+}
+
+/// Like [`replay`], for the last commit of `history`.
+pub(crate) fn replay_last(
+    history: &History,
+    commit: &Commit,
+    state_rows: &state::Rows,
+    now: u64,
+    more_rows: impl Fn(u64, &Record) -> io::Result<Vec<Row>>,
+) -> Result<(), RebuildError> {
+    let mut erased = ErasedProgress { found: history, notes: None, start: commit.first };
+    apply_commit(state_rows, commit, &mut erased, now, &more_rows)
+}
+
 /// Applies the journal's next commit to the index.
 fn apply_commit(
     state_rows: &state::Rows,
     commit: &Commit,
-    forgotten: &mut u64,
     erased: &mut ErasedProgress<'_>,
     now: u64,
+    more_rows: &impl Fn(u64, &Record) -> io::Result<Vec<Row>>,
 ) -> Result<(), RebuildError> {
     let index = state_rows.index();
-    let (mut rows, before) = (Vec::new(), *forgotten);
+    let (mut rows, mut forgotten) = (Vec::new(), 0);
     for (at, piece) in (commit.first..).zip(&commit.pieces) {
         // This node commits each piece of a message separately, but another writer may combine
         // them.
@@ -130,23 +159,24 @@ fn apply_commit(
         derived.retain(|row| match writes::id_of(&row.key) {
             // The id has expired.
             Some(id) if row.value.is_some() && writes::expiry(id) < now => {
-                *forgotten = writes::id_time(id).max(*forgotten);
+                forgotten = writes::id_time(id).max(forgotten);
                 false
             }
             _ => true,
         });
         if let Some(expiry) = Expiry::read(at, piece) {
-            *forgotten = expiry.ids.unwrap_or_default().max(*forgotten);
+            forgotten = expiry.ids.unwrap_or_default().max(forgotten);
             derived.extend(state::Rows::replay_expiry(&expiry));
             derived.extend(groups::replay_expiry(index, &expiry)?);
         }
         derived.extend(erased.rows(at, piece)?);
+        derived.extend(more_rows(at, piece)?);
         rows.extend(
             derived.into_iter().chain(service_rows(state_rows, at, piece)).map(|row| (at, row)),
         );
     }
-    if before < *forgotten {
-        rows.push((commit.first, writes::forgotten_row(*forgotten)));
+    if forgotten > 0 && writes::forgotten(index)? < forgotten {
+        rows.push((commit.first, writes::forgotten_row(forgotten)));
     }
     index.merge(rows, commit.first + commit.pieces.len() as u64);
     Ok(())
@@ -157,7 +187,7 @@ fn apply_commit(
 /// Each is replayed at its own position, but its erasure note comes later. So the notes are
 /// collected in one scan ahead.
 struct ErasedProgress<'a> {
-    found: &'a RecoveredJournal,
+    found: &'a History,
     /// Erasure notes, by the index of the erased write.
     notes: Option<HashMap<u64, Erasure>>,
     /// The first entry that this start replays.
@@ -213,6 +243,7 @@ pub(crate) struct NodeNotes {
     pub(crate) keys: Option<Digest>,
     pub(crate) config: Option<Digest>,
     pub(crate) policy: Option<Digest>,
+    pub(crate) members: Option<Digest>,
 }
 
 impl NodeNotes {
@@ -224,13 +255,15 @@ impl NodeNotes {
             EntryType::OPENED => {
                 [&entry.layers.to_be_bytes()[..], &entry.time.to_be_bytes()].concat()
             }
-            EntryType::KEYS | EntryType::CONFIG | EntryType::POLICY => entry.seal.0.to_vec(),
+            EntryType::KEYS | EntryType::CONFIG | EntryType::POLICY | EntryType::MEMBERS => {
+                entry.seal.0.to_vec()
+            }
             _ => return None,
         };
         Some(Row { key: note(entry.entry_type), value: Some(value) })
     }
 
-    fn read(index: &Index) -> io::Result<Self> {
+    pub(crate) fn read(index: &Index) -> io::Result<Self> {
         let value = |kind| Ok::<_, io::Error>(index.get(&note(kind))?.map(|stored| stored.value));
         let seal =
             |kind| Ok::<_, io::Error>(value(kind)?.and_then(|it| it.try_into().ok()).map(Digest));
@@ -245,7 +278,20 @@ impl NodeNotes {
             keys: seal(EntryType::KEYS)?,
             config: seal(EntryType::CONFIG)?,
             policy: seal(EntryType::POLICY)?,
+            members: seal(EntryType::MEMBERS)?,
         })
+    }
+
+    /// Reads the content of the latest note of `kind`, if there is one.
+    pub(crate) fn content(
+        history: &History,
+        index: &Index,
+        kind: EntryType,
+    ) -> io::Result<Option<Bytes>> {
+        let Some(stored) = index.get(&note(kind))? else { return Ok(None) };
+        let piece = history.piece(stored.entry)?;
+        let unreadable = || io::Error::other(format!("cannot decrypt entry {}", stored.entry));
+        piece.hidden.content(&piece.entry.seal).ok_or_else(unreadable).map(Some)
     }
 
     /// [NKY-5] Returns the notes that the journal still needs before `keys` may sign: its opening,

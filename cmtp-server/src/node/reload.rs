@@ -11,7 +11,7 @@ use crate::config::{self, Config};
 use crate::node::Node;
 use crate::node::error::{NodeError, unless_full};
 use crate::node::warnings::{WarningSubject, clock_behind, warn_late_keys};
-use crate::node_keys::{NodeKeys, NodeKeysError};
+use crate::node_keys::{KEYS_ANNOUNCEMENT_DELAY, NodeKeys, NodeKeysError};
 use crate::pipeline::live::LiveConfig;
 use crate::services::Local;
 use crate::services::iam::issuers::Issuers;
@@ -92,12 +92,8 @@ impl Node {
         let note = Draft::note(EntryType::KEYS, &newer.key_list().to_bytes());
         let note = note.map_err(RebuildError::from)?;
         let live = live(&before.config, &self.backends, &before.issuers, &newer)?;
-        if let Some(bus) = &self.backends.bus {
-            bus.renew(Arc::clone(&newer));
-        }
-        self.pipeline.set_live(live);
         // Announce the new keys first, so that clients can verify the seals that follow.
-        self.pipeline.iam.keys.replace(Arc::clone(&newer));
+        self.announce(&newer, live);
         tokio::time::sleep(KEYS_ANNOUNCEMENT_DELAY).await;
         let last = self.pipeline.ledger.journal.last_time();
         let replaced = before.keys.layer_key().public();
@@ -111,6 +107,15 @@ impl Node {
         self.retire(&newer).await?;
         tracing::info!(number, "switched to a new key list");
         Ok(true)
+    }
+
+    /// Sends new keys to clients and services, and uses them for tokens and new requests.
+    pub(super) fn announce(&self, keys: &Arc<NodeKeys>, live: LiveConfig) {
+        if let Some(bus) = &self.backends.bus {
+            bus.renew(Arc::clone(keys));
+        }
+        self.pipeline.set_live(live);
+        self.pipeline.iam.keys.replace(Arc::clone(keys));
     }
 
     /// Checks twice a second for new keys in the data directory, and for a clock that was set back.
@@ -177,5 +182,3 @@ pub(super) fn digest(config: &Config) -> Digest {
 
 /// Interval between checks of the keys on disk.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Time for KEYS to reach connected clients before the first seal with a new key.
-const KEYS_ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(100);

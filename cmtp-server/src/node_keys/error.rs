@@ -141,6 +141,9 @@ pub enum RotateError {
     /// The checkpoint to mark cannot be read.
     #[error("{0}")]
     Marked(#[source] Box<dyn Error + Send + Sync>),
+    /// The data directory belongs to a cluster member, whose keys change only through the leader.
+    #[error("the keys of a cluster member are rotated through its leader; start the member first")]
+    Member,
     /// The key that signs checkpoints cannot be replaced.
     #[error(
         "the log key cannot be replaced: witnesses and policies identify the log by it, and checkpoints have no time, so the \

@@ -24,6 +24,9 @@ pub(super) struct OnlineKeys {
     /// Secrets that are stored by purpose, such as those that a node had before it had this file.
     pub(super) stored: Vec<(String, [u8; 32])>,
     pub(super) list: KeyList,
+    /// Whether the file belongs to a cluster member. It then has a header that older releases
+    /// reject, because they would append to the journal on their own.
+    pub(super) is_member: bool,
 }
 
 /// The seeds of the current keys.
@@ -86,7 +89,7 @@ impl OnlineKeys {
         let mut seeds = Seeds::random()?;
         let keys = current(&mut seeds, moment)?;
         let list = KeyList::sign(root.key(), FIRST, keys);
-        Ok(Self { seeds, secret: random()?, stored: Vec::new(), list })
+        Ok(Self { seeds, secret: random()?, stored: Vec::new(), list, is_member: false })
     }
 
     /// Upgrades a node that used its root key for everything but the log, and derived its secrets
@@ -104,7 +107,7 @@ impl OnlineKeys {
         }));
         let list = KeyList::sign(root.key(), FIRST + 1, keys);
         let stored = DERIVED.iter().map(|&purpose| (purpose.to_owned(), root.derived(purpose)));
-        Ok(Self { seeds, secret: random()?, stored: stored.collect(), list })
+        Ok(Self { seeds, secret: random()?, stored: stored.collect(), list, is_member: false })
     }
 
     /// [NKY-13] Replaces the secret. Everything derived from the old one becomes invalid, except
@@ -131,10 +134,10 @@ impl OnlineKeys {
             .map_err(|source| NodeKeysError::Io { path, source })
     }
 
-    fn to_text(&self) -> String {
+    pub(super) fn to_text(&self) -> String {
         let hex = |bytes: &[u8]| HEXLOWER_PERMISSIVE.encode(bytes);
         let Seeds { tls, token, layer, log } = &self.seeds;
-        let mut text = format!("{HEADER}\n");
+        let mut text = format!("{}\n", if self.is_member { MEMBER_HEADER } else { HEADER });
         for (name, seed) in [(TLS, tls), (TOKEN, token), (LAYER, layer), (LOG, log)] {
             text += &format!("{name} {}\n", hex(seed));
         }
@@ -145,11 +148,10 @@ impl OnlineKeys {
         text + &format!("{LIST} {}\n", hex(&self.list.to_bytes()))
     }
 
-    fn parse(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines();
-        if lines.next() != Some(HEADER) {
-            return None;
-        }
+        let header = lines.next().filter(|header| [HEADER, MEMBER_HEADER].contains(header))?;
+        let is_member = header == MEMBER_HEADER;
         let mut seed = |name: &str| decode(lines.next()?.strip_prefix(name)?.strip_prefix(' ')?);
         let seeds =
             Seeds { tls: seed(TLS)?, token: seed(TOKEN)?, layer: seed(LAYER)?, log: seed(LOG)? };
@@ -165,7 +167,8 @@ impl OnlineKeys {
                 LIST => {
                     let bytes = HEXLOWER_PERMISSIVE.decode(rest.as_bytes()).ok()?;
                     let list = KeyList::from_bytes(bytes).ok()?;
-                    return lines.next().is_none().then_some(Self { seeds, secret, stored, list });
+                    let keys = Self { seeds, secret, stored, list, is_member };
+                    return lines.next().is_none().then_some(keys);
                 }
                 _ => return None,
             }
@@ -258,6 +261,7 @@ fn decode(hex: &str) -> Option<[u8; 32]> {
 pub(super) const FILE: &str = "online.keys";
 const LOCK: &str = "online.keys.lock";
 const HEADER: &str = "cmtp-online-keys-v0";
+const MEMBER_HEADER: &str = "cmtp-member-online-keys-v0";
 const TLS: &str = "tls";
 const TOKEN: &str = "token";
 const LAYER: &str = "layer";

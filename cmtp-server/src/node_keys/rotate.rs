@@ -4,13 +4,13 @@
 use std::path::Path;
 
 use cmtp_base::files::Existing;
-use cmtp_codec::{KeyList, ListedKey, Mark, SigningKey, Verified};
+use cmtp_codec::{KeyList, ListedKey, Mark, SignatureError, SigningKey, Verified};
 use cmtp_spec::{KeyUse, limits};
 
 use crate::node_keys::error::{NodeKeysError, RotateError};
 use crate::node_keys::online::{OnlineKeys, RotationTime, lock};
-use crate::node_keys::random;
 use crate::node_keys::root::RootKey;
+use crate::node_keys::{NodeKeys, random};
 
 /// Options for a key rotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,12 +30,42 @@ pub(crate) fn rotate(
     log: Mark,
     moment: RotationTime,
 ) -> Result<Verified<KeyList>, RotateError> {
+    let _lock = lock(data)?;
+    let online = OnlineKeys::load(data)?.ok_or(RotateError::NoKeys)?;
+    // [CLU-18] Clients must not see a list that the cluster has not committed.
+    if online.is_member {
+        return Err(RotateError::Member);
+    }
+    let online = next(online, &Succession { root, rotation, log, moment, number_min: 0 })?;
+    online.save(data, Existing::Replace)?;
+    Ok(online.list.verify().map_err(NodeKeysError::from)?)
+}
+
+/// The inputs from which the next key list is made.
+pub(crate) struct Succession<'a> {
+    pub(crate) root: &'a RootKey,
+    pub(crate) rotation: &'a Rotation,
+    /// The tree of the log's last checkpoint.
+    pub(crate) log: Mark,
+    pub(crate) moment: RotationTime,
+    /// A lower bound on the new list's number.
+    pub(crate) number_min: u64,
+}
+
+impl NodeKeys {
+    /// Returns the keys that follow these, without storing them.
+    pub(crate) fn rotated(&self, succession: &Succession<'_>) -> Result<Self, RotateError> {
+        let keys = Self::new(next(self.online()?, succession)?)?;
+        Ok(keys.ok_or(NodeKeysError::Crypto(SignatureError::Mismatch))?)
+    }
+}
+
+fn next(mut online: OnlineKeys, succession: &Succession<'_>) -> Result<OnlineKeys, RotateError> {
+    let Succession { root, rotation, log, moment, number_min } = *succession;
     // [NKY-11] A key of use `log` MUST NOT be replaced.
     if rotation.uses.contains(&KeyUse::LOG) {
         return Err(RotateError::Log);
     }
-    let _lock = lock(data)?;
-    let mut online = OnlineKeys::load(data)?.ok_or(RotateError::NoKeys)?;
     if online.list.root != root.public() {
         let (node, shown) = (online.list.root, root.public());
         return Err(RotateError::OtherRoot { node, shown });
@@ -67,9 +97,8 @@ pub(crate) fn rotate(
         return Err(RotateError::Full { keys: keys.len() });
     }
     // [NKY-2] The number of a new list MUST be higher than that of every list before.
-    online.list = KeyList::sign(root.key(), online.list.number + 1, keys);
-    online.save(data, Existing::Replace)?;
-    Ok(online.list.verify().map_err(NodeKeysError::from)?)
+    online.list = KeyList::sign(root.key(), number_min.max(online.list.number + 1), keys);
+    Ok(online)
 }
 
 /// Returns the listed keys that remain after `rotation`, with their expiry times updated.

@@ -8,10 +8,13 @@ use cmtp_spec::{BusAuth, JournalMode, Opcode, Status, binding, limits};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::config::{Config, Destination, HttpRouteError, RouteConfig, read_spelling, spelled};
+use crate::config::{
+    Bus, Config, Destination, HttpRouteError, RouteConfig, read_spelling, spelled,
+};
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::handler::Handler;
+use crate::services::service::{BoxFuture, Call, Reply, Service};
 use crate::services::upstream::http::{HttpService, reject_http_fields};
 use crate::services::upstream::nats;
 use crate::services::{Local, Services};
@@ -129,8 +132,21 @@ impl Routes {
             built_in((binding::NODE_STATUS, false), operator(), default_timeout, mode)?,
             built_in((binding::NODE_SESSIONS, false), operator(), default_timeout, mode)?,
         ];
+        if let Some(consensus) = &local.shared.consensus {
+            for target in [binding::CLUSTER_STATUS, binding::CLUSTER_WITNESSES] {
+                let service = Handler::Generic(consensus.clone());
+                routes.push(built_in((target, false), service, default_timeout, mode)?);
+            }
+        }
         for route in &config.routes {
-            let opened = Route::open(route, bus, config, local, keys)?;
+            let opened = match Route::open(route, bus, config, local, keys) {
+                // [CLU-25] The route comes from the journal, and must not keep a member from leading.
+                Err(error) if local.shared.consensus.is_some() => {
+                    tracing::error!(route = %route.target, ?error, "this member cannot open a route, and rejects its requests");
+                    Route::new(route, config, Handler::generic(Unopened), Subject::Local)
+                }
+                opened => opened?,
+            };
             let api = if let Destination::Http(http) = &route.to { http.api() } else { None };
             let Some(api) = api else {
                 routes.push(opened);
@@ -148,6 +164,31 @@ impl Routes {
             routes.push(built_in(target, service.clone(), default_timeout, mode)?);
         }
         Ok(Self(routes))
+    }
+
+    /// Checks that this machine has what the configured routes need, without connecting to anything.
+    pub(crate) fn check(
+        config: &Config,
+        own: &Services,
+        keys: &Arc<NodeKeys>,
+    ) -> Result<(), RouteError> {
+        for route in &config.routes {
+            let target = route.target.to_string();
+            match &route.to {
+                Destination::Local(name) if !own.has(name) => {
+                    return Err(RouteError::no_service(name, own));
+                }
+                Destination::Nats(_) if config.bus == Bus::Local => {
+                    return Err(RouteError::NoBus { target });
+                }
+                Destination::Http(http) => {
+                    let opened = HttpService::open(route, http, config.body_max, keys);
+                    opened.map_err(|error| RouteError::Http { target, error })?;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// Returns each route's pattern and whether it serves writes, except for the protocol's own
@@ -204,7 +245,11 @@ impl Route {
                 (Handler::Http(Arc::new(service.map_err(invalid)?)), Subject::Local)
             }
         };
-        Ok(Self {
+        Ok(Self::new(route, config, service, subject))
+    }
+
+    fn new(route: &RouteConfig, config: &Config, service: Handler, subject: Subject) -> Self {
+        Self {
             pattern: route.target.clone(),
             serves_writes: route.serves_writes,
             subject,
@@ -214,7 +259,7 @@ impl Route {
             about: route.about.clone(),
             prefixes: None,
             gateway: GatewaySettings::of(route).map(Arc::new),
-        })
+        }
     }
 
     /// Returns the pattern with the opcode that callers use.
@@ -245,6 +290,20 @@ impl Route {
                 .map(Some)
                 .map_err(|error| Refusal::new(Status::TARGET_TOO_LONG, error.to_string())),
         }
+    }
+}
+
+/// Stands in for the service of a route that a cluster member cannot open.
+struct Unopened;
+
+impl Service for Unopened {
+    fn call<'a>(&'a self, _call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
+        let detail = "the cluster's leader cannot open this route; its log has the cause";
+        Box::pin(async move { Err(Refusal::new(Status::UNAVAILABLE, detail).without_effect()) })
+    }
+
+    fn bus_auth(&self) -> BusAuth {
+        BusAuth::LOCAL
     }
 }
 

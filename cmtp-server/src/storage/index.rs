@@ -75,7 +75,7 @@ type Changes = BTreeMap<Vec<u8>, Option<StoredRow>>;
 
 /// The layers that a reader sees, newest first. They are swapped under one lock, so a row is never
 /// missing while it moves between layers.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct IndexView {
     fresh: Changes,
     /// The number of entries covered, including those whose changes are in `fresh`.
@@ -109,6 +109,24 @@ impl Index {
         let damage = file.damage.clone();
         let flusher = Flusher::start(Arc::clone(&view), file, seals, thresholds);
         Ok(Self { view, flusher: Some(flusher), path: Some(path.to_owned()), damage })
+    }
+
+    /// Returns a copy in memory that later changes do not affect. It shares the file's pages.
+    pub(crate) fn snapshot(&self) -> Self {
+        let view = Arc::new(RwLock::new(read(&self.view).clone()));
+        Self { view, flusher: None, path: None, damage: self.damage.clone() }
+    }
+
+    /// Removes all rows, so that the index covers no entry. Until the journal has been replayed, the
+    /// file is not consistent after a crash.
+    pub(crate) fn clear(&self) -> io::Result<()> {
+        for kind in 0..u8::MAX {
+            for row in self.all(kind) {
+                self.change([Row { key: row?.0, value: None }]);
+            }
+        }
+        self.merge([], 0);
+        Ok(())
     }
 
     /// Reports damage to the file since it was opened. From then on every read fails.

@@ -8,6 +8,9 @@
 //!
 //! In mode `wal`, the journal never acknowledges an entry before it is durable, and never drops an
 //! entry that it acknowledged. Mode `async` acknowledges first and syncs afterwards.
+//!
+//! In a cluster, the proposer takes the groups instead, and each member's [`ReplicaJournal`] writes
+//! the commits that Raft has agreed on.
 
 mod batcher;
 mod body;
@@ -16,6 +19,7 @@ mod condition;
 mod erase;
 mod expire;
 mod find;
+mod group;
 mod inspect;
 mod lock;
 mod messages;
@@ -23,8 +27,10 @@ mod metrics;
 mod mover;
 mod offsets;
 mod open;
+mod proposer;
 mod readers;
 mod recovery;
+mod replica;
 mod reserve;
 mod scan;
 mod segment;
@@ -39,7 +45,7 @@ mod writer;
 
 use std::fs::File;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::thread::JoinHandle;
 
@@ -64,12 +70,15 @@ pub use crate::storage::journal::lock::is_in_use;
 use crate::storage::journal::messages::{KeyChange, PendingRecord, Submission};
 pub(crate) use crate::storage::journal::metrics::JournalMetrics;
 pub use crate::storage::journal::open::JournalOpenError;
-pub(crate) use crate::storage::journal::recovery::RecoveredJournal;
+pub(crate) use crate::storage::journal::proposer::{Proposed, take_commit};
+pub(crate) use crate::storage::journal::recovery::{History, RecoveredJournal};
+pub(crate) use crate::storage::journal::replica::{Appender, ReplicaJournal};
 pub(crate) use crate::storage::journal::reserve::Disk;
 use crate::storage::journal::reserve::Reserve;
 pub use crate::storage::journal::scan::JournalReport;
 use crate::storage::journal::store::JournalStore;
 pub(crate) use crate::storage::journal::store::{EntryBytes, last_time};
+pub(crate) use crate::storage::journal::wal::{allocate, private};
 
 /// A node's journal. Closing it makes every entry durable.
 pub(crate) struct Journal {
@@ -100,6 +109,7 @@ pub(crate) struct DatedEntry {
 /// A read handle that follows the durable entries in order.
 #[derive(Clone, Debug)]
 pub(crate) struct Follower {
+    dir: Arc<Path>,
     store: Arc<JournalStore>,
     durable: watch::Receiver<u64>,
 }
@@ -108,6 +118,12 @@ impl Follower {
     /// Returns the number of durable entries.
     pub(crate) fn durable(&self) -> u64 {
         *self.durable.borrow()
+    }
+
+    /// Makes the durable entries durable in this journal's own files. On a cluster member they may
+    /// otherwise be so only in the Raft log.
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        self.durable().checked_sub(1).map_or(Ok(()), |last| self.store.sync(&self.dir, last))
     }
 
     /// Returns the number of entries written, durable or not.
@@ -266,6 +282,10 @@ impl Draft {
         Entry { entry_type, opcode, flags, status, layers, time: 0, message_id, seal }
     }
 
+    fn into_note(self) -> PendingRecord {
+        PendingRecord { entry: self.entry(), begin: None, hidden: self.hidden }
+    }
+
     /// Creates an erasure note for the message whose last entry is `erased`. The note has the same
     /// opcode, message id and seal as that entry.
     pub(crate) fn erasure(
@@ -305,6 +325,14 @@ pub(crate) enum JournalError {
     OtherKey,
     #[error("a write in the same commit was abandoned")]
     GivenUp,
+    /// The entry was not proposed.
+    #[error("this member no longer leads the cluster")]
+    NotLeader,
+    /// Another leader may still commit the entry, so no response may say that nothing was done.
+    #[error(
+        "this member stopped leading the cluster; the change may still be committed, so check before you repeat it"
+    )]
+    Unknown,
 }
 
 impl Journal {
@@ -378,11 +406,20 @@ impl Journal {
     /// The notes are journalled before anything else that the keys sign. If the disk has no space
     /// for the notes, nothing is signed until it has.
     pub(crate) fn begin(&self, keys: Arc<NodeKeys>, notes: Vec<Draft>) {
-        let notes = notes
-            .into_iter()
-            .map(|note| PendingRecord { entry: note.entry(), begin: None, hidden: note.hidden })
-            .collect();
+        let notes = notes.into_iter().map(Draft::into_note).collect();
         self.batcher.change_keys(KeyChange { keys: Some(keys), notes, noted: None });
+    }
+
+    /// Like [`Journal::begin`], but journals the notes now and waits for that.
+    pub(crate) async fn rotate(
+        &self,
+        keys: Arc<NodeKeys>,
+        notes: Vec<Draft>,
+    ) -> Result<(), JournalError> {
+        let (noted, done) = oneshot::channel();
+        let notes = notes.into_iter().map(Draft::into_note).collect();
+        self.batcher.change_keys(KeyChange { keys: Some(keys), notes, noted: Some(noted) });
+        done.await.unwrap_or(Err(JournalError::Failed))
     }
 
     /// Waits until the notes of [`Journal::begin`] are durable.
@@ -414,6 +451,11 @@ impl Journal {
         self.store.last_time()
     }
 
+    /// Returns the number of durable entries.
+    pub(crate) fn entries(&self) -> u64 {
+        *self.durable.borrow()
+    }
+
     /// Returns the number of the current transparency log.
     pub(crate) fn log_number(&self) -> u32 {
         self.store.log_of(u64::MAX)
@@ -421,7 +463,8 @@ impl Journal {
 
     /// Returns a handle for following the journal from another thread or task.
     pub(crate) fn follow(&self) -> Follower {
-        Follower { store: Arc::clone(&self.store), durable: self.durable.clone() }
+        let (dir, store) = (self.dir.as_path().into(), Arc::clone(&self.store));
+        Follower { dir, store, durable: self.durable.clone() }
     }
 
     /// Waits for the first failure, and returns its reason.

@@ -307,7 +307,10 @@ pub enum RebuildError {
     #[expect(private_interfaces, reason = "the source is only displayed")]
     Read(#[from] ReadError),
     /// An entry cannot be written.
-    #[error("{0}; free some space in the data directory")]
+    #[error("{0}{advice}", advice = match .0 {
+        JournalError::NotLeader | JournalError::Unknown => "",
+        _ => "; free some space in the data directory",
+    })]
     #[expect(private_interfaces, reason = "the source is only displayed")]
     Journal(#[from] JournalError),
     /// A revocation cannot be read.

@@ -25,18 +25,18 @@ use cmtp_codec::log::{
 };
 use tlog_tiles::TileHashReader;
 use tlog_tiles::tlog::{self, EMPTY_HASH, prove_record, prove_tree};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::node_keys::NodeKeysError;
 use crate::storage::journal::Follower;
 use crate::storage::lock;
 pub(crate) use crate::storage::log::continuity::{KnownCheckpoints, newest as newest_checkpoint};
-pub(crate) use crate::storage::log::cosigners::Cosigners;
+pub(crate) use crate::storage::log::cosigners::{Cosigners, MemberCosigners};
 use crate::storage::log::directory::LogDir;
 pub(crate) use crate::storage::log::directory::{CHECKPOINT, log_name};
 pub use crate::storage::log::marked::marked_proof;
 pub(crate) use crate::storage::log::marked::marked_tree;
-use crate::storage::log::sequencer::{RecentSeals, Sequencer, restore};
+use crate::storage::log::sequencer::{RecentSeals, Sequencer, SequencerTask, restore};
 
 /// A handle to a node's transparency log. It serves checkpoints and proofs while the sequencer
 /// thread extends the tree.
@@ -44,7 +44,7 @@ pub(crate) struct TransparencyLog {
     dir: LogDir,
     published: watch::Receiver<SignedTree>,
     recent: Arc<Mutex<RecentSeals>>,
-    running: Mutex<Option<(Sender<()>, JoinHandle<()>)>>,
+    running: Mutex<Option<(Sender<SequencerTask>, JoinHandle<()>)>>,
     /// Whether to warn if a caller reports having seen a larger tree.
     may_warn: AtomicBool,
 }
@@ -86,8 +86,27 @@ impl TransparencyLog {
         config: &LogConfig<'_>,
         signer: NoteSigner,
         journal: Follower,
-        mut cosigners: Cosigners,
+        cosigners: Cosigners,
     ) -> Result<Self, LogError> {
+        Self::start(config, signer, journal, Some(cosigners))
+    }
+
+    /// Opens the log of a cluster member. It signs nothing until [`Self::lead`] is called.
+    pub(crate) fn open_following(
+        config: &LogConfig<'_>,
+        signer: NoteSigner,
+        journal: Follower,
+    ) -> Result<Self, LogError> {
+        Self::start(config, signer, journal, None)
+    }
+
+    fn start(
+        config: &LogConfig<'_>,
+        signer: NoteSigner,
+        journal: Follower,
+        cosigners: Option<Cosigners>,
+    ) -> Result<Self, LogError> {
+        let (signs, mut cosigners) = (cosigners.is_some(), cosigners.unwrap_or_default());
         let dir = LogDir::new(config.folder);
         let last = match dir.checkpoint()? {
             Some(note) => read(&note, signer.public())?,
@@ -106,7 +125,8 @@ impl TransparencyLog {
             journal,
             signer,
             cosigners,
-            last_request: Instant::now(),
+            last_request: Some(Instant::now()),
+            signs,
             interval: config.interval,
             edge,
             last,
@@ -120,6 +140,49 @@ impl TransparencyLog {
         // If this log follows another, a caller may know the earlier one, which had more entries.
         let may_warn = AtomicBool::new(config.number == 0);
         Ok(Self { dir, published, recent, running, may_warn })
+    }
+
+    /// Starts signing checkpoints, and returns once one covers all entries.
+    ///
+    /// # Errors
+    /// [`LogError`] if the journal is not consistent with `past`.
+    pub(crate) async fn lead(
+        &self,
+        cosigners: Cosigners,
+        interval: Duration,
+        past: Arc<KnownCheckpoints>,
+    ) -> Result<(), LogError> {
+        let lead = move |sequencer: &mut Sequencer| {
+            sequencer.interval = interval;
+            sequencer.lead(cosigners, &past)
+        };
+        self.run(lead).await?
+    }
+
+    /// Stops signing checkpoints.
+    pub(crate) fn follow(&self) {
+        drop(self.run(|it| (it.signs, it.cosigners) = (false, Cosigners::default())));
+    }
+
+    /// Stores the leader's checkpoint. Returns `false` if it cannot be compared with the journal.
+    ///
+    /// # Errors
+    /// [`LogError::Other`] if the journal has a different root.
+    pub(crate) async fn adopt(&self, note: String) -> Result<bool, LogError> {
+        self.run(move |sequencer| sequencer.adopt(&note)).await?
+    }
+
+    /// Queues a task for the sequencer thread, and returns a future of its result.
+    fn run<T: Send + 'static, F: FnOnce(&mut Sequencer) -> T + Send + 'static>(
+        &self,
+        task: F,
+    ) -> impl Future<Output = io::Result<T>> + use<T, F> {
+        let (sender, result) = oneshot::channel();
+        if let Some((tasks, _)) = &*lock(&self.running) {
+            // If the thread has exited, this drops the sender and the future returns an error.
+            drop(tasks.send(Box::new(|sequencer| drop(sender.send(task(sequencer))))));
+        }
+        async { result.await.map_err(|_closed| io::Error::other("the log is closed")) }
     }
 
     /// Returns the latest checkpoint.

@@ -60,12 +60,21 @@ impl Data {
 
     /// Returns the directory of the node's policies.
     pub(crate) fn policies(&self) -> anyhow::Result<PathBuf> {
+        Ok(self.config()?.policy_folder())
+    }
+
+    /// Returns the configuration of `--config`, or else the default one, with this data directory.
+    pub(crate) fn config(&self) -> anyhow::Result<Config> {
         let mut config = match &self.config {
             Some(config) => Config::from_file(config)?,
             None => Config::default(),
         };
         config.data = self.directory()?;
-        Ok(config.policy_folder())
+        Ok(config)
+    }
+
+    pub(crate) const fn has_config(&self) -> bool {
+        self.config.is_some()
     }
 
     /// Returns the data directory.

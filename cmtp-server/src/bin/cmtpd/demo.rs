@@ -1,6 +1,7 @@
 //! `cmtpd demo`: a guided tour, from starting a node to detecting a forgery.
 
 mod api;
+mod cluster;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -32,17 +33,25 @@ use crate::terminal::print_line;
 ///
 ///   cmtpd demo
 ///   cmtpd demo --nats nats://127.0.0.1:4222      # with a service on a NATS server
+///   cmtpd demo --cluster                         # three members, of which one is killed
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Demo {
     /// Run the demo's service on this NATS server, such as nats://127.0.0.1:4222.
     #[arg(long, value_name = "URL")]
     nats: Option<String>,
+    /// Show a cluster instead: start three members, kill the leader, and prove a write offline.
+    #[arg(long, conflicts_with = "nats")]
+    cluster: bool,
 }
 
 impl Demo {
     pub(crate) fn run(self) -> anyhow::Result<()> {
-        tokio::runtime::Runtime::new()?.block_on(demo(self.nats.map(BusUrl::from)))
+        let runtime = tokio::runtime::Runtime::new()?;
+        match self.cluster {
+            true => runtime.block_on(cluster::demo()),
+            false => runtime.block_on(demo(self.nats.map(BusUrl::from))),
+        }
     }
 }
 
@@ -268,8 +277,9 @@ fn config(
 }
 
 fn grant(data: &std::path::Path, to: PublicKey) -> anyhow::Result<String> {
-    let all =
-        ["0xS:**", "0xR:**", "0xE:**", "0xA:**", "0xA:code:**"].map(Pattern::parse).into_iter();
+    let all = ["0xS:**", "0xR:**", "0xE:**", "0xA:**", "0xA:code:**", "0xC:**"]
+        .map(Pattern::parse)
+        .into_iter();
     let all = all.collect::<Result<Vec<_>, _>>()?;
     let lifetime = Duration::from_secs(300);
     let grant = Grant { to, scope: Scope::new(all.clone(), all)?, lifetime };

@@ -5,8 +5,7 @@ mod plan;
 mod subject;
 mod targets;
 
-use std::collections::HashSet;
-use std::io::{self, IsTerminal, Write};
+use std::collections::{BTreeSet, HashSet};
 use std::path::Path;
 use std::time::Duration;
 
@@ -25,7 +24,7 @@ use crate::erase::subject::Subject;
 use crate::operator::{self, Operator};
 use crate::output::Output;
 use crate::root::Root;
-use crate::terminal::{Stream, note, print_line};
+use crate::terminal::{confirm, note, print_line};
 
 /// Permanently erase messages from the node's journal.
 ///
@@ -130,7 +129,7 @@ impl Erase {
                 (message.clone().unwrap_or_default(), Vec::from_iter(message.clone()))
             }
         };
-        if !self.yes && !confirm(word, &description)? {
+        if !self.yes && !confirm(&format!("permanently {word} {description}"))? {
             bail!("nothing was erased");
         }
         let directory = self.data.directory()?;
@@ -153,14 +152,24 @@ impl Erase {
                 erased => Ok(erased?.into_iter().map(|it| it.map_err(Into::into)).collect()),
             }
         })?;
+        let mut unconfirmed = BTreeSet::new();
         for (message, result) in messages.iter().zip(results) {
             match result {
-                Ok(erased) => self.output.print(&erased, describe(&erased))?,
+                Ok(erased) => {
+                    self.output.print(&erased, describe(&erased))?;
+                    unconfirmed.extend(erased.unconfirmed.iter().map(u64::to_string));
+                }
                 Err(error) if self.of.is_none() => return Err(error),
                 Err(error) => failures.push(format!("{message}: {error:#}")),
             }
         }
         ensure!(failures.is_empty(), "{} not erased:\n{}", failures.len(), failures.join("\n"));
+        ensure!(
+            unconfirmed.is_empty(),
+            "not confirmed by member {}; a member erases when it returns, so run this again then, or remove it and \
+             destroy its disk",
+            Vec::from_iter(unconfirmed).join(", ")
+        );
         Ok(())
     }
 }
@@ -212,17 +221,6 @@ async fn erase_on_node(
     }
     operator.close().await;
     Ok(results)
-}
-
-fn confirm(degree: &str, message: &str) -> anyhow::Result<bool> {
-    ensure!(
-        io::stdin().is_terminal() && io::stderr().is_terminal(),
-        "can't prompt without a terminal; pass --yes to permanently {degree} {message}"
-    );
-    Stream::Error.write_all(format!("cmtpd: permanently {degree} {message}? [y/N] ").as_bytes())?;
-    let mut line = String::new();
-    io::stdin().read_line(&mut line)?;
-    Ok(matches!(line.trim(), "y" | "Y" | "yes"))
 }
 
 /// Timeout of an erase request: enough to read 70 bytes of each of a few hundred million entries.

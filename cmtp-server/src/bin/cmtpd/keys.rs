@@ -5,7 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow, ensure};
 use clap::{Args, Subcommand, ValueEnum};
-use cmtp_codec::{KeyList, ListedKey};
+use cmtp_codec::{KeyList, ListedKey, Verified};
+use cmtp_server::cluster::{self, Admin};
 use cmtp_server::{NodeKeys, RootKey, Rotation, rotate};
 use cmtp_spec::KeyUse;
 use data_encoding::HEXLOWER;
@@ -206,7 +207,7 @@ fn list(keys: &NodeKeys, output: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn time(micros: u64) -> String {
+pub(crate) fn time(micros: u64) -> String {
     if micros == 0 || micros == KeyList::NO_END {
         return "…".to_owned();
     }
@@ -232,11 +233,17 @@ fn rotate_keys(
     let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
     let now = u64::try_from(now.as_micros()).context("the clock is after the year 580,000")?;
     let rotated: Vec<_> = uses.iter().filter_map(|key_use| key_use.name()).collect();
-    let list = rotate(&directory, &root, &Rotation { uses, at_once }, now)?;
+    let rotation = Rotation { uses, at_once };
+    let (list, effect) = match cluster::is_member(&directory) {
+        true => (rotate_cluster(&directory, &root, &rotation)?, "the cluster has committed it"),
+        false => {
+            (rotate(&directory, &root, &rotation, now)?, "a running node loads it within a second")
+        }
+    };
     let (number, did) = (list.number, list.root.to_string());
     output.print(
         &json!({ "number": number, "did": did, "rotated": rotated }),
-        format_args!("key list {number} of {did}: a running node loads it within a second"),
+        format_args!("key list {number} of {did}: {effect}"),
     )?;
     if at_once && RootKey::in_data(&directory).is_ok() {
         note(format_args!(
@@ -246,6 +253,20 @@ fn rotate_keys(
         ));
     }
     Ok(())
+}
+
+/// Rotates the keys through the cluster's leader.
+fn rotate_cluster(
+    data: &Path,
+    root: &RootKey,
+    rotation: &Rotation,
+) -> anyhow::Result<Verified<KeyList>> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let admin = Admin::open(data)?;
+        let list = admin.rotate(root, rotation).await;
+        admin.close().await;
+        Ok(list?)
+    })
 }
 
 fn export(data: &Data, file: &Path, no_passphrase: bool, output: Output) -> anyhow::Result<()> {

@@ -5,6 +5,7 @@ mod amounts;
 mod backup;
 mod bench;
 mod check_config;
+mod cluster;
 mod compile;
 mod data;
 mod demo;
@@ -100,6 +101,7 @@ enum Command {
     #[command(alias = "hangup")]
     Revoke(revoke::Revoke),
     Keys(keys::KeysCommand),
+    Cluster(cluster::Cluster),
     Mine(mine::Mine),
     Witness(witness::Witness),
     Bench(bench::Bench),
@@ -120,7 +122,7 @@ Exit codes:
   0    Success
   1    Failure; the message gives the cause and the fix
   2    Usage error
-  3    No node is running on the data directory (`status`, `sessions`, `mine`)
+  3    No node is running on the data directory (`status`, `sessions`, `cluster`, `mine`)
   4    `mine --strict` printed a warning
   130  `mine` was stopped by Ctrl-C (143 for SIGTERM)";
 
@@ -151,6 +153,11 @@ fn main() -> ExitCode {
         }
         Command::Mine(mine) => {
             let result = mine.run();
+            owner::restore_ownership();
+            return result.unwrap_or_else(|error| report_error(&error));
+        }
+        Command::Cluster(cluster) => {
+            let result = cluster.run();
             owner::restore_ownership();
             return result.unwrap_or_else(|error| report_error(&error));
         }

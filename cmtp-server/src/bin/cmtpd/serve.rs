@@ -1,5 +1,7 @@
 //! `cmtpd serve`.
 
+mod member;
+
 use std::env;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
@@ -35,6 +37,8 @@ use crate::{address_file, owner, service_manager};
 /// SIGINT and SIGTERM stop the node after the requests in flight have finished. A second signal
 /// stops it at once. SIGHUP reloads the configuration file without closing connections. An invalid
 /// file changes nothing.
+///
+/// On the data directory of a cluster member, this starts that member: see `cmtpd cluster --help`.
 ///
 ///   cmtpd serve
 ///   cmtpd serve --api orders=http://127.0.0.1:8080
@@ -141,7 +145,9 @@ impl Serve {
         if self.access_log {
             filter += ",access=debug";
         }
-        let filter = EnvFilter::try_new(&filter).with_context(|| {
+        // openraft reports every heartbeat to an absent member as an error.
+        let raft = if filter.contains("openraft") { "" } else { "openraft=off," };
+        let filter = EnvFilter::try_new(format!("{raft}{filter}")).with_context(|| {
             format!("invalid filter RUST_LOG={filter} (example: cmtp_server=debug)")
         })?;
         let lines = terminal::start_log();
@@ -225,6 +231,9 @@ async fn serve(options: Serve) -> anyhow::Result<()> {
     let hangup = signal(SignalKind::hangup()).context("can't install signal handlers")?;
     let config = options.config()?;
     owner::track(&config.data);
+    if cmtp_server::cluster::is_member(&config.data) {
+        return member::serve(&options, &config, hangup).await;
+    }
     let node = Arc::new(Node::open(&config).await?);
     // Until here a stop signal kills the process. That is safe, and reading a long journal can
     // take minutes.
@@ -239,14 +248,7 @@ async fn serve(options: Serve) -> anyhow::Result<()> {
     let address = listener.address()?;
     let others = sockets.map(ListenerThread::start).collect::<anyhow::Result<Vec<_>>>()?;
     if let Some(listen) = config.http {
-        let http = Http::bind(Arc::clone(&node), listen).await;
-        let http = http.with_context(|| {
-            format!(
-                "can't serve HTTP on {listen}; choose another address with --http or http.listen"
-            )
-        })?;
-        tracing::info!(address = %http.address()?, "/healthz and /metrics are served");
-        tokio::spawn(http.with_hosts(&config.http_hosts).run());
+        serve_http(Http::bind(Arc::clone(&node), listen).await, &config)?;
     }
     let running = tokio::spawn({
         let listener = Arc::clone(&listener);
@@ -255,16 +257,7 @@ async fn serve(options: Serve) -> anyhow::Result<()> {
     boot(&node, address, config.session.is_open).await?;
     let published = address_file::write(&config.data, address);
     // Announce the node only when startup can no longer fail.
-    if matches!(options.log, LogFormat::Json) && service_manager::is_present() {
-        // The service manager merges both streams into one log, which must be all JSON.
-        tracing::info!(%address, %did, "cmtpd listens");
-    } else {
-        print_line(format_args!(
-            "cmtpd listens on {address} as {did} ({})",
-            first_call_hint(address, did)
-        ))?;
-    }
-    service_manager::ready();
+    announce(&options, address, did)?;
     let maintenance = tokio::spawn({
         let node = Arc::clone(&node);
         async move { node.keep().await }
@@ -309,6 +302,32 @@ async fn serve(options: Serve) -> anyhow::Result<()> {
         Some(reason) => Err(anyhow!("the journal failed: {reason}")),
         None => Ok(()),
     }
+}
+
+/// Serves the HTTP endpoints, if their address could be bound.
+fn serve_http(bound: std::io::Result<Http>, config: &Config) -> anyhow::Result<()> {
+    let listen = config.http.map(|listen| listen.to_string()).unwrap_or_default();
+    let http = bound.with_context(|| {
+        format!("can't serve HTTP on {listen}; choose another address with --http or http.listen")
+    })?;
+    tracing::info!(address = %http.address()?, "/healthz and /metrics are served");
+    tokio::spawn(http.with_hosts(&config.http_hosts).run());
+    Ok(())
+}
+
+/// Tells the user and the service manager that the node listens.
+fn announce(options: &Serve, address: SocketAddr, did: PublicKey) -> anyhow::Result<()> {
+    if matches!(options.log, LogFormat::Json) && service_manager::is_present() {
+        // The service manager merges both streams into one log, which must be all JSON.
+        tracing::info!(%address, %did, "cmtpd listens");
+    } else {
+        print_line(format_args!(
+            "cmtpd listens on {address} as {did} ({})",
+            first_call_hint(address, did)
+        ))?;
+    }
+    service_manager::ready();
+    Ok(())
 }
 
 /// Suggests a first call. An unspecified address such as 0.0.0.0 is replaced by a placeholder.

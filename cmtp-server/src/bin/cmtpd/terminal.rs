@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use rustix::io::Errno;
 
 use crate::log::LogWriter;
@@ -46,6 +46,18 @@ pub(crate) fn note(text: impl Display) {
         }
         None => drop(Stream::Error.write_all(&line)),
     }
+}
+
+/// Asks at the terminal whether to do `action`.
+pub(crate) fn confirm(action: &str) -> anyhow::Result<bool> {
+    ensure!(
+        io::stdin().is_terminal() && io::stderr().is_terminal(),
+        "can't prompt without a terminal; pass --yes to {action}"
+    );
+    Stream::Error.write_all(format!("cmtpd: {action}? [y/N] ").as_bytes())?;
+    let mut line = String::new();
+    io::stdin().read_line(&mut line)?;
+    Ok(matches!(line.trim(), "y" | "Y" | "yes"))
 }
 
 /// Moves the log, [`print_line`] and [`note`] to background threads, and returns the log writer.

@@ -10,8 +10,8 @@ use cmtp_codec::{PublicKey, SignatureError};
 use cmtp_spec::{CloseCode, binding, limits};
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{
-    BloomTokenLog, ConnectionError, Endpoint, EndpointConfig, IdleTimeout, ServerConfig,
-    TokioRuntime, TransportConfig, TransportErrorCode, ValidationTokenConfig, VarInt,
+    AsyncUdpSocket, BloomTokenLog, ConnectionError, Endpoint, EndpointConfig, IdleTimeout, Runtime,
+    ServerConfig, TokioRuntime, TransportConfig, TransportErrorCode, ValidationTokenConfig, VarInt,
 };
 use quinn_proto::HashedConnectionIdGenerator;
 use rcgen::{CertificateParams, KeyPair};
@@ -22,10 +22,10 @@ use socket2::{Domain, SockRef, Socket, Type};
 use tokio::time::timeout;
 
 use crate::doors::quic::connection;
+use crate::doors::quic::connection_ids::EpochIds;
 use crate::doors::quic::fair_queue::FairQueue;
 use crate::doors::quic::gate::Gate;
 use crate::doors::quic::state::window;
-use crate::limits::Limits;
 use crate::node::Node;
 use crate::node_keys::NodeKeys;
 use crate::pipeline::fault::code;
@@ -50,9 +50,40 @@ pub struct Listener {
 /// first, and call [`Bound::listen`] there.
 pub struct Bound {
     socket: UdpSocket,
+    entrance: Entrance,
+}
+
+/// A node, and the state that all of its listeners share.
+#[derive(Clone)]
+pub(crate) struct Entrance {
     node: Arc<Node>,
     gate: Arc<Gate>,
     resumption: Resumption,
+}
+
+impl Entrance {
+    pub(crate) fn new(node: &Arc<Node>) -> Result<Self, ListenError> {
+        let gate = Arc::new(Gate::new(node.pipeline().limits.clone()));
+        Ok(Self { node: Arc::clone(node), gate, resumption: Resumption::new()? })
+    }
+
+    /// Starts listening on the current runtime. `epoch` is set on the leader of a cluster.
+    pub(super) fn listen(
+        self,
+        socket: Arc<dyn AsyncUdpSocket>,
+        epoch: Option<u64>,
+    ) -> Result<Listener, ListenError> {
+        let Self { node, gate, resumption } = self;
+        let keys = node.pipeline().iam.keys.get();
+        let config = server_config(&keys, &node, &resumption)?;
+        let crowded = crowded(&config, &node);
+        let own = resetting(|purpose| keys.derived(purpose), epoch);
+        let endpoint =
+            Endpoint::new_with_abstract_socket(own, Some(config), socket, Arc::new(TokioRuntime));
+        let endpoint = endpoint.map_err(ListenError::Socket)?;
+        let (queue, certified) = (Arc::default(), keys.tls_key());
+        Ok(Listener { endpoint, node, gate, resumption, queue, crowded, certified })
+    }
 }
 
 impl Bound {
@@ -68,16 +99,10 @@ impl Bound {
         listen: SocketAddr,
         count: usize,
     ) -> Result<Vec<Self>, ListenError> {
-        let gate = Arc::new(Gate::new(node.pipeline().limits.clone()));
-        let resumption = Resumption::new()?;
+        let entrance = Entrance::new(node)?;
         let sockets = sockets(listen, count);
         let sockets = sockets.map_err(|source| ListenError::Bind { listen, source })?;
-        let bound = |socket| Self {
-            socket,
-            node: Arc::clone(node),
-            gate: Arc::clone(&gate),
-            resumption: resumption.clone(),
-        };
+        let bound = |socket| Self { socket, entrance: entrance.clone() };
         Ok(sockets.into_iter().map(bound).collect())
     }
 
@@ -86,15 +111,9 @@ impl Bound {
     /// # Errors
     /// Returns [`ListenError`] if TLS or the socket cannot be set up.
     pub fn listen(self) -> Result<Listener, ListenError> {
-        let Self { socket, node, gate, resumption } = self;
-        let (keys, limits) = (node.pipeline().iam.keys.get(), &node.pipeline().limits);
-        let config = server_config(&keys, limits, &resumption)?;
-        let listen = socket.local_addr().map_err(ListenError::Socket)?;
-        let crowded = crowded(&config, limits);
-        let endpoint = endpoint(endpoint_config(&keys), config, socket);
-        let endpoint = endpoint.map_err(|source| ListenError::Bind { listen, source })?;
-        let (queue, certified) = (Arc::default(), keys.tls_key());
-        Ok(Listener { endpoint, node, gate, resumption, queue, crowded, certified })
+        enlarge_buffers(&self.socket);
+        let socket = TokioRuntime.wrap_udp_socket(self.socket).map_err(ListenError::Socket)?;
+        self.entrance.listen(socket, None)
     }
 }
 
@@ -165,12 +184,11 @@ impl Listener {
     /// addresses.
     fn renew(&self, keys: &NodeKeys) -> Option<Arc<ServerConfig>> {
         // A resumed session would still use the old certificate, so invalidate all tickets.
-        let limits = &self.node.pipeline().limits;
         let resumption = self.resumption.with_new_ticket_key();
-        let config = resumption.and_then(|resumption| server_config(keys, limits, &resumption));
+        let config = resumption.and_then(|resumption| server_config(keys, &self.node, &resumption));
         let error = |error: &_| tracing::error!(%error, "cannot renew the TLS certificate; new connections get the old one");
         let config = config.inspect_err(error).ok()?;
-        let crowded = crowded(&config, limits);
+        let crowded = crowded(&config, &self.node);
         self.endpoint.set_server_config(Some(config));
         Some(crowded)
     }
@@ -185,8 +203,13 @@ impl Listener {
 
     /// Closes all connections, and waits until the peers have been notified.
     pub async fn close(&self) {
-        self.endpoint.close(VarInt::from(code(CloseCode::NO_ERROR)), b"the node stops");
+        self.close_now();
         self.endpoint.wait_idle().await;
+    }
+
+    /// Closes all connections, without waiting.
+    pub(super) fn close_now(&self) {
+        self.endpoint.close(VarInt::from(code(CloseCode::NO_ERROR)), b"the node stops");
     }
 }
 
@@ -222,7 +245,7 @@ pub enum ListenError {
 }
 
 /// Binds sockets to one address.
-fn sockets(listen: SocketAddr, count: usize) -> io::Result<Vec<UdpSocket>> {
+pub(super) fn sockets(listen: SocketAddr, count: usize) -> io::Result<Vec<UdpSocket>> {
     let first = UdpSocket::bind(listen)?;
     if count <= 1 {
         return Ok(vec![first]);
@@ -240,13 +263,9 @@ fn sockets(listen: SocketAddr, count: usize) -> io::Result<Vec<UdpSocket>> {
     (0..count).map(shared).collect()
 }
 
-/// Creates an endpoint, with socket buffers large enough to absorb a burst.
-fn endpoint(
-    config: EndpointConfig,
-    server: ServerConfig,
-    socket: UdpSocket,
-) -> io::Result<Endpoint> {
-    let buffers = SockRef::from(&socket);
+/// Makes a socket's buffers large enough to absorb a burst.
+pub(super) fn enlarge_buffers(socket: &UdpSocket) {
+    let buffers = SockRef::from(socket);
     let wanted = usize::try_from(limits::SOCKET_BUFFER).unwrap_or(usize::MAX);
     // The system may grant less (Linux: net.core.rmem_max), which only costs speed.
     let granted = buffers
@@ -254,7 +273,6 @@ fn endpoint(
         .and_then(|()| buffers.set_send_buffer_size(wanted))
         .and_then(|()| buffers.recv_buffer_size());
     tracing::debug!(?granted, wanted, "UDP buffers");
-    Endpoint::new(config, Some(server), socket, Arc::new(TokioRuntime))
 }
 
 /// Returns the reason under which a failed handshake is counted.
@@ -271,9 +289,10 @@ fn failure_reason(error: &ConnectionError) -> Reason {
 
 fn server_config(
     keys: &NodeKeys,
-    limits: &Limits,
+    node: &Node,
     resumption: &Resumption,
 ) -> Result<ServerConfig, ListenError> {
+    let limits = &node.pipeline().limits;
     let pkcs8 = PrivatePkcs8KeyDer::from(keys.tls_pkcs8()?);
     // [QUI-3] The certificate holds one of the node's TLS keys as an Ed25519 key; clients know it
     // by the key.
@@ -292,7 +311,7 @@ fn server_config(
     let crypto = Arc::new(QuicServerConfig::try_from(tls)?);
     let mut config = ServerConfig::new(crypto, resumption.token_key.clone());
     config.validation_token_config(resumption.address_tokens());
-    config.transport_config(Arc::new(transport(limits)));
+    config.transport_config(Arc::new(transport(node)));
     // Attempts are queued only until the accept loop takes them, and it never waits for a peer.
     config.max_incoming(usize::try_from(limits.handshakes_max).unwrap_or(usize::MAX));
     config.incoming_buffer_size(INCOMING_BUFFER);
@@ -302,8 +321,8 @@ fn server_config(
 
 /// Adapts `config` for an address with many connections: one request stream until a token is
 /// accepted.
-fn crowded(config: &ServerConfig, limits: &Limits) -> Arc<ServerConfig> {
-    let (mut config, mut transport) = (config.clone(), transport(limits));
+fn crowded(config: &ServerConfig, node: &Node) -> Arc<ServerConfig> {
+    let (mut config, mut transport) = (config.clone(), transport(node));
     transport.max_concurrent_bidi_streams(VarInt::from(1_u32));
     config.transport_config(Arc::new(transport));
     Arc::new(config)
@@ -346,23 +365,30 @@ impl Resumption {
     }
 }
 
-/// Derives the endpoint's keys from the node's, so that they survive a restart.
+/// Returns an endpoint configuration whose keys come from `derived`, so that they survive a restart.
 ///
 /// A client then gets a stateless reset at once (RFC 9000 section 10.3), instead of waiting for
 /// `idle-timeout`.
-fn endpoint_config(keys: &NodeKeys) -> EndpointConfig {
-    let reset = keys.derived("stateless reset");
+pub(super) fn resetting(derived: impl Fn(&str) -> [u8; 32], epoch: Option<u64>) -> EndpointConfig {
+    let reset = derived("stateless reset");
     let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &reset)));
-    let [a, b, c, d, e, f, g, h, ..] = keys.derived("connection ids");
+    let [a, b, c, d, e, f, g, h, ..] = derived("connection ids");
     let ids = u64::from_be_bytes([a, b, c, d, e, f, g, h]);
-    config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(ids)));
+    config.cid_generator(move || {
+        let hashed = HashedConnectionIdGenerator::from_key(ids);
+        match epoch {
+            Some(epoch) => Box::new(EpochIds { epoch, hashed }),
+            None => Box::new(hashed),
+        }
+    });
     // After a restart, all clients need a reset at once. Only ids that this node issued get one,
     // and it is smaller than the packet that caused it.
     config.min_reset_interval(Duration::ZERO);
     config
 }
 
-fn transport(limits: &Limits) -> TransportConfig {
+fn transport(node: &Node) -> TransportConfig {
+    let limits = &node.pipeline().limits;
     let mut transport = TransportConfig::default();
     // [LIM-4] At most `request-streams` request streams are open at a time.
     let streams = limits.request_streams.min(limits.stranger_streams);
@@ -370,6 +396,13 @@ fn transport(limits: &Limits) -> TransportConfig {
     transport.max_concurrent_bidi_streams(window(streams));
     transport.max_concurrent_uni_streams(VarInt::from(CLIENT_UNI_STREAMS));
     transport.max_idle_timeout(IdleTimeout::try_from(limits.idle_timeout).ok());
+    if node.is_member() {
+        // [CLU-28] A client should leave a dead member soon, because the others go on.
+        let idle = limits.idle_timeout.min(MEMBER_IDLE_TIMEOUT);
+        transport
+            .max_idle_timeout(IdleTimeout::try_from(idle).ok())
+            .keep_alive_interval(Some(idle / 3));
+    }
     transport.stream_receive_window(window(limits.stream_window));
     // Raised once a token is accepted.
     transport.receive_window(window(limits.stranger_window));
@@ -379,6 +412,7 @@ fn transport(limits: &Limits) -> TransportConfig {
     transport
 }
 
+const MEMBER_IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 /// One token for the next connection, which in turn gets another.
 const ADDRESS_TOKENS: u32 = 1;
 /// The same as the lifetime of a TLS ticket.

@@ -22,6 +22,7 @@ use crate::services::iam::sessions::Sessions;
 use crate::services::order::View;
 use crate::services::registrar::{self, NameWrites};
 use crate::services::state::{Rows, State, Written, written};
+use crate::storage::cluster::Consensus;
 use crate::storage::journal::{
     DestroyError, Draft, FindError, FoundMessage, Journal, JournalError, JournalOpenError, Named,
     Pending, caller_and_origin,
@@ -34,6 +35,7 @@ use crate::storage::writes::{self, Writes};
 /// On a running node, this is the service `0xIW:erase`.
 pub(crate) struct Eraser {
     inner: Arc<EraserInner>,
+    cluster: Option<Arc<Consensus>>,
 }
 
 struct EraserInner {
@@ -61,6 +63,9 @@ pub struct Erased {
     pub noted: u64,
     /// Whether the message was already erased, so that nothing was left to do.
     pub again: bool,
+    /// The members of a cluster that have not confirmed the erasure. They erase when they return.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unconfirmed: Vec<u64>,
 }
 
 impl Eraser {
@@ -72,7 +77,13 @@ impl Eraser {
         sessions: Option<Arc<Sessions>>,
     ) -> Self {
         let lock = Mutex::default();
-        Self { inner: Arc::new(EraserInner { node, journal, writes, state, sessions, lock }) }
+        let inner = Arc::new(EraserInner { node, journal, writes, state, sessions, lock });
+        Self { inner, cluster: None }
+    }
+
+    /// Makes the service wait for the members of `cluster` to confirm each erasure.
+    pub(crate) fn in_cluster(self, cluster: Option<Arc<Consensus>>) -> Self {
+        Self { cluster, ..self }
     }
 
     /// Erases messages, with one result for each name. Fails as a whole if the journal or the index
@@ -149,6 +160,7 @@ impl EraserInner {
                 entries: pieces,
                 noted: note,
                 again: !is_new && !had_keys,
+                unconfirmed: Vec::new(),
             }
         };
         Ok(noted.into_iter().map(|it| it.map(finish)).collect())
@@ -346,6 +358,11 @@ pub enum EraseError {
     /// The node's keys cannot be loaded.
     #[error(transparent)]
     Key(#[from] NodeKeysError),
+    /// The data directory belongs to a cluster member that is not running.
+    #[error(
+        "this is a cluster member, which erases only through its leader; start it, or use another member"
+    )]
+    Member,
     /// The degree is neither `redact` nor `forget`.
     #[error("invalid degree {0:?}; expected redact or forget")]
     Degree(String),

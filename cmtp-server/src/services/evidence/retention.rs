@@ -21,6 +21,7 @@ use crate::clock::steady::{ClockReading, SteadyClock};
 use crate::config::RetentionSettings;
 use crate::refusal::Refusal;
 use crate::services::evidence::destroy::{blocking, destroy_keys};
+pub(crate) use crate::services::evidence::retention::sweep::is_worth_compacting;
 use crate::services::evidence::retention::sweep::{Due, Sweep};
 use crate::services::state::{Rows, State};
 use crate::storage::journal::{DestroyError, Draft, Journal, JournalError};

@@ -138,6 +138,32 @@ impl ActivePolicies {
         })
     }
 
+    /// Starts from the set in a cluster's journal. No directory is watched.
+    pub(crate) fn replicated(policies: Policies) -> Self {
+        let none = Stamps::Files(Vec::new());
+        let watcher = Watcher {
+            last: none.clone(),
+            loaded: none,
+            is_journalled: true,
+            is_failure_logged: false,
+            ignored: Vec::new(),
+        };
+        Self {
+            dir: PathBuf::new(),
+            local_apis: Vec::new(),
+            active: watch::Sender::new(Arc::new(Decider::new(policies))),
+            watcher: Mutex::new(watcher),
+            reloads: Family::default(),
+            load_error: std::sync::Mutex::default(),
+        }
+    }
+
+    /// Activates a set that the cluster has journalled.
+    pub(crate) fn replace(&self, policies: Policies) {
+        self.count_reload(true);
+        self.active.send_replace(Arc::new(Decider::new(policies)));
+    }
+
     pub(crate) fn register(&self, registry: &mut Registry) {
         let help = "Policy reloads by result; an invalid set is not activated";
         registry.register("policy_reloads", help, self.reloads.clone());

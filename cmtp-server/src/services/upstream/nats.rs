@@ -12,6 +12,7 @@ mod streams;
 mod troubles;
 
 use std::collections::HashMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
@@ -102,6 +103,12 @@ impl Bus {
     /// Reconnects if the URL or its credentials have changed. Requests in flight fail.
     pub(crate) fn reach(&self, url: &BusUrl) {
         self.endpoint.set_url(url);
+    }
+
+    /// [NAT-20] Leaves key requests with an unknown id to the other members of the cluster, which
+    /// all receive them.
+    pub(crate) fn share_with_members(&self) {
+        self.keys.is_shared.store(true, Ordering::Relaxed);
     }
 
     /// Replaces the key list that is sent to services.

@@ -10,7 +10,7 @@
 //! themselves. Both directions are therefore batched.
 
 use std::sync::mpsc::Sender;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cmtp_codec::journal::Commit;
 use cmtp_spec::{EntryType, JournalMode};
@@ -54,12 +54,17 @@ struct SubmissionQueue {
 }
 
 impl Batcher {
-    /// Creates a batcher. `last_time` is the time of the journal's newest entry.
-    pub(crate) fn new(
-        writer: Sender<JournalBatch>,
-        completions: CompletionSender,
-        last_time: u64,
-    ) -> Self {
+    /// Creates a batcher and starts its tasks. `last_time` is the time of the journal's newest entry.
+    pub(crate) fn start(writer: Sender<JournalBatch>, last_time: u64) -> Arc<Self> {
+        let (completions, results) = tokio::sync::mpsc::unbounded_channel();
+        let batcher = Arc::new(Self::new(writer, completions, last_time));
+        tokio::spawn(deliver(results));
+        let running = Arc::clone(&batcher);
+        tokio::spawn(async move { running.run().await });
+        batcher
+    }
+
+    fn new(writer: Sender<JournalBatch>, completions: CompletionSender, last_time: u64) -> Self {
         let pending = Vec::new();
         let (writer, time) = (Some(writer), last_time);
         let queue = SubmissionQueue {
@@ -101,7 +106,7 @@ impl Batcher {
     }
 
     /// Flushes the queue whenever it has submissions, until the journal is closed.
-    pub(crate) async fn run(&self) {
+    async fn run(&self) {
         loop {
             self.submitted.notified().await;
             // Let every task that is ready in this turn of the runtime submit first.
@@ -225,7 +230,7 @@ fn may_sign_ahead(submission: &Submission, signer: &CommitSigner) -> bool {
 }
 
 /// Delivers results to submitters. Returns when the batcher and the writer are gone.
-pub(crate) async fn deliver(mut completions: UnboundedReceiver<Vec<Completion>>) {
+async fn deliver(mut completions: UnboundedReceiver<Vec<Completion>>) {
     while let Some(batch) = completions.recv().await {
         for (number, completion) in (1..).zip(batch) {
             completion.send();
@@ -252,7 +257,6 @@ const RESULTS_PER_YIELD: usize = 16;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
-    use std::sync::Arc;
     use std::sync::mpsc::{Receiver, channel};
 
     use cmtp_codec::log::log_origin;

@@ -48,14 +48,20 @@ impl<F: LogFile> Committer<F> {
     /// After [`CommitError::Write`], nothing was committed. After [`CommitError::Sync`], the file
     /// can no longer be relied on.
     pub(crate) fn commit(&mut self, commit: &mut Commit) -> Result<u64, CommitError> {
+        let at = self.append(commit)?;
+        // [JRN-1] A response is not sent before its entry and the layers under it are durable.
+        if commit.mode == JournalMode::WAL {
+            self.wal.sync().map_err(CommitError::Sync)?;
+        }
+        Ok(at)
+    }
+
+    /// Like [`Self::commit`], but never syncs.
+    pub(crate) fn append(&mut self, commit: &mut Commit) -> Result<u64, CommitError> {
         let (at, _) = self.wal.append(commit).map_err(CommitError::Write)?;
         self.next += commit.pieces.len() as u64;
         if let Some(opened) = self.signer.opened_origin(commit) {
             self.signer.log_origin = opened;
-        }
-        // [JRN-1] A response is not sent before its entry and the layers under it are durable.
-        if commit.mode == JournalMode::WAL {
-            self.wal.sync().map_err(CommitError::Sync)?;
         }
         Ok(at)
     }

@@ -27,6 +27,11 @@ impl Journal {
         self.store.segment(first).is_some()
     }
 
+    /// Returns the first entry index of the segment that holds `entry`, if it has been moved.
+    pub(crate) fn segment_of(&self, entry: u64) -> Option<u64> {
+        self.store.segment(entry).map(|(_, first)| first)
+    }
+
     /// Returns the commits of a segment.
     pub(crate) fn commits_of(
         &self,

@@ -9,15 +9,17 @@ use cmtp_codec::log::log_origin;
 use tokio::sync::watch;
 
 use crate::node_keys::NodeKeys;
-use crate::storage::journal::batcher::{self, Batcher};
+use crate::storage::journal::batcher::Batcher;
 use crate::storage::journal::committer::Committer;
 use crate::storage::journal::condition::Condition;
+use crate::storage::journal::messages::JournalBatch;
 use crate::storage::journal::mover::{Mover, MoverTask};
 use crate::storage::journal::recovery::RecoveredJournal;
 use crate::storage::journal::reserve::Reserve;
 use crate::storage::journal::signer::CommitSigner;
 use crate::storage::journal::writer::Writer;
 use crate::storage::journal::{Journal, JournalConfig};
+use crate::storage::lock;
 
 impl Journal {
     /// Opens or creates the journal in a directory. Calls `visit` for every commit, oldest first.
@@ -33,7 +35,7 @@ impl Journal {
     ) -> Result<(Self, super::JournalReport), JournalOpenError> {
         let found =
             RecoveredJournal::recover(&config.folder, config.segment_bytes, &keys.public())?;
-        found.read(0, visit)?;
+        found.history().read(0, visit)?;
         let report = found.report.clone();
         Ok((Self::start(config, keys, found)?, report))
     }
@@ -47,6 +49,18 @@ impl Journal {
         keys: Arc<NodeKeys>,
         found: RecoveredJournal,
     ) -> Result<Self, JournalOpenError> {
+        let (journal, writer, batches) = Self::connect(config, keys, found)?;
+        // The mover exits after the writer, so the writer is joined first.
+        lock(&journal.threads).insert(0, thread::spawn(move || writer.run(&batches)));
+        Ok(journal)
+    }
+
+    /// Like [`Self::start`], but returns the writer and its queue instead of running it.
+    pub(super) fn connect(
+        config: &JournalConfig,
+        keys: Arc<NodeKeys>,
+        found: RecoveredJournal,
+    ) -> Result<(Self, Writer, mpsc::Receiver<JournalBatch>), JournalOpenError> {
         let RecoveredJournal { lock, store, moved, full, first, wal, report, .. } = found;
         for path in moved {
             fs::remove_file(&path).map_err(|source| JournalOpenError::Io { path, source })?;
@@ -86,13 +100,7 @@ impl Journal {
         let (durable, is_durable) = watch::channel(next);
         let condition = Arc::new(Condition::default());
         let (sender, batches) = mpsc::channel();
-        let (completions, results) = tokio::sync::mpsc::unbounded_channel();
-        let batcher = Arc::new(Batcher::new(sender, completions, last_time));
-        tokio::spawn(batcher::deliver(results));
-        tokio::spawn({
-            let batcher = Arc::clone(&batcher);
-            async move { batcher.run().await }
-        });
+        let batcher = Batcher::start(sender, last_time);
         let writer = Writer {
             committer,
             dir: dir.clone(),
@@ -115,10 +123,9 @@ impl Journal {
             batcher: Arc::clone(&batcher),
             time: last_time,
         };
-        let writer_thread = thread::spawn(move || writer.run(&batches));
-        Ok(Self {
+        let journal = Self {
             batcher,
-            threads: Mutex::new(vec![writer_thread, mover_thread]),
+            threads: Mutex::new(vec![mover_thread]),
             store,
             failed: has_failed,
             index_damage: config.index.damage().clone(),
@@ -129,7 +136,8 @@ impl Journal {
             signing,
             dir: config.folder.clone(),
             lock: Mutex::new(Some(lock)),
-        })
+        };
+        Ok((journal, writer, batches))
     }
 }
 

@@ -3,13 +3,14 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
+use std::ops::RangeInclusive;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{Commit, HEADER, Record, Scanned};
+use cmtp_codec::{Entry, PublicKey};
 use rustix::fs::FallocateFlags;
 
 use crate::storage::index::Seals;
@@ -108,6 +109,55 @@ impl RecoveredJournal {
         })
     }
 
+    /// Returns a reader of all entries.
+    pub(crate) fn history(&self) -> History {
+        History::new(self.dir.clone(), Arc::clone(&self.store), self.report.entries)
+    }
+}
+
+/// A reader of the first entries of a journal, for replaying them.
+pub(crate) struct History {
+    dir: PathBuf,
+    store: Arc<JournalStore>,
+    entries: u64,
+}
+
+impl History {
+    pub(super) const fn new(dir: PathBuf, store: Arc<JournalStore>, entries: u64) -> Self {
+        Self { dir, store, entries }
+    }
+
+    /// Returns the number of entries.
+    pub(crate) const fn entries(&self) -> u64 {
+        self.entries
+    }
+
+    /// Visits those pieces in the ascending `ranges` whose entries `is_wanted` selects. Reads no other commits.
+    pub(crate) fn each_piece(
+        &self,
+        ranges: impl Iterator<Item = RangeInclusive<u64>>,
+        is_wanted: impl Fn(&Entry) -> bool,
+        mut visit: impl FnMut(&Record),
+    ) -> io::Result<()> {
+        let (mut wanted, mut read) = (Vec::new(), (0, Vec::new()));
+        for index in ranges.flatten() {
+            let place = |first: u64| usize::try_from(index.checked_sub(first)?).ok();
+            if place(read.0).is_none_or(|place| place >= read.1.len()) {
+                read = (index, self.store.entries(index, ENTRIES_PER_READ)?);
+            }
+            let entry = place(read.0).and_then(|place| read.1.get(place));
+            wanted.extend(entry.and_then(Entry::from_bytes).filter(&is_wanted).map(|_| index));
+        }
+        let mut wanted = &wanted[..];
+        while !wanted.is_empty() {
+            // A budget of one byte ends after the first commit.
+            let pieces = self.store.pieces(wanted, 1)?;
+            pieces.iter().for_each(&mut visit);
+            wanted = &wanted[pieces.len()..];
+        }
+        Ok(())
+    }
+
     /// Reads the piece of entry `index`.
     pub(crate) fn piece(&self, index: u64) -> io::Result<Record> {
         self.store.piece(index)
@@ -120,7 +170,7 @@ impl RecoveredJournal {
         from: u64,
         mut visit: impl FnMut(&Commit),
     ) -> Result<(), JournalOpenError> {
-        if from >= self.report.entries {
+        if from >= self.entries {
             return Ok(());
         }
         let mut reported = Instant::now();
@@ -133,7 +183,7 @@ impl RecoveredJournal {
                 visit(&commit);
                 if reported.elapsed() >= PROGRESS_INTERVAL {
                     reported = Instant::now();
-                    let (read, entries) = (commit.first, self.report.entries);
+                    let (read, entries) = (commit.first, self.entries);
                     tracing::info!(read, entries, "replaying the journal");
                 }
             }
@@ -191,5 +241,6 @@ fn remove_unfinished(dir: &Path) -> Result<(), JournalOpenError> {
     Ok(())
 }
 
+const ENTRIES_PER_READ: usize = 64;
 /// Interval between progress messages during replay.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);

@@ -28,6 +28,19 @@ impl CommitSigner {
         time: u64,
         records: Vec<PendingRecord>,
     ) -> (Commit, Vec<Receipt>) {
+        let mut commit = self.unsigned(mode, first, time, records);
+        let receipts = self.receipts(&mut commit);
+        (commit, receipts)
+    }
+
+    /// Like [`Self::sign`], but leaves the signature zero.
+    pub(crate) fn unsigned(
+        &self,
+        mode: JournalMode,
+        first: u64,
+        time: u64,
+        records: Vec<PendingRecord>,
+    ) -> Commit {
         let record = |(index, PendingRecord { entry, begin, hidden }): (u64, PendingRecord)| {
             let mut entry = Entry { time, ..entry };
             // [RCP-14] The entry flag `async` MUST be set in mode `async`, and in no other.
@@ -36,7 +49,7 @@ impl CommitSigner {
             }
             Record { entry, begin: begin.unwrap_or(index), hidden }
         };
-        let mut commit = Commit {
+        Commit {
             first,
             durable: 0,
             mode,
@@ -45,11 +58,20 @@ impl CommitSigner {
             time,
             signature: Signature([0; 64]),
             pieces: (first..).zip(records).map(record).collect(),
-        };
-        let opened = self.opened_origin(&commit);
-        let origin = opened.as_ref().unwrap_or(&self.log_origin);
-        let receipts = commit.sign(origin, self.keys.layer_key());
-        (commit, receipts)
+        }
+    }
+
+    /// Signs a commit, and returns its receipts.
+    pub(crate) fn receipts(&self, commit: &mut Commit) -> Vec<Receipt> {
+        let opened = self.opened_origin(commit);
+        commit.sign(opened.as_ref().unwrap_or(&self.log_origin), self.keys.layer_key())
+    }
+
+    /// Signs a commit whose receipts nobody needs.
+    pub(crate) fn sign_in_place(&self, commit: &mut Commit) {
+        let opened = self.opened_origin(commit);
+        let (statement, _) = commit.statement(opened.as_ref().unwrap_or(&self.log_origin));
+        commit.signature = statement.sign(self.keys.layer_key());
     }
 
     /// [LOG-19] Returns the origin of the transparency log that `commit` opens, if any. The

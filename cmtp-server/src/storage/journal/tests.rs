@@ -342,9 +342,9 @@ async fn replay_skips_earlier_commits() {
     assert_eq!(seals(last + 1).unwrap(), None);
     let mut visited = Vec::new();
     let mut visit = |commit: &Commit| visited.extend(commit.pieces.iter().map(|it| it.entry.seal));
-    found.read(40, &mut visit).unwrap();
+    found.history().read(40, &mut visit).unwrap();
     assert_eq!(visited, recorded[40..]);
-    assert!(found.read(0, |_| {}).is_err());
+    assert!(found.history().read(0, |_| {}).is_err());
 }
 
 #[tokio::test]
@@ -364,7 +364,7 @@ async fn startup_does_not_read_every_commit_offset() {
     assert_eq!((found.report().entries, std::fs::read(&stored).unwrap()), (60, damaged));
     // Reads still find every commit, and repair the file.
     for (index, seal) in (0..).zip(recorded) {
-        assert_eq!(found.piece(index).unwrap().entry.seal, seal);
+        assert_eq!(found.history().piece(index).unwrap().entry.seal, seal);
     }
     assert_eq!(std::fs::read(&stored).unwrap(), offsets);
 }

@@ -20,9 +20,9 @@ use crate::storage::index::{Index, Row};
 use crate::storage::journal::batcher::{Batcher, SigningLease};
 use crate::storage::journal::committer::{CommitError, Committer};
 use crate::storage::journal::condition::Condition;
+use crate::storage::journal::group::{Group, Records, Submissions};
 use crate::storage::journal::messages::{
-    Completion, CompletionSender, JournalBatch, KeyChange, MoveRequest, PendingRecord, Submission,
-    Watermark, WriterCommand,
+    JournalBatch, KeyChange, MoveRequest, PendingRecord, Watermark, WriterCommand,
 };
 use crate::storage::journal::mover::MoverTask;
 use crate::storage::journal::reserve::{Reserve, is_full};
@@ -80,7 +80,7 @@ impl Writer {
                     if !self.committer.wal.is_dirty() {
                         written = Instant::now();
                     }
-                    self.commit_batches(first, incoming);
+                    self.commit_group(Group::gather(first, incoming));
                     if written.elapsed() >= ASYNC_SYNC {
                         self.sync();
                     }
@@ -97,43 +97,14 @@ impl Writer {
         }
     }
 
-    /// Commits `first` and the batches queued after it, up to a size limit.
-    fn commit_batches(&mut self, first: JournalBatch, incoming: &Receiver<JournalBatch>) {
-        let (mut unsynced, mut durable, mut commands) = (Vec::new(), Vec::new(), Vec::new());
-        let mut urgent = Vec::new();
-        let (mut signed, mut bytes, mut watermark) = (0, 0, Watermark::default());
-        let mut next = Some(first);
-        while let Some(batch) = next {
-            (self.time, watermark) = (batch.time, batch.watermark);
-            if let Some(commit) = batch.signed {
-                (signed, bytes) = (signed + commit.pieces.len(), bytes + commit.size());
-                self.write_signed(commit);
-            }
-            let (without_sync, after_sync): (Vec<_>, Vec<_>) =
-                batch.submissions.into_iter().partition(|it| it.mode != JournalMode::WAL);
-            let (urgent_part, after_sync): (Vec<_>, Vec<_>) =
-                after_sync.into_iter().partition(|it| it.is_urgent);
-            let pieces = without_sync.iter().chain(&after_sync).chain(&urgent_part);
-            bytes +=
-                pieces.map(|it| it.hidden.content.len() + it.hidden.cores.len()).sum::<usize>();
-            unsynced.push((batch.completions.clone(), without_sync));
-            durable.push((batch.completions.clone(), after_sync));
-            urgent.push((batch.completions, urgent_part));
-            // Later submissions are sealed with the new key.
-            let is_last = matches!(batch.command, Some(WriterCommand::ChangeKeys(_)));
-            commands.extend(batch.command);
-            let entries =
-                unsynced.iter().chain(&durable).map(|(_, part)| part.len()).sum::<usize>();
-            // Count the entries signed ahead too, so that they cannot keep delaying a sync.
-            let has_capacity =
-                signed + entries < COMMIT_ENTRIES && bytes < COMMIT_BYTES && !is_last;
-            next = if has_capacity { incoming.try_recv().ok() } else { None };
-        }
-        let has_async = unsynced.iter().any(|(_, part)| !part.is_empty());
-        // Commit the entries that need no sync first.
+    /// Commits the entries that need no sync first, and then the others.
+    fn commit_group(&mut self, group: Group) {
+        let Group { signed, unsynced, durable, urgent, commands, time, watermark } = group;
+        self.time = time;
+        signed.into_iter().for_each(|commit| self.write_signed(commit));
+        let has_async = !unsynced.is_empty();
         self.commit(JournalMode::ASYNC, unsynced, false);
         self.commit(JournalMode::WAL, durable, false);
-        // A separate commit, so that a full disk does not reject urgent entries with the others.
         self.commit(JournalMode::WAL, urgent, true);
         for command in commands {
             match command {
@@ -175,14 +146,18 @@ impl Writer {
     /// anything else.
     fn change_keys(&mut self, KeyChange { keys, notes, noted }: KeyChange) {
         if let Some(keys) = keys {
-            self.committer.signer.keys = Arc::clone(&keys);
-            *self.signing.write().unwrap_or_else(PoisonError::into_inner) = keys;
+            self.use_keys(keys);
         }
         self.notes.extend(notes);
         if let Some(noted) = noted {
             // The receiver is gone if the runtime has shut down.
             let _gone = noted.send(self.commit_notes());
         }
+    }
+
+    pub(super) fn use_keys(&mut self, keys: Arc<NodeKeys>) {
+        self.committer.signer.keys = Arc::clone(&keys);
+        *self.signing.write().unwrap_or_else(PoisonError::into_inner) = keys;
     }
 
     /// Commits the pending notes, if any.
@@ -197,7 +172,7 @@ impl Writer {
 
     /// Rotates the WAL if its current file holds `entry`, and asks the mover to report when the
     /// file has been moved.
-    fn request_move(&mut self, MoveRequest { entry, moved }: MoveRequest) {
+    pub(super) fn request_move(&mut self, MoveRequest { entry, moved }: MoveRequest) {
         if self.failed.borrow().is_some() {
             return;
         }
@@ -212,57 +187,13 @@ impl Writer {
         let _running = self.mover.send(MoverTask::Notify(moved));
     }
 
-    /// Commits the submissions of one mode from several batches, and sends each batch its results.
-    fn commit(
-        &mut self,
-        mode: JournalMode,
-        parts: Vec<(CompletionSender, Vec<Submission>)>,
-        is_urgent: bool,
-    ) {
-        let (mut records, mut waiting, mut changes) = (Vec::new(), Vec::new(), Vec::new());
-        // [NKY-5] A commit's R0 and the seals under it use the same key.
+    /// Commits the submissions of one mode, and sends each batch its results.
+    fn commit(&mut self, mode: JournalMode, submissions: Submissions, is_urgent: bool) {
         let key = self.committer.signer.keys.layer_key().public();
-        let is_outdated = |it: &Submission| it.sealed_by.is_some_and(|sealed_by| sealed_by != key);
-        for (completions, submissions) in parts {
-            let mut replies = Vec::with_capacity(submissions.len());
-            let mut outdated = Vec::new();
-            let is_torn = submissions.iter().any(|it| it.is_atomic && is_outdated(it));
-            for submission in submissions {
-                if is_outdated(&submission) || is_torn && submission.is_atomic {
-                    let reply = submission.reply;
-                    outdated.push(Completion { reply, result: Err(JournalError::OtherKey) });
-                    continue;
-                }
-                let Submission { entry, begin, hidden, reply, rows, .. } = submission;
-                changes.extend(rows.into_iter().map(|row| (records.len() as u64, row)));
-                records.push(PendingRecord { entry, begin, hidden });
-                replies.push(reply);
-            }
-            if !outdated.is_empty() {
-                // The receiver is gone if the runtime has shut down.
-                let _gone = completions.send(outdated);
-            }
-            waiting.push((completions, replies));
-        }
-        if records.is_empty() {
-            return;
-        }
-        let committed =
-            self.commit_notes().and_then(|()| self.try_commit(mode, records, changes, is_urgent));
-        let mut results = committed.map(|(first, receipts)| {
-            (first..).zip(receipts).map(|(index, receipt)| (receipt, Some(index)))
+        submissions.commit(key, |Records { records, rows }| {
+            self.commit_notes()?;
+            self.try_commit(mode, records, rows, is_urgent)
         });
-        for (completions, replies) in waiting {
-            let batch_results = replies.into_iter().map(|reply| {
-                let result = match &mut results {
-                    Ok(recorded) => recorded.next().ok_or(JournalError::Failed),
-                    Err(error) => Err(*error),
-                };
-                Completion { reply, result }
-            });
-            // The receiver is gone if the runtime has shut down.
-            let _gone = completions.send(batch_results.collect());
-        }
     }
 
     /// Signs and writes one commit. Each row in `changes` is paired with its record's position in
@@ -286,6 +217,34 @@ impl Writer {
         changes: Vec<(u64, Row)>,
         is_urgent: bool,
     ) -> Result<(), JournalError> {
+        self.store_with(commit, is_urgent, Committer::commit)?;
+        // Update the index first, so that the tasks notified next find the rows.
+        self.update_index(commit, changes);
+        if !self.committer.wal.is_dirty() {
+            self.synced();
+        }
+        self.prepare_next_wal(commit.mode);
+        Ok(())
+    }
+
+    /// Writes a commit that a cluster has agreed on, without a sync. It cannot be rejected, so it
+    /// may use the reserved disk space.
+    pub(super) fn append_replicated(&mut self, commit: &mut Commit) -> Result<(), JournalError> {
+        self.retry_allocation();
+        self.store_with(commit, true, Committer::append)?;
+        // No request waits for this file's syncs.
+        self.committer.wal.set_zeroed();
+        self.prepare_next_wal(JournalMode::ASYNC);
+        Ok(())
+    }
+
+    /// Writes a commit with `write`, and adds it to the store.
+    fn store_with(
+        &mut self,
+        commit: &mut Commit,
+        is_urgent: bool,
+        write: fn(&mut Committer<File>, &mut Commit) -> Result<u64, CommitError>,
+    ) -> Result<(), JournalError> {
         if self.failed.borrow().is_some() {
             return Err(JournalError::Failed);
         }
@@ -295,17 +254,11 @@ impl Writer {
             self.rejected_bytes = size;
             return Err(self.handle_error(error));
         }
-        match self.committer.commit(commit) {
+        match write(&mut self.committer, commit) {
             Ok(at) => {
                 self.clear_shortages(is_urgent);
                 self.metrics.committed(commit.pieces.len(), size, started.elapsed());
                 self.store.committed(commit, at);
-                // Update the index first, so that the tasks notified next find the rows.
-                self.update_index(commit, changes);
-                if !self.committer.wal.is_dirty() {
-                    self.synced();
-                }
-                self.prepare_next_wal(commit.mode);
                 Ok(())
             }
             Err(CommitError::Write(error)) => Err(self.handle_error(error)),
@@ -421,7 +374,7 @@ impl Writer {
         Ok(())
     }
 
-    fn sync(&mut self) {
+    pub(super) fn sync(&mut self) {
         match self.committer.wal.sync() {
             Ok(()) => self.synced(),
             Err(error) => drop(self.fail(&error)),
@@ -460,11 +413,6 @@ impl Writer {
     }
 }
 
-/// Entry count at which a commit accepts no further batch. A batch has at most one entry per
-/// request in flight, up to 4,096, so an audit path has at most 13 hashes.
-const COMMIT_ENTRIES: usize = 1024;
-/// Size in bytes at which a commit accepts no further batch. Bounds the write buffer.
-const COMMIT_BYTES: usize = 32 << 20;
 /// Bytes of a WAL file held back for the writer's own notes.
 const NOTES_BYTES: u64 = 64 * 1024;
 /// Maximum time until an entry of mode `async` is synced.

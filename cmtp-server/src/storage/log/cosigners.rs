@@ -14,9 +14,20 @@ use crate::storage::log::LogError;
 use crate::storage::log::directory::log_name;
 
 /// All witnesses of a node.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Cosigners {
     all: Vec<Cosigner>,
+    members: Option<Box<dyn MemberCosigners>>,
+}
+
+/// The members of a cluster, which cosign their leader's checkpoints like witnesses.
+pub(crate) trait MemberCosigners: Send {
+    /// Returns whether any member has not cosigned the tree of this size.
+    fn any_missing(&self, size: u64) -> bool;
+
+    /// Sends `tree` to the members that have not cosigned it, and returns the signature lines that
+    /// arrive in time.
+    fn request(&mut self, tree: &SignedCheckpoint) -> String;
 }
 
 /// A client for one witness.
@@ -60,12 +71,17 @@ impl Cosigners {
             is_unproved: false,
             last_error: None,
         };
-        Self { all: witnesses.iter().map(cosigner).collect() }
+        Self { all: witnesses.iter().map(cosigner).collect(), members: None }
+    }
+
+    pub(crate) fn with_members(self, members: impl MemberCosigners + 'static) -> Self {
+        Self { members: Some(Box::new(members)), ..self }
     }
 
     /// Returns whether any witness has not cosigned the tree of this size.
     pub(crate) fn any_missing(&self, size: u64) -> bool {
         self.all.iter().any(|it| it.signed != size)
+            || self.members.as_ref().is_some_and(|members| members.any_missing(size))
     }
 
     /// Sends `tree` in parallel to every witness that has not cosigned it, and returns the
@@ -82,8 +98,13 @@ impl Cosigners {
         thread::scope(|scope| {
             let requests = |it| scope.spawn(move || Cosigner::request(it, tree, prove, deadline));
             let requests: Vec<_> = missing.map(requests).collect();
+            let of_members = self.members.as_mut().map(|members| members.request(tree));
             // The panic hook has already reported a panic.
-            requests.into_iter().filter_map(|it| it.join().ok().flatten()).collect()
+            requests
+                .into_iter()
+                .filter_map(|it| it.join().ok().flatten())
+                .chain(of_members)
+                .collect()
         })
     }
 

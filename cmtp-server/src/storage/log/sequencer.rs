@@ -20,7 +20,7 @@ use crate::storage::lock;
 use crate::storage::log::cosigners::Cosigners;
 use crate::storage::log::directory::LogDir;
 use crate::storage::log::edge::{Edge, TileFile};
-use crate::storage::log::{LogError, SignedTree, consistency};
+use crate::storage::log::{KnownCheckpoints, LogError, SignedTree, consistency, read};
 
 /// State of the sequencer thread.
 pub(crate) struct Sequencer {
@@ -28,14 +28,19 @@ pub(crate) struct Sequencer {
     pub(crate) journal: Follower,
     pub(crate) signer: NoteSigner,
     pub(crate) cosigners: Cosigners,
-    /// Time of the last request to the witnesses.
-    pub(crate) last_request: Instant,
+    /// Time of the last request to the witnesses, or `None` if one is due now.
+    pub(crate) last_request: Option<Instant>,
     pub(crate) interval: Duration,
     pub(crate) edge: Edge,
     pub(crate) last: SignedTree,
     pub(crate) published: watch::Sender<SignedTree>,
     pub(crate) recent: Arc<Mutex<RecentSeals>>,
+    /// False on a cluster member that does not lead.
+    pub(crate) signs: bool,
 }
+
+/// A task for the sequencer thread.
+pub(crate) type SequencerTask = Box<dyn FnOnce(&mut Sequencer) + Send>;
 
 /// The seal hashes of the newest leaves.
 #[derive(Debug, Default)]
@@ -73,9 +78,9 @@ impl RecentSeals {
 }
 
 impl Sequencer {
-    /// Runs until the sender of `stop` is dropped. A last checkpoint then covers all durable
+    /// Runs until the sender of `tasks` is dropped. A last checkpoint then covers all durable
     /// entries.
-    pub(crate) fn run(mut self, stop: &Receiver<()>) {
+    pub(crate) fn run(mut self, tasks: &Receiver<SequencerTask>) {
         let mut last_error = None;
         loop {
             let started = Instant::now();
@@ -92,9 +97,10 @@ impl Sequencer {
                 }
             }
             let left = self.interval.saturating_sub(started.elapsed());
-            match stop.recv_timeout(left) {
+            match tasks.recv_timeout(left) {
+                Ok(task) => task(&mut self),
                 Err(RecvTimeoutError::Timeout) => {}
-                Ok(()) | Err(RecvTimeoutError::Disconnected) => break,
+                Err(RecvTimeoutError::Disconnected) => break,
             }
         }
         if let Err(error) = self.step() {
@@ -104,26 +110,23 @@ impl Sequencer {
 
     /// Adds the new durable entries to the tree, and signs the result.
     fn step(&mut self) -> Result<(), LogError> {
+        if !self.signs {
+            return Ok(());
+        }
+        let Some(checkpoint) = self.sign()? else { return self.retry_witnesses() };
+        let cosigned = self.cosign(&checkpoint);
+        self.published.send_replace(self.last.clone());
+        cosigned
+    }
+
+    /// Signs and stores a checkpoint over all durable entries, unless the last one covers them.
+    fn sign(&mut self) -> Result<Option<SignedCheckpoint>, LogError> {
         // [LOG-2] An entry MUST NOT be under a checkpoint before it is durable in the journal.
         let durable = self.journal.durable();
-        // If a step failed between the tiles and the checkpoint, redo it from the last signed tree.
-        if self.edge.size() != self.last.size {
-            self.edge = restore(&self.dir, &self.journal, &self.last)?;
+        if durable == self.last.size {
+            return Ok(None);
         }
-        if durable == self.edge.size() {
-            return self.retry_witnesses();
-        }
-        let mut full = Vec::new();
-        while self.edge.size() < durable {
-            let entries = self.journal.entries(self.edge.size(), READ_BATCH)?;
-            if entries.is_empty() {
-                break;
-            }
-            self.take(&entries, &mut full);
-            self.dir.write(&full)?;
-            full.clear();
-        }
-        self.dir.write(&self.edge.partial())?;
+        self.extend(durable)?;
         let (size, root) = (self.edge.size(), self.edge.root());
         self.check_consistent(size, root)?;
         let origin = self.signer.public().name().to_owned();
@@ -132,9 +135,58 @@ impl Sequencer {
         // signed after a crash.
         self.dir.write_checkpoint(checkpoint.note())?;
         self.last = SignedTree { size, root, note: checkpoint.note().into() };
-        let cosigned = self.cosign(&checkpoint);
+        Ok(Some(checkpoint))
+    }
+
+    /// Extends the tree to `size` durable entries, and writes its tiles.
+    fn extend(&mut self, size: u64) -> Result<(), LogError> {
+        // If a step failed between the tiles and the checkpoint, redo it from the last signed tree.
+        if self.edge.size() != self.last.size {
+            self.edge = restore(&self.dir, &self.journal, &self.last)?;
+        }
+        self.journal.sync()?;
+        let mut full = Vec::new();
+        while self.edge.size() < size {
+            let left = usize::try_from(size - self.edge.size()).unwrap_or(READ_BATCH);
+            let entries = self.journal.entries(self.edge.size(), left.min(READ_BATCH))?;
+            if entries.is_empty() {
+                break;
+            }
+            self.take(&entries, &mut full);
+            self.dir.write(&full)?;
+            full.clear();
+        }
+        Ok(self.dir.write(&self.edge.partial())?)
+    }
+
+    /// [CLU-14] Starts signing, with a checkpoint over all entries that waits for no cosigner.
+    pub(super) fn lead(
+        &mut self,
+        cosigners: Cosigners,
+        past: &KnownCheckpoints,
+    ) -> Result<(), LogError> {
+        past.check(self.journal.log(), &self.journal, &self.dir, &self.last, &self.edge)?;
+        self.sign()?;
         self.published.send_replace(self.last.clone());
-        cosigned
+        (self.signs, self.cosigners, self.last_request) = (true, cosigners, None);
+        Ok(())
+    }
+
+    /// [CLU-14] Stores the leader's checkpoint if the journal has the same root. Returns `false` if
+    /// it is outdated, or the journal is still shorter.
+    pub(super) fn adopt(&mut self, note: &str) -> Result<bool, LogError> {
+        let tree = read(note, self.signer.public())?;
+        if self.signs || !(self.last.size..=self.journal.durable()).contains(&tree.size) {
+            return Ok(false);
+        }
+        self.extend(tree.size)?;
+        if self.edge.root() != tree.root {
+            return Err(LogError::Other { size: tree.size });
+        }
+        self.dir.write_checkpoint(note)?;
+        self.last = tree;
+        self.published.send_replace(self.last.clone());
+        Ok(true)
     }
 
     /// Adds the witnesses' cosignatures to the last checkpoint. Skips witnesses that do not respond
@@ -144,7 +196,7 @@ impl Sequencer {
         let lines = self
             .cosigners
             .request_cosignatures(checkpoint, &|before| consistency(dir, last, before));
-        self.last_request = Instant::now();
+        self.last_request = Some(Instant::now());
         if lines.is_empty() {
             return Ok(());
         }
@@ -156,7 +208,8 @@ impl Sequencer {
 
     /// Retries the witnesses that have not cosigned the last checkpoint.
     fn retry_witnesses(&mut self) -> Result<(), LogError> {
-        let is_due = self.last.size > 0 && self.last_request.elapsed() >= WITNESS_RETRY;
+        let is_due = self.last.size > 0
+            && self.last_request.is_none_or(|last| last.elapsed() >= WITNESS_RETRY);
         if !is_due || !self.cosigners.any_missing(self.last.size) {
             return Ok(());
         }

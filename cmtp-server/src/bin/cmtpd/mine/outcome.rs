@@ -38,7 +38,7 @@ impl Outcome {
     fn of(event: &Value) -> Self {
         let detail = event["detail"].as_str().unwrap_or_default();
         match event["status"].as_u64() {
-            Some(status) if status < Status::BAD_REQUEST.0.into() => Self::Succeeded,
+            Some(status) if status < u64::from(Status::BAD_REQUEST.0) => Self::Succeeded,
             Some(status) => Self::Failed(format!("{status} {detail}")),
             None => Self::Failed(detail.to_owned()),
         }

@@ -48,7 +48,12 @@ impl Service for Eraser {
             // A task of its own finishes the erasure even if the caller disconnects.
             let erasing = tokio::spawn(Arc::clone(&self.inner).erase(messages, degree));
             let results = erasing.await.unwrap_or(Err(EraseError::Journal(JournalError::Failed)));
-            let results = results.map_err(|error| error.refusal())?;
+            let mut results = results.map_err(|error| error.refusal())?;
+            let last = results.iter().flatten().map(|erased| erased.noted).max();
+            if let Some((cluster, last)) = self.cluster.as_ref().zip(last) {
+                let unconfirmed = cluster.unconfirmed(last).await;
+                results.iter_mut().flatten().for_each(|it| it.unconfirmed.clone_from(&unconfirmed));
+            }
             let mut items = Vec::with_capacity(results.len());
             for result in results {
                 items.push(match result {

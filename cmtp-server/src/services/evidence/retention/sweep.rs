@@ -33,6 +33,8 @@ pub(super) struct Sweep {
     /// Superseded rows of retained group and contract writes, with the entries of those writes.
     outdated: HashMap<Vec<u8>, Vec<u64>>,
     pieces: Vec<u64>,
+    /// Size of the last pieces of the expiring messages, in bytes.
+    bytes: usize,
     last: BTreeMap<Digest, u64>,
     due: Due,
     /// Files in which nothing is left to expire once the due work is done.
@@ -54,7 +56,7 @@ pub(super) struct Due {
 impl Sweep {
     pub(super) fn new(state: State, settings: RetentionSettings, now: u64) -> Self {
         let (open, outdated, pieces, last, due, swept) = Default::default();
-        Self { state, settings, now, open, outdated, pieces, last, due, swept }
+        Self { state, settings, now, open, outdated, pieces, bytes: 0, last, due, swept }
     }
 
     /// Returns the time of the newest entry that may expire.
@@ -79,7 +81,7 @@ impl Sweep {
                     piece.hidden.cores.len() + piece.hidden.content.len();
             }
         }
-        if free * MAX_COPY_RATIO > left {
+        if is_worth_compacting(free, left) {
             self.due.files.push(first);
         }
         if left == 0 {
@@ -90,12 +92,15 @@ impl Sweep {
 
     /// Whether enough is due for a note.
     pub(super) fn is_note_full(&self) -> bool {
-        self.pieces.len() >= NOTE_PIECES || self.due.rows.len() >= NOTE_ROWS
+        self.pieces.len() >= NOTE_PIECES
+            || self.due.rows.len() >= NOTE_ROWS
+            || self.bytes >= NOTE_BYTES
     }
 
     /// Takes the work that became due since the last call.
     pub(super) fn take(&mut self) -> Due {
         let (mut due, mut pieces) = (mem::take(&mut self.due), mem::take(&mut self.pieces));
+        self.bytes = 0;
         pieces.sort_unstable();
         let runs = pieces.chunk_by(|before, next| before + 1 == *next);
         due.expiry.pieces = runs.filter_map(|run| Some(*run.first()?..=*run.last()?)).collect();
@@ -121,6 +126,7 @@ impl Sweep {
             return Ok(false);
         }
         self.pieces.extend(before.into_iter().chain([at]));
+        self.bytes += piece.hidden.content.len();
         let id = is_write.then(|| writes::id_time(&entry.message_id));
         self.due.expiry.ids = self.due.expiry.ids.max(id);
         Ok(true)
@@ -245,6 +251,11 @@ impl Sweep {
     }
 }
 
+/// Whether a file is worth rewriting, given the bytes that this would free and those it would copy.
+pub(crate) const fn is_worth_compacting(free: usize, left: usize) -> bool {
+    free * MAX_COPY_RATIO > left
+}
+
 /// [RET-3] Whether an entry never expires: the node's own entries except `changes`, and successful
 /// writes to IAM and the Registrar.
 fn is_permanent(entry: &Entry) -> bool {
@@ -259,3 +270,5 @@ const MAX_COPY_RATIO: usize = 3;
 const NOTE_PIECES: usize = 200_000;
 /// Number of rows at which a note is full. The index applies this many without delaying writes.
 const NOTE_ROWS: usize = 10_000;
+/// The members of a cluster read these messages again, and commit nothing meanwhile.
+const NOTE_BYTES: usize = 32 << 20;

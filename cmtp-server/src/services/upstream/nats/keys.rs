@@ -2,6 +2,7 @@
 //! Keys.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 
 use async_nats::header::HeaderMap;
@@ -30,6 +31,8 @@ pub(super) struct KeyIssuer {
     current: RwLock<Arc<NodeKeys>>,
     secret: hmac::Key,
     routes: Mutex<HashMap<KeyId, Weak<RouteKeys>>>,
+    /// Whether other processes serve key requests for the same node.
+    pub(super) is_shared: AtomicBool,
 }
 
 /// The keys of one route.
@@ -51,7 +54,13 @@ impl KeyIssuer {
         aws_lc_rs::rand::fill(&mut secret)?;
         let secret = hmac::Key::new(hmac::HMAC_SHA256, &secret);
         let (node, current) = (current.public(), RwLock::new(current));
-        Ok(Self { node, current, secret, routes: Mutex::default() })
+        Ok(Self {
+            node,
+            current,
+            secret,
+            routes: Mutex::default(),
+            is_shared: AtomicBool::new(false),
+        })
     }
 
     pub(super) fn renew(&self, keys: Arc<NodeKeys>) {
@@ -197,6 +206,11 @@ pub(super) async fn serve(
         let Some(reply) = reply else { continue };
         let published = match keys.handle_request(payload) {
             Ok(response) => client.publish(reply, response).await,
+            Err(KeyRequestError { status: Status::NOT_FOUND, .. })
+                if keys.is_shared.load(Ordering::Relaxed) =>
+            {
+                continue;
+            }
             Err(KeyRequestError { status, text }) => {
                 // Any NATS client can cause this, so it is counted, and logged only at debug level.
                 tracing::debug!(status = status.0, text, "rejected a key request");

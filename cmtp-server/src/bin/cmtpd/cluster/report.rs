@@ -1,0 +1,99 @@
+//! The output of `cmtpd cluster status` and `cmtpd cluster check`.
+
+use anyhow::ensure;
+use bytesize::ByteSize;
+use cmtp_server::cluster::{Admin, CheckedMember, ClusterStatus, MemberRole, MemberStatus};
+
+use crate::output::Output;
+
+pub(super) async fn status(admin: &Admin, output: Output) -> anyhow::Result<()> {
+    let status = admin.status().await?;
+    output.print(&status, status_text(&status))?;
+    // A new member learns who votes from the leader's first message.
+    ensure!(
+        status.leader.is_some() || status.voters().next().is_some(),
+        "no leader has reached this member yet; check that the other members can send UDP packets to its address, and see `cmtpd cluster status` there"
+    );
+    ensure!(
+        status.leader.is_some(),
+        "the cluster has no leader; a majority of its voters must be running"
+    );
+    Ok(())
+}
+
+pub(super) async fn check(admin: &Admin, output: Output) -> anyhow::Result<()> {
+    let members = admin.check().await?;
+    for member in &members {
+        let CheckedMember { id, entries, root, problem, .. } = member;
+        let agrees = || {
+            format!("agrees on {entries} entries with root {}", root.as_deref().unwrap_or_default())
+        };
+        output.print(
+            member,
+            format_args!("member {id}: {}", problem.clone().unwrap_or_else(agrees)),
+        )?;
+    }
+    let failed = members.iter().filter(|member| member.problem.is_some()).count();
+    ensure!(failed == 0, "{failed} of {} members could not be confirmed", members.len());
+    Ok(())
+}
+
+fn status_text(status: &ClusterStatus) -> String {
+    let ClusterStatus { reporter, term, level, .. } = status;
+    let voters = status.voters().count();
+    let headline = match status.leader {
+        Some(leader) => {
+            let reachable = status.voters().filter(|it| it.reachable && !it.rolled_back).count();
+            format!(
+                "member {leader} leads; {reachable} of {voters} voters are reachable, and {} must be",
+                voters / 2 + 1
+            )
+        }
+        None if voters == 0 => format!("member {reporter} waits for the leader to contact it"),
+        None => format!(
+            "member {reporter} knows no leader; {} of {voters} voters must be running",
+            voters / 2 + 1
+        ),
+    };
+    let header =
+        ["ID", "ROLE", "ADDRESS", "VERSION", "ENTRIES", "FREE", "STATE"].map(str::to_owned);
+    let rows: Vec<_> =
+        [header].into_iter().chain(status.members.iter().map(|it| row(status, it))).collect();
+    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+    let line = |row: &[String; 7]| {
+        let cells =
+            row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", width(column)));
+        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
+    };
+    let mut lines = vec![format!("{headline} (term {term}, format level {level})")];
+    lines.extend(rows.iter().map(line));
+    lines.extend(status.warnings().iter().map(|warning| format!("warning: {warning}")));
+    lines.join("\n")
+}
+
+fn row(status: &ClusterStatus, member: &MemberStatus) -> [String; 7] {
+    let role = match member.role {
+        MemberRole::Leader => "leader",
+        MemberRole::Follower => "follower",
+        _ => "learner",
+    };
+    let state = match member {
+        MemberStatus { rolled_back: true, .. } => "rolled back",
+        MemberStatus { reachable: false, .. } if status.leader != Some(status.reporter) => {
+            "unknown"
+        }
+        MemberStatus { reachable: false, .. } => "unreachable",
+        MemberStatus { erasing: true, .. } => "erasing",
+        _ => "ok",
+    };
+    let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
+    [
+        member.id.to_string(),
+        role.to_owned(),
+        member.address.clone(),
+        or_dash(member.version.clone()),
+        or_dash(member.entries.map(|entries| entries.to_string())),
+        or_dash(member.room.map(|room| ByteSize(room).to_string())),
+        state.to_owned(),
+    ]
+}

@@ -1,0 +1,79 @@
+//! `cmtpd serve` on the data directory of a cluster member.
+
+use std::thread;
+
+use anyhow::{Context, anyhow, ensure};
+use cmtp_server::cluster::{ClientPort, Member};
+use cmtp_server::{Config, Services};
+use tokio::signal::unix::Signal;
+
+use crate::serve::{Command, Serve, Signals, announce, runtime, serve_http};
+use crate::{address_file, service_manager};
+
+pub(super) async fn serve(options: &Serve, config: &Config, hangup: Signal) -> anyhow::Result<()> {
+    ensure!(
+        !config.follow_log,
+        "--follow-log is for a single node; if the cluster has lost its majority, see `cmtpd cluster recover --help`"
+    );
+    let member = Member::open(config, Services::default()).await?;
+    let mut signals = Signals::new(hangup).context("can't install signal handlers")?;
+    let report = member.journal_report();
+    tracing::info!(
+        entries = report.entries,
+        torn = report.torn,
+        member = member.id(),
+        "the journal is open"
+    );
+    if (options.config.is_some() || !options.api.is_empty()) && member.ignores(config) {
+        tracing::warn!(
+            "this member's configuration differs from the cluster's, which is in force; {APPLY}"
+        );
+    }
+    let mut ports = member.client_ports()?.into_iter();
+    let first = ports.next().context("no socket was bound")?;
+    let address = first.address()?;
+    let spawn = |port: ClientPort| {
+        let thread = thread::Builder::new().name("cmtpd-quic".to_owned());
+        thread.spawn(move || anyhow::Ok(runtime()?.block_on(port.run())?))
+    };
+    let threads = ports.map(spawn).collect::<Result<Vec<_>, _>>()?;
+    if let Some(listen) = config.http {
+        serve_http(member.http(listen).await, config)?;
+    }
+    let _published = address_file::write(&config.data, address);
+    // Members start in any order, so do not wait for a leader.
+    announce(options, address, member.did())?;
+    let running = async {
+        let first = async { first.run().await.inspect_err(|_| member.stop()) };
+        tokio::join!(member.run(), first)
+    };
+    let (failure, listened) = tokio::select! {
+        ended = running => ended,
+        () = watch_signals(&member, &mut signals) => {
+            // Like a crash, this loses nothing.
+            tracing::warn!("second stop signal: stopping at once");
+            return Ok(());
+        }
+    };
+    listened?;
+    for thread in threads {
+        // The panic hook has already logged any panic.
+        thread.join().unwrap_or(Ok(()))?;
+    }
+    failure.map_or(Ok(()), |reason| Err(anyhow!("the member failed: {reason}")))
+}
+
+/// Stops the member at the first stop signal, and returns at the second.
+async fn watch_signals(member: &Member, signals: &mut Signals) {
+    while let Command::Reload = signals.next().await {
+        service_manager::reloading();
+        tracing::warn!("a member reloads nothing on SIGHUP; {APPLY}");
+        service_manager::ready();
+    }
+    service_manager::stopping();
+    tracing::info!("stopping the member");
+    member.stop();
+    signals.stop().await;
+}
+
+const APPLY: &str = "change the configuration and the policies with `cmtpd cluster apply`";

@@ -1,0 +1,28 @@
+//! Several machines as one node, with one DID and one log. See `cmtp-spec/spec/31-cluster.md`.
+//!
+//! Raft replicates the journal. The leader serves all requests, and the other members relay their
+//! clients to it. A cluster survives the loss of any minority of its voters. It does not protect
+//! against a member that lies, because every member has all online keys.
+//!
+//! [`init`] and [`join`] prepare a data directory, [`Member`] runs it, and [`Admin`] sends an
+//! operator's commands to the running cluster.
+
+mod admin;
+mod control;
+mod cosign;
+mod error;
+mod identity;
+mod invitation;
+mod leadership;
+mod member;
+mod recover;
+mod setup;
+
+pub use crate::cluster::admin::{Admin, CheckedMember, Plan};
+pub use crate::cluster::error::ClusterError;
+pub use crate::cluster::identity::{MemberAddress, is_member};
+pub use crate::cluster::member::Member;
+pub use crate::cluster::recover::{Recovered, Survivor};
+pub use crate::cluster::setup::{Enrolled, init, join};
+pub use crate::doors::quic::client_port::ClientPort;
+pub use crate::storage::cluster::{ClusterStatus, MemberRole, MemberStatus};

@@ -1,0 +1,277 @@
+//! An operator's commands to a running cluster.
+
+use std::io;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use cmtp_codec::PolicyFiles;
+use cmtp_codec::{Digest, KeyList, Mark, Verified};
+use futures::future::join_all;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use similar::TextDiff;
+use tokio::time::sleep;
+
+use crate::cluster::control::{Control, LeaderCommand, LeaderKeys};
+use crate::cluster::error::{ClusterError, at};
+use crate::cluster::identity::MemberFile;
+use crate::config::{Config, shared_part};
+use crate::doors::quic::member::MemberPort;
+use crate::node::epoch::SharedSettings;
+use crate::node::replica::Digests;
+use crate::node_keys::{NodeKeys, RootKey, Rotation, RotationTime, Succession};
+use crate::storage::cluster::{ClusterStatus, MemberStatus, Peer};
+
+/// A client for the member ports, with the member key in a data directory.
+///
+/// It asks the local member for the leader, so that member must be running. All methods return
+/// [`ClusterError`], which names the cause.
+pub struct Admin {
+    port: MemberPort,
+    own: Peer,
+}
+
+/// A change of the configuration and the policies that has not been applied yet.
+#[derive(Debug)]
+pub struct Plan {
+    current: SharedSettings,
+    new: SharedSettings,
+}
+
+/// The result of comparing one member with the leader.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct CheckedMember {
+    /// The member's id.
+    pub id: u64,
+    /// The number of entries that were compared.
+    pub entries: u64,
+    /// The Merkle root of its entries in hexadecimal, if it responded.
+    pub root: Option<String>,
+    /// The digest of its services' rows in hexadecimal, if it responded.
+    pub rows: Option<String>,
+    /// The way in which it differs from the leader, or why it could not be compared.
+    pub problem: Option<String>,
+}
+
+impl Admin {
+    /// Loads the member key in the data directory `data`. Needs a runtime.
+    pub fn open(data: &Path) -> Result<Self, ClusterError> {
+        let file = MemberFile::load(data)?;
+        let port = file.key.tls().and_then(|tls| MemberPort::client(&tls)).map_err(at(data))?;
+        let mut own = file.peer().map_err(at(data))?;
+        // The public address may not lead back to this machine from inside it.
+        let mut listen = file.address.listen;
+        if listen.ip().is_unspecified() {
+            listen.set_ip(match listen.is_ipv4() {
+                true => std::net::Ipv4Addr::LOCALHOST.into(),
+                false => std::net::Ipv6Addr::LOCALHOST.into(),
+            });
+        }
+        own.address = listen.to_string();
+        Ok(Self { port, own })
+    }
+
+    /// Returns the leader's report, or the local member's if no leader responds.
+    pub async fn status(&self) -> Result<ClusterStatus, ClusterError> {
+        let own = self.own_status().await?;
+        let Some(leader) = self.leader_of(&own).filter(|_| !own.is_from_leader()) else {
+            return Ok(own);
+        };
+        match Control::Status.send(&self.port, &leader).await {
+            Ok(status) => Ok(status),
+            Err(_unreachable) => self.own_status().await,
+        }
+    }
+
+    /// Creates an invitation for one new member.
+    pub async fn invite(&self) -> Result<String, ClusterError> {
+        self.command(LeaderCommand::Invite).await
+    }
+
+    /// Removes a member. If it is the leader, it hands over first.
+    pub async fn remove(&self, id: u64) -> Result<(), ClusterError> {
+        let status = self.status().await?;
+        if status.leader == Some(id) && status.voters().count() > 1 {
+            self.transfer(None).await?;
+        }
+        self.command::<bool>(LeaderCommand::Remove(id)).await.map(drop)
+    }
+
+    /// Makes the voter `to`, or any other voter, the leader. Returns its id once it serves.
+    pub async fn transfer(&self, to: Option<u64>) -> Result<u64, ClusterError> {
+        let successor: u64 = self.command(LeaderCommand::Transfer(to)).await?;
+        // Only a leader that is not handing over responds to a command.
+        self.command::<SharedSettings>(LeaderCommand::Settings).await?;
+        let leader = self.own_status().await?.leader;
+        leader
+            .filter(|leader| to.is_none() || *leader == successor)
+            .ok_or(ClusterError::NotTransferred)
+    }
+
+    /// Raises the format level to the highest that all members support, and returns it.
+    pub async fn upgrade(&self) -> Result<u32, ClusterError> {
+        self.command(LeaderCommand::Upgrade).await
+    }
+
+    /// Compares the cluster's settings with the policy directory of `config`, if that exists, and with
+    /// `config` itself, if `has_config`.
+    pub async fn plan(&self, config: &Config, has_config: bool) -> Result<Plan, ClusterError> {
+        let current: SharedSettings = self.command(LeaderCommand::Settings).await?;
+        let mut new = current.clone();
+        if config.policy.is_some() || config.policy_folder().exists() {
+            new.policy = SharedSettings::of(config)?.policy;
+        }
+        if has_config && shared_part(&config.to_toml()) != shared_part(&current.config) {
+            new.config = config.to_toml();
+        }
+        Ok(Plan { current, new })
+    }
+
+    /// [CLU-25] Asks each member whether it can use the new settings, and then commits them. Returns
+    /// the members that could not be asked.
+    pub async fn apply(&self, Plan { current, new }: Plan) -> Result<Vec<u64>, ClusterError> {
+        let mut unasked = Vec::new();
+        for (id, result) in self.ask_all::<()>(&Control::CheckSettings(new.clone())).await? {
+            match result {
+                Err(error) if error.kind() == io::ErrorKind::NotConnected => unasked.push(id),
+                checked => checked.map_err(|source| ClusterError::Rejected { id, source })?,
+            }
+        }
+        let is_applied: bool = self
+            .command(LeaderCommand::Apply { settings: new, replaces: current.digest() })
+            .await?;
+        if is_applied { Ok(unasked) } else { Err(ClusterError::Conflict("settings")) }
+    }
+
+    /// Compares the journal and the services' rows of each member with the leader's, at one entry.
+    pub async fn check(&self) -> Result<Vec<CheckedMember>, ClusterError> {
+        let entries: u64 = self.command(LeaderCommand::Snapshot).await?;
+        let leader = self.own_status().await?.leader;
+        let all = self.ask_all::<Digests>(&Control::Digests { entries }).await?;
+        let expected =
+            all.iter().find(|(id, _)| Some(*id) == leader).and_then(|(_, it)| it.as_ref().ok());
+        let expected = expected.ok_or(ClusterError::NoLeader)?.clone();
+        let checked = |(id, digests): (u64, io::Result<Digests>)| {
+            let problem = match &digests {
+                Err(error) => Some(error.to_string()),
+                Ok(it) if it.entries != expected.entries => {
+                    Some("it has not caught up; check again".to_owned())
+                }
+                Ok(it) if it.root != expected.root => Some("its journal differs".to_owned()),
+                Ok(it) if it.rows != expected.rows => Some("its index differs".to_owned()),
+                Ok(_) => None,
+            };
+            let (root, rows) = digests.ok().map(|it| (it.root, it.rows)).unzip();
+            CheckedMember { id, entries: expected.entries, root, rows, problem }
+        };
+        Ok(all.into_iter().map(checked).collect())
+    }
+
+    /// [CLU-18] Makes the next key list from the leader's, and has the cluster commit it.
+    pub async fn rotate(
+        &self,
+        root: &RootKey,
+        rotation: &Rotation,
+    ) -> Result<Verified<KeyList>, ClusterError> {
+        // A list is rejected if it arrives after the old layer key's end.
+        for _ in 0..ROTATE_ATTEMPTS {
+            let LeaderKeys { keys, now, last_entry, size, root: tree } =
+                self.command(LeaderCommand::Keys { is_marked: rotation.at_once }).await?;
+            let current =
+                NodeKeys::from_secret_text(keys.as_bytes()).map_err(ClusterError::Request)?;
+            let (log, moment) =
+                (Mark { size, root: Digest(tree) }, RotationTime { now, last_entry });
+            let newer =
+                current.rotated(&Succession { root, rotation, log, moment, number_min: 0 })?;
+            let (keys, replaces) = (newer.secret_text().to_owned(), current.list().number);
+            if self.command(LeaderCommand::Rotate { keys, replaces }).await? {
+                return Ok(newer.list().clone());
+            }
+        }
+        Err(ClusterError::Conflict("keys"))
+    }
+
+    /// Closes the connections.
+    pub async fn close(self) {
+        self.port.close().await;
+    }
+
+    async fn own_status(&self) -> Result<ClusterStatus, ClusterError> {
+        Control::Status.send(&self.port, &self.own).await.map_err(ClusterError::NotRunning)
+    }
+
+    fn peer(&self, member: &MemberStatus) -> Peer {
+        match member.id == self.own.id {
+            true => self.own.clone(),
+            false => {
+                Peer { id: member.id, address: member.address.clone(), key: member.key.clone() }
+            }
+        }
+    }
+
+    fn leader_of(&self, status: &ClusterStatus) -> Option<Peer> {
+        status.members.iter().find(|it| Some(it.id) == status.leader).map(|it| self.peer(it))
+    }
+
+    /// Sends a command to the leader. Waits for an election, but never sends it to two leaders.
+    async fn command<T: DeserializeOwned>(
+        &self,
+        command: LeaderCommand,
+    ) -> Result<T, ClusterError> {
+        let (request, started) = (Control::Leader(command), Instant::now());
+        while started.elapsed() < LEADER_WAIT {
+            if let Some(leader) = self.leader_of(&self.own_status().await?) {
+                match request.send::<Option<T>>(&self.port, &leader).await {
+                    Ok(Some(response)) => return Ok(response),
+                    Err(error) if error.kind() != io::ErrorKind::NotConnected => {
+                        return Err(ClusterError::Request(error));
+                    }
+                    // The command did not reach a leader.
+                    Ok(None) | Err(_) => {}
+                }
+            }
+            sleep(LEADER_POLL).await;
+        }
+        Err(ClusterError::NoLeader)
+    }
+
+    async fn ask_all<T: DeserializeOwned>(
+        &self,
+        request: &Control,
+    ) -> Result<Vec<(u64, io::Result<T>)>, ClusterError> {
+        let members = self.status().await?.members;
+        let ask = async |it: &MemberStatus| (it.id, request.send(&self.port, &self.peer(it)).await);
+        Ok(join_all(members.iter().map(ask)).await)
+    }
+}
+
+impl Plan {
+    /// Returns the change as a unified diff, which is empty if nothing changes.
+    pub fn diff(&self) -> String {
+        let parts = |it: &SharedSettings| [shared_part(&it.config), policy_text(&it.policy)];
+        let pairs = parts(&self.current).into_iter().zip(parts(&self.new));
+        let diff = |(name, (current, new)): (&str, (String, String))| {
+            let (old_name, new_name) = (format!("{name} in force"), format!("new {name}"));
+            TextDiff::from_lines(&current, &new)
+                .unified_diff()
+                .header(&old_name, &new_name)
+                .to_string()
+        };
+        ["configuration", "policies"].into_iter().zip(pairs).map(diff).collect()
+    }
+}
+
+/// Returns the files of a `policy` entry as one text, each under its name.
+fn policy_text(listing: &[u8]) -> String {
+    let files = PolicyFiles::from_listing(listing).unwrap_or_default();
+    let file =
+        |(name, text): (&str, &Bytes)| format!("// {name}\n{}\n", String::from_utf8_lossy(text));
+    files.iter().map(file).collect()
+}
+
+/// Time that a command waits for a leader: enough for a hand-over and a repeated election.
+const LEADER_WAIT: Duration = Duration::from_secs(15);
+const LEADER_POLL: Duration = Duration::from_millis(100);
+const ROTATE_ATTEMPTS: usize = 3;

@@ -1,0 +1,228 @@
+//! Control requests on the member port: the commands of operators, and cosigning.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use crate::cluster::identity::MemberAddress;
+use crate::cluster::invitation::{Invitations, JoinRequest, Welcome};
+use crate::cluster::leadership::Leadership;
+use crate::cluster::member::MemberState;
+use crate::doors::http::Pages;
+use crate::doors::quic::member::{MemberHandler, MemberPort, MemberRequest};
+use crate::doors::quic::relay::RelayHub;
+use crate::node::epoch::SharedSettings;
+use crate::node::keys::CHECKPOINT_WAIT;
+use crate::node::replica::Replica;
+use crate::node_keys::NodeKeys;
+use crate::storage::cluster::message::{decode, decode_response, encode, encode_response};
+use crate::storage::cluster::{MemberId, Peer};
+use crate::storage::lock;
+
+/// A control request. Each variant names the type of its response.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Control {
+    /// `ClusterStatus`.
+    Status,
+    /// Cosign this checkpoint. `Option<String>`: the signature line.
+    Cosign(String),
+    /// Check that the member could serve with these settings. `()`.
+    CheckSettings(SharedSettings),
+    /// Compute the digests as of the `members` entry that ends the first entries. `Digests`.
+    Digests { entries: u64 },
+    /// A command for the leader. `Option` of its response, or `None` from another member.
+    Leader(LeaderCommand),
+}
+
+/// A control request that only the leader can serve.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum LeaderCommand {
+    /// `String`: the invitation.
+    Invite,
+    /// `bool`, which is always true.
+    Remove(MemberId),
+    /// Hand over to this voter, or to any. `MemberId`: the successor.
+    Transfer(Option<MemberId>),
+    /// `u32`: the new level.
+    Upgrade,
+    /// `SharedSettings`.
+    Settings,
+    /// `bool`: whether `replaces` was the digest of the current settings.
+    Apply { settings: SharedSettings, replaces: String },
+    /// `LeaderKeys`, with a checkpoint over all responses so far if `is_marked`.
+    Keys { is_marked: bool },
+    /// `bool`: whether the keys follow list `replaces` in time.
+    Rotate { keys: String, replaces: u64 },
+    /// Journal a `members` entry. `u64`: the number of entries up to it.
+    Snapshot,
+}
+
+/// The state from which the next key list is made.
+#[derive(Serialize, Deserialize)]
+pub(super) struct LeaderKeys {
+    pub(super) keys: String,
+    /// The leader's clock and the time of its last entry, in microseconds since 1970.
+    pub(super) now: u64,
+    pub(super) last_entry: u64,
+    /// The tree of the last checkpoint.
+    pub(super) size: u64,
+    pub(super) root: [u8; 32],
+}
+
+impl Control {
+    pub(super) async fn send<T: DeserializeOwned>(
+        &self,
+        port: &MemberPort,
+        to: &Peer,
+    ) -> io::Result<T> {
+        decode_response(port.control(to, encode(self, &[])).await?)
+    }
+}
+
+impl MemberHandler for MemberState {
+    fn member(&self, key: &str) -> Option<MemberId> {
+        self.consensus.members().iter().find(|peer| peer.key == key).map(|peer| peer.id)
+    }
+
+    fn respond(self: Arc<Self>, request: MemberRequest) -> BoxFuture<'static, Bytes> {
+        let runtime = self.runtime.clone();
+        // In a task, so that a command finishes even if its sender has gone.
+        let command = match request {
+            MemberRequest::Consensus(request) => {
+                return async move { self.consensus.respond(request).await }.boxed();
+            }
+            MemberRequest::Control(request) => {
+                runtime.spawn(async move { self.control(decode(request)?.0).await })
+            }
+            MemberRequest::Join { key, exporter, message } => {
+                runtime.spawn(async move { self.welcome(key, &exporter, decode(message)?.0).await })
+            }
+        };
+        async { encode_response(command.await.map_err(io::Error::other).flatten()) }.boxed()
+    }
+
+    fn relay_hub(&self) -> &RelayHub {
+        &self.hub
+    }
+}
+
+impl MemberState {
+    async fn control(&self, request: Control) -> io::Result<Value> {
+        let replica = &self.standby.replica;
+        Ok(match request {
+            Control::Status => json!(self.consensus.status()),
+            Control::Cosign(note) => json!(self.cosign(note).await?),
+            Control::CheckSettings(settings) => {
+                json!(self.standby.check(&settings).map_err(io::Error::other)?)
+            }
+            Control::Digests { entries } => {
+                let _late = timeout(
+                    APPLY_WAIT,
+                    replica.journal().follow().beyond(entries.saturating_sub(1)),
+                )
+                .await;
+                json!(replica.blocking(Replica::digests).await?)
+            }
+            Control::Leader(command) => {
+                match self.leading().filter(|it| it.successor.borrow().is_none()) {
+                    Some(leadership) => self.command(&leadership, command).await?,
+                    None => Value::Null,
+                }
+            }
+        })
+    }
+
+    async fn command(&self, leadership: &Leadership, command: LeaderCommand) -> io::Result<Value> {
+        let Leadership { epoch, node, invitations, .. } = leadership;
+        Ok(match command {
+            LeaderCommand::Invite => json!(lock(invitations).issue(self.own.clone())?),
+            LeaderCommand::Remove(id) => {
+                let removed = epoch.remove(id).await;
+                // [CLU-20] The removed member may have issued some of them.
+                *lock(invitations) = Invitations::default();
+                removed.map_err(io::Error::other)?;
+                tracing::info!(member = id, "removed a member");
+                json!(true)
+            }
+            LeaderCommand::Transfer(id) if id == Some(self.own.id) => json!(self.own.id),
+            LeaderCommand::Transfer(id) => {
+                let successor = match id {
+                    Some(id) => epoch.reachable_voter(id),
+                    None => epoch.successor(self.standby.room()),
+                };
+                let successor = successor.ok_or_else(|| io::Error::other(NO_SUCCESSOR))?;
+                let id = successor.id;
+                leadership.successor.send_replace(Some(successor));
+                json!(id)
+            }
+            LeaderCommand::Upgrade => json!(epoch.upgrade().await.map_err(io::Error::other)?),
+            LeaderCommand::Settings => json!(self.standby.settings().map_err(io::Error::other)?),
+            LeaderCommand::Apply { settings, replaces } => {
+                let before = node.pipeline().live();
+                let is_applied = node
+                    .apply(&self.standby, &settings, &replaces)
+                    .await
+                    .map_err(io::Error::other)?;
+                let (before, after) = (&before.config, &node.pipeline().live().config);
+                if (&before.log, before.audit) != (&after.log, after.audit) {
+                    // These take effect only at the start of an epoch.
+                    node.pipeline().traffic.drain(APPLY_WAIT).await;
+                    epoch.end();
+                }
+                json!(is_applied)
+            }
+            LeaderCommand::Keys { is_marked } => {
+                let (log, journal) = (&node.pipeline().log, self.standby.replica.journal());
+                if is_marked {
+                    let _late =
+                        timeout(CHECKPOINT_WAIT, log.beyond(journal.entries().saturating_sub(1)))
+                            .await;
+                }
+                let (tree, keys) = (log.checkpoint(), self.keys().secret_text().to_owned());
+                let (now, last_entry) = (crate::clock::now(), journal.last_time());
+                json!(LeaderKeys { keys, now, last_entry, size: tree.size, root: tree.root.0 })
+            }
+            LeaderCommand::Rotate { keys, replaces } => {
+                let keys = NodeKeys::from_secret_text(keys.as_bytes())?;
+                json!(node.commit_keys(keys, replaces).await.map_err(io::Error::other)?)
+            }
+            LeaderCommand::Snapshot => {
+                json!(node.note_members(&self.roster_note()).await.map_err(io::Error::other)?)
+            }
+        })
+    }
+
+    /// [CLU-19] Adds the holder of `key` as a learner, if it proves an invitation.
+    async fn welcome(
+        &self,
+        key: String,
+        exporter: &[u8],
+        request: JoinRequest,
+    ) -> io::Result<Value> {
+        let address = MemberAddress::new(&request.address, None).map_err(io::Error::other)?.public;
+        let is_invited =
+            |it: &Arc<Leadership>| lock(&it.invitations).redeem(exporter, &request.proof);
+        let leadership =
+            self.leading().filter(is_invited).ok_or_else(|| io::Error::other(NOT_INVITED))?;
+        let (id, origin) =
+            leadership.epoch.add(address.clone(), key).await.map_err(io::Error::other)?;
+        tracing::info!(member = id, address, "added a member");
+        Ok(json!(Welcome { id, origin, keys: self.keys().secret_text().to_owned() }))
+    }
+}
+
+const NOT_INVITED: &str = "the invitation is no longer valid: it was used or is older than ten minutes, or the \
+                           leader or the members have changed; run `cmtpd cluster invite` again";
+const NO_SUCCESSOR: &str =
+    "no such voter is reachable and has free disk space; see `cmtpd cluster status`";
+const APPLY_WAIT: Duration = Duration::from_secs(5);

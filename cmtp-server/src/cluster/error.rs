@@ -1,0 +1,103 @@
+//! Errors in setting up, running and managing a cluster.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use crate::doors::quic::listener::ListenError;
+use crate::node::NodeError;
+use crate::node_keys::{NodeKeysError, RotateError};
+
+/// An error in setting up, running or managing a cluster.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ClusterError {
+    /// A file cannot be read or written.
+    #[error("{}: {source}", path.display())]
+    Io {
+        /// The file or directory.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// The data directory does not belong to a member.
+    #[error("{} is not a cluster member; run `cmtpd cluster init` or `cmtpd cluster join` first, or pass another --data", .0.display())]
+    NotMember(PathBuf),
+    /// The data directory already belongs to a member.
+    #[error("{} is already a cluster member", .0.display())]
+    AlreadyMember(PathBuf),
+    /// The data directory of a new member already has a node.
+    #[error("{} already has a node; a new member needs an empty data directory", .0.display())]
+    NotEmpty(PathBuf),
+    /// The data directory was restored or recovered, and has not started its new log yet.
+    #[error("{} was restored or recovered; start it once as a single node, or finish `cmtpd cluster recover`", .0.display())]
+    Restored(PathBuf),
+    /// The member has not finished copying the journal.
+    #[error("this member was still catching up with its cluster; use another member")]
+    CatchingUp,
+    /// The address of a member is not valid.
+    #[error(
+        "expected the host name or IP address at which the other members reach this one, such as 10.0.0.1:4434"
+    )]
+    Address,
+    /// The text is not an invitation.
+    #[error("invalid invitation; pass the whole line that `cmtpd cluster invite` prints")]
+    Invitation,
+    /// The member port cannot be bound.
+    #[error("can't listen for members on {listen}: {source}")]
+    Bind {
+        /// The address.
+        listen: SocketAddr,
+        /// The system's error.
+        source: io::Error,
+    },
+    /// The local member does not respond.
+    #[error(
+        "{0}; start this member with `cmtpd serve` (after `cluster init`, restart it), or run the command on another member"
+    )]
+    NotRunning(#[source] io::Error),
+    /// A member is unreachable, or has rejected a request.
+    #[error(transparent)]
+    Request(io::Error),
+    /// The cluster has no leader that serves.
+    #[error(
+        "the cluster has no leader; a majority of its voters must be running (see `cmtpd cluster status`)"
+    )]
+    NoLeader,
+    /// A member cannot use the new settings.
+    #[error("member {id} cannot use these settings, so nothing was changed: {source}")]
+    Rejected {
+        /// The member.
+        id: u64,
+        /// The cause.
+        source: io::Error,
+    },
+    /// Another command changed the same thing in the meantime.
+    #[error(
+        "the cluster's {0} changed in the meantime, so nothing was done; run the command again"
+    )]
+    Conflict(&'static str),
+    /// The leadership did not move.
+    #[error(
+        "the leader has not changed as requested; see `cmtpd cluster status` and the members' logs"
+    )]
+    NotTransferred,
+    /// The node cannot be opened.
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    /// The node's keys cannot be loaded or stored.
+    #[error(transparent)]
+    Keys(#[from] NodeKeysError),
+    /// The node's keys cannot be rotated.
+    #[error(transparent)]
+    Rotate(#[from] RotateError),
+    /// The port for clients cannot be opened.
+    #[error(transparent)]
+    Listen(#[from] ListenError),
+}
+
+/// Returns a conversion that names the file of an error.
+pub(super) fn at(path: &Path) -> impl FnOnce(io::Error) -> ClusterError + use<> {
+    let path = path.to_owned();
+    move |source| ClusterError::Io { path, source }
+}

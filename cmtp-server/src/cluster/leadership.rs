@@ -1,0 +1,156 @@
+//! A member's time as the leader: opening a node for each epoch, and handing over.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use cmtp_codec::Digest;
+use cmtp_spec::limits;
+use serde_json::json;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::cosign::Followers;
+use crate::cluster::error::ClusterError;
+use crate::cluster::invitation::Invitations;
+use crate::cluster::member::MemberState;
+use crate::doors::quic::listener::Entrance;
+use crate::node::Node;
+use crate::storage::cluster::{Epoch, MemberRole, Peer, Replicated, Role};
+use crate::storage::lock;
+
+/// The state that exists only on the leader, and only for one epoch.
+pub(super) struct Leadership {
+    pub(super) epoch: Epoch,
+    pub(super) node: Arc<Node>,
+    pub(super) entrance: Entrance,
+    pub(super) invitations: Mutex<Invitations>,
+    /// The member that an operator wants to lead next.
+    pub(super) successor: watch::Sender<Option<Peer>>,
+}
+
+impl MemberState {
+    /// Serves each epoch of this member, until the member is asked to stop.
+    pub(super) async fn keep_leading(&self) {
+        while let Some(epoch) = self.stopping.run_until_cancelled(self.consensus.lead()).await {
+            let (successor, pause) = match self.open_epoch(&epoch).await {
+                Ok(leadership) => (self.serve(&leadership).await, Duration::ZERO),
+                Err(_interrupted) if epoch.has_ended() => continue,
+                Err(error) => {
+                    tracing::error!(%error, "this member was elected, but cannot serve");
+                    *lock(&self.lead_error) =
+                        Some(format!("this member leads, but cannot serve: {error}"));
+                    self.leadership.send_replace(None);
+                    (epoch.successor(0), RETRY_DELAY)
+                }
+            };
+            epoch.end();
+            if let Some(successor) = successor {
+                self.hand_over(&epoch, &successor).await;
+            }
+            self.stopping.run_until_cancelled(sleep(pause)).await;
+        }
+    }
+
+    async fn open_epoch(&self, epoch: &Epoch) -> Result<Arc<Leadership>, ClusterError> {
+        let node = Arc::new(self.standby.lead(epoch, Followers::new(self)).await?);
+        let entrance = Entrance::new(&node).inspect_err(|_| node.retire_from_epoch())?;
+        let (epoch, invitations, successor) =
+            (epoch.clone(), Mutex::default(), watch::Sender::new(None));
+        lock(&self.lead_error).take();
+        Ok(Arc::new(Leadership { epoch, node, entrance, invitations, successor }))
+    }
+
+    /// Serves until the epoch ends, or should end. Returns the member that is to lead next, if any.
+    async fn serve(&self, leadership: &Arc<Leadership>) -> Option<Peer> {
+        let Leadership { epoch, node, successor, .. } = &**leadership;
+        self.leadership.send_replace(Some(Arc::clone(leadership)));
+        let mut requested = successor.subscribe();
+        let successor = tokio::select! {
+            () = epoch.ended() => None,
+            () = node.keep_leading() => None,
+            _ended = epoch.keep_roster() => None,
+            () = self.keep_roster_noted(node) => None,
+            successor = self.find_better_leader(epoch) => Some(successor),
+            Ok(successor) = requested.wait_for(Option::is_some) => successor.clone(),
+            () = self.stopping.cancelled() => epoch.successor(self.standby.room()).or_else(|| epoch.successor(0)),
+        };
+        // Nobody is served while the node drains, so a leader with a successor does not wait long.
+        let patience = if successor.is_some() {
+            HAND_OVER_DRAIN
+        } else {
+            Duration::from_secs(limits::DRAIN_TIMEOUT)
+        };
+        let finish = async {
+            node.pipeline().traffic.drain(patience).await;
+            node.summarize().await;
+        };
+        tokio::select! {
+            biased;
+            () = epoch.ended() => {}
+            () = finish => {}
+        }
+        epoch.end();
+        self.leadership.send_replace(None);
+        node.retire_from_epoch();
+        successor
+    }
+
+    async fn hand_over(&self, epoch: &Epoch, successor: &Peer) {
+        tracing::info!(member = successor.id, "handing the leadership over");
+        if let Err(error) = epoch.hand_over(successor).await {
+            return tracing::warn!(%error, member = successor.id, "cannot hand the leadership over");
+        }
+        // The successor may need this member's vote.
+        let mut role = self.consensus.role();
+        let _elapsed =
+            timeout(ELECTION_WAIT, role.wait_for(|it| matches!(it, Role::Follower(_)))).await;
+    }
+
+    /// Waits until another member should lead, because this one's clock is wrong or its disk is
+    /// nearly full.
+    async fn find_better_leader(&self, epoch: &Epoch) -> Peer {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            if let Some(successor) = epoch.better_clock() {
+                tracing::warn!("this member's clock differs from that of the majority");
+                return successor;
+            }
+            // Twice the limit, so that two members with similar disks do not take turns.
+            let room = self.standby.room();
+            if self.standby.replica.health().room < room
+                && let Some(successor) = epoch.successor(2 * room)
+            {
+                tracing::warn!("this member's disk is nearly full");
+                return successor;
+            }
+        }
+    }
+
+    /// [CLU-29] Journals each new roster. Never returns.
+    async fn keep_roster_noted(&self, node: &Node) {
+        loop {
+            let roster = self.roster_note();
+            if self.standby.noted_members() != Some(Digest::of(&roster))
+                && let Err(error) = node.note_members(&roster).await
+            {
+                tracing::debug!(%error, "cannot journal the members");
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Returns the content of a `members` entry for the current roster.
+    pub(super) fn roster_note(&self) -> Vec<u8> {
+        let status = self.consensus.status();
+        let members = status.members.iter().map(|it| {
+            json!({ "address": it.address, "id": it.id, "key": it.key, "voter": it.role != MemberRole::Learner })
+        });
+        json!({ "level": status.level, "members": members.collect::<Vec<_>>() }).to_string().into()
+    }
+}
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const HAND_OVER_DRAIN: Duration = Duration::from_secs(2);
+const ELECTION_WAIT: Duration = Duration::from_secs(3);
+/// Delay before a member that could not serve tries again.
+const RETRY_DELAY: Duration = Duration::from_secs(2);

@@ -1,0 +1,316 @@
+//! A running member: its start and stop, and the duties that follow from its role.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use cmtp_base::files::{Existing, write_whole};
+use cmtp_codec::PublicKey;
+use cmtp_codec::log::{NoteKind, NoteSigner};
+use cmtp_spec::EntryType;
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use crate::clock;
+use crate::cluster::error::{ClusterError, at};
+use crate::cluster::identity::{MemberFile, raft_directory, started_flag};
+use crate::cluster::leadership::Leadership;
+use crate::config::{Config, LOG, shared_part};
+use crate::doors::http::{Http, Pages};
+use crate::doors::quic::client_port::{ClientPort, Duty};
+use crate::doors::quic::member::{MemberPort, MemberTls};
+use crate::doors::quic::relay::RelayHub;
+use crate::node::backup::is_copy;
+use crate::node::epoch::Standby;
+use crate::node_keys::NodeKeys;
+use crate::services::Services;
+use crate::services::consensus::cosigner_name;
+use crate::storage::cluster::{
+    Consensus, Directory, LEVEL, LOST_FILES, MARK, Peer, Platform, Role, Settings,
+};
+use crate::storage::journal::JournalReport;
+use crate::storage::lock;
+
+/// A running member of a cluster.
+///
+/// Open it, run its [`ClientPort`]s, and await [`Member::run`].
+pub struct Member {
+    state: Arc<MemberState>,
+    tls: MemberTls,
+    /// Raft has a thread of its own, so that busy clients cannot delay its pings.
+    _raft_runtime: BackgroundRuntime,
+}
+
+/// The parts of a member that its tasks share.
+pub(super) struct MemberState {
+    pub(super) own: Peer,
+    pub(super) standby: Standby,
+    pub(super) consensus: Arc<Consensus>,
+    pub(super) port: MemberPort,
+    pub(super) hub: Arc<RelayHub>,
+    pub(super) cosigner: Arc<NoteSigner>,
+    pub(super) leadership: watch::Sender<Option<Arc<Leadership>>>,
+    /// The reason why this member could not serve when it last led.
+    pub(super) lead_error: Mutex<Option<String>>,
+    pub(super) failure: watch::Sender<Option<String>>,
+    pub(super) stopping: CancellationToken,
+    /// The runtime of the node, and that of Raft.
+    pub(super) runtime: Handle,
+    pub(super) raft_runtime: Handle,
+    duty: watch::Sender<Duty>,
+}
+
+impl Member {
+    /// Opens the member in the configuration's data directory, and connects to the others.
+    ///
+    /// Only the machine's own settings are taken from `config`. The rest comes from the journal.
+    ///
+    /// A write to one of `services` with `BusAuth::LOCAL` runs before anything is committed, so a
+    /// failover can repeat it. Such a service must recognize a repeated message id.
+    ///
+    /// # Errors
+    /// [`ClusterError`] names the cause.
+    pub async fn open(config: &Config, services: Services) -> Result<Self, ClusterError> {
+        let (data, file) = (&config.data, MemberFile::load(&config.data)?);
+        if is_copy(data) {
+            return Err(ClusterError::Restored(data.clone()));
+        }
+        let standby = Standby::open(config.clone(), services).await?;
+        let keys = standby.replica.journal().signing();
+        if !keys.is_member() {
+            // `init` was interrupted.
+            keys.save(data, true)?;
+        }
+        let (own, tls) = (file.peer().map_err(at(data))?, file.key.tls().map_err(at(data))?);
+        let (name, key) =
+            (cosigner_name(&keys.public(), file.id), file.key.signing().map_err(at(data))?);
+        let cosigner = NoteSigner::new(name, NoteKind::Cosignature, key).map_err(io::Error::other);
+        let cosigner = Arc::new(cosigner.map_err(at(data))?);
+        let directory = raft_directory(data);
+        let disk = Arc::new(Directory::create(directory.clone()).map_err(at(&directory))?);
+        let started_flag = started_flag(data);
+        if started_flag.exists() && !directory.join(MARK).exists() {
+            return Err(at(&directory)(io::Error::other(LOST_FILES)));
+        }
+        let mut builder = Builder::new_multi_thread();
+        let built = builder.worker_threads(1).thread_name("cmtpd-raft").enable_all().build();
+        let built = built.map_err(at(data))?;
+        let (raft_runtime, _raft_runtime) =
+            (built.handle().clone(), BackgroundRuntime(Some(built)));
+        let listen = file.address.listen;
+        let port = {
+            let _entered = raft_runtime.enter();
+            MemberPort::bind(&tls, listen)
+                .map_err(|source| ClusterError::Bind { listen, source })?
+        };
+        let platform =
+            Platform { disk, transport: Arc::new(port.clone()), journal: standby.replica.clone() };
+        let file_bytes = config.journal.segment_bytes / 8;
+        let (origin, seed) = (file.origin, clock::now() ^ file.id);
+        let settings = Settings { own: own.clone(), origin, level: LEVEL, file_bytes, seed };
+        let started = raft_runtime.spawn(Consensus::start(settings, platform)).await;
+        let consensus = started.map_err(io::Error::other).flatten().map_err(at(&directory))?;
+        if !started_flag.exists() {
+            write_whole(&started_flag, &[], Existing::Replace).map_err(at(&started_flag))?;
+        }
+        let state = Arc::new(MemberState {
+            own,
+            standby,
+            consensus,
+            port: port.clone(),
+            hub: Arc::default(),
+            cosigner,
+            leadership: watch::Sender::new(None),
+            lead_error: Mutex::default(),
+            failure: watch::Sender::new(None),
+            stopping: CancellationToken::new(),
+            runtime: Handle::current(),
+            raft_runtime,
+            duty: watch::Sender::new(Duty::Hold),
+        });
+        state.raft_runtime.spawn(port.serve(state.clone()));
+        Ok(Self { state, tls, _raft_runtime })
+    }
+
+    /// Returns the node's DID.
+    pub fn did(&self) -> PublicKey {
+        self.state.keys().public()
+    }
+
+    /// Returns the member's id.
+    pub fn id(&self) -> u64 {
+        self.state.own.id
+    }
+
+    /// Returns the report on the journal as it was when the member opened.
+    pub fn journal_report(&self) -> &JournalReport {
+        self.state.standby.replica.report()
+    }
+
+    /// Returns whether `config` has shared settings that differ from the cluster's, and so are not
+    /// in force.
+    pub fn ignores(&self, config: &Config) -> bool {
+        let entry = self.state.standby.replica.note(EntryType::CONFIG).ok().flatten();
+        entry.is_some_and(|it| {
+            shared_part(&String::from_utf8_lossy(&it)) != shared_part(&config.to_toml())
+        })
+    }
+
+    /// Binds the sockets for clients, one for each configured thread.
+    ///
+    /// # Errors
+    /// [`ClusterError::Listen`] names the address.
+    pub fn client_ports(&self) -> Result<Vec<ClientPort>, ClusterError> {
+        let MemberState { standby, duty, port, hub, .. } = &*self.state;
+        let Config { listen, threads, data, .. } = &standby.local;
+        let refusing = self.tls.server().map_err(at(data))?;
+        Ok(ClientPort::bind(*listen, *threads, &duty.subscribe(), port, hub, &refusing)?)
+    }
+
+    /// Binds the TCP address of the HTTP endpoints.
+    ///
+    /// # Errors
+    /// Returns the system's error if the address cannot be bound.
+    pub async fn http(&self, listen: SocketAddr) -> io::Result<Http> {
+        Http::bind_pages(self.state.clone(), listen).await
+    }
+
+    /// Asks [`Member::run`] to return. A leader hands over to another member first.
+    pub fn stop(&self) {
+        self.state.stopping.cancel();
+    }
+
+    /// Leads whenever the member is elected, until it is stopped or fails. Then closes its storage.
+    ///
+    /// Returns the reason of a failure.
+    pub async fn run(&self) -> Option<String> {
+        let MemberState { standby, consensus, port, failure, .. } = &*self.state;
+        let mut failure = failure.subscribe();
+        let failed = tokio::select! {
+            () = self.state.keep_leading() => None,
+            () = self.state.keep_duty() => None,
+            () = standby.replica.keep_clean(consensus) => None,
+            reason = consensus.failed() => Some(reason),
+            reason = standby.replica.journal().failed() => Some(reason),
+            Ok(reason) = failure.wait_for(Option::is_some) => reason.clone(),
+        };
+        self.state.duty.send_replace(Duty::Stop(self.state.keys()));
+        consensus.stop().await;
+        self.state.leadership.send_replace(None).inspect(|it| it.node.retire_from_epoch());
+        // The followers' clients learn through the relays that their connections are closed.
+        tokio::time::sleep(RELAY_FLUSH).await;
+        port.close().await;
+        standby.replica.close();
+        failed
+    }
+}
+
+/// A runtime that may be dropped inside another one.
+struct BackgroundRuntime(Option<Runtime>);
+
+impl Drop for BackgroundRuntime {
+    fn drop(&mut self) {
+        self.0.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}
+
+impl MemberState {
+    /// Returns the current leadership, if this member serves.
+    pub(super) fn leading(&self) -> Option<Arc<Leadership>> {
+        self.leadership.borrow().clone()
+    }
+
+    /// Tells the client ports what to do, and logs each change of the leader. Never returns.
+    async fn keep_duty(&self) {
+        let (mut roles, mut leaderships) = (self.consensus.role(), self.leadership.subscribe());
+        loop {
+            let (role, leading) =
+                (roles.borrow_and_update().clone(), leaderships.borrow_and_update().clone());
+            let mut refuse_at = None;
+            let duty = match (leading, role) {
+                (Some(it), _) => Duty::Serve(it.entrance.clone(), it.epoch.clone()),
+                (None, Role::Follower(leader)) => Duty::Relay(leader),
+                (None, _) if self.leaderless_trouble().is_some() => Duty::Refuse,
+                (None, Role::Leader) => Duty::Hold,
+                (None, Role::Leaderless(since)) => {
+                    refuse_at = Some(since + LEADER_WAIT);
+                    Duty::Hold
+                }
+            };
+            self.duty.send_if_modified(|current| {
+                match (&*current, &duty) {
+                    (Duty::Serve(_, old), Duty::Serve(_, new)) if old.number() == new.number() => {
+                        return false;
+                    }
+                    (Duty::Relay(old), Duty::Relay(new)) if old == new => return false,
+                    (Duty::Hold, Duty::Hold) | (Duty::Refuse, Duty::Refuse) => return false,
+                    (_, Duty::Serve(_, epoch)) => {
+                        tracing::info!(epoch = epoch.number(), "leading the cluster")
+                    }
+                    (_, Duty::Relay(leader)) => {
+                        tracing::info!(leader = leader.id, "following the leader")
+                    }
+                    (_, Duty::Refuse) => {
+                        tracing::warn!("rejecting clients: {NO_LEADER}")
+                    }
+                    _ => tracing::info!("waiting for a leader"),
+                }
+                *current = duty;
+                true
+            });
+            tokio::select! {
+                _never_closed = roles.changed() => {}
+                _never_closed = leaderships.changed() => {}
+                () = sleep_until(refuse_at.unwrap_or_else(Instant::now)), if refuse_at.is_some() => {}
+            }
+        }
+    }
+
+    /// Returns the reason why a member that does not serve cannot relay either, if any.
+    fn leaderless_trouble(&self) -> Option<String> {
+        match &*self.consensus.role().borrow() {
+            Role::Leader => lock(&self.lead_error).clone(),
+            Role::Leaderless(since) if since.elapsed() >= LEADER_WAIT => Some(NO_LEADER.to_owned()),
+            _ => None,
+        }
+    }
+}
+
+impl Pages for MemberState {
+    fn trouble(&self) -> Option<String> {
+        match self.leading() {
+            _ if self.stopping.is_cancelled() => Some("the member is shutting down".to_owned()),
+            Some(leading) => leading.node.monitor().trouble(),
+            None => self.leaderless_trouble(),
+        }
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.leading().map_or_else(|| self.standby.warnings(), |leading| leading.node.warnings())
+    }
+
+    fn metrics_text(&self) -> String {
+        match self.leading() {
+            Some(leading) => leading.node.monitor().metrics_text(),
+            None => self.standby.metrics_text(&self.consensus, self.trouble().is_none()),
+        }
+    }
+
+    fn keys(&self) -> Arc<NodeKeys> {
+        self.standby.replica.journal().signing()
+    }
+
+    fn log_root(&self) -> PathBuf {
+        self.standby.local.data.join(LOG)
+    }
+}
+
+const NO_LEADER: &str = "this member knows no leader: a majority of the voters is down, the others \
+                         cannot reach its address, or it was removed";
+/// Time without a leader after which a member rejects clients. An election takes under two seconds.
+const LEADER_WAIT: Duration = Duration::from_secs(5);
+const RELAY_FLUSH: Duration = Duration::from_millis(50);

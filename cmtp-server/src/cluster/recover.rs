@@ -1,0 +1,136 @@
+//! Recovery from the permanent loss of a majority: one member becomes a single node again.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use cmtp_base::files::{Existing, sync_directory, write_whole};
+use cmtp_codec::PolicyFiles;
+use cmtp_codec::PublicKey;
+use cmtp_spec::{EntryType, KeyUse};
+
+use crate::clock;
+use crate::cluster::error::{ClusterError, at};
+use crate::cluster::identity::{self, is_member, raft_directory};
+use crate::config::{CLUSTER, Config, shared_part};
+use crate::node::backup::{is_copy, mark_as_copy};
+use crate::node::keys::EMPTY_MARK;
+use crate::node::replica::{Replica, is_importing};
+use crate::node_keys::{RootKey, Rotation, RotationTime, Succession};
+use crate::storage::cluster::{Directory, Salvage};
+use crate::storage::journal::JournalMetrics;
+
+/// A stopped member, or a restored backup, that is to continue without its cluster.
+pub struct Survivor {
+    data: PathBuf,
+    replica: Replica,
+    /// `None` for a backup.
+    salvage: Option<Salvage>,
+}
+
+/// The result of a recovery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Recovered {
+    /// The node's DID.
+    pub node: PublicKey,
+    /// Number of entries in the journal.
+    pub entries: u64,
+    /// Time of the last entry, in microseconds since 1970. Whatever the cluster did later is lost.
+    pub last_entry: u64,
+    /// Number of the new key list.
+    pub key_list: u64,
+}
+
+impl Survivor {
+    /// Opens the data directory, which no node may be running on. Needs a runtime.
+    ///
+    /// # Errors
+    /// [`ClusterError`] names the cause.
+    pub fn open(data: &Path) -> Result<Self, ClusterError> {
+        if !is_member(data) && !is_copy(data) {
+            return Err(ClusterError::NotMember(data.to_owned()));
+        }
+        if is_importing(data) {
+            return Err(ClusterError::CatchingUp);
+        }
+        let replica = Replica::open(&Config::new(data), JournalMetrics::default())?;
+        let directory = raft_directory(data);
+        let open = || Salvage::open(Arc::new(Directory::create(directory.clone())?));
+        // The member file goes first in a recovery, so without it the log has already been applied.
+        let salvage =
+            identity::path(data).exists().then(open).transpose().map_err(at(&directory))?;
+        Ok(Self { data: data.to_owned(), replica, salvage })
+    }
+
+    /// Returns the term, the leader and the index of the last Raft entry. Recover the survivor with
+    /// the greatest value, comparing from left to right.
+    pub fn position(&self) -> [u64; 3] {
+        self.salvage.as_ref().map_or([0; 3], Salvage::last)
+    }
+
+    /// [CLU-24] Turns the directory into that of a single node, with new keys. Its next start opens
+    /// a new log.
+    ///
+    /// # Errors
+    /// [`ClusterError`] names the cause. The recovery can be repeated.
+    pub fn recover(self, root: &RootKey) -> Result<Recovered, ClusterError> {
+        let Self { data, replica, mut salvage } = self;
+        salvage.iter_mut().try_for_each(|it| it.apply(&replica)).map_err(at(&data))?;
+        let (journal, now) = (replica.journal(), clock::now());
+        let rotation =
+            &Rotation { uses: vec![KeyUse::TLS, KeyUse::TOKEN, KeyUse::LAYER], at_once: false };
+        let moment = RotationTime { now, last_entry: journal.last_time() };
+        // Members that were only cut off may have newer lists. A client that has seen this one
+        // rejects all of them.
+        let succession =
+            Succession { root, rotation, log: EMPTY_MARK, moment, number_min: now / 1_000_000 };
+        let keys = journal.signing().rotated(&succession)?;
+        write_settings(&replica, &data).map_err(at(&data))?;
+        mark_as_copy(&data, journal.entries()).map_err(at(&data))?;
+        remove_cluster(&data).map_err(at(&data.join(CLUSTER)))?;
+        keys.save(&data, false)?;
+        let (entries, key_list) = (journal.entries(), keys.list().number);
+        Ok(Recovered { node: keys.public(), entries, last_entry: moment.last_entry, key_list })
+    }
+}
+
+/// Writes out the journal's settings, because a single node takes its own from files.
+fn write_settings(replica: &Replica, data: &Path) -> io::Result<()> {
+    if let Some(config) = replica.note(EntryType::CONFIG)? {
+        let shared = shared_part(&String::from_utf8_lossy(&config));
+        write_whole(&data.join(RECOVERED_CONFIG), shared.as_bytes(), Existing::Replace)?;
+    }
+    let Some(listing) = replica.note(EntryType::POLICY)?.filter(|it| !it.is_empty()) else {
+        return Ok(());
+    };
+    let files = PolicyFiles::from_listing(&listing).map_err(io::Error::other)?;
+    let (directory, replaced) = (Config::new(data).policy_folder(), data.join(REPLACED_POLICIES));
+    if replaced.exists() {
+        // This recovery is a repetition, or not the first.
+        fs::remove_dir_all(&replaced)?;
+    }
+    if directory.exists() {
+        fs::rename(&directory, replaced)?;
+    }
+    fs::create_dir(&directory)?;
+    files
+        .iter()
+        .try_for_each(|(name, text)| write_whole(&directory.join(name), text, Existing::Replace))
+}
+
+fn remove_cluster(data: &Path) -> io::Result<()> {
+    if identity::path(data).exists() {
+        fs::remove_file(identity::path(data))?;
+        sync_directory(&data.join(CLUSTER))?;
+    }
+    if is_member(data) {
+        Salvage::destroy(&Directory::create(raft_directory(data))?)?;
+        fs::remove_dir_all(data.join(CLUSTER))?;
+    }
+    sync_directory(data)
+}
+
+const RECOVERED_CONFIG: &str = "recovered.toml";
+const REPLACED_POLICIES: &str = "policies.replaced";

@@ -1,0 +1,70 @@
+//! The part of the configuration that all members of a cluster share.
+
+use cmtp_spec::JournalMode;
+
+use crate::config::{Config, ConfigError};
+
+impl Config {
+    /// [CLU-25] Returns the configuration that is in force on this member, given the text of the
+    /// cluster's newest `config` entry. Only the machine's own settings come from `self`.
+    pub(crate) fn with_shared(&self, entry: &str) -> Result<Self, ConfigError> {
+        // The limits are local too, but those of the entry cap its `body-max`.
+        let mut config = Self::from_toml(&without(entry, &LOCAL_KEYS[1..]))?;
+        let Self { listen, threads, data, bus, http, http_hosts, policy, limits, .. } =
+            self.clone();
+        config.journal.segment_bytes = self.journal.segment_bytes;
+        // [CLU-8] A receipt of mode `async` is signed before the commit.
+        config.journal.mode = JournalMode::WAL;
+        let (insecure_bus, compiler) = (self.insecure_bus, self.compiler);
+        Ok(Self {
+            listen,
+            threads,
+            data,
+            bus,
+            insecure_bus,
+            http,
+            http_hosts,
+            compiler,
+            policy,
+            limits,
+            ..config
+        })
+    }
+}
+
+/// Returns the text of a `config` entry without the settings that each member has for itself.
+pub(crate) fn shared_part(entry: &str) -> String {
+    without(entry, &LOCAL_KEYS)
+}
+
+fn without(entry: &str, keys: &[&str]) -> String {
+    // The parser of the configuration reports invalid text.
+    let Ok(mut table) = entry.parse::<toml::Table>() else { return entry.to_owned() };
+    table.retain(|key, _| !keys.contains(&key));
+    if let Some(journal) = table.get_mut("journal").and_then(toml::Value::as_table_mut) {
+        journal.remove("segment-bytes");
+    }
+    table.to_string()
+}
+
+const LOCAL_KEYS: [&str; 7] = ["limits", "listen", "threads", "data", "bus", "http", "policy"];
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_keeps_only_the_settings_of_its_machine() {
+        let parse = |text: &str| Config::from_toml(text).unwrap();
+        let shared =
+            "[journal]\nmode = \"async\"\n[[route]]\napi = \"a\"\nto = \"http://127.0.0.1:1\"";
+        let first = parse(&format!("threads = 2\nbus = \"nats://u:p@first\"\n{shared}"));
+        let local = parse("threads = 3\ndata = \"/d\"\n[names]\n\"x.mcom\" = \"0xS:echo\"");
+        let merged = local.with_shared(&first.to_toml()).unwrap();
+        assert_eq!((merged.threads, &merged.bus, &merged.data), (3, &local.bus, &local.data));
+        assert_eq!((merged.routes.len(), merged.names.len()), (1, 0));
+        assert_eq!(merged.journal.mode, JournalMode::WAL);
+        assert_eq!(shared_part(&first.to_toml()), shared_part(&parse(shared).to_toml()));
+    }
+}

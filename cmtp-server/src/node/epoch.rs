@@ -1,0 +1,258 @@
+//! The node that the leader of a cluster runs for one epoch.
+//!
+//! For everything but storage, a new leader is a restart: sessions, policies, routes and consumer
+//! groups are loaded from the journal and the index, and unfinished messages are closed.
+
+use std::sync::Arc;
+
+use cmtp_codec::Digest;
+use cmtp_policy::Policies;
+use cmtp_spec::EntryType;
+
+use crate::clock::now;
+use crate::config::{Config, LOG};
+use crate::node::Node;
+use crate::node::error::NodeError;
+use crate::node::monitor::Counters;
+use crate::node::open::{Foundation, close_unfinished};
+use crate::node::recovery::{NodeNotes, RecoveredState};
+use crate::node::reload::live;
+use crate::node::replica::Replica;
+use crate::node_keys::NodeKeys;
+use crate::services::Services;
+use crate::services::iam::issuers::Issuers;
+use crate::services::iam::policies::ActivePolicies;
+use crate::services::routes::Routes;
+use crate::services::upstream::nats::Bus;
+use crate::storage::cluster::Epoch;
+use crate::storage::journal::{Draft, Journal, JournalError};
+use crate::storage::ledger::RebuildError;
+use crate::storage::log::{Cosigners, KnownCheckpoints, MemberCosigners};
+
+/// Everything that a member keeps from one epoch to the next.
+pub(crate) struct Standby {
+    pub(crate) replica: Arc<Replica>,
+    /// The member's own configuration.
+    pub(crate) local: Config,
+    services: Services,
+    pub(super) counters: Counters,
+    bus: Option<Bus>,
+    /// Opened ahead, so that their keys are at hand when this member starts to lead.
+    issuers: Issuers,
+    /// [LOG-23] The checkpoints that the witnesses had when the member started.
+    past: Arc<KnownCheckpoints>,
+}
+
+/// The configuration and the policies of a cluster, as the content of their entries.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) struct SharedSettings {
+    pub(crate) config: String,
+    pub(crate) policy: Vec<u8>,
+}
+
+impl Standby {
+    /// Opens the member's storage, and connects to NATS.
+    pub(crate) async fn open(local: Config, services: Services) -> Result<Self, NodeError> {
+        local.check()?;
+        let counters = Counters::default();
+        let replica = Arc::new(Replica::open(&local, counters.journal.clone())?);
+        let (keys, number) = (replica.journal().signing(), replica.journal().log_number());
+        let config = match replica.note(EntryType::CONFIG).map_err(RebuildError::from)? {
+            Some(entry) => local.with_shared(&String::from_utf8_lossy(&entry))?,
+            None => local.clone(),
+        };
+        // Ask before joining the cluster. By the time this member leads, its journal has whatever
+        // the witnesses have seen until now.
+        let mut witnesses = Cosigners::new(&config.log.witnesses);
+        let past = KnownCheckpoints::gather(&local.data.join(LOG), &keys, number, &mut witnesses)?;
+        let bus = Bus::open(&local.bus, &keys, counters.bus.clone()).await?;
+        bus.iter().for_each(Bus::share_with_members);
+        // An error is reported when it matters, at the start of an epoch.
+        let issuers = Issuers::default().reopen(&config).unwrap_or_default();
+        Ok(Self { replica, local, services, counters, bus, issuers, past: Arc::new(past) })
+    }
+
+    /// Returns the free disk space below which only urgent entries are accepted, in bytes: enough to
+    /// start a WAL file, move the last one, and start a file of the Raft log.
+    pub(crate) const fn room(&self) -> u64 {
+        3 * self.local.journal.segment_bytes
+    }
+
+    /// [CLU-25] Returns the journal's newest settings. A cluster that has none yet gets this
+    /// member's. Blocks on the disk.
+    pub(crate) fn settings(&self) -> Result<SharedSettings, NodeError> {
+        let note = |kind| self.replica.note(kind).map_err(RebuildError::from);
+        let Some(config) = note(EntryType::CONFIG)? else { return SharedSettings::of(&self.local) };
+        // A journal without a policy entry is from a node that authorized by scope alone.
+        let policy =
+            note(EntryType::POLICY)?.map_or_else(|| Policies::none().note().into(), Vec::from);
+        Ok(SharedSettings { config: String::from_utf8_lossy(&config).into_owned(), policy })
+    }
+
+    /// Returns the digest of the journal's newest `members` entry, if there is one.
+    pub(crate) fn noted_members(&self) -> Option<Digest> {
+        NodeNotes::read(self.replica.index()).ok()?.members
+    }
+
+    /// Checks that this member could serve with `settings`.
+    pub(crate) fn check(&self, settings: &SharedSettings) -> Result<(), NodeError> {
+        let config = self.local.with_shared(&settings.config)?;
+        config.check()?;
+        Policies::from_note(&settings.policy)?;
+        self.issuers.reopen(&config)?;
+        Ok(Routes::check(&config, &self.services, &self.replica.journal().signing())?)
+    }
+
+    /// Opens the node for `epoch`. `members` cosign its checkpoints.
+    pub(crate) async fn lead(
+        &self,
+        epoch: &Epoch,
+        members: impl MemberCosigners + 'static,
+    ) -> Result<Node, NodeError> {
+        let replica = &self.replica;
+        replica.blocking(Replica::settle).await.map_err(RebuildError::from)?;
+        let settings = self.settings()?;
+        let config = self.local.with_shared(&settings.config)?;
+        let policies = Policies::from_note(&settings.policy)?;
+        let (keys, history) = (replica.journal().signing(), replica.storage.history());
+        let RecoveredState { notes, grants, erased, unfinished } =
+            RecoveredState::load(&history, replica.index(), now())?;
+        let journal = replica.storage.lead(epoch.clone(), config.log.merge_delay, self.room());
+        let journal = Arc::new(journal);
+        journal
+            .rotate(Arc::clone(&keys), notes.missing(&keys)?)
+            .await
+            .map_err(RebuildError::from)?;
+        settings.journal(&journal, &notes).await?;
+        let log = replica.log()?;
+        self.bus.iter().for_each(|bus| bus.renew(Arc::clone(&keys)));
+        let foundation = Foundation {
+            keys: Arc::clone(&keys),
+            policies: ActivePolicies::replicated(policies),
+            counters: self.counters.clone(),
+            index: Arc::clone(replica.index()),
+            journal,
+            log: Arc::clone(&log),
+            grants,
+            followed: notes.followed,
+            report: replica.report().clone(),
+            bus: self.bus.clone(),
+            issuers: &self.issuers,
+            cluster: Some(Arc::clone(epoch.consensus())),
+        };
+        let node = Node::assemble(&config, self.services.clone(), foundation)?;
+        node.backends.local.shared.eraser.finish_interrupted(&erased).await;
+        close_unfinished(&node, unfinished).await?;
+        node.retire(&keys).await?;
+        let cosigners = Cosigners::new(&config.log.witnesses).with_members(members);
+        log.lead(cosigners, config.log.interval, Arc::clone(&self.past)).await?;
+        Ok(node)
+    }
+}
+
+impl SharedSettings {
+    /// Reads the settings from a configuration and its policy directory.
+    pub(crate) fn of(config: &Config) -> Result<Self, NodeError> {
+        let policy = ActivePolicies::open(config)?.get().policies().note().to_vec();
+        Ok(Self { config: config.to_toml(), policy })
+    }
+
+    /// Returns a digest of both parts.
+    pub(crate) fn digest(&self) -> String {
+        let digests = [self.config.as_bytes(), &self.policy].map(|part| Digest::of(part).0);
+        Digest::of(&digests.concat()).to_string()
+    }
+
+    /// Journals, in one commit, the parts that differ from the newest `notes`.
+    async fn journal(&self, journal: &Journal, notes: &NodeNotes) -> Result<(), RebuildError> {
+        let parts = [
+            (EntryType::CONFIG, self.config.as_bytes(), notes.config),
+            (EntryType::POLICY, &self.policy, notes.policy.or(Some(Policies::none().digest()))),
+        ];
+        let changed = parts.into_iter().filter(|(_, new, old)| Some(Digest::of(new)) != *old);
+        let drafts =
+            changed.map(|(kind, new, _)| Draft::note(kind, new)).collect::<Result<_, _>>()?;
+        journal.record_atomic(drafts).await?;
+        Ok(())
+    }
+}
+
+impl Node {
+    /// Whether the node serves one epoch of a cluster.
+    pub(crate) const fn is_member(&self) -> bool {
+        self.backends.local.shared.consensus.is_some()
+    }
+
+    /// Runs the background tasks of a leader. Never returns.
+    ///
+    /// No member watches its files: after a failover, an outdated copy would undo a change.
+    pub(crate) async fn keep_leading(&self) {
+        tokio::join!(self.keep_summaries(), self.keep_outcomes(), self.keep_retention());
+    }
+
+    /// Stops proposing and signing checkpoints, once the epoch has ended.
+    pub(crate) fn retire_from_epoch(&self) {
+        self.pipeline.log.follow();
+        // The proposer may be waiting for a stalled disk, and can no longer commit anything.
+        let journal = Arc::clone(&self.pipeline.ledger.journal);
+        std::thread::spawn(move || journal.close());
+    }
+
+    /// Journals `roster` as a `members` entry. Returns the length of the journal after that entry.
+    pub(crate) async fn note_members(&self, roster: &[u8]) -> Result<u64, RebuildError> {
+        let recorded =
+            self.pipeline.ledger.journal.record(Draft::note(EntryType::MEMBERS, roster)?);
+        Ok(recorded.await?.index + 1)
+    }
+
+    /// Commits new settings and applies them. Returns `false`, and changes nothing, unless the digest
+    /// of the current ones is `replaces`.
+    ///
+    /// Settings that a reload cannot change take effect in the next epoch.
+    pub(crate) async fn apply(
+        &self,
+        standby: &Standby,
+        settings: &SharedSettings,
+        replaces: &str,
+    ) -> Result<bool, NodeError> {
+        let _changing = self.changing.lock().await;
+        if standby.settings()?.digest() != replaces {
+            return Ok(false);
+        }
+        let config = standby.local.with_shared(&settings.config)?;
+        let (iam, policies) = (&self.pipeline.iam, Policies::from_note(&settings.policy)?);
+        policies.check(iam.policies.get().policies())?;
+        let live = live(&config, &self.backends, &self.pipeline.live().issuers, &iam.keys.get())?;
+        let notes = NodeNotes::read(standby.replica.index()).map_err(RebuildError::from)?;
+        // [POL-10] A set MUST be journalled before it takes effect.
+        settings.journal(&self.pipeline.ledger.journal, &notes).await?;
+        iam.policies.replace(policies);
+        self.pipeline.set_live(live);
+        Ok(true)
+    }
+
+    /// [CLU-18] Commits newer keys, and only then announces them. Returns `false`, and changes
+    /// nothing, unless the current list is number `replaces`.
+    pub(crate) async fn commit_keys(
+        &self,
+        newer: NodeKeys,
+        replaces: u64,
+    ) -> Result<bool, NodeError> {
+        let (_changing, newer) = (self.changing.lock().await, Arc::new(newer));
+        let before = self.pipeline.live();
+        let follows = before.keys.list().number == replaces && replaces < newer.list().number;
+        if !follows || newer.public() != self.did() {
+            return Ok(false);
+        }
+        let live = live(&before.config, &self.backends, &before.issuers, &newer)?;
+        let note = Draft::note(EntryType::KEYS, &newer.key_list().to_bytes());
+        let note = note.map_err(RebuildError::from)?;
+        match self.pipeline.ledger.journal.rotate(Arc::clone(&newer), vec![note]).await {
+            Err(JournalError::OtherKey) => return Ok(false),
+            committed => committed.map_err(RebuildError::from)?,
+        }
+        self.announce(&newer, live);
+        self.retire(&newer).await?;
+        Ok(true)
+    }
+}

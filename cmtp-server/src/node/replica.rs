@@ -1,0 +1,261 @@
+//! A cluster member's copy of the node: journal, index, transparency log and keys. See
+//! `cmtp-spec/spec/31-cluster.md`.
+//!
+//! It lives as long as the process, and changes only through committed proposals. While the member
+//! leads, a [`Node`](crate::node::Node) serves requests on top of it.
+
+mod check;
+mod cleanup;
+mod import;
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use std::{io, thread};
+
+use bytes::Bytes;
+use cmtp_codec::journal::Commit;
+use cmtp_spec::EntryType;
+use tokio::sync::Notify;
+
+use crate::clock;
+use crate::config::{Config, JOURNAL, LOG, LogSettings};
+use crate::descriptors;
+use crate::node::error::NodeError;
+use crate::node::open::open_index;
+use crate::node::recovery::{NodeNotes, derive_rows, replay, replay_last};
+pub(crate) use crate::node::replica::check::Digests;
+pub(crate) use crate::node::replica::import::is_importing;
+use crate::node_keys::NodeKeys;
+use crate::services::state;
+use crate::storage::cluster::{Export, Health, Proposal, Replicated};
+use crate::storage::index::Index;
+use crate::storage::journal::{
+    Appender, History, Journal, JournalConfig, JournalMetrics, JournalReport, Proposed,
+    RecoveredJournal, ReplicaJournal,
+};
+use crate::storage::ledger::RebuildError;
+use crate::storage::lock;
+use crate::storage::log::{KnownCheckpoints, LogConfig, LogError, TransparencyLog};
+
+/// The replicated state of a member.
+pub(crate) struct Replica {
+    data: PathBuf,
+    pub(super) storage: Arc<ReplicaJournal>,
+    rows: state::Rows,
+    report: JournalReport,
+    /// The open transparency log and its number. A new member learns the number as it catches up.
+    log: Mutex<Option<(u32, Arc<TransparencyLog>)>>,
+    /// The cleanup of all entries before this one is complete.
+    cleaned: AtomicU64,
+    is_cleaning: AtomicBool,
+    needs_cleanup: Notify,
+    /// Held while keys are destroyed or the index is rebuilt.
+    maintenance: Mutex<()>,
+    snapshot: Mutex<Option<check::Snapshot>>,
+    /// Free disk space in bytes, as last measured.
+    room: AtomicU64,
+}
+
+impl Replica {
+    /// Opens the journal and brings the index up to date. Needs a runtime, and blocks on the disk.
+    pub(crate) fn open(config: &Config, metrics: JournalMetrics) -> Result<Self, NodeError> {
+        let keys = Arc::new(NodeKeys::load(&config.data)?);
+        let (folder, segment_bytes) = (config.data.join(JOURNAL), config.journal.segment_bytes);
+        let found = RecoveredJournal::recover(&folder, segment_bytes, &keys.public())?;
+        import::discard_partial_index(&config.data).map_err(RebuildError::from)?;
+        let history = found.history();
+        let replayed = || {
+            let rows = state::Rows::of_node(&Arc::new(open_index(config, &found)), &keys);
+            let more_rows = |at, piece: &_| cleanup::rows(&history, &rows, at, piece);
+            let replayed = replay(&history, &rows, clock::now(), more_rows);
+            if let Err(RebuildError::Index(error)) = &replayed {
+                rows.index().distrust(error);
+            }
+            replayed.map(|()| rows)
+        };
+        let rows = match replayed() {
+            Err(RebuildError::Index(_damaged)) => replayed()?,
+            rows => rows?,
+        };
+        let (index, report) = (Arc::clone(rows.index()), found.report().clone());
+        // Each proposal states its own merge delay.
+        let merge_delay = LogSettings::default().merge_delay;
+        let journal =
+            JournalConfig { folder, segment_bytes, merge_delay, metrics, index, derive_rows };
+        let replica = Self {
+            data: config.data.clone(),
+            storage: Arc::new(ReplicaJournal::start(&journal, keys, found)?),
+            rows,
+            report,
+            log: Mutex::default(),
+            cleaned: AtomicU64::new(0),
+            is_cleaning: AtomicBool::new(false),
+            needs_cleanup: Notify::new(),
+            maintenance: Mutex::default(),
+            snapshot: Mutex::default(),
+            room: AtomicU64::new(0),
+        };
+        replica.measure_room();
+        Ok(replica)
+    }
+
+    /// Returns the journal, which accepts no submissions through this handle.
+    pub(crate) fn journal(&self) -> &Arc<Journal> {
+        self.storage.journal()
+    }
+
+    pub(super) const fn index(&self) -> &Arc<Index> {
+        self.rows.index()
+    }
+
+    /// Returns the report on the journal as it was when the member started.
+    pub(crate) const fn report(&self) -> &JournalReport {
+        &self.report
+    }
+
+    /// Returns the content of the newest note of `kind`. Blocks on the disk.
+    pub(crate) fn note(&self, kind: EntryType) -> io::Result<Option<Bytes>> {
+        NodeNotes::content(&self.storage.history(), self.index(), kind)
+    }
+
+    /// Returns the journal's current transparency log. Blocks on the disk if it is not open yet.
+    pub(crate) fn log(&self) -> Result<Arc<TransparencyLog>, LogError> {
+        let (mut open, number) = (lock(&self.log), self.journal().log_number());
+        if let Some((_, log)) = open.as_ref().filter(|(open, _)| *open == number) {
+            return Ok(Arc::clone(log));
+        }
+        let (folder, past) =
+            (self.data.join(LOG).join(number.to_string()), KnownCheckpoints::default());
+        let interval = LogSettings::default().interval;
+        let config = LogConfig { number, folder: &folder, interval, past: &past };
+        let signer = self.journal().signing().log_signer(number)?;
+        let log = TransparencyLog::open_following(&config, signer, self.journal().follow())?;
+        Ok(Arc::clone(&open.insert((number, Arc::new(log))).1))
+    }
+
+    /// Returns the size of the last checkpoint, or 0 before the log is open.
+    pub(crate) fn logged(&self) -> u64 {
+        let log = self.log.try_lock().ok().and_then(|open| open.clone());
+        log.map_or(0, |(_, log)| log.checkpoint().size)
+    }
+
+    /// Makes everything durable, and closes the files.
+    pub(crate) fn close(&self) {
+        if let Some((_, log)) = lock(&self.log).take() {
+            log.close();
+        }
+        self.storage.close();
+    }
+
+    fn measure_room(&self) {
+        let free = self.journal().reserve().disk().map_or(u64::MAX, |disk| disk.free);
+        self.room.store(free, Ordering::Relaxed);
+    }
+
+    /// Appends a signed commit, or checks that the journal already has its entries.
+    fn append(&self, appender: &mut Appender<'_>, commit: Commit) -> io::Result<()> {
+        if commit.first >= appender.next() {
+            return appender.append(commit, |history, commit| self.update_index(history, commit));
+        }
+        let own = self.journal().follow().entries(commit.first, commit.pieces.len())?;
+        if commit.pieces.iter().map(|piece| piece.entry.to_bytes()).eq(own) {
+            return Ok(());
+        }
+        Err(io::Error::other(format!(
+            "entry {} differs from the cluster's; remove this member with `cmtpd cluster remove`, \
+             and join again with an empty data directory",
+            commit.first
+        )))
+    }
+
+    /// [CLU-7] Derives the rows of a commit, in the same way on every member.
+    fn update_index(&self, history: &History, commit: &Commit) -> io::Result<()> {
+        let more_rows = |at, piece: &_| loop {
+            match cleanup::rows(history, &self.rows, at, piece) {
+                // Any other error stops the member.
+                Err(error) if descriptors::ran_out(&error) => thread::sleep(DESCRIPTOR_POLL),
+                rows => break rows,
+            }
+        };
+        let replayed = replay_last(history, commit, &self.rows, clock::now(), more_rows);
+        replayed.map_err(io::Error::other).inspect_err(|error| self.index().distrust(error))?;
+        for piece in &commit.pieces {
+            if cleanup::is_needed(&piece.entry) {
+                self.needs_cleanup.notify_one();
+            } else if piece.entry.entry_type == EntryType::MEMBERS {
+                *lock(&self.snapshot) = Some(check::Snapshot::of(self.index()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Parses keys from another member. Returns `None` unless they are newer than this member's.
+    fn newer_keys(&self, text: &[u8]) -> io::Result<Option<Arc<NodeKeys>>> {
+        let (keys, own) = (NodeKeys::from_secret_text(text)?, self.journal().signing());
+        if keys.public() != own.public() {
+            return Err(io::Error::other("the keys belong to another node"));
+        }
+        Ok((keys.list().number > own.list().number).then(|| Arc::new(keys)))
+    }
+
+    /// [CLU-18] Switches to keys whose list the journal has.
+    fn use_keys(&self, appender: &mut Appender<'_>, keys: Arc<NodeKeys>) -> io::Result<()> {
+        // After a crash, the new keys must not sign a commit from before their note.
+        self.journal().follow().sync()?;
+        keys.save(&self.data, true).map_err(io::Error::other)?;
+        tracing::info!(number = keys.list().number, "switched to a new key list");
+        appender.use_keys(keys);
+        Ok(())
+    }
+}
+
+impl Replicated for Replica {
+    fn health(&self) -> Health {
+        Health {
+            entries: self.journal().entries(),
+            erased: self.cleaned.load(Ordering::Acquire),
+            erasing: self.is_cleaning.load(Ordering::Relaxed),
+            room: self.room.load(Ordering::Relaxed),
+            time: clock::now(),
+        }
+    }
+
+    fn apply(&self, proposal: &Proposal) -> io::Result<()> {
+        let Proposed { mut commit, keys } = Proposed::decode(proposal.body.clone())?;
+        self.storage.appending(|appender| {
+            let newer = if keys.is_empty() { None } else { self.newer_keys(&keys)? };
+            if commit.first >= appender.next() {
+                appender.sign(&mut commit, newer.as_ref().unwrap_or(&self.journal().signing()));
+            }
+            self.append(appender, commit)?;
+            newer.map_or(Ok(()), |keys| self.use_keys(appender, keys))
+        })
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.storage.sync()
+    }
+
+    fn export(&self, from: u64) -> io::Result<Export> {
+        self.export_commits(from)
+    }
+
+    fn import(&self, commits: Bytes) -> io::Result<()> {
+        self.import_commits(commits)
+    }
+
+    fn keys(&self) -> Bytes {
+        self.journal().signing().secret_text().to_owned().into()
+    }
+
+    fn finish_import(&self, keys: Bytes) -> io::Result<()> {
+        self.storage.appending(|appender| {
+            self.newer_keys(&keys)?.map_or(Ok(()), |keys| self.use_keys(appender, keys))
+        })?;
+        self.settle()
+    }
+}
+
+const DESCRIPTOR_POLL: Duration = Duration::from_millis(200);

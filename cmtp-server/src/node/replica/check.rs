@@ -1,0 +1,77 @@
+//! Digests with which members compare their copies.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use aws_lc_rs::digest::{Context, SHA256};
+use data_encoding::HEXLOWER;
+use serde::{Deserialize, Serialize};
+
+use crate::node::replica::Replica;
+use crate::storage::index::Index;
+use crate::storage::lock;
+use crate::storage::log::edge::Edge;
+
+/// The index as it was after a `members` entry. All members have one of the same moment, and none
+/// has to pause while it is read.
+pub(super) struct Snapshot {
+    index: Arc<Index>,
+    taken: Instant,
+}
+
+/// The digests of a member's state, in hexadecimal.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Digests {
+    /// The number of entries that they cover.
+    pub(crate) entries: u64,
+    /// The root of the entries' Merkle tree, computed from the journal.
+    pub(crate) root: String,
+    /// The digest of the services' rows.
+    pub(crate) rows: String,
+}
+
+impl Snapshot {
+    pub(super) fn of(index: &Index) -> Self {
+        Self { index: Arc::new(index.snapshot()), taken: Instant::now() }
+    }
+}
+
+impl Replica {
+    /// Computes the digests as of the last `members` entry, if that is recent. Blocks on the disk.
+    pub(crate) fn digests(&self) -> io::Result<Digests> {
+        let index = lock(&self.snapshot).as_ref().map(|snapshot| Arc::clone(&snapshot.index));
+        let index = index.ok_or_else(|| io::Error::other("the member has not caught up"))?;
+        let mut rows = Context::new(&SHA256);
+        for row in SERVICE_ROWS.into_iter().flat_map(|kind| index.all(kind)) {
+            let (key, stored) = row?;
+            for part in [key, stored.value] {
+                rows.update(&(part.len() as u64).to_be_bytes());
+                rows.update(&part);
+            }
+        }
+        let (journal, entries, mut edge) = (self.journal().follow(), index.next(), Edge::default());
+        while edge.size() < entries {
+            let left = usize::try_from(entries - edge.size()).unwrap_or(usize::MAX);
+            let read = journal.entries(edge.size(), left.min(ENTRIES_PER_READ))?;
+            if read.is_empty() {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            read.iter().for_each(|entry| edge.push(entry, &mut Vec::new()));
+        }
+        let (root, rows) =
+            (HEXLOWER.encode(&edge.root().0), HEXLOWER.encode(rows.finish().as_ref()));
+        Ok(Digests { entries, root, rows })
+    }
+
+    /// Releases the snapshot, which keeps the index from reusing pages.
+    pub(super) fn drop_old_snapshot(&self) {
+        lock(&self.snapshot).take_if(|snapshot| snapshot.taken.elapsed() > SNAPSHOT_LIFETIME);
+    }
+}
+
+/// Key prefixes of the rows of contracts, tombstones, sessions, names, their owners, consumer
+/// groups, State and events. The other rows depend on the member's clock or on its cleanup.
+const SERVICE_ROWS: [u8; 8] = *b"aegnopsv";
+const SNAPSHOT_LIFETIME: Duration = Duration::from_secs(15);
+const ENTRIES_PER_READ: usize = 1 << 14;

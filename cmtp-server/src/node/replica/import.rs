@@ -1,0 +1,105 @@
+//! Copying of the journal to a member that is new or far behind.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use cmtp_base::files::{Existing, sync_directory, write_whole};
+use cmtp_codec::journal::Commit;
+
+use crate::clock;
+use crate::config::{CLUSTER, INDEX};
+use crate::node::recovery::replay;
+use crate::node::replica::{Replica, cleanup};
+use crate::storage::cluster::Export;
+use crate::storage::index::Index;
+use crate::storage::journal::take_commit;
+use crate::storage::lock;
+
+impl Replica {
+    pub(super) fn export_commits(&self, from: u64) -> io::Result<Export> {
+        let (mut commits, mut encoded) = (Vec::new(), Vec::new());
+        let (mut next, mut lacks_keys, end) = (from, false, self.journal().entries());
+        while next < end && commits.len() < EXPORT_BYTES {
+            let commit = self.storage.commit(next)?;
+            commit.encode(&mut encoded);
+            commits.extend_from_slice(&encoded);
+            next = commit.first + commit.pieces.len() as u64;
+            lacks_keys |= has_erased(&commit);
+        }
+        Ok(Export { commits: commits.into(), next, lacks_keys })
+    }
+
+    pub(super) fn import_commits(&self, mut commits: Bytes) -> io::Result<()> {
+        self.storage.appending(|appender| {
+            while !commits.is_empty() {
+                let commit = take_commit(&mut commits)?;
+                if has_erased(&commit)
+                    && commit.first >= appender.next()
+                    && !is_importing(&self.data)
+                {
+                    write_whole(&flag(&self.data, IMPORTING), &[], Existing::Replace)?;
+                }
+                self.append(appender, commit)?;
+            }
+            Ok(())
+        })
+    }
+
+    /// [CLU-15] Rebuilds the index if erased entries were imported. The journal must by now have
+    /// the notes of their erasure. Blocks on the disk.
+    ///
+    /// Such an entry may have removed rows of earlier entries, which only its content would tell.
+    pub(crate) fn settle(&self) -> io::Result<()> {
+        let _maintenance = lock(&self.maintenance);
+        if !is_importing(&self.data) {
+            return Ok(());
+        }
+        tracing::info!("rebuilding the index, because some of the copied entries are erased");
+        self.destroy_keys(&self.pending_cleanup()?)?;
+        self.storage.appending(|_no_appends| {
+            write_whole(&flag(&self.data, REBUILDING), &[], Existing::Replace)?;
+            self.index().clear()?;
+            let history = self.storage.history();
+            let more_rows = |at, piece: &_| cleanup::rows(&history, &self.rows, at, piece);
+            replay(&history, &self.rows, clock::now(), more_rows).map_err(io::Error::other)?;
+            self.index().purge()?;
+            remove_flag(&self.data, REBUILDING)?;
+            remove_flag(&self.data, IMPORTING)
+        })
+    }
+}
+
+/// Whether the member in `data` may have erased entries without the notes that explain them.
+pub(crate) fn is_importing(data: &Path) -> bool {
+    flag(data, IMPORTING).exists()
+}
+
+/// Removes the index file if a crash interrupted its rebuild.
+pub(super) fn discard_partial_index(data: &Path) -> io::Result<()> {
+    if flag(data, REBUILDING).exists() {
+        Index::remove(&data.join(INDEX))?;
+        remove_flag(data, REBUILDING)?;
+    }
+    Ok(())
+}
+
+fn has_erased(commit: &Commit) -> bool {
+    commit.pieces.iter().any(|piece| !piece.hidden.keys.has_content())
+}
+
+fn flag(data: &Path, name: &str) -> PathBuf {
+    data.join(CLUSTER).join(name)
+}
+
+fn remove_flag(data: &Path, name: &str) -> io::Result<()> {
+    fs::remove_file(flag(data, name))?;
+    sync_directory(&data.join(CLUSTER))
+}
+
+/// Names of the flag files.
+const IMPORTING: &str = "importing";
+const REBUILDING: &str = "rebuilding";
+/// Size at which an export takes no further commit, in bytes.
+const EXPORT_BYTES: usize = 1 << 20;

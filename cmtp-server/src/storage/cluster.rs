@@ -1,0 +1,45 @@
+//! Replication of the journal with Raft. See `cmtp-spec/spec/31-cluster.md`.
+//!
+//! Raft orders *proposals*, which are journal commits without a signature. Each member signs and
+//! appends a proposal once Raft has committed it, so a journal never has to be truncated. Only the
+//! leader proposes, and only within an [`Epoch`].
+//!
+//! This module knows nothing about the content of a commit, and does no I/O of its own. It uses a
+//! [`Disk`], a [`Transport`] and a [`Replicated`] journal, which the simulation replaces. Start with
+//! [`Consensus`].
+
+mod catch_up;
+mod consensus;
+mod disk;
+mod election;
+mod entry;
+mod epoch;
+mod log;
+mod mark;
+mod membership;
+pub(crate) mod message;
+mod platform;
+mod raft;
+mod roster;
+mod salvage;
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod simulation;
+mod slots;
+mod status;
+
+pub(crate) use crate::storage::cluster::consensus::{Consensus, LOST_FILES, Origin, Settings};
+pub(crate) use crate::storage::cluster::disk::Directory;
+pub(crate) use crate::storage::cluster::election::Role;
+pub(crate) use crate::storage::cluster::entry::Proposal;
+pub(crate) use crate::storage::cluster::epoch::{Epoch, ProposeError};
+pub(crate) use crate::storage::cluster::platform::{
+    Export, Health, Lane, Platform, Replicated, Transport,
+};
+pub(crate) use crate::storage::cluster::raft::MARK;
+pub(crate) use crate::storage::cluster::roster::{MemberId, Peer};
+pub(crate) use crate::storage::cluster::salvage::Salvage;
+pub use crate::storage::cluster::status::{ClusterStatus, MemberRole, MemberStatus};
+
+/// The highest format level of Raft entries and member messages that this release can apply.
+pub(crate) const LEVEL: u32 = 1;

@@ -1,0 +1,188 @@
+//! A member's part in the consensus: its start, its background work and the requests of others.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use crate::storage::cluster::election::Election;
+use crate::storage::cluster::mark::Mark;
+use crate::storage::cluster::message::{self, Request, encode_response};
+use crate::storage::cluster::platform::Platform;
+use crate::storage::cluster::raft::{Raft, RaftStorage};
+use crate::storage::cluster::roster::{MemberId, Peer};
+
+/// A running member.
+pub(crate) struct Consensus {
+    pub(super) settings: Settings,
+    pub(super) raft: Raft,
+    pub(super) election: Election,
+    /// Serializes changes of the roster.
+    pub(super) changing: tokio::sync::Mutex<()>,
+    pub(super) stopping: CancellationToken,
+}
+
+/// The identity and the parameters of a member.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    pub(crate) own: Peer,
+    pub(crate) origin: Origin,
+    /// The highest format level that the member supports.
+    pub(crate) level: u32,
+    /// Size of a file of the Raft log, in bytes. The log is purged when it fills eight.
+    pub(crate) file_bytes: u64,
+    /// Seed of the election timeouts.
+    pub(crate) seed: u64,
+}
+
+/// How a member came into its cluster.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Origin {
+    /// It founded the cluster, with the journal that it had as a single node.
+    First,
+    /// The Raft entry `index` added it to these members.
+    Joined { index: u64, members: Vec<Peer> },
+}
+
+impl Consensus {
+    /// Opens the Raft files, and starts taking part on the current runtime.
+    pub(crate) async fn start(settings: Settings, platform: Platform) -> io::Result<Arc<Self>> {
+        let is_first = settings.origin == Origin::First;
+        let Settings { level, file_bytes, .. } = settings;
+        let next = if is_first { platform.journal.health().entries } else { 0 };
+        let (initial, opened) = (Mark { next, level: 1, ..Mark::default() }, platform.clone());
+        let storage =
+            platform.blocking(move || RaftStorage::open(opened, file_bytes, level, initial));
+        let storage = Arc::new(storage.await?);
+        let is_new = is_first && storage.log.last().is_none();
+        if is_new && storage.applied(|mark| mark.applied.is_some()) {
+            return Err(io::Error::other(LOST_FILES));
+        }
+        let raft = Raft::start(settings.own.id, storage).await?;
+        if is_new {
+            raft.found(settings.own.clone()).await?;
+        }
+        let election = Election::new(settings.seed);
+        let (changing, stopping) = Default::default();
+        let consensus = Arc::new(Self { settings, raft, election, changing, stopping });
+        let running = Arc::clone(&consensus);
+        tokio::spawn(async move {
+            let work = async { tokio::join!(running.keep_role(), running.keep_log()) };
+            running.stopping.run_until_cancelled(work).await;
+        });
+        Ok(consensus)
+    }
+
+    pub(crate) const fn id(&self) -> MemberId {
+        self.settings.own.id
+    }
+
+    pub(super) fn platform(&self) -> &Platform {
+        &self.raft.storage().platform
+    }
+
+    /// Returns the current members.
+    ///
+    /// Until a new member's log has reached the entry that added it, these are the members that it
+    /// learned of when it joined.
+    pub(crate) fn members(&self) -> Vec<Peer> {
+        let view = self.raft.view();
+        match &self.settings.origin {
+            Origin::Joined { index, members } if view.roster_index < Some(*index) => {
+                members.clone()
+            }
+            _ if view.roster.members.is_empty() => vec![self.settings.own.clone()],
+            _ => view.roster.members,
+        }
+    }
+
+    /// Responds to a request that the transport has authenticated as that of a member.
+    pub(crate) async fn respond(&self, request: Bytes) -> Bytes {
+        let (request, body) = match message::decode(request) {
+            Ok(decoded) => decoded,
+            Err(error) => return encode_response::<()>(Err(error)),
+        };
+        match request {
+            Request::Append(append) => encode_response(self.raft.append(append, body).await),
+            Request::Vote { vote, last } => encode_response(self.on_vote(vote, last).await),
+            Request::PreVote { last, time } => ok(self.on_pre_vote(last, time)),
+            Request::Ping { vote, is_probe } => ok(self.on_ping(vote, is_probe)),
+            Request::TakeOver { vote, successor } => ok(self.on_take_over(vote, successor)),
+            Request::Import => encode_response(self.on_import(body).await),
+            Request::Install { vote, mark } => {
+                let next = mark.next;
+                let finished = self.platform().with_journal(move |journal| {
+                    if journal.health().entries < next {
+                        return Err(io::Error::other("the journal does not reach the mark"));
+                    }
+                    journal.finish_import(body)
+                });
+                encode_response(match finished.await {
+                    Ok(()) => self.raft.install(vote, *mark).await,
+                    Err(error) => Err(error),
+                })
+            }
+        }
+    }
+
+    async fn on_import(&self, commits: Bytes) -> io::Result<u64> {
+        let import = move |journal: &dyn super::Replicated| {
+            journal.import(commits).map(|()| journal.health().entries)
+        };
+        self.platform().with_journal(import).await
+    }
+
+    /// [CLU-17] Overwrites the Raft entries that hold the first `entries` entries of the journal.
+    pub(crate) async fn purge_through(&self, entries: u64) -> io::Result<()> {
+        // An import may have taken the journal beyond entries that have yet to arrive.
+        while self.raft.storage().applied(|mark| mark.next) < entries {
+            sleep(CATCH_UP_POLL).await;
+        }
+        self.raft.purge().await
+    }
+
+    /// Bounds the size of the log, and the part of it that a restart applies again.
+    async fn keep_log(&self) {
+        let storage = self.raft.storage();
+        loop {
+            sleep(MARK_INTERVAL).await;
+            let applied = storage.applied(|mark| mark.applied.map_or(0, |it| it.index));
+            let result = if storage.log.bytes(0..applied + 1) >= 8 * self.settings.file_bytes {
+                self.raft.purge().await
+            } else if storage.log.has_garbage() {
+                storage.blocking(|storage| storage.log.scrub()).await
+            } else {
+                self.raft.save_mark().await
+            };
+            if let Err(error) = result {
+                tracing::warn!(%error, "cannot compact the Raft log; will retry");
+            }
+        }
+    }
+
+    /// Waits until the member can no longer take part, and returns the reason.
+    pub(crate) async fn failed(&self) -> String {
+        self.raft.stopped().await
+    }
+
+    /// Ends the current epoch, and stops taking part.
+    pub(crate) async fn stop(&self) {
+        self.stopping.cancel();
+        self.raft.stop().await;
+    }
+}
+
+fn ok(head: impl serde::Serialize) -> Bytes {
+    encode_response(Ok::<_, io::Error>(head))
+}
+
+/// [CLU-16] Such a member could vote twice, or found a second cluster under the same DID.
+pub(crate) const LOST_FILES: &str = "this member's Raft files are missing; remove it with `cmtpd cluster \
+                                     remove`, and join again with an empty data directory";
+/// Interval at which the journal is synced and the mark is saved.
+const MARK_INTERVAL: Duration = Duration::from_secs(1);
+const CATCH_UP_POLL: Duration = Duration::from_millis(50);

@@ -1,0 +1,184 @@
+//! An epoch: the period in which one leader decides all writes.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::storage::cluster::consensus::Consensus;
+use crate::storage::cluster::election::{CLOCK_SKEW_MAX, Contact, HAND_OVER_MAX, Role};
+use crate::storage::cluster::entry::{Command, Proposal};
+use crate::storage::cluster::roster::{MemberId, Peer};
+
+/// The right to append to the journal. Clones share it.
+///
+/// Raft's term is not a sufficient fence, because a leader that restarts continues in the same
+/// term. An epoch ends when its member stops leading, or when the outcome of a proposal is unknown.
+#[derive(Clone)]
+pub(crate) struct Epoch {
+    pub(super) consensus: Arc<Consensus>,
+    number: u64,
+    ended: CancellationToken,
+}
+
+/// The reason why a proposal is not known to be in the journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ProposeError {
+    /// It was never given to Raft.
+    #[error("this member no longer leads the cluster")]
+    NotLeader,
+    /// Another leader may still commit it.
+    #[error("this member stopped leading before it knew the outcome")]
+    Unknown,
+}
+
+impl Consensus {
+    /// [CLU-6] Waits until this member leads, and starts an epoch. The journal then has every entry
+    /// that was ever committed.
+    pub(crate) async fn lead(self: &Arc<Self>) -> Epoch {
+        loop {
+            // `self` owns the sender, so the channel cannot close.
+            drop(self.role().wait_for(|role| *role == Role::Leader).await);
+            if let Some(tenure) = self.election.tenure()
+                && let Some(Ok(begin)) =
+                    tenure.run_until_cancelled(self.raft.commit(Command::Begin)).await
+            {
+                let ended = tenure.child_token();
+                return Epoch { consensus: Arc::clone(self), number: begin.index, ended };
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+impl Epoch {
+    /// Returns the epoch's number, which is greater than that of every earlier one.
+    pub(crate) const fn number(&self) -> u64 {
+        self.number
+    }
+
+    pub(crate) const fn consensus(&self) -> &Arc<Consensus> {
+        &self.consensus
+    }
+
+    pub(crate) fn end(&self) {
+        self.ended.cancel();
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.ended.is_cancelled()
+    }
+
+    pub(crate) async fn ended(&self) {
+        self.ended.cancelled().await;
+    }
+
+    /// [CLU-11] Whether no later epoch can have started, unless a clock has stood still.
+    pub(crate) fn has_lease(&self) -> bool {
+        !self.has_ended() && self.consensus.election.has_lease()
+    }
+
+    /// Commits `count` journal entries at index `first`, and waits until this member has applied
+    /// them. Any error ends the epoch.
+    pub(crate) async fn propose(
+        &self,
+        first: u64,
+        count: u64,
+        body: Bytes,
+    ) -> Result<(), ProposeError> {
+        let proposal = Proposal { epoch: self.number, first, count, body };
+        let applied = self.commit(self.consensus.raft.commit(Command::Propose(proposal))).await?;
+        if !applied.is_journalled {
+            self.end();
+            return Err(ProposeError::Unknown);
+        }
+        Ok(())
+    }
+
+    /// Waits for a Raft operation for as long as the epoch lasts. Any error ends the epoch.
+    pub(super) async fn commit<T>(
+        &self,
+        operation: impl Future<Output = io::Result<T>>,
+    ) -> Result<T, ProposeError> {
+        if self.has_ended() {
+            return Err(ProposeError::NotLeader);
+        }
+        // [CLU-13] Even an error that names another leader does not mean that nothing happened.
+        let Some(Ok(result)) = self.ended.run_until_cancelled(operation).await else {
+            self.end();
+            return Err(ProposeError::Unknown);
+        };
+        Ok(result)
+    }
+
+    /// [CLU-21] Whether this member and a majority have `bytes` of free disk space.
+    pub(crate) fn has_room(&self, bytes: u64) -> bool {
+        let (consensus, contacts) = (&self.consensus, self.consensus.election.contacts());
+        // A member that has not reported yet gets the benefit of the doubt.
+        let has_room = |id| contacts.get(&id).is_none_or(|it| it.report.health.room >= bytes);
+        consensus.platform().journal.health().room >= bytes
+            && consensus.raft.view().roster.has_majority(has_room)
+    }
+
+    /// Returns the reachable voter that is best suited to lead next, among those with `room` bytes
+    /// of free disk space.
+    pub(crate) fn successor(&self, room: u64) -> Option<Peer> {
+        let voters = self.reachable_voters().into_iter();
+        let suitable = voters.filter(|(_, contact)| contact.report.health.room >= room);
+        let has_our_time = |it: &Contact| is_close(it.skew, 0);
+        let best = suitable.max_by_key(|(_, it)| (has_our_time(it), it.report.applied));
+        best.map(|(peer, _)| peer)
+    }
+
+    /// Returns the other voter `id`, if it responds to pings.
+    pub(crate) fn reachable_voter(&self, id: MemberId) -> Option<Peer> {
+        self.reachable_voters().into_iter().map(|(peer, _)| peer).find(|peer| peer.id == id)
+    }
+
+    /// [CLU-23] If a majority agrees on a time that differs from this member's, returns one of them.
+    pub(crate) fn better_clock(&self) -> Option<Peer> {
+        let (voters, roster) = (self.reachable_voters(), self.consensus.raft.view().roster);
+        let agrees = |id: MemberId, skew| match voters.iter().find(|(peer, _)| peer.id == id) {
+            Some((_, contact)) => is_close(contact.skew, skew),
+            None => id == self.consensus.id() && is_close(0, skew),
+        };
+        let is_common = |skew| roster.has_majority(|id| agrees(id, skew));
+        let is_better = |it: &Contact| !is_close(it.skew, 0) && is_common(it.skew);
+        let better = voters.iter().find(|(_, contact)| !is_common(0) && is_better(contact));
+        better.map(|(peer, _)| peer.clone())
+    }
+
+    /// Returns the other voters that respond to pings.
+    pub(super) fn reachable_voters(&self) -> Vec<(Peer, Contact)> {
+        let (roster, mut contacts) =
+            (self.consensus.raft.view().roster, self.consensus.election.contacts());
+        let is_usable = |peer: &&Peer| !self.consensus.raft.storage().is_rolled_back(peer.id);
+        let contact = |peer: &Peer| {
+            Some((peer.clone(), contacts.remove(&peer.id).filter(Contact::is_reachable)?))
+        };
+        roster.voting().filter(is_usable).filter_map(contact).collect()
+    }
+
+    /// Ends the epoch, and lets `successor` lead once it has all entries.
+    pub(crate) async fn hand_over(&self, successor: &Peer) -> io::Result<()> {
+        self.end();
+        let (storage, vote) = (self.consensus.raft.storage(), self.consensus.raft.view().vote);
+        let caught_up = async {
+            while storage.acknowledged(successor.id, vote) < storage.log.last() {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        timeout(HAND_OVER_MAX, caught_up).await?;
+        self.consensus.yield_to(successor).await
+    }
+}
+
+/// Whether two clock offsets, in microseconds, count as the same time.
+fn is_close(one: i64, other: i64) -> bool {
+    Duration::from_micros(one.abs_diff(other)) <= CLOCK_SKEW_MAX
+}
+
+const POLL_INTERVAL: Duration = Duration::from_millis(10);

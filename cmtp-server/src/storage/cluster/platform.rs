@@ -1,0 +1,111 @@
+//! The interfaces through which consensus reaches the network and the journal.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+
+use crate::storage::cluster::disk::Disk;
+use crate::storage::cluster::entry::Proposal;
+use crate::storage::cluster::roster::Peer;
+
+/// A member's disk, network and journal.
+#[derive(Clone)]
+pub(crate) struct Platform {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) journal: Arc<dyn Replicated>,
+}
+
+impl Platform {
+    /// Runs `job`, which may block on the disk. It finishes even if the future is dropped.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (sender, result) = oneshot::channel();
+        self.disk.spawn(Box::new(move || drop(sender.send(job()))));
+        result.await.map_err(io::Error::other)?
+    }
+
+    /// Runs a blocking method of the journal.
+    pub(crate) async fn with_journal<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&dyn Replicated) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let journal = Arc::clone(&self.journal);
+        self.blocking(move || job(&*journal)).await
+    }
+}
+
+/// Authenticated requests to other members.
+///
+/// Requests may be lost, delayed or reordered. A call fails once the other member has been
+/// unreachable for a few seconds, but may otherwise take as long as that member's disk does.
+pub(crate) trait Transport: Send + Sync {
+    /// Sends a request and returns the response.
+    fn call(&self, to: &Peer, lane: Lane, request: Bytes) -> BoxFuture<'static, io::Result<Bytes>>;
+}
+
+/// The priority of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lane {
+    /// Votes and pings, which must not wait for data.
+    Control,
+    Data,
+}
+
+/// The journal that Raft replicates.
+///
+/// It contains only committed entries, so every member's journal is a prefix of one history. After a
+/// crash it may have lost whatever was added since the last [`Replicated::sync`].
+pub(crate) trait Replicated: Send + Sync {
+    /// Returns the member's current state. Does not block.
+    fn health(&self) -> Health;
+
+    /// Signs and appends a committed proposal. If the journal already has its entries, checks that
+    /// they are the same.
+    fn apply(&self, proposal: &Proposal) -> io::Result<()>;
+
+    /// Makes all entries durable.
+    fn sync(&self) -> io::Result<()>;
+
+    /// Reads about a megabyte of signed commits, starting at entry `from`, for another member.
+    fn export(&self, from: u64) -> io::Result<Export>;
+
+    /// Appends commits that another member exported, skipping those that the journal has.
+    fn import(&self, commits: Bytes) -> io::Result<()>;
+
+    /// Returns the keys that sign the next commit.
+    fn keys(&self) -> Bytes;
+
+    /// Ends a series of imports, and switches to `keys` if they are newer.
+    fn finish_import(&self, keys: Bytes) -> io::Result<()>;
+}
+
+/// A member's state, as it reports it to the leader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Health {
+    /// Length of the journal.
+    pub(crate) entries: u64,
+    /// Every erasure, expiry and key rotation before this entry is complete on the member's disk.
+    pub(crate) erased: u64,
+    /// Whether its journal has such an entry that is not complete yet.
+    pub(crate) erasing: bool,
+    /// Free disk space in bytes.
+    pub(crate) room: u64,
+    /// The member's clock, in microseconds since 1970.
+    pub(crate) time: u64,
+}
+
+/// A part of a journal.
+pub(crate) struct Export {
+    pub(crate) commits: Bytes,
+    /// Index after its last entry.
+    pub(crate) next: u64,
+    /// Whether the keys of any of its entries have been destroyed.
+    pub(crate) lacks_keys: bool,
+}

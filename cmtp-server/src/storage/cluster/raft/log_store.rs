@@ -1,0 +1,127 @@
+//! openraft's view of the log.
+
+use std::fmt::Debug;
+use std::io;
+use std::ops::{Bound, Range, RangeBounds};
+use std::sync::Arc;
+
+use openraft::storage::{LogFlushed, RaftLogStorage};
+use openraft::{Entry, LogId, LogState, RaftLogReader, StorageError, StorageIOError};
+use tokio::time::Instant;
+
+use crate::storage::cluster::entry::LogPosition;
+use crate::storage::cluster::raft::RaftStorage;
+use crate::storage::cluster::raft::convert::{self, Types};
+use crate::storage::cluster::roster::MemberId;
+use crate::storage::lock;
+
+pub(super) type Stored<T> = Result<T, StorageError<MemberId>>;
+
+#[derive(Clone)]
+pub(super) struct LogStore {
+    pub(super) storage: Arc<RaftStorage>,
+    /// Whether a purge waits until the saved mark covers it. openraft's storage tests save none.
+    pub(super) awaits_mark: bool,
+}
+
+impl LogStore {
+    async fn read(&self, indexes: Range<u64>, bytes: u64) -> Stored<Vec<Entry<Types>>> {
+        let records = match self.storage.log.read_recent(indexes.clone(), bytes) {
+            Some(records) => Ok(records),
+            None => self.storage.blocking(move |storage| storage.log.read(indexes, bytes)).await,
+        };
+        let entries = records.and_then(|all| all.into_iter().map(convert::decode).collect());
+        entries.map_err(|error: io::Error| StorageIOError::read_logs(&error).into())
+    }
+
+    async fn write(
+        &self,
+        job: impl FnOnce(&RaftStorage) -> io::Result<()> + Send + 'static,
+    ) -> Stored<()> {
+        *lock(&self.storage.appending) = Some(Instant::now());
+        let written = self.storage.blocking(job).await;
+        *lock(&self.storage.appending) = None;
+        written.map_err(|error| StorageIOError::write_logs(&error).into())
+    }
+}
+
+impl RaftLogReader<Types> for LogStore {
+    async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + Send>(
+        &mut self,
+        range: R,
+    ) -> Stored<Vec<Entry<Types>>> {
+        let start = match range.start_bound() {
+            Bound::Included(start) => *start,
+            Bound::Excluded(before) => before.saturating_add(1),
+            Bound::Unbounded => 0,
+        };
+        let end = match range.end_bound() {
+            Bound::Included(last) => last.saturating_add(1),
+            Bound::Excluded(end) => *end,
+            Bound::Unbounded => u64::MAX,
+        };
+        self.read(start..end, u64::MAX).await
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Stored<Vec<Entry<Types>>> {
+        let entries = self.read(start..end, APPEND_BYTES).await?;
+        // The start may have been purged in the meantime.
+        let is_complete = entries.first().is_some_and(|entry| entry.log_id.index == start);
+        Ok(if is_complete { entries } else { Vec::new() })
+    }
+}
+
+impl RaftLogStorage<Types> for LogStore {
+    type LogReader = Self;
+
+    async fn get_log_state(&mut self) -> Stored<LogState<Types>> {
+        let (purged, last) = (self.storage.log.purged(), self.storage.log.last());
+        Ok(LogState {
+            last_purged_log_id: purged.map(Into::into),
+            last_log_id: last.map(Into::into),
+        })
+    }
+
+    async fn get_log_reader(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &openraft::Vote<MemberId>) -> Stored<()> {
+        let vote = (*vote).into();
+        self.write(move |storage| storage.log.save_vote(vote)).await
+    }
+
+    async fn read_vote(&mut self) -> Stored<Option<openraft::Vote<MemberId>>> {
+        Ok(self.storage.log.vote().map(Into::into))
+    }
+
+    async fn append<I>(&mut self, entries: I, flushed: LogFlushed<Types>) -> Stored<()>
+    where
+        I: IntoIterator<Item = Entry<Types>> + Send,
+    {
+        let entries: Vec<_> = entries.into_iter().collect();
+        self.write(|storage| {
+            storage.log.append(entries.into_iter().map(convert::encode).collect())
+        })
+        .await?;
+        flushed.log_io_completed(Ok(()));
+        Ok(())
+    }
+
+    async fn truncate(&mut self, from: LogId<MemberId>) -> Stored<()> {
+        self.write(move |storage| storage.log.truncate(from.index)).await
+    }
+
+    async fn purge(&mut self, through: LogId<MemberId>) -> Stored<()> {
+        let through = LogPosition::from(through);
+        if self.awaits_mark {
+            // After it has received a snapshot, openraft purges without waiting for the install.
+            let mut saved = self.storage.saved.subscribe();
+            let _never_closed = saved.wait_for(|mark| mark.applied >= Some(through)).await;
+        }
+        self.write(move |storage| storage.log.purge(through)).await
+    }
+}
+
+/// Size at which an append request takes no further entry, in bytes.
+const APPEND_BYTES: u64 = 1 << 20;

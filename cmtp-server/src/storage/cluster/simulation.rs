@@ -1,0 +1,337 @@
+//! A cluster in memory, on a paused clock: the real consensus code and openraft, with a simulated
+//! network, disk and journal. The invariants are checked whenever a journal grows, a write ends or
+//! time passes.
+
+mod cases;
+pub(super) mod disk;
+pub(super) mod journal;
+mod network;
+mod random;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::storage::cluster::simulation::disk::SimulatedDisk;
+use crate::storage::cluster::simulation::journal::{Item, SimulatedJournal, key_of};
+use crate::storage::cluster::simulation::network::{Endpoint, Network};
+use crate::storage::cluster::{
+    Consensus, Epoch, MemberId, Origin, Peer, Platform, ProposeError, Replicated, Settings,
+};
+use crate::storage::lock;
+
+/// A seeded source of random numbers (SplitMix64).
+pub(super) struct Dice(Mutex<u64>);
+
+impl Dice {
+    pub(super) const fn new(seed: u64) -> Self {
+        Self(Mutex::new(seed))
+    }
+
+    pub(super) fn below(&self, bound: u64) -> u64 {
+        let mut state = lock(&self.0);
+        *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (*state ^ (*state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        (mixed ^ (mixed >> 31)) % bound
+    }
+
+    fn pick<T: Copy>(&self, all: &[T]) -> T {
+        all[usize::try_from(self.below(all.len() as u64)).unwrap()]
+    }
+}
+
+/// The facts that all members must agree with.
+#[derive(Default)]
+pub(super) struct Truth {
+    /// The longest journal that any member ever had.
+    history: Vec<Item>,
+    /// The length of the journal after the last acknowledged write.
+    acknowledged: usize,
+    /// Writes that were reported as not done, or that belong to an ended epoch.
+    impossible: BTreeSet<u64>,
+    last_write: u64,
+    last_epoch: u64,
+    violations: Vec<String>,
+}
+
+/// A machine, which outlives the processes that run on it.
+struct Machine {
+    settings: Settings,
+    disk: SimulatedDisk,
+    journal: SimulatedJournal,
+    process: Option<Process>,
+}
+
+struct Process {
+    consensus: Arc<Consensus>,
+    epoch: Arc<Mutex<Option<Epoch>>>,
+    _tasks: AbortOnDropHandle<()>,
+}
+
+struct Cluster {
+    dice: Arc<Dice>,
+    truth: Arc<Mutex<Truth>>,
+    network: Arc<Network>,
+    machines: BTreeMap<MemberId, Machine>,
+}
+
+fn simulate(test: impl Future<Output = ()>) {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_time().start_paused(true).build().unwrap().block_on(test);
+}
+
+impl Cluster {
+    /// Makes a node with five entries the first member, and adds others until `size` of them vote.
+    async fn new(seed: u64, size: usize) -> Self {
+        let dice = Arc::new(Dice::new(seed));
+        let network = Arc::new(Network::new(Arc::clone(&dice)));
+        let mut cluster = Self { dice, truth: Arc::default(), network, machines: BTreeMap::new() };
+        cluster.install(1, Origin::First);
+        let before = (0..5).map(|_| lock(&cluster.truth).new_write()).collect::<Vec<_>>();
+        cluster.machines[&1].journal.append_durably(&before);
+        cluster.start(1).await;
+        for _ in 1..size {
+            let epoch = cluster.leader().await;
+            cluster.add(&epoch).await.unwrap();
+        }
+        cluster.until("all members vote", |it| it.voters().len() == size).await;
+        cluster.pass(Duration::from_secs(1)).await;
+        cluster
+    }
+
+    fn install(&mut self, id: MemberId, origin: Origin) {
+        let own =
+            Peer { id, address: format!("machine-{}", self.machines.len()), key: String::new() };
+        let settings = Settings { own, origin, level: 1, file_bytes: 2_048, seed: 0 };
+        let (disk, journal) =
+            (SimulatedDisk::default(), SimulatedJournal::new(Arc::clone(&self.truth)));
+        self.machines.insert(id, Machine { settings, disk, journal, process: None });
+    }
+
+    async fn add(&mut self, epoch: &Epoch) -> Option<MemberId> {
+        let address = format!("address-{}", self.dice.below(u64::MAX));
+        let (id, origin) = epoch.add(address, String::new()).await.ok()?;
+        assert!(!self.machines.contains_key(&id), "the id {id} was used twice");
+        self.install(id, origin);
+        self.start(id).await;
+        Some(id)
+    }
+
+    async fn start(&mut self, id: MemberId) {
+        let machine = self.machines.get_mut(&id).unwrap();
+        let (disk, journal) = (machine.disk.clone(), machine.journal.clone());
+        let transport = Arc::new(Endpoint::new(&self.network, id));
+        let platform = Platform {
+            disk: Arc::new(disk.clone()),
+            transport,
+            journal: Arc::new(journal.clone()),
+        };
+        let settings = Settings { seed: self.dice.below(u64::MAX), ..machine.settings.clone() };
+        let consensus = Consensus::start(settings, platform).await.unwrap();
+        self.network.attach(id, Some(Arc::clone(&consensus)));
+        let epoch = Arc::<Mutex<Option<Epoch>>>::default();
+        let (member, current, truth) =
+            (Arc::clone(&consensus), Arc::clone(&epoch), Arc::clone(&self.truth));
+        let tasks = tokio::spawn(async move {
+            let leading = async {
+                loop {
+                    let epoch = member.lead().await;
+                    lock(&truth).begin(&epoch, &journal);
+                    *lock(&current) = Some(epoch.clone());
+                    let _ended = epoch.keep_roster().await;
+                    epoch.ended().await;
+                }
+            };
+            let failure = async {
+                let reason = member.failed().await;
+                if disk.has_power() {
+                    lock(&truth).violations.push(format!("member {id} stopped: {reason}"));
+                }
+            };
+            tokio::join!(leading, journal.keep_erasing(&member), failure);
+        });
+        machine.process = Some(Process { consensus, epoch, _tasks: AbortOnDropHandle::new(tasks) });
+    }
+
+    /// Cuts a member's power. It loses a random part of whatever it has not synced.
+    async fn cut_power(&mut self, id: MemberId) {
+        let machine = self.machines.get_mut(&id).unwrap();
+        self.network.attach(id, None);
+        (machine.disk, machine.journal) =
+            (machine.disk.cut_power(&self.dice), machine.journal.cut_power(&self.dice));
+        let Some(Process { consensus, .. }) = machine.process.take() else { return };
+        consensus.stopping.cancel();
+        tokio::spawn(async move { consensus.stop().await });
+        tokio::task::yield_now().await;
+    }
+
+    fn consensus(&self, id: MemberId) -> &Arc<Consensus> {
+        &self.machines[&id].process.as_ref().unwrap().consensus
+    }
+
+    /// Returns the epochs that have not ended, oldest first.
+    fn epochs(&self) -> Vec<Epoch> {
+        let processes = self.machines.values().filter_map(|machine| machine.process.as_ref());
+        let mut all: Vec<Epoch> =
+            processes.filter_map(|process| lock(&process.epoch).clone()).collect();
+        all.retain(|epoch| !epoch.has_ended());
+        all.sort_by_key(Epoch::number);
+        all
+    }
+
+    /// Waits for an epoch that has its lease.
+    async fn leader(&self) -> Epoch {
+        self.until("a member leads", |it| it.epochs().iter().any(Epoch::has_lease)).await;
+        self.epochs().pop().unwrap()
+    }
+
+    /// Returns the voters as the newest leader has applied them, unless they are changing.
+    fn voters(&self) -> Vec<MemberId> {
+        let Some(epoch) = self.epochs().pop() else { return Vec::new() };
+        match &epoch.consensus.raft.storage().applied(|mark| mark.roster.voters.clone())[..] {
+            [voters] => voters.iter().copied().collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    fn followers(&self, leader: &Epoch) -> Vec<MemberId> {
+        self.voters().into_iter().filter(|id| *id != leader.consensus.id()).collect()
+    }
+
+    /// Starts a write in `epoch`. Returns its id and its result.
+    fn write(
+        &self,
+        epoch: &Epoch,
+        padding: usize,
+    ) -> (u64, impl Future<Output = Result<(), ProposeError>> + use<>) {
+        let item = lock(&self.truth).new_write();
+        (item.id, propose(Arc::clone(&self.truth), epoch.clone(), item, padding))
+    }
+
+    fn has(&self, write: u64) -> bool {
+        lock(&self.truth).history.iter().any(|item| item.id == write)
+    }
+
+    /// Lets time pass, and checks the invariants at every step.
+    async fn pass(&self, time: Duration) {
+        let end = Instant::now() + time;
+        while Instant::now() < end {
+            sleep(STEP).await;
+            let truth = lock(&self.truth);
+            assert!(truth.violations.is_empty(), "{:?}", truth.violations);
+            // [CLU-11]
+            for epoch in self.epochs().iter().filter(|epoch| epoch.has_lease()) {
+                assert!(
+                    epoch.number() >= truth.last_epoch,
+                    "epoch {} has a stale lease",
+                    epoch.number()
+                );
+            }
+        }
+        self.check_erasures();
+    }
+
+    /// [CLU-17] A member that reports an erasure as complete no longer has the key.
+    fn check_erasures(&self) {
+        let truth = lock(&self.truth);
+        for (id, Machine { disk, journal, .. }) in &self.machines {
+            for key in
+                journal.newly_confirmed().filter_map(|at| truth.history[at].erases).map(key_of)
+            {
+                assert!(!disk.contains(key.as_bytes()), "member {id} still has {key}");
+            }
+        }
+    }
+
+    async fn until(&self, what: &str, is_done: impl Fn(&Self) -> bool) {
+        let started = Instant::now();
+        while !is_done(self) {
+            assert!(started.elapsed() < PATIENCE, "timed out waiting until {what}");
+            self.pass(STEP).await;
+        }
+    }
+
+    /// Waits until all members have the whole history, and have completed its erasures.
+    async fn converge(&self) {
+        let is_level = |it: &Self| {
+            let (Some(leader), length) = (it.epochs().pop(), lock(&it.truth).history.len() as u64)
+            else {
+                return false;
+            };
+            // A machine is missing if its request to join got no response.
+            let mut members =
+                leader.consensus.members().into_iter().filter_map(|peer| it.machines.get(&peer.id));
+            members.all(|machine| machine.journal.health().erased == length)
+        };
+        self.until("all members have all entries", is_level).await;
+        self.pass(STEP).await;
+    }
+}
+
+/// Proposes one item, and checks the result against the history.
+async fn propose(
+    truth: Arc<Mutex<Truth>>,
+    epoch: Epoch,
+    item: Item,
+    padding: usize,
+) -> Result<(), ProposeError> {
+    let first = epoch.consensus.platform().journal.health().entries;
+    let result = epoch.propose(first, 1, item.encode(padding)).await;
+    let (mut truth, first) = (lock(&truth), usize::try_from(first).unwrap());
+    match result {
+        // [CLU-8]
+        Ok(()) if truth.history.get(first) != Some(&item) => {
+            truth.violations.push(format!("{item:?} was acknowledged, but is not entry {first}"));
+        }
+        Ok(()) => truth.acknowledged = truth.acknowledged.max(first + 1),
+        // [CLU-13]
+        Err(ProposeError::NotLeader) => truth.forbid(item.id),
+        Err(ProposeError::Unknown) => {}
+    }
+    result
+}
+
+impl Truth {
+    fn new_write(&mut self) -> Item {
+        self.last_write += 1;
+        Item { id: self.last_write, erases: None }
+    }
+
+    fn forbid(&mut self, write: u64) {
+        self.impossible.insert(write);
+        if self.history.iter().any(|item| item.id == write) {
+            self.violations.push(format!("write {write} was reported as not done"));
+        }
+    }
+
+    /// [CLU-2] Each journal is a prefix of one history, which has no write twice.
+    pub(super) fn appended(&mut self, at: usize, item: Item) {
+        let is_valid = match self.history.get(at) {
+            Some(known) => *known == item,
+            None => !self.impossible.contains(&item.id) && !self.history.contains(&item),
+        };
+        if !is_valid {
+            self.violations.push(format!("{item:?} must not be entry {at}"));
+        }
+        if at == self.history.len() {
+            self.history.push(item);
+        }
+    }
+
+    /// [CLU-6] A new epoch has every acknowledged write.
+    fn begin(&mut self, epoch: &Epoch, journal: &SimulatedJournal) {
+        let is_stale = journal.health().entries < self.acknowledged as u64;
+        if is_stale && epoch.number() > self.last_epoch {
+            self.violations.push(format!("epoch {} lacks acknowledged writes", epoch.number()));
+        }
+        self.last_epoch = self.last_epoch.max(epoch.number());
+    }
+}
+
+const STEP: Duration = Duration::from_millis(50);
+/// Simulated time within which everything that a test waits for must happen.
+const PATIENCE: Duration = Duration::from_secs(60);

@@ -1,0 +1,177 @@
+//! A journal in memory, whose entries are numbered writes and erasures.
+
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::storage::cluster::simulation::{Dice, Truth};
+use crate::storage::cluster::{Consensus, Export, Health, Proposal, Replicated};
+use crate::storage::lock;
+
+/// An entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Item {
+    pub(super) id: u64,
+    /// The write whose key this entry erases.
+    pub(super) erases: Option<u64>,
+}
+
+/// Clones share the same journal.
+#[derive(Clone, Default)]
+pub(crate) struct SimulatedJournal {
+    state: Arc<Mutex<JournalState>>,
+    truth: Arc<Mutex<Truth>>,
+}
+
+#[derive(Clone, Default)]
+struct JournalState {
+    items: Vec<Item>,
+    synced: usize,
+    erased: usize,
+    /// The part of `erased` that the test has checked.
+    checked: usize,
+    is_full: bool,
+    /// Microseconds by which the machine's clock is ahead.
+    skew: u64,
+    is_dead: bool,
+}
+
+/// Returns the text that stands for the encryption key of a write.
+pub(super) fn key_of(write: u64) -> String {
+    format!("<key of write {write}>")
+}
+
+impl Item {
+    pub(super) fn encode(self, padding: usize) -> Bytes {
+        let text = serde_json::to_string(&(self, key_of(self.id))).unwrap();
+        (text + &" ".repeat(padding)).into()
+    }
+}
+
+impl SimulatedJournal {
+    pub(super) fn new(truth: Arc<Mutex<Truth>>) -> Self {
+        Self { state: Arc::default(), truth }
+    }
+
+    pub(super) fn append_durably(&self, items: &[Item]) {
+        self.append(0, items).and_then(|()| self.sync()).unwrap();
+    }
+
+    pub(super) fn set_full(&self, is_full: bool) {
+        lock(&self.state).is_full = is_full;
+    }
+
+    pub(super) fn set_skew(&self, skew: Duration) {
+        lock(&self.state).skew = skew.as_secs() * 1_000_000;
+    }
+
+    /// Cuts the power, and returns the journal as the next process finds it.
+    pub(super) fn cut_power(&self, dice: &Dice) -> Self {
+        let mut state = self.copy_state();
+        lock(&self.state).is_dead = true;
+        let unsynced = (state.items.len() - state.synced) as u64;
+        state.items.truncate(state.synced + usize::try_from(dice.below(unsynced + 1)).unwrap());
+        let state = JournalState { synced: state.items.len(), erased: 0, checked: 0, ..state };
+        Self { state: Arc::new(Mutex::new(state)), truth: Arc::clone(&self.truth) }
+    }
+
+    pub(super) fn copy(&self) -> Self {
+        Self { state: Arc::new(Mutex::new(self.copy_state())), truth: Arc::clone(&self.truth) }
+    }
+
+    fn copy_state(&self) -> JournalState {
+        lock(&self.state).clone()
+    }
+
+    /// Returns the entries that the member has reported as complete since the last call.
+    pub(super) fn newly_confirmed(&self) -> Range<usize> {
+        let mut state = lock(&self.state);
+        let erased = state.erased;
+        std::mem::replace(&mut state.checked, erased)..erased
+    }
+
+    /// Completes erasures as a real member does. Never returns.
+    pub(super) async fn keep_erasing(&self, consensus: &Consensus) {
+        loop {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            let (length, last) = {
+                let JournalState { items, erased, .. } = &*lock(&self.state);
+                (items.len(), (*erased..items.len()).rfind(|at| items[*at].erases.is_some()))
+            };
+            if last.is_none() || consensus.purge_through(last.unwrap() as u64 + 1).await.is_ok() {
+                lock(&self.state).erased = length;
+            }
+        }
+    }
+
+    fn alive(&self) -> io::Result<MutexGuard<'_, JournalState>> {
+        Some(lock(&self.state))
+            .filter(|state| !state.is_dead)
+            .ok_or_else(|| io::Error::other("no power"))
+    }
+
+    fn append(&self, first: usize, items: &[Item]) -> io::Result<()> {
+        for (at, item) in (first..).zip(items) {
+            let length = self.alive()?.items.len();
+            if at > length {
+                return Err(io::Error::other("the journal would have a gap"));
+            }
+            lock(&self.truth).appended(at, *item);
+            lock(&self.state).items.extend((at == length).then_some(item));
+        }
+        Ok(())
+    }
+}
+
+impl Replicated for SimulatedJournal {
+    fn health(&self) -> Health {
+        let state = lock(&self.state);
+        Health {
+            entries: state.items.len() as u64,
+            erased: state.erased as u64,
+            erasing: false,
+            room: if state.is_full { 0 } else { u64::MAX },
+            time: state.skew,
+        }
+    }
+
+    fn apply(&self, proposal: &Proposal) -> io::Result<()> {
+        let (item, _key): (Item, String) = serde_json::from_slice(&proposal.body)?;
+        self.append(usize::try_from(proposal.first).unwrap(), &[item])
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let mut state = self.alive()?;
+        state.synced = state.items.len();
+        Ok(())
+    }
+
+    fn export(&self, from: u64) -> io::Result<Export> {
+        let (state, from) = (self.alive()?, usize::try_from(from).unwrap());
+        let items = &state.items[from..state.items.len().min(from + 16)];
+        let is_erased =
+            |item: &Item| state.items[..state.erased].iter().any(|it| it.erases == Some(item.id));
+        let (commits, next) =
+            (serde_json::to_vec(&(from, items))?.into(), (from + items.len()) as u64);
+        Ok(Export { commits, next, lacks_keys: items.iter().any(is_erased) })
+    }
+
+    fn import(&self, commits: Bytes) -> io::Result<()> {
+        if commits.is_empty() {
+            return Ok(());
+        }
+        let (first, items): (usize, Vec<Item>) = serde_json::from_slice(&commits)?;
+        self.append(first, &items)
+    }
+
+    fn keys(&self) -> Bytes {
+        Bytes::new()
+    }
+
+    fn finish_import(&self, _keys: Bytes) -> io::Result<()> {
+        Ok(())
+    }
+}

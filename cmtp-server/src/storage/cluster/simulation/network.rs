@@ -1,0 +1,126 @@
+//! A network in memory, with delays and broken links.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use tokio::time::{Instant, sleep};
+
+use crate::storage::cluster::simulation::Dice;
+use crate::storage::cluster::{Consensus, Lane, MemberId, Peer, Transport};
+use crate::storage::lock;
+
+pub(super) struct Network {
+    dice: Arc<Dice>,
+    state: Mutex<NetworkState>,
+}
+
+#[derive(Default)]
+pub(super) struct NetworkState {
+    members: BTreeMap<MemberId, Arc<Consensus>>,
+    /// The number of times that each member has been attached or detached.
+    boots: BTreeMap<MemberId, u64>,
+    /// The directions in which nothing arrives.
+    pub(super) broken: BTreeSet<(MemberId, MemberId)>,
+    /// The directions in which votes and pings arrive, but no entries.
+    pub(super) congested: BTreeSet<(MemberId, MemberId)>,
+    /// Upper bound on a random delay of each message, in milliseconds.
+    pub(super) jitter: u64,
+    /// Bytes sent in requests with entries.
+    pub(super) data_bytes: usize,
+}
+
+/// The transport of one process.
+pub(super) struct Endpoint {
+    network: Weak<Network>,
+    id: MemberId,
+    boot: u64,
+}
+
+impl Network {
+    pub(super) fn new(dice: Arc<Dice>) -> Self {
+        Self { dice, state: Mutex::default() }
+    }
+
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut NetworkState) -> T) -> T {
+        change(&mut lock(&self.state))
+    }
+
+    /// Connects a member's process, or disconnects it for good.
+    pub(super) fn attach(&self, id: MemberId, member: Option<Arc<Consensus>>) {
+        let mut state = lock(&self.state);
+        *state.boots.entry(id).or_default() += u64::from(member.is_none());
+        state.members.remove(&id);
+        state.members.extend(member.map(|member| (id, member)));
+    }
+
+    /// Breaks all links between the members in `one` and those in `other`.
+    pub(super) fn separate(&self, one: &[MemberId], other: &[MemberId]) {
+        let pairs = one.iter().flat_map(|a| other.iter().flat_map(move |b| [(*a, *b), (*b, *a)]));
+        lock(&self.state).broken.extend(pairs);
+    }
+
+    pub(super) fn heal(&self) {
+        self.change(|state| (state.broken, state.congested, state.jitter) = Default::default());
+    }
+
+    /// Waits until a message has arrived. Like QUIC, it outlasts a short outage.
+    async fn carry(&self, link: (MemberId, MemberId), lane: Lane, bytes: usize) -> io::Result<()> {
+        let delay = 1
+            + self.dice.below(lock(&self.state).jitter + 2)
+            + bytes as u64 / BYTES_PER_MILLISECOND;
+        sleep(Duration::from_millis(delay)).await;
+        let started = Instant::now();
+        while self.change(|it| {
+            it.broken.contains(&link) || lane == Lane::Data && it.congested.contains(&link)
+        }) {
+            if started.elapsed() > IDLE_TIMEOUT {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            sleep(RETRANSMISSION).await;
+        }
+        Ok(())
+    }
+}
+
+impl Endpoint {
+    pub(super) fn new(network: &Arc<Network>, id: MemberId) -> Self {
+        let boot = network.change(|state| *state.boots.entry(id).or_default());
+        Self { network: Arc::downgrade(network), id, boot }
+    }
+}
+
+impl Transport for Endpoint {
+    fn call(&self, to: &Peer, lane: Lane, request: Bytes) -> BoxFuture<'static, io::Result<Bytes>> {
+        let (network, from, boot, to) = (self.network.upgrade(), self.id, self.boot, to.id);
+        Box::pin(async move {
+            let down = || io::Error::from(io::ErrorKind::NotConnected);
+            let network = network.ok_or_else(down)?;
+            network.change(|state| {
+                state.data_bytes += if lane == Lane::Data { request.len() } else { 0 }
+            });
+            network.carry((from, to), lane, request.len()).await?;
+            let member = network
+                .change(|it| it.members.get(&to).filter(|_| it.boots[&from] == boot).cloned());
+            // [CLU-3]
+            let member = member
+                .filter(|it| it.members().iter().any(|peer| peer.id == from))
+                .ok_or_else(down)?;
+            let responding = Arc::clone(&member);
+            let response = tokio::spawn(async move { responding.respond(request).await }).await;
+            if member.stopping.is_cancelled() {
+                return Err(down());
+            }
+            network.carry((to, from), Lane::Control, 0).await?;
+            response.map_err(io::Error::other)
+        })
+    }
+}
+
+/// A slow link, so that a small entry takes as long as a large one does in reality.
+const BYTES_PER_MILLISECOND: u64 = 100;
+const RETRANSMISSION: Duration = Duration::from_millis(700);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,0 +1,78 @@
+//! A small value that is replaced atomically, even on a full disk.
+
+use std::io;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut};
+use cmtp_codec::journal::is_unwritten;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::storage::cluster::disk::{Disk, DiskFile};
+
+/// A file with two checksummed copies of a value, which are written one after the other.
+///
+/// A power cut or a flipped bit damages at most one of them.
+pub(crate) struct Slots<T> {
+    file: Arc<dyn DiskFile>,
+    value: PhantomData<fn(T)>,
+}
+
+impl<T: Serialize + DeserializeOwned> Slots<T> {
+    /// Opens or creates the file, and returns its value if one was ever saved.
+    pub(crate) fn open(disk: &dyn Disk, name: &str) -> io::Result<(Self, Option<T>)> {
+        let file = disk.open(name, 2 * SLOT)?;
+        let (first, second) = (file.read(0..SLOT)?, file.read(SLOT..2 * SLOT)?);
+        let slots = Self { file, value: PhantomData };
+        let (text, outdated) = match (content(&first), content(&second)) {
+            (Some(first), Some(second)) if first == second => (first, None),
+            (Some(first), _) => (first, Some(SLOT)),
+            (None, Some(second)) => (second, Some(0)),
+            (None, None) if is_unwritten(&second) => return Ok((slots, None)),
+            (None, None) => return Err(damaged(name)),
+        };
+        // The next save must again have a valid copy to fall back on.
+        outdated.map(|offset| slots.write(text, offset)).transpose()?;
+        let value = serde_json::from_slice(text)?;
+        Ok((slots, Some(value)))
+    }
+
+    /// Durably replaces the value.
+    pub(crate) fn save(&self, value: &T) -> io::Result<()> {
+        let text = serde_json::to_vec(value)?;
+        self.write(&text, 0)?;
+        self.write(&text, SLOT)
+    }
+
+    fn write(&self, text: &[u8], offset: u64) -> io::Result<()> {
+        let mut slot = Vec::with_capacity(8 + text.len());
+        slot.put_u32(crc32fast::hash(text));
+        slot.put_u32(u32::try_from(text.len()).map_err(io::Error::other)?);
+        slot.put_slice(text);
+        if slot.len() as u64 > SLOT {
+            return Err(io::Error::other("the cluster's state is too large for its file"));
+        }
+        self.file.write(&slot, offset)?;
+        self.file.sync()
+    }
+}
+
+/// Returns the text in a slot, if its checksum matches.
+fn content(mut slot: &[u8]) -> Option<&[u8]> {
+    let (checksum, length) = (slot.try_get_u32().ok()?, slot.try_get_u32().ok()?);
+    let text = slot.get(..usize::try_from(length).ok()?)?;
+    (length > 0 && crc32fast::hash(text) == checksum).then_some(text)
+}
+
+/// Returns the error for a file whose durable data is corrupt.
+pub(crate) fn damaged(name: &str) -> io::Error {
+    let text = format!(
+        "the Raft file {name} is damaged; remove this member with `cmtpd cluster remove`, and join \
+         again with an empty data directory"
+    );
+    io::Error::new(io::ErrorKind::InvalidData, text)
+}
+
+/// Size of a slot in bytes: twice what a mark with 16 members and the longest addresses needs.
+const SLOT: u64 = 16 << 10;
