@@ -1,4 +1,4 @@
-"""Reads the journal of a CMTP node and checks all of it, from the chapters alone (17, 13, 12, 7, 5, 4).
+"""Reads the journal of a CMTP node and checks all of it, from the chapters alone (17, 13, 12, 7, 5, 4, 31).
 
     journal.py FOLDER NODE-DID
 
@@ -32,7 +32,7 @@ from session import read_message, read_revoked
 FILE_MAGIC, COMMIT_MAGIC = (bytes.fromhex(BINDING[f"{name}-magic"].removeprefix("hex:")) for name in ("journal", "commit"))
 HEADER, ENTRY, ALIGN = 64, 68, 8
 TYPE_NAME = {number: name for name, number in ENTRY_TYPE.items()}
-OWN_TYPES = ("changes", "expired", "opened", "keys", "config", "policy", "revoked", "summary")
+OWN_TYPES = ("changes", "expired", "opened", "keys", "config", "members", "policy", "revoked", "summary")
 ERASURES = {"redacted": 1, "forgotten": 2}           # how much of a message is erased: its content, or its cores, too
 END_TYPES = ("outcome", "exchange", "refusal")
 WRITES = {number for name, number in OPCODE.items() if name.endswith("W")}
@@ -174,6 +174,23 @@ def read_commit(body: bytes, place: str, entries: Cursor | None = None, keys: Cu
 
 
 # --- what the entries say -----------------------------------------------------------------------------------------------
+
+
+def check_members(text: str) -> None:
+    """CLU-29: a format level, and the members in the order of their ids. At least one of them votes."""
+    try:
+        note = json.loads(text)
+        level, members = note["level"], note["members"]
+        rows = [(member["id"], member["address"], member["key"], member["voter"]) for member in members]
+    except (ValueError, KeyError, TypeError):
+        raise Malformed("CLU-29", "not a list of members") from None
+    require(type(level) is int and level >= 1, "CLU-29", "no format level")
+    require(all(tuple(map(type, row)) == (int, str, str, bool) for row in rows), "CLU-29", "a member's field has another type")
+    ids = [member["id"] for member in members]
+    require(ids == sorted(set(ids)), "CLU-29", "the ids do not ascend")
+    require(any(member["voter"] for member in members), "CLU-29", "no member votes")
+    for member in members:
+        key_of_did(member["key"])
 
 
 @dataclass
@@ -334,6 +351,8 @@ class Audit:
             contracts.read_changes(content)
         elif kind == "revoked":
             read_revoked(content)
+        elif kind == "members":
+            check_members(text)
         else:
             require(re.fullmatch(r"(\S+ [0-9]+\n)+", text), "entry", "a summary is a line `reason count` for each reason")
 
