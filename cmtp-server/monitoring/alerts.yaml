@@ -95,3 +95,36 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} receives {{ $value | humanize }} invalid tokens per second"
           description: An attacker may be guessing tokens, or clients still use tokens from before a key rotation. See docs/operations/incidents.md.
+
+      # Only the members of a cluster export the metrics below. Scrape every member.
+      - alert: CmtpdClusterNoLeader
+        expr: cmtpd_cluster_has_leader == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} knows no leader"
+          description: A majority of the voters is down, or this member is cut off or was removed. See docs/operations/cluster.md.
+
+      - alert: CmtpdClusterQuorumAtRisk
+        expr: 2 * (cmtpd_cluster_voters_reachable - 1) <= cmtpd_cluster_voters and cmtpd_cluster_voters > 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: One more failure stops the cluster that {{ $labels.instance }} leads
+          description: "Run `cmtpd cluster status`. Start or replace the missing voters."
+
+      - alert: CmtpdClusterMemberLags
+        expr: cmtpd_cluster_lag > 10000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Member {{ $labels.member }} is {{ $value | humanize }} entries behind {{ $labels.instance }}
+          description: The member is down, its disk or network is slow, or it is still copying the journal.
+
+      - alert: CmtpdClusterFrequentElections
+        expr: changes(cmtpd_cluster_term[15m]) > 3
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has seen {{ $value }} elections in 15 minutes"
+          description: Each election interrupts all clients. Check the members' network, disks, clocks and CPU load.

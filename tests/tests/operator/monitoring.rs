@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::fs;
 
+use cmtp_tests::help::run;
 use cmtp_tests::http::get;
 use cmtp_tests::witness::{Site, Witness};
-use cmtp_tests::{NatsServer, Node, python, root};
+use cmtp_tests::{NatsServer, Node, python, reserve_port, root};
 use serde_json::Value;
 
 fn file(name: &str) -> String {
@@ -73,7 +74,9 @@ fn alerts_and_dashboard_use_only_exported_metrics() {
     let (server, site) = (NatsServer::start(), Site::new());
     let witness = Witness::start(&site.logs());
     let config = format!("bus = \"{}\"\n{}", server.url, site.config(&[&witness]));
-    let node = Node::start_in(&site.data(), &config, &[]);
+    let (data, address) = (site.data(), format!("127.0.0.1:{}", reserve_port()));
+    run("cmtpd", &["cluster", "init", "--address", &address, "--data", data.to_str().unwrap()]);
+    let node = Node::start_in(&data, &config, &[]);
     assert!(node.cmtpd(&["status"]).status.success());
     let shown = String::from_utf8(get(site.http, "/metrics").unwrap().1).unwrap();
     let is_shown = |metric: &str| {
