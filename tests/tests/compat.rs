@@ -3,8 +3,10 @@
 use std::fs;
 use std::process::Command;
 
+use cmtp_tests::network::Network;
 use cmtp_tests::wire::now;
-use cmtp_tests::{CONTRACT_PRIORITY, binary, root, stdout_of};
+use cmtp_tests::witness::until;
+use cmtp_tests::{CONTRACT_PRIORITY, Home, Node, binary, root, stdout_of};
 
 #[test]
 fn format_1_opens() {
@@ -19,10 +21,34 @@ fn format_2_opens() {
 }
 
 #[test]
+fn cluster_format_1_opens() {
+    // The members' addresses are fixed, so they need a network of their own.
+    let Some(_network) = Network::enter() else { return };
+    let (folder, archive) =
+        (tempfile::tempdir().unwrap(), root().join("tests/compat/cluster-1.tar.gz"));
+    stdout_of(Command::new("tar").arg("xzf").arg(archive).current_dir(folder.path()));
+    let folder = folder.path().join("cluster-1");
+    let config = fs::read_to_string(folder.join("cmtpd.toml")).unwrap();
+    let start = |id: &str| Node::start_in(&folder.join(id), &config, &[]);
+    // All three were killed: member 3 before the last write, and the leader, member 1, after it.
+    let (members, home) = ([start("3"), start("2")], Home::new());
+    let token = members[0].grant(&home.did, &["--scope", "0xS:**"]);
+    let get = ["call", &members[0].url("0xS:0x001:color"), "--token", &token, "--retry", "2m"];
+    assert_eq!(stdout_of(home.command().args(get)).trim_end(), "green");
+    let first = start("1");
+    until("the members agree", || {
+        first.cmtpd(&["cluster", "check"]).status.success().then_some(())
+    });
+}
+
+#[test]
 fn every_archive_has_a_test() {
     let files = fs::read_dir(root().join("tests/compat")).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
-    assert_eq!(names.filter(|name| name.starts_with("format-")).count(), 2);
+    assert_eq!(
+        names.filter(|name| name.starts_with("format-") || name.starts_with("cluster-")).count(),
+        3
+    );
 }
 
 fn checks_passed(format: u32) -> u32 {
