@@ -4,6 +4,7 @@
 
 pub mod archive;
 pub mod clock;
+pub mod cluster;
 pub mod door;
 pub mod forged;
 pub mod help;
@@ -15,6 +16,7 @@ pub mod load;
 pub mod log;
 pub mod modules;
 mod nats;
+pub mod network;
 pub mod notes;
 mod port;
 pub mod session;
@@ -93,6 +95,23 @@ impl Node {
             spawn(data, &format!("127.0.0.1:{}", reserve_port()), &wrapper)?;
         let child = Some(child);
         Some(Self { child, address, did, data: data.to_owned(), _folder: None, wrapper })
+    }
+
+    /// Starts a node that listens on `listen`. Creates `data` if necessary.
+    ///
+    /// # Panics
+    /// If the node does not come up.
+    pub fn start_at(data: &Path, config: &str, listen: &str, wrapper: Vec<String>) -> Self {
+        std::fs::create_dir_all(data).expect("the data directory is created");
+        std::fs::write(data.join("cmtpd.toml"), config).expect("the configuration is written");
+        let (child, address, did) =
+            spawn(data, listen, &wrapper).expect("cmtpd says that it listens");
+        Self { child: Some(child), address, did, data: data.to_owned(), _folder: None, wrapper }
+    }
+
+    /// Whether it was started, and not killed since.
+    pub const fn is_started(&self) -> bool {
+        self.child.is_some()
     }
 
     /// Starts a node and captures its most detailed log for [`Node::into_log`].
@@ -368,6 +387,11 @@ impl Running {
     /// If it does not start.
     pub fn start(command: &mut Command) -> Self {
         Self(command.spawn().expect("it starts"))
+    }
+
+    /// Returns the process ID.
+    pub fn id(&self) -> u32 {
+        self.0.id()
     }
 
     /// Sends SIGINT, as Ctrl-C does, and waits for it to exit.

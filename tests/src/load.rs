@@ -1,6 +1,6 @@
 //! Callers that write, lose their node, and retry with the same bytes.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::net::SocketAddr;
@@ -25,8 +25,9 @@ use crate::Node;
 pub struct Caller {
     identity: Arc<Identity>,
     config: ClientConfig,
-    client: Client,
-    address: SocketAddr,
+    client: Arc<Client>,
+    /// The next connection goes to the first of these.
+    addresses: Mutex<VecDeque<SocketAddr>>,
     node: PublicKey,
     interrupted: AtomicUsize,
 }
@@ -83,7 +84,7 @@ impl Caller {
     #[must_use]
     pub fn with_idle_timeout(self, idle_timeout: Duration) -> Self {
         let config = ClientConfig { idle_timeout, ..self.config };
-        Self { client: Client::new(config.clone()).expect("a client"), config, ..self }
+        Self { client: Arc::new(Client::new(config.clone()).expect("a client")), config, ..self }
     }
 
     fn known(identity: Arc<Identity>, node: &Node, grant: &[&str]) -> Self {
@@ -92,11 +93,30 @@ impl Caller {
             ClientConfig { token: Some(token), ..ClientConfig::new(Arc::clone(&identity)) };
         Self {
             identity,
-            client: Client::new(config.clone()).expect("a client"),
+            client: Arc::new(Client::new(config.clone()).expect("a client")),
             config,
-            address: node.address.parse().expect("an address"),
+            addresses: Mutex::new([node.address.parse().expect("an address")].into()),
             node: node.did.parse().expect("a DID"),
             interrupted: AtomicUsize::new(0),
+        }
+    }
+
+    /// Replaces the node's address with a comma-separated list. Connections go to each in turn.
+    ///
+    /// # Panics
+    /// If an address is invalid.
+    pub fn set_addresses(&self, list: &str) {
+        let addresses = list.split(',').map(|it| it.parse().expect("an address"));
+        *self.addresses.lock().expect("no caller panicked") = addresses.collect();
+    }
+
+    /// Returns the addresses as a list, and rotates them for the next connection.
+    fn next_addresses(&self) -> (String, u16) {
+        let mut addresses = self.addresses.lock().expect("no caller panicked");
+        addresses.rotate_left(1);
+        match Vec::from_iter(addresses.iter().map(SocketAddr::to_string))[..] {
+            [_] => (addresses[0].ip().to_string(), addresses[0].port()),
+            ref all => (all.join(","), 0),
         }
     }
 
@@ -106,10 +126,12 @@ impl Caller {
     /// If a different node responds.
     pub async fn connect(&self) -> Connection {
         loop {
-            match self.client.connect(self.address, "localhost", Trust::Pinned(self.node)).await {
+            let (host, port) = self.next_addresses();
+            match self.client.connect_to(&host, port, Trust::Pinned(self.node)).await {
                 Ok(connection) => return connection,
                 Err(error) => assert!(error.is_retryable(), "{error}"),
             }
+            tokio::time::sleep(PACE).await;
         }
     }
 
@@ -118,7 +140,7 @@ impl Caller {
     /// # Panics
     /// If the channel can't be created.
     pub fn channel(&self) -> Channel {
-        let (host, port) = (self.address.ip().to_string(), self.address.port());
+        let (host, port) = self.next_addresses();
         let client = Client::new(self.config.clone()).expect("a client");
         Channel::new(client, host, port, Trust::Pinned(self.node))
     }
@@ -350,5 +372,5 @@ pub fn entries(node: &Node) -> Vec<Value> {
 
 /// A timeout longer than any node restart in these tests.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Polling interval for files. Sleeping leaves the CPU to the processes under test.
+/// Polling interval. Sleeping leaves the CPU to the processes under test.
 const PACE: Duration = Duration::from_millis(5);

@@ -7,6 +7,7 @@ mod audit_stream;
 mod bad_input;
 mod batch;
 mod cli;
+mod cluster;
 mod compat;
 mod contracts;
 mod crash;

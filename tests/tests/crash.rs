@@ -79,7 +79,7 @@ fn independent_reader_agrees(node: &Node) {
 }
 
 /// Runs a service that counts the requests it receives.
-async fn serve_orders(nats: &NatsServer, load: Arc<Load>) {
+pub(crate) async fn serve_orders(nats: &NatsServer, load: Arc<Load>) {
     let client = async_nats::connect(&nats.url).await.unwrap();
     let mut orders = client.subscribe("orders").await.unwrap();
     round_trip(&client).await;

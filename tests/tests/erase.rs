@@ -22,7 +22,7 @@ use serde_json::Value;
 /// Tests resend a request at their end, which on a busy machine exceeds the 30-second default.
 const VALIDITY: Duration = Duration::from_secs(900);
 /// Long enough not to occur in a hash or key by chance.
-const CANARY: &str = "a canary that nobody may hear again";
+pub(crate) const CANARY: &str = "a canary that nobody may hear again";
 const CONFIG: &str = "[journal]\nsegment-bytes = 262144\n";
 
 /// Returns a request with the canary in a private field and in its body, if it has one.
@@ -74,7 +74,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// Returns the files that contain `wanted`.
-fn grep(folder: &Path, wanted: &[u8]) -> Vec<PathBuf> {
+pub(crate) fn grep(folder: &Path, wanted: &[u8]) -> Vec<PathBuf> {
     // The node may recycle, and so rename, a file between the listing and the read.
     let is_in = |path: &PathBuf| fs::read(path).is_ok_and(|bytes| has(&bytes, wanted));
     files(folder).into_iter().filter(is_in).collect()
@@ -104,12 +104,12 @@ fn keys(node: &Node) -> BTreeMap<u64, [u8; EncryptionKeys::LENGTH]> {
 }
 
 /// A message and its keys, which are checked to decrypt it.
-struct Known {
+pub(crate) struct Known {
     seal: String,
     keys: Vec<(u64, [u8; EncryptionKeys::LENGTH])>,
 }
 
-fn known(node: &Node, seal: &str) -> Known {
+pub(crate) fn known(node: &Node, seal: &str) -> Known {
     let all = entries(node);
     let last = all.iter().find(|entry| entry["seal"] == seal).expect("it is journalled");
     let pieces = all.iter().filter(|entry| entry["begin"] == last["begin"]);
@@ -128,7 +128,7 @@ fn known(node: &Node, seal: &str) -> Known {
 }
 
 /// Checks that the data directory contains neither the canary nor a key that decrypts it.
-fn is_gone(node: &Node, known: &Known, degree: &str) {
+pub(crate) fn is_gone(node: &Node, known: &Known, degree: &str) {
     assert_eq!(grep(node.data(), CANARY.as_bytes()), Vec::<PathBuf>::new());
     for (index, keys) in &known.keys {
         let found = grep(node.data(), &keys[..32]);

@@ -13,6 +13,7 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 use todc_utils::{Action, History, Specification, WGLChecker};
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
 /// The model: a node that executes calls sequentially.
 struct State;
@@ -26,7 +27,7 @@ struct Held {
 
 /// A call as its caller saw it.
 #[derive(Clone, Debug)]
-struct Operation {
+pub(crate) struct Operation {
     call: Call,
     /// `None` if the node died and the caller gave up. The call may or may not have been applied.
     reply: Option<Reply>,
@@ -232,14 +233,14 @@ impl Call {
 
 /// The operations on the keys of one round. Each round has its own keys, so its history is checked
 /// independently, starting at the first write.
-struct Round {
+pub(crate) struct Round {
     number: usize,
     operations: watch::Sender<Vec<Operation>>,
     clock: AtomicUsize,
 }
 
 impl Round {
-    fn new(number: usize) -> Self {
+    pub(crate) fn new(number: usize) -> Self {
         Self { number, operations: watch::Sender::default(), clock: AtomicUsize::default() }
     }
 
@@ -248,8 +249,25 @@ impl Round {
         self.clock.fetch_add(1, Ordering::SeqCst)
     }
 
-    async fn reached(&self, count: usize) {
+    pub(crate) async fn reached(&self, count: usize) {
         self.operations.subscribe().wait_for(|it| it.len() >= count).await.unwrap();
+    }
+
+    /// Starts the concurrent callers.
+    pub(crate) fn start(self: &Arc<Self>, caller: &Arc<Caller>) -> Vec<JoinHandle<()>> {
+        let work = |worker| tokio::spawn(Arc::clone(self).work(Arc::clone(caller), worker));
+        (0..WORKERS).map(work).collect()
+    }
+
+    /// Reads the final values, asserts that the history is linearizable, and returns it.
+    pub(crate) async fn finish(&self, caller: &Caller) -> Vec<Operation> {
+        let mut connection = caller.connect().await;
+        for key in 0..KEYS {
+            self.call(caller, &mut connection, Call::Read(key), true).await;
+        }
+        let operations = self.operations.borrow().clone();
+        assert!(is_linearizable(&operations), "round {}:\n{}", self.number, lines(&operations));
+        operations
     }
 
     /// Reads keys and changes them, until the round has enough operations.
@@ -309,6 +327,10 @@ impl Round {
             if answer.status() != Status::UNAVAILABLE {
                 break Some(answer);
             }
+            // This status means that nothing was done, so the history must hold without the call.
+            if !insists {
+                return None;
+            }
         };
         let reply = answer.map(|answer| call.reply(&answer));
         // A call without a response never completes. "Never applied" then equals "applied last".
@@ -328,8 +350,7 @@ async fn state_is_linearizable_across_kills() {
     let mut rounds = Vec::new();
     for number in 0..kills {
         let round = Arc::new(Round::new(number));
-        let work = |worker| tokio::spawn(Arc::clone(&round).work(Arc::clone(&caller), worker));
-        let workers: Vec<_> = (0..WORKERS).map(work).collect();
+        let workers = round.start(&caller);
         round.reached(OPERATIONS / 4 + number * 7 % (OPERATIONS / 2)).await;
         node.kill();
         let killed = round.now();
@@ -337,17 +358,10 @@ async fn state_is_linearizable_across_kills() {
         join_all(workers).await.into_iter().for_each(Result::unwrap);
         rounds.push((round, killed));
     }
-    // Each round's final values also survive the kills of later rounds.
-    let mut connection = caller.connect().await;
-    for (round, _) in &rounds {
-        for key in 0..KEYS {
-            round.call(&caller, &mut connection, Call::Read(key), true).await;
-        }
-    }
     let (mut count, mut open, mut faults) = (0, 0, 0);
     for (round, killed) in &rounds {
-        let operations = round.operations.borrow();
-        assert!(is_linearizable(&operations), "round {}:\n{}", round.number, lines(&operations));
+        // Each round's final values also survive the kills of later rounds.
+        let operations = round.finish(&caller).await;
         for (fault, operations) in with_faults(&operations, *killed).into_iter().flatten() {
             assert!(!is_linearizable(&operations), "{fault} is not seen:\n{}", lines(&operations));
             faults += 1;
@@ -367,7 +381,7 @@ const KEYS: usize = 3;
 /// Number of concurrent callers. The cost of the check can grow exponentially with it.
 const WORKERS: usize = 6;
 /// Minimum number of operations per round.
-const OPERATIONS: usize = 120;
+pub(crate) const OPERATIONS: usize = 120;
 /// A waiting caller pings the node four times in this period.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Longer than a node restart takes on a busy machine.

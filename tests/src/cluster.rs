@@ -1,0 +1,285 @@
+//! Clusters of real `cmtpd` processes, on loopback or on a private [`Network`].
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::ops::{Index, IndexMut};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::load::Caller;
+use crate::network::Network;
+use crate::witness::until;
+use crate::{Node, binary, reserve_port, stdout_of};
+
+/// A cluster, indexed by member id.
+///
+/// A busy machine can cause an election at any time, so no method relies on who leads.
+#[derive(Debug)]
+pub struct Cluster {
+    members: BTreeMap<u64, Node>,
+    /// The node's DID.
+    pub did: String,
+    config: String,
+    network: Option<Network>,
+    /// Holds the data directories, and the root key.
+    folder: TempDir,
+}
+
+impl Cluster {
+    /// Starts a cluster of `size` voters on loopback.
+    pub fn start(config: &str, size: usize) -> Self {
+        let mut cluster = Self::single_node(config, None);
+        cluster.init();
+        cluster.grow(size);
+        cluster
+    }
+
+    /// Starts a single node, which [`Cluster::init`] turns into member 1.
+    ///
+    /// # Panics
+    /// If it does not start.
+    pub fn single_node(config: &str, network: Option<Network>) -> Self {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let (members, did, config) = (BTreeMap::new(), String::new(), config.to_owned());
+        let mut cluster = Self { members, did, config, network, folder };
+        let (data, (host, prefix)) = (cluster.folder.path().join("1"), cluster.new_machine());
+        let node = Node::start_at(&data, &cluster.config, &free_address(&host), prefix);
+        succeeds(&node, &["keys", "export-root", "--no-passphrase", &cluster.root()]);
+        cluster.did.clone_from(&node.did);
+        cluster.members.insert(1, node);
+        cluster
+    }
+
+    /// Makes the single node the first member, with one restart.
+    pub fn init(&mut self) {
+        let address = free_address(self[1].address.split(':').next().unwrap_or_default());
+        let prefix = self.network.as_ref().map(|network| network.prefix(1)).unwrap_or_default();
+        stdout_of(&mut on_machine(
+            &prefix,
+            self[1].data(),
+            &["cluster", "init", "--address", &address],
+        ));
+        self.stop(1);
+        self[1].restart();
+    }
+
+    /// Adds members until there are `size`, and waits until all of them vote.
+    pub fn grow(&mut self, size: usize) {
+        while self.members.len() < size {
+            let data = tempfile::tempdir_in(self.folder.path()).map(TempDir::keep);
+            self.add(&data.unwrap_or_else(|error| panic!("{error}")));
+        }
+        until("all members vote", || {
+            let status = self.status();
+            let votes = |member: &&Value| member["role"] != "learner";
+            (status["members"].as_array()?.iter().filter(votes).count() == size).then_some(())
+        });
+    }
+
+    /// Joins and starts a member with its data in `data`, and returns its id.
+    ///
+    /// # Panics
+    /// If it cannot join.
+    pub fn add(&mut self, data: &Path) -> u64 {
+        let (host, prefix) = self.new_machine();
+        let address = free_address(&host);
+        // An election ends the invitation.
+        let id = until("the member joins", || {
+            let invitation = self.command(&["cluster", "invite"]);
+            let join = ["cluster", "join", invitation.trim(), "--address", &address, "--json"];
+            let output = on_machine(&prefix, data, &join).output().expect("cmtpd starts");
+            eprint!("{}", String::from_utf8_lossy(&output.stderr));
+            serde_json::from_slice::<Value>(&output.stdout).ok()?["id"].as_u64()
+        });
+        self.members.insert(id, Node::start_at(data, &self.config, &free_address(&host), prefix));
+        id
+    }
+
+    /// Removes a member from the cluster, and returns it. It keeps running.
+    ///
+    /// # Panics
+    /// If there is no such member.
+    pub fn remove(&mut self, id: u64) -> Node {
+        let removed = self.members.remove(&id).expect("a member");
+        until("the member is removed", || {
+            let output = self.any().cmtpd(&["cluster", "remove", &id.to_string()]);
+            eprint!("{}", String::from_utf8_lossy(&output.stderr));
+            self.status()["members"].as_array()?.iter().all(|it| it["id"] != id).then_some(())
+        });
+        removed
+    }
+
+    /// Stops a member with SIGTERM.
+    ///
+    /// # Panics
+    /// If it does not exit with 0.
+    pub fn stop(&mut self, id: u64) {
+        self[id].signal("TERM");
+        assert_eq!(self[id].wait().code(), Some(0), "member {id}");
+        self[id].kill();
+    }
+
+    /// Waits for a leader, and returns its `cmtpd cluster status`.
+    pub fn status(&self) -> Value {
+        until("the cluster has a leader", || {
+            self.running().find_map(|member| {
+                let output = member.cmtpd(&["cluster", "status", "--json"]);
+                let status: Value = serde_json::from_slice(&output.stdout).ok()?;
+                (status["leader"] == status["reporter"]).then_some(status)
+            })
+        })
+    }
+
+    /// Waits for a leader, and returns its id.
+    pub fn leader(&self) -> u64 {
+        self.status()["leader"].as_u64().unwrap_or_default()
+    }
+
+    /// Returns the members that do not lead.
+    pub fn followers(&self) -> Vec<u64> {
+        let leader = self.leader();
+        self.ids().into_iter().filter(|id| *id != leader).collect()
+    }
+
+    /// Returns the ids of all members.
+    pub fn ids(&self) -> Vec<u64> {
+        self.members.keys().copied().collect()
+    }
+
+    /// Returns a running member.
+    ///
+    /// # Panics
+    /// If there is none.
+    pub fn any(&self) -> &Node {
+        self.running().next().expect("a member is running")
+    }
+
+    /// Runs `cmtpd` on a member until it succeeds, and returns its standard output.
+    pub fn command(&self, arguments: &[&str]) -> String {
+        until(&arguments.join(" "), || {
+            let output = self.any().cmtpd(arguments);
+            eprint!("{}", String::from_utf8_lossy(&output.stderr));
+            output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+        })
+    }
+
+    /// Returns the clients' addresses of all members, as a URL lists them.
+    pub fn addresses(&self) -> String {
+        self.members.values().map(|it| it.address.as_str()).collect::<Vec<_>>().join(",")
+    }
+
+    /// Returns the URL of a target, with the DID and all addresses.
+    pub fn url(&self, target: &str) -> String {
+        format!("cmtp://{}@{}/{target}", self.did, self.addresses())
+    }
+
+    /// Returns a caller with full access to State, which uses all members in turn.
+    pub fn caller(&self) -> Caller {
+        let caller = Caller::new(self.any());
+        caller.set_addresses(&self.addresses());
+        caller
+    }
+
+    /// Returns the path of the root key, which no member has.
+    pub fn root(&self) -> String {
+        self.file("root.key").display().to_string()
+    }
+
+    /// Returns a path in the cluster's temporary directory.
+    pub fn file(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    /// Returns the private network.
+    ///
+    /// # Panics
+    /// If the cluster runs on loopback.
+    pub fn network(&self) -> &Network {
+        self.network.as_ref().expect("the cluster has a network")
+    }
+
+    /// Returns the number of a member's machine in the private network.
+    ///
+    /// # Panics
+    /// If there is no such member.
+    pub fn machine(&self, id: u64) -> u64 {
+        self[id]
+            .address
+            .split(['.', ':'])
+            .nth(3)
+            .and_then(|it| it.parse().ok())
+            .expect("an address")
+    }
+
+    fn running(&self) -> impl Iterator<Item = &Node> {
+        self.members.values().filter(|member| member.is_started())
+    }
+
+    /// Returns the host and the command prefix for a new member.
+    fn new_machine(&mut self) -> (String, Vec<String>) {
+        let Some(network) = &mut self.network else { return ("127.0.0.1".to_owned(), Vec::new()) };
+        let machine = network.attach();
+        (Network::address(machine), network.prefix(machine))
+    }
+}
+
+impl Index<u64> for Cluster {
+    type Output = Node;
+
+    fn index(&self, id: u64) -> &Node {
+        &self.members[&id]
+    }
+}
+
+impl IndexMut<u64> for Cluster {
+    fn index_mut(&mut self, id: u64) -> &mut Node {
+        self.members.get_mut(&id).expect("a member")
+    }
+}
+
+/// Runs `cmtpd` on a node's data directory, and returns its standard output.
+///
+/// # Panics
+/// If it fails.
+pub fn succeeds(node: &Node, arguments: &[&str]) -> String {
+    let output = node.cmtpd(arguments);
+    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// Runs `cmtpd` on a node's data directory, and returns its standard error.
+///
+/// # Panics
+/// If it does not exit with 1.
+pub fn fails(node: &Node, arguments: &[&str]) -> String {
+    let output = node.cmtpd(arguments);
+    assert_eq!(output.status.code(), Some(1), "{arguments:?}: {output:?}");
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+/// Writes a node's only policy file.
+///
+/// # Panics
+/// If it cannot be written.
+pub fn write_policies(node: &Node, text: &str) {
+    let directory = node.data().join("policies");
+    let _absent = fs::remove_dir_all(&directory);
+    fs::create_dir(&directory)
+        .and_then(|()| fs::write(directory.join("a.cedar"), text))
+        .expect("a file");
+}
+
+/// Returns a `cmtpd` command for the machine with this command prefix.
+fn on_machine(prefix: &[String], data: &Path, arguments: &[&str]) -> Command {
+    let mut command = Command::new("env");
+    command.args(prefix).arg(binary("cmtpd")).args(arguments).arg("--data").arg(data);
+    command
+}
+
+/// Returns an address of `host` with a port that no other test uses.
+fn free_address(host: &str) -> String {
+    format!("{host}:{}", reserve_port())
+}
