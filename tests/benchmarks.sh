@@ -86,6 +86,19 @@ jetstream_loss() {
     "$CMTP_BIN/jetstream_loss"
 }
 
+named_suite failover "1,000 seeds of the cluster simulation, and 100 leader kills with real processes"
+failover() {
+    CMTP_SEEDS=1000 tests/run --rounds 100 invariants_hold_under_random_faults cluster::faults
+}
+
+named_suite cluster-bench "three members beside one node and beside etcd, and a new member's catch-up"
+cluster_bench() {
+    tests/install etcd
+    cargo build --release --workspace --locked --bins
+    cargo build --release --manifest-path tests/bench/Cargo.toml --locked
+    python3 tests/bench/cluster.py "$CARGO_TARGET_DIR/release" "$CARGO_TARGET_DIR/etcd/etcd"
+}
+
 named_suite environment "installs the tests' Python packages"
 environment() {
     tests/install python

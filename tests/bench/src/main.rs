@@ -9,6 +9,7 @@ mod caller;
 mod ceiling;
 mod cell;
 mod cmtp;
+mod etcd;
 mod evidence;
 mod gateway;
 mod grpc;
@@ -41,6 +42,7 @@ enum Command {
     Serve(peer::Serve),
     Load(peer::LoadPeer),
     NatsEcho(nats::NatsEcho),
+    Etcd(etcd::LoadEtcd),
 }
 
 fn main() -> anyhow::Result<()> {
@@ -51,5 +53,6 @@ fn main() -> anyhow::Result<()> {
         Command::Serve(serve) => serve.run(),
         Command::Load(load) => load.run(),
         Command::NatsEcho(echo) => echo.run(),
+        Command::Etcd(etcd) => etcd.run(),
     }
 }
