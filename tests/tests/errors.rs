@@ -744,7 +744,8 @@ fn invalid_policies() {
     let call = ["call", &url, "--token", &token];
     while home.cmtp(call).status.success() {}
     let explain = format!("cmtpd policy explain --as {} --target '0xS:echo'", home.did);
-    let in_a_session = format!("{explain} --granted session");
+    let [with_token, in_a_session] =
+        ["operator", "session"].map(|it| format!("{explain} --granted {it}"));
     let grant = format!("the operator runs: cmtpd grant --to {} --scope '0xS:echo'", home.did);
     let denied = "403 forbidden: no policy of this node permits 0xS:echo";
     let rows: Vec<Row<'_>> = vec![
@@ -752,7 +753,7 @@ fn invalid_policies() {
             "what policies deny",
             call.to_vec(),
             1,
-            vec![denied, "a policy that permits it", &explain],
+            vec![denied, "a policy that permits it", &with_token],
         ),
         (
             "what policies deny in a session",

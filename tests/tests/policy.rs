@@ -232,7 +232,7 @@ async fn explain_agrees_with_the_node() {
     let scene = Scene::new(&format!("{READS}\n{NO_COLOR}")).await;
     for target in ["0xS:echo", "0xSW:0x002:color", "0xS:0x001:color", "0xI:log:checkpoint"] {
         let answer = scene.call(target).await;
-        let (exit, view) = scene.explain(target, &[]);
+        let (exit, view) = scene.explain(target, &["--granted", "operator"]);
         let is_allowed = !admit(&answer).refuses();
         assert_eq!(exit, Some(i32::from(!is_allowed)), "{view}");
         assert_eq!(view["allowed"], is_allowed, "{view}");
@@ -242,11 +242,37 @@ async fn explain_agrees_with_the_node() {
         assert_eq!(view["digest"], scene.digest().to_string());
     }
     scene.write("b.cedar", "permit (principal in Group::\"g\", action == Action::\"write\", resource) when { principal.hasTag(\"k\") && principal.getTag(\"k\") == \"v=w\" && context.granted == \"session\" };");
-    let known = ["--group", "g", "--attribute", "k=v=w", "--granted", "session"];
-    let (exit, view) = scene.explain("0xSW:x", &known);
+    let known = ["--group", "g", "--attribute", "k=v=w", "--granted", "operator"];
+    let (exit, view) = scene.explain("0xSW:x", &known[..4]);
     assert_eq!((exit, &view["policies"][0]), (Some(0), &"b#0".into()), "{view}");
     assert_eq!((&view["action"], &view["resource"]), (&"write".into(), &"0xS:x".into()));
-    assert_eq!(scene.explain("0xSW:x", &known[..4]).0, Some(1));
+    assert_eq!(scene.explain("0xSW:x", &known).0, Some(1));
+}
+
+#[test]
+fn check_warns_about_groups_that_nothing_supplies() {
+    let folder = tempfile::tempdir().unwrap();
+    let (policies, config) = (folder.path().join("policies"), folder.path().join("node.toml"));
+    let groups = r#"[Group::"editors", Group::"corp/editors", Group::"crop/editors"]"#;
+    let policy = format!("forbid (principal, action, resource) when {{ principal in {groups} }};");
+    std::fs::create_dir(&policies).unwrap();
+    std::fs::write(policies.join("a.cedar"), policy).unwrap();
+    let issuer = cmtp_tests::issuer::issuer("https://login.example/keys");
+    let warnings = |text: Option<&str>| {
+        let mut arguments = vec!["policy", "check", "--json"];
+        if let Some(text) = text {
+            std::fs::write(&config, text).unwrap();
+            arguments.extend(["--config", config.to_str().unwrap()]);
+        }
+        let output = cmtp_tests::cluster::succeeds(&Node::stopped(folder.path()), &arguments);
+        let result: Value = serde_json::from_str(&output).unwrap();
+        let group = |it: &Value| it.as_str().unwrap().split('"').nth(1).unwrap().to_owned();
+        result["warnings"].as_array().unwrap().iter().map(group).collect::<Vec<_>>()
+    };
+    assert_eq!(warnings(None), ["editors"]);
+    assert_eq!(warnings(Some(&issuer)), ["crop/editors", "editors"]);
+    let without_groups = issuer.replace("groups =", "#");
+    assert_eq!(warnings(Some(&without_groups)), ["corp/editors", "crop/editors", "editors"]);
 }
 
 #[tokio::test]

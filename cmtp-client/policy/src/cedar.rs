@@ -30,6 +30,7 @@ struct EvaluatorInner {
     policies: PolicySet,
     ids: BTreeSet<String>,
     resources: BTreeSet<String>,
+    groups: BTreeSet<String>,
     misspelled: Vec<Misspelling>,
     forbids: HashSet<PolicyId>,
     authorizer: Authorizer,
@@ -59,6 +60,7 @@ impl Evaluator {
             policies: builder.policies,
             ids: builder.ids,
             resources: builder.resources,
+            groups: builder.groups,
             misspelled: builder.misspelled,
             forbids: builder.forbids,
             authorizer: Authorizer::new(),
@@ -84,6 +86,10 @@ impl Evaluator {
 
     pub(crate) fn resources(&self) -> impl Iterator<Item = &str> {
         self.inner.resources.iter().map(String::as_str)
+    }
+
+    pub(crate) fn groups(&self) -> impl Iterator<Item = &str> {
+        self.inner.groups.iter().map(String::as_str)
     }
 
     pub(crate) fn misspelled(&self) -> &[Misspelling] {
@@ -141,6 +147,7 @@ struct SetBuilder {
     ids: BTreeSet<String>,
     /// Targets and target prefixes that the policies name.
     resources: BTreeSet<String>,
+    groups: BTreeSet<String>,
     misspelled: Vec<Misspelling>,
     forbids: HashSet<PolicyId>,
 }
@@ -206,6 +213,8 @@ impl SetBuilder {
                 found.push((format!("{kind}::{id:?}"), cure));
             } else if kind == "Fqmn" {
                 self.resources.insert(id.to_owned());
+            } else if kind == "Group" {
+                self.groups.insert(id.to_owned());
             }
         }
         found.sort();

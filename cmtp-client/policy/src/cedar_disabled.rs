@@ -26,6 +26,10 @@ impl Evaluator {
         std::iter::empty()
     }
 
+    pub(crate) fn groups(&self) -> impl Iterator<Item = &str> {
+        std::iter::empty()
+    }
+
     pub(crate) fn misspelled(&self) -> &[Misspelling] {
         match *self {}
     }

@@ -119,6 +119,11 @@ impl Policies {
         self.evaluator.iter().flat_map(Evaluator::resources)
     }
 
+    /// Groups that the policies name, in ascending order.
+    pub fn groups(&self) -> impl Iterator<Item = &str> {
+        self.evaluator.iter().flat_map(Evaluator::groups)
+    }
+
     /// Literals in the policies that no request can match.
     pub fn misspelled(&self) -> &[Misspelling] {
         self.evaluator.as_ref().map_or(&[], Evaluator::misspelled)

@@ -322,8 +322,9 @@ fn quoted(target: &Fqmn) -> String {
 fn explain_command(caller: &Caller, target: &Fqmn) -> String {
     let target = quoted(target);
     // An explicit token overrides the session.
-    let granted = if caller.has_token() { "" } else { " --granted session" };
-    format!("cmtpd policy explain --as {} --target '{target}'{granted}", caller.identity.did())
+    let granted = if caller.has_token() { "operator" } else { "session" };
+    let did = caller.identity.did();
+    format!("cmtpd policy explain --as {did} --target '{target}' --granted {granted}")
 }
 
 /// Whether the node authorizes requests at this step. `RESOLVE` authorizes a name's target.

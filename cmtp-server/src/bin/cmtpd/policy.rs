@@ -9,6 +9,7 @@ use cmtp_client::policy::{
     GrantedBy, IS_BUILT_IN, Policies, Question, Subject, is_judged, passed_over,
 };
 use cmtp_codec::{Fqmn, PublicKey};
+use cmtp_server::IssuerSettings;
 use cmtp_spec::Opcode;
 use serde_json::json;
 
@@ -27,7 +28,7 @@ use crate::terminal::{note, print_line};
 ///
 /// A policy can refer to:
 ///
-///   principal        Persona::"did:key:z6Mk…", in Group::"editors", with
+///   principal        Persona::"did:key:z6Mk…", in Group::"corp/editors", with
 ///                    string tags: principal.hasTag("country") &&
 ///                    principal.getTag("country") == "ch"
 ///   action           Action::"read", "write", "publish", "subscribe",
@@ -55,7 +56,8 @@ enum Command {
 /// Validate policies and print their digest and IDs.
 ///
 /// Nothing is changed, and the node need not be running. An error gives the file, the line and the
-/// fix.
+/// fix. A warning names each group that no caller can be in. Pass --config to compare the groups
+/// with the node's identity providers.
 ///
 ///   cmtpd policy check
 ///   cmtpd policy check ./new-policies && cp ./new-policies/*.cedar /var/lib/cmtpd/policies/
@@ -77,8 +79,9 @@ struct Check {
 /// evaluates policies.
 ///
 ///   cmtpd policy explain --as did:key:z6Mk… --target 0xSW:0x001:color
-///   cmtpd policy explain --as did:key:z6Mk… --target 0xS:a --granted session \
-///     --group editors --attribute country=ch
+///   cmtpd policy explain --as did:key:z6Mk… --target 0xS:a --granted operator
+///   cmtpd policy explain --as did:key:z6Mk… --target 0xS:a \
+///     --group corp/editors --attribute country=ch
 ///   cmtpd policy explain ./new-policies --as did:key:z6Mk… --target 0xE:audit --json
 ///
 /// Exit codes: 0 if the request is allowed; 1 if it is denied or the policies are invalid; 2 for a
@@ -100,8 +103,8 @@ struct Explain {
     /// Attribute of the caller; may be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = attribute)]
     attribute: Vec<(String, String)>,
-    /// Origin of the caller's token: operator or session.
-    #[arg(long, value_name = "WHO", default_value = "operator")]
+    /// Origin of the caller's token: session (cmtp login) or operator (cmtpd grant).
+    #[arg(long, value_name = "WHO", default_value = "session")]
     granted: GrantedBy,
     #[command(flatten)]
     output: Output,
@@ -131,8 +134,14 @@ impl Check {
         let policies = self.source.load()?;
         let ids: Vec<&str> = policies.ids().collect();
         let digest = policies.digest().to_string();
+        let data = &self.source.data;
+        let issuers = data.has_config().then(|| data.config()).transpose()?.map(|it| it.issuers);
+        let warnings: Vec<String> =
+            policies.groups().filter_map(|it| group_warning(it, issuers.as_deref())).collect();
         if self.output.is_json() {
-            print_json(&json!({ "good": true, "digest": digest, "policies": ids }))?;
+            let result =
+                json!({ "good": true, "digest": digest, "policies": ids, "warnings": warnings });
+            print_json(&result)?;
             return Ok(ExitCode::SUCCESS);
         }
         let policies = if ids.len() == 1 { "policy" } else { "policies" };
@@ -140,6 +149,9 @@ impl Check {
         ids.iter().try_for_each(|id| print_line(format_args!("  {id}")))?;
         if ids.is_empty() {
             note("a node with no policies denies every request");
+        }
+        for warning in warnings {
+            note(format_args!("warning: {warning}"));
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -215,6 +227,23 @@ impl PolicySource {
         policies.check(&Policies::none()).map_err(|error| error.in_folder(&directory))?;
         Ok(policies)
     }
+}
+
+/// Returns a warning if no caller can be in `group`. `issuers` is `None` if they are unknown.
+fn group_warning(group: &str, issuers: Option<&[IssuerSettings]>) -> Option<String> {
+    let cause = match group.split_once('/') {
+        None => {
+            format!("an identity provider's groups are named like {:?}", format!("ISSUER/{group}"))
+        }
+        Some((name, _)) => match issuers?.iter().find(|issuer| issuer.name == name) {
+            None => format!("the configuration has no [[issuer]] named {name:?}"),
+            Some(issuer) if issuer.groups.is_none() => {
+                format!("the [[issuer]] named {name:?} does not set `groups`")
+            }
+            Some(_) => return None,
+        },
+    };
+    Some(format!("no caller can be in Group::{group:?}: {cause}"))
 }
 
 fn target(text: &str) -> Result<Fqmn, String> {
