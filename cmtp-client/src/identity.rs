@@ -3,6 +3,7 @@
 #[cfg(feature = "keyring")]
 pub(crate) mod keyring;
 pub(crate) mod token;
+pub(crate) mod token_source;
 
 use std::fmt;
 

@@ -14,6 +14,7 @@ mod authenticator;
 mod error;
 mod login;
 mod sessions;
+mod sharing;
 
 pub use cmtp_codec::session::{GrantName, ScopeTexts};
 

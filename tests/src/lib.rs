@@ -510,8 +510,14 @@ fn spawn_nats(port: &str, arguments: &[String]) -> (Child, String) {
 pub const CONTRACT_PRIORITY: [&str; 3] = ["nice", "-n", "-10"];
 
 /// Variables of `cmtp` that the developer may have set.
-const OWN: [&str; 5] =
-    ["CMTP_URL", "CMTP_TOKEN", "CMTP_PERSONA", "CMTP_PASSPHRASE", "CMTP_UNLOCKED_FOR"];
+const OWN: [&str; 6] = [
+    "CMTP_URL",
+    "CMTP_TOKEN",
+    "CMTP_IDENTITY",
+    "CMTP_PERSONA",
+    "CMTP_PASSPHRASE",
+    "CMTP_UNLOCKED_FOR",
+];
 
 /// Returns the Python of the tests' virtual environment, which has `tests/requirements.txt`
 /// installed.

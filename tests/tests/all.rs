@@ -55,6 +55,7 @@ mod revocation;
 mod rules;
 mod scripts;
 mod service;
+mod service_accounts;
 mod session;
 mod session_peer;
 mod spec;

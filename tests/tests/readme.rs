@@ -39,6 +39,7 @@ pages! {
     guides_names: "docs/guides/names.md",
     guides_nats_services: "docs/guides/nats-services.md",
     guides_rust_client: "docs/guides/rust-client.md",
+    guides_service_accounts: "docs/guides/service-accounts.md",
     operations_backup: "docs/operations/backup.md",
     operations_configuration: "docs/operations/configuration.md",
     operations_erasure: "docs/operations/erasure.md",
@@ -116,6 +117,7 @@ fn run_all(page: &str) {
         .env("BIN", binary("cmtp").parent().unwrap())
         .envs(toolchain())
         .env_remove("CMTP_TOKEN")
+        .env_remove("CMTP_IDENTITY")
         .env_remove("CMTPD_DATA")
         .env_remove("XDG_DATA_HOME")
         .stdin(Stdio::null())

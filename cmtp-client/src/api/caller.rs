@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::env;
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -12,11 +13,11 @@ use crate::connection::channel::{Channel, ChannelError};
 use crate::connection::client::{Client, ClientConfig};
 use crate::home::{Home, HomeError};
 use crate::identity::Identity;
-use crate::identity::keyring::KeyringError;
+use crate::identity::keyring::{Keyring, KeyringError};
 use crate::identity::token::{Token, TokenError};
 use crate::message::request::Request;
 use crate::message::response::Answer;
-use crate::session::Sessions;
+use crate::session::{Login, Sessions};
 use crate::trust::known_keys::KnownKeys;
 use crate::trust::known_logs::KnownLogs;
 use crate::trust::known_nodes::{KnownNodes, KnownNodesError};
@@ -47,22 +48,36 @@ impl Client {
     /// Creates a [`Caller`] for the default persona of [`Home::from_env`].
     ///
     /// The caller sends the token in `CMTP_TOKEN` if that is set. Otherwise it uses the sessions
-    /// that `cmtp login` opened.
+    /// that `cmtp login` opened. With `CMTP_IDENTITY`, it acts as that
+    /// [service account](Keyring::service_account) and logs in automatically.
     ///
     /// # Errors
     /// [`FromHomeError`] if the home directory, the identity or the token can't be loaded.
     pub fn from_home() -> Result<Caller, FromHomeError> {
         let home = Home::from_env()?;
-        let identity = Arc::new(Identity::load(&home)?.ok_or(FromHomeError::NoIdentity)?);
+        let account = Keyring::service_account()?.map(|it| it.identity(None)).transpose()?;
+        let login = account.is_some().then(Login::default);
+        let identity = Arc::new(match account {
+            Some(identity) => identity,
+            None => Identity::load(&home)?.ok_or(FromHomeError::NoIdentity)?,
+        });
+        let sessions = match login {
+            Some(_) => Sessions::of_service_account(Some(&home), Arc::clone(&identity)),
+            None => Sessions::in_home(&home, Arc::clone(&identity)),
+        };
         let token = env::var("CMTP_TOKEN").ok().filter(|token| !token.is_empty());
         let config = ClientConfig {
             token: token.as_deref().map(Token::given).transpose()?,
             logs: Arc::new(KnownLogs::in_home(&home, Arc::clone(&identity))),
-            sessions: Arc::new(Sessions::in_home(&home, Arc::clone(&identity))),
+            sessions: Arc::new(sessions),
+            login,
             ..ClientConfig::new(identity)
         };
-        let client = Arc::new(Self::new(config)?);
-        Ok(Caller { home, client, channels: Mutex::default() })
+        let mut client = Self::new(config)?;
+        if let Some(path) = token.as_deref().and_then(|token| token.strip_prefix('@')) {
+            client = client.with_token_file(Path::new(path));
+        }
+        Ok(Caller { home, client: Arc::new(client), channels: Mutex::default() })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use crate::connection::Connection;
 use crate::connection::tls_sessions::{CaCheck, TlsProfile, TlsSessions};
 use crate::identity::Identity;
 use crate::identity::token::{Token, TokenError};
+use crate::identity::token_source::{TokenFile, TokenSource};
 use crate::quic::control::Control;
 use crate::quic::error::ConnectError;
 use crate::quic::exchange::ResponseLimits;
@@ -107,7 +109,7 @@ impl fmt::Debug for ClientConfig {
 #[derive(Debug)]
 pub struct Client {
     identity: Arc<Identity>,
-    token: Option<Token>,
+    tokens: TokenSource,
     limits: ResponseLimits,
     idle_timeout: Duration,
     logs: Arc<KnownLogs>,
@@ -146,9 +148,10 @@ impl Client {
             sessions,
             login,
         } = config;
+        let initial = token.as_deref().map(Token::new).transpose()?;
         Ok(Self {
             identity,
-            token: token.as_deref().map(Token::new).transpose()?,
+            tokens: TokenSource { initial, file: None },
             limits: ResponseLimits { body_max, answer_max },
             idle_timeout: idle_timeout.min(IDLE_TIMEOUT),
             logs,
@@ -159,6 +162,17 @@ impl Client {
             connections: Mutex::default(),
             numbers: Arc::default(),
         })
+    }
+
+    /// Makes the client use the token in the file at `path`, which it reads again every second and
+    /// after a rejection. Running streams continue with the new token.
+    ///
+    /// While the file is missing or empty, the previous token stays in use. This has no effect
+    /// unless `path` is a regular file now.
+    #[must_use]
+    pub fn with_token_file(mut self, path: &Path) -> Self {
+        self.tokens.file = TokenFile::new(path);
+        self
     }
 
     /// Connects to the node at `address`. `host` is the server name for the certificate authority
@@ -178,9 +192,9 @@ impl Client {
         let established = established.map_err(|_elapsed| ConnectError::TimedOut { address })??;
         let (logs, numbers) = (Arc::clone(&self.logs), Arc::clone(&self.numbers));
         let wire = Wire::new(established, self.limits, logs, numbers);
-        let (identity, token) = (&self.identity, self.token.as_ref());
+        let (identity, tokens) = (&self.identity, &self.tokens);
         let login = self.login.clone();
-        let authenticator = Authenticator::new(wire, identity, token, &self.sessions, login)?;
+        let authenticator = Authenticator::new(wire, identity, tokens, &self.sessions, login)?;
         authenticator.resume_session().await;
         Ok(Connection::new(authenticator))
     }

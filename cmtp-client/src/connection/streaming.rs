@@ -319,11 +319,11 @@ impl Streaming {
         self.request().target() == binding::SESSION_HANGUP
     }
 
-    /// Returns whether the stream uses a session token and has no renewal task yet.
+    /// Returns whether the stream uses a renewable token and has no renewal task yet.
     fn needs_renewal_task(&self) -> bool {
         self.renewal_task.is_none()
             && self.reader.authentication().token() != Digest::ZERO
-            && self.authenticator.has_session()
+            && self.authenticator.is_renewable()
     }
 
     fn keep_session(&mut self) {

@@ -7,6 +7,7 @@ mod name;
 mod passphrase;
 mod persona_keys;
 mod sealed;
+mod service_account;
 
 use std::io;
 use std::path::Path;

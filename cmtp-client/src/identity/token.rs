@@ -163,7 +163,7 @@ impl Credentials {
 }
 
 /// Maximum size of a token file: the longest token plus white space.
-const FILE_MAX: u64 = 2 * limits::TOKEN_MAX;
+pub(crate) const FILE_MAX: u64 = 2 * limits::TOKEN_MAX;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -11,18 +11,21 @@ use tokio::sync::Mutex;
 use crate::clock;
 use crate::identity::Identity;
 use crate::identity::token::Token;
+use crate::identity::token_source::{TokenFile, TokenSource};
 use crate::message::ending::Ending;
 use crate::message::request::{PrepareError, PreparedRequest, Request};
 use crate::message::verifier::Expected;
 use crate::quic::authentication::Authentication;
 use crate::quic::error::ConnectError;
 use crate::quic::wire::Wire;
-use crate::session::{Again, Handshake, Login, LoginError, Session, Sessions, SessionsError};
+use crate::session::{
+    Again, Handshake, Login, LoginError, Session, Sessions, SessionsError, sharing,
+};
 
 /// Supplies the token for the requests of one connection.
 ///
-/// The token is either configured explicitly or comes from a session. A session is renewed when
-/// due, and opened automatically if the user allowed that.
+/// The token is either configured explicitly or comes from a session. A token file is read again
+/// every second. A session is renewed when due, and opened automatically if the user allowed that.
 #[derive(Debug)]
 pub(crate) struct Authenticator {
     handshake: Handshake,
@@ -32,7 +35,9 @@ pub(crate) struct Authenticator {
     login: Option<Login>,
     /// Whether a token was configured explicitly. A session never replaces it.
     has_token: bool,
-    /// Time of the next renewal in microseconds since 1970, or `u64::MAX` if there is no session.
+    token_file: Option<TokenFile>,
+    /// Time of the next renewal in microseconds since 1970, or `u64::MAX` if there is neither a
+    /// session nor a token file.
     renew_at: AtomicU64,
     /// Held during a login or renewal, so that concurrent calls wait for its result.
     session_lock: Mutex<()>,
@@ -42,7 +47,7 @@ impl Authenticator {
     pub(crate) fn new(
         wire: Wire,
         identity: &Arc<Identity>,
-        token: Option<&Token>,
+        tokens: &TokenSource,
         sessions: &Arc<Sessions>,
         login: Option<Login>,
     ) -> Result<Self, ConnectError> {
@@ -57,16 +62,18 @@ impl Authenticator {
         let current = RwLock::new(Arc::clone(&no_token));
         let (wire, identity, sessions) =
             (Arc::new(wire), Arc::clone(identity), Arc::clone(sessions));
+        let token = tokens.current();
         let authenticator = Self {
             handshake: Handshake { wire, identity, sessions, no_token },
             exporter,
             current,
             login,
-            has_token: token.is_some(),
-            renew_at: AtomicU64::new(u64::MAX),
+            has_token: token.is_some() || tokens.file.is_some(),
+            token_file: tokens.file.clone(),
+            renew_at: AtomicU64::new(if tokens.file.is_some() { 0 } else { u64::MAX }),
             session_lock: Mutex::default(),
         };
-        if let Some(token) = token {
+        if let Some(token) = &token {
             authenticator.show(token);
         }
         Ok(authenticator)
@@ -91,8 +98,11 @@ impl Authenticator {
 
     /// Uses `token` for new requests. Requests in flight are not affected.
     pub(crate) fn show(&self, token: &Token) {
-        let now = self.handshake.no_token.with_token(token, self.identity(), &self.exporter);
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(now);
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = self.with_token(token);
+    }
+
+    fn with_token(&self, token: &Token) -> Arc<Authentication> {
+        Arc::new(self.handshake.no_token.with_token(token, self.identity(), &self.exporter))
     }
 
     /// Returns the authentication for a new request.
@@ -114,10 +124,14 @@ impl Authenticator {
         }
     }
 
-    /// Renews the current session once half of its token's lifetime has passed.
+    /// Renews the current session once half of its token's lifetime has passed, or reads the token
+    /// file again.
     pub(crate) async fn renew_if_due(&self) {
         if !self.is_due() {
             return;
+        }
+        if let Some(file) = &self.token_file {
+            return self.reload(file);
         }
         let _guard = self.session_lock.lock().await;
         if !self.is_due() {
@@ -133,9 +147,16 @@ impl Authenticator {
         }
     }
 
-    /// Returns whether the current token belongs to a session and can be renewed.
-    pub(crate) fn has_session(&self) -> bool {
-        !self.has_token && self.renew_at.load(Ordering::Relaxed) != u64::MAX
+    fn reload(&self, file: &TokenFile) {
+        self.renew_at.store(clock::now().saturating_add(RELOAD_INTERVAL), Ordering::Relaxed);
+        if let Some(token) = file.read().filter(|it| it.digest() != self.current().token()) {
+            self.show(&token);
+        }
+    }
+
+    /// Returns whether the current token has successors, from a session or a token file.
+    pub(crate) fn is_renewable(&self) -> bool {
+        self.renew_at.load(Ordering::Relaxed) != u64::MAX
     }
 
     /// Waits until the session is due for renewal.
@@ -159,6 +180,10 @@ impl Authenticator {
     /// Renews or opens a session after the node rejected the token `before`. Returns whether there
     /// is a new token.
     pub(crate) async fn recover_from(&self, rejection: &Ending, before: Digest) -> bool {
+        if let Some(file) = &self.token_file {
+            self.reload(file);
+            return self.current().token() != before;
+        }
         if self.has_token {
             return false;
         }
@@ -207,7 +232,12 @@ impl Authenticator {
             Err(error) => Err(error),
         };
         match opened {
-            Ok(session) => {
+            Ok(mut session) => {
+                if self.sessions().is_shared() {
+                    let authentication = self.with_token(&session.token);
+                    let older = sharing::trade(&self.handshake, &session, &authentication).await;
+                    session = older.unwrap_or(session);
+                }
                 self.use_session(&session);
                 let stored = self.sessions().keep(&node, Session { again: again(), ..session });
                 warn_if_not_stored(stored);
@@ -239,5 +269,7 @@ fn warn_if_not_stored(stored: Result<(), SessionsError>) {
 
 /// Maximum sleep before the clock is read again. The clock can be set, and the machine can suspend.
 const SLEEP_MAX: Duration = Duration::from_secs(30);
+/// Time between two readings of a token file, in microseconds.
+const RELOAD_INTERVAL: u64 = 1_000_000;
 /// Delay after a failed renewal, in microseconds.
 const RENEW_RETRY_DELAY: u64 = 10_000_000;

@@ -91,6 +91,8 @@ pub struct Sessions {
     /// only for requests to that node, which could otherwise use it to link the personas of a
     /// device.
     clocks: Mutex<HashMap<PublicKey, i64>>,
+    /// Whether the persona's other machines use the same sessions.
+    is_shared: bool,
 }
 
 /// The on-disk store for one persona's sessions.
@@ -117,6 +119,21 @@ impl Sessions {
     pub fn in_home(home: &Home, persona: Arc<Identity>) -> Self {
         let store = Some(SessionStore { home: home.clone(), persona });
         Self { store, ..Self::default() }
+    }
+
+    /// Opens the sessions of a service account, in `home` if that is writable and in memory
+    /// otherwise.
+    ///
+    /// An automatic login then joins a session that the persona already has on another machine,
+    /// so that jobs in fresh containers do not each leave one behind.
+    pub fn of_service_account(home: Option<&Home>, persona: Arc<Identity>) -> Self {
+        let home = home.filter(|home| home.lock().is_ok());
+        let store = home.map(|home| SessionStore { home: home.clone(), persona });
+        Self { store, is_shared: true, ..Self::default() }
+    }
+
+    pub(crate) const fn is_shared(&self) -> bool {
+        self.is_shared
     }
 
     /// Estimates the time on `node`'s clock at the local time `now`, in microseconds since 1970.

@@ -1,12 +1,15 @@
 //! The options that every command which calls a node shares: persona, token and pinned DID.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, bail};
 use clap::Args;
 use cmtp_client::session::{Login, Sessions};
-use cmtp_client::{Client, ClientConfig, Home, HomeError, Identity, KnownLogs, Token, text};
+use cmtp_client::{
+    Client, ClientConfig, Home, HomeError, Identity, Keyring, KnownLogs, Token, text,
+};
 use cmtp_codec::PublicKey;
 use cmtp_spec::limits;
 
@@ -25,13 +28,17 @@ pub(crate) struct PersonaArgs {
 impl PersonaArgs {
     /// Loads the persona. Returns `None` if there is no identity and no persona was named.
     pub(crate) fn load(&self, home: &Home) -> anyhow::Result<Option<Identity>> {
-        // `CMTP_PERSONA= cmtp call …` selects the default persona.
-        let name = self.persona.as_deref().filter(|name| !name.is_empty());
+        let name = self.name();
         match unlocked::persona_keys(home)? {
             Some(keys) => Ok(Some(keys.identity(name)?)),
             None if name.is_some() => bail!("no identity yet; create one: cmtp id new"),
             None => Ok(None),
         }
+    }
+
+    fn name(&self) -> Option<&str> {
+        // `CMTP_PERSONA= cmtp call …` selects the default persona.
+        self.persona.as_deref().filter(|name| !name.is_empty())
     }
 }
 
@@ -40,7 +47,8 @@ impl PersonaArgs {
 pub(crate) struct CallerArgs {
     #[command(flatten)]
     persona: PersonaArgs,
-    /// Token from `cmtpd grant`, or @FILE to read it from a file; an empty value means no token.
+    /// Token from `cmtpd grant`, or @FILE to follow the token in a file; an empty value means no
+    /// token.
     #[arg(long, env = "CMTP_TOKEN", hide_env_values = true)]
     token: Option<String>,
     /// DID that the node must have, such as did:key:z6Mk…
@@ -58,23 +66,33 @@ impl CallerArgs {
             Err(HomeError::Nowhere) => None,
             home => Some(home?),
         };
-        let stored = home.as_ref().map(|home| self.persona.load(home)).transpose()?.flatten();
+        let account = Keyring::service_account()?;
+        let stored = match &account {
+            Some(account) => Some(account.identity(self.persona.name()).context("CMTP_IDENTITY")?),
+            None => home.as_ref().map(|home| self.persona.load(home)).transpose()?.flatten(),
+        };
         // `CMTP_TOKEN= cmtp call …` overrides an exported token with none.
         let token = self.token.as_deref().filter(|token| !token.is_empty());
+        let token_file = token.and_then(|token| token.strip_prefix('@')).map(PathBuf::from);
         let token = token.map(Token::given).transpose().context("the token")?;
         match stored {
             Some(identity) => {
                 let identity = Arc::new(identity);
                 let logs = |home| Arc::new(KnownLogs::in_home(home, Arc::clone(&identity)));
-                let sessions = |home| Arc::new(Sessions::in_home(home, Arc::clone(&identity)));
-                let recovery = identity.recovery();
+                let sessions = match (&account, &home) {
+                    (None, Some(home)) => Sessions::in_home(home, Arc::clone(&identity)),
+                    _ => Sessions::of_service_account(home.as_ref(), Arc::clone(&identity)),
+                };
+                // [SES-19] Setting CMTP_IDENTITY is the user's approval of logins.
+                let (logs_in, recovery) = (self.login || account.is_some(), identity.recovery());
                 Ok(Caller {
                     logs: home.as_ref().map(logs).unwrap_or_default(),
-                    sessions: home.as_ref().map(sessions).unwrap_or_default(),
-                    login: self.login.then(|| Login { recovery, ..Login::default() }),
+                    sessions: Arc::new(sessions),
+                    login: logs_in.then(|| Login { recovery, ..Login::default() }),
                     home,
                     identity,
                     token,
+                    token_file,
                     is_stored: true,
                 })
             }
@@ -86,8 +104,8 @@ impl CallerArgs {
                 // An ephemeral identity can't resume a session, so nothing is stored.
                 let (logs, sessions) = Default::default();
                 let login = self.login.then(Login::default);
-                let (token, is_stored) = (None, false);
-                Ok(Caller { logs, sessions, login, home, identity, token, is_stored })
+                let (token, token_file, is_stored) = (None, None, false);
+                Ok(Caller { logs, sessions, login, home, identity, token, token_file, is_stored })
             }
         }
     }
@@ -102,6 +120,7 @@ pub(crate) struct Caller {
     pub(crate) sessions: Arc<Sessions>,
     login: Option<Login>,
     token: Option<String>,
+    token_file: Option<PathBuf>,
     /// Whether the identity is stored, rather than ephemeral.
     pub(crate) is_stored: bool,
 }
@@ -116,6 +135,7 @@ impl Caller {
             sessions: Arc::default(),
             login: None,
             token: None,
+            token_file: None,
             is_stored: false,
         })
     }
@@ -136,7 +156,11 @@ impl Caller {
             Some(idle_timeout) => ClientConfig { idle_timeout, ..config },
             None => config,
         };
-        Client::new(config).map_err(Failure::usage)
+        let client = Client::new(config).map_err(Failure::usage)?;
+        Ok(match &self.token_file {
+            Some(path) => client.with_token_file(path),
+            None => client,
+        })
     }
 
     /// Whether an earlier checkpoint of `node`'s log is stored.
@@ -152,7 +176,10 @@ impl Caller {
 
     /// Guesses why `node` rejected the token. This is only a hint: the token is not verified here.
     pub(crate) fn token_fault(&self, node: Option<PublicKey>) -> Option<String> {
-        let token = Token::new(self.token.as_deref()?).ok()?;
+        // Reading a pipe again could block.
+        let file = self.token_file.as_ref().filter(|path| path.is_file());
+        let newest = file.and_then(|path| Token::given(&format!("@{}", path.display())).ok());
+        let token = Token::new(newest.as_deref().or(self.token.as_deref())?).ok()?;
         let Some(subject) = token.unverified_subject() else {
             return Some(
                 "the value of --token or CMTP_TOKEN is not a token; use the output of `cmtpd \

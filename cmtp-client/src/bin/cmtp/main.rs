@@ -115,6 +115,8 @@ Environment:
                        URL, such as one with a slash, needs its opcode: 0xS:files:a/b
   CMTP_HOME            Directory of identities, sessions and known nodes [default: ~/.config/cmtp]
   CMTP_TOKEN           Token to send instead of the session's, for every command that has --token
+  CMTP_IDENTITY        Service account to act as: the content of a file from `cmtp id export`, or
+                       @FILE. It replaces the identity in CMTP_HOME, and implies --login
   CMTP_PERSONA         Persona to act as, like --as
   CMTP_PASSPHRASE      Passphrase of the identity file, instead of a prompt. It must be UTF-8, and a
                        trailing newline is ignored

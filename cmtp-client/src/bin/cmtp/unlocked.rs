@@ -23,8 +23,12 @@ pub(crate) struct CachedSecret {
     pub(crate) seconds: u32,
 }
 
-/// Returns the personas' keys. Prompts for the passphrase only if they are not cached.
+/// Returns the service account's key, or else the personas' keys. Prompts for the passphrase only
+/// if those are not cached.
 pub(crate) fn persona_keys(home: &Home) -> anyhow::Result<Option<PersonaKeys>> {
+    if let Some(account) = Keyring::service_account()? {
+        return Ok(Some(account.persona_keys()?));
+    }
     if let Some(keys) = cached(home)? {
         return Ok(Some(keys));
     }

@@ -34,6 +34,11 @@ pub enum KeyringError {
         /// A description of the problem.
         what: String,
     },
+    /// `CMTP_IDENTITY` is not an exported persona.
+    #[error(
+        "CMTP_IDENTITY is not an exported persona; set it to the content of a file from `cmtp id export`, or to @FILE"
+    )]
+    ServiceAccount,
     /// The file is encrypted and no passphrase is available.
     #[error("{} is encrypted and there is no terminal to prompt for its passphrase; set CMTP_PASSPHRASE", path.display())]
     NoPassphrase {

@@ -200,7 +200,7 @@ pub(crate) fn hex(text: &str) -> Option<Zeroizing<[u8; 32]>> {
 /// The first line of the file, which identifies the format version.
 const HEADER: &str = "cmtp-identity-v1";
 const HEADER_V0: &str = "cmtp-identity-v0";
-const HEADER_EXPORTED: &str = "cmtp-persona-v1";
+pub(crate) const HEADER_EXPORTED: &str = "cmtp-persona-v1";
 /// Maximum line length: a keyword, a seed, a commitment, a 64-character name, spaces and a newline.
 pub(crate) const LINE_MAX: usize = 8 + 3 * 65 + 2;
 

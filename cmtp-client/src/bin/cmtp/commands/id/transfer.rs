@@ -20,6 +20,7 @@ use crate::{passphrase, terminal, unlocked};
 ///
 ///   cmtp id export work -o work.persona
 ///   cmtp id import work.persona            # on the other device
+///   export CMTP_IDENTITY=@work.persona     # or use it as a service account
 ///
 /// Exit codes: 0 success, 2 no such persona, or the file exists, can't be written or is - (standard
 /// output).
