@@ -74,9 +74,13 @@ async fn a_node_needs_its_subjects_and_inbox_and_no_more() {
     // The node detects that it cannot receive replies without its inbox.
     tokio::task::block_in_place(|| server.again(&users("svc, other", "nothing")));
     site.healthy("subscribe to _INBOX.> (permissions violation)").await;
-    let answer = site.call("0xSW:svc", "x").await;
-    assert_eq!((answer.status(), outcome(&answer)), (Status::UNAVAILABLE, "no effect"));
-    assert!(answer.detail().unwrap().contains("inbox"), "{answer:?}");
+    // The node reconnects to see if its permissions have changed, and reports no connection then.
+    until("the error names the inbox", async || {
+        let answer = site.call("0xSW:svc", "x").await;
+        assert_eq!((answer.status(), outcome(&answer)), (Status::UNAVAILABLE, "no effect"));
+        answer.detail().unwrap().contains("inbox")
+    })
+    .await;
     tokio::task::block_in_place(|| server.again(&users("svc, other", "\"_INBOX.>\"")));
     site.until("0xSW:other", Status::OK).await;
     until("nothing is wrong", async || site.page("/healthz") == "ok\n").await;
