@@ -31,7 +31,7 @@
 //!
 //! # WebAssembly
 //!
-//! The `wasm32` build omits journals, audits, batches, NATS envelopes and identity roots.
+//! The `wasm32` build omits journals, audits, batches, teams, NATS envelopes and identity roots.
 
 mod assemble;
 #[cfg(not(target_arch = "wasm32"))]
@@ -75,6 +75,8 @@ mod seal;
 pub mod session;
 mod stored;
 mod subject;
+#[cfg(not(target_arch = "wasm32"))]
+pub mod team;
 #[cfg(test)]
 mod tests;
 mod trust;

@@ -85,6 +85,7 @@ crate::registry! {
         EXPIRED = 14, "expired", "Messages reached the end of their retention period; F is the digest of the lines that list them.";
         CHANGES = 15, "changes", "The contract rows that the request of the next entry read and changed; F is their digest.";
         MEMBERS = 16, "members", "The members of a cluster; F is the digest of the JSON text that lists them.";
+        TEAM = 17, "team", "A team member was added, invited or removed; F is the digest of the JSON text that describes the change.";
     }
 }
 
@@ -790,6 +791,26 @@ pub mod limits {
     ///
     /// Unit: personas.
     pub const PERSONAS_MAX: u64 = 3_670_016;
+    /// Maximum number of team members, removed personas and invitations; a removal is always accepted.
+    ///
+    /// Unit: members.
+    pub const TEAM_MAX: u64 = 100_000;
+    /// Maximum length of a team member's name, and of each of its groups.
+    ///
+    /// Unit: bytes.
+    pub const TEAM_NAME_MAX: u64 = 128;
+    /// Maximum number of groups of a team member.
+    ///
+    /// Unit: groups.
+    pub const TEAM_GROUPS_MAX: u64 = 64;
+    /// Time after a `team` entry in which an auditor still accepts the previous groups; the entry must be durable before it applies.
+    ///
+    /// Unit: seconds.
+    pub const TEAM_CHANGE_DELAY: u64 = 60;
+    /// Maximum lifetime of an invitation to a team: 90 days.
+    ///
+    /// Unit: seconds.
+    pub const INVITATION_LIFETIME_MAX: u64 = 7_776_000;
     /// Maximum number of addresses that the handshake rate limiter tracks; an address that it cannot track is rejected.
     ///
     /// Unit: addresses.
@@ -1024,6 +1045,8 @@ pub mod binding {
     pub const SESSION_REVOKE: &str = "0xIW:session:revoke";
     /// Target that revokes grants and tokens.
     pub const SESSION_HANGUP: &str = "0xIW:session:hangup";
+    /// Target that accepts an invitation to the node's team.
+    pub const SESSION_JOIN: &str = "0xIW:session:join";
     /// Target that lists the caller's grants.
     pub const SESSION_LIST: &str = "0xI:session:list";
     /// Target that lists what the caller may call.
@@ -1038,6 +1061,14 @@ pub mod binding {
     pub const NODE_STATUS: &str = "0xI:status";
     /// Target that lists all of a node's sessions for its operator.
     pub const NODE_SESSIONS: &str = "0xI:status:sessions";
+    /// Target that lists a node's team for its operator.
+    pub const TEAM_LIST: &str = "0xI:team:list";
+    /// Target that adds a team member, or replaces its name and groups.
+    pub const TEAM_ADD: &str = "0xIW:team:add";
+    /// Target that creates an invitation to the team.
+    pub const TEAM_INVITE: &str = "0xIW:team:invite";
+    /// Target that blocks a persona, or cancels an invitation.
+    pub const TEAM_REMOVE: &str = "0xIW:team:remove";
     /// Target that reports a cluster's members to its operator.
     pub const CLUSTER_STATUS: &str = "0xC:status";
     /// Target that returns a witness policy whose quorum is a majority of a cluster's voters.
@@ -1096,6 +1127,8 @@ pub mod tags {
     pub const TRANSCRIPT: [u8; 8] = *b"cmtp0/th";
     /// Pre-image of the `nonce` that binds an identity provider's token to a persona's key.
     pub const OUTSIDE_NONCE: [u8; 8] = *b"cmtp0/on";
+    /// Pre-image of the code that binds an IRMA signature to a connection, a node and a persona.
+    pub const IRMA_LOGIN: [u8; 8] = *b"cmtp0/ir";
 }
 
 /// Uses of signatures: `spec/05-signatures.md`.
@@ -1124,6 +1157,8 @@ pub mod uses {
     pub const SESSION_RENEW: &str = "session-renew";
     /// Payload: persona, not-before; signer: the persona's recovery key.
     pub const REVOKE: &str = "revoke";
+    /// Payload: node root key, persona; signer: the key of an invitation to a team.
+    pub const INVITATION: &str = "invitation";
 }
 
 /// NATS headers sent to a plain service: `spec/11-nats.md`.

@@ -71,7 +71,10 @@ def _scope(value: object) -> dict[str, list[str]]:
 
 
 def _ask(value: object) -> dict:
-    return _object(value, {"what": _text, "required": _truth})
+    flows = {"irma": lambda flow: _object(flow, {"url": _text, "request": _text}), "device": lambda flow: _object(flow, {"iss": _text, "client": _text, "scope": _text, "bound": _truth})}
+    ask = _object(value, {"what": _text, "required": _truth} | flows, tuple(flows))
+    require(ask["irma"] is None or ask["device"] is None, "SES-6", "both irma and device")
+    return {name: member for name, member in ask.items() if member is not None}
 
 
 def _truth(value: object) -> bool:
@@ -140,7 +143,10 @@ def read_message(kind: str, data: bytes) -> dict:
     except (ValueError, RecursionError) as error:
         raise Malformed("SES-6", str(error)) from None
     try:
-        return _object(value, FORMS[kind], _OPTIONAL.get(kind, ()))
+        message = _object(value, FORMS[kind], _OPTIONAL.get(kind, ()))
+        if kind == "call" and message["version"] == 0:
+            require(not any(ask.keys() & {"irma", "device"} for ask in message["asks"]), "SES-6", "irma or device in version 0")
+        return message
     except Malformed as error:                                          # a DID, a pattern or a scope that is none
         raise Malformed("SES-6", str(error)) from None
 
@@ -424,6 +430,12 @@ def make_session_message(File):
     f.group("session-message", message="answer")
     for comment, value in (("nothing is wanted or given", {}), ("an empty scope", {"scope": {"read": [], "write": []}}), ("no outside token", {"outside": []}), ("eight outside tokens", {"outside": ["t"] * 8})):
         f.case(f"answer: {comment}", "Message", input=text(value))
+    f.group("session-message", message="call")
+    irma, device = {"irma": {"url": "https://irma.example", "request": "a.b.c"}}, {"device": {"iss": "https://login.example", "client": "node", "scope": "openid", "bound": True}}
+    for comment, version, flow, expect in (("irma", 1, irma, "valid"), ("device", 1, device, "valid"), ("both", 1, irma | device, "SES-6"), ("irma", 0, irma, "SES-6"), ("device", 0, device, "SES-6"),
+                                           ("irma null", 1, {"irma": None}, "SES-6"), ("irma as a list", 1, {"irma": ["u", "r"]}, "SES-6"), ("irma without a request", 1, {"irma": {"url": "u"}}, "SES-6")):
+        asks = [{"what": "issuer:example", "required": False} | flow]
+        f.case(f"call of version {version}: an ask with {comment}", "Members", expect, input=text(GOOD["call"] | {"version": version, "asks": asks}))
     return f
 
 

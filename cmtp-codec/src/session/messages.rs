@@ -78,7 +78,7 @@ pub struct Hello {
     pub nonce: Random,
 }
 
-/// The `call` message, in which the node lists its requirements.
+/// The `call` message of version 0. [`v1::Call`](super::v1::Call) covers both versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Call {
@@ -221,10 +221,7 @@ impl Message for Hello {
 
 impl Message for Call {
     fn check(&self) -> Result<(), &'static str> {
-        match self.asks.len() as u64 {
-            0..=limits::SESSION_ASKS_MAX => check_safe_integers(&[self.version]),
-            _ => Err("asks: too many"),
-        }
+        check_call(self.version, self.asks.len())
     }
 }
 
@@ -373,14 +370,14 @@ impl<'de> Deserialize<'de> for GrantName {
     }
 }
 
-mod did {
+pub(crate) mod did {
     use super::{Deserialize, Deserializer, Error, PublicKey, Serializer};
 
-    pub(super) fn serialize<S: Serializer>(key: &PublicKey, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(key: &PublicKey, to: S) -> Result<S::Ok, S::Error> {
         to.collect_str(key)
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<PublicKey, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<PublicKey, D::Error> {
         String::deserialize(from)?.parse().map_err(D::Error::custom)
     }
 }
@@ -408,6 +405,13 @@ fn unique_keys<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, St
     }
 
     from.deserialize_map(UniqueKeys)
+}
+
+pub(super) fn check_call(version: u64, asks: usize) -> Result<(), &'static str> {
+    match asks as u64 {
+        0..=limits::SESSION_ASKS_MAX => check_safe_integers(&[version]),
+        _ => Err("asks: too many"),
+    }
 }
 
 /// Checks that every JSON parser can represent the numbers exactly.

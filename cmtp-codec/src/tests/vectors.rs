@@ -88,6 +88,7 @@ files! {
     session_message: "session-message";
     session: "session";
     scope: "scope";
+    logins: "logins";
     api: "api";
 }
 
@@ -366,6 +367,8 @@ fn check_of(group: &str) -> fn(&Case) -> Outcome {
         "session-message" => session::message,
         "session-sign" => session::sign,
         "session" => session::handshake,
+        "irma-text" => session::irma_text,
+        "invitation" => session::invitation,
         "renewal" => session::renewal,
         "session-jti" => session::jti,
         "includes" => session::includes,

@@ -6,10 +6,12 @@ use super::{Case, Outcome, Stop, hex, number, to_bytes, to_signature};
 use crate::hash::Digest;
 use crate::key::{PublicKey, SigningKey};
 use crate::pattern::Pattern;
+use crate::session::v1::Call;
 use crate::session::{
-    Answer, Call, Confirm, Consent, GrantName, Granted, Hello, Issued, Message, Parties, Random,
-    Renew, ScopeTexts, Transcript,
+    Answer, Confirm, Consent, GrantName, Granted, Hello, Issued, LoginText, Message, Parties,
+    Random, Renew, ScopeTexts, Transcript,
 };
+use crate::team::Invitation;
 
 pub(super) fn message(case: &Case) -> Outcome {
     let input = case.bytes("input");
@@ -30,6 +32,29 @@ pub(super) fn message(case: &Case) -> Outcome {
     Ok(json!({ "decoded": decoded }))
 }
 
+pub(super) fn irma_text(case: &Case) -> Outcome {
+    let [exporter, node, persona] = ["exporter", "node", "persona"].map(|it| fixed(case, it));
+    let text =
+        LoginText::new(&Parties { exporter, node: PublicKey(node), persona: PublicKey(persona) });
+    assert_eq!(LoginText::parse(&text.to_string()).as_ref(), Some(&text));
+    Ok(json!({ "text": text.to_string() }))
+}
+
+pub(super) fn invitation(case: &Case) -> Outcome {
+    // [TEM-3]
+    let [node, persona] = ["node", "persona"].map(|it| PublicKey(fixed(case, it)));
+    let secret = Invitation::from_seed(fixed(case, "seed")).unwrap().secret();
+    let join = secret.parse::<Invitation>().unwrap().accept(&node, &persona);
+    assert!(join.is_signed_for(&node, &persona) && !join.is_signed_for(&persona, &node));
+    Ok(
+        json!({ "secret": secret, "invitation": join.invitation.to_string(), "signature": join.signature }),
+    )
+}
+
+fn fixed(case: &Case, name: &str) -> [u8; 32] {
+    case.bytes(name)[..].try_into().unwrap()
+}
+
 /// Decodes a message and checks that it round-trips.
 fn read<M: Message>(input: &[u8]) -> Result<M, Stop> {
     let message = M::from_bytes(input)?;
@@ -45,10 +70,9 @@ fn hello(hello: &Hello) -> Value {
 }
 
 fn call(call: &Call) -> Value {
-    let asks = call.asks.iter().map(|ask| json!({ "what": ask.what, "required": ask.required }));
+    // [SES-23]
     let (node, nonce) = (hex(call.node.0), hex(call.nonce.0));
-    let asks: Vec<_> = asks.collect();
-    json!({ "version": number(call.version), "node": node, "nonce": nonce, "asks": asks })
+    json!({ "version": number(call.version), "node": node, "nonce": nonce, "asks": call.asks })
 }
 
 fn answer(answer: &Answer) -> Outcome {
