@@ -16,7 +16,7 @@ use crate::connection::Connection;
 use crate::connection::tls_sessions::{CaCheck, TlsProfile, TlsSessions};
 use crate::identity::Identity;
 use crate::identity::token::{Token, TokenError};
-use crate::identity::token_source::{TokenFile, TokenSource};
+use crate::identity::token_source::TokenSource;
 use crate::quic::control::Control;
 use crate::quic::error::ConnectError;
 use crate::quic::exchange::ResponseLimits;
@@ -151,7 +151,7 @@ impl Client {
         let initial = token.as_deref().map(Token::new).transpose()?;
         Ok(Self {
             identity,
-            tokens: TokenSource { initial, file: None },
+            tokens: TokenSource::new(initial),
             limits: ResponseLimits { body_max, answer_max },
             idle_timeout: idle_timeout.min(IDLE_TIMEOUT),
             logs,
@@ -171,7 +171,7 @@ impl Client {
     /// unless `path` is a regular file now.
     #[must_use]
     pub fn with_token_file(mut self, path: &Path) -> Self {
-        self.tokens.file = TokenFile::new(path);
+        self.tokens.follow(path);
         self
     }
 

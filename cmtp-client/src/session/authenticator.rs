@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use crate::clock;
 use crate::identity::Identity;
 use crate::identity::token::Token;
-use crate::identity::token_source::{TokenFile, TokenSource};
+use crate::identity::token_source::TokenSource;
 use crate::message::ending::Ending;
 use crate::message::request::{PrepareError, PreparedRequest, Request};
 use crate::message::verifier::Expected;
@@ -35,7 +35,7 @@ pub(crate) struct Authenticator {
     login: Option<Login>,
     /// Whether a token was configured explicitly. A session never replaces it.
     has_token: bool,
-    token_file: Option<TokenFile>,
+    token_file: Option<TokenSource>,
     /// Time of the next renewal in microseconds since 1970, or `u64::MAX` if there is neither a
     /// session nor a token file.
     renew_at: AtomicU64,
@@ -68,9 +68,9 @@ impl Authenticator {
             exporter,
             current,
             login,
-            has_token: token.is_some() || tokens.file.is_some(),
-            token_file: tokens.file.clone(),
-            renew_at: AtomicU64::new(if tokens.file.is_some() { 0 } else { u64::MAX }),
+            has_token: token.is_some() || tokens.has_file(),
+            token_file: tokens.has_file().then(|| tokens.clone()),
+            renew_at: AtomicU64::new(if tokens.has_file() { next_reload() } else { u64::MAX }),
             session_lock: Mutex::default(),
         };
         if let Some(token) = &token {
@@ -147,9 +147,9 @@ impl Authenticator {
         }
     }
 
-    fn reload(&self, file: &TokenFile) {
-        self.renew_at.store(clock::now().saturating_add(RELOAD_INTERVAL), Ordering::Relaxed);
-        if let Some(token) = file.read().filter(|it| it.digest() != self.current().token()) {
+    fn reload(&self, file: &TokenSource) {
+        self.renew_at.store(next_reload(), Ordering::Relaxed);
+        if let Some(token) = file.current().filter(|it| it.digest() != self.current().token()) {
             self.show(&token);
         }
     }
@@ -259,6 +259,10 @@ impl Authenticator {
     fn sessions(&self) -> &Sessions {
         &self.handshake.sessions
     }
+}
+
+fn next_reload() -> u64 {
+    clock::now().saturating_add(RELOAD_INTERVAL)
 }
 
 fn warn_if_not_stored(stored: Result<(), SessionsError>) {
