@@ -35,7 +35,7 @@ pub use crate::audit::export::{Exported, export};
 pub use crate::audit::journal::{Journal, Next, RecordKeys};
 use crate::audit::log::LogReader;
 use crate::audit::order::WriteChecker;
-pub use crate::audit::rows::{Filter, Row, rows};
+pub use crate::audit::rows::{Filter, Row, TeamChange, rows};
 use crate::home::Home;
 
 /// Options for an [`Audit`].

@@ -10,6 +10,7 @@ pub(crate) mod tls_sessions;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use cmtp_codec::team::Invitation;
 use cmtp_codec::{KeyList, PublicKey, Revocation, Verified};
 
 use crate::connection::streaming::Streaming;
@@ -134,6 +135,26 @@ impl Connection {
     pub async fn open_prepared(&self, request: &PreparedRequest) -> Result<Streaming, CallError> {
         self.authenticator.renew_if_due().await;
         Streaming::open(&self.authenticator, request, false).await
+    }
+
+    /// Asks the node which credentials it accepts, and how to obtain them from its identity
+    /// providers. This changes nothing at the node.
+    ///
+    /// # Errors
+    /// [`LoginError`].
+    pub async fn login_options(&self) -> Result<session::LoginOptions, LoginError> {
+        self.authenticator.handshake().options().await
+    }
+
+    /// Uses an invitation to make this identity a member of the node's team. It needs a session.
+    ///
+    /// The body of a successful response is a [`cmtp_codec::team::Changed`].
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn join(&self, invitation: &Invitation) -> Result<Answer, CallError> {
+        let join = invitation.accept(&self.node(), &self.authenticator.identity().did());
+        self.call(session::join_request(&join)?).await
     }
 
     /// Starts a login with the credentials in `login` and returns the node's offer.

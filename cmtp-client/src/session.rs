@@ -22,6 +22,8 @@ pub(crate) use crate::session::authenticator::Authenticator;
 pub use crate::session::error::LoginError;
 #[cfg(feature = "door")]
 pub(crate) use crate::session::login::targets_request_with_routes;
-pub(crate) use crate::session::login::{Handshake, hangup_request, list_request, targets_request};
-pub use crate::session::login::{Login, Offer, Offered};
+pub(crate) use crate::session::login::{
+    Handshake, hangup_request, join_request, list_request, targets_request,
+};
+pub use crate::session::login::{Login, LoginOptions, Offer, Offered};
 pub use crate::session::sessions::{Again, Session, Sessions, SessionsError};

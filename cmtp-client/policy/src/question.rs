@@ -140,9 +140,10 @@ pub fn is_judged(target: &Fqmn) -> bool {
 pub fn for_every_caller(target: &Fqmn) -> Option<&'static str> {
     match target.target() {
         binding::LOG_CHECKPOINT | binding::LOG_PROOF => Some(binding::LOG_PATTERN),
-        binding::SESSION_LIST | binding::SESSION_HANGUP | binding::SESSION_TARGETS => {
-            Some(binding::SESSION_PATTERN)
-        }
+        binding::SESSION_LIST
+        | binding::SESSION_HANGUP
+        | binding::SESSION_JOIN
+        | binding::SESSION_TARGETS => Some(binding::SESSION_PATTERN),
         other => SessionTarget::of(other).map(|_| binding::SESSION_PATTERN),
     }
 }

@@ -68,6 +68,8 @@ impl Decisions {
         for (index, piece) in (commit.first..).zip(&commit.pieces) {
             if piece.entry.entry_type == EntryType::POLICY {
                 self.add_set(piece);
+            } else if piece.entry.entry_type == EntryType::TEAM {
+                self.subjects.learn_team(index, piece);
             } else if piece.entry.entry_type == EntryType::CHANGES {
                 self.indirect.learn(piece);
             } else if piece.entry.is_of_message() && piece.begin == index {
@@ -147,11 +149,29 @@ impl Decisions {
         }
         let token = admit.digest(FieldIndex::TOKEN_DIGEST).unwrap_or(Digest::ZERO);
         let (granted, subject) = self.subjects.of(&token);
-        let decide = |target: &Fqmn| {
-            let principal = origin.actor;
-            decider.decide(&Question { principal, subject: &subject, granted, target })
-        };
-        let decision = decide(&target);
+        let mut first = None;
+        for subject in self.subjects.with_team(&origin.actor, &subject, admit.time) {
+            let decide = |target: &Fqmn| {
+                let principal = origin.actor;
+                decider.decide(&Question { principal, subject: &subject, granted, target })
+            };
+            match self.compare(links, &target, &recorded, decide) {
+                finding @ Evaluation::Decision(Some(_)) => first = first.or(Some(finding)),
+                other => return other,
+            }
+        }
+        first.unwrap_or(Evaluation::Incomplete)
+    }
+
+    /// Compares the decisions in a message with those of `decide`.
+    fn compare(
+        &self,
+        links: &[Link],
+        target: &Fqmn,
+        recorded: &Recorded,
+        decide: impl Fn(&Fqmn) -> Arc<Decision>,
+    ) -> Evaluation {
+        let decision = decide(target);
         if !recorded.matches(&decision) {
             let (recorded, judged) = (recorded.to_string(), decision.to_string());
             return Evaluation::Decision(Some((ADMIT, What::OtherDecision { recorded, judged })));
@@ -167,7 +187,8 @@ impl Decisions {
         if found.is_some() {
             return Evaluation::Decision(found);
         }
-        let Some(indirect) = self.indirect.targets(&target, origin, links) else {
+        let origin = links.first().and_then(Link::layer);
+        let Some(indirect) = origin.and_then(|it| self.indirect.targets(target, it, links)) else {
             return Evaluation::Incomplete;
         };
         // [POL-13] Batch keys, contract methods and a contract's reads MUST be evaluated with the

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use cmtp_codec::journal::{Record, read_links};
+use cmtp_codec::team::{Change, Team, TeamEntry};
 use cmtp_codec::{Body, Entry, Layer, Link, PublicKey};
 use cmtp_spec::{EntryType, FieldIndex, Opcode, Step};
 use cmtp_view::value;
@@ -30,6 +31,8 @@ pub struct Filter {
     pub target: Option<String>,
     /// A substring of the caller's DID. Matches only readable messages.
     pub caller: Option<String>,
+    /// The caller's name in the node's team. Matches only readable messages.
+    pub member: Option<String>,
     /// A substring of any field or body. Matches only readable messages.
     pub text: Option<String>,
 }
@@ -48,6 +51,20 @@ pub struct Row {
     pub target: Option<String>,
     /// The actor of the message's first layer, if it is readable.
     pub caller: Option<PublicKey>,
+    /// The caller's name in the node's team at that time, unless it was erased.
+    pub name: Option<String>,
+    /// The content of a `team` entry.
+    pub team: Option<TeamChange>,
+}
+
+/// A change to the node's team.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct TeamChange {
+    /// The entry.
+    pub entry: TeamEntry,
+    /// The name of the persona or invitation, if an earlier entry gave it.
+    pub name: Option<String>,
 }
 
 /// The target and the caller from a message's origin layer.
@@ -67,6 +84,7 @@ pub fn rows(
     mut show: impl FnMut(Row) -> Result<(), AuditError>,
 ) -> Result<(), AuditError> {
     let mut requests: BTreeMap<u64, Request> = BTreeMap::new();
+    let mut team = Team::default();
     loop {
         let commit = match journal.read()? {
             Next::Commit(commit) => commit,
@@ -82,6 +100,14 @@ pub fn rows(
         };
         for (index, piece) in (commit.first..).zip(&commit.pieces) {
             let (entry, begin) = (piece.entry, piece.begin);
+            let change = TeamEntry::read(piece).map(|entry| {
+                let key = match entry.change {
+                    Change::Join { invitation } => invitation,
+                    _ => entry.key,
+                };
+                TeamChange { name: team.name(&key).map(str::to_owned), entry }
+            });
+            team.read(index, piece);
             let continues = matches!(entry.entry_type, EntryType::INTENT | EntryType::SEGMENT);
             let is_wanted = filter.matches(&entry);
             let is_later = begin != index;
@@ -93,9 +119,11 @@ pub fn rows(
             if continues {
                 requests.insert(begin, request.clone());
             }
-            if is_wanted && filter.matches_content(&request, &links) {
-                let Request { target, caller } = request;
-                show(Row { index, entry, begin, target, caller })?;
+            let name = request.caller.and_then(|caller| team.name(&caller));
+            let is_member = filter.member.as_deref().is_none_or(|wanted| name == Some(wanted));
+            if is_wanted && is_member && filter.matches_content(&request, &links) {
+                let (Request { target, caller }, name) = (request, name.map(str::to_owned));
+                show(Row { index, entry, begin, target, caller, name, team: change })?;
             }
         }
     }
@@ -112,7 +140,10 @@ impl Filter {
 
     /// Whether the filter needs the message records, and not only the entries.
     pub const fn needs_records(&self) -> bool {
-        self.target.is_some() || self.caller.is_some() || self.text.is_some()
+        self.target.is_some()
+            || self.caller.is_some()
+            || self.member.is_some()
+            || self.text.is_some()
     }
 
     fn matches_content(&self, request: &Request, links: &[Link]) -> bool {
@@ -129,13 +160,15 @@ impl Filter {
 }
 
 impl Row {
-    /// Formats the row as a line: index, time, type, status, abbreviated caller and target.
+    /// Formats the row as a line: index, time, type, status, the caller's name or abbreviated key,
+    /// and the target.
     pub fn line(&self) -> String {
         let Entry { entry_type, opcode, status, time, .. } = self.entry;
         let status = if status.0 == 0 { "-".to_owned() } else { status.0.to_string() };
-        let caller = self.caller.map(|caller| caller.multibase()).unwrap_or_default();
-        let caller = caller.get(..CALLER_WIDTH).unwrap_or("-");
+        let caller = self.name.as_deref().map(value::printable).or(self.caller.map(abbreviated));
+        let caller = caller.as_deref().unwrap_or("-");
         let target = self.target.as_deref().map(value::printable);
+        let target = target.or_else(|| self.team.as_ref().map(TeamChange::text));
         // Fall back to the opcode if the target is unreadable.
         let target = target
             .unwrap_or_else(|| if opcode.0 == 0 { String::new() } else { opcode.to_string() });
@@ -149,7 +182,7 @@ impl Row {
     pub fn json(&self) -> Value {
         let Entry { entry_type, opcode, flags, status, layers, time, message_id, seal } =
             self.entry;
-        json!({
+        let mut row = json!({
             "index": self.index,
             "begin": self.begin,
             "time": value::time(time),
@@ -162,8 +195,35 @@ impl Row {
             "seal": HEXLOWER.encode(&seal.0),
             "target": self.target,
             "caller": self.caller.map(|caller| caller.to_string()),
-        })
+        });
+        if let Some(name) = &self.name {
+            row["name"] = json!(name);
+        }
+        if let Some(TeamChange { entry, name }) = &self.team {
+            row["team"] =
+                json!({ "key": entry.key.to_string(), "name": name, "change": entry.change });
+        }
+        row
     }
+}
+
+impl TeamChange {
+    fn text(&self) -> String {
+        let (verb, groups) = match &self.entry.change {
+            Change::Add { groups } => ("add", Some(groups)),
+            Change::Invite { groups, .. } => ("invite", Some(groups)),
+            Change::Join { .. } => ("join", None),
+            Change::Remove => ("remove", None),
+            Change::Cancel => ("cancel", None),
+        };
+        let name = self.name.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
+        let groups: String = groups.into_iter().flatten().map(|it| format!(" +{it}")).collect();
+        value::printable(&format!("{verb} {}{name}{groups}", abbreviated(self.entry.key)))
+    }
+}
+
+fn abbreviated(key: PublicKey) -> String {
+    key.multibase().chars().take(CALLER_WIDTH).collect()
 }
 
 /// Returns the layers of a piece, or none if it is unreadable.

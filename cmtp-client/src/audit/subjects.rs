@@ -1,12 +1,14 @@
 //! Lookup of a token's holder by the token's digest, from the sessions in the journal.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use cmtp_codec::journal::Record;
 use cmtp_codec::session::{GrantName, Issued, Message, SessionTarget, granted_of};
-use cmtp_codec::{Digest, Layer, Link};
+use cmtp_codec::team::{Team, TeamEntry};
+use cmtp_codec::{Digest, Layer, Link, PublicKey};
 use cmtp_policy::{GrantedBy, Subject};
-use cmtp_spec::{FieldIndex, Step};
+use cmtp_spec::{FieldIndex, Step, limits};
 
 /// The subjects of tokens.
 ///
@@ -18,9 +20,41 @@ pub(crate) struct Subjects {
     grants: HashMap<GrantName, Arc<Subject>>,
     /// Subjects by token digest.
     tokens: HashMap<Digest, Arc<Subject>>,
+    team: Team,
+    /// The groups that each persona had earlier, oldest first, with the time of their replacement.
+    replaced: HashMap<PublicKey, Vec<(BTreeSet<String>, u64)>>,
 }
 
 impl Subjects {
+    /// Records the `team` entry at `index`.
+    pub(crate) fn learn_team(&mut self, index: u64, record: &Record) {
+        let Some(entry) = TeamEntry::read(record) else { return };
+        let groups = self.team.groups(&entry.key).cloned().unwrap_or_default();
+        self.replaced.entry(entry.key).or_default().push((groups, record.entry.time));
+        self.team.apply(index, &entry);
+    }
+
+    /// [TEM-7] Returns `subject` with each set of team groups that may have applied to a request
+    /// admitted at `time`. The current one comes first.
+    pub(crate) fn with_team(
+        &self,
+        persona: &PublicKey,
+        subject: &Arc<Subject>,
+        time: u64,
+    ) -> impl Iterator<Item = Arc<Subject>> {
+        let since = time.saturating_sub(limits::TEAM_CHANGE_DELAY * 1_000_000);
+        let earlier = self.replaced.get(persona).into_iter().flatten().rev();
+        let earlier =
+            earlier.take_while(move |(_, until)| *until > since).map(|(groups, _)| Some(groups));
+        [self.team.groups(persona)].into_iter().chain(earlier).map(|groups| {
+            let mut subject = Arc::clone(subject);
+            if let Some(groups) = groups {
+                Arc::make_mut(&mut subject).groups.extend(groups.iter().cloned());
+            }
+            subject
+        })
+    }
+
     /// Records the token that a message issued, if any.
     pub(crate) fn learn(&mut self, message: &[Link]) {
         let layers = || message.iter().filter_map(Link::layer);

@@ -6,10 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cmtp_base::entropy;
+use cmtp_codec::session::v1::{Ask, Call};
 use cmtp_codec::session::{
-    self as messages, Call, Confirm, Consent, GrantName, Hello, Issued, Message, Parties, Random,
-    Renew, ScopeTexts, Transcript,
+    self as messages, Confirm, Consent, GrantName, Hello, Issued, LoginText, Message, Parties,
+    Random, Renew, ScopeTexts, Transcript,
 };
+use cmtp_codec::team::Join;
 use cmtp_codec::{
     DecodeErrorKind, Field, Fqmn, Layer, Pattern, PublicKey, RecoveryCommitment, Revocation,
     Signature,
@@ -69,6 +71,16 @@ pub struct Offer {
     pub token_seconds: u64,
 }
 
+/// The credentials that a node accepts in a login on one connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LoginOptions {
+    /// The items that the node requests, with the flows of its identity providers.
+    pub asks: Vec<Ask>,
+    /// The text that an IRMA wallet must sign for a login on this connection.
+    pub text: LoginText,
+}
+
 /// A login that waits for consent. Dropping it abandons the login without side effects.
 #[derive(Debug)]
 pub struct Offered {
@@ -90,14 +102,19 @@ pub(crate) struct Handshake {
 }
 
 impl Handshake {
-    /// Starts a login with the credentials in `login` and returns the node's offer.
-    pub(crate) async fn begin(&self, login: &Login) -> Result<Offered, LoginError> {
+    /// Asks the node which credentials it accepts.
+    pub(crate) async fn options(&self) -> Result<LoginOptions, LoginError> {
+        let Called { call, parties, .. } = self.hello().await?;
+        Ok(LoginOptions { asks: call.asks, text: LoginText::new(&parties) })
+    }
+
+    async fn hello(&self) -> Result<Called, LoginError> {
         let parties = self.parties()?;
         let persona = parties.persona;
         let mut nonce = [0; 32];
         entropy::fill(&mut nonce)?;
         let nonce = Random(nonce);
-        let hello = Hello { versions: vec![VERSION], persona, nonce }.to_bytes();
+        let hello = Hello { versions: VERSIONS.to_vec(), persona, nonce }.to_bytes();
         let transcript = Transcript::START.then(&hello);
         let reply = self.send(binding::SESSION_HELLO, hello, None, None).await?;
         let transcript = transcript.then(&reply.body);
@@ -109,10 +126,16 @@ impl Handshake {
         self.sessions.note_clock(&parties.node, ahead);
         // [SES-7] A client MUST end the handshake if it did not offer `version` or does not trust
         // `node`.
-        if call.version != VERSION || call.node != parties.node {
+        if !VERSIONS.contains(&call.version) || call.node != parties.node {
             return Err(LoginError::Foreign);
         }
-        // [SES-7] It MUST also end it if it lacks a required credential.
+        Ok(Called { call, parties, transcript, cookie })
+    }
+
+    /// Starts a login with the credentials in `login` and returns the node's offer.
+    pub(crate) async fn begin(&self, login: &Login) -> Result<Offered, LoginError> {
+        let Called { call, parties, transcript, cookie } = self.hello().await?;
+        // [SES-7] A client MUST end the handshake if it lacks a required credential.
         if let Some(ask) = call.asks.iter().find(|ask| ask.required && !login.provides(&ask.what)) {
             return Err(LoginError::Required { what: ask.what.clone() });
         }
@@ -132,7 +155,7 @@ impl Handshake {
         }
         let offer = Offer {
             node: parties.node,
-            persona,
+            persona: parties.persona,
             asked: call.asks.into_iter().map(|ask| (ask.what, ask.required)).collect(),
             scope: confirm.scope,
             groups: confirm.groups,
@@ -249,6 +272,14 @@ impl Offered {
     }
 }
 
+/// A handshake after the node's `call` message.
+struct Called {
+    call: Call,
+    parties: Parties,
+    transcript: Transcript,
+    cookie: Vec<u8>,
+}
+
 /// A handshake message from the node.
 struct HandshakeReply {
     body: Bytes,
@@ -302,6 +333,11 @@ pub(crate) fn hangup_request(what: Option<&str>) -> Result<Request, CallError> {
     Ok(Request::new(target))
 }
 
+/// Builds the request of [`crate::Connection::join`].
+pub(crate) fn join_request(join: &Join) -> Result<Request, CallError> {
+    Ok(Request::new(target(binding::SESSION_JOIN)?).body(join.to_bytes()))
+}
+
 /// Returns whether `wanted` includes every pattern of `offered`.
 fn is_within(offered: &ScopeTexts, wanted: &ScopeTexts) -> bool {
     let (Ok(offered), Ok(wanted)) = (offered.parse(), wanted.parse()) else { return false };
@@ -316,6 +352,6 @@ fn target(name: &'static str) -> Result<Fqmn, CallError> {
     Fqmn::parse(name).map_err(|_never| CallError::Lost)
 }
 
-const VERSION: u64 = 0;
+const VERSIONS: [u64; 2] = [0, 1];
 const RECOVERY: &str = "recovery";
 const ISSUER: &str = "issuer:";

@@ -1,16 +1,27 @@
 //! `cmtp login`, `cmtp logout` and `cmtp sessions`.
 
+mod device;
+mod irma;
+mod provider_http;
+mod providers;
+mod qr;
+
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
+use cmtp_client::program::StopSignal;
 use cmtp_client::session::{Again, Login as LoginRequest, LoginError, Offer, ScopeTexts, Session};
 use cmtp_client::{Answer, Channel, Connection, KnownNodes, text};
+use cmtp_codec::session::Message;
+use cmtp_codec::team::{Changed, Invitation};
 use cmtp_spec::{Status, limits};
+use data_encoding::BASE64URL_NOPAD;
 use jiff::Timestamp;
 use serde_json::json;
 
+use self::providers::Providers;
 use crate::caller::{Caller, CallerArgs};
 use crate::connect::with_channel;
 use crate::endpoint::{Endpoint, NodeArg};
@@ -28,10 +39,13 @@ use crate::terminal;
 ///   cmtp login cmtp://127.0.0.1
 ///   cmtp login cmtp://node.example --yes
 ///   cmtp login cmtp://node.example --read '0xS:**' --always
+///   cmtp login cmtp://node.example --invite cmtp-invite-…
+///   cmtp login cmtp://node.example --show yivi
 ///
 /// Later calls use the session, unless --token or CMTP_TOKEN is set.
 ///
-/// Exit codes: 0 success, 1 rejected or declined, 2 usage error, 3 connection or trust error.
+/// Exit codes: 0 success, 1 rejected or declined, 2 usage error, 3 connection or trust error, 4 an
+/// invalid message from the node or its identity provider.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Login {
@@ -49,6 +63,11 @@ pub(crate) struct Login {
     /// File with a token from an identity provider that the node requires; may be repeated.
     #[arg(long, value_name = "FILE")]
     outside: Vec<String>,
+    #[command(flatten)]
+    providers: Providers,
+    /// Join the node's team with an invitation from its operator; @FILE reads it from a file.
+    #[arg(long, value_name = "INVITATION")]
+    invite: Option<String>,
     /// Accept the node's offer without prompting.
     #[arg(long)]
     yes: bool,
@@ -109,9 +128,9 @@ impl Login {
         if !caller.is_stored {
             return Err(Failure::usage(anyhow!("no identity yet; create one: cmtp id new")));
         }
-        let request = self.request(&caller)?;
+        let (request, invitation) = (self.request(&caller)?, self.invitation()?);
         with_channel(&caller, &url, self.caller.pin, async |channel| {
-            let Some((connection, offer, session)) = self.open(channel, &request).await? else {
+            let Some((connection, mut offer, session)) = self.open(channel, &request).await? else {
                 eprintln!("cmtp: no session was opened");
                 return Ok(Exit::Rejected);
             };
@@ -122,6 +141,9 @@ impl Login {
             caller.sessions.keep(&node, session.clone()).map_err(Failure::usage)?;
             if let Some(before) = before.filter(|before| before.grant != session.grant) {
                 replace(&connection, &before, &session).await;
+            }
+            if let Some(invitation) = &invitation {
+                offer.groups.extend(join(&connection, &session, invitation).await?);
             }
             self.print(&offer, &session)?;
             Ok(Exit::Success)
@@ -140,7 +162,9 @@ impl Login {
         let mut connection = channel.connect().await.map_err(Failure::no_node)?;
         let (mut accepted, mut attempts) = (None, 1..ATTEMPTS);
         loop {
-            let offered = connection.begin_login(request).await.map_err(|it| self.failed(it))?;
+            let mut request = request.clone();
+            request.outside.extend(self.providers.tokens(&connection).await?);
+            let offered = connection.begin_login(&request).await.map_err(|it| self.failed(it))?;
             let (offer, terms) = (offered.offer().clone(), shown(offered.offer()));
             if !self.yes
                 && accepted.as_ref() != Some(&terms)
@@ -163,7 +187,7 @@ impl Login {
     fn failed(&self, error: LoginError) -> Failure {
         let is_bad_token =
             matches!(error, LoginError::Refused { status: Status::TOKEN_INVALID, .. });
-        if self.outside.is_empty() || !is_bad_token {
+        if self.outside.is_empty() && self.providers.is_empty() || !is_bad_token {
             return failed(error);
         }
         Failure::new(
@@ -173,6 +197,15 @@ impl Login {
                  see why: cmtpd issuer check ISSUER --token FILE"
             ),
         )
+    }
+
+    fn invitation(&self) -> Outcome<Option<Invitation>> {
+        let Some(typed) = &self.invite else { return Ok(None) };
+        let typed = match typed.strip_prefix('@') {
+            Some(path) => text::read(Path::new(path), OUTSIDE_MAX).context("--invite")?,
+            None => typed.clone(),
+        };
+        Ok(Some(text::token(&typed).parse().context("--invite")?))
     }
 
     fn request(&self, caller: &Caller) -> Outcome<LoginRequest> {
@@ -317,6 +350,36 @@ fn rejected(response: &Answer) -> Exit {
     Exit::Rejected
 }
 
+/// Joins the node's team, and returns the member's groups.
+async fn join(
+    connection: &Connection,
+    session: &Session,
+    invitation: &Invitation,
+) -> Outcome<Vec<String>> {
+    connection.show(&session.token);
+    let response = connection.join(invitation).await.map_err(Failure::no_node)?;
+    if !response.is_success() {
+        let detail = terminal::printable(response.detail().unwrap_or_default());
+        let error = anyhow!("opened a session, but the invitation was not accepted: {detail}");
+        return Err(Failure::new(Exit::Rejected, error));
+    }
+    let changed = Changed::from_bytes(&response.body().unwrap_or_default());
+    let groups = Vec::from_iter(changed.map_err(|it| Failure::new(Exit::Invalid, it))?.groups);
+    let listed = if groups.is_empty() { "no group".to_owned() } else { groups.join(", ") };
+    eprintln!("cmtp: joined the node's team, in {}", terminal::printable(&listed));
+    Ok(groups)
+}
+
+/// Returns the claims of a JWT without verifying it, or `null` if it is malformed.
+fn unverified_claims(jwt: &str) -> serde_json::Value {
+    let claims = BASE64URL_NOPAD.decode(jwt.split('.').nth(1).unwrap_or_default().as_bytes());
+    serde_json::from_slice(&claims.unwrap_or_default()).unwrap_or_default()
+}
+
+fn stopped(signal: StopSignal) -> Failure {
+    Failure::new(Exit::stopped_by(signal), anyhow!("no session was opened"))
+}
+
 /// Revokes the previous session, which is no longer stored locally.
 async fn replace(connection: &Connection, before: &Session, session: &Session) {
     connection.show(&session.token);
@@ -343,10 +406,13 @@ fn shown(offer: &Offer) -> String {
     };
     let asked: Vec<_> = offer.asked.iter().map(|(what, _)| what.clone()).collect();
     let attributes = offer.attributes.iter().map(|(name, value)| format!("{name} = {value}"));
-    let days = offer.grant_seconds.div_ceil(DAY);
+    let lifetime = match offer.grant_seconds {
+        seconds if seconds > DAY => format!("{} days", seconds.div_ceil(DAY)),
+        seconds => text::format_duration(Duration::from_secs(seconds)),
+    };
     format!(
         "The node {}\nasks for   {}\noffers to  {}\n  read     {}\n  write    {}\n  groups   {}\n \
-         known    {}\nsubject to its policies, for {days} days. Tokens last {} s and renew \
+         known    {}\nsubject to its policies, for {lifetime}. Tokens last {} s and renew \
          automatically.\nOpen a session?",
         offer.node,
         printable(&asked),

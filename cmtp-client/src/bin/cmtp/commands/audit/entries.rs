@@ -15,7 +15,8 @@ use crate::terminal;
 /// Print the last entries of a journal.
 ///
 /// Each line has index, time, type, status, caller and target. Caller and target appear only if the
-/// records are readable: in a data directory, or in an archive with --keys.
+/// records are readable: in a data directory, or in an archive with --keys. A member of the node's
+/// team appears by name, and --json has both name and DID.
 ///
 ///   cmtp audit tail ~/.local/share/cmtpd
 ///   cmtp audit tail ~/.local/share/cmtpd -n 100 --status 400-599
@@ -38,6 +39,7 @@ pub(crate) struct Tail {
 ///
 ///   cmtp audit grep ~/.local/share/cmtpd --opcode 0xSW --since 2026-11-01T00:00:00Z
 ///   cmtp audit grep ~/.local/share/cmtpd --caller did:key:z6Mk…
+///   cmtp audit grep ~/.local/share/cmtpd --member ada
 ///   cmtp audit grep ~/.local/share/cmtpd --text dexter
 ///   cmtp audit grep archive --keys archive.keys --target 0xS:0x001 --json
 #[derive(Args)]
@@ -80,6 +82,9 @@ pub(crate) struct Selection {
     /// Only readable messages from this caller: a whole DID, or the part that a line shows.
     #[arg(long, value_name = "DID")]
     caller: Option<String>,
+    /// Only readable messages from the team member with this name.
+    #[arg(long, value_name = "NAME")]
+    member: Option<String>,
     /// Print one JSON object per entry.
     #[arg(long)]
     json: bool,
@@ -128,12 +133,13 @@ impl Selection {
         (filter.opcode, filter.entry_type) = (self.opcode, self.entry_type);
         filter.target.clone_from(&self.target);
         filter.caller.clone_from(&self.caller);
+        filter.member.clone_from(&self.member);
         filter.text = text;
         let journal = open_journal(&self.source, self.keys.clone()).map_err(Failure::usage)?;
         if filter.needs_records() && !journal.has_keys() {
             let source = self.source.display();
             return Err(Failure::usage(anyhow!(
-                "{source}: --text, --target and --caller search messages, which can't be read \
+                "{source}: --text, --target, --caller and --member search messages, which can't be read \
                  without their keys; pass --keys FILE"
             )));
         }

@@ -1,0 +1,157 @@
+//! The OAuth device flow (RFC 8628), which obtains an ID token from an OpenID Connect provider.
+
+use std::time::{Duration, Instant};
+
+use anyhow::anyhow;
+use cmtp_client::{outside_nonce, printable};
+use cmtp_codec::PublicKey;
+use cmtp_codec::session::v1::DeviceFlow;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::provider_http::{ProviderHttp, Response};
+use super::unverified_claims;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::terminal::say;
+
+/// The part of a provider's discovery document that the flow needs.
+#[derive(Deserialize)]
+struct Discovery {
+    issuer: String,
+    device_authorization_endpoint: Option<String>,
+    token_endpoint: String,
+}
+
+/// The response to a device authorization request.
+#[derive(Deserialize)]
+struct Authorization {
+    device_code: String,
+    user_code: String,
+    verification_uri: String,
+    verification_uri_complete: Option<String>,
+    expires_in: u64,
+    interval: Option<u64>,
+}
+
+/// Asks the user to log in with a browser, and returns the ID token.
+pub(super) async fn obtain(
+    http: ProviderHttp,
+    flow: &DeviceFlow,
+    persona: &PublicKey,
+) -> Outcome<String> {
+    let url = format!("{}/.well-known/openid-configuration", flow.iss.trim_end_matches('/'));
+    let discovery: Discovery = parse(http.get(&url).await?, "the discovery request")?;
+    let iss = printable(&flow.iss);
+    if discovery.issuer != flow.iss {
+        let other = printable(&discovery.issuer);
+        return Err(Failure::no_node(anyhow!(
+            "the provider at {iss} calls itself {other}; the node's `iss` must match"
+        )));
+    }
+    let endpoint = discovery.device_authorization_endpoint.ok_or_else(|| {
+        rejected(format!(
+            "{iss} does not support the device flow; pass a token with --outside FILE"
+        ))
+    })?;
+    let nonce = outside_nonce(persona);
+    let request = [("client_id", &*flow.client), ("scope", &flow.scope), ("nonce", &nonce)];
+    let response = post_form(http, &endpoint, &request).await?;
+    let authorization: Authorization = parse(response, "the device authorization request")?;
+    let page =
+        authorization.verification_uri_complete.as_ref().unwrap_or(&authorization.verification_uri);
+    http.check(page).map_err(Failure::no_node)?;
+    say!(
+        "The node asks for your ID token from {iss}, as the application {}.",
+        printable(&flow.client)
+    );
+    if !flow.bound {
+        say!(
+            "The node does not need it to be bound to your persona, so anyone who gets it may be able to use it."
+        );
+    }
+    say!("Open {} and confirm the code {}", printable(page), printable(&authorization.user_code));
+    let token = poll(http, &discovery.token_endpoint, flow, &authorization).await?;
+    // [ISS-19] An unbound token would be a bearer credential, so it never leaves this process.
+    if flow.bound && unverified_claims(&token)["nonce"] != *nonce {
+        return Err(rejected(format!(
+            "{iss} did not bind the ID token to your persona, because its device flow ignores `nonce`; the \
+             token was not sent. The node's operator can accept unbound tokens with bind = \"none\""
+        )));
+    }
+    Ok(token)
+}
+
+/// Polls the token endpoint until the user has decided (RFC 8628 section 3.5).
+async fn poll(
+    http: ProviderHttp,
+    endpoint: &str,
+    flow: &DeviceFlow,
+    authorization: &Authorization,
+) -> Outcome<String> {
+    let deadline = Instant::now() + Duration::from_secs(authorization.expires_in.min(WAIT_MAX));
+    let mut interval = authorization.interval.unwrap_or(INTERVAL).clamp(1, INTERVAL_MAX);
+    let request = [
+        ("grant_type", GRANT_TYPE),
+        ("device_code", &authorization.device_code),
+        ("client_id", &flow.client),
+    ];
+    let mut failures = 0;
+    while Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_secs(interval)).await;
+        let response = match post_form(http, endpoint, &request).await {
+            Ok(response) if response.status < 500 => response,
+            // A brief outage should not cost the user a login.
+            _ if failures < FAILURES_MAX => {
+                failures += 1;
+                continue;
+            }
+            failed => failed?,
+        };
+        failures = 0;
+        match response.json()["error"].as_str() {
+            Some("authorization_pending") => {}
+            Some("slow_down") => interval += INTERVAL,
+            Some("access_denied") => {
+                return Err(rejected("the login at the identity provider was denied".to_owned()));
+            }
+            Some("expired_token") => break,
+            _ => {
+                let token = response.success("the token request")?.json()["id_token"]
+                    .as_str()
+                    .map(str::to_owned);
+                return token.ok_or_else(|| {
+                    rejected("the identity provider issued no ID token".to_owned())
+                });
+            }
+        }
+    }
+    Err(rejected("the code has expired; log in again".to_owned()))
+}
+
+async fn post_form(http: ProviderHttp, url: &str, fields: &[(&str, &str)]) -> Outcome<Response> {
+    let encode = |(name, value): &(&str, &str)| {
+        format!("{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC))
+    };
+    let body = fields.iter().map(encode).collect::<Vec<_>>().join("&");
+    http.post(url, "application/x-www-form-urlencoded", body).await
+}
+
+fn parse<T: DeserializeOwned>(response: Response, step: &str) -> Outcome<T> {
+    serde_json::from_str(&response.success(step)?.body).map_err(|error| {
+        let error = printable(&error.to_string());
+        Failure::no_node(anyhow!("the identity provider's response to {step} is invalid: {error}"))
+    })
+}
+
+fn rejected(message: String) -> Failure {
+    Failure::new(Exit::Rejected, anyhow!(message))
+}
+
+const GRANT_TYPE: &str = "urn:ietf:params:oauth:grant-type:device_code";
+/// Seconds between polls, and their increase after `slow_down`: RFC 8628 sections 3.2 and 3.5.
+const INTERVAL: u64 = 5;
+const INTERVAL_MAX: u64 = 60;
+/// Seconds. Providers let a code live for 5 to 30 minutes.
+const WAIT_MAX: u64 = 3_600;
+const FAILURES_MAX: u32 = 3;
