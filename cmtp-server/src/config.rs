@@ -6,6 +6,7 @@ mod bus;
 mod error;
 mod http;
 mod http_route;
+mod irma;
 mod issuers;
 mod journal;
 mod log;
@@ -36,6 +37,7 @@ pub use crate::config::error::ConfigError;
 use crate::config::http::{HttpTable, address};
 pub(crate) use crate::config::http_route::is_read;
 pub use crate::config::http_route::{HttpRoute, HttpRouteError};
+pub use crate::config::irma::{IrmaId, IrmaSettings};
 use crate::config::issuers::IssuerTable;
 pub use crate::config::issuers::{
     Binding, IssuerAlgorithm, IssuerSettings, IssuerSettingsError, KeySource,
@@ -107,8 +109,12 @@ pub struct Config {
     pub audit: AuditSettings,
     /// Session settings.
     pub session: SessionSettings,
-    /// The identity providers that are trusted for the groups and attributes of personas.
+    /// The OpenID Connect providers that are trusted for the groups and attributes of personas.
     pub issuers: Vec<IssuerSettings>,
+    /// The OAuth scopes of each such provider that offers the device flow, by its name.
+    pub device_flows: BTreeMap<String, Vec<String>>,
+    /// The IRMA servers that are trusted for the groups and attributes of personas.
+    pub irma: Vec<IrmaSettings>,
     /// Whether to start a new log because the journal no longer continues the old one.
     ///
     /// A file cannot set this. The operator passes a flag once, after restoring a backup.
@@ -148,6 +154,8 @@ impl Config {
             audit: AuditSettings::default(),
             session: SessionSettings::default(),
             issuers: Vec::new(),
+            device_flows: BTreeMap::new(),
+            irma: Vec::new(),
             follow_log: false,
             compiler: None,
             policy: None,
@@ -220,12 +228,9 @@ impl Config {
         }
         for issuer in file.issuer {
             let span = issuer.span();
-            let mut settings =
-                issuer.into_inner().settings(&config.issuers).map_err(at(span.clone()))?;
-            if let KeySource::File(path) = &mut settings.jwks {
-                *path = found("jwks", std::mem::take(path)).map_err(at(span))?;
+            for (key, path) in issuer.into_inner().add_to(&mut config).map_err(at(span.clone()))? {
+                *path = found(key, std::mem::take(path)).map_err(at(span.clone()))?;
             }
-            config.issuers.push(settings);
         }
         config.policy = file.policy.folder.map(|it| found("policy.folder", it)).transpose()?;
         config.limits = file.limits;
@@ -263,7 +268,8 @@ impl Config {
             KeySource::File(path) => Some(path),
             _ => None,
         });
-        for path in of_routes.flatten().chain(of_issuers) {
+        let of_irma = self.irma.iter_mut().flat_map(|it| [&mut it.key, &mut it.secret_file]);
+        for path in of_routes.flatten().chain(of_issuers).chain(of_irma) {
             let beside = folder.join(&*path);
             if !path.exists() && beside.exists() {
                 *path = beside;
@@ -334,7 +340,7 @@ impl Config {
             log: Some(spanned(LogTable::from(&self.log))),
             audit: Some(spanned(AuditTable::of(&self.audit))),
             session: Some(spanned(SessionTable::from(&self.session))),
-            issuer: self.issuers.iter().map(IssuerTable::from).map(spanned).collect(),
+            issuer: IssuerTable::all_of(self).map(spanned).collect(),
             policy: PolicyTable { folder: Some(self.policy_folder()) },
             limits: self.limits.clone(),
             names: names.collect(),

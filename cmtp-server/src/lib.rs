@@ -39,8 +39,9 @@ pub use cmtp_codec::journal::Degree;
 
 pub use crate::config::{
     AuditSettings, Binding, Bus, Config, ConfigError, Destination, HttpRoute, HttpRouteError,
-    IssuerAlgorithm, IssuerSettings, IssuerSettingsError, JOURNAL, KeySource, LOG, LogSettings,
-    MINED, RetentionSettings, RouteConfig, SessionSettings, StateSettings, WitnessSettings,
+    IrmaId, IrmaSettings, IssuerAlgorithm, IssuerSettings, IssuerSettingsError, JOURNAL, KeySource,
+    LOG, LogSettings, MINED, RetentionSettings, RouteConfig, SessionSettings, StateSettings,
+    WitnessSettings,
 };
 pub use crate::doors::http::Http;
 pub use crate::doors::quic::listener::{Bound, ListenError, Listener};
@@ -56,8 +57,8 @@ pub use crate::pipeline::unauthenticated::refusals::{Reason, Refusals};
 pub use crate::services::Services;
 pub use crate::services::evidence::erase::{EraseError, Erased};
 pub use crate::services::iam::issuers::{
-    IssuerCheck, IssuerError, IssuerOpenError, IssuerRefusal, Issuers, KeySetError, KeyTrouble,
-    ListedJwk,
+    ExpectedLogin, IrmaCheck, IrmaServerError, IssuerCheck, IssuerError, IssuerOpenError,
+    IssuerRefusal, Issuers, KeySetError, KeyTrouble, ListedJwk,
 };
 pub use crate::services::iam::sessions::SessionFault;
 pub use crate::services::iam::token::{Grant, MintError, TokenError};

@@ -27,6 +27,7 @@ use crate::services::evidence::erase::Eraser;
 use crate::services::evidence::log::LogService;
 use crate::services::handler::Handler;
 use crate::services::iam::sessions::SessionService;
+use crate::services::iam::team::TeamService;
 use crate::services::operator::OperatorService;
 use crate::services::registrar::Registrar;
 use crate::services::service::Service;
@@ -55,8 +56,8 @@ const TABLE: &[BuiltIn] = &[
 
 const REGISTRAR: &[&str] = &["0xR:list", "0xR:whois:*", "0xRW:*:**"];
 
-/// The components of the built-in services. The eraser, session, operator and consensus services
-/// have no name, so no configured route can reach them.
+/// The components of the built-in services. The eraser, session, team, operator and consensus
+/// services have no name, so no configured route can reach them.
 pub(crate) struct BuiltIns {
     pub(crate) state: State,
     pub(crate) registrar: Registrar,
@@ -65,6 +66,7 @@ pub(crate) struct BuiltIns {
     pub(crate) eraser: Arc<Eraser>,
     pub(crate) log: Arc<LogService>,
     pub(crate) sessions: Arc<SessionService>,
+    pub(crate) team: Arc<TeamService>,
     pub(crate) operator: Arc<OperatorService>,
     /// `None` on a single node.
     pub(crate) consensus: Option<Arc<ConsensusService>>,

@@ -214,6 +214,10 @@ impl MemberState {
             |it: &Arc<Leadership>| lock(&it.invitations).redeem(exporter, &request.proof);
         let leadership =
             self.leading().filter(is_invited).ok_or_else(|| io::Error::other(NOT_INVITED))?;
+        // [CLU-22] A cluster starts at the level of its first member's release.
+        if self.consensus.members().len() == 1 {
+            leadership.epoch.upgrade().await.map_err(io::Error::other)?;
+        }
         let (id, origin) =
             leadership.epoch.add(address.clone(), key).await.map_err(io::Error::other)?;
         tracing::info!(member = id, address, "added a member");

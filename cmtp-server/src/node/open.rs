@@ -27,6 +27,7 @@ use crate::services::iam::Iam;
 use crate::services::iam::issuers::Issuers;
 use crate::services::iam::policies::ActivePolicies;
 use crate::services::iam::sessions::{GrantLimits, Grants, SessionService, Sessions};
+use crate::services::iam::team::TeamService;
 use crate::services::operator::OperatorService;
 use crate::services::order::Order;
 use crate::services::registrar::Registrar;
@@ -184,6 +185,11 @@ impl Node {
                 sessions: Arc::clone(&sessions),
                 node: keys.public(),
             }),
+            team: Arc::new(TeamService::new(
+                Arc::clone(&sessions),
+                current.clone(),
+                cluster.clone(),
+            )),
             operator: Arc::new(OperatorService::new(current.clone(), Arc::clone(&sessions))),
             consensus: cluster.clone().map(|consensus| {
                 Arc::new(ConsensusService {

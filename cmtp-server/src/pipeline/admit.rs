@@ -119,19 +119,20 @@ impl Admission {
         } else if let Err(refusal) = check_times(origin, now) {
             refusal
         } else {
-            return self.reevaluate_policies(credentials, iam.policies.get());
+            return self.reevaluate_policies(credentials, iam);
         };
         self.reject(with_clock_skew(refusal, origin, now));
     }
 
-    /// [POL-8] Evaluates the policies again if they were replaced before the request was complete.
-    fn reevaluate_policies(&mut self, credentials: &Credentials, policies: Arc<Decider>) {
+    /// [POL-8] Evaluates the policies again if they or the team changed before the request was
+    /// complete.
+    fn reevaluate_policies(&mut self, credentials: &Credentials, iam: &Iam) {
         let Ok(admitted) = &self.outcome else { return };
-        if Arc::ptr_eq(&policies, &self.policies) {
+        let policies = iam.policies.get();
+        if admitted.policy_caller.is_current(&policies, iam.sessions.team_version()) {
             return;
         }
-        let policy_caller =
-            PolicyCaller { policies: Arc::clone(&policies), ..admitted.policy_caller.clone() };
+        let policy_caller = admitted.policy_caller.updated(&iam.sessions, &policies);
         let (target, pattern) = (admitted.target.clone(), admitted.pattern.clone());
         let presented = Presentation { credentials, token_digest: self.token_digest };
         let decided = decide(presented, &admitted.token, policy_caller, target, pattern);
@@ -240,7 +241,8 @@ fn admit(
     check_fields(origin).map_err(plain)?;
     let text = origin.text(FieldIndex::TARGET).unwrap_or_default();
     let last = presented.credentials.last_admitted();
-    let admitted = match last.filter(|last| last.matches(&token, policies, text)) {
+    let last = last.filter(|it| it.policy_caller.is_current(policies, iam.sessions.team_version()));
+    let admitted = match last.filter(|last| last.matches(&token, text)) {
         Some(last) => {
             check_signed(&last.target, origin).map_err(plain)?;
             last

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use cmtp_codec::{Field, Fqmn, PublicKey};
-use cmtp_policy::Decider;
 
 use crate::services::iam::access::Access;
 use crate::services::iam::policies::PolicyCaller;
@@ -11,7 +10,8 @@ use crate::services::iam::token::Token;
 
 /// An admitted request.
 ///
-/// Requests with the same token and target can share this value until the policies change.
+/// Requests with the same token and target can share this value until the policies or the team
+/// change.
 pub(crate) struct Admitted {
     pub(crate) caller: PublicKey,
     pub(crate) target: Fqmn,
@@ -30,15 +30,8 @@ impl Admitted {
         Access { token: &self.token, policy_caller: &self.policy_caller }
     }
 
-    /// Whether this admission was made for the given token, policies and target.
-    pub(crate) fn matches(
-        &self,
-        token: &Arc<Token>,
-        policies: &Arc<Decider>,
-        target: &str,
-    ) -> bool {
-        Arc::ptr_eq(&self.token, token)
-            && Arc::ptr_eq(&self.policy_caller.policies, policies)
-            && self.target.target() == target
+    /// Whether this admission was made for the given token and target.
+    pub(crate) fn matches(&self, token: &Arc<Token>, target: &str) -> bool {
+        Arc::ptr_eq(&self.token, token) && self.target.target() == target
     }
 }

@@ -7,6 +7,7 @@ pub(crate) mod policies;
 pub(crate) mod presented;
 pub(crate) mod recheck;
 pub(crate) mod sessions;
+pub(crate) mod team;
 pub(crate) mod token;
 
 use std::sync::{Arc, LazyLock};
@@ -74,7 +75,15 @@ fn policy_caller(sessions: &Sessions, token: &Token, policies: &Arc<Decider>) ->
         (TokenKind::Session(_), None) => (GrantedBy::Session, Arc::clone(&EMPTY_SUBJECT)),
         (TokenKind::Operator, _) => (GrantedBy::Operator, Arc::clone(&EMPTY_SUBJECT)),
     };
-    PolicyCaller { principal: token.holder, granted, subject, policies: Arc::clone(policies) }
+    let caller = PolicyCaller {
+        principal: token.holder,
+        granted,
+        token_subject: Arc::clone(&subject),
+        subject,
+        policies: Arc::clone(policies),
+        team_version: 0,
+    };
+    caller.updated(sessions, policies)
 }
 
 /// Returns the expiry of a verified token in microseconds since 1970, if it is still valid.

@@ -55,6 +55,9 @@ pub struct NodeSession {
     pub grant: String,
     /// The DID of the persona that opened the session.
     pub persona: String,
+    /// The persona's name in the team.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// Start time, in seconds since 1970.
     pub begun: u64,
     /// Expiry time, in seconds since 1970.
@@ -107,6 +110,7 @@ impl OperatorService {
         let sessions = page.into_iter().map(|(name, session, address)| NodeSession {
             grant: name.to_string(),
             persona: session.persona.to_string(),
+            name: self.sessions.with_team(|team| team.name(&session.persona).map(str::to_owned)),
             begun: session.begun,
             ends: session.ends,
             address: address.map(|address| address.to_canonical()),

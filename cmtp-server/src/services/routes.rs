@@ -113,7 +113,18 @@ impl Routes {
         let erase_timeout = Duration::from_secs(limits::NOT_AFTER_MAX);
         // These come first so that no configured route can redirect them. Most of them skip the
         // scope and policy checks, which is safe only for the node's own services.
+        let team_list = Handler::Operator(local.shared.team.clone());
+        let team_change = |target: &str| {
+            let service = Handler::Repeatable(local.shared.team.clone());
+            built_in((&read_spelling(target).0, true), service, default_timeout, JournalMode::WAL)
+        };
         let mut routes = vec![
+            // [TEM-1] A node MUST serve these itself.
+            built_in((binding::TEAM_LIST, false), team_list, default_timeout, mode)?,
+            team_change(binding::TEAM_ADD)?,
+            team_change(binding::TEAM_INVITE)?,
+            team_change(binding::TEAM_REMOVE)?,
+            team_change(binding::SESSION_JOIN)?,
             built_in(
                 (binding::SESSION_PATTERN, false),
                 sessions(),

@@ -42,4 +42,6 @@ pub(crate) use crate::storage::cluster::salvage::Salvage;
 pub use crate::storage::cluster::status::{ClusterStatus, MemberRole, MemberStatus};
 
 /// The highest format level of Raft entries and member messages that this release can apply.
-pub(crate) const LEVEL: u32 = 1;
+pub(crate) const LEVEL: u32 = 2;
+/// The format level from which every member applies `team` entries.
+pub(crate) const TEAM_LEVEL: u32 = 2;

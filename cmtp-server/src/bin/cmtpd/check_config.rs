@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::Args;
 use cmtp_server::{
-    Bus, Config, ConfigError, Destination, IssuerCheck, KeySource, NodeError, Services,
+    Bus, Config, ConfigError, Destination, IrmaCheck, IssuerCheck, KeySource, NodeError, Services,
 };
 use serde_json::json;
 
@@ -88,6 +88,9 @@ fn check_issuers(config: &Config) -> anyhow::Result<()> {
         if let KeySource::File(_) = issuer.jwks {
             IssuerCheck::new(issuer).with_context(|| format!("issuer {:?}", issuer.name))?;
         }
+    }
+    for irma in &config.irma {
+        IrmaCheck::new(irma).with_context(|| format!("issuer {:?}", irma.name))?;
     }
     Ok(())
 }

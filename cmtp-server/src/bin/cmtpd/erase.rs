@@ -54,6 +54,11 @@ use crate::terminal::{confirm, note, print_line};
 ///   cmtpd erase --forget --of 0xS:0x001:color --yes
 ///   cmtpd erase --forget --of did:key:z6Mk… --mentions
 ///
+/// --name erases the requests that gave a name to a member or an invitation. The member keeps its
+/// groups, or stays removed. --of erases a person's name too.
+///
+///   cmtpd erase --redact --name ada
+///
 /// A retry of an erased request gets status 410 and is not executed again. Erasing a write to State
 /// also removes its value, unless the key has been overwritten since. Copies that callers saved
 /// must be erased separately. The keys also survive in backups, and on file systems that retain old
@@ -76,16 +81,19 @@ pub(crate) struct Erase {
     forget: bool,
     /// Message to erase: a seal (64 hex digits), an entry index, or a message ID (32 hex digits,
     /// hyphens optional).
-    #[arg(value_name = "SEAL|INDEX|ID", required_unless_present = "of")]
+    #[arg(value_name = "SEAL|INDEX|ID", required_unless_present_any = ["of", "name"])]
     message: Option<String>,
     /// Erase all messages of a person (did:key:z6Mk…) or of a target (0xS:0x001:color).
     #[arg(long, value_name = "DID|TARGET", conflicts_with = "message")]
     of: Option<Subject>,
+    /// Erase a name that was given with `cmtpd member`.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["message", "of"])]
+    name: Option<String>,
     /// With --of, also erase other messages that contain the DID, or the target without its opcode,
     /// as text.
     #[arg(long, conflicts_with = "message")]
     mentions: bool,
-    /// With --of, print what would be erased and change nothing.
+    /// With --of or --name, print what would be erased and change nothing.
     #[arg(long, conflicts_with = "message")]
     dry_run: bool,
     #[command(flatten)]
@@ -100,7 +108,8 @@ pub(crate) struct Erase {
 }
 
 impl Erase {
-    pub(crate) fn run(self) -> anyhow::Result<()> {
+    pub(crate) fn run(mut self) -> anyhow::Result<()> {
+        self.of = self.of.or(self.name.as_deref().map(Subject::name));
         let (degree, word) =
             if self.forget { (Degree::Forget, "forget") } else { (Degree::Redact, "redact") };
         // Fails if there is no journal, instead of creating one.

@@ -1,5 +1,7 @@
 //! `cmtpd issuer`.
 
+mod irma;
+
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -17,7 +19,7 @@ use serde_json::{Value, json};
 use crate::output::{Output, print_json};
 use crate::terminal::print_line;
 
-/// Inspect the OpenID Connect identity providers that supply groups and attributes.
+/// Inspect the identity providers, OpenID Connect or IRMA, that supply groups and attributes.
 ///
 ///   cmtpd issuer check corp --config /etc/cmtpd.toml
 #[derive(Args)]
@@ -42,12 +44,15 @@ enum Command {
 /// provider. The token is read from a file or standard input, because other users of this machine
 /// can see the command line.
 ///
+/// For an IRMA provider, the command checks that the server has the configured key, accepts the
+/// node's requests, and rejects unsigned ones. With --token, it verifies a session's result instead.
+///
 ///   cmtpd issuer check corp --config /etc/cmtpd.toml
 ///   cmtpd issuer check corp --config /etc/cmtpd.toml --token token.jwt --persona did:key:z6Mk…
 ///   get-token | cmtpd issuer check corp --config /etc/cmtpd.toml --token - --json | jq .subject.groups
 ///
-/// Exit codes: 0 on success; 1 if the keys can't be fetched, no key is usable, or the token is
-/// rejected; 2 for a usage error.
+/// Exit codes: 0 on success; 1 if the keys can't be fetched, no key is usable, an IRMA server
+/// fails a check, or the token is rejected; 2 for a usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 struct Check {
@@ -62,6 +67,9 @@ struct Check {
     /// DID of the persona that presents the token, as printed by `cmtp id show`.
     #[arg(long, value_name = "DID")]
     persona: Option<PublicKey>,
+    /// Code of an IRMA login, as printed by `cmtp login`.
+    #[arg(long, value_name = "CODE", requires = "token")]
+    code: Option<String>,
     #[command(flatten)]
     output: Output,
 }
@@ -77,14 +85,15 @@ impl Issuer {
 impl Check {
     fn run(self) -> anyhow::Result<()> {
         let config = Config::from_file(&self.config)?;
+        if let Some(settings) = config.irma.iter().find(|irma| irma.name == self.name) {
+            return self.run_irma(&config, settings);
+        }
         let settings = self.settings(&config)?;
         let token = self.token.as_deref().map(read_token).transpose()?;
         let name = &settings.name;
         let issuer = IssuerCheck::new(settings)
             .with_context(|| format!("issuer {name:?}, {}", settings.jwks))?;
-        let now =
-            SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
-        let now = u64::try_from(now.as_micros()).context("the clock is out of range")?;
+        let now = now()?;
         let verified = token.map(|token| issuer.judge(&token, self.persona.as_ref(), now));
         if self.output.is_json() {
             print_json(&self.to_json(settings, issuer.keys(), verified.as_ref()))?;
@@ -102,7 +111,9 @@ impl Check {
 
     fn settings<'a>(&self, config: &'a Config) -> anyhow::Result<&'a IssuerSettings> {
         config.issuers.iter().find(|issuer| issuer.name == self.name).with_context(|| {
-            let names: Vec<_> = config.issuers.iter().map(|issuer| issuer.name.as_str()).collect();
+            let irma = config.irma.iter().map(|irma| irma.name.as_str());
+            let names: Vec<_> =
+                config.issuers.iter().map(|it| it.name.as_str()).chain(irma).collect();
             let known = match names.as_slice() {
                 [] => "no [[issuer]]".to_owned(),
                 names => names.join(", "),
@@ -151,13 +162,7 @@ impl Check {
         if let Some(claim) = settings.groups.as_ref().filter(|_| subject.groups.is_empty()) {
             print_line(format_args!("  no group: the claim {claim} is missing or empty"))?;
         }
-        for group in &subject.groups {
-            print_line(format_args!("  group {group}"))?;
-        }
-        for (attribute, value) in &subject.attributes {
-            print_line(format_args!("  {attribute} = {value:?}"))?;
-        }
-        Ok(())
+        print_subject(subject)
     }
 
     fn to_json(
@@ -178,13 +183,30 @@ impl Check {
             "nonce": self.nonce(settings),
             "good": verified.map(Result::is_ok),
             "subject": verified.and_then(|verified| verified.as_ref().ok()),
-            "refusal": rejection.map(|it| json!({
-                "word": it.error.word(),
-                "reason": it.error.to_string(),
-                "detail": it.detail,
-            })),
+            "refusal": rejection.map(rejection_json),
         })
     }
+}
+
+fn print_subject(subject: &Subject) -> anyhow::Result<()> {
+    for group in &subject.groups {
+        print_line(format_args!("  group {group}"))?;
+    }
+    for (attribute, value) in &subject.attributes {
+        print_line(format_args!("  {attribute} = {value:?}"))?;
+    }
+    Ok(())
+}
+
+fn rejection_json(rejection: &IssuerRefusal) -> Value {
+    let IssuerRefusal { error, detail } = rejection;
+    json!({ "word": error.word(), "reason": error.to_string(), "detail": detail })
+}
+
+/// Returns the microseconds since 1970.
+fn now() -> anyhow::Result<u64> {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
+    u64::try_from(now.as_micros()).context("the clock is out of range")
 }
 
 /// Reads a token and trims white space. Reads only enough of an oversized token to reject it.

@@ -17,6 +17,7 @@ mod journal;
 mod keys;
 mod log;
 mod manual;
+mod member;
 mod mine;
 mod operator;
 mod output;
@@ -28,6 +29,7 @@ mod serve;
 mod service_manager;
 mod sessions;
 mod status;
+mod team;
 mod terminal;
 mod witness;
 
@@ -69,6 +71,7 @@ enum Command {
     Init(init::Init),
     Serve(serve::Serve),
     Status(status::Status),
+    Member(member::Member),
     Grant(grant::Grant),
     /// Print the node's DID, which clients pin.
     ///
@@ -122,7 +125,7 @@ Exit codes:
   0    Success
   1    Failure; the message gives the cause and the fix
   2    Usage error
-  3    No node is running on the data directory (`status`, `sessions`, `cluster`, `mine`)
+  3    No node is running on the data directory (`status`, `sessions`, `member`, `cluster`, `mine`)
   4    `mine --strict` printed a warning
   130  `mine` was stopped by Ctrl-C (143 for SIGTERM)";
 
@@ -147,6 +150,9 @@ fn main() -> ExitCode {
         // These commands have their own exit codes.
         Command::Policy(policy) => {
             return policy.run().unwrap_or_else(|error| report_error(&error));
+        }
+        Command::Member(member) => {
+            return member.run().unwrap_or_else(|error| report_error(&error));
         }
         Command::Status(status) => {
             return status.run().unwrap_or_else(|error| report_error(&error));

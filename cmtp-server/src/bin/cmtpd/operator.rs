@@ -30,7 +30,8 @@ impl Operator {
     async fn monitor(data: &Path) -> anyhow::Result<Self> {
         let keys = NodeKeys::load_or_create(data)?;
         let identity = keys.identity()?;
-        let read = [binding::NODE_STATUS, binding::NODE_SESSIONS].map(Pattern::parse);
+        let read =
+            [binding::NODE_STATUS, binding::NODE_SESSIONS, binding::TEAM_LIST].map(Pattern::parse);
         let scope = Scope::new(read.into_iter().collect::<Result<_, _>>()?, Vec::new())?;
         let connecting = Self::connect(data, &keys, identity, scope, LIFETIME_PER_CALL);
         let connecting = tokio::time::timeout(CONNECT_TIMEOUT, connecting);

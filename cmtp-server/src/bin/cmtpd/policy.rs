@@ -8,13 +8,15 @@ use clap::{Args, Subcommand};
 use cmtp_client::policy::{
     GrantedBy, IS_BUILT_IN, Policies, Question, Subject, is_judged, passed_over,
 };
-use cmtp_codec::{Fqmn, PublicKey};
-use cmtp_server::IssuerSettings;
+use cmtp_codec::Fqmn;
+use cmtp_codec::team::{ListedMember, MemberState};
+use cmtp_server::Config;
 use cmtp_spec::Opcode;
 use serde_json::json;
 
 use crate::data::Data;
 use crate::output::{Output, print_json};
+use crate::team::{self, Who};
 use crate::terminal::{note, print_line};
 
 /// Validate access policies and explain their decisions.
@@ -28,7 +30,8 @@ use crate::terminal::{note, print_line};
 ///
 /// A policy can refer to:
 ///
-///   principal        Persona::"did:key:z6Mk…", in Group::"corp/editors", with
+///   principal        Persona::"did:key:z6Mk…", in Group::"editors" (cmtpd member)
+///                    or Group::"corp/staff" (an identity provider), with
 ///                    string tags: principal.hasTag("country") &&
 ///                    principal.getTag("country") == "ch"
 ///   action           Action::"read", "write", "publish", "subscribe",
@@ -56,8 +59,8 @@ enum Command {
 /// Validate policies and print their digest and IDs.
 ///
 /// Nothing is changed, and the node need not be running. An error gives the file, the line and the
-/// fix. A warning names each group that no caller can be in. Pass --config to compare the groups
-/// with the node's identity providers.
+/// fix. A warning names each group that no caller can be in. The groups are compared with the
+/// members of the running node and, with --config, with its identity providers.
 ///
 ///   cmtpd policy check
 ///   cmtpd policy check ./new-policies && cp ./new-policies/*.cedar /var/lib/cmtpd/policies/
@@ -76,8 +79,9 @@ struct Check {
 /// Show whether a request is allowed, and by which policies.
 ///
 /// This does not check a token's scope. The node rejects a request outside the scope before it
-/// evaluates policies.
+/// evaluates policies. If the node is running, a member's groups are included.
 ///
+///   cmtpd policy explain --as ada --target 0xSW:docs:1
 ///   cmtpd policy explain --as did:key:z6Mk… --target 0xSW:0x001:color
 ///   cmtpd policy explain --as did:key:z6Mk… --target 0xS:a --granted operator
 ///   cmtpd policy explain --as did:key:z6Mk… --target 0xS:a \
@@ -91,13 +95,13 @@ struct Check {
 struct Explain {
     #[command(flatten)]
     source: PolicySource,
-    /// DID of the caller.
-    #[arg(long = "as", value_name = "DID", value_parser = cmtp_client::text::did)]
-    principal: PublicKey,
+    /// DID of the caller, or a member's name.
+    #[arg(long = "as", value_name = "NAME|DID", value_parser = Who::parse)]
+    principal: Who,
     /// Target of the request. Use the write opcode for a write, such as 0xSW:0x001:color.
     #[arg(long, value_name = "FQMN", value_parser = target)]
     target: Fqmn,
-    /// Group of the caller; may be repeated.
+    /// Additional group of the caller; may be repeated.
     #[arg(long, value_name = "GROUP")]
     group: Vec<String>,
     /// Attribute of the caller; may be repeated.
@@ -135,9 +139,11 @@ impl Check {
         let ids: Vec<&str> = policies.ids().collect();
         let digest = policies.digest().to_string();
         let data = &self.source.data;
-        let issuers = data.has_config().then(|| data.config()).transpose()?.map(|it| it.issuers);
-        let warnings: Vec<String> =
-            policies.groups().filter_map(|it| group_warning(it, issuers.as_deref())).collect();
+        let config = data.has_config().then(|| data.config()).transpose()?;
+        let has_local = policies.groups().any(|group| !group.contains('/'));
+        let team = if has_local { team::fetch_if_possible(&data.directory()?) } else { None };
+        let warning = |group: &str| group_warning(group, config.as_ref(), team.as_deref());
+        let warnings: Vec<String> = policies.groups().filter_map(warning).collect();
         if self.output.is_json() {
             let result =
                 json!({ "good": true, "digest": digest, "policies": ids, "warnings": warnings });
@@ -159,18 +165,24 @@ impl Check {
 
 impl Explain {
     fn run(self) -> anyhow::Result<ExitCode> {
-        let subject = Subject {
+        let mut subject = Subject {
             groups: self.group.into_iter().collect(),
             attributes: self.attribute.into_iter().collect(),
         };
         subject.check()?;
         let policies = self.source.load()?;
-        let question = Question {
-            principal: self.principal,
-            subject: &subject,
-            granted: self.granted,
-            target: &self.target,
-        };
+        let team = team::fetch_if_possible(&self.source.data.directory()?).unwrap_or_default();
+        let principal = self.principal.resolve(&team)?;
+        let member = team.iter().find(|it| it.did == principal);
+        if member.is_some_and(|it| it.state == MemberState::Removed) {
+            let result = json!({ "allowed": false, "removed": true, "policies": [] });
+            self.output
+                .print(&result, "denied: this persona was removed; see `cmtpd member list`")?;
+            return Ok(ExitCode::FAILURE);
+        }
+        subject.groups.extend(member.into_iter().flat_map(|it| it.groups.clone()));
+        let question =
+            Question { principal, subject: &subject, granted: self.granted, target: &self.target };
         let decision = policies.decide(&question);
         let is_judged = is_judged(&self.target);
         let (action, resource) = (question.action(), question.resource());
@@ -229,19 +241,32 @@ impl PolicySource {
     }
 }
 
-/// Returns a warning if no caller can be in `group`. `issuers` is `None` if they are unknown.
-fn group_warning(group: &str, issuers: Option<&[IssuerSettings]>) -> Option<String> {
+/// Returns a warning if no caller can be in `group`. `config` and `team` are `None` if unknown.
+fn group_warning(
+    group: &str,
+    config: Option<&Config>,
+    team: Option<&[ListedMember]>,
+) -> Option<String> {
     let cause = match group.split_once('/') {
-        None => {
-            format!("an identity provider's groups are named like {:?}", format!("ISSUER/{group}"))
-        }
-        Some((name, _)) => match issuers?.iter().find(|issuer| issuer.name == name) {
-            None => format!("the configuration has no [[issuer]] named {name:?}"),
-            Some(issuer) if issuer.groups.is_none() => {
-                format!("the [[issuer]] named {name:?} does not set `groups`")
+        None if team?.iter().any(|member| member.groups.contains(group)) => return None,
+        None => format!(
+            "no member or invitation has this group (see `cmtpd member`), and an identity provider's groups \
+             are named like {:?}",
+            format!("ISSUER/{group}")
+        ),
+        Some((name, local)) => {
+            let oidc = config?.issuers.iter().find(|issuer| issuer.name == name);
+            match (oidc, config?.irma.iter().find(|irma| irma.name == name)) {
+                (None, None) => format!("the configuration has no [[issuer]] named {name:?}"),
+                (Some(issuer), _) if issuer.groups.is_none() => {
+                    format!("the [[issuer]] named {name:?} does not set `groups`")
+                }
+                (_, Some(irma)) if !irma.groups.contains_key(local) => {
+                    format!("the [[issuer]] named {name:?} has no {local:?} in `groups`")
+                }
+                _ => return None,
             }
-            Some(_) => return None,
-        },
+        }
     };
     Some(format!("no caller can be in Group::{group:?}: {cause}"))
 }

@@ -22,8 +22,8 @@ use crate::root::Root;
 ///   token ID    the `jti` of a token from `cmtpd grant`, which starts with "op."
 ///   DID         all sessions of a persona, and its tokens from `cmtpd grant`
 ///
-/// A well-formed ID is accepted even if no token has it. The persona can log in again. To restrict
-/// it, write a policy (see `cmtpd policy --help`).
+/// A well-formed ID is accepted even if no token has it. The persona can log in again. To block it
+/// too, use `cmtpd member remove DID`.
 ///
 ///   cmtpd revoke 3q2-7wAAAAAAAAAAAAAAAA
 ///   cmtpd revoke did:key:z6Mk… --json
@@ -52,8 +52,9 @@ impl Revoke {
         runtime.block_on(operator::call_as_root(&directory, &self.root, target, TIMEOUT))?;
         let subject = &self.subject;
         let (kind, text) = if subject.parse::<PublicKey>().is_ok() {
-            let text =
-                format!("revoked all sessions and tokens of {subject}; this DID can log in again");
+            let text = format!(
+                "revoked all sessions and tokens of {subject}; this DID can log in again, unless you run: cmtpd member remove {subject}"
+            );
             ("persona", text)
         } else {
             let kind = if GrantName::of_jti(subject).is_some() { "session" } else { "token" };

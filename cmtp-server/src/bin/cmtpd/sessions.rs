@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::time::UNIX_EPOCH;
 
 use clap::Args;
+use cmtp_client::printable;
 use cmtp_codec::Fqmn;
 use cmtp_server::{NodeKeys, NodeSession, SessionPage};
 use cmtp_spec::binding;
@@ -16,9 +17,10 @@ use crate::terminal::print_line;
 
 /// List the open sessions of a running node.
 ///
-/// Sessions are grouped by persona. Each row has the session ID to pass to `cmtpd revoke`, the
-/// session's age, its remaining lifetime, and the address that opened it. The address is unknown
-/// after a restart. Tokens from `cmtpd grant` are not sessions, and the node has no list of them.
+/// Sessions are grouped by persona, with a member's name. Each row has the session ID to pass to
+/// `cmtpd revoke`, the session's age, its remaining lifetime, and the address that opened it. The
+/// address is unknown after a restart. Tokens from `cmtpd grant` are not sessions, and the node has
+/// no list of them.
 ///
 ///   cmtpd sessions
 ///   cmtpd sessions --json | jq -r 'select(.address == "192.0.2.7").grant'
@@ -60,8 +62,9 @@ fn table(sessions: &[NodeSession], own: &str) -> String {
     let now = UNIX_EPOCH.elapsed().map_or(0, |now| now.as_secs());
     let mut lines = vec![row(["SESSION", "OPENED", "ENDS IN", "FROM"])];
     for group in sessions.chunk_by(|a, b| a.persona == b.persona) {
-        let persona = group.first().map_or("", |session| &session.persona);
-        let suffix = if persona == own { " (the node's own)" } else { "" };
+        let Some(NodeSession { persona, name, .. }) = group.first() else { continue };
+        let name = if persona == own { Some("the node's own") } else { name.as_deref() };
+        let suffix = name.map(|name| format!(" ({})", printable(name))).unwrap_or_default();
         lines.push(format!("{persona}{suffix}"));
         lines.extend(group.iter().map(|session| {
             let (opened, left) =

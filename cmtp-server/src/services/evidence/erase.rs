@@ -280,7 +280,7 @@ impl EraserInner {
         degree: Degree,
     ) -> Result<(Draft, Vec<String>), JournalError> {
         if let Some(sessions) = &self.sessions {
-            sessions.preserve_commitment(found.first(), piece);
+            sessions.prepare_erasure(found.first(), piece);
         }
         let (rows, written) = (self.state.rows(), written(piece));
         let mut erasure = Erasure { pieces: found.pieces.clone(), ..Erasure::default() };

@@ -7,6 +7,7 @@
 
 mod claims;
 mod error;
+mod irma;
 mod json;
 mod keys;
 mod source;
@@ -15,11 +16,15 @@ mod token;
 use std::sync::Arc;
 
 use cmtp_codec::PublicKey;
+use cmtp_codec::session::LoginText;
+use cmtp_codec::session::v1::{Ask, DeviceFlow};
 use cmtp_policy::Subject;
 use cmtp_spec::limits;
 
-use crate::config::{Config, IssuerSettings};
+use crate::config::{Binding, Config, IssuerSettings};
 pub use crate::services::iam::issuers::error::{IssuerError, IssuerRefusal};
+use crate::services::iam::issuers::irma::Irma;
+pub use crate::services::iam::issuers::irma::{ExpectedLogin, IrmaCheck, IrmaServerError};
 use crate::services::iam::issuers::keys::KeySet;
 pub use crate::services::iam::issuers::keys::{KeySetError, KeyTrouble, ListedJwk};
 use crate::services::iam::issuers::source::{FetchSchedule, Source};
@@ -27,12 +32,24 @@ use crate::services::iam::issuers::token::OutsideToken;
 
 /// The identity providers that a node trusts, and their keys.
 #[derive(Debug, Default)]
-pub struct Issuers(Vec<Issuer>);
+pub struct Issuers {
+    oidc: Vec<Issuer>,
+    irma: Vec<Irma>,
+}
 
 #[derive(Debug)]
 struct Issuer {
     settings: IssuerSettings,
     source: Arc<Source>,
+    device: Option<DeviceFlow>,
+}
+
+/// The result of verifying the tokens of a login.
+#[derive(Debug, Default)]
+pub(crate) struct Attested {
+    pub(crate) subject: Subject,
+    /// The providers' limit on the grant's lifetime.
+    pub(crate) grant_seconds: Option<u64>,
 }
 
 impl Issuers {
@@ -54,7 +71,7 @@ impl Issuers {
             let is_same = |previous: &&Issuer| {
                 previous.settings.jwks == settings.jwks && previous.settings.name == settings.name
             };
-            let source = match self.0.iter().find(is_same) {
+            let source = match self.oidc.iter().find(is_same) {
                 Some(previous) => Arc::clone(&previous.source),
                 None => Arc::new(
                     Source::open(&settings.name, &settings.jwks, FetchSchedule::default())
@@ -64,18 +81,45 @@ impl Issuers {
                         })?,
                 ),
             };
-            Ok(Issuer { settings: settings.clone(), source })
+            let device = config.device_flows.get(&settings.name).map(|scopes| DeviceFlow {
+                iss: settings.iss.clone(),
+                client: settings.audience.clone(),
+                scope: scopes.join(" "),
+                bound: settings.bind == Binding::Nonce,
+            });
+            Ok(Issuer { settings: settings.clone(), source, device })
         };
-        Ok(Self(config.issuers.iter().map(open).collect::<Result<_, _>>()?))
+        let irma = config.irma.iter().map(|settings| {
+            Irma::open(settings)
+                .map_err(|source| IssuerOpenError { name: settings.name.clone(), source })
+        });
+        Ok(Self {
+            irma: irma.collect::<Result<_, _>>()?,
+            oidc: config.issuers.iter().map(open).collect::<Result<_, _>>()?,
+        })
     }
 
-    /// Returns the issuer names in configuration order, as the handshake's call message lists them.
+    /// Returns the names of the OpenID Connect providers, in configuration order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(|issuer| issuer.settings.name.as_str())
+        self.oidc.iter().map(|issuer| issuer.settings.name.as_str())
     }
 
-    /// Verifies a token at `now` (microseconds since 1970) and returns the persona's groups and
-    /// attributes.
+    /// Returns an ask for each provider. `login` is `None` in version 0 of the handshake.
+    pub(crate) fn asks(&self, login: Option<&LoginText>, now: u64) -> Vec<Ask> {
+        let ask = |name: &str| Ask::new(format!("issuer:{name}"), false);
+        let oidc = self.oidc.iter().map(|issuer| Ask {
+            device: login.and_then(|_| issuer.device.clone()),
+            ..ask(&issuer.settings.name)
+        });
+        let irma = self.irma.iter().filter_map(|irma| {
+            let session = irma.session(login?, now / 1_000_000)?;
+            Some(Ask { irma: Some(session), ..ask(&irma.settings.name) })
+        });
+        oidc.chain(irma).collect()
+    }
+
+    /// Verifies an OpenID Connect token at `now` (microseconds since 1970) and returns the persona's
+    /// groups and attributes.
     ///
     /// Never waits for the network. A token with an unknown key is rejected and triggers a
     /// background fetch of the key set.
@@ -90,10 +134,10 @@ impl Issuers {
     ) -> Result<Subject, IssuerError> {
         // [ISS-1] A provider's token MUST NOT admit a caller: it only supplies groups and
         // attributes.
-        self.verify_one(token, persona, now).map(|(_issuer, subject)| subject)
+        self.verify_all([token], persona, now)
     }
 
-    /// Verifies several tokens and merges their groups and attributes.
+    /// Verifies several OpenID Connect tokens and merges their groups and attributes.
     ///
     /// # Errors
     /// [`IssuerError`] for the first rejected token, or if the tokens can't be merged.
@@ -103,17 +147,18 @@ impl Issuers {
         persona: &PublicKey,
         now: u64,
     ) -> Result<Subject, IssuerError> {
-        let (mut issuers, mut merged) = (Vec::new(), Subject::default());
-        for token in tokens {
-            let (issuer, subject) = self.verify_one(token, persona, now)?;
-            // [ISS-14] At most one token per issuer.
-            if issuers.contains(&issuer) {
-                return Err(IssuerError::Repeated);
-            }
-            issuers.push(issuer);
-            merge(&mut merged, subject)?;
-        }
-        Ok(merged)
+        Ok(self.verify_tokens(tokens, persona, None, now)?.subject)
+    }
+
+    /// Verifies the tokens and IRMA results of a login.
+    pub(crate) fn verify_login<'a>(
+        &self,
+        tokens: impl IntoIterator<Item = &'a str>,
+        login: LoginText,
+        now: u64,
+    ) -> Result<Attested, IssuerError> {
+        let persona = login.persona;
+        self.verify_tokens(tokens, &persona, Some(&login.into()), now)
     }
 
     /// Returns an operator warning for each issuer whose keys currently can't be loaded.
@@ -126,12 +171,12 @@ impl Issuers {
             };
             Some(format!("issuer {name:?}: {trouble}; {consequence}"))
         };
-        self.0.iter().filter_map(trouble).collect()
+        self.oidc.iter().filter_map(trouble).collect()
     }
 
     /// Returns the number of completed key set fetches, across all issuers.
     pub(crate) fn fetch_count(&self) -> u64 {
-        self.0.iter().map(|issuer| issuer.source.fetch_count()).sum()
+        self.oidc.iter().map(|issuer| issuer.source.fetch_count()).sum()
     }
 
     /// Waits for the fetches that rejected tokens triggered.
@@ -139,58 +184,83 @@ impl Issuers {
     /// Returns whether any fetch has completed since the count was `since`. If so, a rejected token
     /// is worth verifying again.
     pub(crate) async fn wait_for_fetches_since(&self, since: u64) -> bool {
-        futures::future::join_all(self.0.iter().map(|issuer| issuer.source.wait_for_fetch())).await;
+        futures::future::join_all(self.oidc.iter().map(|issuer| issuer.source.wait_for_fetch()))
+            .await;
         self.fetch_count() > since
     }
 
-    fn verify_one(
+    /// Without `login`, no IRMA result is accepted.
+    fn verify_tokens<'a>(
         &self,
-        token: &str,
+        tokens: impl IntoIterator<Item = &'a str>,
         persona: &PublicKey,
+        login: Option<&ExpectedLogin>,
         now: u64,
-    ) -> Result<(&str, Subject), IssuerError> {
-        self.verify_detailed(token, persona, now).map_err(|refusal| {
+    ) -> Result<Attested, IssuerError> {
+        let (mut issuers, mut merged) = (Vec::new(), Attested::default());
+        let verified = tokens.into_iter().try_for_each(|token| {
+            let token = OutsideToken::read(token)?;
+            let oidc = self.oidc.iter().find(|issuer| token.is_issued_by(&issuer.settings.iss));
+            let attested = match (oidc, login) {
+                (Some(issuer), _) => issuer.verify(&token, persona, now / 1_000_000)?,
+                (None, Some(login)) => {
+                    irma::verify(self.irma.iter(), &token, login, now / 1_000_000)?
+                }
+                // [ISS-4] A node MUST reject tokens from any other issuer.
+                (None, None) => return Err(token.wrong_issuer("a trusted issuer")),
+            };
+            // [ISS-14] At most one token per issuer.
+            let issuer = token.claims.get("iss").cloned();
+            if issuers.contains(&issuer) {
+                return Err(IssuerError::Repeated.into());
+            }
+            issuers.push(issuer);
+            merged.merge(attested)
+        });
+        verified.map(|()| merged).map_err(|refusal| {
             // [ISS-15] The peer MUST NOT learn which check failed; the operator may.
             tracing::debug!(%refusal, "rejected an identity provider token");
             refusal.error
         })
     }
+}
 
-    fn verify_detailed(
+impl Issuer {
+    /// Verifies a token at `now`, in seconds since 1970.
+    fn verify(
         &self,
-        token: &str,
+        token: &OutsideToken<'_>,
         persona: &PublicKey,
         now: u64,
-    ) -> Result<(&str, Subject), IssuerRefusal> {
-        let token = OutsideToken::read(token)?;
-        // [ISS-4] A node MUST reject tokens from any other issuer.
-        let issuer = self.0.iter().find(|issuer| token.is_issued_by(&issuer.settings.iss));
-        let issuer = issuer.ok_or_else(|| token.wrong_issuer("a trusted issuer"))?;
-        let verified = issuer.source.keys().ok_or(IssuerError::NoKeys.into()).and_then(|keys| {
-            claims::verify(&token, &issuer.settings, &keys, Some(persona), now / 1_000_000)
-        });
+    ) -> Result<Attested, IssuerRefusal> {
+        let keys = self.source.keys().ok_or(IssuerError::NoKeys.into());
+        let verified =
+            keys.and_then(|keys| claims::verify(token, &self.settings, &keys, Some(persona), now));
         // [ISS-16] After a rotation, the new key may reuse the old `kid` or have none.
         if verified.as_ref().is_err_and(|refusal| refusal.error.depends_on_keys()) {
-            issuer.source.request_fetch();
+            self.source.request_fetch();
         }
-        Ok((&issuer.settings.name, verified?))
+        Ok(Attested { subject: verified?, grant_seconds: None })
     }
 }
 
-/// [ISS-14] Merges two subjects. Fails if they disagree on an attribute, or together exceed the
-/// limits for one token.
-fn merge(merged: &mut Subject, subject: Subject) -> Result<(), IssuerError> {
-    merged.groups.extend(subject.groups);
-    for (attribute, value) in subject.attributes {
-        match merged.attributes.insert(attribute, value.clone()) {
-            Some(previous) if previous != value => return Err(IssuerError::Conflict),
-            _ => {}
+impl Attested {
+    /// [ISS-14] Adds another provider's result. Fails if the two disagree on an attribute, or
+    /// together exceed the limits for one token.
+    fn merge(&mut self, other: Self) -> Result<(), IssuerRefusal> {
+        self.grant_seconds = self.grant_seconds.into_iter().chain(other.grant_seconds).min();
+        self.subject.groups.extend(other.subject.groups);
+        for (attribute, value) in other.subject.attributes {
+            match self.subject.attributes.insert(attribute, value.clone()) {
+                Some(previous) if previous != value => return Err(IssuerError::Conflict.into()),
+                _ => {}
+            }
         }
+        if self.subject.attributes.len() as u64 > limits::ATTRIBUTES_MAX {
+            return Err(IssuerError::Excess.into());
+        }
+        claims::check_size(&self.subject)
     }
-    if merged.attributes.len() as u64 > limits::ATTRIBUTES_MAX {
-        return Err(IssuerError::Excess);
-    }
-    claims::check_size(merged).map_err(|refusal| refusal.error)
 }
 
 /// A diagnostic view of one issuer, for listing its current keys and testing tokens against them.

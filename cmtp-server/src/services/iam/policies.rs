@@ -25,6 +25,7 @@ use tokio::sync::{Mutex, watch};
 use crate::config::Config;
 use crate::refusal::Refusal;
 use crate::services::iam::local_apis::{load_policies, log_if_open};
+use crate::services::iam::sessions::Sessions;
 use crate::storage::ledger::{Ledger, RebuildError};
 use crate::storage::lock;
 
@@ -34,14 +35,35 @@ use crate::storage::lock;
 pub(crate) struct PolicyCaller {
     pub(crate) principal: PublicKey,
     pub(crate) granted: GrantedBy,
+    /// The subject of the caller's token.
+    pub(crate) token_subject: Arc<Subject>,
+    /// The same, with the caller's groups in the team.
     pub(crate) subject: Arc<Subject>,
     pub(crate) policies: Arc<Decider>,
+    /// The version of the team that `subject` reflects.
+    pub(crate) team_version: u64,
 }
 
 impl PolicyCaller {
+    /// Returns whether neither the policies nor the team have changed.
+    pub(crate) fn is_current(&self, policies: &Arc<Decider>, team_version: u64) -> bool {
+        Arc::ptr_eq(&self.policies, policies) && self.team_version == team_version
+    }
+
+    /// [TEM-5] Returns the caller under `policies`, with its current groups in the team.
+    pub(crate) fn updated(&self, sessions: &Sessions, policies: &Arc<Decider>) -> Self {
+        // Read before the groups, so that a concurrent change makes the result outdated.
+        let team_version = sessions.team_version();
+        let mut subject = Arc::clone(&self.token_subject);
+        if let Some(groups) = sessions.with_team(|team| team.groups(&self.principal).cloned()) {
+            Arc::make_mut(&mut subject).groups.extend(groups);
+        }
+        Self { subject, policies: Arc::clone(policies), team_version, ..self.clone() }
+    }
+
     /// Evaluates the policies for `target`.
     pub(crate) fn decide(&self, target: &Fqmn) -> Arc<Decision> {
-        let Self { principal, granted, subject, policies } = self;
+        let Self { principal, granted, subject, policies, .. } = self;
         policies.decide(&Question { principal: *principal, subject, granted: *granted, target })
     }
 }

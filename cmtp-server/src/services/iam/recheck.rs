@@ -199,12 +199,12 @@ impl CallerRights {
         all.try_for_each(|it| access.check_policies(it))
     }
 
-    /// Returns the caller under the current policies, if they have changed since admission.
+    /// Returns the caller under the current policies, if they or the team have changed since
+    /// admission.
     fn under_new_policies(&self) -> Option<PolicyCaller> {
         let policies = self.policies.borrow();
-        let has_changed = !Arc::ptr_eq(&policies, &self.policy_caller.policies);
-        has_changed
-            .then(|| PolicyCaller { policies: Arc::clone(&policies), ..self.policy_caller.clone() })
+        let is_current = self.policy_caller.is_current(&policies, self.sessions.team_version());
+        (!is_current).then(|| self.policy_caller.updated(&self.sessions, &policies))
     }
 
     fn access<'a>(&'a self, policy_caller: &'a PolicyCaller) -> Access<'a> {

@@ -13,12 +13,14 @@ mod service;
 mod stored_grant;
 
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use cmtp_base::entropy::NoEntropy;
+use cmtp_base::entropy::{self, NoEntropy};
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::Record;
-use cmtp_codec::session::{GrantName, Random};
+use cmtp_codec::session::{GrantName, Message, Random};
+use cmtp_codec::team::{Change, Naming, Team, TeamEntry};
 use cmtp_spec::EntryType;
 use tokio::sync::watch;
 
@@ -39,24 +41,32 @@ pub(crate) use crate::services::iam::sessions::stored_grant::{StoredGrant, grant
 use crate::services::iam::token::{Token, TokenKind};
 use crate::storage::journal::{Draft, Journal, JournalError};
 
-/// A node's grants and revocations.
+/// A node's grants, revocations and team.
 pub(crate) struct Sessions {
     journal: Arc<Journal>,
     cookies: Cookies,
     grants: Mutex<Grants>,
-    /// Revocation counter. Open streams watch it to recheck their authorization.
+    /// Counter of revocations and team changes. Open streams watch it to recheck their
+    /// authorization.
     revocations: watch::Sender<u64>,
+    /// Counter of team changes. Admissions that are cached or in progress compare it.
+    team_version: AtomicU64,
 }
 
 impl Sessions {
     pub(crate) fn new(journal: Arc<Journal>, grants: Grants) -> Result<Self, NoEntropy> {
         let (cookies, revocations) = (Cookies::random()?, watch::Sender::new(0));
-        Ok(Self { journal, cookies, grants: Mutex::new(grants), revocations })
+        let (grants, team_version) = (Mutex::new(grants), AtomicU64::new(0));
+        Ok(Self { journal, cookies, grants, revocations, team_version })
     }
 
     /// Returns whether a verified token was revoked or its grant has ended.
     pub(crate) fn is_revoked(&self, token: &Token) -> bool {
         let grants = self.grants();
+        // [TEM-6] A node MUST reject all tokens of a removed persona.
+        if grants.team.is_removed(&token.holder) {
+            return true;
+        }
         match token.kind() {
             // [SES-12] A node MUST reject a session token whose grant is unknown, has ended, or
             // belongs to another persona.
@@ -116,6 +126,39 @@ impl Sessions {
         Ok(())
     }
 
+    /// Journals a change to the team, then applies it. Returns the index of its entry.
+    ///
+    /// Changes must not run concurrently.
+    pub(crate) async fn change_team(
+        &self,
+        key: PublicKey,
+        change: Change,
+    ) -> Result<u64, JournalError> {
+        let mut salt = [0; 32];
+        entropy::fill(&mut salt).map_err(|_no_entropy| JournalError::Failed)?;
+        let entry = TeamEntry { salt: Random(salt), time: clock::now(), key, change };
+        if entry.change == Change::Remove {
+            self.grants().withdraw(&key, entry.time);
+        }
+        // [TEM-4] A change MUST be durable before it applies.
+        let note = Draft::note(EntryType::TEAM, &entry.to_bytes());
+        let recorded = self.journal.record(note.map_err(|_crypto| JournalError::Failed)?).await?;
+        self.grants().change_team(&entry, recorded.index);
+        self.team_version.fetch_add(1, Ordering::Release);
+        self.revocations.send_modify(|count| *count += 1);
+        Ok(recorded.index)
+    }
+
+    /// Runs `use_team` with the team locked. Every request waits for that lock.
+    pub(crate) fn with_team<T>(&self, use_team: impl FnOnce(&mut Team) -> T) -> T {
+        use_team(&mut self.grants().team)
+    }
+
+    /// Returns a number that increases with each change to the team.
+    pub(crate) fn team_version(&self) -> u64 {
+        self.team_version.load(Ordering::Acquire)
+    }
+
     /// Returns a persona's first recovery commitment. Lookups are rare, so this reads the journal.
     fn recovery(&self, persona: &PublicKey) -> Option<Random> {
         let location = self.grants().commitments.find(persona)?;
@@ -132,9 +175,12 @@ impl Sessions {
         (grant.persona == *persona).then_some(grant.recovery)?
     }
 
-    /// Preserves the recovery commitment in the journal entry at `index`, which is about to be
-    /// erased.
-    pub(crate) fn preserve_commitment(&self, index: u64, record: &Record) {
+    /// Prepares for the erasure of the journal entry at `index`: drops the name that it gave, and
+    /// preserves its recovery commitment.
+    pub(crate) fn prepare_erasure(&self, index: u64, record: &Record) {
+        if let Some(naming) = Naming::read(index, record) {
+            self.grants().team.erase_name(naming.entry);
+        }
         if let Some((_, StoredGrant { persona, recovery: Some(recovery), .. })) =
             grant_of_consent(record)
         {

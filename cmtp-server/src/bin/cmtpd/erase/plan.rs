@@ -1,12 +1,13 @@
 //! The plan of `erase --of`, computed in one pass over the journal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
 use cmtp_client::{PrintableJson, printable};
+use cmtp_codec::team::{Invite, Join};
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_server::{Degree, check_journal};
-use cmtp_spec::EntryType;
+use cmtp_spec::{EntryType, binding};
 use serde_json::{Value, json};
 
 use crate::erase::subject::Subject;
@@ -51,7 +52,7 @@ impl<'a> Plan<'a> {
     ) -> anyhow::Result<Self> {
         let (messages, mentions, values, events) = Default::default();
         let mut plan = Self { subject, messages, mentions, values, events, asks_contracts: false };
-        let mut contracts = Contracts::default();
+        let (mut contracts, mut invitations) = (Contracts::default(), HashMap::new());
         check_journal(journal, node, |entry| {
             plan.asks_contracts |=
                 entry.entry.entry_type == EntryType::CHANGES && subject.persona().is_some();
@@ -63,6 +64,19 @@ impl<'a> Plan<'a> {
             let is_listed = is_owned || subject.is_mentioned(&exchange);
             let is_erased = is_owned || is_listed && with_mentions;
             plan.track(&exchange, is_erased);
+            // An invitation has the person's name, but only their later request links it to the DID.
+            if let Some(invite) =
+                exchange.accepted::<Invite>(binding::TEAM_INVITE).filter(|_| !is_erased)
+            {
+                let target = exchange.target.clone();
+                let selected = Selected { entry: entry.index, seal: entry.entry.seal, target };
+                invitations.insert(invite.invitation, selected);
+            }
+            if let Some(join) = exchange.accepted::<Join>(binding::SESSION_JOIN)
+                && subject.persona() == message.origin().map(|origin| origin.actor)
+            {
+                plan.messages.extend(invitations.remove(&join.invitation));
+            }
             if is_listed {
                 let list = if is_erased { &mut plan.messages } else { &mut plan.mentions };
                 let target = exchange.target;

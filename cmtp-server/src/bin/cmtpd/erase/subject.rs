@@ -1,7 +1,8 @@
-//! The person or target of `--of`, and the rules that select its messages.
+//! The person or target of `--of`, or the name of `--name`, and the rules that select its messages.
 
 use std::str::FromStr;
 
+use cmtp_codec::team::Naming;
 use cmtp_codec::{Fqmn, Layer, PublicKey, encode_segment};
 use cmtp_spec::{FieldIndex, Step};
 use memchr::memmem;
@@ -9,7 +10,7 @@ use serde_json::Value;
 
 use crate::erase::targets::{Contracts, RecordedExchange, is_within, name_form, read_form};
 
-/// A person, or a target with everything below it.
+/// A person, a member's name, or a target with everything below it.
 #[derive(Clone, Debug)]
 pub(super) struct Subject {
     /// The argument as the operator typed it.
@@ -25,6 +26,8 @@ enum Kind {
     Person(PublicKey, [String; 3]),
     /// A target in its read form.
     Target(String),
+    /// A member's name, which is `text`.
+    Name,
 }
 
 impl Subject {
@@ -33,10 +36,14 @@ impl Subject {
         Self { text: text.to_owned(), kind, words: [word.to_owned(), quoted] }
     }
 
+    pub(super) fn name(name: &str) -> Self {
+        Self::new(name, name, Kind::Name)
+    }
+
     pub(super) const fn persona(&self) -> Option<PublicKey> {
         match &self.kind {
             Kind::Person(persona, _) => Some(*persona),
-            Kind::Target(_) => None,
+            Kind::Target(_) | Kind::Name => None,
         }
     }
 
@@ -46,6 +53,7 @@ impl Subject {
         match &self.kind {
             Kind::Person(_, dids) => target.split(':').any(|it| dids.iter().any(|did| did == it)),
             Kind::Target(above) => is_within(target, above),
+            Kind::Name => false,
         }
     }
 
@@ -54,6 +62,11 @@ impl Subject {
         let is_party = match &self.kind {
             Kind::Person(persona, dids) => is_party(exchange, persona, dids),
             Kind::Target(_) => false,
+            Kind::Name => exchange
+                .message
+                .origin()
+                .and_then(Naming::requested)
+                .is_some_and(|it| it == self.text),
         };
         is_party || exchange.targets(contracts).iter().any(|target| self.covers(target))
     }

@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 
+use cmtp_codec::session;
 use cmtp_codec::{Body, Layer, Link, Message, encode_segment};
 use cmtp_server::registered_form;
 use cmtp_spec::{FieldIndex, Opcode, Step, binding};
@@ -104,6 +105,14 @@ impl<'a> RecordedExchange<'a> {
             Some(vec![(self.target.clone(), self.message.origin()?.body != Body::Absent)])
         };
         self.batch().or_else(single).map(Stored::Keys)
+    }
+
+    /// Returns the body of a successful request to `target`.
+    pub(super) fn accepted<M: session::Message>(&self, target: &str) -> Option<M> {
+        let is_accepted = self.target == read_form(target)
+            && self.is_write
+            && self.serve().is_some_and(|serve| !serve.refuses());
+        is_accepted.then(|| M::from_bytes(self.message.origin()?.data()?).ok())?
     }
 
     fn resolved(&self) -> impl Iterator<Item = String> {

@@ -56,7 +56,11 @@ fn check_audience(claims: &Map<String, Value>, audience: &str) -> Result<(), Iss
     Err(IssuerError::Audience.with_detail(format_args!("aud is {aud}, not {audience:?}")))
 }
 
-fn check_times(claims: &Map<String, Value>, max_age: u64, now: u64) -> Result<(), IssuerRefusal> {
+pub(super) fn check_times(
+    claims: &Map<String, Value>,
+    max_age: u64,
+    now: u64,
+) -> Result<(), IssuerRefusal> {
     // Fractional times are rounded so that they never extend the validity period.
     let time = |name: &'static str, round: fn(f64) -> f64| match claims.get(name) {
         None => Ok(None),
@@ -218,7 +222,7 @@ fn find<'a>(claims: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
 
 /// Returns whether `text` is non-empty and has no control characters, which could affect a terminal
 /// or log.
-fn is_plain(text: &str) -> bool {
+pub(super) fn is_plain(text: &str) -> bool {
     !text.is_empty() && !text.chars().any(char::is_control)
 }
 

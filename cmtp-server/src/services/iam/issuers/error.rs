@@ -78,6 +78,30 @@ pub enum IssuerError {
     /// Two issuers disagree on an attribute.
     #[error("two issuers disagree on an attribute")]
     Conflict,
+    /// The IRMA result is of a disclosure or an issuance.
+    #[error("not the result of a signature session")]
+    IrmaKind,
+    /// The IRMA session did not finish.
+    #[error("the IRMA session did not finish")]
+    IrmaStatus,
+    /// The IRMA server rejected the wallet's proof.
+    #[error("the wallet's proof is not valid")]
+    IrmaProof,
+    /// The wallet signed something else.
+    #[error("the signed text is no login text")]
+    IrmaText,
+    /// The login text names another node.
+    #[error("signed for another node")]
+    IrmaNode,
+    /// The login text names another persona.
+    #[error("signed for another persona")]
+    IrmaPersona,
+    /// The login text has another connection's code.
+    #[error("signed for another connection")]
+    IrmaConnection,
+    /// A credential or attribute is missing, repeated or unusable.
+    #[error("a credential or attribute is not disclosed as configured")]
+    IrmaAttribute,
 }
 
 impl IssuerError {
@@ -108,6 +132,14 @@ impl IssuerError {
             Self::Excess => "outside-excess",
             Self::Repeated => "outside-repeated",
             Self::Conflict => "outside-conflict",
+            Self::IrmaKind => "outside-irma-kind",
+            Self::IrmaStatus => "outside-irma-status",
+            Self::IrmaProof => "outside-irma-proof",
+            Self::IrmaText => "outside-irma-text",
+            Self::IrmaNode => "outside-irma-node",
+            Self::IrmaPersona => "outside-irma-persona",
+            Self::IrmaConnection => "outside-irma-connection",
+            Self::IrmaAttribute => "outside-irma-attribute",
         }
     }
 

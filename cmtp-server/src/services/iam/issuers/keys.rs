@@ -307,6 +307,12 @@ pub enum KeySetError {
         /// A description of the content, and the fix.
         what: String,
     },
+    /// A key file of an IRMA provider is unreadable or invalid.
+    #[error("{problem}")]
+    IrmaFile {
+        /// The file, the problem and the fix.
+        problem: String,
+    },
     /// The object has no `keys` array.
     #[error(
         "key set: missing the list `keys`; expected a JWK Set, {{\"keys\": […]}}, which OpenID \

@@ -315,7 +315,7 @@ fn read(path: &Path) -> Result<KeySet, KeySetError> {
 }
 
 /// Builds an HTTP client that ignores proxy variables. [ISS-9] Redirects MUST NOT be followed.
-fn agent(url: &str, timeout: Duration) -> Agent {
+pub(super) fn agent(url: &str, timeout: Duration) -> Agent {
     let config = Agent::config_builder()
         .proxy(None)
         .max_redirects(0)

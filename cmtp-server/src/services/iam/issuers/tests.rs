@@ -774,7 +774,7 @@ async fn reload_adds_new_issuers() {
     let new = node.issuers();
     assert_eq!(new.names().collect::<Vec<_>>(), ["corp", "x"]);
     // The existing issuer retains its keys; the new one has none yet.
-    assert!(std::sync::Arc::ptr_eq(&old.0[0].source, &new.0[0].source));
+    assert!(std::sync::Arc::ptr_eq(&old.oidc[0].source, &new.oidc[0].source));
     let forge = || Forge::new(Secret::es256(1)).header("alg", "ES256").header("kid", "es");
     assert_eq!(verify(&new, &forge().claim("iss", "x").token()), Err(IssuerError::NoKeys));
     assert!(verify(&new, &forge().token()).is_ok());

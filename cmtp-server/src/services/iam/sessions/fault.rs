@@ -63,6 +63,9 @@ pub enum SessionFault {
     /// The origin failed one of the checks that apply to every request.
     #[error("the origin failed validation")]
     Origin,
+    /// The operator removed the persona from the team.
+    #[error("the operator removed the persona")]
+    Removed,
 }
 
 impl From<IssuerError> for SessionFault {
@@ -90,6 +93,7 @@ impl SessionFault {
             Self::Grant => "session-grant",
             Self::Offer => "session-offer",
             Self::Stolen => "session-stolen",
+            Self::Removed => "session-removed",
             Self::Recovery => "session-recovery",
             Self::Full => "session-full",
             Self::Origin => "session-origin",
@@ -112,6 +116,9 @@ impl SessionFault {
                 Status::NOT_IMPLEMENTED,
                 "this node opens no sessions; its operator grants tokens by hand",
             ),
+            Self::Removed => {
+                Refusal::new(Status::FORBIDDEN, "the node's operator has removed this persona")
+            }
             Self::Auth => Refusal::new(Status::BAD_REQUEST, "a handshake shows no token"),
             Self::Malformed | Self::Scope | Self::Missing | Self::Origin => {
                 Refusal::new(Status::BAD_REQUEST, "the handshake's message is at fault")

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use cmtp_codec::PublicKey;
 use cmtp_codec::session::GrantName;
+use cmtp_codec::team::{Change, Team, TeamEntry};
 use cmtp_spec::limits;
 
 use crate::clock::steady::{ClockReading, SteadyClock};
@@ -34,6 +35,7 @@ pub(crate) struct Grants {
     /// microseconds since 1970.
     persona_revocations: BTreeSet<(u64, PublicKey)>,
     pub(crate) commitments: Commitments,
+    pub(crate) team: Team,
     /// The clock for dropping entries. One wrong reading must not undo a revocation or end every
     /// session.
     clock: Option<SteadyClock>,
@@ -223,7 +225,8 @@ impl Grants {
             return;
         }
         let ended_by = self.personas.get(&grant.persona).and_then(|persona| persona.ended_by);
-        if ended_by <= Some(index) && !self.is_stolen(&grant.persona) {
+        let is_blocked = self.is_stolen(&grant.persona) || self.team.is_removed(&grant.persona);
+        if ended_by <= Some(index) && !is_blocked {
             self.personas.entry(grant.persona).or_default().grants.insert(name);
             self.ends.insert((grant.ends, name));
             self.holders.add(grant.persona, address);
@@ -248,6 +251,15 @@ impl Grants {
                 self.commitments.revoke(persona);
             }
         }
+    }
+
+    /// Applies the `team` entry at `index`.
+    pub(crate) fn change_team(&mut self, entry: &TeamEntry, index: Index) {
+        // [TEM-6] A removal also revokes, so adding the persona again revives no session or token.
+        if entry.change == Change::Remove {
+            self.revoke(&Revoked::Persona(entry.key, entry.time), index);
+        }
+        self.team.apply(index, entry);
     }
 
     fn end_all(&mut self, persona: &PublicKey, index: Index) {

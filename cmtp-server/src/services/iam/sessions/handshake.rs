@@ -4,8 +4,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cmtp_codec::session::v1::{Ask, Call};
 use cmtp_codec::session::{
-    Answer, Ask, Call, Confirm, Consent, GrantName, Granted, Hello, Issued, Message, Parties,
+    Answer, Confirm, Consent, GrantName, Granted, Hello, Issued, LoginText, Message, Parties,
     Random, Renew, SessionTarget, Transcript, cookie_field, granted_field, signature_field,
 };
 use cmtp_codec::{Field, Pattern, PublicKey, RecoveryCommitment, Revocation, Scope, Signature};
@@ -78,9 +79,8 @@ impl Handshake<'_> {
             return Err(SessionFault::Persona);
         }
         // [SES-7] A node MUST reject a hello that offers no supported version.
-        if !hello.versions.contains(&VERSION) {
-            return Err(SessionFault::Version);
-        }
+        let version = hello.versions.iter().copied().filter(|it| *it <= VERSION).max();
+        let version = version.ok_or(SessionFault::Version)?;
         // [SES-16] A stolen persona is rejected permanently, including its hellos.
         if self.sessions.grants().is_stolen(&hello.persona) {
             return Err(SessionFault::Stolen);
@@ -88,18 +88,24 @@ impl Handshake<'_> {
         let mut nonce = [0; 32];
         aws_lc_rs::rand::fill(&mut nonce).map_err(|_no_entropy| SessionFault::Full)?;
         let node = self.keys.public();
-        let call =
-            Call { version: VERSION, node, nonce: Random(nonce), asks: self.requested_items() };
+        let asks = self.requested_items(version, hello.persona);
+        let call = Call { version, node, nonce: Random(nonce), asks };
         let transcript = Transcript::START.then(message.body);
         self.reply_with_cookie(message.actor, transcript, &call, Vec::new())
     }
 
     /// Lists the items that the node requests from the client.
-    fn requested_items(&self) -> Vec<Ask> {
-        let required = self.settings.require_recovery;
-        let recovery = Ask { what: RECOVERY.to_owned(), required };
-        let issuer = |name: &str| Ask { what: format!("{ISSUER}{name}"), required: false };
-        [recovery].into_iter().chain(self.issuers.names().map(issuer)).collect()
+    fn requested_items(&self, version: u64, persona: PublicKey) -> Vec<Ask> {
+        // [SES-23] Version 0 has no flows, and no IRMA providers.
+        let text = (version > 0).then(|| LoginText::new(&self.parties(persona)));
+        let mut issuers = self.issuers.asks(text.as_ref(), self.now);
+        let room = limits::SESSION_ASKS_MAX as usize - 1;
+        if issuers.len() > room {
+            issuers.sort_by_key(|ask| !ask.has_flow());
+            issuers.truncate(room);
+        }
+        let recovery = Ask::new(RECOVERY.to_owned(), self.settings.require_recovery);
+        [recovery].into_iter().chain(issuers).collect()
     }
 
     fn answer(&self, message: HandshakeMessage<'_>) -> Result<Reply, SessionFault> {
@@ -109,7 +115,11 @@ impl Handshake<'_> {
             return Err(SessionFault::Missing);
         }
         let outside = answer.outside.iter().map(String::as_str);
-        let subject = self.issuers.verify_all(outside, &message.actor, self.now)?;
+        let login = LoginText::new(&self.parties(message.actor));
+        let attested = self.issuers.verify_login(outside, login, self.now)?;
+        // [ISS-23] A grant MUST NOT outlast the limit of an IRMA provider that contributed to it.
+        let grant_seconds =
+            self.settings.grant_seconds.min(attested.grant_seconds.unwrap_or(u64::MAX));
         let scope = match &answer.scope {
             None => self.settings.scope(),
             Some(wanted) => {
@@ -122,10 +132,10 @@ impl Handshake<'_> {
         let grant = StoredGrant {
             persona: message.actor,
             scope,
-            subject: Arc::new(subject),
+            subject: Arc::new(attested.subject),
             recovery: answer.recovery,
             begun,
-            ends: begun.saturating_add(self.settings.grant_seconds),
+            ends: begun.saturating_add(grant_seconds),
             token_seconds: self.settings.token_seconds,
         };
         // Mint a trial token, so that an oversized scope fails before the user consents.
@@ -135,7 +145,7 @@ impl Handshake<'_> {
             scope: granted.scope.clone(),
             groups: granted.groups.clone(),
             attributes: granted.attributes.clone(),
-            grant_seconds: self.settings.grant_seconds,
+            grant_seconds,
             token_seconds: self.settings.token_seconds,
         };
         self.reply_with_cookie(message.actor, transcript, &confirm, granted.to_bytes())
@@ -249,7 +259,7 @@ impl Handshake<'_> {
         Ok((cookie, transcript))
     }
 
-    /// [SES-9] Verifies the persona's signature.
+    /// [SES-9] Verifies the persona's signature, and that the persona may log in.
     fn verify(
         &self,
         message: HandshakeMessage<'_>,
@@ -259,7 +269,12 @@ impl Handshake<'_> {
         self.parties(message.actor)
             .verify(transcript, &message.actor, &signature)
             // The metrics don't distinguish between kinds of bad signature.
-            .map_err(|_wrong| SessionFault::Signature)
+            .map_err(|_wrong| SessionFault::Signature)?;
+        // [TEM-6] Checked after the signature, so that only the persona learns of its removal.
+        if self.sessions.grants().team.is_removed(&message.actor) {
+            return Err(SessionFault::Removed);
+        }
+        Ok(())
     }
 
     fn parties(&self, persona: PublicKey) -> Parties {
@@ -338,11 +353,10 @@ fn json(mut fields: Vec<Field>, body: Vec<u8>) -> Reply {
     Reply { fields, body: Some(Bytes::from(body)), ..Reply::empty(Status::OK) }
 }
 
-const VERSION: u64 = 0;
+/// The highest version of the handshake.
+const VERSION: u64 = 1;
 /// Name under which a call message requests the recovery commitment.
 const RECOVERY: &str = "recovery";
-/// Prefix under which a call message requests an identity provider's token.
-const ISSUER: &str = "issuer:";
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -1,11 +1,13 @@
-//! Index rows for grants and revocations, and their replay at startup.
+//! Index rows for grants, revocations and the team, and their replay at startup.
 //!
 //! The row of a consent has only the persona, whether it made a recovery commitment, and how long
-//! the grant is relevant. The rest is encrypted in the journal, so erasing the entry removes it.
+//! the grant is relevant. The rest is encrypted in the journal, so erasing the entry removes it. The
+//! rows of the team only mark entries, so the index has no names.
 
 use std::io;
 
 use cmtp_codec::journal::{Degree, Erasure, Record};
+use cmtp_codec::team::{Naming, TeamEntry};
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_spec::EntryType;
 
@@ -17,6 +19,10 @@ use crate::storage::index::{Index, Row, StoredRow};
 enum SessionRow {
     /// A revocation, or `None` if it is unreadable.
     Revocation(Option<Revoked>),
+    /// A change to the team.
+    Team,
+    /// A request that named a member.
+    Naming,
     Consent {
         persona: PublicKey,
         /// Whether the persona committed to a recovery key.
@@ -26,7 +32,8 @@ enum SessionRow {
     },
 }
 
-/// The seal of an unreadable revocation. Without its content, the node can't tell what to reject.
+/// The seal of an unreadable revocation or team change. Without its content, the node can't tell
+/// what to reject.
 #[derive(Debug)]
 pub(crate) struct Unreadable(pub(crate) Digest);
 
@@ -34,6 +41,7 @@ pub(crate) struct Unreadable(pub(crate) Digest);
 pub(crate) fn rows(at: u64, record: &Record) -> Vec<Row> {
     let row = match record.entry.entry_type {
         EntryType::REVOKED => SessionRow::Revocation(revoked(record)),
+        EntryType::TEAM => SessionRow::Team,
         // An outcome that follows an intent came from another service, whatever its content.
         EntryType::OUTCOME if record.begin == at => match grant_of_consent(record) {
             Some((_, grant)) => SessionRow::Consent {
@@ -41,6 +49,7 @@ pub(crate) fn rows(at: u64, record: &Record) -> Vec<Row> {
                 has_recovery: grant.recovery.is_some(),
                 forgotten_from: grant.forgotten_from(),
             },
+            None if Naming::read(at, record).is_some() => SessionRow::Naming,
             None => return Vec::new(),
         },
         kind if Degree::of(kind).is_some() => {
@@ -75,6 +84,14 @@ impl Grants {
                         None => return Ok(Err(Unreadable(seal))),
                     }
                 }
+                SessionRow::Team => {
+                    let record = read(at)?;
+                    match TeamEntry::read(&record) {
+                        Some(entry) => grants.change_team(&entry, at),
+                        None => return Ok(Err(Unreadable(record.entry.seal))),
+                    }
+                }
+                SessionRow::Naming => grants.team.read(at, &read(at)?),
                 // [SES-18] The persona's first commitment outlives the grant.
                 SessionRow::Consent { persona, has_recovery, forgotten_from }
                     if now / 1_000_000 >= forgotten_from =>
@@ -105,6 +122,8 @@ impl SessionRow {
             Self::Revocation(revoked) => {
                 revoked.as_ref().map(Revoked::to_line).unwrap_or_default().into_bytes()
             }
+            Self::Team => vec![TEAM],
+            Self::Naming => vec![NAMING],
             Self::Consent { persona, has_recovery, forgotten_from } => {
                 [&[0, u8::from(*has_recovery)][..], &forgotten_from.to_be_bytes(), &persona.0]
                     .concat()
@@ -125,7 +144,11 @@ impl SessionRow {
             })
         };
         let revoked = || Revoked::from_line(std::str::from_utf8(value).ok()?);
-        consent().unwrap_or_else(|| Self::Revocation(revoked()))
+        match value {
+            [TEAM] => Self::Team,
+            [NAMING] => Self::Naming,
+            _ => consent().unwrap_or_else(|| Self::Revocation(revoked())),
+        }
     }
 }
 
@@ -133,5 +156,8 @@ fn key(at: u64) -> Vec<u8> {
     [&[KEY_PREFIX][..], &at.to_be_bytes()].concat()
 }
 
+/// Values of the team's rows. A consent starts with 0, and a revocation with a letter.
+const TEAM: u8 = 1;
+const NAMING: u8 = 2;
 /// Key prefix of these rows in the index.
 const KEY_PREFIX: u8 = b'g';

@@ -129,7 +129,7 @@ fn issuers(server: &Server, schedule: FetchSchedule) -> Issuers {
     );
     let settings = Config::from_toml(&text).unwrap().issuers.remove(0);
     let source = Arc::new(Source::open("corp", &settings.jwks, schedule).unwrap());
-    Issuers(vec![Issuer { settings, source }])
+    Issuers { oidc: vec![Issuer { settings, source, device: None }], irma: Vec::new() }
 }
 
 fn check(issuers: &Issuers, seed: u8, kid: &str) -> Result<(), IssuerError> {
@@ -138,7 +138,7 @@ fn check(issuers: &Issuers, seed: u8, kid: &str) -> Result<(), IssuerError> {
 }
 
 fn state(issuers: &Issuers) -> &Arc<FetchState> {
-    let Source::Url { state, .. } = &*issuers.0[0].source else { panic!("a URL") };
+    let Source::Url { state, .. } = &*issuers.oidc[0].source else { panic!("a URL") };
     state
 }
 
