@@ -14,6 +14,7 @@ pub mod jetstream;
 mod kill_point;
 pub mod load;
 pub mod log;
+pub mod login;
 pub mod modules;
 mod nats;
 pub mod network;

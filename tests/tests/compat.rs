@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::Command;
 
+use cmtp_tests::cluster::{fails, succeeds};
 use cmtp_tests::network::Network;
 use cmtp_tests::wire::now;
 use cmtp_tests::witness::until;
@@ -39,6 +40,11 @@ fn cluster_format_1_opens() {
     until("the members agree", || {
         first.cmtpd(&["cluster", "check"]).status.success().then_some(())
     });
+    // [TEM-8] A team needs format level 2.
+    let add = ["member", "add", "ada", &home.did];
+    assert!(fails(&first, &add).contains("cmtpd cluster upgrade"));
+    until("the upgrade", || first.cmtpd(&["cluster", "upgrade"]).status.success().then_some(()));
+    succeeds(&first, &add);
 }
 
 #[test]

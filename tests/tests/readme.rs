@@ -24,6 +24,7 @@ pages! {
     front_page: "README.md",
     contributing: "CONTRIBUTING.md",
     concepts_identity: "docs/concepts/identity.md",
+    guides_access_control: "docs/guides/access-control.md",
     guides_api: "docs/guides/api.md",
     guides_auditing: "docs/guides/auditing.md",
     guides_consumer_groups: "docs/guides/consumer-groups.md",

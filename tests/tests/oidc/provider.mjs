@@ -1,0 +1,43 @@
+// An OpenID Connect provider with the device flow: node provider.mjs [--ignore-nonce]
+// It accepts any login, and every user is in the group "editors".
+import { generateKeyPairSync } from "node:crypto";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { createRequire } from "node:module";
+import { text } from "node:stream/consumers";
+
+// The provider's notices would precede its address on standard output.
+console.info = console.error;
+// Only require() searches NODE_PATH.
+const { default: Provider } = await import(createRequire(import.meta.url).resolve("oidc-provider"));
+
+const server = createServer().listen(0, "127.0.0.1");
+await once(server, "listening");
+const issuer = `http://127.0.0.1:${server.address().port}`;
+const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048 });
+const handle = new Provider(issuer, {
+  clients: [
+    {
+      client_id: "cmtp-node-1",
+      token_endpoint_auth_method: "none",
+      grant_types: ["urn:ietf:params:oauth:grant-type:device_code"],
+      response_types: [],
+      redirect_uris: [],
+    },
+  ],
+  features: { deviceFlow: { enabled: true } },
+  jwks: { keys: [privateKey.export({ format: "jwk" })] },
+  claims: { openid: ["sub"], groups: ["groups"] },
+  conformIdTokenClaims: false,
+  findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, groups: ["editors"] }) }),
+}).callback();
+
+server.on("request", async (request, response) => {
+  // RFC 8628 does not define `nonce`, so some providers ignore it.
+  if (process.argv.includes("--ignore-nonce") && request.url === "/device/auth") {
+    request.body = Object.fromEntries(new URLSearchParams(await text(request)));
+    delete request.body.nonce;
+  }
+  handle(request, response);
+});
+console.log(issuer);
