@@ -25,8 +25,8 @@ pub use messages::{
 #[derive(Clone, Debug, Default)]
 pub struct Team {
     members: BTreeMap<PublicKey, Member>,
-    /// Names by the index of the entry that added or invited their member.
-    names: HashMap<u64, String>,
+    /// The persona that used each invitation.
+    used: HashMap<PublicKey, PublicKey>,
 }
 
 /// A member, a removed persona or an invitation.
@@ -41,8 +41,8 @@ pub struct Member {
     pub since: u64,
     /// The first second in which an invitation is expired.
     pub ends: Option<u64>,
-    /// The entry that added or invited it.
-    named_by: Option<u64>,
+    /// Its name, unless that was erased or never given.
+    pub name: Option<String>,
 }
 
 /// The state of a [`Member`].
@@ -62,22 +62,18 @@ impl Team {
     /// Applies the journal record at `index`, if it changes the team or gives a name.
     pub fn read(&mut self, index: u64, record: &Record) {
         if let Some(entry) = TeamEntry::read(record) {
-            self.apply(index, &entry);
+            self.apply(&entry);
         } else if let Some(naming) = Naming::read(index, record) {
             self.set_name(naming);
         }
     }
 
-    /// Applies the `team` entry at `index`.
-    pub fn apply(&mut self, index: u64, entry: &TeamEntry) {
-        let previous = self.members.remove(&entry.key).and_then(|it| it.named_by);
-        let mut member = Member {
-            state: MemberState::Active,
-            groups: BTreeSet::new(),
-            since: entry.time / 1_000_000,
-            ends: None,
-            named_by: Some(index),
-        };
+    /// Applies a `team` entry.
+    pub fn apply(&mut self, entry: &TeamEntry) {
+        // A new name arrives in a later record, which a crash can lose. Until then the old one stays.
+        let name = self.members.remove(&entry.key).and_then(|it| it.name);
+        let (state, since) = (MemberState::Active, entry.time / 1_000_000);
+        let mut member = Member { state, groups: BTreeSet::new(), since, ends: None, name };
         match &entry.change {
             Change::Add { groups } => member.groups.clone_from(groups),
             Change::Invite { groups, ends } => {
@@ -85,29 +81,38 @@ impl Team {
                 member.groups.clone_from(groups);
             }
             Change::Join { invitation } => {
+                self.used.insert(*invitation, entry.key);
                 if let Some(invited) = self.members.remove(invitation) {
-                    (member.groups, member.named_by) = (invited.groups, invited.named_by);
+                    (member.groups, member.name) = (invited.groups, invited.name);
                 }
             }
-            Change::Remove => (member.state, member.named_by) = (MemberState::Removed, previous),
-            Change::Cancel => {}
+            Change::Remove => member.state = MemberState::Removed,
+            Change::Cancel => return,
         }
-        if let Some(previous) = previous.filter(|it| member.named_by != Some(*it)) {
-            self.erase_name(previous);
-        }
-        if entry.change != Change::Cancel {
-            self.members.insert(entry.key, member);
-        }
+        self.members.insert(entry.key, member);
     }
 
-    /// Names the member that an entry added or invited.
+    /// Names a member or an invitation.
     pub fn set_name(&mut self, naming: Naming) {
-        self.names.insert(naming.entry, naming.name);
+        if let Some(member) = self.named(&naming) {
+            member.name = Some(naming.name);
+        }
     }
 
-    /// Drops the name that was given for the entry at `index`.
-    pub fn erase_name(&mut self, index: u64) {
-        self.names.remove(&index);
+    /// Drops a name, unless another has replaced it.
+    pub fn erase_name(&mut self, naming: &Naming) {
+        if let Some(member) = self.named(naming) {
+            member.name.take_if(|name| *name == naming.name);
+        }
+    }
+
+    fn named(&mut self, naming: &Naming) -> Option<&mut Member> {
+        self.members.get_mut(self.used.get(&naming.key).unwrap_or(&naming.key))
+    }
+
+    /// Returns whether a persona has used the invitation with this key.
+    pub fn is_used(&self, invitation: &PublicKey) -> bool {
+        self.used.contains_key(invitation)
     }
 
     /// Returns the member, removed persona or invitation with this key.
@@ -117,7 +122,7 @@ impl Team {
 
     /// Returns the name of a member, removed persona or invitation, unless it was erased.
     pub fn name(&self, key: &PublicKey) -> Option<&str> {
-        self.names.get(&self.get(key)?.named_by?).map(String::as_str)
+        self.get(key)?.name.as_deref()
     }
 
     /// Returns the groups of an active member.
@@ -163,34 +168,39 @@ mod tests {
         TeamEntry { salt: Random([0; 32]), time: 5_000_000, key: key(seed), change }
     }
 
+    fn naming(seed: u8, name: &str) -> Naming {
+        Naming { key: key(seed), name: name.to_owned() }
+    }
+
     #[test]
     fn a_name_follows_its_invitation_and_outlives_a_removal() {
         // [TEM-3] [TEM-4]
         let (mut team, groups) = (Team::default(), BTreeSet::from(["editors".to_owned()]));
-        team.apply(1, &entry(9, Change::Invite { groups: groups.clone(), ends: 7 }));
-        team.set_name(Naming { entry: 1, name: "ada".to_owned() });
+        team.apply(&entry(9, Change::Invite { groups: groups.clone(), ends: 7 }));
+        team.set_name(naming(9, "ada"));
         assert_eq!(team.groups(&key(9)), None);
         assert_eq!(
             [6, 7].map(|now| team.get(&key(9)).unwrap().is_open_invitation(now)),
             [true, false]
         );
-        team.apply(3, &entry(1, Change::Join { invitation: key(9) }));
+        team.apply(&entry(1, Change::Join { invitation: key(9) }));
         assert_eq!((team.name(&key(1)), team.groups(&key(1))), (Some("ada"), Some(&groups)));
-        assert_eq!(team.get(&key(9)), None);
-        team.apply(5, &entry(1, Change::Remove));
+        assert!(team.get(&key(9)).is_none() && team.is_used(&key(9)));
+        team.apply(&entry(1, Change::Remove));
         assert_eq!((team.name(&key(1)), team.groups(&key(1))), (Some("ada"), None));
-        team.erase_name(1);
+        team.erase_name(&naming(9, "ada"));
         assert!(team.is_removed(&key(1)) && team.name(&key(1)).is_none());
     }
 
     #[test]
-    fn replacing_or_cancelling_drops_the_old_name() {
-        let (mut team, groups) = (Team::default(), BTreeSet::new);
-        team.apply(1, &entry(1, Change::Add { groups: groups() }));
-        team.apply(2, &entry(9, Change::Invite { groups: groups(), ends: 7 }));
-        (1..=2).for_each(|entry| team.set_name(Naming { entry, name: "old".to_owned() }));
-        team.apply(5, &entry(1, Change::Add { groups: groups() }));
-        team.apply(6, &entry(9, Change::Cancel));
-        assert_eq!((team.size(), team.names.len()), (1, 0));
+    fn a_name_stays_until_the_next_one_arrives() {
+        let (mut team, add) = (Team::default(), entry(1, Change::Add { groups: BTreeSet::new() }));
+        team.apply(&add);
+        team.set_name(naming(1, "old"));
+        team.apply(&add);
+        assert_eq!(team.name(&key(1)), Some("old"));
+        team.set_name(naming(1, "new"));
+        team.erase_name(&naming(1, "old"));
+        assert_eq!(team.name(&key(1)), Some("new"));
     }
 }

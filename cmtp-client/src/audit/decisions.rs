@@ -69,7 +69,7 @@ impl Decisions {
             if piece.entry.entry_type == EntryType::POLICY {
                 self.add_set(piece);
             } else if piece.entry.entry_type == EntryType::TEAM {
-                self.subjects.learn_team(index, piece);
+                self.subjects.learn_team(piece);
             } else if piece.entry.entry_type == EntryType::CHANGES {
                 self.indirect.learn(piece);
             } else if piece.entry.is_of_message() && piece.begin == index {
@@ -160,7 +160,11 @@ impl Decisions {
                 other => return other,
             }
         }
-        first.unwrap_or(Evaluation::Incomplete)
+        first.unwrap_or_else(|| {
+            let (recorded, judged) =
+                (recorded.to_string(), "the caller was removed from the team".to_owned());
+            Evaluation::Decision(Some((ADMIT, What::OtherDecision { recorded, judged })))
+        })
     }
 
     /// Compares the decisions in a message with those of `decide`.

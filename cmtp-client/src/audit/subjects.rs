@@ -21,21 +21,24 @@ pub(crate) struct Subjects {
     /// Subjects by token digest.
     tokens: HashMap<Digest, Arc<Subject>>,
     team: Team,
-    /// The groups that each persona had earlier, oldest first, with the time of their replacement.
-    replaced: HashMap<PublicKey, Vec<(BTreeSet<String>, u64)>>,
+    /// The earlier groups of each persona, oldest first, with the time of their replacement.
+    replaced: HashMap<PublicKey, Vec<(TeamGroups, u64)>>,
 }
 
+/// A persona's groups in the team, or `None` while it is removed.
+type TeamGroups = Option<BTreeSet<String>>;
+
 impl Subjects {
-    /// Records the `team` entry at `index`.
-    pub(crate) fn learn_team(&mut self, index: u64, record: &Record) {
+    /// Records a `team` entry.
+    pub(crate) fn learn_team(&mut self, record: &Record) {
         let Some(entry) = TeamEntry::read(record) else { return };
-        let groups = self.team.groups(&entry.key).cloned().unwrap_or_default();
+        let groups = self.team_groups(&entry.key);
         self.replaced.entry(entry.key).or_default().push((groups, record.entry.time));
-        self.team.apply(index, &entry);
+        self.team.apply(&entry);
     }
 
     /// [TEM-7] Returns `subject` with each set of team groups that may have applied to a request
-    /// admitted at `time`. The current one comes first.
+    /// admitted at `time`, newest first. There is none if the persona was removed.
     pub(crate) fn with_team(
         &self,
         persona: &PublicKey,
@@ -44,15 +47,19 @@ impl Subjects {
     ) -> impl Iterator<Item = Arc<Subject>> {
         let since = time.saturating_sub(limits::TEAM_CHANGE_DELAY * 1_000_000);
         let earlier = self.replaced.get(persona).into_iter().flatten().rev();
-        let earlier =
-            earlier.take_while(move |(_, until)| *until > since).map(|(groups, _)| Some(groups));
-        [self.team.groups(persona)].into_iter().chain(earlier).map(|groups| {
+        let earlier = earlier.take_while(move |(_, until)| *until > since).map(|it| it.0.clone());
+        [self.team_groups(persona)].into_iter().chain(earlier).flatten().map(|groups| {
             let mut subject = Arc::clone(subject);
-            if let Some(groups) = groups {
-                Arc::make_mut(&mut subject).groups.extend(groups.iter().cloned());
+            if !groups.is_empty() {
+                Arc::make_mut(&mut subject).groups.extend(groups);
             }
             subject
         })
+    }
+
+    fn team_groups(&self, persona: &PublicKey) -> TeamGroups {
+        (!self.team.is_removed(persona))
+            .then(|| self.team.groups(persona).cloned().unwrap_or_default())
     }
 
     /// Records the token that a message issued, if any.

@@ -2,15 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use cmtp_spec::{EntryType, FieldIndex, Opcode, Status, Step, binding};
+use cmtp_spec::{EntryType, FieldIndex, Opcode, Status, binding};
 use serde::{Deserialize, Serialize};
 
-use crate::chain::Link;
 use crate::journal::{Record, read_links};
 use crate::key::PublicKey;
 use crate::layer::Layer;
 use crate::session::{Message, Random, did};
-use crate::team::Changed;
 
 /// The content of a `team` entry. It is permanent, so it MUST NOT contain a name (`[TEM-4]`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,10 +54,11 @@ pub enum Change {
 }
 
 /// The name that the operator gave to a member or an invitation.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Naming {
-    /// The index of the `team` entry that added or invited it.
-    pub entry: u64,
+    /// The persona, or the invitation's public key.
+    #[serde(with = "did", alias = "persona", alias = "invitation")]
+    pub key: PublicKey,
     /// The name.
     pub name: String,
 }
@@ -83,24 +82,22 @@ impl Naming {
         let entry = &record.entry;
         // An outcome that follows an intent came from a service outside the node.
         let is_local = entry.entry_type == EntryType::OUTCOME && record.begin == index;
-        if !is_local || entry.opcode != Opcode::IW || entry.status >= Status::BAD_REQUEST {
-            return None;
-        }
-        let links = read_links(record.hidden.content(&entry.seal)?, 0).ok()?;
-        let name = Self::requested(links.first()?.layer()?)?;
-        let serve = links.iter().filter_map(Link::layer).find(|it| it.step == Step::SERVE)?;
-        Some(Self { entry: Changed::from_bytes(serve.data()?).ok()?.entry, name })
+        (is_local && entry.status < Status::BAD_REQUEST).then(|| Self::in_record(record))?
     }
 
-    /// Returns the name in a request to add or invite, whether or not the request is valid.
-    pub fn requested(origin: &Layer) -> Option<String> {
-        #[derive(Deserialize)]
-        struct Named {
-            name: String,
-        }
-        if ![binding::TEAM_ADD, binding::TEAM_INVITE].contains(&origin.text(FieldIndex::TARGET)?) {
+    /// Reads the first record of a request to add or invite, whatever its outcome.
+    pub fn in_record(record: &Record) -> Option<Self> {
+        if record.entry.opcode != Opcode::IW {
             return None;
         }
-        serde_json::from_slice::<Named>(origin.data()?).ok().map(|it| it.name)
+        let links = read_links(record.hidden.content(&record.entry.seal)?, 0).ok()?;
+        Self::requested(links.first()?.layer()?)
+    }
+
+    /// Reads the origin of a request to add or invite.
+    pub fn requested(origin: &Layer) -> Option<Self> {
+        let target = origin.text(FieldIndex::TARGET)?;
+        let is_naming = [binding::TEAM_ADD, binding::TEAM_INVITE].contains(&target);
+        is_naming.then(|| serde_json::from_slice(origin.data()?).ok())?
     }
 }

@@ -21,6 +21,8 @@ pub struct Add {
     pub name: String,
     /// The member's groups.
     pub groups: BTreeSet<String>,
+    /// Whether the persona must be an active member already.
+    pub update: bool,
 }
 
 /// A request to create an invitation.

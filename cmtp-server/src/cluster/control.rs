@@ -218,6 +218,12 @@ impl MemberState {
         if self.consensus.members().len() == 1 {
             leadership.epoch.upgrade().await.map_err(io::Error::other)?;
         }
+        // An older release would index the journal without the entries that it does not know.
+        if request.level.unwrap_or(1) < self.consensus.status().level {
+            return Err(io::Error::other(
+                "this release is too old for the cluster; install the one that the members run",
+            ));
+        }
         let (id, origin) =
             leadership.epoch.add(address.clone(), key).await.map_err(io::Error::other)?;
         tracing::info!(member = id, address, "added a member");

@@ -15,8 +15,8 @@ use crate::config::JOURNAL;
 use crate::doors::quic::member::MemberPort;
 use crate::node::backup::is_copy;
 use crate::node_keys::NodeKeys;
-use crate::storage::cluster::Origin;
 use crate::storage::cluster::message::{decode_response, encode};
+use crate::storage::cluster::{LEVEL, Origin};
 
 /// A data directory that has become a member's.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +84,11 @@ async fn request_welcome(
     let port = MemberPort::client(&key.tls()?)?;
     let request = |exporter: &[u8]| {
         encode(
-            &JoinRequest { address: address.public.clone(), proof: invitation.prove(exporter) },
+            &JoinRequest {
+                address: address.public.clone(),
+                proof: invitation.prove(exporter),
+                level: Some(LEVEL),
+            },
             &[],
         )
     };

@@ -340,7 +340,7 @@ async fn open_log(
     let (number, text) = past.next(number, &journal.follow(), keys)?;
     tracing::warn!(number, "{}", restore_notice(config.follow_log));
     tracing::warn!(
-        "values erased and sessions revoked after the backup are back; repeat those runs of cmtpd erase and cmtpd revoke"
+        "values erased and sessions revoked after the backup are back, and so are removed members and used invitations; repeat those runs of cmtpd erase, cmtpd revoke and cmtpd member"
     );
     let opened = Draft::opened(number, text.as_bytes()).map_err(RebuildError::from)?;
     journal.record(opened).await.map_err(RebuildError::from)?;

@@ -24,7 +24,7 @@ use crate::share::pool::Portion;
 pub(crate) enum Handler {
     /// Needs no special handling.
     Generic(Arc<dyn Service>),
-    /// Has idempotent writes: revocations and erasures.
+    /// Has idempotent writes: revocations, erasures and the operator's changes to the team.
     Repeatable(Arc<dyn Service>),
     /// Reports to the operator, including journal failures, and so does not wait for the journal.
     Operator(Arc<dyn Service>),

@@ -114,6 +114,7 @@ impl Routes {
         // These come first so that no configured route can redirect them. Most of them skip the
         // scope and policy checks, which is safe only for the node's own services.
         let team_list = Handler::Operator(local.shared.team.clone());
+        let join = Handler::Generic(local.shared.team.clone());
         let team_change = |target: &str| {
             let service = Handler::Repeatable(local.shared.team.clone());
             built_in((&read_spelling(target).0, true), service, default_timeout, JournalMode::WAL)
@@ -124,7 +125,13 @@ impl Routes {
             team_change(binding::TEAM_ADD)?,
             team_change(binding::TEAM_INVITE)?,
             team_change(binding::TEAM_REMOVE)?,
-            team_change(binding::SESSION_JOIN)?,
+            // [LOG-19] A restore revives used invitations, so a join waits like any other write.
+            built_in(
+                (&read_spelling(binding::SESSION_JOIN).0, true),
+                join,
+                default_timeout,
+                JournalMode::WAL,
+            )?,
             built_in(
                 (binding::SESSION_PATTERN, false),
                 sessions(),

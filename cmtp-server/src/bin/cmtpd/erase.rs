@@ -1,6 +1,7 @@
 //! `cmtpd erase`.
 
 mod contracts;
+mod names;
 mod plan;
 mod subject;
 mod targets;

@@ -177,7 +177,12 @@ impl Add {
                 Who::Name(name.clone()).resolve(&members)?
             }
         };
-        let request = messages::Add { persona, name, groups: groups.into_iter().collect() };
+        let request = messages::Add {
+            persona,
+            name,
+            groups: groups.into_iter().collect(),
+            update: self.did.is_none(),
+        };
         let Changed { entry, groups } = self.node.send(directory, binding::TEAM_ADD, &request)?;
         let text = format!("{} is a member, in {}", printable(&request.name), listed(&groups));
         let result = json!({ "name": request.name, "did": persona.to_string(), "groups": groups, "entry": entry });

@@ -171,8 +171,15 @@ impl Explain {
         };
         subject.check()?;
         let policies = self.source.load()?;
-        let team = team::fetch_if_possible(&self.source.data.directory()?).unwrap_or_default();
-        let principal = self.principal.resolve(&team)?;
+        let team = team::fetch_if_possible(&self.source.data.directory()?);
+        let (is_team_known, team) = (team.is_some(), team.unwrap_or_default());
+        let principal = match self.principal.resolve(&team) {
+            Ok(principal) => principal,
+            Err(error) => {
+                note(format_args!("--as: {error}"));
+                return Ok(ExitCode::from(USAGE));
+            }
+        };
         let member = team.iter().find(|it| it.did == principal);
         if member.is_some_and(|it| it.state == MemberState::Removed) {
             let result = json!({ "allowed": false, "removed": true, "policies": [] });
@@ -193,6 +200,7 @@ impl Explain {
                 "resource": resource.as_str(),
                 "policies": decision.policies,
                 "judged": is_judged,
+                "team_known": is_team_known,
                 "digest": policies.digest().to_string(),
             });
             print_json(&result)?;
@@ -280,3 +288,6 @@ fn attribute(text: &str) -> Result<(String, String), String> {
     let parts = text.split_once('=').ok_or("expected NAME=VALUE, such as country=ch")?;
     Ok((parts.0.to_owned(), parts.1.to_owned()))
 }
+
+/// The exit code of a usage error. 1 would mean that the request is denied.
+const USAGE: u8 = 2;

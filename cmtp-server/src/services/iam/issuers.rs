@@ -50,6 +50,8 @@ pub(crate) struct Attested {
     pub(crate) subject: Subject,
     /// The providers' limit on the grant's lifetime.
     pub(crate) grant_seconds: Option<u64>,
+    /// The names of the providers.
+    providers: Vec<String>,
 }
 
 impl Issuers {
@@ -210,11 +212,10 @@ impl Issuers {
                 (None, None) => return Err(token.wrong_issuer("a trusted issuer")),
             };
             // [ISS-14] At most one token per issuer.
-            let issuer = token.claims.get("iss").cloned();
-            if issuers.contains(&issuer) {
+            if issuers.contains(&attested.providers) {
                 return Err(IssuerError::Repeated.into());
             }
-            issuers.push(issuer);
+            issuers.push(attested.providers.clone());
             merged.merge(attested)
         });
         verified.map(|()| merged).map_err(|refusal| {
@@ -240,7 +241,11 @@ impl Issuer {
         if verified.as_ref().is_err_and(|refusal| refusal.error.depends_on_keys()) {
             self.source.request_fetch();
         }
-        Ok(Attested { subject: verified?, grant_seconds: None })
+        Ok(Attested {
+            subject: verified?,
+            grant_seconds: None,
+            providers: vec![self.settings.name.clone()],
+        })
     }
 }
 
@@ -249,6 +254,7 @@ impl Attested {
     /// together exceed the limits for one token.
     fn merge(&mut self, other: Self) -> Result<(), IssuerRefusal> {
         self.grant_seconds = self.grant_seconds.into_iter().chain(other.grant_seconds).min();
+        self.providers.extend(other.providers);
         self.subject.groups.extend(other.subject.groups);
         for (attribute, value) in other.subject.attributes {
             match self.subject.attributes.insert(attribute, value.clone()) {

@@ -178,8 +178,8 @@ impl Sessions {
     /// Prepares for the erasure of the journal entry at `index`: drops the name that it gave, and
     /// preserves its recovery commitment.
     pub(crate) fn prepare_erasure(&self, index: u64, record: &Record) {
-        if let Some(naming) = Naming::read(index, record) {
-            self.grants().team.erase_name(naming.entry);
+        if let Some(naming) = Naming::in_record(record) {
+            self.grants().team.erase_name(&naming);
         }
         if let Some((_, StoredGrant { persona, recovery: Some(recovery), .. })) =
             grant_of_consent(record)

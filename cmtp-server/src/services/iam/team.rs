@@ -80,7 +80,7 @@ impl TeamService {
         let members: Vec<_> = self.sessions.with_team(|team| {
             let page = team.after(after).take(PAGE).map(|(did, member)| ListedMember {
                 did: *did,
-                name: team.name(did).map(str::to_owned),
+                name: member.name.clone(),
                 groups: member.groups.clone(),
                 state: member.state,
                 since: member.since,
@@ -132,7 +132,7 @@ impl TeamService {
         let entry = self.sessions.change_team(key, change).await.map_err(|_full| unrecorded())?;
         Ok(self.sessions.with_team(|team| {
             if let Some(name) = request.name() {
-                team.set_name(Naming { entry, name: name.to_owned() });
+                team.set_name(Naming { key, name: name.to_owned() });
             }
             let groups = team.get(&key).map_or_else(BTreeSet::new, |it| it.groups.clone());
             Changed { entry, groups }
@@ -160,10 +160,19 @@ impl Request {
     /// Returns the change to journal. `now` is in seconds since 1970.
     fn check(&self, team: &Team, now: u64) -> Result<Change, Refusal> {
         let key = self.key();
+        // [TEM-2] The operator may be trying to cancel an invitation that someone has just used.
+        if team.is_used(&key) {
+            return Err(conflict(
+                "this invitation has been used; run the command again to change the member who used it",
+            ));
+        }
         if let Some(name) = self.name() {
             check_room(team, &key, name, now)?;
         }
         match (self, team.get(&key).map(|it| it.state)) {
+            (Self::Add(add), state) if add.update && state != Some(MemberState::Active) => {
+                Err(conflict("this persona is no longer a member; pass its DID to add it again"))
+            }
             (Self::Add(add), _) => Ok(Change::Add { groups: add.groups.clone() }),
             (Self::Invite(invite), None | Some(MemberState::Invited)) => {
                 Ok(Change::Invite { groups: invite.groups.clone(), ends: now + invite.seconds })
@@ -193,7 +202,7 @@ fn check_room(team: &Team, key: &PublicKey, name: &str, now: u64) -> Result<(), 
     }
     let is_taken = team.after(None).any(|(other, member)| {
         let is_current = member.state == MemberState::Active || member.is_open_invitation(now);
-        is_current && other != key && team.name(other) == Some(name)
+        is_current && other != key && member.name.as_deref() == Some(name)
     });
     if is_taken {
         return Err(conflict(

@@ -17,8 +17,10 @@ use crate::terminal::confirm;
 /// position. It becomes a single node with new keys. Its next start opens a new transparency log and
 /// rejects writes for an hour. Then run `cmtpd cluster init` there, and join new members.
 ///
-/// Acknowledged writes, revocations and erasures that the survivor lacks are lost. So is its last
-/// commit, unless it knows that a majority had it. Members that were only cut off may still serve,
+/// Acknowledged writes, revocations, erasures and team changes that the survivor lacks are lost. So
+/// is its last commit, unless it knows that a majority had it.
+///
+/// Members that were only cut off may still serve,
 /// but clients that have seen the new keys reject them. The backup of a member is restored with
 /// this command too.
 ///

@@ -1,15 +1,15 @@
 //! The plan of `erase --of`, computed in one pass over the journal.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use cmtp_client::{PrintableJson, printable};
-use cmtp_codec::team::{Invite, Join};
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_server::{Degree, check_journal};
-use cmtp_spec::{EntryType, binding};
+use cmtp_spec::EntryType;
 use serde_json::{Value, json};
 
+use crate::erase::names::Names;
 use crate::erase::subject::Subject;
 use crate::erase::targets::{Contracts, RecordedExchange, Stored};
 
@@ -34,10 +34,11 @@ enum Owner {
     Other,
 }
 
-struct Selected {
-    entry: u64,
-    seal: Digest,
-    target: String,
+/// A message in a plan.
+pub(super) struct Selected {
+    pub(super) entry: u64,
+    pub(super) seal: Digest,
+    pub(super) target: String,
 }
 
 impl<'a> Plan<'a> {
@@ -52,7 +53,7 @@ impl<'a> Plan<'a> {
     ) -> anyhow::Result<Self> {
         let (messages, mentions, values, events) = Default::default();
         let mut plan = Self { subject, messages, mentions, values, events, asks_contracts: false };
-        let (mut contracts, mut invitations) = (Contracts::default(), HashMap::new());
+        let (mut contracts, mut names) = (Contracts::default(), Names::default());
         check_journal(journal, node, |entry| {
             plan.asks_contracts |=
                 entry.entry.entry_type == EntryType::CHANGES && subject.persona().is_some();
@@ -64,25 +65,16 @@ impl<'a> Plan<'a> {
             let is_listed = is_owned || subject.is_mentioned(&exchange);
             let is_erased = is_owned || is_listed && with_mentions;
             plan.track(&exchange, is_erased);
-            // An invitation has the person's name, but only their later request links it to the DID.
-            if let Some(invite) =
-                exchange.accepted::<Invite>(binding::TEAM_INVITE).filter(|_| !is_erased)
-            {
-                let target = exchange.target.clone();
-                let selected = Selected { entry: entry.index, seal: entry.entry.seal, target };
-                invitations.insert(invite.invitation, selected);
-            }
-            if let Some(join) = exchange.accepted::<Join>(binding::SESSION_JOIN)
-                && subject.persona() == message.origin().map(|origin| origin.actor)
-            {
-                plan.messages.extend(invitations.remove(&join.invitation));
-            }
+            names.learn(entry, &exchange, subject, is_listed);
             if is_listed {
                 let list = if is_erased { &mut plan.messages } else { &mut plan.mentions };
                 let target = exchange.target;
                 list.push(Selected { entry: entry.index, seal: entry.entry.seal, target });
             }
         })?;
+        let (owned, same_name) = names.select();
+        plan.messages.extend(owned);
+        if with_mentions { &mut plan.messages } else { &mut plan.mentions }.extend(same_name);
         Ok(plan)
     }
 

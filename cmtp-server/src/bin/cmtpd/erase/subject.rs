@@ -66,7 +66,7 @@ impl Subject {
                 .message
                 .origin()
                 .and_then(Naming::requested)
-                .is_some_and(|it| it == self.text),
+                .is_some_and(|it| it.name == self.text),
         };
         is_party || exchange.targets(contracts).iter().any(|target| self.covers(target))
     }

@@ -57,7 +57,7 @@ impl Irma {
         Some(IrmaSession { url: self.settings.url.clone(), request })
     }
 
-    /// Builds a signature request with one item per credential, so that a wallet can't mix cards.
+    /// Builds a signature request with one item per credential.
     fn request(&self, text: &LoginText) -> Value {
         let mut credentials = BTreeMap::<&str, BTreeMap<String, Option<&str>>>::new();
         for id in self.settings.ids() {

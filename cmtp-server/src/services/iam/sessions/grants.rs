@@ -259,7 +259,7 @@ impl Grants {
         if entry.change == Change::Remove {
             self.revoke(&Revoked::Persona(entry.key, entry.time), index);
         }
-        self.team.apply(index, entry);
+        self.team.apply(entry);
     }
 
     fn end_all(&mut self, persona: &PublicKey, index: Index) {

@@ -61,9 +61,11 @@ pub(super) async fn obtain(
     let page =
         authorization.verification_uri_complete.as_ref().unwrap_or(&authorization.verification_uri);
     http.check(page).map_err(Failure::no_node)?;
+    // A hostile node could name another node's client, whatever it says about binding.
     say!(
-        "The node asks for your ID token from {iss}, as the application {}.",
-        printable(&flow.client)
+        "The node will receive your ID token from {iss} (client {}, scope {}). Continue only if you expect that.",
+        printable(&flow.client),
+        printable(&flow.scope)
     );
     if !flow.bound {
         say!(

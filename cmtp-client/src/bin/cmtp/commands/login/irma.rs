@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, ensure};
-use cmtp_client::printable;
 use cmtp_client::program::Shutdown;
+use cmtp_client::{PrintableJson, printable};
 use cmtp_codec::session::LoginText;
 use cmtp_codec::session::v1::IrmaSession;
-use serde_json::Value;
+use serde_json::{Value, json};
 use ureq::http::Uri;
 
 use super::provider_http::ProviderHttp;
@@ -61,9 +61,14 @@ impl IrmaLogin<'_> {
              the node's",
             printable(pointer["u"].as_str().unwrap_or("no address"))
         );
+        ensure!(
+            pointer["irmaqr"] == "signing",
+            "the IRMA server did not start a signature session"
+        );
         say!("The node asks you to prove: {}", printable(&wanted.join(", ")));
         say!("Scan this code with the Yivi app:");
-        let content = cmtp_client::PrintableJson(pointer).to_string();
+        // Only the members that were checked reach the wallet.
+        let content = PrintableJson(&json!({ "u": pointer["u"], "irmaqr": "signing" })).to_string();
         say!("{}", if self.as_text { content } else { qr::draw(&content)? });
         // [ISS-20] Only the user can tell whether the wallet signs this login.
         say!("Sign only if your phone shows this text:\n\n{}\n", self.text);
@@ -108,31 +113,37 @@ impl IrmaLogin<'_> {
 fn requested(request: &str, text: &LoginText) -> anyhow::Result<Vec<String>> {
     let claims = unverified_claims(request);
     let request = &claims["absrequest"]["request"];
-    // The server matches member names in any letter case, so an unknown one could replace the text.
-    let has_only = |object: &Value, names: &[&str]| {
-        object.as_object().is_some_and(|it| it.keys().all(|name| names.contains(&name.as_str())))
-    };
+    let mut ids = Vec::new();
     ensure!(
         claims["sub"] == "signature_request"
             && request["message"] == *text.to_string()
             && has_only(&claims, &["iss", "sub", "iat", "absrequest"])
             && has_only(&claims["absrequest"], &["validity", "request"])
-            && has_only(request, &["@context", "message", "disclose"]),
+            && has_only(request, &["@context", "message", "disclose", "revocation"])
+            && collect_ids(&request["disclose"], &mut ids),
         "the node asks your wallet for something other than a signature of this login; it may be relaying \
          another node's request"
     );
-    let mut ids = Vec::new();
-    collect_ids(&request["disclose"], &mut ids);
     Ok(ids)
 }
 
-fn collect_ids(value: &Value, ids: &mut Vec<String>) {
-    match (value, value["type"].as_str(), value["value"].as_str()) {
-        (Value::Array(items), ..) => items.iter().for_each(|it| collect_ids(it, ids)),
-        (Value::String(id), ..) => ids.push(id.clone()),
-        (_, Some(id), Some(required)) => ids.push(format!("{id} = {required}")),
-        (_, id, _) => ids.extend(id.map(|id| format!("the value of {id}"))),
-    }
+/// Describes each requested ID. Returns whether all of them are well formed.
+fn collect_ids(value: &Value, ids: &mut Vec<String>) -> bool {
+    let described = match (value, value["type"].as_str(), value["value"].as_str()) {
+        (Value::Array(items), ..) => return items.iter().all(|it| collect_ids(it, ids)),
+        (Value::String(id), ..) => id.clone(),
+        _ if !has_only(value, &["type", "value", "notNull"]) => return false,
+        (_, Some(id), Some(required)) => format!("{id} = {required}"),
+        (_, Some(id), None) => format!("the value of {id}"),
+        (_, None, _) => return false,
+    };
+    ids.push(described);
+    true
+}
+
+/// The server matches member names in any letter case, so an unknown one could replace a checked one.
+fn has_only(object: &Value, names: &[&str]) -> bool {
+    object.as_object().is_some_and(|it| it.keys().all(|name| names.contains(&name.as_str())))
 }
 
 fn origin(uri: &Uri) -> (bool, String, u16) {
@@ -142,7 +153,7 @@ fn origin(uri: &Uri) -> (bool, String, u16) {
 }
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The server's default is five minutes.
+/// The server's default lifetime of a session.
 const WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(3);
 const FAILURES_MAX: u32 = 10;
@@ -153,7 +164,6 @@ mod tests {
     use cmtp_codec::PublicKey;
     use cmtp_codec::session::Parties;
     use data_encoding::BASE64URL_NOPAD;
-    use serde_json::json;
 
     use super::*;
 

@@ -48,7 +48,12 @@ pub(in crate::services::iam::issuers) fn verify<'a>(
         match irma.check(token, login, now).and_then(|()| irma.subject(token)) {
             Ok(subject) => {
                 let grant_seconds = Some(irma.settings.grant_seconds);
-                attested.get_or_insert_default().merge(Attested { subject, grant_seconds })?;
+                let providers = vec![irma.settings.name.clone()];
+                attested.get_or_insert_default().merge(Attested {
+                    subject,
+                    grant_seconds,
+                    providers,
+                })?;
             }
             Err(rejection) => error = error.or(Some(rejection)),
         }
@@ -82,8 +87,12 @@ impl Irma {
                 return Err(error.with_detail(format_args!("{name} is {}", display_claim(claim))));
             }
         }
-        let message = token.claims.get("signature").and_then(|it| it["message"].as_str());
-        let text = message.and_then(LoginText::parse).ok_or(IssuerError::IrmaText)?;
+        let signature = token.claims.get("signature").unwrap_or(&Value::Null);
+        check_one_card(signature)?;
+        let text = signature["message"]
+            .as_str()
+            .and_then(LoginText::parse)
+            .ok_or(IssuerError::IrmaText)?;
         if login.node.is_some_and(|node| node != text.node) {
             return Err(IssuerError::IrmaNode.into());
         }
@@ -121,6 +130,19 @@ impl Irma {
         }
         check_size(&subject)?;
         Ok(subject)
+    }
+}
+
+/// [ISS-22] Checks that the attributes of each requested item come from one card. The server does
+/// not, so a modified wallet could combine the university of one card with the level of another.
+fn check_one_card(signature: &Value) -> Result<(), IssuerRefusal> {
+    let is_one_card = |item: &Value| {
+        item.as_array().is_some_and(|all| all.iter().all(|it| it["cred"] == item[0]["cred"]))
+    };
+    match signature["indices"].as_array() {
+        Some(items) if items.iter().all(is_one_card) => Ok(()),
+        _ => Err(IssuerError::IrmaAttribute
+            .with_detail("one credential's attributes come from several cards")),
     }
 }
 
