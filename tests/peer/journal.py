@@ -351,6 +351,8 @@ class Audit:
             contracts.read_changes(content)
         elif kind == "revoked":
             read_revoked(content)
+        elif kind == "team":
+            require(json.loads(text).keys() == {"salt", "time", "key", "change"}, "TEM-4", "not a change to the team")
         elif kind == "members":
             check_members(text)
         else:

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use bytes::BytesMut;
 use cmtp_codec::journal::{Commit, EncryptionKeys, HEADER, Hidden, Record, header};
 use cmtp_codec::log::{Checkpoint, Levels, NoteKind, NoteSigner, Tile, log_origin};
+use cmtp_codec::session::Random;
+use cmtp_codec::team::{Change, TeamEntry};
 use cmtp_codec::{
     Chain, Digest, Entry, Field, KeyList, Layer, Link, ListedKey, PublicKey, RedactedLayer, Salt,
     Signature, SigningKey,
@@ -209,6 +211,17 @@ impl Maker {
         }
         message.layer(self, Step::SERVE, judged.status);
         message.piece(self, EntryType::EXCHANGE);
+    }
+
+    /// Adds a `team` entry about the caller, and lets `seconds` pass.
+    ///
+    /// # Panics
+    /// If a file can't be written.
+    pub fn change_team(&mut self, change: Change, seconds: u64) {
+        let entry =
+            TeamEntry { salt: Random([0; 32]), time: self.time, key: self.caller.public(), change };
+        self.note(EntryType::TEAM, &serde_json::to_vec(&entry).expect("an entry serializes"));
+        self.time += seconds * 1_000_000;
     }
 
     /// Adds a read that is journalled late. After each delay in `later`, in microseconds, another

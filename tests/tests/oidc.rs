@@ -35,7 +35,7 @@ fn log_in(home: &Home, node: &Node, decision: &str) -> Finished {
 #[test]
 fn the_device_flow_supplies_groups() {
     // [ISS-18] [SES-23]
-    let provider = Service::start(&mut script("provider.mjs"));
+    let provider = Service::start(script("provider.mjs").arg("--bind"));
     let (node, home) = (start(&provider, ""), Home::new());
     let denied = log_in(&home, &node, "deny");
     assert!(denied.code == Some(1) && denied.stderr.contains("was denied"), "{denied:?}");
@@ -55,7 +55,7 @@ fn the_device_flow_supplies_groups() {
 #[test]
 fn an_unbound_token_is_sent_only_if_the_operator_allows_it() {
     // [ISS-19]
-    let provider = Service::start(script("provider.mjs").arg("--ignore-nonce"));
+    let provider = Service::start(&mut script("provider.mjs"));
     let (mut strict, home) = (start(&provider, ""), Home::new());
     let failed = log_in(&home, &strict, "approve");
     assert!(failed.code == Some(1) && failed.stderr.contains("bind = \"none\""), "{failed:?}");

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 use cmtp_client::policy::Policies;
+use cmtp_codec::team::Change;
 use cmtp_codec::{Digest, Layer, PolicyFiles, SigningKey};
 use cmtp_spec::{FieldIndex, LayerFlags, Status, Step};
 use cmtp_tests::archive::{Judged, Maker, Plan};
@@ -389,6 +390,41 @@ fn left_behind(noted: Option<&Policies>, judged: &[Judged<'_>]) -> (tempfile::Te
     judged.iter().for_each(|judged| maker.judged(judged));
     let did = maker.finish().node.to_string();
     (folder, did)
+}
+
+#[test]
+fn audit_finds_groups_and_requests_after_their_removal() {
+    // [TEM-7]
+    let mut files = PolicyFiles::default();
+    let text = "@id(\"editors\") permit (principal in Group::\"editors\", action, resource);";
+    files.insert("a.cedar", text.as_bytes().to_vec()).expect("a file");
+    let policies = Policies::of(&files).expect("good policies");
+    let named = Some("0xS:** editors");
+    let read = Judged {
+        target: "0xS:a",
+        status: Status::OK,
+        digest: policies.digest(),
+        named,
+        name: None,
+    };
+    let add = |group: &str| Change::Add { groups: [group.to_owned()].into() };
+    for (change, seconds_later, expected) in [
+        (add("staff"), 59, 0),
+        (add("staff"), 61, 4),
+        (Change::Remove, 59, 0),
+        (Change::Remove, 61, 4),
+        (add("editors"), 61, 0),
+    ] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let plan = Plan { entries: 0, file_entries: 1_000, commit_entries: 20, is_archive: false };
+        let mut maker = Maker::new(folder.path(), plan);
+        maker.note(cmtp_spec::EntryType::POLICY, policies.note());
+        maker.change_team(add("editors"), 0);
+        maker.change_team(change, seconds_later);
+        maker.judged(&read);
+        let (exit, view) = audit(folder.path(), &maker.finish().node.to_string(), "journal");
+        assert_eq!(exit, Some(expected), "{view:#}");
+    }
 }
 
 #[test]

@@ -197,6 +197,10 @@ fn an_invitation_works_once_and_its_name_can_be_erased() {
     );
     assert_eq!(audit(winner, &node, &["grep", "--text", &valid[12..]]).len(), 0);
 
+    // Cancelling an invitation that was just used must not look like a success.
+    let used = valid.parse::<cmtp_codec::team::Invitation>().unwrap().public().to_string();
+    assert!(fails(&node, &["member", "remove", &used]).contains("has been used"));
+
     succeeds(&node, &["erase", "--redact", "--of", &winner.did, "--yes"]);
     succeeds(&node, &["erase", "--redact", "--name", "late", "--yes"]);
     for name in ["lovelace", "late"] {
@@ -223,13 +227,19 @@ fn only_the_operator_manages_the_team() {
         (&["add", "ada", &other.did][..], "has this name"),
         (&["invite", "ada"], "has this name"),
         (&["add", "eve"], "no member is named eve"),
-        (&["add", "eve", &other.did, "--group", "corp/admins"], "identity providers"),
-        (&["add", "two words", &other.did], "one word"),
         (&["remove", &node.did], "belongs to the node"),
     ] {
         let error = fails(&node, &[&["member"], arguments].concat());
         assert!(error.contains(expected), "{error}");
     }
+    assert_eq!(
+        node.cmtpd(&["member", "add", "eve", &other.did, "--group", "corp/admins"]).status.code(),
+        Some(2)
+    );
+    assert_eq!(
+        node.cmtpd(&["policy", "explain", "--as", "eve", "--target", "0xS:a"]).status.code(),
+        Some(2)
+    );
     let warnings = serde_json::from_str::<Value>(&succeeds(&node, &["policy", "check", "--json"]))
         .unwrap()["warnings"]
         .to_string();

@@ -6,11 +6,14 @@
 package main
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log"
 	"os"
 	"path/filepath"
+	"strings"
+	"time"
 
 	"github.com/privacybydesign/irmago/client/clientsettings"
 	"github.com/privacybydesign/irmago/eudi/credentials/sdjwtvc"
@@ -32,7 +35,21 @@ func main() {
 	}
 	client.NewSession(os.Args[3], user)
 	if err := <-user.result; err != nil {
+		awaitCancellation(os.Args[3])
 		log.Fatal(err)
+	}
+}
+
+// awaitCancellation waits until the server knows that the session is over. The client tells it in
+// the background.
+func awaitCancellation(content string) {
+	var pointer irma.Qr
+	if json.Unmarshal([]byte(content), &pointer) != nil {
+		return
+	}
+	server, status := irma.NewHTTPTransport(pointer.URL, false), ""
+	for server.Get("status", &status) == nil && strings.Contains(status, "CONNECTED") {
+		time.Sleep(50 * time.Millisecond)
 	}
 }
 

@@ -76,10 +76,14 @@ fn links(server: &Server, more: &str) -> Vec<String> {
     };
     let marked =
         is_shared(&two).into_iter().zip(is_shared(&other)).map(|(two, other)| two && !other);
-    let marked: Vec<_> = one.iter().copied().zip(marked).collect();
+    let marked: Vec<_> = marked.enumerate().collect();
     let runs = marked.split(|(_, is_link)| !is_link).filter(|run| run.len() >= WINDOW);
-    runs.map(|run| String::from_utf8_lossy(&Vec::from_iter(run.iter().map(|it| it.0))).into_owned())
-        .collect()
+    let context = |run: &[(usize, bool)]| {
+        let (start, end) = (run[0].0, run[0].0 + run.len());
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        format!("{}«{}»", text(&one[start.saturating_sub(80)..start]), text(&one[start..end]))
+    };
+    runs.map(context).collect()
 }
 
 /// Returns each decrypted message of a stopped node, each row of its index, and each line of its log.
@@ -97,9 +101,9 @@ fn traces(node: &Node) -> Vec<Vec<u8>> {
     );
     assert!(traces.len() > before, "the index has no rows");
     let log = fs::read_to_string(node.data().join("stderr")).unwrap();
-    // QUIC's own trace has packet sizes and timings, which match by chance.
+    // The traces of quinn and rustls have packet sizes and shuffled parameters, which match by chance.
     traces.extend(
-        log.lines().filter(|line| !line.contains("quinn")).map(|line| line.as_bytes().to_vec()),
+        log.lines().filter(|line| line.contains(" cmtp")).map(|line| line.as_bytes().to_vec()),
     );
     traces
 }

@@ -93,6 +93,7 @@ fn each_bad_result_is_rejected_by_name() {
     let attribute = &claims["disclosed"][0][0];
     for (pointer, value) in [
         ("/disclosed", json!([])),
+        ("/signature/indices/0", json!([{ "cred": 0, "attr": 2 }, { "cred": 1, "attr": 5 }])),
         ("/disclosed", json!([[attribute], [attribute]])),
         ("/disclosed/0/0/status", json!("NULL")),
         ("/disclosed/0/0/status", json!("EXTRA")),

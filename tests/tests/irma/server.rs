@@ -70,7 +70,7 @@ impl Server {
         fs::write(file("irma-request.key"), BASE64.encode(&[0xfb; 32]) + "\n").unwrap();
         let mut config: Value = serde_json::from_str(&guide_block("irma.md", "json")).unwrap();
         let local = json!({
-            "url": format!("http://{address}"), "port": port, "production": false, "verbose": 2,
+            "url": format!("http://{address}"), "port": port, "production": false,
             "schemes_path": "schemes", "schemes_update": 0, "privkeys": installed().join("keys"),
         });
         config.as_object_mut().unwrap().extend(local.as_object().unwrap().clone());

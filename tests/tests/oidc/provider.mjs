@@ -1,10 +1,9 @@
-// An OpenID Connect provider with the device flow: node provider.mjs [--ignore-nonce]
+// An OpenID Connect provider with the device flow: node provider.mjs [--bind]
 // It accepts any login, and every user is in the group "editors".
 import { generateKeyPairSync } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { createRequire } from "node:module";
-import { text } from "node:stream/consumers";
 
 // The provider's notices would precede its address on standard output.
 console.info = console.error;
@@ -29,15 +28,12 @@ const handle = new Provider(issuer, {
   jwks: { keys: [privateKey.export({ format: "jwk" })] },
   claims: { openid: ["sub"], groups: ["groups"] },
   conformIdTokenClaims: false,
-  findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, groups: ["editors"] }) }),
+  findAccount(_, sub, token) {
+    // By default, the provider ignores the nonce of a device request.
+    if (process.argv.includes("--bind") && token?.kind === "DeviceCode") token.nonce = token.params.nonce;
+    return { accountId: sub, claims: () => ({ sub, groups: ["editors"] }) };
+  },
 }).callback();
 
-server.on("request", async (request, response) => {
-  // RFC 8628 does not define `nonce`, so some providers ignore it.
-  if (process.argv.includes("--ignore-nonce") && request.url === "/device/auth") {
-    request.body = Object.fromEntries(new URLSearchParams(await text(request)));
-    delete request.body.nonce;
-  }
-  handle(request, response);
-});
+server.on("request", handle);
 console.log(issuer);
