@@ -7,6 +7,7 @@ mod error;
 mod http;
 mod http_route;
 mod irma;
+mod issuer_table;
 mod issuers;
 mod journal;
 mod log;
@@ -38,7 +39,7 @@ use crate::config::http::{HttpTable, address};
 pub(crate) use crate::config::http_route::is_read;
 pub use crate::config::http_route::{HttpRoute, HttpRouteError};
 pub use crate::config::irma::{IrmaId, IrmaSettings};
-use crate::config::issuers::IssuerTable;
+use crate::config::issuer_table::IssuerTable;
 pub use crate::config::issuers::{
     Binding, IssuerAlgorithm, IssuerSettings, IssuerSettingsError, KeySource,
 };

@@ -48,13 +48,36 @@ fn cluster_format_1_opens() {
 }
 
 #[test]
+fn team_format_1_opens() {
+    let (folder, archive) =
+        (tempfile::tempdir().unwrap(), root().join("tests/compat/team-1.tar.gz"));
+    stdout_of(Command::new("tar").arg("xzf").arg(archive).current_dir(folder.path()));
+    let folder = folder.path().join("team-1");
+    let node = Node::start_in(&folder.join("data"), "", &[]);
+    let list = succeeds(&node, &["member", "list"]);
+    let rows: Vec<_> = list.lines().skip(1).filter_map(|it| it.split(' ').next()).collect();
+    assert_eq!(rows, ["-", "editor", "leaver"], "{list}");
+    let get = |persona: &str| {
+        let identity = format!("@{}", folder.join(persona).display());
+        let url = format!("cmtp://{}@{}/0xS:0x001:color", node.did, node.address);
+        Home::empty()
+            .command()
+            .args(["call", &url])
+            .env("CMTP_IDENTITY", identity)
+            .output()
+            .unwrap()
+    };
+    assert_eq!(get("editor.persona").stdout.trim_ascii(), b"blue");
+    assert_eq!(get("leaver.persona").status.code(), Some(1));
+}
+
+#[test]
 fn every_archive_has_a_test() {
     let files = fs::read_dir(root().join("tests/compat")).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
-    assert_eq!(
-        names.filter(|name| name.starts_with("format-") || name.starts_with("cluster-")).count(),
-        3
-    );
+    let is_archive =
+        |name: &String| ["format-", "cluster-", "team-"].iter().any(|it| name.starts_with(it));
+    assert_eq!(names.filter(is_archive).count(), 4);
 }
 
 fn checks_passed(format: u32) -> u32 {

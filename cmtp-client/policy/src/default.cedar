@@ -7,7 +7,7 @@
 // Nothing is allowed that no `permit` permits, and what a `forbid` forbids is denied, whatever permits it. All files of this
 // folder whose names end in .cedar count together. The language is Cedar: https://docs.cedarpolicy.com
 //
-// principal        Persona::"did:key:z6Mk...": who asks; its groups and attributes come from its session:
+// principal        Persona::"did:key:z6Mk...": who asks; groups come from `cmtpd member` or an identity provider:
 //                  principal in Group::"editors", principal.hasTag("country") && principal.getTag("country") == "ch"
 // action           read, write, publish, subscribe, register or deploy
 // resource         Fqmn::"0xS:0x001:color", in Fqmn::"0xS:0x001" and in Fqmn::"0xS"; spelled with 0xS for a write, too

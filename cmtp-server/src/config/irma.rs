@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-use super::issuers::{
-    Groups, IssuerSettingsError, IssuerTable, check_text, is_secure_url, required,
-};
+use super::issuer_table::{Groups, IssuerTable, check_text, required};
+use super::issuers::{IssuerSettingsError, is_secure_url};
 
 /// A trusted IRMA server: `cmtp-spec/spec/24-issuers.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -177,3 +176,42 @@ const GRANT_SECONDS: u64 = 86_400;
 /// With `ID_MAX`, this keeps a signed request near 4 kB, and a result below `outside-token-max`.
 const IDS_MAX: usize = 16;
 const ID_MAX: usize = 128;
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use crate::config::Config;
+
+    const TABLE: &str = "[[issuer]]\nname = \"yivi\"\nkind = \"irma\"\nurl = \"https://irma.example/\"\n\
+                         iss = \"irma\"\nkey = \"a.pem\"\nrequestor = \"node\"\nsecret-file = \"a.key\"\n";
+
+    #[test]
+    fn the_journalled_form_reads_back() {
+        let more = "groups = { a = \"s.i.card\", b = \"s.i.card.level=A=B\" }\nattributes = { id = \"s.i.card.id\" }";
+        let config = Config::from_toml(&format!("{TABLE}{more}")).unwrap();
+        assert_eq!(config.irma[0].groups["b"].value.as_deref(), Some("A=B"));
+        assert_eq!(Config::from_toml(&config.to_toml()).unwrap().irma, config.irma);
+    }
+
+    #[test]
+    fn errors_name_the_key_and_the_fix() {
+        let card = format!("{TABLE}groups = {{ a = \"s.i.card\" }}\n");
+        for (text, expected) in [
+            (TABLE.to_owned(), "1 to 16 entries"),
+            (card.replace("s.i.card", "s.i.card.over18"), "ATTRIBUTE=VALUE"),
+            (
+                card.replace("\"s.i.card\"", "\"s.i.c.a=1\", b = \"s.i.c.a=2\""),
+                "one value per attribute",
+            ),
+            (format!("{card}attributes = {{ a = \"s.i.card\" }}"), "CREDENTIAL.ATTRIBUTE\""),
+            (card.replace("https:", "http:"), "url: expected https://"),
+            (card.replace("kind = \"irma\"\n", ""), "url applies only to kind = \"irma\""),
+            (format!("{card}jwks = \"a\""), "jwks applies only to kind = \"oidc\""),
+            (card.replace("requestor = \"node\"\n", ""), "missing field `requestor`"),
+            (card.repeat(2), "the same name"),
+        ] {
+            let error = Config::from_toml(&text).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}
