@@ -68,7 +68,9 @@ fn team_format_1_opens() {
             .unwrap()
     };
     assert_eq!(get("editor.persona").stdout.trim_ascii(), b"blue");
-    assert_eq!(get("leaver.persona").status.code(), Some(1));
+    assert!(
+        String::from_utf8_lossy(&get("leaver.persona").stderr).contains("has removed this persona")
+    );
 }
 
 #[test]

@@ -225,7 +225,7 @@ fn only_the_operator_manages_the_team() {
     }
     for (arguments, expected) in [
         (&["add", "ada", &other.did][..], "has this name"),
-        (&["invite", "ada"], "has this name"),
+        (&["invite", "\u{feff}ada"], "has this name"),
         (&["add", "eve"], "no member is named eve"),
         (&["remove", &node.did], "belongs to the node"),
     ] {

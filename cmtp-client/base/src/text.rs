@@ -86,6 +86,15 @@ pub fn value(text: &str) -> &str {
     inner.map_or(text, trim)
 }
 
+/// Normalizes a typed name to NFC and trims invisible characters, so that equal-looking names match.
+///
+/// ```
+/// assert_eq!(cmtp_base::text::name("\u{feff}Zoe\u{308} "), "Zo\u{eb}");
+/// ```
+pub fn name(text: &str) -> String {
+    trim(text).nfc().collect()
+}
+
 fn trim(text: &str) -> &str {
     text.trim_matches(|it: char| it.is_whitespace() || INVISIBLE.contains(&it))
 }

@@ -27,8 +27,9 @@ impl Warnings {
 
     /// Logs when the node starts to reject the door's token.
     pub(super) fn check_token(&self, answer: &Answer) {
-        let is_rejected =
-            answer.status() == Status::TOKEN_INVALID && answer.refused_at() == Some(Step::ADMIT);
+        let is_rejected = [Status::TOKEN_INVALID, Status::IDENTITY_REQUIRED]
+            .contains(&answer.status())
+            && answer.refused_at() == Some(Step::ADMIT);
         let was_rejected = self.is_token_rejected.swap(is_rejected, Ordering::Relaxed);
         if is_rejected && !was_rejected {
             let cause = printable(answer.detail().unwrap_or_default());

@@ -209,7 +209,12 @@ impl Authenticator {
             self.use_session(&session);
             return Ok(true);
         }
-        let renewed = self.handshake.renew(&session).await?;
+        let renewed = self.handshake.renew(&session).await;
+        // A grant that has ended is routine, but a removed persona can't log in again either.
+        if let Err(error @ LoginError::Refused { status: Status::FORBIDDEN, .. }) = &renewed {
+            self.sessions().note_login(Some(error));
+        }
+        let renewed = renewed?;
         self.use_session(&renewed);
         warn_if_not_stored(self.sessions().keep_renewed(&node, renewed));
         Ok(true)
@@ -245,6 +250,7 @@ impl Authenticator {
             }
             Err(error) => {
                 tracing::warn!(%error, "failed to open a session");
+                self.sessions().note_login(Some(&error));
                 false
             }
         }
@@ -252,6 +258,7 @@ impl Authenticator {
 
     fn use_session(&self, session: &Session) {
         self.show(&session.token);
+        self.sessions().note_login(None);
         self.sessions().note_clock(&self.wire().node, session.clock_ahead());
         self.renew_at.store(session.renew_at, Ordering::Relaxed);
     }

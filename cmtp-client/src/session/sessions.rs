@@ -10,13 +10,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::PublicKey;
 use cmtp_codec::session::{GrantName, ScopeTexts};
-use cmtp_spec::limits;
+use cmtp_spec::{Status, limits};
 use serde::{Deserialize, Serialize};
 
 use crate::clock;
 use crate::home::Home;
 use crate::identity::Identity;
 use crate::identity::token::Token;
+use crate::session::LoginError;
 
 /// A persona's grant at a node, with its latest token.
 #[derive(Clone, PartialEq, Eq)]
@@ -93,6 +94,8 @@ pub struct Sessions {
     clocks: Mutex<HashMap<PublicKey, i64>>,
     /// Whether the persona's other machines use the same sessions.
     is_shared: bool,
+    /// The status and message of the latest automatic login, if the node rejected it.
+    rejection: Mutex<Option<(Status, String)>>,
 }
 
 /// The on-disk store for one persona's sessions.
@@ -130,6 +133,23 @@ impl Sessions {
         let home = home.filter(|home| home.lock().is_ok());
         let store = home.map(|home| SessionStore { home: home.clone(), persona });
         Self { store, is_shared: true, ..Self::default() }
+    }
+
+    /// Returns the status and message with which a node rejected the latest automatic login.
+    ///
+    /// The call that needed the login fails with 401 or 511, which does not give this reason.
+    pub fn login_rejection(&self) -> Option<(Status, String)> {
+        self.rejection.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Records the error of an automatic login, or `None` after a success.
+    pub(crate) fn note_login(&self, error: Option<&LoginError>) {
+        *self.rejection.lock().unwrap_or_else(PoisonError::into_inner) = match error {
+            Some(LoginError::Refused { status, detail }) => {
+                Some((*status, detail.clone().unwrap_or_default()))
+            }
+            _ => None,
+        };
     }
 
     pub(crate) const fn is_shared(&self) -> bool {

@@ -132,6 +132,10 @@ fn issuer_check_tests_the_server() {
     assert!(
         stdout_of(&mut issuer_check(&server, &server.table(LEVEL))).contains("rejects unsigned")
     );
+    let other = issuer_check(&server, &server.table("").replace("iss = \"irma.", "iss = \"wrong."))
+        .output()
+        .unwrap();
+    assert!(String::from_utf8_lossy(&other.stderr).contains("must be its jwt_issuer"), "{other:?}");
     fs::write(server.file("irma-request.key"), "A".repeat(43)).unwrap();
     assert!(error(&server).contains("rejects the node's request"));
     let open = Server::start_with(|config| {

@@ -67,7 +67,7 @@ impl Server {
             format!("-----BEGIN PRIVATE KEY-----\n{pem}\n-----END PRIVATE KEY-----\n"),
         )
         .unwrap();
-        fs::write(file("irma-request.key"), BASE64.encode(&[0xfb; 32]) + "\n").unwrap();
+        fs::write(file("irma-request.key"), BASE64.encode(&[7; 32]) + "\n").unwrap();
         let mut config: Value = serde_json::from_str(&guide_block("irma.md", "json")).unwrap();
         let local = json!({
             "url": format!("http://{address}"), "port": port, "production": false,

@@ -107,6 +107,15 @@ impl Rejection {
         if self.is_cut {
             say!("the stream was cut here: the output is incomplete");
         }
+        if self.is_unauthenticated()
+            && let Some((status, detail)) = caller.sessions.login_rejection()
+        {
+            say!("logging in again failed with {}: {}", status.0, terminal::printable(&detail));
+            // Neither a login nor a granted token would help a removed persona.
+            if status == Status::FORBIDDEN {
+                return;
+            }
+        }
         if self.is_bad_token()
             && let Some(fault) = caller.token_fault(node)
         {

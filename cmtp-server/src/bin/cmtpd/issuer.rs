@@ -211,13 +211,15 @@ fn now() -> anyhow::Result<u64> {
 
 /// Reads a token and trims white space. Reads only enough of an oversized token to reject it.
 fn read_token(path: &Path) -> anyhow::Result<String> {
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let max = limits::OUTSIDE_TOKEN_MAX * 2;
     let read = if path == Path::new("-") {
-        io::stdin().take(max).read_to_string(&mut text)
+        io::stdin().take(max).read_to_end(&mut bytes)
     } else {
-        File::open(path).and_then(|file| file.take(max).read_to_string(&mut text))
+        File::open(path).and_then(|file| file.take(max).read_to_end(&mut bytes))
     };
     read.with_context(|| format!("--token {}", path.display()))?;
-    Ok(text.trim().to_owned())
+    let text =
+        cmtp_client::text::decode(&bytes).with_context(|| format!("--token {}", path.display()))?;
+    Ok(cmtp_client::text::value(&text).to_owned())
 }

@@ -126,7 +126,7 @@ struct Remove {
 #[derive(Args)]
 struct Profile {
     /// Name that operators and auditors see: one word, such as ada or ada@example.org.
-    #[arg(value_parser = |it: &str| messages::check_name(it).map(|()| it.to_owned()))]
+    #[arg(value_parser = name)]
     name: String,
     /// Group for policies; may be repeated, or be a list with commas.
     #[arg(long = "group", value_name = "GROUP", value_delimiter = ',',
@@ -246,6 +246,12 @@ impl Remove {
             Some(MemberState::Invited) => {
                 ("invitation", format!("cancelled the invitation of {shown}"))
             }
+            None => (
+                "persona",
+                format!(
+                    "blocked {shown}, which was no member; if you meant a member, check `cmtpd member list`"
+                ),
+            ),
             _ => (
                 "persona",
                 format!("removed {shown}: sessions and streams have ended, and logins are blocked"),
@@ -294,6 +300,11 @@ fn listed(groups: &BTreeSet<String>) -> String {
         none if none.is_empty() => "no group".to_owned(),
         groups => groups,
     }
+}
+
+fn name(typed: &str) -> Result<String, &'static str> {
+    let name = text::name(typed);
+    messages::check_name(&name).map(|()| name)
 }
 
 fn lifetime(typed: &str) -> Result<u64, text::BadDuration> {

@@ -21,11 +21,11 @@ pub(crate) enum Who {
 
 impl Who {
     pub(crate) fn parse(text: &str) -> anyhow::Result<Self> {
-        // A name has no colon.
-        if text.contains(':') || check_name(text).is_err() {
+        let name = cmtp_client::text::name(text);
+        if check_name(&name).is_err() {
             return Ok(Self::Did(cmtp_client::text::did(text)?));
         }
-        Ok(Self::Name(text.to_owned()))
+        Ok(Self::Name(name))
     }
 
     /// Returns the DID. If several have had a name, it means the current one.

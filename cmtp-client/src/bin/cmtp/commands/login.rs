@@ -190,6 +190,11 @@ impl Login {
         if self.outside.is_empty() && self.providers.is_empty() || !is_bad_token {
             return failed(error);
         }
+        if self.outside.is_empty() {
+            let message = "the node rejected the identity provider's token; its operator can test the setup with \
+                           `cmtpd issuer check`, and the node logs the reason with RUST_LOG=cmtp_server=debug";
+            return Failure::new(Exit::Rejected, anyhow!(message));
+        }
         Failure::new(
             Exit::Rejected,
             anyhow!(
@@ -232,6 +237,11 @@ impl Login {
             return Ok(terminal::write_line(&terminal::Json(&value).to_string())?);
         }
         eprintln!("cmtp: opened a session at {}, until {}", offer.node, date(session.ends));
+        if !self.providers.is_empty() {
+            let groups =
+                if offer.groups.is_empty() { "none".to_owned() } else { offer.groups.join(", ") };
+            eprintln!("cmtp: groups: {}", terminal::printable(&groups));
+        }
         Ok(())
     }
 }

@@ -37,7 +37,8 @@ impl Subject {
     }
 
     pub(super) fn name(name: &str) -> Self {
-        Self::new(name, name, Kind::Name)
+        let name = cmtp_client::text::name(name);
+        Self::new(&name, &name, Kind::Name)
     }
 
     pub(super) const fn persona(&self) -> Option<PublicKey> {

@@ -95,7 +95,8 @@ fn public_key(pem: &str) -> Option<ParsedPublicKey> {
 
 /// Decodes base64 as the IRMA server does: in either alphabet, with or without padding.
 fn secret(text: &str) -> Option<EncodingKey> {
-    let text = text::token(text).replace('-', "+").replace('_', "/");
+    let text =
+        String::from_iter(text::value(text).split_whitespace()).replace('-', "+").replace('_', "/");
     let secret = BASE64_NOPAD.decode(text.trim_end_matches('=').as_bytes()).ok()?;
     EncodingKey::from_secret(&secret).ok().filter(|_| secret.len() >= SECRET_MIN)
 }
@@ -118,3 +119,20 @@ const CLOCK_ALLOWANCE: u64 = 5;
 const RESULT_LIFETIME: u64 = 600;
 const SECRET_MIN: usize = 32;
 const FILE_MAX: u64 = 16 * 1024;
+
+#[cfg(test)]
+mod tests {
+    use data_encoding::{BASE64, BASE64URL_NOPAD};
+
+    use super::*;
+
+    #[test]
+    fn every_random_secret_is_accepted() {
+        for byte in 0..=255 {
+            for text in [BASE64.encode(&[byte; 32]), BASE64URL_NOPAD.encode(&[byte; 32])] {
+                assert!(secret(&format!("{text}\r\n")).is_some(), "{text}");
+            }
+            assert!(secret(&BASE64.encode(&[byte; 31])).is_none());
+        }
+    }
+}

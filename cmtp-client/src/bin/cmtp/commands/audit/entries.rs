@@ -126,14 +126,14 @@ impl Selection {
     fn each(
         &self,
         text: Option<String>,
-        show: impl FnMut(Row) -> Result<(), cmtp_client::audit::AuditError>,
+        mut show: impl FnMut(Row) -> Result<(), cmtp_client::audit::AuditError>,
     ) -> Result<(), Failure> {
         let mut filter = Filter::default();
         (filter.since, filter.until, filter.status) = (self.since, self.until, self.status);
         (filter.opcode, filter.entry_type) = (self.opcode, self.entry_type);
         filter.target.clone_from(&self.target);
         filter.caller.clone_from(&self.caller);
-        filter.member.clone_from(&self.member);
+        filter.member = self.member.as_deref().map(cmtp_client::text::name);
         filter.text = text;
         let journal = open_journal(&self.source, self.keys.clone()).map_err(Failure::usage)?;
         if filter.needs_records() && !journal.has_keys() {
@@ -143,7 +143,18 @@ impl Selection {
                  without their keys; pass --keys FILE"
             )));
         }
-        rows(journal, &filter, show).map_err(Failure::usage)
+        let mut is_found = false;
+        let searched = rows(journal, &filter, |row| {
+            is_found = true;
+            show(row)
+        });
+        if let Some(name) = filter.member.filter(|_| !is_found && searched.is_ok()) {
+            let name = terminal::printable(&name);
+            terminal::say!(
+                "cmtp: nothing matches a member named {name}; names are case-sensitive, and may have been erased"
+            );
+        }
+        searched.map_err(Failure::usage)
     }
 
     fn print(&self, row: &Row) -> anyhow::Result<()> {

@@ -32,6 +32,19 @@ pub enum IrmaServerError {
         "the server's /publickey is not the key in `key`; check `url` and the server's jwt_privkey"
     )]
     Key,
+    /// The server, or a proxy, does not serve the key.
+    #[error(
+        "GET /publickey has the status {status}; check `url`, and that the server runs and has a jwt_privkey"
+    )]
+    NoKey {
+        /// The HTTP status.
+        status: u16,
+    },
+    /// The server's results would be rejected.
+    #[error(
+        "the server's results are rejected: {0}; `iss` must be its jwt_issuer, and the clocks must agree"
+    )]
+    Result(IssuerRefusal),
     /// The server accepts requests that nobody signed.
     #[error(
         "the server accepts unsigned requests, so anyone can weaken a login; set no_auth to false"
@@ -67,20 +80,30 @@ impl IrmaCheck {
     pub fn probe(&self, now: u64) -> Result<(), IrmaServerError> {
         let (irma, url) = (&self.0, &self.0.settings.url);
         let agent = agent(url, TIMEOUT);
-        let pem = text(agent.get(format!("{url}/publickey")).call()?)?;
-        if public_key(&pem).is_none_or(|key| key.as_ref() != irma.key.as_ref()) {
+        let response = agent.get(format!("{url}/publickey")).call()?;
+        if response.status() != 200 {
+            return Err(IrmaServerError::NoKey { status: response.status().as_u16() });
+        }
+        if public_key(&text(response)?).is_none_or(|key| key.as_ref() != irma.key.as_ref()) {
             return Err(IrmaServerError::Key);
         }
         // No persona has this key, so a signature of this text is useless.
         let nobody = PublicKey([0; 32]);
         let login = LoginText::new(&Parties { exporter: [0; 32], node: nobody, persona: nobody });
         match self.try_session(&agent, "application/json", &irma.request(&login).to_string()) {
-            Ok(()) => return Err(IrmaServerError::Open),
+            Ok(_) => return Err(IrmaServerError::Open),
             Err(IrmaServerError::Rejected { .. }) => {}
             Err(error) => return Err(error),
         }
         let request = irma.session(&login, now / 1_000_000).map(|it| it.request);
-        self.try_session(&agent, "text/plain", &request.unwrap_or_default())
+        let result = self.try_session(&agent, "text/plain", &request.unwrap_or_default())?;
+        // The status is checked after the issuer, the signature and the times.
+        match self.verify(&[result.trim()], &ExpectedLogin::default(), now) {
+            Err(rejection) if rejection.error != IssuerError::IrmaStatus => {
+                Err(IrmaServerError::Result(rejection))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Verifies the results of one login as the node would at `now` (microseconds since 1970).
@@ -100,8 +123,13 @@ impl IrmaCheck {
         Ok(verify([&self.0].into_iter(), &token, login, now / 1_000_000)?.subject)
     }
 
-    /// Starts a session and cancels it.
-    fn try_session(&self, agent: &Agent, kind: &str, body: &str) -> Result<(), IrmaServerError> {
+    /// Starts a session, cancels it, and returns its unfinished result.
+    fn try_session(
+        &self,
+        agent: &Agent,
+        kind: &str,
+        body: &str,
+    ) -> Result<String, IrmaServerError> {
         let url = format!("{}/session", self.0.settings.url);
         let response = agent.post(&url).content_type(kind).send(body)?;
         let status = response.status().as_u16();
@@ -111,9 +139,10 @@ impl IrmaCheck {
             let description = description.unwrap_or_default().chars().take(200).collect();
             return Err(IrmaServerError::Rejected { status, description });
         };
+        let result = agent.get(format!("{url}/{token}/result-jwt")).call().and_then(text);
         // An abandoned session also times out.
         let _cancelled = agent.delete(format!("{url}/{token}")).call();
-        Ok(())
+        Ok(result?)
     }
 }
 
