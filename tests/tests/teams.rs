@@ -42,7 +42,9 @@ fn write(home: &Home, node: &Node, more: &[&str]) -> String {
 
 /// Returns `ok`, the rejection's status, or else the error.
 fn status(output: &Output) -> String {
+    // The line about a pinned node has a port, which may end like a status.
     let error = String::from_utf8_lossy(&output.stderr);
+    let error = String::from_iter(error.split_inclusive('\n').filter(|it| !it.contains("pinned")));
     let found = ["400 ", "401 ", "403 "].into_iter().find(|it| error.contains(it));
     if output.status.success() { "ok" } else { found.unwrap_or(&error).trim() }.to_owned()
 }
