@@ -34,8 +34,8 @@ async fn messages(attacks: &mut Attacks, scene: &mut Scene) {
     let not_utf8 = not_utf8.into_iter().map(|byte| if byte == 1 { 0xff } else { byte }).collect();
     let person = Fate::Counted(Status::TOKEN_INVALID, "session-persona");
     let table: Vec<(&str, Fate, Vec<u8>)> = vec![
-        ("a hello without the node's version", VERSION, versions("[1]")),
-        ("a hello with later versions alone", VERSION, versions("[1,2,9007199254740991]")),
+        ("a hello without the node's version", VERSION, versions("[2]")),
+        ("a hello with later versions alone", VERSION, versions("[2,3,9007199254740991]")),
         ("versions out of order", MALFORMED, versions("[1,0]")),
         ("a version twice", MALFORMED, versions("[0,0]")),
         ("no versions", MALFORMED, versions("[]")),

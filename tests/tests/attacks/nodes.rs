@@ -211,7 +211,7 @@ async fn answer(connection: &ForgedConnection<'_>, request: ForgedRequest, lie: 
 
 fn call(lie: Lie) -> Vec<u8> {
     let (version, node) = match lie {
-        Lie::CallVersion => (1, NODE),
+        Lie::CallVersion => (2, NODE),
         Lie::CallNode => (0, 66),
         _ => (0, NODE),
     };
