@@ -16,6 +16,7 @@ use cmtp_tests::{Home, KillPoint, Node};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use serde_json::Value;
+use tokio::net::UdpSocket;
 
 fn said(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
@@ -343,4 +344,39 @@ async fn an_older_data_directory_still_works() {
 
 fn has_online_keys(data: &Path) -> bool {
     data.join("online.keys").exists() && data.join("node.key").exists()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handshake_survives_the_revocation_of_its_tls_key() {
+    // [NKY-16]
+    let node = Node::start("");
+    let witness = Caller::new(&node).connect().await;
+    let [front, back] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0"));
+    let (front, back) = (front.await.unwrap(), back.await.unwrap());
+    back.connect(&node.address).await.unwrap();
+    let caller = Caller::new(&node);
+    caller.set_addresses(&front.local_addr().unwrap().to_string());
+    let relay = async {
+        let (mut up, mut down, mut client) = ([0; 65_536], [0; 65_536], None);
+        loop {
+            tokio::select! {
+                Ok((length, from)) = front.recv_from(&mut up) => {
+                    client = Some(from);
+                    back.send(&up[..length]).await.unwrap();
+                }
+                Ok(length) = back.recv(&mut down) => {
+                    // The node has begun the handshake with the old certificate.
+                    if witness.keys().number == 1 {
+                        keys(&node, &["rotate", "--use", "tls", "--now"]);
+                        shown(&witness, 2).await;
+                    }
+                    front.send_to(&down[..length], client.unwrap()).await.unwrap();
+                }
+            }
+        }
+    };
+    tokio::select! {
+        () = async { shown(&caller.connect().await, 2).await } => {}
+        never = relay => never,
+    }
 }

@@ -11,23 +11,30 @@ use std::time::Duration;
 use cmtp_base::{StreamTypeError, read_stream_type};
 use cmtp_codec::log::Growth;
 use cmtp_codec::{Frame, FrameReader};
-use cmtp_spec::{CloseCode, SettingId, StreamType};
+use cmtp_spec::{CloseCode, KeyUse, SettingId, StreamType};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use quinn::{Connection, RecvStream, SendStream, VarInt};
 use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, timeout};
 
+use crate::clock::now;
 use crate::doors::quic::control::Control;
 use crate::doors::quic::fair_queue::FairQueue;
 use crate::doors::quic::request::{self, RequestStream};
 use crate::doors::quic::state::ConnectionState;
+use crate::node_keys::NodeKeys;
 use crate::pipeline::Pipeline;
 use crate::pipeline::fault::code;
 use crate::pipeline::stops::Stops;
 
-/// Serves a connection until it closes.
-pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, queue: Arc<FairQueue>) {
+/// Serves a connection until it closes. `certified` are the keys that its handshake began with.
+pub(crate) async fn serve(
+    pipeline: Arc<Pipeline>,
+    connection: Connection,
+    queue: Arc<FairQueue>,
+    certified: Arc<NodeKeys>,
+) {
     let state = ConnectionState::new(connection.clone(), &pipeline.limits, &pipeline.budget, queue);
     let Some(state) = state else {
         close(&connection, CloseCode::INTERNAL);
@@ -36,7 +43,12 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, queue
     // The control stream stays open as long as the connection: a client that sees it end must
     // close.
     let mut keys = pipeline.iam.keys.watch();
-    let initial_keys = Arc::clone(&keys.borrow_and_update());
+    let mut initial_keys = Arc::clone(&keys.borrow_and_update());
+    // [NKY-16] A rotation during the handshake may have removed the certificate's key.
+    if !initial_keys.list().allows(KeyUse::TLS, &certified.tls_key(), now()) {
+        initial_keys = certified;
+        keys.mark_changed();
+    }
     let mut control = match Control::open(&pipeline, &connection, &initial_keys).await {
         Ok(control) => control,
         Err(error) => {

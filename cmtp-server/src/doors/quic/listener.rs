@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::{hkdf, hmac, rand};
-use cmtp_codec::{PublicKey, SignatureError};
+use cmtp_codec::SignatureError;
 use cmtp_spec::{CloseCode, binding, limits};
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{
@@ -40,8 +40,8 @@ pub struct Listener {
     queue: Arc<FairQueue>,
     /// The initial configuration for connections from an address that already has many.
     crowded: Arc<ServerConfig>,
-    /// The key of the initial certificate.
-    certified: PublicKey,
+    /// The keys of the initial certificate.
+    certified: Arc<NodeKeys>,
 }
 
 /// A UDP socket of a node, bound and not yet served.
@@ -81,7 +81,7 @@ impl Entrance {
         let endpoint =
             Endpoint::new_with_abstract_socket(own, Some(config), socket, Arc::new(TokioRuntime));
         let endpoint = endpoint.map_err(ListenError::Socket)?;
-        let (queue, certified) = (Arc::default(), keys.tls_key());
+        let (queue, certified) = (Arc::default(), keys);
         Ok(Listener { endpoint, node, gate, resumption, queue, crowded, certified })
     }
 }
@@ -141,7 +141,7 @@ impl Listener {
         let mut keys = pipeline.iam.keys.watch();
         // The keys may have been rotated since the listener was created.
         keys.mark_changed();
-        let mut certified = self.certified;
+        let mut certified = Arc::clone(&self.certified);
         let mut crowded = Arc::clone(&self.crowded);
         loop {
             let incoming = tokio::select! {
@@ -149,10 +149,10 @@ impl Listener {
                 // The listener owns the node, which owns the sender, so the channel cannot close.
                 _never_closed = keys.changed() => {
                     let keys = Arc::clone(&keys.borrow_and_update());
-                    if keys.tls_key() != certified {
-                        certified = keys.tls_key();
+                    if keys.tls_key() != certified.tls_key() {
                         crowded = self.renew(&keys).unwrap_or(crowded);
                     }
+                    certified = keys;
                     continue;
                 }
             };
@@ -164,11 +164,12 @@ impl Listener {
             let entered = self.gate.admit(incoming, &crowded, &pipeline.unauthenticated);
             let Some((mut slot, connecting)) = entered else { continue };
             let (pipeline, queue) = (Arc::clone(pipeline), Arc::clone(&self.queue));
+            let certified = Arc::clone(&certified);
             tokio::spawn(async move {
                 match timeout(pipeline.limits.header_timeout, connecting).await {
                     Ok(Ok(connection)) => {
                         slot.end_handshake();
-                        connection::serve(pipeline, connection, queue).await;
+                        connection::serve(pipeline, connection, queue, certified).await;
                     }
                     Ok(Err(error)) => {
                         tracing::debug!(%error, "handshake failed");
