@@ -1089,6 +1089,8 @@ pub mod binding {
     pub const HTTP_SECRETS: &str = "http-secrets";
     /// Literal private field of a serve layer: the upstream's origin, if a header links to it.
     pub const HTTP_BASE: &str = "http-base";
+    /// Literal private field of a serve or segment layer: one trailer of a gRPC response, as `name: value`.
+    pub const HTTP_TRAILER: &str = "http-trailer";
     /// Start of `detail` if an error status is the HTTP service's own.
     pub const HTTP_SERVICE_ERROR: &str = "the service answers ";
     /// Literal field of an origin: `state` if no other service may get the request.
