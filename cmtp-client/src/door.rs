@@ -9,8 +9,10 @@
 
 mod api;
 mod body;
+mod connection;
 mod error_log;
 mod gateway;
+mod grpc;
 mod guard;
 mod headers;
 mod location;
@@ -18,8 +20,10 @@ mod memory;
 mod problem;
 mod proofs;
 mod recent;
+mod reflection;
 mod relay;
 mod request;
+mod responder;
 mod response;
 mod routes;
 mod scope;
@@ -29,6 +33,7 @@ mod targets;
 mod warnings;
 
 pub use self::api::ApiConfig;
+pub use self::connection::{ConnectionEnd, HttpConnection};
 pub use self::gateway::{Gateway, GatewayConfig};
 pub use self::guard::guard;
 pub use self::problem::http_status;

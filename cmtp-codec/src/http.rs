@@ -4,6 +4,7 @@
 //! This module does not parse HTTP. Start from [`ApiPath`], which turns a path into targets, and
 //! [`Headers`], which turns headers into fields and [`Secrets`].
 
+pub mod grpc;
 mod headers;
 mod name;
 mod path;
@@ -36,7 +37,9 @@ pub fn is_supported_method(method: &str) -> bool {
 /// failure (`[HTP-10]`).
 pub fn is_service_error(layer: &Layer) -> bool {
     let detail = layer.text(FieldIndex::DETAIL).unwrap_or_default();
-    layer.step == Step::SERVE && layer.refuses() && detail.starts_with(binding::HTTP_SERVICE_ERROR)
+    matches!(layer.step, Step::SERVE | Step::SEGMENT)
+        && layer.refuses()
+        && detail.starts_with(binding::HTTP_SERVICE_ERROR)
 }
 
 /// Returns the rest of `url` if it begins with `origin`, such as `http://127.0.0.1:8080`.

@@ -6,6 +6,7 @@ use axum::body::Body;
 use axum::http::{self, HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header, request};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use cmtp_codec::http::grpc::is_standard_read;
 use cmtp_codec::http::{
     ApiName, ApiPath, Headers, is_reserved, is_safe_method, is_secret, is_service_error,
     is_supported_method, strip_origin,
@@ -16,7 +17,6 @@ use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use crate::door::body::read_body;
 use crate::door::gateway::Gateway;
-use crate::door::headers;
 use crate::door::problem::{Problem, http_status};
 use crate::door::proofs::ProofStore;
 use crate::door::recent::Exchange;
@@ -24,6 +24,7 @@ use crate::door::relay::{NodeResponse, Relay, stream_head};
 use crate::door::response::complete_body;
 use crate::door::routes::ApiRoute;
 use crate::door::stream::{ResponseStream, announced_length};
+use crate::door::{grpc, headers};
 use crate::message::request::Request;
 use crate::message::response::Answer;
 
@@ -61,15 +62,22 @@ impl Gateway {
         api: &ApiConfig,
         http: http::Request<Body>,
     ) -> Result<Response, Problem> {
-        let (head, body) = http.into_parts();
+        let is_grpc = grpc::is_call(&http);
+        let (mut head, body) = http.into_parts();
+        let deadline = if is_grpc { grpc::take_deadline(&mut head)? } else { None };
         let body_max = self.connect().await?;
         let route = self.routes.api(&self.channel, &api.name).await?;
         let settings =
             route.api.as_ref().ok_or_else(|| Problem::bad_gateway("not an API route"))?;
-        let ApiRequest { target, readings, headers, dropped } =
-            ApiRequest::read(&head, &api.name, settings)?;
+        let ApiRequest { target, readings, mut headers, dropped } =
+            ApiRequest::read(&head, &api.name, settings, is_grpc)?;
         readings.iter().try_for_each(|reading| self.scope.check_path(&api.name, reading))?;
-        let (body, charge) = read_body(body, body_max, &self.memory).await?;
+        let reading = read_body(body, body_max, &self.memory);
+        let (body, charge) = match is_grpc {
+            true => grpc::read_request(reading, self, head.uri.path()).await?,
+            false => reading.await?,
+        };
+        deadline.map_or(Ok(()), |deadline| grpc::add_timeout(&mut headers, deadline))?;
         api.proofs.check_space(body.len())?;
         let is_write = target.is_write();
         let request = Request::new(target).valid_for(route.validity());
@@ -82,7 +90,7 @@ impl Gateway {
         }
         let request = self.channel.prepare(request).await;
         let request = request.map_err(|error| Problem::from_error(&error, false))?;
-        let relay = Relay { request, method: head.method, is_write, is_buffered: false };
+        let relay = Relay { request, method: head.method, is_write, is_grpc, is_buffered: false };
         let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
         let origin = format!("http://{}", host.unwrap_or("localhost"));
         let (gateway, proofs) = (Arc::clone(self), Arc::clone(&api.proofs));
@@ -148,15 +156,26 @@ impl Gateway {
         let is_of_service =
             |layer: &&Layer| answer.is_success() && !answer.is_cut() || is_service_error(layer);
         let layer = answer.status_details().layer.filter(is_of_service);
+        let layer = layer.and(answer.serve_layer());
         let layer = layer.ok_or_else(|| Problem::from_response(answer, relay.is_write))?;
         let mut headers = response_headers(layer, answer.secrets(), origin);
         let body = complete_body(answer, &relay.method, &mut headers, &self.memory);
-        Ok((http_status(answer.status(), false), headers, body).into_response())
+        let response = (http_status(answer.status(), false), headers, body).into_response();
+        Ok(if relay.is_grpc { grpc::complete(response, answer) } else { response })
     }
 }
 
 impl ApiRequest {
-    fn read(head: &request::Parts, api: &ApiName, route: &ApiRoute) -> Result<Self, Problem> {
+    fn read(
+        head: &request::Parts,
+        api: &ApiName,
+        route: &ApiRoute,
+        is_grpc: bool,
+    ) -> Result<Self, Problem> {
+        if is_grpc && !route.grpc {
+            let detail = "the node does not support gRPC; ask its operator to upgrade it";
+            return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail));
+        }
         let method = head.method.as_str();
         if !is_supported_method(method) {
             let detail = format!("the method {method} cannot pass through the door");
@@ -166,8 +185,11 @@ impl ApiRequest {
         let text = utf8_percent_encode(head.uri.path(), CONTROLS).to_string();
         let path = ApiPath::parse(&text)
             .map_err(|error| Problem::new(http_status(error.status(), false), error.to_string()))?;
-        // [HTP-18]
-        let is_listed_read = || head.method == Method::POST && path.is_listed_read(&route.reads);
+        // [HTP-18] [HTP-25]
+        let is_listed_read = || {
+            head.method == Method::POST && path.is_listed_read(&route.reads)
+                || is_grpc && is_standard_read(&text)
+        };
         let is_write = !is_safe_method(method) && !is_listed_read();
         let (target, readings) = (path.target(api, is_write), path.readings(api, is_write));
         let (mut headers, mut dropped) = (Headers::default(), Vec::new());

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
+use cmtp_codec::http::grpc::Code;
 use cmtp_view::printable;
 
 /// A log with a rate limit, so that a client in a retry loop cannot fill the disk.
@@ -16,7 +17,11 @@ pub(super) struct ErrorLog {
 
 /// The cause of an error response that no service made, as an extension of the response.
 #[derive(Clone, Debug)]
-pub(super) struct Cause(pub(super) String);
+pub(super) struct Cause {
+    pub(super) detail: String,
+    /// The status for a gRPC client.
+    pub(super) code: Code,
+}
 
 #[derive(Debug)]
 struct Window {
@@ -34,11 +39,11 @@ impl ErrorLog {
     pub(super) fn log_response(&self, method: &Method, path: &str, response: &Response) {
         // These are ordinary results of the key-value store.
         let is_ordinary = [StatusCode::NOT_FOUND, StatusCode::PRECONDITION_FAILED];
-        if let Some(Cause(cause)) = response.extensions().get()
+        if let Some(Cause { detail, .. }) = response.extensions().get()
             && !is_ordinary.contains(&response.status())
         {
             let path = &path[..path.floor_char_boundary(PATH_MAX)];
-            self.log(|| format!("{} {method} {path}: {cause}", response.status().as_u16()));
+            self.log(|| format!("{} {method} {path}: {detail}", response.status().as_u16()));
         }
     }
 

@@ -3,10 +3,9 @@
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
-use axum::body::HttpBody;
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::StatusCode;
+use axum::response::Response;
 use futures::FutureExt;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -18,9 +17,11 @@ use crate::door::guard::{self, Policy};
 use crate::door::memory::Memory;
 use crate::door::problem::Problem;
 use crate::door::recent::Recent;
+use crate::door::responder::Responder;
 use crate::door::routes::{RouteCache, RoutesError};
 use crate::door::scope::Scope;
 use crate::door::warnings::Warnings;
+use crate::door::{grpc, headers, reflection};
 use crate::trust::known_logs::{LogBroken, LogSeen};
 
 /// An HTTP gateway to one node.
@@ -152,19 +153,11 @@ impl Gateway {
         Router::new().fallback(respond).with_state(Arc::clone(self))
     }
 
-    async fn respond(self: Arc<Self>, http: Request, policy: Policy) -> Response {
-        let (method, uri) = (http.method().clone(), http.uri().clone());
-        let has_body = !http.body().is_end_stream();
-        let mut response = self.forward(http, policy).await.unwrap_or_else(|problem| {
-            let mut response = problem.into_response();
-            if has_body {
-                // The body may be unread, and then the connection cannot be used again.
-                let close = HeaderValue::from_static("close");
-                response.headers_mut().insert(header::CONNECTION, close);
-            }
-            response
-        });
-        self.errors.log_response(&method, uri.path(), &response);
+    async fn respond(self: Arc<Self>, mut http: Request, policy: Policy) -> Response {
+        headers::normalize(&mut http);
+        let responder = Responder::of(&http);
+        let result = self.forward(http, policy).await;
+        let mut response = responder.finish(&self, result);
         if self.api.is_none() {
             guard::add_default_headers(response.headers_mut());
         }
@@ -178,7 +171,12 @@ impl Gateway {
             return Err(Problem::unavailable("the door is stopping"));
         }
         match &self.api {
+            Some(api) if reflection::is_reflection(&http) => Ok(self.reflect(api.clone(), http)),
             Some(api) => self.proxy(api, http).await,
+            None if grpc::is_call(&http) => {
+                let detail = "gRPC needs a door for one API; start it with --for API";
+                Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail))
+            }
             None => self.call_target(http).await,
         }
     }

@@ -1,6 +1,7 @@
 //! Conversion between HTTP headers and the fields and secrets of a layer.
 
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, Version, header};
 use bytes::Bytes;
 use cmtp_codec::http::{HeadersTooLarge, header_name, is_reserved, link_urls};
 use cmtp_codec::{Field, Layer};
@@ -8,6 +9,24 @@ use cmtp_spec::{binding, limits};
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use crate::door::problem::Problem;
+
+/// Gives an HTTP/2 request the headers that it would have in HTTP/1.1.
+pub(super) fn normalize(request: &mut Request) {
+    if request.version() != Version::HTTP_2 {
+        return;
+    }
+    // RFC 9113 section 8.3.1
+    let host = request.uri().authority().and_then(|it| HeaderValue::from_str(it.as_str()).ok());
+    let headers = request.headers_mut();
+    headers.extend(host.map(|host| (header::HOST, host)));
+    // RFC 9113 section 8.2.3
+    let cookies: Vec<_> = headers.get_all(header::COOKIE).iter().map(|it| it.as_bytes()).collect();
+    if cookies.len() > 1
+        && let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..]))
+    {
+        headers.insert(header::COOKIE, joined);
+    }
+}
 
 /// Returns a request's headers, without those that `Connection` names as hop-by-hop.
 pub(super) fn end_to_end(headers: &HeaderMap) -> impl Iterator<Item = (&str, &[u8])> {

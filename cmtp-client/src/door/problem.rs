@@ -3,6 +3,7 @@
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use cmtp_codec::DecodeErrorKind;
+use cmtp_codec::http::grpc::Code;
 use cmtp_codec::http::is_service_error;
 use cmtp_spec::{Remedy, Status, remedies};
 use serde_json::{Map, Value, json};
@@ -18,6 +19,8 @@ use crate::message::response::Answer;
 #[derive(Debug)]
 pub(crate) struct Problem {
     status: StatusCode,
+    /// The status before an unknown outcome changed it.
+    original: Status,
     /// The name of the CMTP status. It preserves the node's status if `status` had to differ.
     title: String,
     detail: String,
@@ -36,6 +39,7 @@ impl Problem {
         let reason = || status.canonical_reason().unwrap_or_default().to_owned();
         Self {
             status,
+            original: known,
             title: known.name().map_or_else(reason, str::to_owned),
             detail: detail.into(),
             remedy: known.remedy().map(|remedy| remedy.0.to_owned()),
@@ -69,6 +73,10 @@ impl Problem {
         problem.with_remedy(remedies::LOOK_BEFORE_RETRY)
     }
 
+    pub(super) const fn status(&self) -> StatusCode {
+        self.status
+    }
+
     pub(super) fn with_remedy(self, remedy: Remedy) -> Self {
         Self { remedy: Some(remedy.0.to_owned()), ..self }
     }
@@ -94,6 +102,7 @@ impl Problem {
         let http = http_status(sent, is_outcome_unknown && !is_of_service);
         Self {
             status: http,
+            original: sent,
             title: match http.canonical_reason().filter(|_| is_of_service) {
                 Some(reason) => reason.to_owned(),
                 None => status.to_string(),
@@ -145,7 +154,8 @@ impl From<RoutesError> for Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let cause = (!self.is_of_service).then(|| Cause(self.detail.clone()));
+        let code = Code::of_rejection(self.original, self.is_outcome_unknown);
+        let cause = (!self.is_of_service).then(|| Cause { detail: self.detail.clone(), code });
         let mut body = Map::new();
         // RFC 9457 section 4.2.1: without a type, the title would have to be HTTP's reason phrase.
         let name = self.title.to_ascii_lowercase().replace(' ', "-");

@@ -25,6 +25,7 @@ pub(super) struct Relay {
     pub(super) request: PreparedRequest,
     pub(super) method: Method,
     pub(super) is_write: bool,
+    pub(super) is_grpc: bool,
     /// Whether a streamed response is collected, and returned as a complete one.
     pub(super) is_buffered: bool,
 }

@@ -33,6 +33,9 @@ pub(super) struct ApiRoute {
     name: String,
     pub(super) reads: Vec<String>,
     pub(super) secrets: Vec<String>,
+    /// Whether the node can forward gRPC.
+    #[serde(default)]
+    pub(super) grpc: bool,
 }
 
 impl Route {

@@ -5,14 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
+use axum::http::HeaderMap;
 use bytes::{Bytes, BytesMut};
 use cmtp_spec::limits;
 use futures::stream;
+use http_body_util::StreamBody;
+use hyper::body::Frame;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::connection::streaming::Streaming;
 use crate::door::gateway::Gateway;
+use crate::door::grpc;
 use crate::door::proofs::PartialProof;
 use crate::door::recent::{EXCHANGE_MAX, Exchange};
 use crate::door::relay::Relay;
@@ -23,6 +27,7 @@ pub(super) struct ResponseStream {
     streaming: Streaming,
     exchange: Exchange,
     is_write: bool,
+    is_grpc: bool,
     /// The number of bytes that the HTTP client still expects, if the service announced a length.
     remaining: Option<u64>,
     proof: Option<PartialProof>,
@@ -30,10 +35,11 @@ pub(super) struct ResponseStream {
     recent: Option<BytesMut>,
 }
 
-/// A message to the HTTP body. A channel that closes without `End` aborts the body.
+/// A message to the HTTP body. A channel that closes without `End` or `Trailers` has been cut.
 enum Part {
     Data(Bytes),
     End,
+    Trailers(HeaderMap),
 }
 
 impl ResponseStream {
@@ -43,6 +49,7 @@ impl ResponseStream {
             gateway: Arc::clone(gateway),
             exchange: Exchange::new(&relay.request, relay.method.as_str(), status),
             is_write: relay.is_write,
+            is_grpc: relay.is_grpc,
             remaining: announced_length(&streaming),
             streaming,
             proof: None,
@@ -55,18 +62,24 @@ impl ResponseStream {
         Self { proof, ..self }
     }
 
-    /// Returns a body with each chunk that the node has signed. It is aborted if the stream is cut.
+    /// Returns a body with each chunk that the node has signed. If the stream is cut, the body is
+    /// aborted, or ends with a gRPC error.
     pub(super) fn into_body(self) -> Body {
         let (sender, receiver) = mpsc::channel(1);
-        let tasks = self.gateway.tasks.clone();
+        let (tasks, is_write, is_grpc) = (self.gateway.tasks.clone(), self.is_write, self.is_grpc);
         tasks.spawn(self.run(sender));
-        Body::from_stream(stream::try_unfold(receiver, async |mut receiver| {
-            match receiver.recv().await {
-                Some(Part::Data(data)) => Ok(Some((data, receiver))),
-                Some(Part::End) => Ok(None),
-                None => Err(io::Error::other("the stream was cut")),
-            }
-        }))
+        let next = move |receiver: Option<mpsc::Receiver<Part>>| async move {
+            let mut receiver = receiver?;
+            let last = match receiver.recv().await {
+                Some(Part::Data(data)) => return Some((Ok(Frame::data(data)), Some(receiver))),
+                Some(Part::End) => return None,
+                Some(Part::Trailers(trailers)) => Ok(Frame::trailers(trailers)),
+                None if is_grpc => Ok(Frame::trailers(grpc::cut(CUT, is_write))),
+                None => Err(io::Error::other(CUT)),
+            };
+            Some((last, None))
+        };
+        Body::new(StreamBody::new(stream::unfold(Some(receiver), next)))
     }
 
     async fn run(mut self, client: mpsc::Sender<Part>) {
@@ -86,7 +99,7 @@ impl ResponseStream {
             }
         };
         self.record().await;
-        let Self { gateway, streaming, exchange, proof, recent, .. } = self;
+        let Self { gateway, streaming, exchange, proof, recent, is_write, is_grpc, .. } = self;
         if let Some(proof) = proof {
             proof.finish().await;
         }
@@ -95,10 +108,18 @@ impl ResponseStream {
             gateway.errors.log(|| ended_early(&exchange, cause));
         }
         gateway.recent.add(|| exchange.with(recent.map(BytesMut::freeze)));
-        if let Some(client) = client.filter(|_| !ending.is_cut())
-            && send(&client, Part::Data(last)).await
+        let end = match (is_grpc, ending.is_cut()) {
+            (true, true) => {
+                Part::Trailers(grpc::cut(ending.cut_because().unwrap_or(CUT), is_write))
+            }
+            (true, false) => Part::Trailers(grpc::trailers(ending.last_segment())),
+            (false, true) => return,
+            (false, false) => Part::End,
+        };
+        if let Some(client) = client
+            && (last.is_empty() || send(&client, Part::Data(last)).await)
         {
-            send(&client, Part::End).await;
+            send(&client, end).await;
         }
     }
 
@@ -203,6 +224,7 @@ fn ended_early(Exchange { method, target, id, .. }: &Exchange, cause: &str) -> S
     format!("the response to {method} {target} ({id}) ended early: {cause}")
 }
 
+const CUT: &str = "the stream was cut";
 /// Time for a client to read a chunk. It is below the node's limit, after which no seal would come.
 const READ_TIMEOUT: Duration = Duration::from_secs(limits::ANSWER_TIMEOUT - 10);
 const WRITE_GRACE: Duration = Duration::from_secs(1);

@@ -39,6 +39,7 @@ impl Gateway {
             request: request.map_err(|error| Problem::from_error(&error, false))?,
             method: head.method.clone(),
             is_write: target.is_write(),
+            is_grpc: false,
             is_buffered: http_request.wants_exchange,
         };
         let received = self.relay(&relay).await?;

@@ -2,7 +2,7 @@
 
 use cmtp_codec::http::Secrets;
 use cmtp_codec::{Field, Judgement, Layer, Receipt, Verdict, Verified};
-use cmtp_spec::{FieldIndex, Retry, Status, Step};
+use cmtp_spec::{FieldIndex, LayerFlags, Retry, Status, Step};
 
 use crate::message::response::{Answer, StatusDetails, is_success};
 
@@ -14,19 +14,24 @@ use crate::message::response::{Answer, StatusDetails, is_success};
 pub struct Ending {
     judgement: Verified<Judgement>,
     deciding: Option<Layer>,
-    /// The layer that marks the stream as cut.
-    cut: Option<Layer>,
+    last_segment: Option<Layer>,
+    is_cut: bool,
     secrets: Secrets,
 }
 
 impl Ending {
     pub(crate) fn new(judgement: Verified<Judgement>, deciding: Option<Layer>) -> Self {
-        Self { judgement, deciding, cut: None, secrets: Secrets::default() }
+        Self { judgement, deciding, last_segment: None, is_cut: false, secrets: Secrets::default() }
     }
 
-    /// Records the layer that cut the stream, if any.
-    pub(crate) fn with_cut(self, cut: Option<Layer>) -> Self {
-        Self { cut, ..self }
+    pub(crate) fn with_last_segment(self, last_segment: Option<Layer>) -> Self {
+        let is_cut = last_segment.as_ref().is_some_and(|layer| layer.has(LayerFlags::CUT));
+        Self { last_segment, is_cut, ..self }
+    }
+
+    /// Returns the last segment of a stream, which has the trailers of a gRPC response.
+    pub const fn last_segment(&self) -> Option<&Layer> {
+        self.last_segment.as_ref()
     }
 
     pub(crate) fn with_secrets(self, secrets: Secrets) -> Self {
@@ -49,12 +54,12 @@ impl Ending {
     /// The data received until then is still signed by the node. The status is the one that the
     /// stream started with.
     pub const fn is_cut(&self) -> bool {
-        self.cut.is_some()
+        self.is_cut
     }
 
     /// Returns the human-readable reason that the stream was cut, if it was and the node gave one.
     pub fn cut_because(&self) -> Option<&str> {
-        self.cut.as_ref()?.text(FieldIndex::DETAIL)
+        self.last_segment().filter(|_| self.is_cut)?.text(FieldIndex::DETAIL)
     }
 
     /// Returns the step that rejected the request, or `None` on success. See

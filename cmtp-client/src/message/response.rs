@@ -76,7 +76,13 @@ impl Answer {
     ///
     /// They came on the node's connection, but only their names are signed and stored.
     pub fn secrets(&self) -> impl Iterator<Item = (&str, &Bytes)> {
-        self.status_details().layer.into_iter().flat_map(|layer| self.secrets.of_layer(layer))
+        self.serve_layer().into_iter().flat_map(|layer| self.secrets.of_layer(layer))
+    }
+
+    /// Returns the layer with the service's headers. A later segment may override its status.
+    pub(crate) fn serve_layer(&self) -> Option<&Layer> {
+        let mut layers = self.replay.message.links.iter().rev().filter_map(Link::layer);
+        layers.find(|layer| layer.step == Step::SERVE)
     }
 
     /// Returns the value of a numeric field, such as `state-version`.

@@ -35,8 +35,8 @@ pub(crate) struct ResponseReader {
     /// A part whose key is not in the key list yet, and the deadline for a newer list.
     held: Option<(Part, Instant)>,
     has_segments: bool,
-    /// The layer that marks the stream as cut.
-    cut: Option<Layer>,
+    /// The segment that marks the stream as complete or cut.
+    last_segment: Option<Layer>,
     secrets: Secrets,
 }
 
@@ -60,7 +60,7 @@ impl ResponseReader {
             first_layer_deadline: None,
             held: None,
             has_segments: false,
-            cut: None,
+            last_segment: None,
             secrets: Secrets::default(),
         })
     }
@@ -222,7 +222,9 @@ impl ResponseReader {
                 }
                 if link.step() == Step::SEGMENT {
                     self.has_segments = true;
-                    self.cut = link.layer().filter(|layer| layer.has(LayerFlags::CUT)).cloned();
+                    let is_last =
+                        |it: &&Layer| it.has(LayerFlags::CUT) || it.has(LayerFlags::COMPLETE);
+                    self.last_segment = link.layer().filter(is_last).cloned();
                 }
                 self.verifier.link(*link)?;
             }
@@ -233,7 +235,7 @@ impl ResponseReader {
                 }
             }
             Part::Seal(seal) => {
-                let ending = self.verifier.seal(*seal)?.with_cut(self.cut.take());
+                let ending = self.verifier.seal(*seal)?.with_last_segment(self.last_segment.take());
                 return Ok(Some(ending.with_secrets(self.secrets.clone())));
             }
             Part::Secrets(secrets) => self.secrets = secrets,

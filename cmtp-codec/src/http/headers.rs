@@ -46,6 +46,18 @@ impl Headers {
         Ok(())
     }
 
+    /// Adds a trailer as a field. `name` is in lower case.
+    ///
+    /// # Errors
+    /// If the trailer does not fit in a layer.
+    pub fn push_trailer(&mut self, name: &str, value: &[u8]) -> Result<(), HeadersTooLarge> {
+        let line = [name.as_bytes(), b": ", value].concat();
+        self.count(name, FIELD_OVERHEAD + binding::HTTP_TRAILER.len() + line.len())?;
+        let field = Field::new(binding::HTTP_TRAILER, line);
+        self.fields.push(field.map_err(|_too_long| HeadersTooLarge(name.to_owned()))?);
+        Ok(())
+    }
+
     /// Adds a header that must not be stored.
     ///
     /// # Errors

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use cmtp_base::text::format_duration;
 use cmtp_codec::Fqmn;
-use cmtp_codec::http::Secrets;
 use cmtp_spec::Status;
 
 use crate::pipeline::admit;
@@ -17,7 +16,7 @@ use crate::pipeline::resolve::Targets;
 use crate::refusal::{Refusal, deadline_exceeded};
 use crate::services::handler::Handler;
 use crate::services::routes::Route;
-use crate::services::upstream::http::{HttpService, Readings};
+use crate::services::upstream::http::{HttpService, Readings, ReplyExtras};
 use crate::storage::writes::Claimed;
 
 impl Exchange<'_, '_> {
@@ -35,7 +34,10 @@ impl Exchange<'_, '_> {
             let (request, readings) = http.prepare(target, origin, self.secrets)?;
             self.authorize(admitted, http, &readings)?;
             // [NAT-6] A deadline is the earlier of the route's time and the origin's `not-after`.
-            Ok((request, readings, route.timeout.min(admit::time_left(origin, now)?)))
+            let time_left = route.timeout.min(admit::time_left(origin, now)?);
+            // [HTP-28] `grpc-timeout` can only shorten it.
+            let time_left = time_left.min(request.time_left().unwrap_or(time_left));
+            Ok((request, readings, time_left))
         });
         let (request, readings, time_left) = match prepared {
             Ok(prepared) => prepared,
@@ -44,11 +46,11 @@ impl Exchange<'_, '_> {
         let subject = http.subject(&request);
         self.response.append_dispatch(&subject, now, time_left, http.bus_auth)?;
         self.record_intent(claimed.as_mut()).await?;
-        let (call, mut secrets) = (self.call(targets, &subject, time_left), Secrets::default());
-        let calling = http.call(request, &call, &mut self.share.response, &mut secrets);
+        let (call, mut extras) = (self.call(targets, &subject, time_left), ReplyExtras::default());
+        let calling = http.call(request, &call, &mut self.share.response, &mut extras);
         let reply = await_reply(&self.response.outlet, &call, calling).await?;
         let reply = reply.map_err(|refusal| name_time_limit(refusal, route.timeout, time_left));
-        self.response.set_secrets(secrets);
+        self.response.set_extras(extras);
         let targets = Targets { readings: Some(&readings), ..targets };
         self.forward_reply(targets, route, claimed, reply).await
     }

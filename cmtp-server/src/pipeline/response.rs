@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cmtp_base::entropy;
-use cmtp_codec::http::Secrets;
 use cmtp_codec::journal::{Hidden, RecordError};
 use cmtp_codec::{Chain, Digest, Field, Fqmn, Frame, Layer, Name, PublicKey, Receipt, Seal};
 use cmtp_spec::{
@@ -24,6 +23,7 @@ use crate::pipeline::response::buffer::MessageBuffer;
 use crate::refusal::{Refusal, mark_dispatched};
 use crate::services::order::BatchSlot;
 use crate::services::service::{Dispatched, Reply};
+use crate::services::upstream::http::ReplyExtras;
 use crate::share::offload::Offload;
 use crate::share::pool::Portion;
 use crate::storage::journal::{Draft, JournalError, ReadError, Recorded};
@@ -39,8 +39,8 @@ pub(crate) struct ResponseBuilder<'a> {
     opcode: Opcode,
     message_id: [u8; 16],
     message: MessageBuffer,
-    /// Secret headers that precede the first layer on the stream, and are never journalled.
-    secrets: Secrets,
+    /// Its secret headers precede the first layer on the stream, and are never journalled.
+    extras: ReplyExtras,
     /// Whether part of the response may have reached the caller, and so cannot be withdrawn.
     pub(crate) has_sent: bool,
     /// The account that journal entries are charged to.
@@ -77,7 +77,7 @@ impl<'a> ResponseBuilder<'a> {
             opcode: Opcode::of_target(origin.text(FieldIndex::TARGET).unwrap_or_default()),
             message_id: origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default(),
             message: MessageBuffer::new(origin),
-            secrets: Secrets::default(),
+            extras: ReplyExtras::default(),
             has_sent: false,
             payer: &credentials.payer,
             offload: &credentials.account.offload,
@@ -142,9 +142,20 @@ impl<'a> ResponseBuilder<'a> {
         self.message.withhold_bodies();
     }
 
-    /// [HTP-13] Sets the secret headers of the service's response.
-    pub(crate) fn set_secrets(&mut self, secrets: Secrets) {
-        self.secrets = secrets;
+    /// [HTP-13] Sets the secret headers and the trailers of the service's response.
+    pub(crate) fn set_extras(&mut self, extras: ReplyExtras) {
+        self.extras = extras;
+    }
+
+    /// [HTP-26] Returns the last segment of a stream that the service has completed, with its
+    /// trailers.
+    pub(crate) fn last_segment(&mut self) -> Result<Layer, Fault> {
+        let mut layer = self.layer(Step::SEGMENT)?.with_flag(LayerFlags::COMPLETE);
+        let trailers = self.extras.trailers.take().and_then(|mut it| it.try_recv().ok());
+        for field in trailers.into_iter().flatten() {
+            layer = layer.with_private(entropy::salt()?, field);
+        }
+        Ok(layer)
     }
 
     /// Returns the time of the latest layer.
@@ -268,7 +279,7 @@ impl<'a> ResponseBuilder<'a> {
 
     /// Discards the layers after the dispatch layer. Returns `false` if no intent was journalled.
     pub(crate) fn rewind_to_dispatch(&mut self) -> bool {
-        self.secrets = Secrets::default();
+        self.extras = ReplyExtras::default();
         self.message.rewind_to_dispatch()
     }
 
@@ -400,10 +411,10 @@ impl<'a> ResponseBuilder<'a> {
     /// Sends the buffered frames.
     pub(crate) async fn flush(&mut self) -> Result<(), Fault> {
         self.has_sent = true;
-        if !self.secrets.is_empty() {
+        if !self.extras.secrets.is_empty() {
             // [FRM-22] SECRETS comes first in a response.
             let mut frame = BytesMut::new();
-            Frame::Secrets(std::mem::take(&mut self.secrets)).encode(&mut frame);
+            Frame::Secrets(std::mem::take(&mut self.extras.secrets)).encode(&mut frame);
             self.outlet.write(frame.freeze()).await?;
         }
         // If the caller has stopped reading, the journal still has everything that was attested.

@@ -16,7 +16,7 @@ use crate::clock::{self, in_time};
 use crate::pipeline::fault::Fault;
 use crate::pipeline::response::ResponseBuilder;
 use crate::pipeline::traffic::Traffic;
-use crate::refusal::{Refusal, mark_cut_write};
+use crate::refusal::{Refusal, mark_cut_write, mark_dispatched};
 use crate::services::iam::recheck::{CallerRights, Unauthorized};
 use crate::services::service::Segments;
 use crate::share::pool::Portion;
@@ -48,22 +48,21 @@ impl StreamedWrite {
 
     /// Appends the last layers, and journals the outcome.
     async fn finish(self, end: StreamEnd, response: &mut ResponseBuilder<'_>) -> Result<(), Fault> {
-        let layer = response.layer(Step::SEGMENT)?;
-        let cause = match &end {
-            StreamEnd::Complete => None,
-            StreamEnd::Cut(why) => Some(*why),
-            StreamEnd::Failed(refusal) => Some(refusal.detail.as_str()),
+        let (layer, flags) = match &end {
+            StreamEnd::Complete => (response.last_segment()?, EntryFlags(0)),
+            StreamEnd::Rejected(refusal) => {
+                (mark_dispatched(response.last_segment()?, refusal), EntryFlags::OUTCOME_UNKNOWN)
+            }
+            StreamEnd::Cut(why) => mark_cut_write(response.layer(Step::SEGMENT)?, why),
+            StreamEnd::Failed(refusal) => {
+                mark_cut_write(response.layer(Step::SEGMENT)?, &refusal.detail)
+            }
         };
-        let flags = if let Some(cause) = cause {
-            let (layer, flags) = mark_cut_write(layer, cause);
-            response.append(&layer)?;
-            flags
-        } else {
+        response.append(&layer)?;
+        if matches!(end, StreamEnd::Complete) {
             // [HTP-22] The layers are `dispatch serve segment* commit`.
-            response.append(&layer.with_flag(LayerFlags::COMPLETE))?;
             response.append_step(Step::COMMIT)?;
-            EntryFlags(0)
-        };
+        }
         response.finish(EntryType::OUTCOME, flags).await?;
         self.claimed.settled();
         response.flush().await
@@ -87,6 +86,8 @@ struct SegmentSource {
 enum StreamEnd {
     /// The service finished.
     Complete,
+    /// [HTP-27] The service finished, with an error status of its own.
+    Rejected(Refusal),
     /// The service failed.
     Failed(Refusal),
     /// The node or the caller stopped it, for this reason.
@@ -105,15 +106,17 @@ impl Stream<'_, '_> {
         if let Some(write) = write {
             return write.finish(end, response).await;
         }
-        let layer = response.layer(Step::SEGMENT)?;
         let (layer, flags) = match end {
-            StreamEnd::Complete => (layer.with_flag(LayerFlags::COMPLETE), EntryFlags(0)),
+            StreamEnd::Complete => (response.last_segment()?, EntryFlags(0)),
+            StreamEnd::Rejected(refusal) => (refusal.mark(response.last_segment()?), EntryFlags(0)),
             StreamEnd::Cut(why) => {
                 // [QUI-26] It says why in `detail`.
                 let why = Field::bytes(FieldIndex::DETAIL, why);
+                let layer = response.layer(Step::SEGMENT)?;
                 (layer.with_flag(LayerFlags::CUT).with_public(why), EntryFlags::CUT)
             }
             StreamEnd::Failed(refusal) => {
+                let layer = response.layer(Step::SEGMENT)?;
                 (refusal.mark(layer.with_flag(LayerFlags::CUT)), EntryFlags::CUT)
             }
         };
@@ -208,6 +211,9 @@ impl SegmentSource {
         while self.rest.is_empty() && self.end.is_none() {
             match self.segments.next().await {
                 Some(Ok(chunk)) => self.rest = chunk,
+                Some(Err(refusal)) if refusal.service_response.is_some() => {
+                    self.end = Some(StreamEnd::Rejected(refusal));
+                }
                 Some(Err(refusal)) => self.end = Some(StreamEnd::Failed(refusal)),
                 None => self.end = Some(StreamEnd::Complete),
             }

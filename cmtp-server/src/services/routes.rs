@@ -70,9 +70,10 @@ impl GatewaySettings {
             Destination::Nats(_) => (false, None),
             Destination::Http(http) => (true, http.api.as_ref()),
         };
-        let api = api.map(
-            |api| json!({ "name": api.name.as_str(), "reads": api.reads, "secrets": api.secrets }),
-        );
+        let api = api.map(|api| {
+            let (name, reads, secrets) = (api.name.as_str(), &api.reads, &api.secrets);
+            json!({ "name": name, "reads": reads, "secrets": secrets, "grpc": true })
+        });
         let timeout_ms = route.timeout.as_millis();
         Some(Self { http, headers: route.headers.clone(), timeout_ms, api })
     }

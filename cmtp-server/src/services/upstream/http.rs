@@ -4,6 +4,7 @@ mod api;
 mod body;
 mod connections;
 mod failure;
+mod grpc;
 mod headers;
 mod health;
 mod location;
@@ -11,6 +12,8 @@ mod request;
 mod response;
 mod server;
 mod signature;
+
+use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use bytes::Bytes;
@@ -20,13 +23,14 @@ use cmtp_spec::{BusAuth, FieldIndex, binding, http_headers};
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use http_body_util::Full;
 use hyper::header::{
-    ACCEPT_ENCODING, CONNECTION, CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue, VIA,
+    ACCEPT_ENCODING, CONNECTION, CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue, TE, VIA,
 };
-use hyper::{Method, Request};
+use hyper::{Method, Request, Version};
 use tokio::time::Instant;
 
 pub(crate) use self::api::Readings;
 pub(crate) use self::request::reject_http_fields;
+pub(crate) use self::response::ReplyExtras;
 use crate::clock;
 use crate::config::{HttpRoute, HttpRouteError, RouteConfig};
 use crate::node_keys::NodeKeys;
@@ -35,6 +39,7 @@ use crate::services::service::{Call, Reply};
 use crate::services::upstream::caller::{CallerHeaders, ascii};
 use crate::services::upstream::http::api::ApiMapper;
 use crate::services::upstream::http::connections::{Connections, SendOptions};
+use crate::services::upstream::http::grpc::GrpcCall;
 use crate::services::upstream::http::headers::HeaderFilter;
 use crate::services::upstream::http::request::{RequestLine, RequestMapper, bad, literal};
 use crate::services::upstream::http::response::{RequestInfo, ResponseReader};
@@ -66,6 +71,14 @@ pub(crate) struct HttpRequest {
     has_path: bool,
     /// Whether the response's secret headers travel outside its layer.
     hides_secrets: bool,
+    grpc: Option<GrpcCall>,
+}
+
+impl HttpRequest {
+    /// Returns the time until the deadline that a gRPC caller has set.
+    pub(crate) fn time_left(&self) -> Option<Duration> {
+        self.grpc.and_then(GrpcCall::time_left)
+    }
 }
 
 impl HttpService {
@@ -125,17 +138,20 @@ impl HttpService {
     ) -> Result<(HttpRequest, Readings), Refusal> {
         let mut headers = self.responses.filter.request(origin, secrets)?;
         let path = literal(origin, binding::HTTP_PATH)?;
+        let mut grpc = None;
         let (line, readings) = match &self.api {
             Some(api) => {
+                grpc = GrpcCall::of(&headers)?;
                 let path = path.map_or_else(|| self.mapper.path(target), |it| Ok(it.to_owned()))?;
-                api.map(target, origin, path, &mut headers)?
+                api.map(target, origin, path, &mut headers, grpc.is_some())?
             }
             // [HTP-4]
             None if path.is_some() => return Err(bad(request::NOT_AN_API)),
             None => (self.mapper.map(target, origin)?, Readings::default()),
         };
         let hides_secrets = self.api.is_some() || origin.literal(binding::HTTP_SECRETS).is_some();
-        Ok((HttpRequest { line, headers, has_path: path.is_some(), hides_secrets }, readings))
+        let grpc = grpc.filter(|_| line.method == Method::POST);
+        Ok((HttpRequest { line, headers, has_path: path.is_some(), hides_secrets, grpc }, readings))
     }
 
     /// Returns the subject for the dispatch layer: the route, method and path.
@@ -144,27 +160,33 @@ impl HttpService {
     }
 
     /// Sends the request, and charges its connection and response to the account of `budget`.
-    ///
-    /// The response's secret headers are stored in `secrets`, also if it has an error status.
     pub(crate) async fn call(
         &self,
         request: HttpRequest,
         call: &Call<'_>,
         budget: &mut Portion<'_>,
-        secrets: &mut Secrets,
+        extras: &mut ReplyExtras,
     ) -> Result<Reply, Refusal> {
-        let HttpRequest { line, mut headers, has_path, hides_secrets } = request;
+        let HttpRequest { line, mut headers, has_path, hides_secrets, grpc } = request;
         let body = call.origin.data().cloned().unwrap_or_default();
+        if let Some(grpc) = grpc {
+            grpc.update_timeout(&mut headers);
+        }
         self.add_own_headers(&mut headers, call, &line, &body);
         if !has_path {
             // Unless the caller requested an encoding, it may be unable to decode one.
             headers.entry(ACCEPT_ENCODING).or_insert(HeaderValue::from_static("identity"));
         }
-        if may_be_read_as_request(&line.method, &body) {
+        let is_grpc = grpc.is_some();
+        if is_grpc {
+            headers.insert(TE, HeaderValue::from_static("trailers"));
+        } else if may_be_read_as_request(&line.method, &body) {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = line.method.clone();
+        // [HTP-25] A node MUST send a gRPC call over HTTP/2, and any other request over HTTP/1.1.
+        *request.version_mut() = if is_grpc { Version::HTTP_2 } else { Version::HTTP_11 };
         *request.uri_mut() = line.uri.clone();
         *request.headers_mut() = headers;
         let is_write = call.target.is_write();
@@ -174,8 +196,9 @@ impl HttpService {
         let options = SendOptions { is_repeatable, deadline };
         let exchange = self.connections.send(request, options, budget.account()).await;
         let exchange = exchange.map_err(|failure| failure.refusal(is_repeatable))?;
-        let info = RequestInfo { line: &line, is_write, has_path, hides_secrets, deadline };
-        self.responses.read(exchange, info, budget, secrets).await
+        let info =
+            RequestInfo { line: &line, is_write, is_grpc, has_path, hides_secrets, deadline };
+        self.responses.read(exchange, info, budget, extras).await
     }
 
     /// Adds the caller's identity, the signature and the service's credentials.

@@ -1,7 +1,7 @@
 //! Mapping of a CMTP request to HTTP, as an API route does it.
 
 use cmtp_codec::http::{
-    ApiPath, is_loopback_host, is_safe_method, is_supported_method, with_hyphens,
+    ApiPath, grpc, is_loopback_host, is_safe_method, is_supported_method, with_hyphens,
 };
 use cmtp_codec::{Digest, Fqmn, Layer, PublicKey};
 use cmtp_spec::{Status, binding, remedies};
@@ -46,6 +46,7 @@ impl ApiMapper {
         origin: &Layer,
         path: String,
         headers: &mut HeaderMap,
+        is_grpc: bool,
     ) -> Result<(RequestLine, Readings), Refusal> {
         let (api, is_write) = (&self.settings.name, target.is_write());
         let parsed = ApiPath::parse(&path)
@@ -60,7 +61,10 @@ impl ApiMapper {
         }
         required.retain(|reading| reading.target() != target.target());
         let readings = Readings { required, folded: parsed.folded_readings(api, is_write) };
-        let method = self.method(is_write, literal(origin, binding::HTTP_METHOD)?, &parsed)?;
+        // [HTP-25] Health checks and reflection are reads.
+        let is_listed =
+            parsed.is_listed_read(&self.settings.reads) || is_grpc && grpc::is_standard_read(&path);
+        let method = self.method(is_write, literal(origin, binding::HTTP_METHOD)?, is_listed)?;
         let line = RequestLine::new(method, path, target, origin)?;
         let is_method_fixed = !is_write || !self.methods.is_empty();
         check_overrides(headers, is_method_fixed)?;
@@ -84,7 +88,7 @@ impl ApiMapper {
         &self,
         is_write: bool,
         requested: Option<&str>,
-        path: &ApiPath<'_>,
+        is_listed_read: bool,
     ) -> Result<Method, Refusal> {
         let method = requested.unwrap_or(if is_write { "POST" } else { "GET" });
         let reject = |status, detail: String| Err(Refusal::new(status, detail).without_effect());
@@ -99,10 +103,9 @@ impl ApiMapper {
             let listed = self.methods.join(", ");
             return wrong_method(format!("this API accepts only {listed}, not {method}"));
         }
-        let is_listed_read = || method == "POST" && path.is_listed_read(&self.settings.reads);
         match (is_write, is_safe_method(method)) {
             (true, true) => wrong_method(format!("{method} is a read; call the 0xS form")),
-            (false, false) if !is_listed_read() => reject(
+            (false, false) if method != "POST" || !is_listed_read => reject(
                 Status::WRITE_FORM_REQUIRED,
                 format!("{method} to this path is a write; call the 0xSW form"),
             ),

@@ -4,9 +4,11 @@ use bytes::{Bytes, BytesMut};
 use cmtp_spec::limits;
 use futures::stream::{self, StreamExt};
 use http_body_util::BodyExt;
-use hyper::body::{Body, Incoming};
+use hyper::HeaderMap;
+use hyper::body::{Body, Frame, Incoming};
 use tokio::time::{Instant, timeout_at};
 
+use crate::refusal::Refusal;
 use crate::services::service::Segments;
 use crate::services::upstream::http::connections::Lease;
 use crate::services::upstream::http::failure::HttpFailure;
@@ -14,8 +16,12 @@ use crate::share::pool::Portion;
 
 /// A response body, either complete or streamed.
 pub(super) enum ResponseBody {
-    Complete(Bytes),
-    Stream(Segments),
+    Complete {
+        data: Bytes,
+        trailers: HeaderMap,
+    },
+    /// The chunks that were received so far, and the reader of the rest.
+    Stream(Vec<Bytes>, Box<BodyReader>),
 }
 
 /// A response body that is being received.
@@ -28,6 +34,8 @@ pub(super) struct BodyReader {
     pub(super) may_stream: bool,
     /// The time at which an incomplete body becomes a stream.
     pub(super) stream_at: Option<Instant>,
+    /// The trailers, once they have arrived.
+    pub(super) trailers: HeaderMap,
 }
 
 impl BodyReader {
@@ -51,9 +59,7 @@ impl BodyReader {
             };
             let Ok(frame) = frame else { return Ok(self.stream([read.freeze()])) };
             let Some(frame) = frame else { break };
-            let data = frame.map_err(|_error| HttpFailure::Truncated)?.into_data();
-            // Trailers are dropped.
-            let data = data.unwrap_or_default();
+            let data = self.data_of(frame)?;
             if (read.len() + data.len()) as u64 > self.max_len {
                 return self.too_large([read.freeze(), data]);
             }
@@ -61,24 +67,39 @@ impl BodyReader {
             read.extend_from_slice(&data);
         }
         self.lease.release().await;
-        Ok(ResponseBody::Complete(read.freeze()))
+        Ok(ResponseBody::Complete { data: read.freeze(), trailers: self.trailers })
     }
 
-    /// Streams the chunks already received, followed by the rest of the body.
+    /// Leaves the rest of the body to be streamed.
     pub(super) fn stream(self, received: impl IntoIterator<Item = Bytes>) -> ResponseBody {
-        let next = |reader: Option<Self>| async {
-            let mut reader = reader?;
-            match reader.body.frame().await {
-                Some(Ok(frame)) => Some((Ok(frame.into_data().unwrap_or_default()), Some(reader))),
-                Some(Err(_error)) => Some((Err(HttpFailure::Truncated.refusal(false)), None)),
-                None => {
-                    reader.lease.release().await;
-                    None
-                }
-            }
-        };
-        let received: Vec<_> = received.into_iter().map(Ok).collect();
-        ResponseBody::Stream(stream::iter(received).chain(stream::unfold(Some(self), next)).boxed())
+        ResponseBody::Stream(received.into_iter().collect(), Box::new(self))
+    }
+
+    /// Streams `received` and the rest of the body. `end` gets the trailers, and may end the stream
+    /// with an error.
+    pub(super) fn into_segments(
+        self,
+        received: Vec<Bytes>,
+        end: impl FnOnce(&HeaderMap) -> Result<(), Refusal> + Send + 'static,
+    ) -> Segments {
+        let rest = stream::try_unfold((self, end), |(mut reader, end)| async move {
+            let Some(frame) = reader.body.frame().await else {
+                reader.lease.release().await;
+                return end(&reader.trailers).map(|()| None);
+            };
+            let data = reader.data_of(frame).map_err(|failure| failure.refusal(false))?;
+            Ok(Some((data, (reader, end))))
+        });
+        stream::iter(received).map(Ok).chain(rest).boxed()
+    }
+
+    /// Returns the bytes of a frame, and stores its trailers.
+    fn data_of(&mut self, frame: hyper::Result<Frame<Bytes>>) -> Result<Bytes, HttpFailure> {
+        let frame = frame.map_err(|_error| HttpFailure::Truncated)?;
+        Ok(frame.into_data().unwrap_or_else(|frame| {
+            self.trailers = frame.into_trailers().unwrap_or_default();
+            Bytes::new()
+        }))
     }
 
     fn too_large(

@@ -5,17 +5,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use cmtp_spec::limits;
-use http_body_util::Full;
 use hyper::body::{Body, Incoming};
 use hyper::header::{CONNECTION, HOST};
-use hyper::{Request, Response};
+use hyper::{Response, Version};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::services::upstream::http::failure::HttpFailure;
 use crate::services::upstream::http::health::Health;
-use crate::services::upstream::http::server::{Sender, Server};
+use crate::services::upstream::http::server::{HttpRequest, Sender, Server};
 use crate::share::pool::{Account, Kind, Portion, ResourcePool};
 
 /// The upstreams of one route, which take turns.
@@ -62,8 +60,6 @@ pub(super) struct Lease {
     is_reusable: bool,
     _permit: Portion<'static>,
 }
-
-type HttpRequest = Request<Full<Bytes>>;
 
 /// An attempt that got no response.
 struct FailedAttempt {
@@ -146,7 +142,8 @@ impl Upstream {
     ) -> Result<(Response<Incoming>, Sender), FailedAttempt> {
         // [HTP-9] A write uses a new connection, or one that responded very recently.
         let max_idle = if options.is_repeatable { READ_IDLE } else { WRITE_IDLE };
-        while let Some(mut sender) = self.take(max_idle) {
+        let version = request.version();
+        while let Some(mut sender) = self.take(version, max_idle) {
             match self.send_on(&mut sender, request, options).await {
                 Ok(response) => return Ok((response, sender)),
                 // The server may just have closed an idle connection.
@@ -154,7 +151,7 @@ impl Upstream {
                 Err(failed) => return Err(self.count_lost(failed)),
             }
         }
-        let Some(mut sender) = self.connect(connect_timeout).await else {
+        let Some(mut sender) = self.connect(version, connect_timeout).await else {
             return Err(FailedAttempt {
                 failure: HttpFailure::Unreachable,
                 retry: Some(request.into()),
@@ -170,8 +167,9 @@ impl Upstream {
         request: HttpRequest,
         options: SendOptions,
     ) -> Result<Response<Incoming>, FailedAttempt> {
-        let copy = options.is_repeatable.then(|| request.clone());
-        let Ok(sent) = timeout_at(options.deadline, sender.try_send_request(request)).await else {
+        let may_retry = options.is_repeatable || request.version() == Version::HTTP_2;
+        let copy = may_retry.then(|| request.clone());
+        let Ok(sent) = timeout_at(options.deadline, sender.send(request)).await else {
             return Err(FailedAttempt { failure: HttpFailure::TimedOut, retry: None });
         };
         let mut error = match sent {
@@ -188,14 +186,13 @@ impl Upstream {
         if let Some(unsent) = error.take_message() {
             return Err(FailedAttempt {
                 failure: HttpFailure::Unreachable,
-                retry: Some(unsent.into()),
+                retry: Some(copy.unwrap_or(unsent).into()),
             });
         }
         let failure = HttpFailure::from(error.into_error());
-        Err(FailedAttempt {
-            failure,
-            retry: copy.filter(|_| failure == HttpFailure::Lost).map(Box::new),
-        })
+        let is_safe = failure == HttpFailure::Unreachable
+            || failure == HttpFailure::Lost && options.is_repeatable;
+        Err(FailedAttempt { failure, retry: copy.filter(|_| is_safe).map(Box::new) })
     }
 
     fn count_lost(&self, failed: FailedAttempt) -> FailedAttempt {
@@ -206,8 +203,8 @@ impl Upstream {
         failed
     }
 
-    async fn connect(&self, limit: Duration) -> Option<Sender> {
-        let connected = timeout(limit, self.server.connect()).await;
+    async fn connect(&self, version: Version, limit: Duration) -> Option<Sender> {
+        let connected = timeout(limit, self.server.connect(version)).await;
         let connected = connected.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()));
         if let Err(error) = &connected
             && self.health().pause(Instant::now())
@@ -223,14 +220,15 @@ impl Upstream {
     }
 
     /// Takes the most recently used connection, if it has been idle for less than `max_idle`.
-    fn take(&self, max_idle: Duration) -> Option<Sender> {
+    fn take(&self, version: Version, max_idle: Duration) -> Option<Sender> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         // The list is sorted oldest first, which is also the order in which services close them.
         let is_stale =
             |idle: &&IdleConnection| idle.sender.is_closed() || idle.since.elapsed() >= READ_IDLE;
         let stale = idle.iter().take_while(is_stale).count();
         idle.drain(..stale);
-        idle.pop_if(|idle| idle.since.elapsed() < max_idle).map(|idle| idle.sender)
+        let latest = idle.iter().rposition(|idle| idle.sender.version() == version)?;
+        (idle[latest].since.elapsed() < max_idle).then(|| idle.remove(latest).sender)
     }
 }
 

@@ -1,6 +1,9 @@
 //! Failures of a request to an HTTP service.
 
+use std::error::Error;
+
 use cmtp_spec::Status;
+use h2::Reason;
 
 use crate::refusal::{Refusal, deadline_exceeded};
 
@@ -17,6 +20,8 @@ pub(super) enum HttpFailure {
     TimedOut,
     /// The response is not valid HTTP.
     NotHttp,
+    /// The response to a gRPC call is not valid HTTP/2.
+    NotHttp2,
     /// The response body is truncated.
     Truncated,
     /// The response exceeds the node's body limit.
@@ -43,6 +48,9 @@ impl HttpFailure {
             Self::HeadersTooLarge => unusable("the response's headers exceed the size of a layer"),
             Self::TimedOut => deadline_exceeded(),
             Self::NotHttp => unusable("the service's answer is no HTTP"),
+            Self::NotHttp2 => {
+                unusable("gRPC needs HTTP/2, but the service's response is not HTTP/2")
+            }
             Self::Truncated => unusable("the service's answer ended before its end"),
             Self::TooLarge => unusable("the service's answer is larger than this node takes"),
             Self::ForeignRedirect => unusable(
@@ -55,7 +63,16 @@ impl HttpFailure {
 
 impl From<hyper::Error> for HttpFailure {
     fn from(error: hyper::Error) -> Self {
-        if error.is_parse() { Self::NotHttp } else { Self::Lost }
+        let Some(h2) = error.source().and_then(|it| it.downcast_ref::<h2::Error>()) else {
+            return if error.is_parse() { Self::NotHttp } else { Self::Lost };
+        };
+        // [HTP-29] RFC 9113 section 8.7: the server has not processed such a request.
+        let unprocessed = if h2.is_go_away() { Reason::NO_ERROR } else { Reason::REFUSED_STREAM };
+        match h2.is_remote() {
+            true if h2.reason() == Some(unprocessed) => Self::Unreachable,
+            false if h2.is_go_away() => Self::NotHttp2,
+            _ => Self::Lost,
+        }
     }
 }
 

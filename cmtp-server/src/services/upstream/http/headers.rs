@@ -10,6 +10,7 @@ use crate::services::upstream::http::failure::HttpFailure;
 use crate::services::upstream::http::request::{bad, literal};
 
 /// The headers that a route forwards.
+#[derive(Clone)]
 pub(super) enum HeaderFilter {
     /// [HTP-5] The default headers and the listed ones.
     Target { listed: Vec<String> },
@@ -64,6 +65,22 @@ impl HeaderFilter {
             pushed.map_err(|_too_large| HttpFailure::HeadersTooLarge)?;
         }
         Ok(passed)
+    }
+
+    /// [HTP-26] Adds a response's trailers to `passed`. Secret ones are only named, because SECRETS
+    /// may have been sent already.
+    pub(super) fn trailers(
+        &self,
+        trailers: &HeaderMap,
+        passed: &mut Headers,
+    ) -> Result<(), HttpFailure> {
+        let secret = trailers.keys().map(HeaderName::as_str).filter(|name| self.is_secret(name));
+        let dropped = secret.collect::<Vec<_>>().join(", ");
+        let all = trailers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
+        all.filter(|(name, _)| !is_reserved(name) && !self.is_secret(name))
+            .chain((!dropped.is_empty()).then_some(("cmtp-dropped", dropped.as_bytes())))
+            .try_for_each(|(name, value)| passed.push_trailer(name, value))
+            .map_err(|_too_large| HttpFailure::HeadersTooLarge)
     }
 
     /// Returns the header that a field of an origin becomes, if any.

@@ -11,6 +11,7 @@ use hyper::body::Body;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, RETRY_AFTER};
 use hyper::http::response::Parts;
 use hyper::{Method, StatusCode};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::refusal::{Refusal, ServiceResponse};
@@ -18,6 +19,7 @@ use crate::services::service::Reply;
 use crate::services::upstream::http::body::{BodyReader, ResponseBody};
 use crate::services::upstream::http::connections::HttpExchange;
 use crate::services::upstream::http::failure::HttpFailure;
+use crate::services::upstream::http::grpc;
 use crate::services::upstream::http::headers::HeaderFilter;
 use crate::services::upstream::http::location::{RouteBase, linked_origin};
 use crate::services::upstream::http::request::RequestLine;
@@ -37,6 +39,7 @@ pub(super) struct ResponseReader {
 pub(super) struct RequestInfo<'a> {
     pub(super) line: &'a RequestLine,
     pub(super) is_write: bool,
+    pub(super) is_grpc: bool,
     /// Whether the caller sent `http-path`.
     pub(super) has_path: bool,
     /// Whether secret headers travel outside the layer.
@@ -44,55 +47,89 @@ pub(super) struct RequestInfo<'a> {
     pub(super) deadline: Instant,
 }
 
+/// The parts of a response that do not fit in a [`Reply`].
+#[derive(Default)]
+pub(crate) struct ReplyExtras {
+    /// The secret headers, also those of an error.
+    pub(crate) secrets: Secrets,
+    /// The fields for the last segment of a successful stream.
+    pub(crate) trailers: Option<oneshot::Receiver<Vec<Field>>>,
+}
+
+/// An error status of the service itself.
+pub(super) struct ServiceError {
+    pub(super) status: Status,
+    /// The status in the service's own terms.
+    pub(super) text: String,
+}
+
 impl ResponseReader {
-    /// Reads a response to its end, or until it turns out to be a stream. Its secret headers are
-    /// stored in `secrets`.
+    /// Reads a response to its end, or until it turns out to be a stream.
     pub(super) async fn read(
         &self,
         HttpExchange { response, lease }: HttpExchange,
         request: RequestInfo<'_>,
         budget: &mut Portion<'_>,
-        secrets: &mut Secrets,
+        extras: &mut ReplyExtras,
     ) -> Result<Reply, Refusal> {
         let failed = |failure: HttpFailure| failure.refusal(false);
         let (mut head, body) = response.into_parts();
         let mut headers = self.headers(&mut head, lease.origin(), request).map_err(failed)?;
-        let is_error = head.status.as_u16() >= Status::BAD_REQUEST.0;
+        let status = Status(head.status.as_u16());
+        let mut error = (status >= Status::BAD_REQUEST)
+            .then(|| ServiceError { status, text: head.status.to_string() });
         // [HTP-22] A node MUST stream the response to a write only if the origin has `http-path`.
-        let may_stream = !is_error && (!request.is_write || request.has_path);
+        let may_stream = error.is_none() && (!request.is_write || request.has_path);
         let has_length = body.size_hint().exact().is_some();
         let stream_at = request.stream_at(has_length).filter(|_| may_stream);
-        let reader = BodyReader { body, lease, max_len: self.body_max, may_stream, stream_at };
+        let (max_len, trailers) = (self.body_max, HeaderMap::new());
+        let reader = BodyReader { body, lease, max_len, may_stream, stream_at, trailers };
         let body = match may_stream && !has_length && is_event_stream(&head.headers) {
             true => Ok(reader.stream([])),
             false => reader.read(budget).await,
         };
         let has_no_body =
             request.line.method == Method::HEAD || head.status == StatusCode::NOT_MODIFIED;
-        if (has_no_body || has_length && matches!(body, Ok(ResponseBody::Stream(_))))
+        if (has_no_body || has_length && matches!(body, Ok(ResponseBody::Stream(..))))
             && let Some(length) = head.headers.get(CONTENT_LENGTH)
         {
             let pushed = headers.push(CONTENT_LENGTH.as_str(), length.as_bytes());
             pushed.map_err(|_too_large| failed(HttpFailure::HeadersTooLarge))?;
         }
-        let Headers { mut fields, secrets: secret_headers, .. } = headers;
-        fields.extend((!secret_headers.is_empty()).then(|| secret_headers.field()));
-        let reply = Reply { fields, ..Reply::empty(Status(head.status.as_u16())) };
-        let reply = match body {
-            Ok(ResponseBody::Complete(body)) if is_error => {
-                Err(self.refusal(&head, reply.fields, Ok(body), request.is_write)?)
+        if request.is_grpc
+            && let Ok(ResponseBody::Complete { data, trailers }) = &body
+        {
+            self.filter.trailers(trailers, &mut headers).map_err(failed)?;
+            let is_trailers_only = data.is_empty() && trailers.is_empty();
+            let last = if is_trailers_only { &head.headers } else { trailers };
+            error = error.or_else(|| grpc::error_in(last));
+        }
+        let Headers { mut fields, secrets, .. } = headers;
+        fields.extend((!secrets.is_empty()).then(|| secrets.field()));
+        let reply = Reply { fields, ..Reply::empty(status) };
+        let reply = match (body, error) {
+            (Ok(ResponseBody::Complete { data, .. }), Some(error)) => {
+                Err(self.refusal(error, &head, reply.fields, Ok(data), request.is_write)?)
             }
-            Err(failure) if is_error => {
-                Err(self.refusal(&head, reply.fields, Err(failure), request.is_write)?)
+            (Err(failure), Some(error)) => {
+                Err(self.refusal(error, &head, reply.fields, Err(failure), request.is_write)?)
             }
-            Err(failure) => return Err(failed(failure)),
-            Ok(ResponseBody::Complete(body)) => {
+            (Err(failure), None) => return Err(failed(failure)),
+            (Ok(ResponseBody::Complete { data, .. }), None) => {
                 let has_body = !has_no_body && head.status != StatusCode::NO_CONTENT;
-                Ok(Reply { body: has_body.then_some(body), ..reply })
+                Ok(Reply { body: has_body.then_some(data), ..reply })
             }
-            Ok(ResponseBody::Stream(segments)) => Ok(Reply { segments: Some(segments), ..reply }),
+            (Ok(ResponseBody::Stream(received, reader)), _) if request.is_grpc => {
+                let (filter, (sender, receiver)) = (self.filter.clone(), oneshot::channel());
+                extras.trailers = Some(receiver);
+                let end = move |trailers: &_| grpc::end_stream(&filter, trailers, sender);
+                Ok(Reply { segments: Some(reader.into_segments(received, end)), ..reply })
+            }
+            (Ok(ResponseBody::Stream(received, reader)), _) => {
+                Ok(Reply { segments: Some(reader.into_segments(received, |_| Ok(()))), ..reply })
+            }
         };
-        *secrets = secret_headers;
+        extras.secrets = secrets;
         reply
     }
 
@@ -127,16 +164,13 @@ impl ResponseReader {
     /// [HTP-10] Converts the service's error response. Its status passes even if its body cannot.
     fn refusal(
         &self,
+        mut error: ServiceError,
         head: &Parts,
         mut fields: Vec<Field>,
         body: Result<Bytes, HttpFailure>,
         is_write: bool,
     ) -> Result<Refusal, Refusal> {
-        let salt = || {
-            let none = |_no_entropy| Refusal::new(Status::INTERNAL_ERROR, "no random numbers");
-            entropy::salt().map_err(none)
-        };
-        let omitted = match body {
+        error.text += &match body {
             Ok(_) => String::new(),
             Err(HttpFailure::TooLarge) => {
                 format!("; its body exceeds {} bytes and is omitted", self.body_max)
@@ -144,18 +178,32 @@ impl ResponseReader {
             Err(_truncated) => "; its body was truncated and is omitted".to_owned(),
         };
         fields.retain(|field| body.is_ok() || !field.name.as_str().starts_with("content-"));
+        let wait = head.headers.get(RETRY_AFTER).and_then(|wait| wait.to_str().ok()?.parse().ok());
+        // 499 means that the call was cancelled at any point.
+        let no_effect = is_write && error.status.0 < 499 && self.refusals_have_no_effect;
+        let refusal = error.refusal(fields, body.ok().filter(|body| !body.is_empty()))?;
+        Ok(Refusal { retry_after: wait, no_effect, ..refusal })
+    }
+}
+
+impl ServiceError {
+    /// Returns the rejection that carries the service's fields and body.
+    pub(super) fn refusal(
+        self,
+        fields: Vec<Field>,
+        body: Option<Bytes>,
+    ) -> Result<Refusal, Refusal> {
+        let salt = || {
+            let none = |_no_entropy| Refusal::new(Status::INTERNAL_ERROR, "no random numbers");
+            entropy::salt().map_err(none)
+        };
         let fields = fields.into_iter().map(|field| Ok((salt()?, field)));
         let fields = fields.collect::<Result<_, Refusal>>()?;
-        let body = body.ok().filter(|body| !body.is_empty());
         let body = body.map(|body| Ok::<_, Refusal>((salt()?, body))).transpose()?;
-        let code = head.status.as_u16();
-        let wait = head.headers.get(RETRY_AFTER).and_then(|wait| wait.to_str().ok()?.parse().ok());
-        let detail = format!("{}{}{omitted}", binding::HTTP_SERVICE_ERROR, head.status);
+        let detail = format!("{}{}", binding::HTTP_SERVICE_ERROR, self.text);
         Ok(Refusal {
-            retry_after: wait,
-            no_effect: is_write && code < 500 && self.refusals_have_no_effect,
             service_response: Some(Box::new(ServiceResponse { fields, body })),
-            ..Refusal::new(Status(code), detail).with_remedy(remedy(code))
+            ..Refusal::new(self.status, detail).with_remedy(remedy(self.status.0))
         })
     }
 }

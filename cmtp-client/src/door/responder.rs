@@ -1,0 +1,46 @@
+//! The last step of every request: errors get the form that their client understands.
+
+use axum::body::HttpBody;
+use axum::extract::Request;
+use axum::http::{HeaderValue, Method, Uri, Version, header};
+use axum::response::{IntoResponse, Response};
+
+use crate::door::gateway::Gateway;
+use crate::door::grpc;
+use crate::door::problem::Problem;
+
+/// The facts about a request that determine the form of its errors.
+#[derive(Debug)]
+pub(super) struct Responder {
+    method: Method,
+    uri: Uri,
+    /// Whether an unread body would make the connection unusable.
+    has_http1_body: bool,
+    is_grpc: bool,
+}
+
+impl Responder {
+    pub(super) fn of(request: &Request) -> Self {
+        let is_http2 = request.version() == Version::HTTP_2;
+        Self {
+            method: request.method().clone(),
+            uri: request.uri().clone(),
+            has_http1_body: !is_http2 && !request.body().is_end_stream(),
+            is_grpc: is_http2 && grpc::is_call(request),
+        }
+    }
+
+    /// Logs an error of the door or the node, and returns the response to send.
+    pub(super) fn finish(&self, gateway: &Gateway, result: Result<Response, Problem>) -> Response {
+        let response = result.unwrap_or_else(|problem| {
+            let mut response = problem.into_response();
+            if self.has_http1_body {
+                let close = HeaderValue::from_static("close");
+                response.headers_mut().insert(header::CONNECTION, close);
+            }
+            response
+        });
+        gateway.errors.log_response(&self.method, self.uri.path(), &response);
+        if self.is_grpc { grpc::convert_error(response) } else { response }
+    }
+}
