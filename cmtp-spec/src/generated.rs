@@ -53,6 +53,7 @@ crate::registry! {
     ConnectionKind: u8 {
         DIRECT = 0, "direct", "The caller's own connection.";
         FORWARDED = 1, "forwarded", "The connection of a forwarding node.";
+        DOOR = 2, "door", "The connection of a shared door, which calls on behalf of a user (chapter 33).";
     }
 }
 
@@ -935,6 +936,14 @@ pub mod limits {
     ///
     /// Unit: connections.
     pub const ROUTE_CONNECTIONS: u64 = 256;
+    /// Maximum number of request streams on the connection of a shared door, and of a route's connections for all doors.
+    ///
+    /// Unit: streams.
+    pub const DOOR_STREAMS: u64 = 4_096;
+    /// Maximum length of the id of a shared door's user.
+    ///
+    /// Unit: bytes.
+    pub const DOOR_USER_MAX: u64 = 1_024;
     /// Maximum length of `http-path`; common HTTP servers accept no longer request line.
     ///
     /// Unit: bytes.
@@ -1091,6 +1100,14 @@ pub mod binding {
     pub const HTTP_BASE: &str = "http-base";
     /// Literal private field of a serve or segment layer: one trailer of a gRPC response, as `name: value`.
     pub const HTTP_TRAILER: &str = "http-trailer";
+    /// Literal private field of an origin: `https` if the HTTP client of a gateway uses TLS.
+    pub const HTTP_SCHEME: &str = "http-scheme";
+    /// Literal private field of an origin: the user of a shared door; also that user's tag in policies.
+    pub const DOOR_USER: &str = "door-user";
+    /// Literal public field of a dispatch layer: the policies that decided on a door's user.
+    pub const USER_POLICIES: &str = "user-policies";
+    /// Header with the id of a door's user in a request to an HTTP service.
+    pub const USER_HEADER: &str = "cmtp-user";
     /// Start of `detail` if an error status is the HTTP service's own.
     pub const HTTP_SERVICE_ERROR: &str = "the service answers ";
     /// Literal field of an origin: `state` if no other service may get the request.

@@ -898,7 +898,8 @@ def _standing(message: Message, computed: bytes, keys: KeyList | None, policy: P
 
 
 def grades(message: Message, verdict: Verdict) -> list[str]:
-    return [("signed by caller" if number == 0 else "signed by service") if layer.is_signed else
+    is_door = any(layer.get("connection-kind") == b"\2" for layer in message.layers[1:2])
+    return [(("signed by door" if is_door else "signed by caller") if number == 0 else "signed by service") if layer.is_signed else
             "vouched by node" if verdict.verdict == "authentic" else "unproved" for number, layer in enumerate(message.layers)]
 
 
