@@ -5,7 +5,8 @@
 //!
 //! Start from [`Gateway`] and [`GatewayConfig`]. [`Scope`] limits the targets that clients may
 //! call. With [`ApiConfig`], the door is a reverse proxy for one API, and stores each exchange in a
-//! [`ProofStore`].
+//! [`ProofStore`]. A shared door authenticates its users itself, and passes each request to
+//! [`Gateway::call_for`].
 
 mod api;
 mod body;
@@ -30,14 +31,17 @@ mod scope;
 mod stream;
 mod target;
 mod targets;
+mod user;
 mod warnings;
 
 pub use self::api::ApiConfig;
 pub use self::connection::{ConnectionEnd, HttpConnection};
 pub use self::gateway::{Gateway, GatewayConfig};
 pub use self::guard::guard;
-pub use self::problem::http_status;
+pub use self::problem::{Problem, http_status};
 pub use self::proofs::{ProofFile, ProofLimits, ProofStore};
 pub use self::recent::{Exchange, Recent};
+pub use self::responder::Responder;
 pub use self::routes::RoutesError;
 pub use self::scope::Scope;
+pub use self::user::{Share, User};

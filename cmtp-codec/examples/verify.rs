@@ -28,7 +28,7 @@ fn verify(arguments: Vec<String>) -> Result<(), Box<dyn std::error::Error>> {
     // Recomputes all hashes and verifies all signatures. An error locates the first failure.
     let replay = Unverified::from_stored(bytes)?.verify(Some(&node))?;
     for (number, link) in replay.message.links.iter().enumerate() {
-        let grade = replay.grade(number).as_str();
+        let grade = replay.grade_label(number);
         println!("{number} {:<8} {} {grade}", link.step().to_string(), link.actor());
     }
     println!("seal {}", replay.message.seal.hash);

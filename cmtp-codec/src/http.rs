@@ -10,6 +10,7 @@ mod name;
 mod path;
 mod reading;
 mod secrets;
+mod user;
 
 use cmtp_spec::{FieldIndex, Step, binding};
 
@@ -19,6 +20,7 @@ pub use self::headers::{
 pub use self::name::{ApiName, ApiNameError};
 pub use self::path::{ApiPath, PathError};
 pub use self::secrets::Secrets;
+pub use self::user::{Door, DoorUser, DoorUserError};
 use crate::layer::Layer;
 
 /// Returns whether a request with this method is a read on an API route (`[HTP-18]`).

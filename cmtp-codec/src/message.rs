@@ -4,6 +4,7 @@ use cmtp_spec::{FieldIndex, Opcode, Status};
 
 use crate::chain::{Link, LinkError};
 use crate::hash::Digest;
+use crate::http::Door;
 use crate::key::SignatureError;
 use crate::layer::Layer;
 use crate::log::LogProofError;
@@ -78,6 +79,21 @@ impl Replay {
             (false, _, Verdict::Authentic) => Grade::VouchedByNode,
             (false, _, Verdict::Consistent) => Grade::Unproved,
         }
+    }
+
+    /// Returns the label to show for the grade of a layer. For the origin of a
+    /// [door](Replay::door) it is `signed by door` (`[DOR-9]`).
+    pub fn grade_label(&self, number: usize) -> &'static str {
+        let is_door = || self.message.links.get(1).is_some_and(Door::is_admitted_by);
+        match self.grade(number) {
+            Grade::SignedByCaller if is_door() => "signed by door",
+            grade => grade.as_str(),
+        }
+    }
+
+    /// Returns the shared door that signed the request on behalf of a user, if one did.
+    pub fn door(&self) -> Option<Door> {
+        Door::of(&self.message.links).filter(|_| self.grade(0) == Grade::SignedByCaller)
     }
 }
 

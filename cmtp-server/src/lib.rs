@@ -25,6 +25,7 @@ mod pool;
 mod refusal;
 mod services;
 mod share;
+pub mod shared_door;
 mod storage;
 mod weak_map;
 mod witness;

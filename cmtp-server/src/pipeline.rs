@@ -9,6 +9,7 @@ pub(crate) mod commit;
 pub(crate) mod credentials;
 pub(crate) mod directory;
 pub(crate) mod dispatch;
+mod door_user;
 pub(crate) mod exchange;
 pub(crate) mod fault;
 pub(crate) mod handshake;

@@ -7,7 +7,7 @@ use cmtp_tests::{files, root};
 
 /// The node's modules. Each may import only those in later rows.
 const SERVER: &[&[&str]] = &[
-    &["cluster", "witness"],
+    &["cluster", "shared_door", "witness"],
     &["doors"],
     &["node"],
     &["pipeline"],

@@ -7,6 +7,7 @@
 //! Use [`read`] for a file, [`decode`] for other bytes, and [`variable`] for the environment.
 
 mod lines;
+mod retention;
 mod time;
 
 use std::borrow::Cow;
@@ -21,6 +22,7 @@ use unicode_normalization::UnicodeNormalization;
 use zeroize::Zeroizing;
 
 pub use self::lines::{Line, LineFault, LineReader};
+pub use self::retention::{age, size};
 pub use self::time::{BadDuration, BadTime, duration, format_duration, seconds, time};
 
 /// Reads a text file of at most `max` bytes and normalizes its line endings to LF.

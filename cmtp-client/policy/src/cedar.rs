@@ -6,16 +6,17 @@ use std::sync::Arc;
 
 use cedar_policy::{
     AuthorizationError, Authorizer, Context, Effect, Entities, Entity, EntityId, EntityTypeName,
-    EntityUid, Policy, PolicyId, PolicySet, Request, Response, RestrictedExpression, Schema,
-    ValidationMode, Validator,
+    EntityUid, Policy, PolicyId, PolicySet, PrincipalConstraint, Request, Response,
+    RestrictedExpression, Schema, ValidationMode, Validator,
 };
 use cmtp_base::text::decode;
 use cmtp_codec::{Digest, PolicyFiles, PolicyName};
 use cmtp_spec::{Opcode, limits};
 use miette::Diagnostic;
 
+use crate::door::DoorPolicy;
 use crate::error::{Misspelling, PolicyError};
-use crate::question::{Action, Decision, Question};
+use crate::question::{Action, Decision, Input};
 use crate::spelling;
 use crate::subject::Subject;
 
@@ -31,6 +32,7 @@ struct EvaluatorInner {
     ids: BTreeSet<String>,
     resources: BTreeSet<String>,
     groups: BTreeSet<String>,
+    doors: Vec<DoorPolicy>,
     misspelled: Vec<Misspelling>,
     forbids: HashSet<PolicyId>,
     authorizer: Authorizer,
@@ -61,6 +63,7 @@ impl Evaluator {
             ids: builder.ids,
             resources: builder.resources,
             groups: builder.groups,
+            doors: builder.doors,
             misspelled: builder.misspelled,
             forbids: builder.forbids,
             authorizer: Authorizer::new(),
@@ -72,9 +75,9 @@ impl Evaluator {
         Ok(Some(Self { inner: Arc::new(inner) }))
     }
 
-    pub(crate) fn decide(&self, question: &Question<'_>) -> Decision {
+    pub(crate) fn decide(&self, input: &Input<'_>) -> Decision {
         // Deny a request that can't be expressed in Cedar.
-        let Some(response) = self.inner.authorize(question) else {
+        let Some(response) = self.inner.authorize(input) else {
             return Decision { is_allowed: false, policies: Vec::new() };
         };
         self.inner.decision(&response)
@@ -92,28 +95,32 @@ impl Evaluator {
         self.inner.groups.iter().map(String::as_str)
     }
 
+    pub(crate) fn doors(&self) -> &[DoorPolicy] {
+        &self.inner.doors
+    }
+
     pub(crate) fn misspelled(&self) -> &[Misspelling] {
         &self.inner.misspelled
     }
 }
 
 impl EvaluatorInner {
-    fn authorize(&self, question: &Question<'_>) -> Option<Response> {
-        let principal = self.persona(&question.principal.to_string(), question.subject)?;
-        let resource = self.resource(&question.resource())?;
-        let action = self.actions.get(Action::name(question.action()))?.clone();
-        let granted = RestrictedExpression::new_string(question.granted.name().to_owned());
+    fn authorize(&self, input: &Input<'_>) -> Option<Response> {
+        let principal = self.persona(input.principal, input.subject)?;
+        let resource = self.resource(&PolicyName::of(input.target))?;
+        let action = self.actions.get(Action::of(input.target).name())?.clone();
+        let granted = RestrictedExpression::new_string(input.granted.name().to_owned());
         let context = Context::from_pairs([("granted".to_owned(), granted)]).ok()?;
         let request = Request::new(principal.uid(), action, resource.uid(), context, None).ok()?;
         let entities = Entities::from_entities([principal, resource], None).ok()?;
         Some(self.authorizer.is_authorized(&request, &self.policies, &entities))
     }
 
-    fn persona(&self, did: &str, subject: &Subject) -> Option<Entity> {
+    fn persona(&self, id: &str, subject: &Subject) -> Option<Entity> {
         let groups = subject.groups.iter().map(|group| uid(&self.group, group));
         let tags = subject.attributes.iter();
         let tags = tags.map(|(name, value)| (name.clone(), text(value)));
-        Entity::new_with_tags(uid(&self.persona, did), [], groups, tags).ok()
+        Entity::new_with_tags(uid(&self.persona, id), [], groups, tags).ok()
     }
 
     fn resource(&self, name: &PolicyName) -> Option<Entity> {
@@ -148,6 +155,7 @@ struct SetBuilder {
     /// Targets and target prefixes that the policies name.
     resources: BTreeSet<String>,
     groups: BTreeSet<String>,
+    doors: Vec<DoorPolicy>,
     misspelled: Vec<Misspelling>,
     forbids: HashSet<PolicyId>,
 }
@@ -217,6 +225,12 @@ impl SetBuilder {
                 self.groups.insert(id.to_owned());
             }
         }
+        if let Some(api) = policy.annotation("door") {
+            match door_policy(policy, api) {
+                Some(door) => self.doors.push(door),
+                None => found.push(("@door".to_owned(), DOOR_FIX.to_owned())),
+            }
+        }
         found.sort();
         found.dedup();
         for (wrong, cure) in found {
@@ -263,6 +277,14 @@ impl SetBuilder {
     }
 }
 
+/// [DOR-2] `@door` MUST name an API, and be on a `permit` for one DID.
+fn door_policy(policy: &Policy, api: &str) -> Option<DoorPolicy> {
+    let PrincipalConstraint::Eq(principal) = policy.principal_constraint() else { return None };
+    let (door, api) = (principal.id().unescaped().parse().ok()?, api.parse().ok()?);
+    let id = AsRef::<str>::as_ref(policy.id()).to_owned();
+    (policy.effect() == Effect::Permit).then_some(DoorPolicy { id, door, api })
+}
+
 fn is_id(id: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._#-".contains(&byte);
     (1..=limits::POLICY_ID_MAX).contains(&(id.len() as u64)) && id.bytes().all(is_plain)
@@ -303,5 +325,7 @@ fn library(error: impl ToString) -> PolicyError {
 
 /// The Cedar schema. Chapter 23 of the specification has the same text.
 const SCHEMA: &str = include_str!("schema.cedarschema");
+const DOOR_FIX: &str = "write @door(\"API\") permit (principal == Persona::\"DID\", …), as printed \
+                        by `cmtpd door policy`";
 /// Maximum number of characters of a source line in an error.
 const EXCERPT_MAX: usize = 80;

@@ -2,8 +2,9 @@
 
 use cmtp_codec::PolicyFiles;
 
+use crate::door::DoorPolicy;
 use crate::error::{Misspelling, PolicyError};
-use crate::question::{Decision, Question};
+use crate::question::{Decision, Input};
 
 /// An evaluator that can't be constructed.
 #[derive(Clone, Debug)]
@@ -14,7 +15,7 @@ impl Evaluator {
         if files.is_empty() { Ok(None) } else { Err(PolicyError::NotBuilt) }
     }
 
-    pub(crate) fn decide(&self, _question: &Question<'_>) -> Decision {
+    pub(crate) fn decide(&self, _input: &Input<'_>) -> Decision {
         match *self {}
     }
 
@@ -28,6 +29,10 @@ impl Evaluator {
 
     pub(crate) fn groups(&self) -> impl Iterator<Item = &str> {
         std::iter::empty()
+    }
+
+    pub(crate) fn doors(&self) -> &[DoorPolicy] {
+        match *self {}
     }
 
     pub(crate) fn misspelled(&self) -> &[Misspelling] {

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use cmtp_codec::Digest;
+use cmtp_codec::{Digest, Fqmn};
 use cmtp_spec::limits;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
 use crate::question::is_judged;
-use crate::{Decision, Policies, Question};
+use crate::{Decision, Policies, Question, Subject, User};
 
 /// Evaluates one policy set and caches the decisions.
 ///
@@ -43,13 +43,23 @@ impl Decider {
         if !self.policies.are_asked() || !is_judged(question.target) {
             return Arc::new(self.policies.decide(question));
         }
-        let key = key(question);
-        if let Some(decision) = self.cache.get(&key) {
-            return decision;
-        }
-        let decision = Arc::new(self.policies.decide(question));
-        self.cache.insert(key, Arc::clone(&decision));
-        decision
+        let Question { principal, subject, granted, target } = *question;
+        let key = key(granted as u8, &principal.0, subject, target);
+        self.cached_or(key, || self.policies.decide(question))
+    }
+
+    /// Returns the decision for the user of a shared door, from the cache if possible.
+    pub fn decide_user(&self, user: &User, target: &Fqmn) -> Arc<Decision> {
+        let key = key(u8::MAX, user.id().as_bytes(), user.subject(), target);
+        self.cached_or(key, || self.policies.decide_user(user, target))
+    }
+
+    fn cached_or(&self, key: Digest, decide: impl FnOnce() -> Decision) -> Arc<Decision> {
+        self.cache.get(&key).unwrap_or_else(|| {
+            let decision = Arc::new(decide());
+            self.cache.insert(key, Arc::clone(&decision));
+            decision
+        })
     }
 
     /// Number of cached decisions.
@@ -72,14 +82,14 @@ impl Weighter<Digest, Arc<Decision>> for ByPolicies {
 
 /// Hashes every input of a decision except the policies. The key's size is independent of the
 /// target's length.
-fn key(question: &Question<'_>) -> Digest {
-    let Question { principal, subject, granted, target } = question;
-    let target = target.target();
+fn key(kind: u8, principal: &[u8], subject: &Subject, target: &Fqmn) -> Digest {
+    let target = target.target().as_bytes();
     let mut text = Vec::with_capacity(64 + target.len());
-    text.extend(principal.0);
-    text.push(*granted as u8);
-    text.extend((target.len() as u64).to_be_bytes());
-    text.extend(target.as_bytes());
+    text.push(kind);
+    for part in [principal, target] {
+        text.extend((part.len() as u64).to_be_bytes());
+        text.extend(part);
+    }
     subject.encode(&mut text);
     Digest::of(&text)
 }

@@ -13,6 +13,7 @@ mod cedar;
 mod cedar;
 mod decider;
 mod directory;
+mod door;
 mod error;
 mod question;
 mod representatives;
@@ -25,12 +26,14 @@ mod tests;
 
 use std::path::Path;
 
-use cmtp_codec::{Digest, PolicyFiles};
+use cmtp_codec::{Digest, Fqmn, PolicyFiles};
 
 use crate::cedar::Evaluator;
 pub use crate::decider::Decider;
 pub use crate::directory::{is_policy_file, passed_over, read_policy_folder};
+pub use crate::door::{DoorPolicy, User};
 pub use crate::error::{Misspelling, PolicyError};
+use crate::question::Input;
 pub use crate::question::{
     Action, Decision, GrantedBy, Question, UnknownGrant, for_every_caller, is_judged,
 };
@@ -124,6 +127,11 @@ impl Policies {
         self.evaluator.iter().flat_map(Evaluator::groups)
     }
 
+    /// The policies that enrol shared doors.
+    pub fn doors(&self) -> &[DoorPolicy] {
+        self.evaluator.as_ref().map_or(&[], Evaluator::doors)
+    }
+
     /// Literals in the policies that no request can match.
     pub fn misspelled(&self) -> &[Misspelling] {
         self.evaluator.as_ref().map_or(&[], Evaluator::misspelled)
@@ -160,8 +168,27 @@ impl Policies {
         // [POL-1] Policies apply to each target that the scope covers, [POL-2] except for the log
         // and session targets.
         match &self.evaluator {
-            Some(evaluator) if is_judged(question.target) => evaluator.decide(question),
+            Some(evaluator) if is_judged(question.target) => {
+                let Question { principal, subject, granted, target } = *question;
+                evaluator.decide(&Input {
+                    principal: &principal.to_string(),
+                    subject,
+                    granted,
+                    target,
+                })
+            }
             _ => Decision { is_allowed: true, policies: Vec::new() },
+        }
+    }
+
+    /// Evaluates the policies for the user of a shared door. Without policies there are no doors, so
+    /// the user is denied.
+    pub fn decide_user(&self, user: &User, target: &Fqmn) -> Decision {
+        // [DOR-5] `context.granted` is "session", whatever token the door has.
+        let (principal, subject, granted) = (user.id(), user.subject(), GrantedBy::Session);
+        match &self.evaluator {
+            Some(evaluator) => evaluator.decide(&Input { principal, subject, granted, target }),
+            None => Decision { is_allowed: false, policies: Vec::new() },
         }
     }
 }

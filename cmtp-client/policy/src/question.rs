@@ -21,6 +21,15 @@ pub struct Question<'a> {
     pub target: &'a Fqmn,
 }
 
+/// A [`Question`] whose principal is a DID or the id of a door's user.
+#[cfg_attr(not(feature = "cedar"), expect(dead_code, reason = "only Cedar reads it"))]
+pub(crate) struct Input<'a> {
+    pub(crate) principal: &'a str,
+    pub(crate) subject: &'a Subject,
+    pub(crate) granted: GrantedBy,
+    pub(crate) target: &'a Fqmn,
+}
+
 impl Question<'_> {
     /// Returns the Cedar action.
     pub fn action(&self) -> Action {

@@ -1,6 +1,7 @@
 //! Detection of literals that no request can match. A `forbid` with such a literal forbids nothing.
 
 use cmtp_base::text;
+use cmtp_codec::http::DoorUser;
 use cmtp_codec::{Fqmn, PolicyName, PublicKey};
 use cmtp_spec::{Opcode, limits};
 use serde_json::Value;
@@ -16,9 +17,11 @@ pub(crate) fn entity_fix(kind: &str, id: &str) -> Option<String> {
             }
             None => "use a target such as Fqmn::\"0xS:0x001:color\"".to_owned(),
         }),
-        "Persona" if !is_did(id) => Some(match intended_did(id) {
+        "Persona" if !is_did(id) && !DoorUser::is_id(id) => Some(match intended_did(id) {
             Some(did) => format!("write Persona::\"{did}\""),
-            None => "use the persona's whole DID, as printed by `cmtp id show`".to_owned(),
+            None => "use the persona's whole DID, as printed by `cmtp id show`, or the id of a \
+                     door's user, such as corp/ada"
+                .to_owned(),
         }),
         "Group" if !(1..=limits::ATTRIBUTE_MAX).contains(&(id.len() as u64)) => {
             Some(format!("a group name must have 1 to {} bytes", limits::ATTRIBUTE_MAX))

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use cmtp_base::text::TextError;
 use cmtp_codec::{Fqmn, FqmnError, PublicKey};
+use cmtp_spec::Status;
 
 use crate::connection::channel::{Channel, ChannelError};
 use crate::connection::client::{Client, ClientConfig};
@@ -79,6 +80,25 @@ impl Client {
         }
         Ok(Caller { home, client: Arc::new(client), channels: Mutex::default() })
     }
+
+    /// Creates a [`Caller`] for an unattended program, which logs in by itself with `login`. Its
+    /// session and the nodes that it knows are stored in `home`.
+    ///
+    /// # Errors
+    /// None at present, because no token is given.
+    pub fn for_service(
+        home: Home,
+        identity: Arc<Identity>,
+        login: Login,
+    ) -> Result<Caller, TokenError> {
+        let config = ClientConfig {
+            logs: Arc::new(KnownLogs::in_home(&home, Arc::clone(&identity))),
+            sessions: Arc::new(Sessions::of_service_account(Some(&home), Arc::clone(&identity))),
+            login: Some(login),
+            ..ClientConfig::new(identity)
+        };
+        Ok(Caller { home, client: Arc::new(Self::new(config)?), channels: Mutex::default() })
+    }
 }
 
 impl Caller {
@@ -104,7 +124,16 @@ impl Caller {
         self.client.close().await;
     }
 
-    async fn channel(&self, url: &NodeUrl) -> Result<Channel, CallUrlError> {
+    /// Returns the status and message with which a node rejected the latest automatic login.
+    pub fn login_rejection(&self) -> Option<(Status, String)> {
+        self.client.sessions().login_rejection()
+    }
+
+    /// Returns the channel to the node of `url`, which is trusted as for [`Caller::call`].
+    ///
+    /// # Errors
+    /// [`CallUrlError`] if the first connection fails.
+    pub async fn channel(&self, url: &NodeUrl) -> Result<Channel, CallUrlError> {
         let key = (url.did, url.authority());
         let channels = || self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(channel) = channels().get(&key) {

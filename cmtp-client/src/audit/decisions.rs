@@ -6,9 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use cmtp_codec::audit::{Auditor, Finding, What};
+use cmtp_codec::http::Door;
 use cmtp_codec::journal::{Commit, Record, read_links};
-use cmtp_codec::{Digest, Fqmn, Layer, Link};
-use cmtp_policy::{Decider, Decision, Policies, Question, is_judged, is_policy_file};
+use cmtp_codec::{Digest, Fqmn, Layer, Link, Private};
+use cmtp_policy::{Decider, Decision, Policies, Question, User, is_judged, is_policy_file};
 use cmtp_spec::{EntryType, FieldIndex, Status, Step, binding};
 
 use crate::audit::error::AuditError;
@@ -155,7 +156,14 @@ impl Decisions {
                 let principal = origin.actor;
                 decider.decide(&Question { principal, subject: &subject, granted, target })
             };
-            match self.compare(links, &target, &recorded, decide) {
+            let evaluation = match self.compare(links, &target, &recorded, decide) {
+                Evaluation::Decision(None) => {
+                    let is_door = decider.policies().admits_door(&decide(&target), &target);
+                    evaluate_user(links, &target, is_door, &decider)
+                }
+                other => other,
+            };
+            match evaluation {
                 finding @ Evaluation::Decision(Some(_)) => first = first.or(Some(finding)),
                 other => return other,
             }
@@ -221,6 +229,47 @@ impl Decisions {
     }
 }
 
+/// [DOR-3] [DOR-5] Compares the kind of an admit layer with `is_door`, and re-evaluates a door's user.
+fn evaluate_user(links: &[Link], target: &Fqmn, is_door: bool, decider: &Decider) -> Evaluation {
+    let finding = |layer, recorded: &str, judged: String| {
+        Evaluation::Decision(Some((
+            layer,
+            What::OtherDecision { recorded: recorded.to_owned(), judged },
+        )))
+    };
+    let kind = |is_door| if is_door { "admitted as a door" } else { "not admitted as a door" };
+    let door = Door::of(links);
+    if door.is_some() != is_door {
+        return finding(ADMIT, kind(!is_door), kind(is_door).to_owned());
+    }
+    let Some((door, dispatch)) = door.zip(links.get(DISPATCH as usize)) else {
+        return Evaluation::Decision(None);
+    };
+    let (Some(origin), Some(layer)) = (links.first().and_then(Link::layer), dispatch.layer())
+    else {
+        return Evaluation::Incomplete;
+    };
+    let ids = layer.literal(binding::USER_POLICIES);
+    if layer.refuses() && ids.is_none() {
+        return Evaluation::Decision(None);
+    }
+    let Some(user) = door.user.and_then(|user| User::new(user).ok()) else {
+        let may_be_withheld = origin.private.iter().any(|it| matches!(it, Private::Withheld(_)));
+        return match may_be_withheld {
+            true => Evaluation::Incomplete,
+            false => finding(DISPATCH, "dispatched", "the door names no valid user".to_owned()),
+        };
+    };
+    let decision = decider.decide_user(&user, target);
+    // The node may reject a permitted user for another reason.
+    if ids == Some(&decision.named().join(" ")) && (decision.is_allowed || layer.refuses()) {
+        return Evaluation::Decision(None);
+    }
+    let outcome = if layer.refuses() { "rejected" } else { "allowed" };
+    let recorded = format!("user {outcome}: {}", ids.unwrap_or_default());
+    finding(DISPATCH, &recorded, format!("user {decision}"))
+}
+
 /// The result of re-evaluating a message.
 enum Evaluation {
     /// Policies did not decide the request, or the layer does not record their decision.
@@ -271,5 +320,56 @@ impl std::fmt::Display for Recorded {
 
 /// The admit layer's number.
 const ADMIT: u32 = 1;
+/// The dispatch layer's number in a door's message, which resolves no name.
+const DISPATCH: u32 = 2;
 /// Number of journal sets to cache. A request completes long before this many newer sets appear.
 const JOURNALLED_MAX: usize = 16;
+
+#[cfg(all(test, feature = "cedar"))]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use cmtp_codec::http::DoorUser;
+    use cmtp_codec::{Field, PolicyFiles, PublicKey, Salt};
+    use cmtp_spec::ConnectionKind;
+
+    use super::*;
+
+    #[test]
+    fn a_wrong_decision_on_a_door_or_its_user_is_a_finding() {
+        // [DOR-3] [DOR-5] [POL-13]
+        let mut files = PolicyFiles::default();
+        files
+            .insert("a.cedar", r#"permit (principal == Persona::"c/ada", action, resource);"#)
+            .unwrap();
+        let decider = Decider::new(Policies::of(&files).unwrap());
+        let (target, salt) = (Fqmn::parse("0xS:shop").unwrap(), Salt([0; 16]));
+        let layer = |step| Layer::new(step, PublicKey([7; 32]), 0, salt);
+        let (door, direct) = (ConnectionKind::DOOR, ConnectionKind::DIRECT);
+        for (kind, is_door, user, status, ids, finding) in [
+            (door, true, Some("ada"), 0, Some("a#0"), None),
+            (door, true, Some("bob"), 403, Some(""), None),
+            (door, true, None, 403, None, None),
+            (door, false, Some("ada"), 0, Some("a#0"), Some(ADMIT)),
+            (direct, true, Some("ada"), 0, None, Some(ADMIT)),
+            (door, true, Some("bob"), 0, Some(""), Some(DISPATCH)),
+            (door, true, Some("ada"), 403, Some(""), Some(DISPATCH)),
+            (door, true, Some("ada"), 0, None, Some(DISPATCH)),
+            (door, true, None, 0, Some("a#0"), Some(DISPATCH)),
+        ] {
+            let user = user.map(|name| DoorUser::of("c", name).field().unwrap());
+            let origin =
+                user.into_iter().fold(layer(Step::ORIGIN), |it, user| it.with_private(salt, user));
+            let admit =
+                layer(Step::ADMIT).with_public(Field::octet(FieldIndex::CONNECTION_KIND, kind.0));
+            let ids = ids.map(|ids| Field::new(binding::USER_POLICIES, ids).unwrap());
+            let dispatch = layer(Step::DISPATCH).with_status(Status(status));
+            let links = [origin, admit, ids.into_iter().fold(dispatch, Layer::with_public)]
+                .map(Link::Layer);
+            let Evaluation::Decision(found) = evaluate_user(&links, &target, is_door, &decider)
+            else {
+                unreachable!("nothing is withheld");
+            };
+            assert_eq!(found.map(|(layer, _)| layer), finding, "{links:?}");
+        }
+    }
+}

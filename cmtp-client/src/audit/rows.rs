@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use cmtp_codec::http::Door;
 use cmtp_codec::journal::{Record, read_links};
 use cmtp_codec::team::{Change, Team, TeamEntry};
 use cmtp_codec::{Body, Entry, Layer, Link, PublicKey};
@@ -33,6 +34,8 @@ pub struct Filter {
     pub caller: Option<String>,
     /// The caller's name in the node's team. Matches only readable messages.
     pub member: Option<String>,
+    /// The user that a shared door names, such as `corp/ada`. Matches only readable messages.
+    pub user: Option<String>,
     /// A substring of any field or body. Matches only readable messages.
     pub text: Option<String>,
 }
@@ -53,6 +56,8 @@ pub struct Row {
     pub caller: Option<PublicKey>,
     /// The caller's name in the node's team at that time, unless it was erased.
     pub name: Option<String>,
+    /// The user that the caller names, if the caller is a shared door.
+    pub user: Option<String>,
     /// The content of a `team` entry.
     pub team: Option<TeamChange>,
 }
@@ -72,6 +77,7 @@ pub struct TeamChange {
 struct Request {
     target: Option<String>,
     caller: Option<PublicKey>,
+    user: Option<String>,
 }
 
 /// Calls `show` for each journal entry that matches `filter`, in order.
@@ -122,8 +128,8 @@ pub fn rows(
             let name = request.caller.and_then(|caller| team.name(&caller));
             let is_member = filter.member.as_deref().is_none_or(|wanted| name == Some(wanted));
             if is_wanted && is_member && filter.matches_content(&request, &links) {
-                let (Request { target, caller }, name) = (request, name.map(str::to_owned));
-                show(Row { index, entry, begin, target, caller, name, team: change })?;
+                let (Request { target, caller, user }, name) = (request, name.map(str::to_owned));
+                show(Row { index, entry, begin, target, caller, name, user, team: change })?;
             }
         }
     }
@@ -143,6 +149,7 @@ impl Filter {
         self.target.is_some()
             || self.caller.is_some()
             || self.member.is_some()
+            || self.user.is_some()
             || self.text.is_some()
     }
 
@@ -153,6 +160,7 @@ impl Filter {
             |text: &String| request.caller.is_some_and(|it| it.to_string().contains(text));
         self.target.as_ref().is_none_or(has_target)
             && self.caller.as_ref().is_none_or(has_caller)
+            && self.user.as_ref().is_none_or(|user| request.user.as_ref() == Some(user))
             && self.text.as_ref().is_none_or(|text| {
                 links.iter().filter_map(Link::layer).any(|it| contains_text(it, text))
             })
@@ -166,7 +174,9 @@ impl Row {
         let Entry { entry_type, opcode, status, time, .. } = self.entry;
         let status = if status.0 == 0 { "-".to_owned() } else { status.0.to_string() };
         let caller = self.name.as_deref().map(value::printable).or(self.caller.map(abbreviated));
-        let caller = caller.as_deref().unwrap_or("-");
+        let door = caller.unwrap_or_else(|| "-".to_owned());
+        // [DOR-9] The user is the door's claim, so the line names both.
+        let caller = self.user.as_ref().map_or(door.clone(), |user| format!("{door}({user})"));
         let target = self.target.as_deref().map(value::printable);
         let target = target.or_else(|| self.team.as_ref().map(TeamChange::text));
         // Fall back to the opcode if the target is unreadable.
@@ -198,6 +208,9 @@ impl Row {
         });
         if let Some(name) = &self.name {
             row["name"] = json!(name);
+        }
+        if let Some(user) = &self.user {
+            row["user"] = json!(user);
         }
         if let Some(TeamChange { entry, name }) = &self.team {
             row["team"] =
@@ -238,6 +251,7 @@ fn request(links: &[Link]) -> Request {
     Request {
         target: origin.and_then(|it| it.text(FieldIndex::TARGET)).map(str::to_owned),
         caller: origin.map(|origin| origin.actor),
+        user: Door::of(links).and_then(|door| Some(door.user?.id)),
     }
 }
 

@@ -24,6 +24,7 @@ use crate::door::relay::{NodeResponse, Relay, stream_head};
 use crate::door::response::complete_body;
 use crate::door::routes::ApiRoute;
 use crate::door::stream::{ResponseStream, announced_length};
+use crate::door::user::{Share, User};
 use crate::door::{grpc, headers};
 use crate::message::request::Request;
 use crate::message::response::Answer;
@@ -60,19 +61,23 @@ impl Gateway {
     pub(super) async fn proxy(
         self: &Arc<Self>,
         api: &ApiConfig,
+        user: Option<User>,
         http: http::Request<Body>,
     ) -> Result<Response, Problem> {
         let is_grpc = grpc::is_call(&http);
         let (mut head, body) = http.into_parts();
         let deadline = if is_grpc { grpc::take_deadline(&mut head)? } else { None };
         let body_max = self.connect().await?;
-        let route = self.routes.api(&self.channel, &api.name).await?;
+        let route = self.routes.api(&self.channel, &api.name, user.is_some()).await?;
         let settings =
             route.api.as_ref().ok_or_else(|| Problem::bad_gateway("not an API route"))?;
         let ApiRequest { target, readings, mut headers, dropped } =
             ApiRequest::read(&head, &api.name, settings, is_grpc)?;
         readings.iter().try_for_each(|reading| self.scope.check_path(&api.name, reading))?;
-        let reading = read_body(body, body_max, &self.memory);
+        headers.fields.extend(user.as_ref().map_or(Ok(Vec::new()), User::fields)?);
+        let own_share = || Share { memory: Arc::clone(&self.memory), owner: 0 };
+        let share = user.as_ref().map_or_else(own_share, |user| user.share.clone());
+        let reading = read_body(body, body_max, &share.memory);
         let (body, charge) = match is_grpc {
             true => grpc::read_request(reading, self, head.uri.path()).await?,
             false => reading.await?,
@@ -92,11 +97,12 @@ impl Gateway {
         let request = request.map_err(|error| Problem::from_error(&error, false))?;
         let relay = Relay { request, method: head.method, is_write, is_grpc, is_buffered: false };
         let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
-        let origin = format!("http://{}", host.unwrap_or("localhost"));
+        let scheme = if user.as_ref().is_some_and(|it| it.is_https) { "https" } else { "http" };
+        let origin = format!("{scheme}://{}", host.unwrap_or("localhost"));
         let (gateway, proofs) = (Arc::clone(self), Arc::clone(&api.proofs));
         let exchange = self.tasks.track_future(async move {
-            let _charge = charge;
-            let response = gateway.exchange(&relay, &proofs, &origin).await;
+            let _held = (charge, user);
+            let response = gateway.exchange(&relay, &proofs, &share, &origin).await;
             relay.identify(response.unwrap_or_else(IntoResponse::into_response))
         });
         let mut response = match is_write {
@@ -117,19 +123,19 @@ impl Gateway {
         self: &Arc<Self>,
         relay: &Relay,
         proofs: &ProofStore,
+        share: &Share,
         origin: &str,
     ) -> Result<Response, Problem> {
         let (mut response, has_proof) = match self.relay(relay).await? {
             NodeResponse::Complete { answer, stored } => {
-                let response = self
-                    .complete(&answer, relay, origin)
+                let response = Self::complete(&answer, relay, share, origin)
                     .unwrap_or_else(IntoResponse::into_response);
                 drop(answer);
                 let (method, status) = (relay.method.as_str(), response.status().as_u16());
                 self.recent.add(|| {
                     Exchange::new(&relay.request, method, status).with(Some(stored.clone()))
                 });
-                (response, proofs.store(relay.id(), stored).await)
+                (response, proofs.store(relay.id(), share.owner, stored).await)
             }
             NodeResponse::Streamed(streaming) => {
                 let layer = stream_head(&streaming)?;
@@ -137,7 +143,8 @@ impl Gateway {
                     http_status(layer.status, false),
                     response_headers(layer, streaming.secrets(), origin),
                 );
-                let proof = proofs.begin(relay.id(), announced_length(&streaming)).await;
+                let proof =
+                    proofs.begin(relay.id(), share.owner, announced_length(&streaming)).await;
                 let has_proof = proof.is_some();
                 let body =
                     ResponseStream::new(self, *streaming, relay).with_proof(proof).into_body();
@@ -152,14 +159,19 @@ impl Gateway {
         Ok(response)
     }
 
-    fn complete(&self, answer: &Answer, relay: &Relay, origin: &str) -> Result<Response, Problem> {
+    fn complete(
+        answer: &Answer,
+        relay: &Relay,
+        share: &Share,
+        origin: &str,
+    ) -> Result<Response, Problem> {
         let is_of_service =
             |layer: &&Layer| answer.is_success() && !answer.is_cut() || is_service_error(layer);
         let layer = answer.status_details().layer.filter(is_of_service);
         let layer = layer.and(answer.serve_layer());
         let layer = layer.ok_or_else(|| Problem::from_response(answer, relay.is_write))?;
         let mut headers = response_headers(layer, answer.secrets(), origin);
-        let body = complete_body(answer, &relay.method, &mut headers, &self.memory);
+        let body = complete_body(answer, &relay.method, &mut headers, &share.memory);
         let response = (http_status(answer.status(), false), headers, body).into_response();
         Ok(if relay.is_grpc { grpc::complete(response, answer) } else { response })
     }

@@ -1,5 +1,6 @@
 //! Forwarding of HTTP requests to a node, under the door's persona.
 
+use std::hash::RandomState;
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
@@ -20,8 +21,9 @@ use crate::door::recent::Recent;
 use crate::door::responder::Responder;
 use crate::door::routes::{RouteCache, RoutesError};
 use crate::door::scope::Scope;
+use crate::door::user::User;
 use crate::door::warnings::Warnings;
-use crate::door::{grpc, headers, reflection};
+use crate::door::{grpc, reflection};
 use crate::trust::known_logs::{LogBroken, LogSeen};
 
 /// An HTTP gateway to one node.
@@ -52,6 +54,8 @@ pub struct Gateway {
     pub(super) api: Option<ApiConfig>,
     pub(super) routes: RouteCache,
     pub(super) memory: Arc<Memory>,
+    /// Derives the owner of a proof from its user.
+    pub(super) owners: RandomState,
     pub(super) recent: Recent,
     pub(super) warnings: Warnings,
     pub(super) errors: ErrorLog,
@@ -98,6 +102,7 @@ impl Gateway {
             api,
             routes: RouteCache::default(),
             memory: Arc::default(),
+            owners: RandomState::new(),
             recent: Recent::new(record_recent),
             warnings: Warnings::new(warn),
             errors: ErrorLog::new(warn),
@@ -114,7 +119,7 @@ impl Gateway {
     /// [`RoutesError`] gives the cause and the fix. Requests fail with it too.
     pub async fn check_api(&self) -> Result<(), RoutesError> {
         let Some(api) = &self.api else { return Ok(()) };
-        self.routes.api(&self.channel, &api.name).await.map(drop)
+        self.routes.api(&self.channel, &api.name, false).await.map(drop)
     }
 
     /// Returns the latest exchanges. It is empty unless [`GatewayConfig::record_recent`] is set.
@@ -154,9 +159,11 @@ impl Gateway {
     }
 
     async fn respond(self: Arc<Self>, mut http: Request, policy: Policy) -> Response {
-        headers::normalize(&mut http);
-        let responder = Responder::of(&http);
-        let result = self.forward(http, policy).await;
+        let responder = Responder::begin(&mut http);
+        let result = match guard::check(http.uri(), http.headers(), policy) {
+            Ok(()) => self.forward(None, http).await,
+            Err(problem) => Err(problem),
+        };
         let mut response = responder.finish(&self, result);
         if self.api.is_none() {
             guard::add_default_headers(response.headers_mut());
@@ -164,15 +171,21 @@ impl Gateway {
         response
     }
 
-    async fn forward(self: &Arc<Self>, http: Request, policy: Policy) -> Result<Response, Problem> {
-        guard::check(http.uri(), http.headers(), policy)?;
+    pub(super) async fn forward(
+        self: &Arc<Self>,
+        user: Option<User>,
+        http: Request,
+    ) -> Result<Response, Problem> {
         guard::check_upgrade(http.headers())?;
         if self.closing.is_cancelled() {
             return Err(Problem::unavailable("the door is stopping"));
         }
         match &self.api {
-            Some(api) if reflection::is_reflection(&http) => Ok(self.reflect(api.clone(), http)),
-            Some(api) => self.proxy(api, http).await,
+            Some(api) if reflection::is_reflection(&http) => {
+                Ok(self.reflect(api.clone(), user, http))
+            }
+            Some(api) => self.proxy(api, user, http).await,
+            None if user.is_some() => Err(Problem::bad_gateway("a shared door needs an API")),
             None if grpc::is_call(&http) => {
                 let detail = "gRPC needs a door for one API; start it with --for API";
                 Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail))

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use bytes::Bytes;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -15,10 +16,14 @@ use crate::door::problem::Problem;
 ///
 /// A response has arrived before its size is known, so it is always charged. While the limit is
 /// exceeded, new requests wait.
+///
+/// Each user of a shared door has a child with a lower limit, whose charges count for the parent too.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     used: AtomicUsize,
+    /// Only the root's is used.
     released: Notify,
+    parent: Option<Arc<Self>>,
 }
 
 /// A part of [`Memory`], released on drop.
@@ -29,19 +34,40 @@ pub(super) struct Charge {
 }
 
 impl Memory {
+    pub(super) fn child(self: &Arc<Self>) -> Arc<Self> {
+        Arc::new(Self { parent: Some(Arc::clone(self)), ..Self::default() })
+    }
+
+    fn root(&self) -> &Self {
+        self.parent.as_deref().unwrap_or(self)
+    }
+
+    fn with_parent(&self) -> impl Iterator<Item = &Self> {
+        [self].into_iter().chain(self.parent.as_deref())
+    }
+
+    /// Adds `bytes` if `fits` accepts the total, and returns that total.
+    fn try_add(&self, bytes: usize, fits: impl Fn(usize) -> bool) -> Option<usize> {
+        let add = |used: usize| used.checked_add(bytes).filter(|total| fits(*total));
+        let before = self.used.fetch_update(Ordering::AcqRel, Ordering::Acquire, add);
+        before.ok().map(|before| before + bytes)
+    }
+
     /// Waits until `bytes` more fit, and charges them.
     pub(super) async fn reserve(self: &Arc<Self>, bytes: usize) -> Result<Charge, Problem> {
         let mut charge = Charge { memory: Arc::clone(self), bytes: 0 };
         let waiting = async {
             loop {
-                let released = pin!(self.released.notified());
+                let released = pin!(self.root().released.notified());
                 if charge.grow(bytes).is_ok() {
                     return;
                 }
                 released.await;
             }
         };
-        timeout(WAIT, waiting).await.map_err(|_elapsed| exhausted())?;
+        if timeout(WAIT, waiting).await.is_err() {
+            charge.grow(bytes)?;
+        }
         Ok(charge)
     }
 
@@ -50,7 +76,9 @@ impl Memory {
         if body.len() < UNCHARGED {
             return body;
         }
-        self.used.fetch_add(body.len(), Ordering::AcqRel);
+        for memory in self.with_parent() {
+            memory.used.fetch_add(body.len(), Ordering::AcqRel);
+        }
         let _charge = Charge { memory: Arc::clone(self), bytes: body.len() };
         Bytes::from_owner(ChargedBody { body, _charge })
     }
@@ -61,9 +89,20 @@ impl Charge {
     /// wait for each other.
     pub(super) fn grow(&mut self, bytes: usize) -> Result<(), Problem> {
         let more = bytes.saturating_sub(self.bytes);
-        let add = |used: usize| used.checked_add(more).filter(|total| *total <= BYTES_MAX);
-        let added = self.memory.used.fetch_update(Ordering::AcqRel, Ordering::Acquire, add);
-        added.map_err(|_used| exhausted())?;
+        let memory = &self.memory;
+        let Some(parent) = &memory.parent else {
+            memory.try_add(more, |total| total <= BYTES_MAX).ok_or_else(exhausted)?;
+            self.bytes += more;
+            return Ok(());
+        };
+        // A user's only body may exceed their share.
+        let own = memory.try_add(more, |total| total <= USER_MAX.max(bytes));
+        let own = own.ok_or_else(user_exhausted)?;
+        // The large bodies of others do not delay a light user.
+        if parent.try_add(more, |total| total <= BYTES_MAX || own < UNCHARGED).is_none() {
+            memory.used.fetch_sub(more, Ordering::AcqRel);
+            return Err(exhausted());
+        }
         self.bytes += more;
         Ok(())
     }
@@ -72,8 +111,10 @@ impl Charge {
 impl Drop for Charge {
     fn drop(&mut self) {
         if self.bytes > 0 {
-            self.memory.used.fetch_sub(self.bytes, Ordering::AcqRel);
-            self.memory.released.notify_waiters();
+            for memory in self.memory.with_parent() {
+                memory.used.fetch_sub(self.bytes, Ordering::AcqRel);
+            }
+            self.memory.root().released.notify_waiters();
         }
     }
 }
@@ -96,8 +137,18 @@ fn exhausted() -> Problem {
     ))
 }
 
+fn user_exhausted() -> Problem {
+    let detail = format!(
+        "your requests and unread responses already use your {} MiB of the door's memory",
+        USER_MAX >> 20
+    );
+    Problem::new(StatusCode::TOO_MANY_REQUESTS, detail).after(1)
+}
+
 /// Two bodies of the largest size that a node can accept.
 const BYTES_MAX: usize = 2 * cmtp_spec::limits::BODY_CEILING as usize;
+/// The share of one user of a shared door.
+const USER_MAX: usize = BYTES_MAX / 8;
 /// Smaller responses are bounded by the number of connections.
 const UNCHARGED: usize = 64 << 10;
 const WAIT: Duration = Duration::from_secs(30);

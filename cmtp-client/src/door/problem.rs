@@ -1,6 +1,6 @@
 //! Error responses as problem details (RFC 9457).
 
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use cmtp_codec::DecodeErrorKind;
 use cmtp_codec::http::grpc::Code;
@@ -10,14 +10,15 @@ use serde_json::{Map, Value, json};
 
 use crate::connection::channel::ChannelError;
 use crate::door::error_log::Cause;
+use crate::door::grpc;
 use crate::door::routes::RoutesError;
 use crate::message::error::CallError;
 use crate::message::request::PrepareError;
 use crate::message::response::Answer;
 
-/// An error from the node or from the door itself.
+/// An error from the node or from the door itself. As a response it is `application/problem+json`.
 #[derive(Debug)]
-pub(crate) struct Problem {
+pub struct Problem {
     status: StatusCode,
     /// The status before an unknown outcome changed it.
     original: Status,
@@ -29,12 +30,12 @@ pub(crate) struct Problem {
     is_outcome_unknown: bool,
     /// Whether an HTTP service sent the status, without a body.
     is_of_service: bool,
-    allow: Option<&'static str>,
+    header: Option<Box<(HeaderName, HeaderValue)>>,
 }
 
 impl Problem {
     /// Creates an error of the door's own. `detail` gives the cause and the fix.
-    pub(super) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
+    pub fn new(status: StatusCode, detail: impl Into<String>) -> Self {
         let known = Status(status.as_u16());
         let reason = || status.canonical_reason().unwrap_or_default().to_owned();
         Self {
@@ -46,7 +47,7 @@ impl Problem {
             retry_after: None,
             is_outcome_unknown: false,
             is_of_service: false,
-            allow: None,
+            header: None,
         }
     }
 
@@ -59,12 +60,13 @@ impl Problem {
     }
 
     /// Creates a 503 for a request that was not sent, and may succeed in a moment.
-    pub(super) fn unavailable(detail: impl Into<String>) -> Self {
+    pub fn unavailable(detail: impl Into<String>) -> Self {
         Self { retry_after: Some(1), ..Self::new(StatusCode::SERVICE_UNAVAILABLE, detail) }
     }
 
     /// If `is_unknown`, reports that a write may have been executed.
-    pub(super) fn with_unknown_outcome(self, is_unknown: bool) -> Self {
+    #[must_use]
+    pub fn with_unknown_outcome(self, is_unknown: bool) -> Self {
         if !is_unknown {
             return self;
         }
@@ -73,8 +75,31 @@ impl Problem {
         problem.with_remedy(remedies::LOOK_BEFORE_RETRY)
     }
 
-    pub(super) const fn status(&self) -> StatusCode {
+    /// Returns the HTTP status.
+    pub const fn status(&self) -> StatusCode {
         self.status
+    }
+
+    /// Returns the cause and the fix.
+    pub fn detail(&self) -> &str {
+        &self.detail
+    }
+
+    /// Returns the trailers that end a gRPC stream with this error.
+    pub fn grpc_trailers(&self) -> HeaderMap {
+        grpc::status(Code::of_rejection(self.original, self.is_outcome_unknown), &self.detail)
+    }
+
+    /// Sets the number of seconds to wait before a retry.
+    #[must_use]
+    pub fn after(self, seconds: u64) -> Self {
+        Self { retry_after: Some(seconds), ..self }
+    }
+
+    /// Sets the one header that the status calls for, such as `WWW-Authenticate`.
+    #[must_use]
+    pub fn with_header(self, name: HeaderName, value: HeaderValue) -> Self {
+        Self { header: Some(Box::new((name, value))), ..self }
     }
 
     pub(super) fn with_remedy(self, remedy: Remedy) -> Self {
@@ -83,7 +108,7 @@ impl Problem {
 
     /// Sets the `Allow` header.
     pub(super) fn allowing(self, methods: &'static str) -> Self {
-        Self { allow: Some(methods), ..self }
+        self.with_header(header::ALLOW, HeaderValue::from_static(methods))
     }
 
     /// Converts an error response that has no body, or a stream that was cut before its head was
@@ -112,7 +137,7 @@ impl Problem {
             retry_after: answer.retry_after(),
             is_outcome_unknown,
             is_of_service,
-            allow: None,
+            header: None,
         }
     }
 
@@ -144,7 +169,7 @@ impl From<RoutesError> for Problem {
         let status = match &error {
             RoutesError::Rejected { status, .. } => http_status(*status, false),
             // A 404 would look like the service's own.
-            RoutesError::NotListed { .. } => StatusCode::FORBIDDEN,
+            RoutesError::NotListed { .. } | RoutesError::NoDoor { .. } => StatusCode::FORBIDDEN,
             RoutesError::Unsupported => StatusCode::BAD_GATEWAY,
             RoutesError::Call(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
@@ -178,9 +203,7 @@ impl IntoResponse for Problem {
         if let Some(seconds) = self.retry_after {
             headers.insert(header::RETRY_AFTER, seconds.into());
         }
-        if let Some(methods) = self.allow {
-            headers.insert(header::ALLOW, HeaderValue::from_static(methods));
-        }
+        headers.extend(self.header.map(|header| *header));
         response
     }
 }

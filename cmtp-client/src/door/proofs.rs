@@ -2,6 +2,7 @@
 
 mod directory;
 mod file;
+mod holdings;
 mod log;
 mod partial;
 mod writer;
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 pub use self::file::ProofFile;
+pub(super) use self::holdings::Owner;
 pub(super) use self::partial::PartialProof;
 use crate::door::problem::Problem;
 use crate::door::proofs::directory::Directory;
@@ -78,19 +80,27 @@ impl ProofStore {
     }
 
     /// Stores a proof durably, and returns whether that succeeded.
-    pub(super) async fn store(&self, id: Uuid, proof: Bytes) -> bool {
+    pub(super) async fn store(&self, id: Uuid, owner: Owner, proof: Bytes) -> bool {
         if proof.len() <= LOGGED_MAX {
-            return self.writer.write(id, proof).await;
+            return self.writer.write(id, owner, proof).await;
         }
-        let Some(partial) = self.begin(id, Some(proof.len() as u64)).await else { return false };
+        let Some(partial) = self.begin(id, owner, Some(proof.len() as u64)).await else {
+            return false;
+        };
         let Some(partial) = partial.append(proof).await else { return false };
         partial.finish().await
     }
 
     /// Starts a proof that is written in parts, or returns `None` if that fails. `length` is its
     /// minimum size, if known.
-    pub(super) async fn begin(&self, id: Uuid, length: Option<u64>) -> Option<PartialProof> {
-        PartialProof::create(Arc::clone(&self.directory), id, length.unwrap_or_default()).await
+    pub(super) async fn begin(
+        &self,
+        id: Uuid,
+        owner: Owner,
+        length: Option<u64>,
+    ) -> Option<PartialProof> {
+        let entry = ProofFile::new(id, 0, false).owned_by(owner);
+        PartialProof::create(Arc::clone(&self.directory), entry, length.unwrap_or_default()).await
     }
 }
 

@@ -21,11 +21,13 @@ use crate::door::gateway::Gateway;
 use crate::door::grpc;
 use crate::door::problem::Problem;
 use crate::door::responder::Responder;
+use crate::door::user::User;
 
 /// One call of the reflection method.
 struct Reflection {
     gateway: Arc<Gateway>,
     api: ApiConfig,
+    user: Option<User>,
     head: request::Parts,
     responder: Responder,
     body: BodyDataStream,
@@ -42,11 +44,16 @@ pub(super) fn is_reflection(request: &Request) -> bool {
 
 impl Gateway {
     /// [HTP-31] Responds to each message of a reflection call as it arrives.
-    pub(super) fn reflect(self: &Arc<Self>, api: ApiConfig, request: Request) -> Response {
-        let (gateway, responder) = (Arc::clone(self), Responder::of(&request));
+    pub(super) fn reflect(
+        self: &Arc<Self>,
+        api: ApiConfig,
+        user: Option<User>,
+        mut request: Request,
+    ) -> Response {
+        let (gateway, responder) = (Arc::clone(self), Responder::begin(&mut request));
         let (head, body) = request.into_parts();
         let (body, buffer) = (body.into_data_stream(), BytesMut::new());
-        let call = Reflection { gateway, api, head, responder, body, buffer };
+        let call = Reflection { gateway, api, user, head, responder, body, buffer };
         let frames = stream::unfold(Some(call), |call| async move {
             let mut call = call?;
             Some(match call.next_response().await {
@@ -63,12 +70,7 @@ impl Reflection {
     /// Returns the response to the next message, or the trailers that end the call.
     async fn next_response(&mut self) -> Result<Bytes, HeaderMap> {
         let result = match timeout(IDLE_TIMEOUT, self.next_message()).await {
-            Ok(Ok(Some(message))) => {
-                let mut request = Request::from_parts(self.head.clone(), Body::from(message));
-                // The head of the joint response names no encoding.
-                request.headers_mut().remove("grpc-accept-encoding");
-                self.gateway.proxy(&self.api, request).await
-            }
+            Ok(Ok(Some(message))) => self.exchange(message).await,
             Ok(Err(problem)) => Err(problem),
             // Clients open another call when they need it.
             Ok(Ok(None)) | Err(_) => return Err(grpc::status(Code::OK, "")),
@@ -86,6 +88,14 @@ impl Reflection {
         }
         let status = last.iter().filter(|(name, _)| name.as_str().starts_with("grpc-"));
         Err(status.map(|(name, value)| (name.clone(), value.clone())).collect())
+    }
+
+    async fn exchange(&mut self, message: Bytes) -> Result<Response, Problem> {
+        self.user.iter().try_for_each(|user| (user.admit)())?;
+        let mut request = Request::from_parts(self.head.clone(), Body::from(message));
+        // The head of the joint response names no encoding.
+        request.headers_mut().remove("grpc-accept-encoding");
+        self.gateway.proxy(&self.api, self.user.clone(), request).await
     }
 
     /// Reads one message with its prefix: a flag and a length of four bytes.

@@ -1,4 +1,4 @@
-//! The last step of every request: errors get the form that their client understands.
+//! The first and the last step of every request, which depend on the client's protocol.
 
 use axum::body::HttpBody;
 use axum::extract::Request;
@@ -6,12 +6,12 @@ use axum::http::{HeaderValue, Method, Uri, Version, header};
 use axum::response::{IntoResponse, Response};
 
 use crate::door::gateway::Gateway;
-use crate::door::grpc;
 use crate::door::problem::Problem;
+use crate::door::{grpc, headers};
 
 /// The facts about a request that determine the form of its errors.
 #[derive(Debug)]
-pub(super) struct Responder {
+pub struct Responder {
     method: Method,
     uri: Uri,
     /// Whether an unread body would make the connection unusable.
@@ -20,7 +20,10 @@ pub(super) struct Responder {
 }
 
 impl Responder {
-    pub(super) fn of(request: &Request) -> Self {
+    /// Starts to process a request. An HTTP/2 request gets the headers `Host` and `Cookie` that it
+    /// would have in HTTP/1.1.
+    pub fn begin(request: &mut Request) -> Self {
+        headers::normalize(request);
         let is_http2 = request.version() == Version::HTTP_2;
         Self {
             method: request.method().clone(),
@@ -30,8 +33,13 @@ impl Responder {
         }
     }
 
+    /// Returns whether the request is a gRPC call.
+    pub const fn is_grpc(&self) -> bool {
+        self.is_grpc
+    }
+
     /// Logs an error of the door or the node, and returns the response to send.
-    pub(super) fn finish(&self, gateway: &Gateway, result: Result<Response, Problem>) -> Response {
+    pub fn finish(&self, gateway: &Gateway, result: Result<Response, Problem>) -> Response {
         let response = result.unwrap_or_else(|problem| {
             let mut response = problem.into_response();
             if self.has_http1_body {

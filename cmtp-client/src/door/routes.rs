@@ -25,6 +25,9 @@ pub(super) struct Route {
     pub(super) headers: Vec<String>,
     timeout_ms: u64,
     pub(super) api: Option<ApiRoute>,
+    /// Whether the node admits this gateway as a shared door.
+    #[serde(default)]
+    door: bool,
 }
 
 /// The settings of an API route.
@@ -73,23 +76,29 @@ struct ListedRoute {
 }
 
 impl RouteCache {
-    /// Returns the API route called `name`.
+    /// Returns the API route called `name`. With `as_door`, the node must admit this gateway to it as
+    /// a shared door.
     pub(super) async fn api(
         &self,
         channel: &Channel,
         name: &ApiName,
+        as_door: bool,
     ) -> Result<Arc<Route>, RoutesError> {
         let find = |listing: Arc<Listing>| {
             let routes = listing.routes.as_ref().map_err(Clone::clone)?;
             let apis =
                 || routes.iter().filter_map(|it| Some((&it.route, &it.route.api.as_ref()?.name)));
-            let found = apis().find(|(_, listed)| *listed == name.as_str());
-            found.map(|(route, _)| Arc::clone(route)).ok_or_else(|| {
-                let mut offered: Vec<_> = apis().map(|(_, name)| printable(name)).collect();
-                offered.sort_unstable();
-                offered.dedup();
-                RoutesError::NotListed { name: name.to_string(), offered }
-            })
+            let named = || apis().filter(|(_, listed)| *listed == name.as_str());
+            if let Some((route, _)) = named().find(|(route, _)| route.door || !as_door) {
+                return Ok(Arc::clone(route));
+            }
+            if named().next().is_some() {
+                return Err(RoutesError::NoDoor { name: name.to_string() });
+            }
+            let mut offered: Vec<_> = apis().map(|(_, name)| printable(name)).collect();
+            offered.sort_unstable();
+            offered.dedup();
+            Err(RoutesError::NotListed { name: name.to_string(), offered })
         };
         match find(self.listing(channel, AGE_MAX).await) {
             Err(_stale) => find(self.listing(channel, AGE_IF_MISSING).await),
@@ -165,6 +174,15 @@ pub enum RoutesError {
         name: String,
         /// The APIs that the caller may use.
         offered: Vec<String>,
+    },
+    /// The node offers the API, but does not admit the caller as a shared door.
+    #[error(
+        "the node does not accept this door for {name}; its operator must add the door's policy \
+         (cmtpd door policy --for {name}), and upgrade the node if it is older than the door"
+    )]
+    NoDoor {
+        /// The requested API.
+        name: String,
     },
 }
 

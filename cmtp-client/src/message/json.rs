@@ -55,6 +55,9 @@ pub fn json(replay: &Replay) -> Value {
         "target".to_owned(),
         json!(origin.and_then(|layer| layer.text(FieldIndex::TARGET))),
     );
+    if let Some(door) = replay.door() {
+        view.insert("door".to_owned(), json!({ "did": door.key.to_string(), "user": door.user }));
+    }
     view.insert("verdict".to_owned(), json!(verdict(replay.verdict)));
     view.insert("standing".to_owned(), standing(&replay.standing));
     view.insert("process".to_owned(), process(&replay.process));
@@ -116,7 +119,7 @@ fn layer(replay: &Replay, number: usize, link: &Link) -> Value {
         ("actor", json!(link.actor().to_string())),
         ("time", json!(value::time(link.time()))),
         ("hash", json!(replay.heads.get(number).map(ToString::to_string))),
-        ("grade", json!(replay.grade(number).as_str())),
+        ("grade", json!(replay.grade_label(number))),
         ("withheld", json!(link.layer().is_none())),
     ] {
         view.insert(name.to_owned(), value);

@@ -343,8 +343,9 @@ impl Expected {
             return Err(BadAnswer::AdmitLacks(field));
         }
         // [QUI-21] `exporter-digest` is SHA-256 of E, and `token-digest` matches the token sent.
-        let direct = admit.octet(FieldIndex::CONNECTION_KIND) == Some(ConnectionKind::DIRECT.0);
-        if !direct || admit.digest(FieldIndex::EXPORTER_DIGEST) != Some(self.exporter) {
+        let kind = admit.octet(FieldIndex::CONNECTION_KIND).map(ConnectionKind);
+        let is_own = matches!(kind, Some(ConnectionKind::DIRECT | ConnectionKind::DOOR));
+        if !is_own || admit.digest(FieldIndex::EXPORTER_DIGEST) != Some(self.exporter) {
             return Err(BadAnswer::OtherConnection);
         }
         if admit.digest(FieldIndex::TOKEN_DIGEST) != Some(self.token) {

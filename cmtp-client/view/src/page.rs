@@ -64,8 +64,9 @@ fn header(replay: &Replay) -> String {
 fn facts(replay: &Replay) -> String {
     let links = &replay.message.links;
     let origin = links.first();
+    let caller = replay.door().map(|door| door.to_string());
     let mut rows = vec![
-        ("Caller", origin.map(|origin| origin.actor().to_string())),
+        ("Caller", caller.or(origin.map(|origin| origin.actor().to_string()))),
         ("Target", target(replay).map(value::printable)),
     ];
     rows.extend(HttpRequest::of(&replay.message).map(|it| ("HTTP request", Some(it.to_string()))));
@@ -140,6 +141,9 @@ fn proved(replay: &Replay) -> Vec<String> {
     for (number, link) in replay.message.links.iter().enumerate() {
         let key = link.actor();
         match replay.grade(number) {
+            Grade::SignedByCaller if replay.door().is_some() => {
+                proved.push(format!("The door with the key {key} signed exactly this request."));
+            }
             Grade::SignedByCaller => {
                 proved.push(format!("The holder of the key {key} signed exactly this request."));
             }
@@ -178,6 +182,9 @@ fn not_proved(replay: &Replay) -> Vec<String> {
         open.push(
             "That the caller sent this request: it is unsigned, so only the node attests it.",
         );
+    }
+    if replay.door().is_some() {
+        open.push("That the user sent this request: the user signed nothing, so only the door attests it.");
     }
     let is_dispatched = replay.message.links.iter().any(|link| link.step() == Step::DISPATCH);
     if is_dispatched && !grades().any(|grade| grade == Grade::SignedByService) {

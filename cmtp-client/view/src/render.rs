@@ -76,12 +76,15 @@ pub fn tree(replay: &Replay, style: Style) -> String {
     let message = &replay.message;
     tree.title(&message.links);
     for (number, link) in message.links.iter().enumerate() {
-        tree.link(number, link, replay.heads.get(number), Some(replay.grade(number)));
+        tree.link(number, link, replay.heads.get(number), Some(replay));
     }
     tree.seal(&message.seal);
     tree.verdict(replay);
     if let Some(request) = HttpRequest::of(message) {
         tree.line(&format!("request  {request}"));
+    }
+    if let Some(door) = replay.door() {
+        tree.line(&format!("user     {door}"));
     }
     if let Some(names) = SecretNames::of(message).text() {
         tree.line(&format!("secrets  sent, but not part of the evidence: {names}"));
@@ -142,7 +145,7 @@ impl Tree {
         number: usize,
         link: &Link,
         head: Option<&Digest>,
-        grade: Option<Grade>,
+        verified: Option<&Replay>,
     ) {
         self.is_http |= is_http_dispatch(link);
         let mut title = self.paint(Paint::Bold, &format!("{number} {}", link.step()));
@@ -154,8 +157,9 @@ impl Tree {
         }
         let _infallible =
             write!(title, "  {}  {}", value::short(&link.actor()), value::time(link.time()));
-        if let Some(grade) = grade {
-            let _infallible = write!(title, "  {}", self.paint(Paint::of(grade), grade.as_str()));
+        if let Some(replay) = verified {
+            let grade = self.paint(Paint::of(replay.grade(number)), replay.grade_label(number));
+            let _infallible = write!(title, "  {grade}");
         }
         self.branch("├─", title);
         let flags = LayerFlags::ALL.iter().filter(|flag| link.flags().0 & flag.0 != 0);

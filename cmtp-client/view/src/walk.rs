@@ -21,7 +21,7 @@ pub(crate) fn branches(replay: &Replay, style: Style) -> Vec<Branch> {
     let mut interims = message.interims.iter().peekable();
     for (number, link) in message.links.iter().enumerate() {
         let before = chain.head();
-        tree.link(number, link, replay.heads.get(number), Some(replay.grade(number)));
+        tree.link(number, link, replay.heads.get(number), Some(replay));
         // This can't fail, because the message was verified.
         if chain.push(link).is_ok()
             && let Some(core) = chain.core()

@@ -12,6 +12,7 @@ use crate::audit::finding::{Finding, What};
 use crate::audit::summary::{Grades, Summary};
 use crate::chain::Link;
 use crate::hash::Digest;
+use crate::http::Door;
 use crate::journal::{EncryptionKeys, Record, RecordError, read_links, redacted};
 use crate::key::PublicKey;
 use crate::keylist::KeyList;
@@ -43,6 +44,8 @@ struct OpenMessage {
 struct MessageCheck {
     verifier: Verifier,
     grades: Grades,
+    /// Whether a shared door signed the origin.
+    is_signed_by_door: bool,
     clock_was_behind: bool,
 }
 
@@ -129,6 +132,7 @@ impl OpenMessage {
         let check = || MessageCheck {
             verifier: verifier(),
             grades: Grades::default(),
+            is_signed_by_door: false,
             clock_was_behind: false,
         };
         Self {
@@ -194,11 +198,12 @@ impl OpenMessage {
             summary.not_checked += u64::from(is_unread);
             return None;
         };
-        let clock_was_behind = check.clock_was_behind;
+        let MessageCheck { clock_was_behind, is_signed_by_door, .. } = check;
         match check.seal(logged, context) {
             Ok(grades) => {
                 summary.clock_behind += u64::from(clock_was_behind);
                 summary.messages += 1;
+                summary.signed_by_door += u64::from(is_signed_by_door);
                 summary.grades.add(grades);
                 None
             }
@@ -235,6 +240,10 @@ impl MessageCheck {
             };
             self.verifier.check_link(&link).map_err(|invalid| to_finding(index, invalid))?;
             self.grades.count(grade);
+            // [DOR-9] A door's origin does not count as signed by the caller.
+            if number == 1 && self.grades.caller > 0 && Door::is_admitted_by(&link) {
+                (self.grades.caller, self.is_signed_by_door) = (0, true);
+            }
             // [AUD-5] The cores of a record MUST match its layers.
             let is_same = |cores: &Vec<Link>| {
                 cores.get(offset) == Some(&redacted(self.verifier.chain(), &link))

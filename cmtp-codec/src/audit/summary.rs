@@ -23,6 +23,8 @@ pub struct Summary {
     pub open: u64,
     /// Layers, by grade.
     pub grades: Grades,
+    /// Origins that a shared door signed. They are not in `grades`.
+    pub signed_by_door: u64,
     /// Messages whose content is erased. Their cores were verified.
     pub redacted: u64,
     /// Messages whose content and cores are erased.
@@ -107,7 +109,8 @@ impl Summary {
     /// Returns all counts by name, in the order of a report.
     pub fn all_counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let [counts @ .., findings] = self.counts();
-        counts.into_iter().chain([
+        let doors = (self.signed_by_door > 0).then_some(("signed-by-door", self.signed_by_door));
+        counts.into_iter().chain(doors).chain([
             ("executed", self.executed),
             ("not-executed", self.not_executed),
             ("writes-not-checked", self.writes_not_checked),

@@ -139,7 +139,8 @@ fn needs_prefix(name: &str) -> bool {
 }
 
 fn is_own(name: &str) -> bool {
-    FieldIndex::from_name(name).and_then(FieldIndex::field).is_some_and(|field| field.is_own())
+    name == binding::DOOR_USER
+        || FieldIndex::from_name(name).and_then(FieldIndex::field).is_some_and(|it| it.is_own())
 }
 
 /// Replaces each punctuation mark in a header's name with `-`. Servers that pass headers as
@@ -189,6 +190,7 @@ mod tests {
             ("journal", "http-journal"),
             ("retry-after", "http-retry-after"),
             ("http-path", "http-http-path"),
+            ("door-user", "http-door-user"),
             ("path", "path"),
             ("host", "http-host"),
             ("idempotency-key", "http-idempotency-key"),

@@ -146,9 +146,12 @@ async fn health(State(node): State<Arc<dyn Pages>>) -> Response {
     (status, format!("{first}\n{}", warnings.collect::<String>())).into_response()
 }
 
-/// Serves OpenMetrics if the client accepts it, and otherwise the older text format.
 async fn metrics(State(node): State<Arc<dyn Pages>>, headers: HeaderMap) -> Response {
-    let text = node.metrics_text();
+    metrics_response(node.metrics_text(), &headers)
+}
+
+/// Serves OpenMetrics if the client accepts it, and otherwise the older text format.
+pub(crate) fn metrics_response(text: String, headers: &HeaderMap) -> Response {
     let mut accepted = headers.get_all(header::ACCEPT).iter().filter_map(|it| it.to_str().ok());
     let (content_type, text) = if accepted.any(|it| it.contains("application/openmetrics-text")) {
         (OPEN_METRICS, text)

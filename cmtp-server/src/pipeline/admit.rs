@@ -41,6 +41,8 @@ pub(crate) struct Admission {
     token_digest: Digest,
     policies: Arc<Decider>,
     denied: Option<Box<PolicyDenial>>,
+    /// Whether the caller was admitted as a door before another check rejected the request.
+    was_door: bool,
 }
 
 /// The digest of a token, and the connection that presented it.
@@ -86,6 +88,7 @@ impl Admission {
                 token_digest,
                 policies,
                 denied: None,
+                was_door: false,
             },
             Ok(token) => {
                 let presented = Presentation { credentials, token_digest };
@@ -93,7 +96,14 @@ impl Admission {
                     Ok(admitted) => (Ok(admitted), None),
                     Err((refusal, denied)) => (Err(refusal), denied),
                 };
-                Self { outcome, token_accepted: true, token_digest, policies, denied }
+                Self {
+                    outcome,
+                    token_accepted: true,
+                    token_digest,
+                    policies,
+                    denied,
+                    was_door: false,
+                }
             }
         };
         admission.outcome =
@@ -177,6 +187,7 @@ impl Admission {
 
     /// Rejects the request for a reason found later, such as an oversized body.
     pub(crate) fn reject(&mut self, refusal: Refusal) {
+        self.was_door |= self.outcome.as_ref().is_ok_and(|admitted| admitted.is_door);
         self.outcome = Err(refusal);
         // [POL-8] An admit layer that rejects for any other reason does not carry `policies`.
         self.denied = None;
@@ -199,7 +210,7 @@ impl Admission {
         };
         let policy = self.policies.policies().digest();
         let decided = self.denied.as_ref().map(|it| &*it.decided);
-        let public = admit_fields(credentials, self.token_digest, policy, decided);
+        let public = admit_fields(credentials, self.was_door, self.token_digest, policy, decided);
         refusal.mark(Layer { public, ..Layer::new(Step::ADMIT, actor, time, salt) })
     }
 }
@@ -207,14 +218,16 @@ impl Admission {
 /// Returns the fields of an admit layer, given the digests of the token and of the policy set.
 pub(crate) fn admit_fields(
     credentials: &Credentials,
+    is_door: bool,
     token: Digest,
     policy: Digest,
     decided: Option<&str>,
 ) -> Vec<Field> {
     // [ADM-8] An admit layer MUST carry these fields. One that admits also carries `policies`.
     // [POL-8] `policy-digest` MUST be that of the set in force when the request arrived.
+    let kind = if is_door { ConnectionKind::DOOR } else { ConnectionKind::DIRECT };
     let always = [
-        Field::octet(FieldIndex::CONNECTION_KIND, ConnectionKind::DIRECT.0),
+        Field::octet(FieldIndex::CONNECTION_KIND, kind.0),
         Field::digest(FieldIndex::EXPORTER_DIGEST, credentials.exporter_digest),
         Field::digest(FieldIndex::TOKEN_DIGEST, token),
         Field::digest(FieldIndex::POLICY_DIGEST, policy),
@@ -282,9 +295,11 @@ fn decide(
         return Err((refusal, Some(Box::new(denied))));
     }
     let policy = policy_caller.policies.policies().digest();
-    let fields = admit_fields(credentials, token_digest, policy, Some(&decided));
+    // [DOR-3] The admit layer of a door MUST have the kind `door`.
+    let is_door = policy_caller.is_door(&target);
+    let fields = admit_fields(credentials, is_door, token_digest, policy, Some(&decided));
     let (caller, token) = (token.holder, Arc::clone(token));
-    Ok(Admitted { caller, target, token, policy_caller, pattern, fields })
+    Ok(Admitted { caller, target, token, policy_caller, is_door, pattern, fields })
 }
 
 /// Rejects an unsigned request that requires a signature.

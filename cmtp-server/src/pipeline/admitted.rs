@@ -18,6 +18,8 @@ pub(crate) struct Admitted {
     pub(crate) token: Arc<Token>,
     /// The principal, for authorizing the targets that names resolve to.
     pub(crate) policy_caller: PolicyCaller,
+    /// Whether the caller is admitted as a shared door.
+    pub(super) is_door: bool,
     /// The pattern that covers the target.
     pub(super) pattern: String,
     /// The fields of the admit layer.

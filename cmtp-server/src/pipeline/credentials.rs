@@ -2,10 +2,12 @@
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
-use cmtp_codec::{Auth, Digest, Signature};
+use cmtp_codec::{Auth, Digest, PublicKey, Signature};
+use cmtp_policy::Decider;
 use cmtp_spec::uses;
+use tokio::sync::watch;
 
 use crate::pipeline::admitted::Admitted;
 use crate::pipeline::unauthenticated::Unauthenticated;
@@ -39,6 +41,8 @@ pub(crate) struct Credentials {
     pub(crate) tokens: PresentedTokens,
     /// The last admission, cached because most callers request the same target again.
     admitted: Mutex<Option<Arc<Admitted>>>,
+    /// The shared door that has called on this connection, and the policies that enrol it.
+    door: OnceLock<(PublicKey, watch::Receiver<Arc<Decider>>)>,
 }
 
 impl Credentials {
@@ -61,7 +65,20 @@ impl Credentials {
             bad: AtomicU64::new(0),
             tokens: PresentedTokens::default(),
             admitted: Mutex::default(),
+            door: OnceLock::new(),
         }
+    }
+
+    /// Records that the connection belongs to the shared door `key`.
+    pub(crate) fn mark_door(&self, key: PublicKey, iam: &Iam) {
+        self.door.get_or_init(|| (key, iam.policies.watch()));
+    }
+
+    /// [DOR-8] Whether the connection belongs to a shared door that is still enrolled.
+    pub(crate) fn is_door(&self) -> bool {
+        self.door.get().is_some_and(|(key, policies)| {
+            policies.borrow().policies().doors().iter().any(|it| it.door == *key)
+        })
     }
 
     /// Returns the cached admission.

@@ -33,6 +33,9 @@ struct ListedRoute<'a> {
     target: String,
     #[serde(flatten)]
     settings: &'a GatewaySettings,
+    /// Whether the caller is a shared door of this route.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    door: bool,
 }
 
 /// A pattern that is listed if a request for it would be admitted and routed.
@@ -52,7 +55,11 @@ impl Exchange<'_, '_> {
         // [SES-22] If the arguments are `["http"]`, a node MUST add the member `routes`.
         let args = arguments(self.response.origin.text(FieldIndex::ARGS)).unwrap_or_default();
         if args == ["http"] {
-            list["routes"] = json!(gateway_routes(&found));
+            let routes = gateway_routes(&found, |target| admitted.policy_caller.is_door(target));
+            if routes.iter().any(|route| route.door) {
+                self.credentials.mark_door(admitted.caller, iam);
+            }
+            list["routes"] = json!(routes);
         }
         self.response.append_reply(Reply::ok("application/json", list.to_string())).await?;
         self.response.finish_read().await
@@ -64,7 +71,10 @@ fn describe(found: &[(Candidate<'_>, &Route)]) -> Vec<Callable> {
 }
 
 /// Returns the routes of `found` that lead outside the node.
-fn gateway_routes<'a>(found: &[(Candidate<'_>, &'a Route)]) -> Vec<ListedRoute<'a>> {
+fn gateway_routes<'a>(
+    found: &[(Candidate<'_>, &'a Route)],
+    is_door: impl Fn(&Fqmn) -> bool,
+) -> Vec<ListedRoute<'a>> {
     let mut routes: Vec<ListedRoute<'_>> = Vec::new();
     for (candidate, route) in found {
         let is_name = candidate.resolves_to.is_some();
@@ -72,7 +82,8 @@ fn gateway_routes<'a>(found: &[(Candidate<'_>, &'a Route)]) -> Vec<ListedRoute<'
         if let Some(settings) = &route.gateway
             && !routes.iter().any(|listed| listed.target == target)
         {
-            routes.push(ListedRoute { target, settings });
+            let door = candidate.example().is_some_and(|example| is_door(&example));
+            routes.push(ListedRoute { target, settings, door });
         }
     }
     routes

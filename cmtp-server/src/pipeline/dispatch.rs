@@ -28,15 +28,14 @@ use crate::services::service::{Call, Reply};
 use crate::storage::writes::Claimed;
 
 impl<'a> Exchange<'a, '_> {
-    /// Calls the service of `route` and responds with its reply. `targets` are the resolved names.
+    /// Calls the service of `route` and responds with its reply.
     pub(super) async fn serve(
         &mut self,
-        admitted: &Admitted,
-        targets: &[Fqmn],
+        targets: Targets<'_>,
         route: &Route,
         mut claimed: Option<Claimed>,
     ) -> Result<(), Fault> {
-        let targets = Targets::new(admitted, targets);
+        let admitted = targets.admitted;
         if let Handler::Http(http) = &route.service {
             return Box::pin(self.proxy(targets, route, http, claimed)).await;
         }

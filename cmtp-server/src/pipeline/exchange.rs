@@ -14,9 +14,11 @@ use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::claim::{IdClaim, erased};
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::directory::{no_route, with_suggestion};
+use crate::pipeline::door_user::read_user;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::live::LiveConfig;
 use crate::pipeline::misrouted::check_misrouted;
+use crate::pipeline::resolve::Targets;
 use crate::pipeline::response::ResponseBuilder;
 use crate::refusal::Refusal;
 use crate::storage::journal::JournalError;
@@ -124,11 +126,19 @@ impl Exchange<'_, '_> {
         {
             return self.reject_undispatched(admitted, refusal).await;
         }
+        let user = match read_user(admitted, &targets, &route.service, self.response.origin) {
+            Ok(user) => user,
+            Err(refusal) => return self.reject_undispatched(admitted, refusal).await,
+        };
+        if admitted.is_door {
+            self.credentials.mark_door(admitted.caller, iam);
+        }
         self.response.set_journal_mode(route.journal);
         if !target.is_write() && route.service.reads_journal() {
             self.response.withhold_bodies();
         }
-        self.serve(admitted, &targets, route, claimed).await
+        let targets = Targets { user: user.as_ref(), ..Targets::new(admitted, &targets) };
+        self.serve(targets, route, claimed).await
     }
 
     /// [JRN-4] Reports that the journal cannot accept the exchange. The receipt is only a

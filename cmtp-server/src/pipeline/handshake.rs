@@ -213,7 +213,7 @@ fn admit(exchange: &mut Exchange<'_, '_>, outcome: Result<&str, &Refusal>) -> Re
     let Exchange { pipeline, credentials, .. } = exchange;
     // [SES-5] Policies do not apply here, but the layer still names the set in force.
     let policy = pipeline.iam.policies.get().policies().digest();
-    let public = admit_fields(credentials, Digest::ZERO, policy, outcome.ok());
+    let public = admit_fields(credentials, false, Digest::ZERO, policy, outcome.ok());
     let layer = Layer { public, ..Layer::new(Step::ADMIT, actor, time, entropy::salt()?) };
     let layer = match outcome {
         Ok(_) => layer,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cmtp_base::text::format_duration;
 use cmtp_codec::Fqmn;
+use cmtp_policy::User;
 use cmtp_spec::Status;
 
 use crate::pipeline::admit;
@@ -30,9 +31,20 @@ impl Exchange<'_, '_> {
     ) -> Result<(), Fault> {
         let (admitted, target) = (targets.admitted, targets.last());
         let (origin, now) = (self.response.origin, self.response.now());
+        let user = targets.user.map(Arc::as_ref);
+        if let Some(user) = user {
+            let decision = admitted.policy_caller.policies.decide_user(user, target);
+            self.response.set_user_policies(&decision);
+        }
         let prepared = route.service.check_fields(target, origin).and_then(|()| {
-            let (request, readings) = http.prepare(target, origin, self.secrets)?;
+            let (request, readings) =
+                http.prepare(target, origin, self.secrets, user.map(User::id))?;
             self.authorize(admitted, http, &readings)?;
+            // [DOR-5] A node MUST evaluate the user, for the target and for each reading.
+            user.map_or(Ok(()), |user| {
+                let required = [target].into_iter().chain(&readings.required);
+                admitted.access().check_user(user, required, &readings.folded)
+            })?;
             // [NAT-6] A deadline is the earlier of the route's time and the origin's `not-after`.
             let time_left = route.timeout.min(admit::time_left(origin, now)?);
             // [HTP-28] `grpc-timeout` can only shorten it.

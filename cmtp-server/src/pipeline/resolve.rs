@@ -1,8 +1,10 @@
 //! The resolve step, which maps names to targets: `cmtp-spec/spec/07-processes.md`.
 
+use std::sync::Arc;
 use std::{iter, slice};
 
 use cmtp_codec::Fqmn;
+use cmtp_policy::User;
 use cmtp_spec::{Status, Step};
 
 use crate::pipeline::admitted::Admitted;
@@ -23,11 +25,13 @@ pub(super) struct Targets<'a> {
     pub(super) implied: Option<&'a Fqmn>,
     /// The other readings of the path to an HTTP service.
     pub(super) readings: Option<&'a Readings>,
+    /// The user on whose behalf a shared door calls.
+    pub(super) user: Option<&'a Arc<User>>,
 }
 
 impl<'a> Targets<'a> {
     pub(super) const fn new(admitted: &'a Admitted, resolved: &'a [Fqmn]) -> Self {
-        Self { admitted, resolved, implied: None, readings: None }
+        Self { admitted, resolved, implied: None, readings: None, user: None }
     }
 
     /// Returns the target that is dispatched.
@@ -66,11 +70,12 @@ impl Exchange<'_, '_> {
 
     /// Captures the caller's authorization for these targets, so that it can be rechecked later.
     pub(super) fn caller_rights(&self, targets: Targets<'_>) -> CallerRights {
-        let Targets { admitted, resolved, implied, readings } = targets;
+        let Targets { admitted, resolved, implied, readings, user } = targets;
         let Admitted { token, policy_caller, target, .. } = admitted;
         let presented = self.credentials.tokens.clone();
         let all = iter::once(target).chain(resolved);
         CallerRights::new(&self.pipeline.iam, token, policy_caller, presented, target)
+            .for_user(user)
             .with(resolved)
             .with(implied.map(slice::from_ref).unwrap_or_default())
             .with(readings.map_or(&[], |readings| &readings.required))

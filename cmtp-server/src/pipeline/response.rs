@@ -8,9 +8,10 @@ use bytes::{Bytes, BytesMut};
 use cmtp_base::entropy;
 use cmtp_codec::journal::{Hidden, RecordError};
 use cmtp_codec::{Chain, Digest, Field, Fqmn, Frame, Layer, Name, PublicKey, Receipt, Seal};
+use cmtp_policy::Decision;
 use cmtp_spec::{
     BusAuth, EntryFlags, EntryType, FieldClass, FieldIndex, JournalMode, LayerFlags, Opcode,
-    Status, Step,
+    Status, Step, binding,
 };
 
 use crate::clock;
@@ -41,6 +42,8 @@ pub(crate) struct ResponseBuilder<'a> {
     message: MessageBuffer,
     /// Its secret headers precede the first layer on the stream, and are never journalled.
     extras: ReplyExtras,
+    /// The field for the dispatch layer of a shared door's request.
+    user_policies: Option<Field>,
     /// Whether part of the response may have reached the caller, and so cannot be withdrawn.
     pub(crate) has_sent: bool,
     /// The account that journal entries are charged to.
@@ -78,6 +81,7 @@ impl<'a> ResponseBuilder<'a> {
             message_id: origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default(),
             message: MessageBuffer::new(origin),
             extras: ReplyExtras::default(),
+            user_policies: None,
             has_sent: false,
             payer: &credentials.payer,
             offload: &credentials.account.offload,
@@ -158,6 +162,12 @@ impl<'a> ResponseBuilder<'a> {
         Ok(layer)
     }
 
+    /// [DOR-5] Records the decision on a door's user for the dispatch layer.
+    pub(crate) fn set_user_policies(&mut self, decision: &Decision) {
+        // [POL-8] limits the ids so that they fit in a field.
+        self.user_policies = Field::new(binding::USER_POLICIES, decision.named().join(" ")).ok();
+    }
+
     /// Returns the time of the latest layer.
     pub(crate) const fn time(&self) -> u64 {
         self.time
@@ -185,7 +195,13 @@ impl<'a> ResponseBuilder<'a> {
 
     pub(crate) fn layer(&mut self, step: Step) -> Result<Layer, Fault> {
         let time = self.now();
-        Ok(Layer::new(step, self.actor, time, entropy::salt()?))
+        self.layer_at(step, time)
+    }
+
+    fn layer_at(&mut self, step: Step, time: u64) -> Result<Layer, Fault> {
+        let layer = Layer::new(step, self.actor, time, entropy::salt()?);
+        let user_policies = self.user_policies.take_if(|_| step == Step::DISPATCH);
+        Ok(user_policies.into_iter().fold(layer, Layer::with_public))
     }
 
     pub(crate) fn append(&mut self, layer: &Layer) -> Result<(), Fault> {
@@ -213,7 +229,8 @@ impl<'a> ResponseBuilder<'a> {
     ) -> Result<(), Fault> {
         let time_left = u64::try_from(time_left.as_micros()).unwrap_or(u64::MAX);
         let deadline = now.saturating_add(time_left);
-        let layer = Layer::new(Step::DISPATCH, self.actor, now, entropy::salt()?)
+        let layer = self
+            .layer_at(Step::DISPATCH, now)?
             .with_public(Field::bytes(FieldIndex::SUBJECT, subject.to_owned()))
             .with_public(Field::number(FieldIndex::DEADLINE, deadline))
             .with_public(Field::digest(FieldIndex::HEAD, self.message.chain.head()))

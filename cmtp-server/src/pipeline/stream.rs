@@ -143,7 +143,12 @@ impl Stream<'_, '_> {
             // An address with many streams gets no more segments in total than one with a few.
             let crowd = u32::try_from(budget.account().waiting() / STREAMS_PER_INTERVAL)
                 .unwrap_or(u32::MAX);
-            let pause = if was_full { Duration::ZERO } else { GATHER_INTERVAL * crowd };
+            // [DOR-8] A door's streams belong to many users.
+            let pause = if was_full || caller_rights.is_door() {
+                Duration::ZERO
+            } else {
+                GATHER_INTERVAL * crowd
+            };
             let mut lapsed = pin!(caller_rights.lapsed());
             tokio::select! {
                 // A service that always has more to send must not delay the end.

@@ -1,6 +1,6 @@
 //! The limits on a directory of proofs.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, HashSet};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::DirBuilderExt;
@@ -14,6 +14,7 @@ use cmtp_spec::limits;
 use uuid::Uuid;
 
 use crate::door::error_log::ErrorLog;
+use crate::door::proofs::holdings::Holdings;
 use crate::door::proofs::{ProofFile, ProofLimits};
 
 /// A directory of proofs, and the space that they use. Its methods block on the disk.
@@ -29,8 +30,7 @@ pub(super) struct Directory {
 
 #[derive(Debug, Default)]
 struct Usage {
-    /// The files that are no longer written, oldest first.
-    closed: VecDeque<ProofFile>,
+    closed: Holdings,
     /// The space of the files that are being written.
     open: HashMap<Uuid, u64>,
     /// The space of all files, in bytes.
@@ -71,16 +71,21 @@ impl Directory {
             let known: HashSet<_> = usage.ids().collect();
             found.retain(|file| !known.contains(&file.id));
             usage.space += found.iter().map(ProofFile::space).sum::<u64>();
-            usage.closed.extend(found);
-            usage.closed.make_contiguous().sort_by_key(|file| file.time);
+            usage.closed.add_found(found);
         }
-        self.remove_oldest(&mut usage, 0);
+        drop(usage);
+        self.expire();
         Ok(())
     }
 
     /// Removes the proofs that have expired.
     pub(super) fn expire(&self) {
-        self.remove_oldest(&mut self.usage(), 0);
+        let (mut usage, age) = (self.usage(), self.limits.age);
+        let is_expired = |file: &ProofFile| file.time.elapsed().is_ok_and(|elapsed| elapsed > age);
+        for file in usage.closed.take_expired(is_expired) {
+            self.remove(&mut usage, &file);
+        }
+        self.remove_oldest(&mut usage, 0);
     }
 
     /// Checks that a proof of `bytes` is within the limit for one file.
@@ -143,7 +148,7 @@ impl Directory {
         let mut usage = self.usage();
         let reserved = usage.open.remove(&file.id).unwrap_or_default();
         usage.space = (usage.space + file.space()).saturating_sub(reserved);
-        usage.closed.push_back(file);
+        usage.closed.push(file);
     }
 
     /// Removes a file that could not be written, and logs the loss.
@@ -167,23 +172,23 @@ impl Directory {
         self.log.log(|| format!("{}: {}", self.path.display(), message()));
     }
 
-    /// Removes proofs until none has expired and `more` bytes fit.
+    fn remove(&self, usage: &mut Usage, file: &ProofFile) {
+        usage.space = usage.space.saturating_sub(file.space());
+        match fs::remove_file(file.path(&self.path)) {
+            Ok(()) => usage.removed += 1,
+            // The user or another door has removed it.
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => self.warn(|| format!("can't remove the proof of {}: {error}", file.id)),
+        }
+    }
+
+    /// Removes proofs until `more` bytes fit.
     fn remove_oldest(&self, usage: &mut Usage, more: u64) {
         let ProofLimits { bytes, age } = self.limits;
-        let is_expired = |file: &ProofFile| file.time.elapsed().is_ok_and(|elapsed| elapsed > age);
-        while let Some(&file) = usage.closed.front()
-            && (usage.space + more > bytes || is_expired(&file))
+        while usage.space + more > bytes
+            && let Some(file) = usage.closed.take_from_largest()
         {
-            usage.closed.pop_front();
-            usage.space = usage.space.saturating_sub(file.space());
-            match fs::remove_file(file.path(&self.path)) {
-                Ok(()) => usage.removed += 1,
-                // The user or another door has removed it.
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                Err(error) => {
-                    self.warn(|| format!("can't remove the proof of {}: {error}", file.id))
-                }
-            }
+            self.remove(usage, &file);
         }
         if usage.removed > 0 && usage.reported.is_none_or(|time| time.elapsed() >= REPORT_INTERVAL)
         {

@@ -8,6 +8,8 @@ use std::time::SystemTime;
 
 use uuid::Uuid;
 
+use crate::door::proofs::Owner;
+
 /// A file of a [`ProofStore`](super::ProofStore).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -21,6 +23,7 @@ pub struct ProofFile {
     /// Whether the file has its final seal. If not, its response is still being streamed, the
     /// connection to the node was lost, or the rest did not fit.
     pub is_complete: bool,
+    pub(super) owner: Owner,
 }
 
 impl ProofFile {
@@ -48,6 +51,7 @@ impl ProofFile {
                     time: metadata.modified()?,
                     size: metadata.len(),
                     is_complete,
+                    owner: 0,
                 });
             }
         }
@@ -57,13 +61,21 @@ impl ProofFile {
 
     /// Returns the file's path, given the directory that it is in.
     pub fn path(&self, directory: &Path) -> PathBuf {
-        let extension = if self.is_complete { COMPLETE } else { PARTIAL };
-        directory.join(format!("{}{extension}", self.id))
+        directory.join(Self::name(self.id, self.is_complete))
+    }
+
+    /// Returns the name of the file for the exchange `id`.
+    pub fn name(id: Uuid, is_complete: bool) -> String {
+        format!("{id}{}", if is_complete { COMPLETE } else { PARTIAL })
     }
 
     /// Describes a file that is being written now.
     pub(super) fn new(id: Uuid, size: u64, is_complete: bool) -> Self {
-        Self { id, time: SystemTime::now(), size, is_complete }
+        Self { id, time: SystemTime::now(), size, is_complete, owner: 0 }
+    }
+
+    pub(super) const fn owned_by(self, owner: Owner) -> Self {
+        Self { owner, ..self }
     }
 
     /// Creates or truncates the file, readable only by its owner.

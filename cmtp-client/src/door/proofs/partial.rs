@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::task::spawn_blocking;
-use uuid::Uuid;
 
 use crate::door::proofs::ProofFile;
 use crate::door::proofs::directory::Directory;
@@ -22,9 +21,12 @@ pub(crate) struct PartialProof {
 
 impl PartialProof {
     /// Creates the file for a proof of at least `length` bytes. Logs a failure.
-    pub(super) async fn create(directory: Arc<Directory>, id: Uuid, length: u64) -> Option<Self> {
+    pub(super) async fn create(
+        directory: Arc<Directory>,
+        entry: ProofFile,
+        length: u64,
+    ) -> Option<Self> {
         let create = move || {
-            let entry = ProofFile::new(id, 0, false);
             let created = directory.check_size(length).and_then(|()| {
                 directory.reserve(&entry)?;
                 entry.create(directory.path())
@@ -39,7 +41,8 @@ impl PartialProof {
     /// earlier parts.
     pub(crate) async fn append(self, bytes: Bytes) -> Option<Self> {
         self.update(move |directory, entry, file| {
-            let grown = ProofFile::new(entry.id, entry.size + bytes.len() as u64, false);
+            let grown = ProofFile::new(entry.id, entry.size + bytes.len() as u64, false)
+                .owned_by(entry.owner);
             directory.reserve(&grown)?;
             file.write_all(&bytes)?;
             *entry = grown;
@@ -58,7 +61,7 @@ impl PartialProof {
     pub(crate) async fn finish(self) -> bool {
         let finished = self.update(|directory, entry, file| {
             file.sync_data()?;
-            let complete = ProofFile::new(entry.id, entry.size, true);
+            let complete = ProofFile::new(entry.id, entry.size, true).owned_by(entry.owner);
             fs::rename(entry.path(directory.path()), complete.path(directory.path()))?;
             *entry = complete;
             directory.sync()

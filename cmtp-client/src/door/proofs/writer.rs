@@ -11,9 +11,9 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use crate::door::proofs::ProofFile;
 use crate::door::proofs::directory::Directory;
 use crate::door::proofs::log::Log;
+use crate::door::proofs::{Owner, ProofFile};
 
 /// A handle to the thread. Dropping it waits until the thread has synced its files.
 #[derive(Debug)]
@@ -21,6 +21,7 @@ pub(super) struct Writer(Option<(mpsc::Sender<Job>, JoinHandle<()>)>);
 
 struct Job {
     id: Uuid,
+    owner: Owner,
     proof: Bytes,
     is_stored: oneshot::Sender<bool>,
 }
@@ -49,9 +50,9 @@ impl Writer {
     }
 
     /// Stores a proof durably, and returns whether that succeeded.
-    pub(super) async fn write(&self, id: Uuid, proof: Bytes) -> bool {
+    pub(super) async fn write(&self, id: Uuid, owner: Owner, proof: Bytes) -> bool {
         let (is_stored, result) = oneshot::channel();
-        let job = Job { id, proof, is_stored };
+        let job = Job { id, owner, proof, is_stored };
         self.0.as_ref().is_some_and(|(jobs, _)| jobs.send(job).is_ok()) && result.await == Ok(true)
     }
 }
@@ -68,11 +69,16 @@ impl Drop for Writer {
 
 impl Worker {
     fn run(mut self, jobs: &mpsc::Receiver<Job>) {
+        let mut expired = Instant::now();
         loop {
             match jobs.recv_timeout(TICK) {
                 Ok(first) => self.write(iter::once(first).chain(jobs.try_iter()).collect()),
-                Err(RecvTimeoutError::Timeout) => self.directory.expire(),
+                Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
+            }
+            if expired.elapsed() >= TICK {
+                self.directory.expire();
+                expired = Instant::now();
             }
             let is_idle = self.retiring.as_ref().is_none_or(JoinHandle::is_finished);
             if is_idle && self.log.as_ref().is_some_and(Log::is_due) {
@@ -88,7 +94,9 @@ impl Worker {
 
     /// Writes a batch with one sync, and reports the results.
     fn write(&mut self, jobs: Vec<Job>) {
-        let files = jobs.iter().map(|job| ProofFile::new(job.id, job.proof.len() as u64, true));
+        let files = jobs
+            .iter()
+            .map(|job| ProofFile::new(job.id, job.proof.len() as u64, true).owned_by(job.owner));
         let files: Vec<_> = files.collect();
         let mut results: Vec<_> = files.iter().map(|file| self.directory.reserve(file)).collect();
         if let Err(error) = self.write_reserved(&jobs, &files, &mut results) {
@@ -170,6 +178,6 @@ impl Worker {
     }
 }
 
-/// Interval at which an idle writer removes expired proofs.
+/// Interval at which the writer removes expired proofs.
 const TICK: Duration = Duration::from_secs(1);
 const SCAN_INTERVAL: Duration = Duration::from_secs(60);

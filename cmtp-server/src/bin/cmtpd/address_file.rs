@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
 use cmtp_client::{Existing, write_whole};
+use cmtp_server::Config;
 
 /// A guard that removes the file when dropped.
 pub(crate) struct AddressFile(PathBuf);
@@ -37,16 +38,25 @@ pub(crate) fn read(data: &Path) -> anyhow::Result<SocketAddr> {
             path.display()
         )
     })?;
-    let mut address: SocketAddr = text
+    let address = text
         .trim_end()
         .parse()
         .map_err(|_invalid| anyhow!("{}: invalid address; restart the node", path.display()))?;
+    Ok(from_this_machine(address))
+}
+
+/// Like [`read`], but falls back to the configured address if the file is missing or private.
+pub(crate) fn read_or(config: &Config) -> SocketAddr {
+    read(&config.data).unwrap_or_else(|_unreadable| from_this_machine(config.listen))
+}
+
+fn from_this_machine(mut address: SocketAddr) -> SocketAddr {
     match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
         IpAddr::V6(ip) if ip.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),
         _ => {}
     }
-    Ok(address)
+    address
 }
 
 impl Drop for AddressFile {

@@ -9,6 +9,7 @@ mod cluster;
 mod compile;
 mod data;
 mod demo;
+mod door;
 mod erase;
 mod grant;
 mod init;
@@ -71,6 +72,7 @@ enum Command {
     Init(init::Init),
     Serve(serve::Serve),
     Status(status::Status),
+    Door(door::Door),
     Member(member::Member),
     Grant(grant::Grant),
     /// Print the node's DID, which clients pin.
@@ -116,6 +118,7 @@ const AFTER_HELP: &str = "\
 Environment:
   CMTPD_DATA       Data directory of the node [default: ~/.local/share/cmtpd]
   CMTPD_BUS        NATS URL for `serve` and `bench` [default: local]
+  CMTPD_DOOR_STATE Directory of the shared doors [default: ~/.local/share/cmtpd-door]
   CMTPD_INTERPRET  If true, `serve` interprets contracts instead of compiling them
   CMTP_PASSPHRASE  Passphrase of an exported root key, instead of a prompt
   RUST_LOG         Log filter of `serve`, such as cmtp_server=debug [default: info]
@@ -138,6 +141,7 @@ fn main() -> ExitCode {
     let result = match arguments.command {
         Command::Init(init) => init.run(),
         Command::Serve(serve) => serve.run(),
+        Command::Door(door) => door.run(),
         Command::Grant(grant) => grant.run(),
         Command::Backup(backup) => backup.run(),
         Command::Journal(journal) => journal.run(),

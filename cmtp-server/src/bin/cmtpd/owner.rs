@@ -22,7 +22,16 @@ pub(crate) fn track(data: &Path) {
 
 /// Gives root's files in the data directory to the directory's owner, so the node can read them.
 pub(crate) fn restore_ownership() {
-    let Some(data) = DATA.get().filter(|_| geteuid().is_root()) else { return };
+    if let Some(data) = DATA.get() {
+        give_to_owner(data);
+    }
+}
+
+/// Gives root's files in `data` to the directory's owner, if this process runs as root.
+pub(crate) fn give_to_owner(data: &Path) {
+    if !geteuid().is_root() {
+        return;
+    }
     // A missing directory has nothing to fix.
     let Ok(directory) = File::open(data) else { return };
     let result = directory.metadata().and_then(|owner| match owner.uid() {

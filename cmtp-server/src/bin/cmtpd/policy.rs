@@ -1,21 +1,26 @@
 //! `cmtpd policy`.
 
+mod doors;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::ensure;
 use clap::{Args, Subcommand};
 use cmtp_client::policy::{
-    GrantedBy, IS_BUILT_IN, Policies, Question, Subject, is_judged, passed_over,
+    Action, Decision, GrantedBy, IS_BUILT_IN, Policies, Question, Subject, User, is_judged,
+    passed_over,
 };
-use cmtp_codec::Fqmn;
+use cmtp_codec::http::DoorUser;
 use cmtp_codec::team::{ListedMember, MemberState};
+use cmtp_codec::{Fqmn, PolicyName};
 use cmtp_server::Config;
 use cmtp_spec::Opcode;
 use serde_json::json;
 
 use crate::data::Data;
 use crate::output::{Output, print_json};
+use crate::policy::doors::door_warnings;
 use crate::team::{self, Who};
 use crate::terminal::{note, print_line};
 
@@ -33,7 +38,8 @@ use crate::terminal::{note, print_line};
 ///   principal        Persona::"did:key:z6Mk…", in Group::"editors" (cmtpd member)
 ///                    or Group::"corp/staff" (an identity provider), with
 ///                    string tags: principal.hasTag("country") &&
-///                    principal.getTag("country") == "ch"
+///                    principal.getTag("country") == "ch"; for the user of a
+///                    shared door, Persona::"corp/ada" or "api_key/billing"
 ///   action           Action::"read", "write", "publish", "subscribe",
 ///                    "register", "deploy"
 ///   resource         Fqmn::"0xS:0x001:color", in Fqmn::"0xS:0x001" and in
@@ -60,7 +66,8 @@ enum Command {
 ///
 /// Nothing is changed, and the node need not be running. An error gives the file, the line and the
 /// fix. A warning names each group that no caller can be in. The groups are compared with the
-/// members of the running node and, with --config, with its identity providers.
+/// members of the running node and, with --config, with its identity providers. Another names each
+/// `forbid` that stops a shared door although it has an exception for users.
 ///
 ///   cmtpd policy check
 ///   cmtpd policy check ./new-policies && cp ./new-policies/*.cedar /var/lib/cmtpd/policies/
@@ -82,6 +89,7 @@ struct Check {
 /// evaluates policies. If the node is running, a member's groups are included.
 ///
 ///   cmtpd policy explain --as ada --target 0xSW:docs:1
+///   cmtpd policy explain --user api_key/billing --group api_key/orders --target 0xSW:orders:7
 ///   cmtpd policy explain --as did:key:z6Mk… --target 0xSW:0x001:color
 ///   cmtpd policy explain --as did:key:z6Mk… --target 0xS:a --granted operator
 ///   cmtpd policy explain --as did:key:z6Mk… --target 0xS:a \
@@ -96,8 +104,11 @@ struct Explain {
     #[command(flatten)]
     source: PolicySource,
     /// DID of the caller, or a member's name.
-    #[arg(long = "as", value_name = "NAME|DID", value_parser = Who::parse)]
-    principal: Who,
+    #[arg(long = "as", value_name = "NAME|DID", value_parser = Who::parse, required_unless_present = "user")]
+    principal: Option<Who>,
+    /// User of a shared door, such as corp/ada, api_key/billing or anonymous.
+    #[arg(long, value_name = "ID", value_parser = user, conflicts_with_all = ["principal", "granted"])]
+    user: Option<String>,
     /// Target of the request. Use the write opcode for a write, such as 0xSW:0x001:color.
     #[arg(long, value_name = "FQMN", value_parser = target)]
     target: Fqmn,
@@ -143,7 +154,8 @@ impl Check {
         let has_local = policies.groups().any(|group| !group.contains('/'));
         let team = if has_local { team::fetch_if_possible(&data.directory()?) } else { None };
         let warning = |group: &str| group_warning(group, config.as_ref(), team.as_deref());
-        let warnings: Vec<String> = policies.groups().filter_map(warning).collect();
+        let warnings: Vec<String> =
+            policies.groups().filter_map(warning).chain(door_warnings(&policies)).collect();
         if self.output.is_json() {
             let result =
                 json!({ "good": true, "digest": digest, "policies": ids, "warnings": warnings });
@@ -166,14 +178,20 @@ impl Check {
 impl Explain {
     fn run(self) -> anyhow::Result<ExitCode> {
         let mut subject = Subject {
-            groups: self.group.into_iter().collect(),
-            attributes: self.attribute.into_iter().collect(),
+            groups: self.group.iter().cloned().collect(),
+            attributes: self.attribute.iter().cloned().collect(),
         };
         subject.check()?;
         let policies = self.source.load()?;
+        let Some(who) = &self.principal else {
+            let mut user = DoorUser::with_id(self.user.clone().unwrap_or_default());
+            (user.groups, user.attributes) = (subject.groups, subject.attributes);
+            let decision = policies.decide_user(&User::new(user)?, &self.target);
+            return self.print(&policies, &decision, false);
+        };
         let team = team::fetch_if_possible(&self.source.data.directory()?);
         let (is_team_known, team) = (team.is_some(), team.unwrap_or_default());
-        let principal = match self.principal.resolve(&team) {
+        let principal = match who.resolve(&team) {
             Ok(principal) => principal,
             Err(error) => {
                 note(format_args!("--as: {error}"));
@@ -190,9 +208,17 @@ impl Explain {
         subject.groups.extend(member.into_iter().flat_map(|it| it.groups.clone()));
         let question =
             Question { principal, subject: &subject, granted: self.granted, target: &self.target };
-        let decision = policies.decide(&question);
+        self.print(&policies, &policies.decide(&question), is_team_known)
+    }
+
+    fn print(
+        &self,
+        policies: &Policies,
+        decision: &Decision,
+        is_team_known: bool,
+    ) -> anyhow::Result<ExitCode> {
         let is_judged = is_judged(&self.target);
-        let (action, resource) = (question.action(), question.resource());
+        let (action, resource) = (Action::of(&self.target), PolicyName::of(&self.target));
         if self.output.is_json() {
             let result = json!({
                 "allowed": decision.is_allowed,
@@ -262,6 +288,8 @@ fn group_warning(
              are named like {:?}",
             format!("ISSUER/{group}")
         ),
+        // Each door has its own API keys.
+        Some((DoorUser::API_KEY, _)) => return None,
         Some((name, local)) => {
             let oidc = config?.issuers.iter().find(|issuer| issuer.name == name);
             match (oidc, config?.irma.iter().find(|irma| irma.name == name)) {
@@ -282,6 +310,11 @@ fn group_warning(
 fn target(text: &str) -> Result<Fqmn, String> {
     let expected = "expected a target such as 0xS:echo, or 0xSW:0x001:color for a write";
     Fqmn::parse_target(text).map_err(|error| format!("{error}; {expected}"))
+}
+
+fn user(text: &str) -> Result<String, &'static str> {
+    let expected = "expected ISSUER/SUB, api_key/NAME or anonymous";
+    DoorUser::is_id(text).then(|| text.to_owned()).ok_or(expected)
 }
 
 fn attribute(text: &str) -> Result<(String, String), String> {

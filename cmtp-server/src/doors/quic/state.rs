@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use cmtp_spec::{CloseCode, binding};
+use cmtp_spec::{CloseCode, binding, limits};
 use quinn::{Connection, SendStream, VarInt};
 use tokio::sync::watch;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -147,7 +147,9 @@ impl ConnectionState {
 
     /// Sets the connection's limit on request streams to its current share.
     fn update_stream_limit(&self, limits: &Limits) {
-        if *self.accepted.borrow() {
+        if self.credentials.is_door() {
+            self.connection.set_max_concurrent_bi_streams(window(limits::DOOR_STREAMS));
+        } else if *self.accepted.borrow() {
             let account = &self.credentials.account;
             // A request that is waiting for memory also holds a reference, and counts meanwhile.
             let connections = Arc::strong_count(account) as u64;
@@ -159,7 +161,8 @@ impl ConnectionState {
     }
 
     fn count(&self, deliveries: Deliveries) {
-        if deliveries == Deliveries::default() {
+        // [DOR-8] One user's cancellations must not close the connection of all.
+        if deliveries == Deliveries::default() || self.credentials.is_door() {
             return;
         }
         let mut failed_streams = self.failed_streams();

@@ -1,7 +1,7 @@
 //! The authorization rule for every target after admission: the token's scope covers it, and the policies permit it.
 
 use cmtp_codec::Fqmn;
-use cmtp_policy::for_every_caller;
+use cmtp_policy::{User, for_every_caller};
 use cmtp_spec::Status;
 
 use crate::refusal::Refusal;
@@ -32,6 +32,26 @@ impl Access<'_> {
     pub(crate) fn is_forbidden(self, target: &Fqmn) -> bool {
         let decision = self.policy_caller.decide(target);
         !decision.is_allowed && !decision.policies.is_empty()
+    }
+
+    /// [DOR-5] Evaluates the policies for a door's user. They must permit each of `required`, and
+    /// forbid none of `unforbidden`.
+    pub(crate) fn check_user<'t>(
+        self,
+        user: &User,
+        required: impl IntoIterator<Item = &'t Fqmn>,
+        unforbidden: &'t [Fqmn],
+    ) -> Result<(), Refusal> {
+        let required = required.into_iter().map(|target| (target, true));
+        for (target, needs_permit) in required.chain(unforbidden.iter().map(|it| (it, false))) {
+            let decision = self.policy_caller.policies.decide_user(user, target);
+            if !decision.is_allowed && (needs_permit || !decision.policies.is_empty()) {
+                let refusal = denied(target, &decision);
+                let detail = format!("user {}: {}", user.id(), refusal.detail);
+                return Err(Refusal { detail, ..refusal });
+            }
+        }
+        Ok(())
     }
 
     /// Whether the scope covers a requested target, which comes first, and those that follow from it.

@@ -5,6 +5,7 @@
 //! not stored. The node uses [`Issuers`]. [`IssuerCheck`] runs the same checks for an operator and
 //! reports the details.
 
+mod bearer;
 mod claims;
 mod error;
 mod irma;
@@ -22,6 +23,7 @@ use cmtp_policy::Subject;
 use cmtp_spec::limits;
 
 use crate::config::{Binding, Config, IssuerSettings};
+pub(crate) use crate::services::iam::issuers::bearer::BearerError;
 pub use crate::services::iam::issuers::error::{IssuerError, IssuerRefusal};
 use crate::services::iam::issuers::irma::Irma;
 pub use crate::services::iam::issuers::irma::{ExpectedLogin, IrmaCheck, IrmaServerError};
@@ -234,18 +236,29 @@ impl Issuer {
         persona: &PublicKey,
         now: u64,
     ) -> Result<Attested, IssuerRefusal> {
+        Ok(Attested {
+            subject: self.subject(token, Some(persona), now)?,
+            grant_seconds: None,
+            providers: vec![self.settings.name.clone()],
+        })
+    }
+
+    /// Verifies a token and returns its groups and attributes. The nonce is checked only if
+    /// `persona` is given.
+    fn subject(
+        &self,
+        token: &OutsideToken<'_>,
+        persona: Option<&PublicKey>,
+        now: u64,
+    ) -> Result<Subject, IssuerRefusal> {
         let keys = self.source.keys().ok_or(IssuerError::NoKeys.into());
         let verified =
-            keys.and_then(|keys| claims::verify(token, &self.settings, &keys, Some(persona), now));
+            keys.and_then(|keys| claims::verify(token, &self.settings, &keys, persona, now));
         // [ISS-16] After a rotation, the new key may reuse the old `kid` or have none.
         if verified.as_ref().is_err_and(|refusal| refusal.error.depends_on_keys()) {
             self.source.request_fetch();
         }
-        Ok(Attested {
-            subject: verified?,
-            grant_seconds: None,
-            providers: vec![self.settings.name.clone()],
-        })
+        verified
     }
 }
 

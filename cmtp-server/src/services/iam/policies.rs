@@ -66,6 +66,13 @@ impl PolicyCaller {
         let Self { principal, granted, subject, policies, .. } = self;
         policies.decide(&Question { principal: *principal, subject, granted: *granted, target })
     }
+
+    /// [DOR-3] Whether the caller is admitted to `target` as a shared door.
+    pub(crate) fn is_door(&self, target: &Fqmn) -> bool {
+        let policies = self.policies.policies();
+        policies.doors().iter().any(|it| it.door == self.principal)
+            && policies.admits_door(&self.decide(target), target)
+    }
 }
 
 /// Returns the error for a target that the policies deny.

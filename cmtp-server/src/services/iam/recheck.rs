@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cmtp_codec::{Fqmn, Pattern};
-use cmtp_policy::Decider;
+use cmtp_policy::{Decider, User};
 use cmtp_spec::Status;
 use tokio::sync::watch;
 
@@ -34,6 +34,8 @@ pub(crate) struct CallerRights {
     aliases: Vec<Fqmn>,
     /// Targets that need no `permit`, but that no `forbid` may match.
     unforbidden: Vec<Fqmn>,
+    /// The user on whose behalf a shared door calls.
+    user: Option<Arc<User>>,
 }
 
 /// The tokens that authorize a stream at one moment. Take a new one for each use.
@@ -71,6 +73,7 @@ impl CallerRights {
             targets: vec![target.clone()],
             aliases: Vec::new(),
             unforbidden: Vec::new(),
+            user: None,
         }
     }
 
@@ -90,6 +93,15 @@ impl CallerRights {
     pub(crate) fn unless_forbidden(mut self, targets: &[Fqmn]) -> Self {
         self.unforbidden.extend_from_slice(targets);
         self
+    }
+
+    /// Adds the user of a shared door, whom the policies must permit too.
+    pub(crate) fn for_user(self, user: Option<&Arc<User>>) -> Self {
+        Self { user: user.cloned(), ..self }
+    }
+
+    pub(crate) const fn is_door(&self) -> bool {
+        self.user.is_some()
     }
 
     /// Whether this request may also use another target.
@@ -196,7 +208,13 @@ impl CallerRights {
     fn check_policies(&self, access: Access<'_>) -> Result<(), Refusal> {
         let forbidden = self.unforbidden.iter().filter(|it| access.is_forbidden(it));
         let mut all = self.targets.iter().chain(&self.aliases).chain(forbidden);
-        all.try_for_each(|it| access.check_policies(it))
+        all.try_for_each(|it| access.check_policies(it))?;
+        let Some(user) = &self.user else { return Ok(()) };
+        // [DOR-6] A stream MUST end if its caller is no longer admitted as a door.
+        if !self.targets.first().is_some_and(|target| access.policy_caller.is_door(target)) {
+            return Err(Refusal::new(Status::FORBIDDEN, "the caller is no longer a door"));
+        }
+        access.check_user(user, &self.targets, &self.unforbidden)
     }
 
     /// Returns the caller under the current policies, if they or the team have changed since

@@ -72,6 +72,7 @@ pub(crate) struct HttpRequest {
     /// Whether the response's secret headers travel outside its layer.
     hides_secrets: bool,
     grpc: Option<GrpcCall>,
+    is_of_door: bool,
 }
 
 impl HttpRequest {
@@ -128,13 +129,18 @@ impl HttpService {
         })
     }
 
+    pub(crate) const fn is_api(&self) -> bool {
+        self.api.is_some()
+    }
+
     /// Maps a request to HTTP, and returns it with the other targets that must be authorized for
-    /// it.
+    /// it. `user` is the id of a shared door's user.
     pub(crate) fn prepare(
         &self,
         target: &Fqmn,
         origin: &Layer,
         secrets: &Secrets,
+        user: Option<&str>,
     ) -> Result<(HttpRequest, Readings), Refusal> {
         let mut headers = self.responses.filter.request(origin, secrets)?;
         let path = literal(origin, binding::HTTP_PATH)?;
@@ -142,6 +148,7 @@ impl HttpService {
         let (line, readings) = match &self.api {
             Some(api) => {
                 grpc = GrpcCall::of(&headers)?;
+                api::identify(&mut headers, &origin.actor, user)?;
                 let path = path.map_or_else(|| self.mapper.path(target), |it| Ok(it.to_owned()))?;
                 api.map(target, origin, path, &mut headers, grpc.is_some())?
             }
@@ -151,7 +158,8 @@ impl HttpService {
         };
         let hides_secrets = self.api.is_some() || origin.literal(binding::HTTP_SECRETS).is_some();
         let grpc = grpc.filter(|_| line.method == Method::POST);
-        Ok((HttpRequest { line, headers, has_path: path.is_some(), hides_secrets, grpc }, readings))
+        let (has_path, is_of_door) = (path.is_some(), user.is_some());
+        Ok((HttpRequest { line, headers, has_path, hides_secrets, grpc, is_of_door }, readings))
     }
 
     /// Returns the subject for the dispatch layer: the route, method and path.
@@ -167,7 +175,7 @@ impl HttpService {
         budget: &mut Portion<'_>,
         extras: &mut ReplyExtras,
     ) -> Result<Reply, Refusal> {
-        let HttpRequest { line, mut headers, has_path, hides_secrets, grpc } = request;
+        let HttpRequest { line, mut headers, has_path, hides_secrets, grpc, is_of_door } = request;
         let body = call.origin.data().cloned().unwrap_or_default();
         if let Some(grpc) = grpc {
             grpc.update_timeout(&mut headers);
@@ -193,7 +201,7 @@ impl HttpService {
         // [HTP-14] A node MUST NOT send a `POST` again, even if it is a read.
         let is_repeatable = !is_write && line.method != Method::POST;
         let deadline = Instant::now() + call.time_left;
-        let options = SendOptions { is_repeatable, deadline };
+        let options = SendOptions { is_repeatable, is_of_door, deadline };
         let exchange = self.connections.send(request, options, budget.account()).await;
         let exchange = exchange.map_err(|failure| failure.refusal(is_repeatable))?;
         let info =

@@ -101,10 +101,10 @@ struct KeepArgs {
     keep: Option<PathBuf>,
     /// Disk space for the proofs, at least 1MB. The oldest are removed beyond it, and one proof
     /// may use a quarter [default: 1GiB]
-    #[arg(long, value_name = "SIZE", requires = "api", value_parser = size)]
+    #[arg(long, value_name = "SIZE", requires = "api", value_parser = text::size)]
     keep_max: Option<u64>,
     /// Age at which a proof is removed, such as 12h or 365d [default: 30d]
-    #[arg(long, value_name = "DURATION", requires = "api", value_parser = age)]
+    #[arg(long, value_name = "DURATION", requires = "api", value_parser = text::age)]
     keep_for: Option<Duration>,
 }
 
@@ -221,30 +221,6 @@ impl KeepArgs {
 
 fn warn(message: &str) {
     say!("cmtp: {message}");
-}
-
-/// Parses the value of `--keep-max`: bytes, or a number with a unit such as `500MB` or `2GiB`.
-fn size(text: &str) -> Result<u64, &'static str> {
-    let text = text.trim().to_ascii_lowercase();
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let (prefix, suffix) = unit.split_at(unit.ceil_char_boundary(1));
-    let power = ["k", "m", "g", "t"].iter().zip(1..).find(|(it, _)| **it == prefix);
-    let factor = match (power, suffix) {
-        (Some((_, power)), "b") => Some(1000_f64.powi(power)),
-        (Some((_, power)), "" | "i" | "ib") => Some(1024_f64.powi(power)),
-        _ => ["", "b"].contains(&unit).then_some(1.0),
-    };
-    let bytes =
-        number.trim().parse::<f64>().ok().zip(factor).map(|(number, factor)| number * factor);
-    let bytes = bytes.filter(|bytes| (1e6..1e18).contains(bytes));
-    bytes.map(|bytes| bytes as u64).ok_or("expected a size of at least 1MB, such as 500MB or 20GiB")
-}
-
-/// Parses the value of `--keep-for`.
-fn age(text: &str) -> anyhow::Result<Duration> {
-    // A bare number would mean seconds, and remove nearly all proofs.
-    anyhow::ensure!(text.trim().parse::<f64>().is_err(), "add a unit, such as {}d", text.trim());
-    Some(text::duration(text)?).filter(|age| !age.is_zero()).context("expected a positive duration")
 }
 
 /// Returns whether `pattern` can match a target of `api`.

@@ -28,7 +28,7 @@ use crate::terminal;
 ///   cmtp inspect response.cmtp --pin did:key:z6Mk… --json
 ///   cmtpd journal export 17 | cmtp inspect
 ///
-/// Each layer is graded as signed by caller, signed by service, vouched by node (true if the node
+/// Each layer is graded as signed by caller, door or service, vouched by node (true if the node
 /// is honest), or unproved (you do not trust the node).
 ///
 /// Exit codes: 0 success, 2 no such file, 4 verification failed.

@@ -173,6 +173,9 @@ impl Verify {
             if let Some(request) = HttpRequest::of(&replay.message) {
                 terminal::write_line(&format!("  {request}"))?;
             }
+            if let Some(door) = replay.door() {
+                terminal::write_line(&format!("  {door}"))?;
+            }
             if let Some(names) = SecretNames::of(&replay.message).text() {
                 terminal::write_line(&format!("  sent, but not part of the evidence: {names}"))?;
             }
@@ -188,8 +191,8 @@ impl Verify {
             terminal::write_line(&format!("  {standing}"))?;
             let layers = replay.message.links.iter().enumerate();
             for (number, link) in layers {
-                let grade = replay.grade(number);
-                let grade = style.paint(Paint::of(grade), grade.as_str());
+                let grade =
+                    style.paint(Paint::of(replay.grade(number)), replay.grade_label(number));
                 terminal::write_line(&format!("  {number} {}: {grade}", link.step()))?;
             }
         }

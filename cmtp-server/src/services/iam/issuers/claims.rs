@@ -204,7 +204,7 @@ fn is_list(text: &str) -> bool {
 }
 
 /// Converts a possibly fractional timestamp to whole seconds.
-fn seconds(time: &Value, round: fn(f64) -> f64) -> Option<u64> {
+pub(super) fn seconds(time: &Value, round: fn(f64) -> f64) -> Option<u64> {
     let rounded = || Duration::try_from_secs_f64(round(time.as_f64()?)).ok();
     time.as_u64().or_else(|| rounded().map(|time| time.as_secs()))
 }

@@ -38,8 +38,7 @@ impl ApiMapper {
         Self { settings: settings.clone(), methods: http.methods.clone(), is_local }
     }
 
-    /// Checks a request for `path`, and rewrites the caller's `host` and `idempotency-key` in
-    /// `headers`.
+    /// Checks a request for `path`, and rewrites the caller's `host` in `headers`.
     pub(super) fn map(
         &self,
         target: &Fqmn,
@@ -75,11 +74,7 @@ impl ApiMapper {
         {
             return Err(bad("the parameter _method would change what was authorized; remove it"));
         }
-        self.filter_host(headers);
-        if let Some(key) = headers.get(IDEMPOTENCY_KEY) {
-            let key = idempotency_key(&origin.actor, key.as_bytes());
-            headers.insert(IDEMPOTENCY_KEY, key.parse().map_err(|_ascii| bad("invalid key"))?);
-        }
+        self.filter_host(headers, literal(origin, binding::HTTP_SCHEME)? == Some("https"));
         Ok((line, readings))
     }
 
@@ -114,7 +109,7 @@ impl ApiMapper {
     }
 
     /// Removes the caller's `host` unless the service may get it.
-    fn filter_host(&self, headers: &mut HeaderMap) {
+    fn filter_host(&self, headers: &mut HeaderMap, is_https: bool) {
         let Some(value) = headers.remove(HOST) else { return };
         let Ok(host) = Authority::try_from(value.as_bytes()) else { return };
         let is_listed = |listed: &String| {
@@ -126,7 +121,8 @@ impl ApiMapper {
         let is_local = self.is_local && is_loopback_host(host.host());
         if is_plain && (is_local || self.settings.hosts.iter().any(is_listed)) {
             headers.insert(HOST, value);
-            headers.insert("x-forwarded-proto", HeaderValue::from_static("http"));
+            let scheme = if is_https { "https" } else { "http" };
+            headers.insert("x-forwarded-proto", HeaderValue::from_static(scheme));
         }
     }
 }
@@ -166,9 +162,26 @@ fn has_method_parameter(query: &str, headers: &HeaderMap, body: &[u8]) -> bool {
     is_in(query.as_bytes()) || has_no_type && is_in(body) || kinds.any(is_in_body)
 }
 
-/// [HTP-21] Returns a UUID that depends on the caller and on the caller's key.
-fn idempotency_key(caller: &PublicKey, key: &[u8]) -> String {
-    let digest = Digest::of(&[&caller.0[..], &[0], key].concat());
+/// [DOR-7] Names a door's user, and makes the caller's `idempotency-key` their own.
+pub(super) fn identify(
+    headers: &mut HeaderMap,
+    caller: &PublicKey,
+    user: Option<&str>,
+) -> Result<(), Refusal> {
+    let value = |text: &str| text.parse().map_err(|_not_ascii| bad("invalid header value"));
+    if let Some(user) = user {
+        headers.insert(binding::USER_HEADER, value(user)?);
+    }
+    if let Some(key) = headers.get(IDEMPOTENCY_KEY) {
+        let owner = user.map_or_else(|| caller.0.to_vec(), |it| [&[0; 32], it.as_bytes()].concat());
+        headers.insert(IDEMPOTENCY_KEY, value(&idempotency_key(&owner, key.as_bytes()))?);
+    }
+    Ok(())
+}
+
+/// [HTP-21] Returns a UUID that depends on a key and on its owner.
+fn idempotency_key(owner: &[u8], key: &[u8]) -> String {
+    let digest = Digest::of(&[owner, &[0], key].concat());
     let random = digest.0.first_chunk().copied().unwrap_or_default();
     let uuid = uuid::Builder::from_random_bytes(random).into_uuid();
     if matches!(key, [b'"', .., b'"']) { format!("\"{uuid}\"") } else { uuid.to_string() }
@@ -198,7 +211,7 @@ mod tests {
         assert_eq!(file["numberOfTests"], tests.len());
         for test in tests {
             let bytes = |key: &str| HEXLOWER.decode(test[key].as_str().unwrap().as_bytes());
-            let caller = PublicKey(bytes("caller").unwrap().try_into().unwrap());
+            let caller = bytes("caller").unwrap();
             assert_eq!(test["key"], idempotency_key(&caller, &bytes("value").unwrap()));
         }
     }

@@ -21,6 +21,8 @@ pub(super) struct Connections {
     upstreams: Vec<Arc<Upstream>>,
     turn: AtomicUsize,
     slots: ResourcePool,
+    /// [DOR-8] A door has the users of many addresses.
+    door_slots: ResourcePool,
 }
 
 /// One server and its idle connections.
@@ -44,6 +46,7 @@ struct IdleConnection {
 pub(super) struct SendOptions {
     /// Whether the request may be sent again after it reached a server.
     pub(super) is_repeatable: bool,
+    pub(super) is_of_door: bool,
     pub(super) deadline: Instant,
 }
 
@@ -75,7 +78,8 @@ impl Connections {
             Arc::new(Upstream { server, route: route.to_owned(), idle, health })
         });
         let slots = ResourcePool::new(Kind::Service, limits::ROUTE_CONNECTIONS);
-        Self { upstreams: upstreams.collect(), turn: AtomicUsize::new(0), slots }
+        let door_slots = ResourcePool::new(Kind::Service, limits::DOOR_STREAMS);
+        Self { upstreams: upstreams.collect(), turn: AtomicUsize::new(0), slots, door_slots }
     }
 
     /// Sends a request and waits for the head of its response. A request without `host` gets that
@@ -89,7 +93,8 @@ impl Connections {
         // Giving up after half of the time left lets the caller learn that nothing was sent.
         let half = || options.deadline.saturating_duration_since(Instant::now()) / 2;
         // [LIM-15] An address gets its share of the connections.
-        let permit = timeout(half(), self.slots.acquire_slot(account)).await;
+        let slots = if options.is_of_door { &self.door_slots } else { &self.slots };
+        let permit = timeout(half(), slots.acquire_slot(account)).await;
         let permit = permit.map_err(|_elapsed| HttpFailure::Full)?;
         let has_host = request.headers().contains_key(HOST);
         let is_last = request.headers().contains_key(CONNECTION);

@@ -128,9 +128,14 @@ impl HeaderFilter {
     }
 }
 
-/// The fields of an origin that chapter 26 defines.
-const ORIGIN_FIELDS: [&str; 4] =
-    [binding::HTTP_METHOD, binding::HTTP_PATH, binding::HTTP_QUERY, binding::HTTP_SECRETS];
+/// The fields of an origin that chapters 26 and 33 define.
+const ORIGIN_FIELDS: [&str; 5] = [
+    binding::HTTP_METHOD,
+    binding::HTTP_PATH,
+    binding::HTTP_QUERY,
+    binding::HTTP_SCHEME,
+    binding::HTTP_SECRETS,
+];
 const TRACE_HEADERS: [&str; 2] = ["traceparent", "tracestate"];
 /// Request headers that a target route always forwards, in addition to `content-*`.
 const REQUEST_HEADERS: [&str; 8] = [

@@ -109,10 +109,10 @@ impl ResponseReader {
         let reply = Reply { fields, ..Reply::empty(status) };
         let reply = match (body, error) {
             (Ok(ResponseBody::Complete { data, .. }), Some(error)) => {
-                Err(self.refusal(error, &head, reply.fields, Ok(data), request.is_write)?)
+                Err(self.refusal(error, &head, reply.fields, Ok(data), request)?)
             }
             (Err(failure), Some(error)) => {
-                Err(self.refusal(error, &head, reply.fields, Err(failure), request.is_write)?)
+                Err(self.refusal(error, &head, reply.fields, Err(failure), request)?)
             }
             (Err(failure), None) => return Err(failed(failure)),
             (Ok(ResponseBody::Complete { data, .. }), None) => {
@@ -168,7 +168,7 @@ impl ResponseReader {
         head: &Parts,
         mut fields: Vec<Field>,
         body: Result<Bytes, HttpFailure>,
-        is_write: bool,
+        request: RequestInfo<'_>,
     ) -> Result<Refusal, Refusal> {
         error.text += &match body {
             Ok(_) => String::new(),
@@ -179,8 +179,12 @@ impl ResponseReader {
         };
         fields.retain(|field| body.is_ok() || !field.name.as_str().starts_with("content-"));
         let wait = head.headers.get(RETRY_AFTER).and_then(|wait| wait.to_str().ok()?.parse().ok());
-        // 499 means that the call was cancelled at any point.
-        let no_effect = is_write && error.status.0 < 499 && self.refusals_have_no_effect;
+        // [HTP-27] A call may be cancelled at any point.
+        let is_cancelled = request.is_grpc && error.status.0 == 499;
+        let no_effect = request.is_write
+            && error.status.0 < 500
+            && !is_cancelled
+            && self.refusals_have_no_effect;
         let refusal = error.refusal(fields, body.ok().filter(|body| !body.is_empty()))?;
         Ok(Refusal { retry_after: wait, no_effect, ..refusal })
     }

@@ -16,7 +16,8 @@ use crate::terminal;
 ///
 /// Each line has index, time, type, status, caller and target. Caller and target appear only if the
 /// records are readable: in a data directory, or in an archive with --keys. A member of the node's
-/// team appears by name, and --json has both name and DID.
+/// team appears by name, and --json has both name and DID. The user of a shared door follows the
+/// door in parentheses.
 ///
 ///   cmtp audit tail ~/.local/share/cmtpd
 ///   cmtp audit tail ~/.local/share/cmtpd -n 100 --status 400-599
@@ -40,6 +41,7 @@ pub(crate) struct Tail {
 ///   cmtp audit grep ~/.local/share/cmtpd --opcode 0xSW --since 2026-11-01T00:00:00Z
 ///   cmtp audit grep ~/.local/share/cmtpd --caller did:key:z6Mk…
 ///   cmtp audit grep ~/.local/share/cmtpd --member ada
+///   cmtp audit grep ~/.local/share/cmtpd --user corp/ada
 ///   cmtp audit grep ~/.local/share/cmtpd --text dexter
 ///   cmtp audit grep archive --keys archive.keys --target 0xS:0x001 --json
 #[derive(Args)]
@@ -85,6 +87,9 @@ pub(crate) struct Selection {
     /// Only readable messages from the team member with this name.
     #[arg(long, value_name = "NAME")]
     member: Option<String>,
+    /// Only readable messages that a shared door sent for this user, such as corp/ada.
+    #[arg(long, value_name = "ID")]
+    user: Option<String>,
     /// Print one JSON object per entry.
     #[arg(long)]
     json: bool,
@@ -134,12 +139,13 @@ impl Selection {
         filter.target.clone_from(&self.target);
         filter.caller.clone_from(&self.caller);
         filter.member = self.member.as_deref().map(cmtp_client::text::name);
+        filter.user.clone_from(&self.user);
         filter.text = text;
         let journal = open_journal(&self.source, self.keys.clone()).map_err(Failure::usage)?;
         if filter.needs_records() && !journal.has_keys() {
             let source = self.source.display();
             return Err(Failure::usage(anyhow!(
-                "{source}: --text, --target, --caller and --member search messages, which can't be read \
+                "{source}: --text, --target, --caller, --member and --user search messages, which can't be read \
                  without their keys; pass --keys FILE"
             )));
         }

@@ -1,0 +1,62 @@
+//! Shared doors and their users: `cmtp-spec/spec/33-shared-door.md`.
+
+use cmtp_codec::http::{ApiName, DoorUser};
+use cmtp_codec::{Fqmn, PolicyName, PublicKey};
+use cmtp_spec::binding;
+
+use crate::Policies;
+use crate::question::Decision;
+use crate::subject::{Subject, SubjectTooLarge};
+
+/// A `permit` with the annotation `@door`, which lets one persona call an API on behalf of users.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DoorPolicy {
+    /// The policy's id.
+    pub id: String,
+    /// The door's key.
+    pub door: PublicKey,
+    /// The API.
+    pub api: ApiName,
+}
+
+/// A door's user as a principal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct User {
+    id: String,
+    subject: Subject,
+}
+
+impl User {
+    /// Converts the user that a door names.
+    ///
+    /// # Errors
+    /// If it has too many or too long groups or attributes.
+    pub fn new(DoorUser { id, groups, attributes, .. }: DoorUser) -> Result<Self, SubjectTooLarge> {
+        let mut subject = Subject { groups, attributes };
+        subject.check()?;
+        subject.attributes.insert(binding::DOOR_USER.to_owned(), id.clone());
+        Ok(Self { id, subject })
+    }
+
+    /// Returns the id, such as `corp/ada`.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    pub(crate) const fn subject(&self) -> &Subject {
+        &self.subject
+    }
+}
+
+impl Policies {
+    /// Returns whether `decision` admits its caller to `target` as a door (`[DOR-3]`).
+    pub fn admits_door(&self, decision: &Decision, target: &Fqmn) -> bool {
+        let is_satisfied = |door: &&DoorPolicy| decision.policies.binary_search(&door.id).is_ok();
+        let covers = |door: &DoorPolicy| {
+            let (root, name) = (door.api.root().to_string(), PolicyName::of(target));
+            name.as_str() == root || name.beginnings().any(|prefix| prefix == root)
+        };
+        decision.is_allowed && self.doors().iter().filter(is_satisfied).any(covers)
+    }
+}

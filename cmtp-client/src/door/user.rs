@@ -1,0 +1,107 @@
+//! Calls on behalf of the users of a shared door. See `cmtp-spec/spec/33-shared-door.md`.
+
+use std::fmt;
+use std::hash::{BuildHasher, Hash};
+use std::sync::Arc;
+
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use cmtp_codec::Field;
+use cmtp_codec::http::DoorUser;
+use cmtp_spec::binding;
+
+use crate::door::error_log::Cause;
+use crate::door::gateway::Gateway;
+use crate::door::memory::Memory;
+use crate::door::problem::Problem;
+use crate::door::proofs::Owner;
+use crate::door::routes::RoutesError;
+
+/// One user's part of a gateway's memory and of its space for proofs.
+#[derive(Clone, Debug)]
+pub struct Share {
+    pub(super) memory: Arc<Memory>,
+    pub(super) owner: Owner,
+}
+
+impl Share {
+    /// Returns whether a body of the user is still in memory.
+    pub fn is_in_use(&self) -> bool {
+        Arc::strong_count(&self.memory) > 1
+    }
+}
+
+/// An authenticated user of a shared door, for one HTTP request.
+#[derive(Clone)]
+pub struct User {
+    /// The identity that the door signs.
+    pub identity: Arc<DoorUser>,
+    /// The user's resources, from [`Gateway::share`].
+    pub share: Share,
+    /// Whether the client uses TLS.
+    pub is_https: bool,
+    /// Called before each message of a gRPC reflection call, which is an exchange of its own. It is
+    /// dropped when the last exchange is over, even if the client has left earlier.
+    pub admit: Arc<dyn Fn() -> Result<(), Problem> + Send + Sync>,
+}
+
+impl User {
+    /// Returns the fields that name the user and the scheme.
+    pub(super) fn fields(&self) -> Result<Vec<Field>, Problem> {
+        let user = self.identity.field().map_err(|error| {
+            Problem::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, error.to_string())
+        })?;
+        let scheme = Field::new(binding::HTTP_SCHEME, "https").ok().filter(|_| self.is_https);
+        Ok([user].into_iter().chain(scheme).collect())
+    }
+}
+
+impl fmt::Debug for User {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("User").field("id", &self.identity.id).finish_non_exhaustive()
+    }
+}
+
+impl Gateway {
+    /// Creates the share of the user that `key` stands for. Use it for all of their requests.
+    pub fn share(&self, key: impl Hash) -> Share {
+        Share { memory: self.memory.child(), owner: self.owners.hash_one(key).max(1) }
+    }
+
+    /// Forwards a request to the API on behalf of `user`.
+    ///
+    /// The caller has authenticated the user, and has checked `Host` and `Origin` as it needs. Use a
+    /// [`Responder`](crate::door::Responder) before and after.
+    ///
+    /// # Errors
+    /// The door or the node rejected the request.
+    pub async fn call_for(
+        self: &Arc<Self>,
+        user: User,
+        http: Request,
+    ) -> Result<Response, Problem> {
+        // The user would take these for a rejection of their own credentials.
+        let is_about_session = |status: StatusCode| [401, 511].contains(&status.as_u16());
+        let response = match self.forward(Some(user), http).await {
+            Err(problem) if !is_about_session(problem.status()) => return Err(problem),
+            result => result.unwrap_or_else(Problem::into_response),
+        };
+        match response.extensions().get::<Cause>().filter(|_| is_about_session(response.status())) {
+            Some(Cause { detail, .. }) => {
+                Err(Problem::unavailable(format!("the node rejects the door's session: {detail}")))
+            }
+            None => Ok(response),
+        }
+    }
+
+    /// Checks that the node is reachable, and accepts this gateway as a shared door of its API.
+    ///
+    /// # Errors
+    /// [`RoutesError`] gives the cause and the fix.
+    pub async fn check_door(&self) -> Result<(), RoutesError> {
+        let api = self.api.as_ref().ok_or(RoutesError::Unsupported)?;
+        self.channel.connect().await.map_err(|error| RoutesError::Call(Arc::new(error.into())))?;
+        self.routes.api(&self.channel, &api.name, true).await.map(drop)
+    }
+}

@@ -1,0 +1,178 @@
+//! The users of a shared door (`cmtp-spec/spec/33-shared-door.md`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cmtp_spec::{ConnectionKind, FieldIndex, Step, binding, limits};
+use serde::{Deserialize, Serialize};
+
+use crate::chain::Link;
+use crate::field::Field;
+use crate::key::PublicKey;
+use crate::layer::Layer;
+
+/// The user on whose behalf a shared door calls. It is the door's word: the user signs nothing.
+///
+/// ```
+/// use cmtp_codec::http::DoorUser;
+///
+/// let mut user = DoorUser::of("corp", "ada lovelace");
+/// user.groups.insert("corp/staff".to_owned());
+/// let json = r#"{"attributes":{},"groups":["corp/staff"],"id":"corp/ada%20lovelace"}"#;
+/// assert_eq!(user.field()?.value, json);
+/// # Ok::<(), cmtp_codec::http::DoorUserError>(())
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DoorUser {
+    /// The attributes, which policies see as tags.
+    pub attributes: BTreeMap<String, String>,
+    /// The groups.
+    pub groups: BTreeSet<String>,
+    /// `SOURCE/NAME`, or `anonymous`.
+    pub id: String,
+}
+
+impl DoorUser {
+    /// The id of a caller without credentials.
+    pub const ANONYMOUS: &'static str = "anonymous";
+    /// The source of the users and groups of API keys.
+    pub const API_KEY: &'static str = "api_key";
+
+    /// Returns the user `name` of an identity provider, or of [`DoorUser::API_KEY`].
+    pub fn of(source: &str, name: &str) -> Self {
+        let escape = |byte: u8| match byte.is_ascii_graphic() && byte != b'%' {
+            true => char::from(byte).to_string(),
+            false => format!("%{byte:02X}"),
+        };
+        Self::with_id(format!("{source}/{}", name.bytes().map(escape).collect::<String>()))
+    }
+
+    /// Returns a user without groups or attributes.
+    pub const fn with_id(id: String) -> Self {
+        Self { attributes: BTreeMap::new(), groups: BTreeSet::new(), id }
+    }
+
+    /// Returns whether `id` can name a user. A DID cannot.
+    pub fn is_id(id: &str) -> bool {
+        let is_source = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
+        let is_named = id.split_once('/').is_some_and(|(source, name)| {
+            !source.is_empty()
+                && !name.is_empty()
+                && source.bytes().all(is_source)
+                && name.bytes().all(|byte| byte.is_ascii_graphic())
+        });
+        id == Self::ANONYMOUS || is_named && id.len() as u64 <= limits::DOOR_USER_MAX
+    }
+
+    /// Returns the field `door-user`.
+    ///
+    /// # Errors
+    /// If the id is invalid, or the user does not fit in a field.
+    pub fn field(&self) -> Result<Field, DoorUserError> {
+        let json = serde_json::to_vec(self).ok().filter(|_| Self::is_id(&self.id));
+        json.and_then(|json| Field::new(binding::DOOR_USER, json).ok()).ok_or(DoorUserError)
+    }
+
+    /// Reads the user of an origin, if it discloses one.
+    ///
+    /// # Errors
+    /// If the field is public, repeated or not in its one valid encoding (`[DOR-1]`).
+    pub fn read(origin: &Layer) -> Result<Option<Self>, DoorUserError> {
+        let is_user = |field: &&Field| field.name.as_str() == binding::DOOR_USER;
+        let mut fields = origin.fields().filter(is_user);
+        let Some(field) = fields.next() else { return Ok(None) };
+        if fields.next().is_some() || origin.public.iter().any(|field| is_user(&field)) {
+            return Err(DoorUserError);
+        }
+        // Comparing the encodings rejects repeated and unknown members, which readers disagree on.
+        let user = serde_json::from_slice::<Self>(&field.value).ok();
+        let is_same = |user: &Self| user.field().is_ok_and(|own| own.value == field.value);
+        user.filter(is_same).map(Some).ok_or(DoorUserError)
+    }
+}
+
+/// An invalid [`DoorUser`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "door-user must be one private field of at most {} bytes, such as \
+     {{\"attributes\":{{}},\"groups\":[],\"id\":\"corp/ada\"}}, with an id of at most {} bytes",
+    limits::FIELD_VALUE_MAX,
+    limits::DOOR_USER_MAX
+)]
+pub struct DoorUserError;
+
+/// The shared door that sent a message, according to the node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Door {
+    /// The door's key.
+    pub key: PublicKey,
+    /// The user that the door names, unless that field is withheld or invalid.
+    pub user: Option<DoorUser>,
+}
+
+impl Door {
+    /// Returns the door of the message that begins with `links`, if the node admitted one.
+    pub fn of(links: &[Link]) -> Option<Self> {
+        let [origin, admit, ..] = links else { return None };
+        // [DOR-9] Without the kind `door`, a reader MUST NOT attribute a request to a user.
+        Self::is_admitted_by(admit).then(|| Self {
+            key: origin.actor(),
+            user: origin.layer().and_then(|origin| DoorUser::read(origin).ok()?),
+        })
+    }
+
+    pub(crate) fn is_admitted_by(admit: &Link) -> bool {
+        let kind = admit.layer().and_then(|admit| admit.octet(FieldIndex::CONNECTION_KIND));
+        admit.step() == Step::ADMIT && kind == Some(ConnectionKind::DOOR.0)
+    }
+}
+
+/// `signed by door DID; the door says that USER asked`.
+impl std::fmt::Display for Door {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "signed by door {}; ", self.key)?;
+        match &self.user {
+            Some(user) => write!(f, "the door says that {} asked", user.id),
+            None => f.write_str("this file does not name the user"),
+        }
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use super::*;
+    use crate::hash::Salt;
+
+    #[test]
+    fn a_user_has_one_encoding() {
+        // [DOR-1]
+        let origin = || Layer::new(Step::ORIGIN, PublicKey([7; 32]), 0, Salt([0; 16]));
+        let field = |json: &'static str| Field::new(binding::DOOR_USER, json).unwrap();
+        let read = |json| DoorUser::read(&origin().with_private(Salt([0; 16]), field(json)));
+        let good = r#"{"attributes":{"a":"é"},"groups":["c/a","c/b"],"id":"c/x"}"#;
+        assert_eq!(read(good).unwrap().unwrap().id, "c/x");
+        for bad in [
+            r#"{"attributes":{},"groups":[],"id":"c/x","id":"c/y"}"#,
+            r#"{"attributes":{"a":"1","a":"2"},"groups":[],"id":"c/x"}"#,
+            r#"{"attributes":{},"groups":["c/b","c/a"],"id":"c/x"}"#,
+            r#"{"attributes":{},"groups":[],"id":"c/x","more":1}"#,
+            r#"{"attributes":{},"groups":[],"id":"c/\u0078"}"#,
+            r#"{"attributes":{},"groups":[],"id":"c/x "}"#,
+            r#"{"attributes":{},"groups":[],"id":"did:key:z6Mk/x"}"#,
+            r#"{"attributes":{},"groups":[],"id":"ada"}"#,
+            r#"[{},[],"c/x"]"#,
+        ] {
+            assert_eq!(read(bad), Err(DoorUserError), "{bad}");
+        }
+        assert_eq!(DoorUser::read(&origin()), Ok(None));
+        assert_eq!(DoorUser::read(&origin().with_public(field(good))), Err(DoorUserError));
+    }
+
+    #[test]
+    fn different_names_get_different_ids() {
+        let ids = ["é", "%C3%A9", "a\n"].map(|name| DoorUser::of("c", name).id);
+        assert_eq!(ids, ["c/%C3%A9", "c/%25C3%25A9", "c/a%0A"]);
+    }
+}

@@ -1,0 +1,76 @@
+//! `cmtpd door`.
+
+mod enrol;
+mod key;
+mod serve;
+mod state;
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use crate::door::state::StateArgs;
+use crate::output::Output;
+
+/// Run a shared door, an HTTPS proxy for callers who install nothing.
+///
+/// The door serves one API of a node over HTTP/1.1, HTTP/2 and gRPC. Callers send an API key, or a
+/// bearer token of an identity provider in the [[issuer]] tables of --config. The door signs each
+/// request with its own key and names the user. Policies, the service and the audit see that user.
+/// The header cmtp-proof of a response is the path from which the user can download its proof.
+///
+/// The first start prints an API key, and adds a policy for the door to the node's policy
+/// directory. If the door can't write there, or with --node, it prints the policy and waits for it.
+///
+///   cmtpd serve --api orders=http://127.0.0.1:8080 &
+///   cmtpd door --for orders --listen 0.0.0.0:443 --cert chain.pem --key key.pem
+///   curl https://api.example.com/v1/orders/7 -H "Authorization: Bearer cmtp_…"
+///
+/// SIGINT and SIGTERM stop the door after the requests in flight have finished. Logs go to standard
+/// error, filtered by RUST_LOG.
+///
+/// Exit codes: 0 after a signal; 1 if it can't start; 2 for a usage error.
+#[derive(Args)]
+#[command(
+    verbatim_doc_comment,
+    args_conflicts_with_subcommands = true,
+    subcommand_negates_reqs = true
+)]
+pub(crate) struct Door {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    serve: serve::Serve,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    Key(key::Key),
+    /// Print the policy that lets a door serve its API.
+    ///
+    /// Save it in the node's policy directory, or apply it to a cluster with `cmtpd cluster apply`.
+    /// The door's key is created if it does not exist yet.
+    ///
+    ///   cmtpd door policy --for orders >policies/door-orders.cedar
+    #[command(verbatim_doc_comment)]
+    Policy {
+        #[command(flatten)]
+        state: StateArgs,
+        #[command(flatten)]
+        output: Output,
+    },
+}
+
+impl Door {
+    pub(crate) fn run(self) -> anyhow::Result<()> {
+        match self.command {
+            None => self.serve.run()?,
+            Some(Command::Key(key)) => key.run()?,
+            Some(Command::Policy { state, output }) => {
+                let state = state.open()?;
+                let (did, policy) = (state.identity.did().to_string(), enrol::policy(&state));
+                output.print(&json!({ "did": did, "policy": policy }), policy.trim_end())?;
+            }
+        }
+        Ok(())
+    }
+}

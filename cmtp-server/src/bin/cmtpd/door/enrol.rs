@@ -1,0 +1,61 @@
+//! A door's first start: its first API key, and its policy at the node.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use anyhow::Context;
+use cmtp_client::{Existing, write_whole};
+use cmtp_codec::http::DoorUser;
+
+use crate::door::state::State;
+use crate::owner;
+use crate::terminal::print_line;
+
+/// Returns the policy file that lets the door call for its users, and permits its API keys.
+pub(super) fn policy(state: &State) -> String {
+    let (api, did, root) = (&state.api, state.identity.did(), state.api.root());
+    let source = DoorUser::API_KEY;
+    format!(
+        "// This door may call the API on behalf of its users. Remove the file to shut it out.\n\
+         @door(\"{api}\")\n\
+         permit (principal == Persona::\"{did}\", action, resource in Fqmn::\"{root}\");\n\n\
+         // Each user needs a permit too. This one is for API keys in the default group.\n\
+         permit (principal in Group::\"{source}/{api}\", action, resource in Fqmn::\"{root}\");\n"
+    )
+}
+
+/// Creates and prints an API key, unless the door has ever had one.
+pub(super) fn create_first_key(state: &State) -> anyhow::Result<()> {
+    let keys = state.keys();
+    if keys.path().exists() {
+        // A damaged file should stop the start, not the first call.
+        return Ok(keys.list().map(drop)?);
+    }
+    let (key, secret) = keys.add("default", [state.api.to_string()].into())?;
+    print_line(format_args!("API key of {}, shown only once: {secret}", key.user().id))
+}
+
+/// Writes the door's policy into `policies`, at most once in the door's life: if the operator
+/// removes the file, it stays removed. Returns whether it was written now.
+pub(super) fn install_policy(state: &State, policies: &Path) -> anyhow::Result<bool> {
+    let marker = state.directory.join("enrolled");
+    if marker.exists() {
+        return Ok(false);
+    }
+    // The ids of its policies derive from the file's name, and must be short and unique.
+    let (api, key) = (state.api.as_str(), state.identity.did().multibase());
+    let name = format!("door-{}-{}.cedar", &api[..api.len().min(32)], &key[key.len() - 8..]);
+    let path = policies.join(name);
+    match write_whole(&path, policy(state).as_bytes(), Existing::Keep) {
+        Ok(()) => tracing::info!(file = %path.display(), "added the door's policy to the node"),
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+        Err(error) => {
+            tracing::warn!(file = %path.display(), %error, "can't write the door's policy");
+            return Ok(false);
+        }
+    }
+    owner::give_to_owner(policies);
+    write_whole(&marker, b"", Existing::Replace)
+        .with_context(|| format!("can't write {}", marker.display()))?;
+    Ok(true)
+}

@@ -1,0 +1,289 @@
+//! The start and the stop of a shared door.
+
+use std::net::{IpAddr, SocketAddr};
+use std::num::{NonZeroU32, NonZeroU64};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use clap::Args;
+use cmtp_client::door::{
+    ApiConfig, Gateway, GatewayConfig, ProofLimits, ProofStore, RoutesError, Scope,
+};
+use cmtp_client::program::Shutdown;
+use cmtp_client::session::Login;
+use cmtp_client::{CallUrlError, Caller, Channel, Client, Home, NodeUrl, text};
+use cmtp_codec::PublicKey;
+use cmtp_codec::session::ScopeTexts;
+use cmtp_server::shared_door::{Certificate, SharedDoor, SharedDoorConfig, WebOrigin};
+use cmtp_server::{Config, Issuers, cluster, raise_descriptor_limit};
+use ipnet::IpNet;
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::time::sleep;
+use tracing_subscriber::EnvFilter;
+
+use crate::data::Data;
+use crate::door::enrol;
+use crate::door::state::{State, StateArgs};
+use crate::serve::socket_address;
+use crate::terminal::{self, note, print_line};
+use crate::{address_file, owner, service_manager};
+
+/// The flags of a running door.
+#[derive(Args)]
+pub(super) struct Serve {
+    #[command(flatten)]
+    state: StateArgs,
+    /// TCP address to listen on, such as 0.0.0.0:443; port 0 picks a free port.
+    #[arg(long, value_name = "ADDRESS", value_parser = socket_address, required = true)]
+    listen: Option<SocketAddr>,
+    /// PEM file with the door's certificate and its intermediates. Reloaded when it changes.
+    #[arg(long, value_name = "FILE", requires = "key", required_unless_present = "plain")]
+    cert: Option<PathBuf>,
+    /// PEM file with the certificate's private key.
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    key: Option<PathBuf>,
+    /// Serve plain HTTP, behind a load balancer that terminates TLS.
+    #[arg(long, conflicts_with = "cert")]
+    plain: bool,
+    /// URL of the node, or of a cluster's members [default: the node of --data or --config]
+    #[arg(long, value_name = "URL", value_parser = NodeUrl::of_node)]
+    node: Option<NodeUrl>,
+    /// DID of the node. Required for the first connection to another machine.
+    #[arg(long, value_name = "DID", value_parser = text::did)]
+    pin: Option<PublicKey>,
+    #[command(flatten)]
+    data: Data,
+    /// Serve callers without credentials as the user `anonymous`. A policy must permit it.
+    #[arg(long)]
+    anonymous: bool,
+    /// Origin whose web pages may call the API, or * for all; may be repeated.
+    #[arg(long, value_name = "ORIGIN")]
+    cors: Vec<WebOrigin>,
+    /// Address or network of a proxy whose X-Forwarded-For and -Proto count; may be repeated.
+    #[arg(long, value_name = "CIDR", value_parser = network)]
+    proxy: Vec<IpNet>,
+    /// Requests a second for each user; a burst may have twice as many [default: 50]
+    #[arg(long, value_name = "COUNT")]
+    rate: Option<NonZeroU32>,
+    /// Requests and streams in flight for each user [default: 64]
+    #[arg(long, value_name = "COUNT")]
+    concurrency: Option<NonZeroU32>,
+    /// Bytes that each user may transfer a day, at least 1MB [default: 10GiB]
+    #[arg(long, value_name = "SIZE", value_parser = text::size)]
+    daily_bytes: Option<u64>,
+    /// Disk space for the proofs, at least 1MB. Beyond it, the user with the most loses their
+    /// oldest [default: 1GiB]
+    #[arg(long, value_name = "SIZE", value_parser = text::size)]
+    keep_max: Option<u64>,
+    /// Age at which a proof is removed, such as 12h or 30d.
+    #[arg(long, value_name = "DURATION", value_parser = text::age, default_value = "1d")]
+    keep_for: Duration,
+    /// TCP address for /healthz and /metrics, such as 127.0.0.1:9434.
+    #[arg(long, value_name = "ADDRESS", value_parser = socket_address)]
+    http: Option<SocketAddr>,
+}
+
+impl Serve {
+    pub(super) fn run(self) -> anyhow::Result<()> {
+        let filter = text::variable("RUST_LOG")?.unwrap_or_else(|| "info".to_owned());
+        let filter =
+            EnvFilter::try_new(&filter).with_context(|| format!("invalid RUST_LOG={filter}"))?;
+        let log = terminal::start_log();
+        let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(log.clone());
+        subscriber.with_ansi(terminal::has_colours()).init();
+        raise_descriptor_limit();
+        let served = tokio::runtime::Builder::new_multi_thread()
+            .enable_all()
+            .build()?
+            .block_on(self.serve());
+        log.flush();
+        served
+    }
+
+    async fn serve(self) -> anyhow::Result<()> {
+        let mut shutdown = Shutdown::listen_as_server()?;
+        // Everything is reloaded without a signal, but renewal hooks send this one.
+        let _ignored = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup())?;
+        let certificate = self.certificate()?;
+        let state = self.state.open()?;
+        let node = self.data.config()?;
+        let config = self.config(&state, &node, certificate)?;
+        let listener = listen(self.listen.context("--listen is required")?, "--listen")?;
+        let monitoring = self.http.map(|address| listen(address, "--http")).transpose()?;
+        let caller = caller(&state)?;
+        let starting = self.start(&state, &node, &caller, config);
+        let Ok(door) = shutdown.or(starting).await else { return Ok(()) };
+        let door = door?;
+        enrol::create_first_key(&state)?;
+        owner::restore_ownership();
+        if let Some(monitoring) = &monitoring {
+            print_line(format_args!(
+                "/healthz and /metrics are on http://{}",
+                monitoring.local_addr()?
+            ))?;
+        }
+        let (scheme, did) = (if self.plain { "http" } else { "https" }, state.identity.did());
+        let (api, address) = (&state.api, listener.local_addr()?);
+        print_line(format_args!("cmtpd door for {api} listens on {scheme}://{address} as {did}"))?;
+        service_manager::ready();
+        let signals = async {
+            shutdown.recv().await;
+            tracing::info!("stopping: accepting no more requests, and finishing those in flight");
+            service_manager::stopping();
+            door.stop();
+            shutdown.recv().await
+        };
+        let is_finished = tokio::select! {
+            served = door.serve(listener, monitoring) => served?,
+            _second = signals => false,
+        };
+        if !is_finished {
+            tracing::warn!("calls in flight were abandoned, and have no proof");
+        }
+        caller.close().await;
+        Ok(())
+    }
+
+    fn certificate(&self) -> anyhow::Result<Option<Arc<Certificate>>> {
+        let Some((chain, key)) = self.cert.as_ref().zip(self.key.as_ref()) else { return Ok(None) };
+        Ok(Some(Arc::new(Certificate::load(text::path(chain)?, text::path(key)?)?)))
+    }
+
+    fn config(
+        &self,
+        state: &State,
+        node: &Config,
+        certificate: Option<Arc<Certificate>>,
+    ) -> anyhow::Result<SharedDoorConfig> {
+        let proofs = state.directory.join("proofs");
+        let mut config = SharedDoorConfig::new(state.keys(), proofs, state.proof_secret);
+        config.issuers = Issuers::open(node)?;
+        (config.allows_anonymous, config.certificate) = (self.anonymous, certificate);
+        (config.origins, config.proxies) = (self.cors.clone(), self.proxy.clone());
+        let limits = &mut config.limits;
+        limits.rate = self.rate.unwrap_or(limits.rate);
+        limits.in_flight = self.concurrency.unwrap_or(limits.in_flight);
+        limits.daily_bytes =
+            self.daily_bytes.and_then(NonZeroU64::new).unwrap_or(limits.daily_bytes);
+        Ok(config)
+    }
+
+    /// Connects to the node, and enrols the door there if it can.
+    async fn start(
+        &self,
+        state: &State,
+        node: &Config,
+        caller: &Caller,
+        config: SharedDoorConfig,
+    ) -> anyhow::Result<Arc<SharedDoor>> {
+        let channel = self.connect(node, caller).await?;
+        let door = SharedDoor::new(self.gateway(state, &config, channel)?, config);
+        let is_local = self.node.is_none() && !cluster::is_member(&node.data);
+        let is_new = is_local && enrol::install_policy(state, &node.policy_folder())?;
+        let started = Instant::now();
+        loop {
+            match door.check_node().await {
+                Ok(()) => return Ok(door),
+                Err(_) if is_new && started.elapsed() < START_TIMEOUT => sleep(RETRY).await,
+                Err(error @ (RoutesError::NotListed { .. } | RoutesError::NoDoor { .. })) => {
+                    tracing::warn!("calls are rejected for now: {error}");
+                    note(
+                        "the node needs this policy, in its policy directory or by `cmtpd cluster apply`:",
+                    );
+                    eprintln!("\n{}", enrol::policy(state));
+                    return Ok(door);
+                }
+                Err(error) => match caller.login_rejection() {
+                    Some((status, detail)) => {
+                        bail!("the node rejects the door's login: {status}: {detail}")
+                    }
+                    None => return Err(error.into()),
+                },
+            }
+        }
+    }
+
+    /// Waits a while for the node, which may have been started at the same time.
+    async fn connect(&self, node: &Config, caller: &Caller) -> anyhow::Result<Channel> {
+        let (started, mut is_reported) = (Instant::now(), false);
+        loop {
+            let local = || NodeUrl::of_node(&format!("cmtp://{}", address_file::read_or(node)));
+            let mut url = self.node.clone().map_or_else(local, Ok)?;
+            url.did = self.pin.or(url.did);
+            match caller.channel(&url).await {
+                Ok(channel) => return Ok(channel),
+                Err(CallUrlError::Unknown { place, node }) => bail!(
+                    "the node at {place} is not known yet, and says that it is {node}; compare that \
+                     with `cmtpd did` on its machine, and pass it with --pin"
+                ),
+                Err(CallUrlError::Channel(error))
+                    if error.is_retryable() && started.elapsed() < START_TIMEOUT =>
+                {
+                    if !std::mem::replace(&mut is_reported, true) {
+                        tracing::info!("waiting for the node: {error}");
+                    }
+                    sleep(RETRY).await;
+                }
+                Err(error) => {
+                    let hint = "name the node with --node URL, --data or --config";
+                    bail!("can't connect to the node at {}: {error}; {hint}", url.authority())
+                }
+            }
+        }
+    }
+
+    fn gateway(
+        &self,
+        state: &State,
+        door: &SharedDoorConfig,
+        channel: Channel,
+    ) -> anyhow::Result<Arc<Gateway>> {
+        let (mut config, mut limits) = (GatewayConfig::default(), ProofLimits::default());
+        (limits.bytes, limits.age) = (self.keep_max.unwrap_or(limits.bytes), self.keep_for);
+        let proofs = ProofStore::open(&door.proofs, limits, config.warn)
+            .with_context(|| format!("can't store proofs in {}", door.proofs.display()))?;
+        config.scope = Scope { read: Vec::new(), write: vec![state.api.below().clone()] };
+        config.api = Some(ApiConfig::new(state.api.clone(), proofs));
+        Ok(Gateway::new(channel, config))
+    }
+}
+
+/// Returns a client that logs in by itself, for nothing but the door's API.
+fn caller(state: &State) -> anyhow::Result<Caller> {
+    let patterns = vec![state.api.root().to_string(), state.api.below().to_string()];
+    let scope = Some(ScopeTexts { read: patterns.clone(), write: patterns });
+    let (home, identity) = (Home::new(&state.directory), Arc::clone(&state.identity));
+    Ok(Client::for_service(home, identity, Login { scope, ..Login::default() })?)
+}
+
+fn listen(address: SocketAddr, flag: &str) -> anyhow::Result<TcpListener> {
+    let listen = || {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(BACKLOG)
+    };
+    listen().map_err(|error| {
+        let is_privileged = error.kind() == std::io::ErrorKind::PermissionDenied;
+        let hint =
+            if is_privileged { "; a port below 1024 needs CAP_NET_BIND_SERVICE" } else { "" };
+        anyhow::anyhow!(
+            "can't listen on {address}: {error}{hint}; choose another address with {flag}"
+        )
+    })
+}
+
+/// Parses the value of `--proxy`.
+fn network(text: &str) -> Result<IpNet, &'static str> {
+    let address = || text.parse::<IpAddr>().map(IpNet::from);
+    text.parse()
+        .or_else(|_| address())
+        .or(Err("expected an address or a network, such as 10.0.0.0/8"))
+}
+
+/// Time for the node to start, and again to load a new policy.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY: Duration = Duration::from_millis(250);
+const BACKLOG: u32 = 4096;

@@ -1,0 +1,105 @@
+//! A door's directory: its key, its API keys, its session and its proofs.
+
+use std::fs::{self, DirBuilder};
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use cmtp_client::{Existing, Identity, entropy, text, write_whole};
+use cmtp_codec::Digest;
+use cmtp_codec::http::ApiName;
+use cmtp_server::Config;
+use cmtp_server::shared_door::ApiKeyFile;
+use data_encoding::HEXLOWER;
+
+use crate::owner;
+
+/// The flags that select a door.
+#[derive(Args)]
+pub(super) struct StateArgs {
+    /// Name of the node's API, such as orders [default: the only one in --state]
+    #[arg(long = "for", value_name = "API")]
+    api: Option<ApiName>,
+    /// Directory with a subdirectory for each door [default: ~/.local/share/cmtpd-door]
+    #[arg(long, value_name = "DIR", env = "CMTPD_DOOR_STATE")]
+    state: Option<PathBuf>,
+}
+
+/// An opened door directory.
+pub(super) struct State {
+    pub(super) api: ApiName,
+    pub(super) directory: PathBuf,
+    pub(super) identity: Arc<Identity>,
+    pub(super) proof_secret: [u8; 32],
+}
+
+impl StateArgs {
+    /// Opens the door's directory, and creates it and the door's key if they are missing.
+    pub(super) fn open(&self) -> anyhow::Result<State> {
+        let (parent, api) = self.locate()?;
+        let directory = parent.join(api.as_str());
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&directory);
+        created.with_context(|| {
+            format!("can't create {}; choose a directory with --state", directory.display())
+        })?;
+        let seed = load_or_create_seed(&directory.join("door.key"))?;
+        // A new directory is durable only once its parent is.
+        fs::File::open(&parent)?.sync_all()?;
+        owner::track(&parent);
+        let proof_secret = Digest::of(&[&b"cmtp door proof names"[..], &seed].concat()).0;
+        Ok(State { api, directory, identity: Arc::new(Identity::from_seed(&seed)?), proof_secret })
+    }
+
+    /// Like [`StateArgs::open`], but fails if there is no such door.
+    pub(super) fn open_existing(&self) -> anyhow::Result<State> {
+        let (parent, api) = self.locate()?;
+        let exists = parent.join(api.as_str()).try_exists();
+        ensure!(
+            exists.with_context(|| format!("can't read {}", parent.display()))?,
+            "there is no door for {api} in {}; pass its directory with --state",
+            parent.display()
+        );
+        self.open()
+    }
+
+    fn locate(&self) -> anyhow::Result<(PathBuf, ApiName)> {
+        let parent = match &self.state {
+            Some(path) => text::path(path).context("--state")?,
+            None => Config::default().data.with_file_name("cmtpd-door"),
+        };
+        if let Some(api) = &self.api {
+            return Ok((parent, api.clone()));
+        }
+        let entries = fs::read_dir(&parent).into_iter().flatten().flatten();
+        let doors = entries.filter(|entry| entry.path().join("door.key").exists());
+        let mut apis = doors.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        match (apis.next(), apis.next()) {
+            (Some(api), None) => Ok((parent, api)),
+            _ => bail!("name the API with --for, such as --for orders"),
+        }
+    }
+}
+
+impl State {
+    pub(super) fn keys(&self) -> ApiKeyFile {
+        ApiKeyFile::new(self.directory.join("api-keys.json"))
+    }
+}
+
+fn load_or_create_seed(path: &Path) -> anyhow::Result<[u8; 32]> {
+    if !path.exists() {
+        let mut seed = [0; 32];
+        entropy::fill(&mut seed)?;
+        match write_whole(path, (HEXLOWER.encode(&seed) + "\n").as_bytes(), Existing::Keep) {
+            // Another command was faster.
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            written => written.with_context(|| format!("can't write {}", path.display()))?,
+        }
+    }
+    let seed = HEXLOWER.decode(text::read(path, 1024)?.trim().as_bytes()).ok();
+    seed.and_then(|seed| seed.try_into().ok())
+        .with_context(|| format!("{}: invalid key; restore it from a backup", path.display()))
+}

@@ -1,0 +1,45 @@
+//! The user on whose behalf a shared door calls: `cmtp-spec/spec/33-shared-door.md`.
+
+use std::sync::Arc;
+
+use cmtp_codec::http::DoorUser;
+use cmtp_codec::{Fqmn, Layer};
+use cmtp_policy::User;
+use cmtp_spec::{LayerFlags, Status};
+
+use crate::pipeline::admitted::Admitted;
+use crate::refusal::Refusal;
+use crate::services::handler::Handler;
+
+/// [DOR-4] Returns the request's user. A door MUST name one, and no other caller may.
+pub(super) fn read_user(
+    admitted: &Admitted,
+    resolved: &[Fqmn],
+    service: &Handler,
+    origin: &Layer,
+) -> Result<Option<Arc<User>>, Refusal> {
+    let forbidden = |detail: &str| Err(Refusal::new(Status::FORBIDDEN, detail));
+    let user = DoorUser::read(origin);
+    if resolved.last().is_some_and(|target| admitted.policy_caller.is_door(target)) {
+        return forbidden("a door must call its API directly, not by a name");
+    }
+    if !admitted.is_door {
+        return match user {
+            Ok(None) => Ok(None),
+            _ => forbidden(
+                "only a door may name a user, and no @door policy of this node permits you this target",
+            ),
+        };
+    }
+    if !matches!(service, Handler::Http(http) if http.is_api()) {
+        return forbidden("a door may call only an API route, and this target has another route");
+    }
+    let bad = |detail: String| Refusal::new(Status::BAD_REQUEST, detail);
+    let Some(user) = user.map_err(|error| bad(error.to_string()))? else {
+        return forbidden("a door must name its user in the field door-user");
+    };
+    if !origin.has(LayerFlags::SIGNED) {
+        return Err(bad("a door must sign its requests".to_owned()));
+    }
+    Ok(Some(Arc::new(User::new(user).map_err(|error| bad(format!("door-user: {error}")))?)))
+}

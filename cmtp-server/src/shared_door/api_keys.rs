@@ -1,0 +1,201 @@
+//! The file of a door's API keys. It has only their hashes.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use cmtp_base::entropy;
+use cmtp_base::files::{Existing, directory_of, write_whole};
+use cmtp_base::text::{self, TextError};
+use cmtp_codec::Digest;
+use cmtp_codec::http::DoorUser;
+use cmtp_spec::limits;
+use data_encoding::HEXLOWER;
+use serde::{Deserialize, Serialize};
+
+use crate::clock;
+
+/// A file with API keys. Changes are atomic and durable, and several processes may make them.
+#[derive(Clone, Debug)]
+pub struct ApiKeyFile {
+    path: PathBuf,
+}
+
+/// An API key without its secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ApiKey {
+    /// The name. The key's user is `api_key/NAME`.
+    pub name: String,
+    /// The groups. Policies see each as `api_key/GROUP`.
+    pub groups: BTreeSet<String>,
+    /// The time of creation, in seconds since 1970.
+    pub created: u64,
+    /// SHA-256 of the key, in hexadecimal.
+    pub(super) sha256: String,
+}
+
+impl ApiKey {
+    /// The start of every key.
+    pub const PREFIX: &'static str = "cmtp_";
+
+    /// Returns the user that the key stands for.
+    pub fn user(&self) -> DoorUser {
+        let mut user = DoorUser::of(DoorUser::API_KEY, &self.name);
+        user.groups = self.groups.iter().map(|it| format!("{}/{it}", DoorUser::API_KEY)).collect();
+        user
+    }
+
+    pub(super) fn hash(secret: &[u8]) -> String {
+        HEXLOWER.encode(&Digest::of(secret).0)
+    }
+}
+
+/// The facts about a file that change when it is replaced.
+pub(super) type Stamp = Option<(u64, u64, i64, i64)>;
+
+impl ApiKeyFile {
+    /// Uses the file at `path`, which need not exist. Its directory must.
+    pub const fn new(path: PathBuf) -> Self {
+        Self { path }
+    }
+
+    /// Returns the file's path.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Reads the keys.
+    ///
+    /// # Errors
+    /// If the file exists but is unreadable or invalid.
+    pub fn list(&self) -> Result<Vec<ApiKey>, ApiKeyError> {
+        let text = match text::read(&self.path, FILE_MAX) {
+            Err(error) if error.is_missing() => return Ok(Vec::new()),
+            text => text?,
+        };
+        serde_json::from_str(&text)
+            .map_err(|source| ApiKeyError::Invalid { path: self.path.clone(), source })
+    }
+
+    /// Creates a key, and returns it with its secret.
+    ///
+    /// # Errors
+    /// If a name is invalid or taken, or the file cannot be changed.
+    pub fn add(
+        &self,
+        name: &str,
+        groups: BTreeSet<String>,
+    ) -> Result<(ApiKey, String), ApiKeyError> {
+        if let Some(name) = groups.iter().map(String::as_str).chain([name]).find(|it| !is_name(it))
+        {
+            return Err(ApiKeyError::Name(name.to_owned()));
+        }
+        if groups.len() > GROUPS_MAX {
+            return Err(ApiKeyError::Groups);
+        }
+        let mut random = [0; 24];
+        entropy::fill(&mut random).map_err(|error| self.io(io::Error::other(error)))?;
+        let secret = format!("{}{}", ApiKey::PREFIX, HEXLOWER.encode(&random));
+        let (created, sha256) = (clock::now() / 1_000_000, ApiKey::hash(secret.as_bytes()));
+        let key = ApiKey { name: name.to_owned(), groups, created, sha256 };
+        self.change(|keys| {
+            if keys.iter().any(|key| key.name == name) {
+                return Err(ApiKeyError::Taken(name.to_owned()));
+            }
+            keys.push(key.clone());
+            Ok(())
+        })?;
+        Ok((key, secret))
+    }
+
+    /// Removes a key.
+    ///
+    /// # Errors
+    /// If there is no such key, or the file cannot be changed.
+    pub fn remove(&self, name: &str) -> Result<ApiKey, ApiKeyError> {
+        self.change(|keys| {
+            let at = keys.iter().position(|key| key.name == name);
+            Ok(keys.remove(at.ok_or_else(|| ApiKeyError::Unknown(name.to_owned()))?))
+        })
+    }
+
+    pub(super) fn stamp(&self) -> Stamp {
+        let file = fs::metadata(&self.path).ok()?;
+        Some((file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
+    }
+
+    fn change<T>(
+        &self,
+        change: impl FnOnce(&mut Vec<ApiKey>) -> Result<T, ApiKeyError>,
+    ) -> Result<T, ApiKeyError> {
+        // The file itself is replaced, so the lock is on its directory.
+        let directory = File::open(directory_of(&self.path)).map_err(|error| self.io(error))?;
+        directory.lock().map_err(|error| self.io(error))?;
+        let mut keys = self.list()?;
+        let result = change(&mut keys)?;
+        let json = serde_json::to_vec_pretty(&keys).map_err(|error| self.io(error.into()))?;
+        if json.len() as u64 > FILE_MAX {
+            return Err(ApiKeyError::Full);
+        }
+        write_whole(&self.path, &json, Existing::Replace).map_err(|error| self.io(error))?;
+        Ok(result)
+    }
+
+    fn io(&self, source: io::Error) -> ApiKeyError {
+        ApiKeyError::Io { path: self.path.clone(), source }
+    }
+}
+
+/// An error from an [`ApiKeyFile`].
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ApiKeyError {
+    /// The name of a key or a group is invalid.
+    #[error("invalid name {0:?}: use 1 to {NAME_MAX} ASCII letters, digits, `-`, `_`, `.` and `@`")]
+    Name(String),
+    /// A key has too many groups.
+    #[error("a key may have at most {GROUPS_MAX} groups")]
+    Groups,
+    /// A key with this name exists.
+    #[error("a key named {0} exists; choose another name, or remove that key first")]
+    Taken(String),
+    /// No key has this name.
+    #[error("there is no key named {0:?}; see `cmtpd door key list`")]
+    Unknown(String),
+    /// The file would exceed its limit.
+    #[error("the file of API keys is limited to {} MiB; remove unused keys", FILE_MAX >> 20)]
+    Full,
+    /// The file cannot be read.
+    #[error(transparent)]
+    Read(#[from] TextError),
+    /// The file is damaged.
+    #[error("{}: invalid file of API keys: {source}; restore it from a backup", path.display())]
+    Invalid {
+        /// The file.
+        path: PathBuf,
+        /// The parser's error.
+        source: serde_json::Error,
+    },
+    /// The file cannot be written.
+    #[error("can't write {}: {source}", path.display())]
+    Io {
+        /// The file.
+        path: PathBuf,
+        /// The system's error.
+        source: io::Error,
+    },
+}
+
+fn is_name(name: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte);
+    (1..=NAME_MAX).contains(&name.len()) && name.bytes().all(is_plain)
+}
+
+const NAME_MAX: usize = 64;
+/// Few enough for `door-user`, even if all names are long.
+const GROUPS_MAX: usize = limits::GROUPS_MAX as usize / 2;
+/// About 300,000 keys.
+const FILE_MAX: u64 = 64 << 20;

@@ -1,0 +1,168 @@
+//! Headers for browsers and caches: CORS and `Cache-Control`.
+
+use std::str::FromStr;
+
+use axum::extract::Request;
+use axum::http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use axum::http::{Method, StatusCode};
+use axum::response::{IntoResponse, Response};
+use cmtp_client::door::Problem;
+use url::Url;
+
+/// An origin whose pages may call the API, such as `https://app.example.com`, or `*` for all.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WebOrigin(String);
+
+impl FromStr for WebOrigin {
+    type Err = WebOriginError;
+
+    fn from_str(text: &str) -> Result<Self, WebOriginError> {
+        if text == ANY {
+            return Ok(Self(text.to_owned()));
+        }
+        let url = Url::parse(text).ok().filter(|url| url.has_host() && !text.contains('*'));
+        let url = url.filter(|url| matches!(url.path(), "" | "/") && url.query().is_none());
+        let url = url.ok_or(WebOriginError)?;
+        // Apps have origins such as `capacitor://localhost`, which the URL standard calls opaque.
+        Ok(Self(format!("{}://{}", url.scheme(), url.authority())))
+    }
+}
+
+/// An invalid [`WebOrigin`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected an origin without a path, such as https://app.example.com, or * for all")]
+pub struct WebOriginError;
+
+/// The CORS headers that the response to one request needs.
+#[derive(Debug)]
+pub(super) enum Cors {
+    /// The door has no origins, so the service's own headers pass.
+    Off,
+    SameOrigin,
+    /// The value of `Access-Control-Allow-Origin`.
+    Allowed(HeaderValue),
+    Forbidden,
+}
+
+impl Cors {
+    pub(super) fn of(headers: &HeaderMap, is_https: bool, origins: &[WebOrigin]) -> Self {
+        let scheme: &[u8] = if is_https { b"https://" } else { b"http://" };
+        let is_own = |origin: &&HeaderValue| {
+            let hosts = origin.as_bytes().strip_prefix(scheme).zip(headers.get(header::HOST));
+            hosts.is_some_and(|(origin, host)| origin.eq_ignore_ascii_case(host.as_bytes()))
+        };
+        let is_listed = |origin: &[u8]| origins.iter().any(|listed| listed.0.as_bytes() == origin);
+        match headers.get(header::ORIGIN).filter(|origin| !is_own(origin)) {
+            None if origins.is_empty() => Self::Off,
+            None => Self::SameOrigin,
+            Some(origin) if is_listed(origin.as_bytes()) => Self::Allowed(origin.clone()),
+            Some(_) if is_listed(ANY.as_bytes()) => Self::Allowed(HeaderValue::from_static(ANY)),
+            Some(_) => Self::Forbidden,
+        }
+    }
+
+    /// Rejects a request from a foreign page, and returns the response to a preflight.
+    pub(super) fn check(&self, request: &Request) -> Result<Option<Response>, Problem> {
+        let method = request.headers().get(header::ACCESS_CONTROL_REQUEST_METHOD);
+        match (self, method.filter(|_| request.method() == Method::OPTIONS)) {
+            (Self::Forbidden, _) => Err(Problem::new(StatusCode::FORBIDDEN, FOREIGN_PAGE)),
+            (Self::Allowed(_), Some(method)) => {
+                let mut headers = HeaderMap::new();
+                headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, method.clone());
+                headers.insert(header::ACCESS_CONTROL_MAX_AGE, PREFLIGHT_SECONDS.into());
+                for names in request.headers().get_all(header::ACCESS_CONTROL_REQUEST_HEADERS) {
+                    headers.append(header::ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
+                }
+                Ok(Some((StatusCode::NO_CONTENT, headers).into_response()))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Removes the CORS headers from a service's response, if the door sets its own.
+    pub(super) fn remove_from(&self, headers: &mut HeaderMap) {
+        if !matches!(self, Self::Off) {
+            remove_all(headers, |name| name.starts_with("access-control-"));
+        }
+    }
+
+    /// Adds the door's CORS headers.
+    pub(super) fn add_to(self, headers: &mut HeaderMap) {
+        if matches!(self, Self::Off) {
+            return;
+        }
+        headers.append(header::VARY, HeaderValue::from_static("origin"));
+        let Self::Allowed(origin) = self else { return };
+        // `*` is no wildcard in a request with cookies.
+        let names = headers.keys().map(HeaderName::as_str);
+        let names = names.filter(|name| !name.starts_with("access-control-"));
+        if let Ok(names) = HeaderValue::try_from(names.collect::<Vec<_>>().join(", ")) {
+            headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, names);
+        }
+        if origin != ANY {
+            headers
+                .insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+        }
+        headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    }
+}
+
+/// Keeps shared caches from storing a response, which they could give to a caller that no policy
+/// permits. The service's rules for private caches stay.
+pub(super) fn make_private(headers: &mut HeaderMap) {
+    let lines = headers.get_all(header::CACHE_CONTROL).iter().filter_map(|it| it.to_str().ok());
+    let is_for_all_caches = |directive: &&str| {
+        let name = directive.split('=').next().unwrap_or_default().to_ascii_lowercase();
+        !["", "public", "private", "s-maxage"].contains(&name.as_str())
+    };
+    let kept = lines.flat_map(|line| line.split(',')).map(str::trim).filter(is_for_all_caches);
+    let value =
+        HeaderValue::try_from(["private"].into_iter().chain(kept).collect::<Vec<_>>().join(", "));
+    // These take precedence in a CDN or in nginx.
+    remove_all(headers, |name| {
+        name.ends_with("-cache-control") || ["surrogate-control", "x-accel-expires"].contains(&name)
+    });
+    headers.insert(header::CACHE_CONTROL, value.unwrap_or(HeaderValue::from_static("private")));
+}
+
+fn remove_all(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
+    let names: Vec<_> = headers.keys().filter(|name| is_unwanted(name.as_str())).cloned().collect();
+    for name in names {
+        headers.remove(name);
+    }
+}
+
+const ANY: &str = "*";
+const PREFLIGHT_SECONDS: u32 = 600;
+const FOREIGN_PAGE: &str =
+    "pages of this origin may not call the API; the door's operator can allow them with --cors";
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn origins_are_stored_as_browsers_send_them() {
+        for (text, origin) in [
+            ("HTTPS://App.Example.com:443/", Ok("https://app.example.com")),
+            ("http://localhost:3000", Ok("http://localhost:3000")),
+            ("capacitor://localhost", Ok("capacitor://localhost")),
+            ("app.example.com", Err(WebOriginError)),
+            ("https://*.example.com", Err(WebOriginError)),
+            ("https://example.com/app", Err(WebOriginError)),
+        ] {
+            assert_eq!(text.parse(), origin.map(|it| WebOrigin(it.to_owned())), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_private_caches_may_store_a_response() {
+        let mut headers = HeaderMap::new();
+        headers.insert("cache-control", "Public, max-age=60, s-maxage=600".parse().unwrap());
+        headers.insert("cdn-cache-control", "max-age=600".parse().unwrap());
+        make_private(&mut headers);
+        assert_eq!(headers.len(), 1);
+        assert_eq!(headers["cache-control"], "private, max-age=60");
+    }
+}

@@ -1,0 +1,126 @@
+//! The door's TLS certificate, which follows its files.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use cmtp_base::text::{self, TextError};
+use rustls::crypto::aws_lc_rs::{Ticketer, default_provider};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls::{InconsistentKeys, ServerConfig};
+use tokio_rustls::TlsAcceptor;
+
+use crate::storage::lock;
+
+/// A certificate chain and its private key, from two PEM files.
+#[derive(Debug)]
+pub struct Certificate {
+    chain: PathBuf,
+    key: PathBuf,
+    current: Mutex<Arc<CertifiedKey>>,
+    /// The error of the last reload.
+    trouble: Mutex<Option<String>>,
+}
+
+impl Certificate {
+    /// Loads the files. `chain` begins with the door's own certificate.
+    ///
+    /// # Errors
+    /// [`CertificateError`] names the file and the cause.
+    pub fn load(chain: PathBuf, key: PathBuf) -> Result<Self, CertificateError> {
+        let current = Mutex::new(Arc::new(read(&chain, &key)?));
+        Ok(Self { chain, key, current, trouble: Mutex::default() })
+    }
+
+    /// Loads the files again, and returns whether they are in use. Invalid ones change nothing, so a
+    /// renewal may replace one file after the other.
+    pub(super) fn reload(&self) -> bool {
+        let result = read(&self.chain, &self.key).map_err(|error| error.to_string());
+        let before = std::mem::replace(&mut *lock(&self.trouble), result.as_ref().err().cloned());
+        match result {
+            Ok(new) if new.cert == lock(&self.current).cert => {}
+            Ok(new) => {
+                *lock(&self.current) = Arc::new(new);
+                tracing::info!(file = %self.chain.display(), "loaded a new certificate");
+            }
+            Err(error) => {
+                if before.as_ref() != Some(&error) {
+                    tracing::warn!("the previous certificate stays in use: {error}");
+                }
+                return false;
+            }
+        }
+        true
+    }
+
+    pub(super) fn acceptor(self: Arc<Self>) -> Result<TlsAcceptor, rustls::Error> {
+        let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth()
+            .with_cert_resolver(self);
+        config.alpn_protocols = vec![HTTP2.to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+        config.ticketer = Ticketer::new()?;
+        Ok(TlsAcceptor::from(Arc::new(config)))
+    }
+}
+
+impl ResolvesServerCert for Certificate {
+    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(Arc::clone(&lock(&self.current)))
+    }
+}
+
+/// An error loading a [`Certificate`].
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CertificateError {
+    /// A file cannot be read as text.
+    #[error("{0}; a PEM file is expected")]
+    Read(#[from] TextError),
+    /// A file's content is unusable.
+    #[error("{}: {cause}", path.display())]
+    Invalid {
+        /// The file.
+        path: PathBuf,
+        /// The cause and the fix.
+        cause: String,
+    },
+}
+
+fn read(chain_path: &Path, key_path: &Path) -> Result<CertifiedKey, CertificateError> {
+    let invalid = |path: &Path, cause| CertificateError::Invalid { path: path.to_owned(), cause };
+    let chain = read_pem(chain_path)?;
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
+    let chain = chain.map_err(|error| invalid(chain_path, format!("invalid PEM: {error}")))?;
+    if chain.is_empty() {
+        let cause = "there is no certificate in it; expected a line BEGIN CERTIFICATE";
+        return Err(invalid(chain_path, cause.to_owned()));
+    }
+    let key = read_pem(key_path)?;
+    if key.contains("BEGIN ENCRYPTED") || key.contains("Proc-Type: 4,ENCRYPTED") {
+        let cause = "the key is encrypted; decrypt it: openssl pkey -in FILE -out key.pem";
+        return Err(invalid(key_path, cause.to_owned()));
+    }
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
+        .map_err(|error| invalid(key_path, format!("there is no private key in it: {error}")))?;
+    CertifiedKey::from_der(chain, key, &default_provider()).map_err(|error| match error {
+        rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => {
+            let chain = chain_path.display();
+            invalid(key_path, format!("it is not the key of the first certificate in {chain}"))
+        }
+        rustls::Error::InvalidCertificate(_) => invalid(chain_path, error.to_string()),
+        _ => invalid(key_path, format!("unsupported key: {error}")),
+    })
+}
+
+/// Reads a PEM file, without the indentation that it gets in a YAML file or an e-mail.
+fn read_pem(path: &Path) -> Result<String, TextError> {
+    let text = text::read(path, FILE_MAX)?;
+    Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect())
+}
+
+/// The ALPN name of HTTP/2.
+pub(super) const HTTP2: &[u8] = b"h2";
+const FILE_MAX: u64 = 1 << 20;

@@ -1,0 +1,87 @@
+//! The client's address and scheme, directly or behind trusted proxies.
+
+use std::net::{IpAddr, SocketAddr};
+
+use axum::http::HeaderMap;
+use ipnet::IpNet;
+
+use crate::share::networks::address_key;
+
+/// The HTTP client of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Client {
+    /// The address that limits count by. For IPv6 it is the /64.
+    pub(super) address: IpAddr,
+    pub(super) is_https: bool,
+}
+
+impl Client {
+    /// Determines the client of a request from `peer`, and removes a trusted proxy's headers.
+    pub(super) fn of(
+        peer: IpAddr,
+        has_tls: bool,
+        headers: &mut HeaderMap,
+        proxies: &[IpNet],
+    ) -> Self {
+        if !is_proxy(peer, proxies) {
+            return Self { address: address_key(peer), is_https: has_tls };
+        }
+        let from_last = |name| {
+            let lines = headers.get_all(name).iter().rev().map(|line| line.as_bytes());
+            let items = lines.flat_map(|line| line.rsplit(|byte| *byte == b','));
+            items.map(|item| std::str::from_utf8(item).unwrap_or_default().trim())
+        };
+        // Each proxy appends its peer. What precedes the first stranger is that stranger's claim.
+        let mut address = peer;
+        for hop in from_last(FOR).map_while(parse_address) {
+            address = hop;
+            if !is_proxy(hop, proxies) {
+                break;
+            }
+        }
+        let is_https =
+            from_last(PROTO).next().map_or(has_tls, |it| it.eq_ignore_ascii_case("https"));
+        for name in [FOR, PROTO, "x-forwarded-host", "x-forwarded-port", "forwarded"] {
+            headers.remove(name);
+        }
+        Self { address: address_key(address), is_https }
+    }
+}
+
+pub(super) fn is_proxy(address: IpAddr, proxies: &[IpNet]) -> bool {
+    proxies.iter().any(|proxy| proxy.contains(&address.to_canonical()))
+}
+
+/// Some proxies add the port.
+fn parse_address(text: &str) -> Option<IpAddr> {
+    let with_port = || text.parse().ok().map(|address: SocketAddr| address.ip());
+    text.trim_matches(['[', ']']).parse().ok().or_else(with_port)
+}
+
+const FOR: &str = "x-forwarded-for";
+const PROTO: &str = "x-forwarded-proto";
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_trusted_proxies_name_the_client() {
+        let proxies = ["10.0.0.0/8".parse().unwrap()];
+        for (peer, header, client) in [
+            ("192.0.2.1", "198.51.100.1", "192.0.2.1"),
+            ("10.0.0.1", "198.51.100.1", "198.51.100.1"),
+            ("::ffff:10.0.0.1", "198.51.100.1:5000", "198.51.100.1"),
+            ("10.0.0.1", "203.0.113.9, 198.51.100.1, 10.0.0.2", "198.51.100.1"),
+            ("10.0.0.1", "é, 198.51.100.1", "198.51.100.1"),
+            ("10.0.0.1", "198.51.100.1, unknown", "10.0.0.1"),
+            ("10.0.0.1", "[2001:db8::7]", "2001:db8::"),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(FOR, header.parse().unwrap());
+            let found = Client::of(peer.parse().unwrap(), false, &mut headers, &proxies);
+            assert_eq!(found.address.to_string(), client, "{header}");
+        }
+    }
+}

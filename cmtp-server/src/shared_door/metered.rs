@@ -1,0 +1,83 @@
+//! Bodies that are charged to their user, and that end with the user's credential.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use axum::body::{Body, HttpBody};
+use axum::http::StatusCode;
+use bytes::Bytes;
+use cmtp_client::door::Problem;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use hyper::body::{Frame, SizeHint};
+
+use crate::shared_door::credentials::unauthorized;
+use crate::shared_door::limits::Permit;
+
+/// A request or response body of a user.
+pub(super) struct Metered {
+    /// `None` once the body was ended early.
+    pub(super) body: Option<Body>,
+    pub(super) permit: Arc<Permit>,
+    /// Ends once the user's credential is no longer valid, and gives the reason.
+    pub(super) lapsed: BoxFuture<'static, &'static str>,
+    /// Set for the response to a gRPC call, which ends with trailers instead of an error.
+    pub(super) is_grpc_response: bool,
+    /// The number of frames that have passed.
+    pub(super) frames: u64,
+}
+
+impl Metered {
+    /// Drops the inner body, which stops its exchange.
+    fn end(&mut self, problem: &Problem) -> Result<Frame<Bytes>, axum::Error> {
+        self.body = None;
+        match self.is_grpc_response {
+            true => Ok(Frame::trailers(problem.grpc_trailers())),
+            false => Err(axum::Error::new(io::Error::other(problem.detail().to_owned()))),
+        }
+    }
+}
+
+impl HttpBody for Metered {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let this = self.get_mut();
+        let Some(body) = &mut this.body else { return Poll::Ready(None) };
+        let polled = Pin::new(body).poll_frame(context);
+        // A complete response is its data and its trailers. Cutting it would hide a write's result.
+        let is_stream = polled.is_pending() || this.frames >= 2;
+        // [DOR-12] A stream MUST end once its credential is no longer valid.
+        if is_stream
+            && !matches!(polled, Poll::Ready(None))
+            && let Poll::Ready(reason) = this.lapsed.poll_unpin(context)
+        {
+            return Poll::Ready(Some(this.end(&unauthorized(reason))));
+        }
+        let frame = ready!(polled);
+        this.frames += 1;
+        let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
+        if let Some(Err(detail)) = data.map(|data| this.permit.0.take_bytes(data.len()))
+            && is_stream
+        {
+            // A client would retry RESOURCE_EXHAUSTED, although the call has been executed.
+            let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, detail);
+            return Poll::Ready(Some(this.end(&problem.with_unknown_outcome(true))));
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.as_ref().is_none_or(HttpBody::is_end_stream)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.as_ref().map(HttpBody::size_hint).unwrap_or_default()
+    }
+}

@@ -1,0 +1,123 @@
+//! One HTTP request: origin check, authentication, limits, and then the API or a proof.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::response::Response;
+use cmtp_client::door::{Problem, Responder, User};
+use cmtp_codec::http::DoorUser;
+use futures::FutureExt;
+
+use crate::shared_door::browser::{Cors, make_private};
+use crate::shared_door::credentials::{Identity, unauthorized};
+use crate::shared_door::forwarded::Client;
+use crate::shared_door::limits::{Party, Permit};
+use crate::shared_door::metered::Metered;
+use crate::shared_door::{SharedDoor, proofs};
+
+impl SharedDoor {
+    /// Responds to a request on a connection from `peer`.
+    pub(super) async fn respond(self: Arc<Self>, peer: IpAddr, mut request: Request) -> Response {
+        if request.uri().path() == HEALTH {
+            return self.health_response(false);
+        }
+        let (started, responder) = (Instant::now(), Responder::begin(&mut request));
+        let has_tls = self.certificate.is_some();
+        let client = Client::of(peer, has_tls, request.headers_mut(), &self.proxies);
+        let cors = Cors::of(request.headers(), client.is_https, &self.origins);
+        let result = match cors.check(&request).transpose() {
+            Some(result) => result,
+            None => self.call(client, request, responder.is_grpc()).await.map(|mut response| {
+                cors.remove_from(response.headers_mut());
+                response
+            }),
+        };
+        let status = result.as_ref().map_or_else(Problem::status, Response::status);
+        self.metrics.record(status, started.elapsed());
+        let mut response = responder.finish(&self.gateway, result);
+        cors.add_to(response.headers_mut());
+        response
+    }
+
+    async fn call(
+        &self,
+        client: Client,
+        mut request: Request,
+        is_grpc: bool,
+    ) -> Result<Response, Problem> {
+        let identity = self.authenticate(client, &mut request).await?;
+        let is_anonymous = identity.user.id == DoorUser::ANONYMOUS;
+        let party = match is_anonymous {
+            true => Party::Anonymous(client.address),
+            false => Party::User(identity.user.id.clone()),
+        };
+        let permit = Arc::new(self.limiter.account(party).enter()?);
+        let user = &identity.user.id;
+        let mut response = match proofs::requested(&request).map(str::to_owned) {
+            Some(name) => {
+                let (head, _) = request.into_parts();
+                self.proofs
+                    .serve(&name, user, &head.method, head.uri.query() == Some("partial"))
+                    .await?
+            }
+            None => {
+                let request = request.map(|body| self.metered(body, &identity, &permit, false));
+                self.gateway.call_for(self.user(&identity, &permit, client), request).await?
+            }
+        };
+        self.proofs.add_link(response.headers_mut(), user);
+        if !is_anonymous && !is_grpc {
+            make_private(response.headers_mut());
+        }
+        Ok(response.map(|body| self.metered(body, &identity, &permit, is_grpc)))
+    }
+
+    /// [DOR-10] Identifies the user before the body is read. Failures are limited by address.
+    async fn authenticate(
+        &self,
+        client: Client,
+        request: &mut Request,
+    ) -> Result<Identity, Problem> {
+        let rejected = || self.limiter.account(Party::Rejected(client.address));
+        let may_verify = || rejected().check_rate();
+        match self.authenticator.authenticate(request.headers_mut(), may_verify).await {
+            Err(problem) if problem.status() == StatusCode::UNAUTHORIZED => {
+                rejected().take_rejection().and(Err(problem))
+            }
+            result => result,
+        }
+    }
+
+    fn user(&self, identity: &Identity, permit: &Arc<Permit>, client: Client) -> User {
+        let lapsed = self.authenticator.lapsed(identity.clone()).boxed().shared();
+        let (share, permit) = (permit.0.share.clone(), Arc::clone(permit));
+        let admit = Arc::new(move || match lapsed.clone().now_or_never() {
+            Some(reason) => Err(unauthorized(reason)),
+            None => permit.0.take_request(),
+        });
+        User { identity: Arc::clone(&identity.user), share, is_https: client.is_https, admit }
+    }
+
+    fn metered(
+        &self,
+        body: Body,
+        identity: &Identity,
+        permit: &Arc<Permit>,
+        is_grpc: bool,
+    ) -> Body {
+        Body::new(Metered {
+            body: Some(body),
+            permit: Arc::clone(permit),
+            lapsed: self.authenticator.lapsed(identity.clone()).boxed(),
+            is_grpc_response: is_grpc,
+            frames: 0,
+        })
+    }
+}
+
+/// The health check for a load balancer, which needs no credentials.
+const HEALTH: &str = "/.cmtp/healthz";
