@@ -11,7 +11,7 @@ use tempfile::NamedTempFile;
 
 use crate::{Home, Node, signal};
 
-/// A `cmtp door --for` on a free loopback port, killed on drop.
+/// A `cmtp door --for` or a `cmtpd door` on a free loopback port, killed on drop.
 #[derive(Debug)]
 pub struct ApiDoor {
     /// The address and port, such as `127.0.0.1:40123`.
@@ -40,22 +40,45 @@ impl ApiDoor {
     /// # Panics
     /// If it does not start. The message has its log.
     pub fn spawn(command: &mut Command) -> Self {
+        let mut door = Self::shared(command, PathBuf::new());
+        let log = door.log();
+        let after = log.split_once("proofs are stored in ").expect("the door has --for").1;
+        door.proofs = after.lines().next().unwrap_or_default().into();
+        door
+    }
+
+    /// Adds `--listen` to a `cmtpd door` command, starts it and waits until it listens.
+    ///
+    /// # Panics
+    /// If it does not start. The message has its log.
+    pub fn shared(command: &mut Command, proofs: PathBuf) -> Self {
         let log = NamedTempFile::new().expect("the temporary directory is writable");
         let stderr: File = log.reopen().expect("the file exists");
         command.args(["--listen", "127.0.0.1:0"]).stdout(Stdio::piped()).stderr(stderr);
-        let mut process = command.spawn().expect("cmtp is built");
-        let mut lines = BufReader::new(process.stdout.take().expect("stdout is piped")).lines();
-        let line = lines.next().and_then(Result::ok).unwrap_or_default();
-        let (sender, output) = mpsc::channel();
-        std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|it| sender.send(it)));
+        let mut process = command.spawn().expect("the program is built");
+        let stdout = BufReader::new(process.stdout.take().expect("stdout is piped"));
+        let (mut lines, (sender, output)) = (stdout.lines().map_while(Result::ok), mpsc::channel());
+        let address = lines.find_map(|line| {
+            let url = line.split_once("listens on http").and_then(|(_, it)| it.split_once("://"));
+            let address = url.and_then(|(_, rest)| rest.split(' ').next()).map(str::to_owned);
+            if address.is_none() {
+                sender.send(line).expect("the receiver is in scope");
+            }
+            address
+        });
+        std::thread::spawn(move || lines.try_for_each(|it| sender.send(it)));
         let output = Mutex::new(output);
-        let mut door =
-            Self { address: String::new(), proofs: PathBuf::new(), process, log, output };
-        let log = door.log();
-        let after = |text: &str, start| Some(text.split_once(start)?.1.lines().next()?.to_owned());
-        door.address = after(&line, "listens on http://").unwrap_or_else(|| panic!("{log}"));
-        door.proofs = after(&log, "proofs are stored in ").expect("the door has --for").into();
+        let mut door = Self { address: String::new(), proofs, process, log, output };
+        door.address = address.unwrap_or_else(|| panic!("{}", door.log()));
         door
+    }
+
+    /// Returns the port.
+    ///
+    /// # Panics
+    /// If the address has none.
+    pub fn port(&self) -> u16 {
+        self.address.rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port")
     }
 
     /// Returns the URL of a path, which starts with `/`.
@@ -97,6 +120,14 @@ impl ApiDoor {
     /// If it is not running.
     pub fn stop(&mut self) -> ExitStatus {
         signal(self.id(), "TERM");
+        self.wait()
+    }
+
+    /// Waits until the door has exited.
+    ///
+    /// # Panics
+    /// If it cannot be waited for.
+    pub fn wait(&mut self) -> ExitStatus {
         self.process.wait().expect("the door is a child process")
     }
 }

@@ -36,8 +36,13 @@ pub fn token_of(seed: u8, persona: &str, claim: &str, value: Value) -> String {
         "nonce": outside_nonce(&persona), "realm_access": { "roles": ["admins"] }, "dept": "R&D",
     });
     claims[claim] = value;
+    sign(seed, &claims)
+}
+
+/// Returns a token with these claims, signed by the key for this seed.
+pub fn sign(seed: u8, claims: &Value) -> String {
     let part = |part: &Value| BASE64URL_NOPAD.encode(part.to_string().as_bytes());
-    let signed = format!("{}.{}", part(&json!({ "alg": "EdDSA", "kid": "k1" })), part(&claims));
+    let signed = format!("{}.{}", part(&json!({ "alg": "EdDSA", "kid": "k1" })), part(claims));
     let signature = key(seed).sign(signed.as_bytes());
     format!("{signed}.{}", BASE64URL_NOPAD.encode(signature.as_ref()))
 }

@@ -21,6 +21,7 @@ pub mod network;
 pub mod notes;
 mod port;
 pub mod session;
+pub mod shared_door;
 mod typing;
 mod verdict;
 mod volume;
@@ -178,9 +179,7 @@ impl Node {
     /// # Panics
     /// If it does not run.
     pub fn peak_memory(&self) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.id())).expect("Linux");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("VmHWM");
-        line.trim_end_matches("kB").trim().parse::<u64>().expect("KiB") / 1024
+        peak_memory(self.id())
     }
 
     /// Sends a signal, such as `TERM`.
@@ -524,6 +523,29 @@ const OWN: [&str; 6] = [
 /// installed.
 pub fn python() -> Command {
     Command::new(virtual_environment().join("bin/python"))
+}
+
+/// Returns the Python that has `tests/tests/parity/requirements.txt` installed.
+///
+/// # Panics
+/// If `tests/run` has not installed it.
+pub fn parity_python() -> Command {
+    let environment =
+        std::env::var_os("CMTP_PARITY_VENV").expect("run tests/run, which installs it");
+    let mut command = Command::new(PathBuf::from(environment).join("bin/python"));
+    // The clients would otherwise use a proxy that the developer has configured.
+    command.env("no_proxy", "127.0.0.1");
+    command
+}
+
+/// Returns the peak resident memory of a process, in MiB.
+///
+/// # Panics
+/// If it does not run.
+pub fn peak_memory(id: u32) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{id}/status")).expect("Linux");
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("VmHWM");
+    line.trim_end_matches("kB").trim().parse::<u64>().expect("KiB") / 1024
 }
 
 /// Runs a command to its end, and returns its standard output. The output also goes to the test's own.

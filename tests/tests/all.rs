@@ -24,6 +24,7 @@ mod events;
 mod examples;
 mod go_audit;
 mod groups;
+mod grpc;
 mod guards;
 mod identity;
 mod irma;

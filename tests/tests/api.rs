@@ -14,6 +14,7 @@ mod proofs;
 mod retries;
 mod scene;
 mod secrets;
+mod shared_door;
 mod streams;
 mod truncation;
 mod upstream;

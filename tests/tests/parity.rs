@@ -4,16 +4,16 @@
 //! This module compares the proofs with the bytes that the client sent and received.
 
 mod paths;
+mod shared_door;
 
+use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
-use std::{env, fs};
 
 use cmtp_codec::http::header_name;
 use cmtp_codec::{Body, Layer, Link, ProcessVerdict, PublicKey, Unverified, Verdict};
 use cmtp_spec::{Step, binding};
 use cmtp_tests::door::ApiDoor;
-use cmtp_tests::{Home, Node, reserve_port, root, stdout_of, until};
+use cmtp_tests::{Home, Node, parity_python, reserve_port, root, stdout_of, until};
 use data_encoding::HEXLOWER;
 use serde_json::Value;
 
@@ -40,13 +40,29 @@ async fn the_openai_package_with_streaming() {
 
 /// Runs a script, which must make at least `calls_min` calls, and checks their proofs.
 async fn check_parity(name: &str, calls_min: usize) {
-    // [HTP-8] [HTP-13] [HTP-20]
     let port = reserve_port();
     let (node, home) = (Node::start(&api_route("app", port)), Home::new());
     let door = ApiDoor::start(&node, &home, "app", &[]);
+    compare(name, calls_min, Parties { port, node: &node, door: &door, credential: None }).await;
+}
+
+/// The service's port, and the way to it.
+struct Parties<'a> {
+    port: u16,
+    node: &'a Node,
+    door: &'a ApiDoor,
+    /// The API key or token for a shared door.
+    credential: Option<&'a str>,
+}
+
+async fn compare(name: &str, calls_min: usize, parties: Parties<'_>) {
+    // [HTP-8] [HTP-13] [HTP-20]
+    let (Parties { port, node, door, credential }, home) = (parties, Home::empty());
     let report = home.file("calls.json");
-    let ports = [port, port_of(&door)].map(|port| port.to_string());
-    stdout_of(python().arg(script(name)).args(ports).arg(&report));
+    let ports = [port, door.port()].map(|port| port.to_string());
+    let mut python = parity_python();
+    python.envs(credential.map(|credential| ("DOOR_CREDENTIAL", credential)));
+    stdout_of(python.arg(script(name)).args(ports).arg(&report));
 
     let calls: Vec<Value> = serde_json::from_slice(&fs::read(report).unwrap()).unwrap();
     let calls: Vec<_> = calls.iter().map(Call::from_json).collect();
@@ -148,19 +164,6 @@ fn contains(bytes: &[u8], text: &str) -> bool {
 /// Returns the configuration of an API route, with a timeout that suffices on a busy machine.
 fn api_route(name: &str, port: u16) -> String {
     format!("[[route]]\napi = \"{name}\"\nto = \"http://127.0.0.1:{port}\"\ntimeout-ms = 60000\n")
-}
-
-fn port_of(door: &ApiDoor) -> u16 {
-    door.address.rsplit_once(':').unwrap().1.parse().unwrap()
-}
-
-/// Returns the Python that has `parity/requirements.txt` installed.
-fn python() -> Command {
-    let environment = env::var_os("CMTP_PARITY_VENV").expect("run tests/run, which installs it");
-    let mut command = Command::new(PathBuf::from(environment).join("bin/python"));
-    // The clients would otherwise use a proxy that the developer has configured.
-    command.env("no_proxy", "127.0.0.1");
-    command
 }
 
 fn script(name: &str) -> PathBuf {

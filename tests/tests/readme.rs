@@ -41,6 +41,7 @@ pages! {
     guides_nats_services: "docs/guides/nats-services.md",
     guides_rust_client: "docs/guides/rust-client.md",
     guides_service_accounts: "docs/guides/service-accounts.md",
+    guides_shared_door: "docs/guides/shared-door.md",
     operations_backup: "docs/operations/backup.md",
     operations_configuration: "docs/operations/configuration.md",
     operations_erasure: "docs/operations/erasure.md",

@@ -1,4 +1,4 @@
-// An OpenID Connect provider with the device flow: node provider.mjs [--bind]
+// An OpenID Connect provider with the device flow and client credentials: node provider.mjs [--bind]
 // It accepts any login, and every user is in the group "editors".
 import { generateKeyPairSync } from "node:crypto";
 import { once } from "node:events";
@@ -23,8 +23,16 @@ const handle = new Provider(issuer, {
       response_types: [],
       redirect_uris: [],
     },
+    { client_id: "billing", client_secret: "secret", grant_types: ["client_credentials"], response_types: [], redirect_uris: [] },
   ],
-  features: { deviceFlow: { enabled: true } },
+  features: {
+    deviceFlow: { enabled: true },
+    clientCredentials: { enabled: true },
+    resourceIndicators: {
+      defaultResource: (_, client) => (client.clientId === "billing" ? "https://api.example.com" : undefined),
+      getResourceServerInfo: () => ({ scope: "", accessTokenFormat: "jwt", accessTokenTTL: 3600 }),
+    },
+  },
   jwks: { keys: [privateKey.export({ format: "jwk" })] },
   claims: { openid: ["sub"], groups: ["groups"] },
   conformIdTokenClaims: false,

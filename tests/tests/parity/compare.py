@@ -1,10 +1,11 @@
 """Makes the same calls directly and through a door, and compares the responses on the wire.
 
 A script that uses this module takes three arguments: the port for its service, the port of the door,
-and the file in which it lists the exchanges that must have a proof.
+and the file in which it lists the exchanges that must have a proof. DOOR_CREDENTIAL is set for a shared door.
 """
 
 import json
+import os
 import re
 import socket
 import sys
@@ -20,6 +21,7 @@ CREDENTIALS = {"authorization", "cookie", "set-cookie", "x-api-key", "x-csrftoke
 IDLE_SECONDS = 600
 # Only a call that hangs takes this long.
 TIMEOUT_SECONDS = 120
+DOOR_CREDENTIAL = os.environ.get("DOOR_CREDENTIAL")
 
 
 def service_port():
@@ -50,13 +52,13 @@ def compare(calls, normalize=lambda exchange: exchange):
 
     `normalize` masks the values that the service itself changes from one call to the next.
     """
-    direct, door = Tap(service_port()), Tap(door_port())
+    direct, door = Tap(service_port()), Tap(door_port(), DOOR_CREDENTIAL)
     calls(direct.url)
     calls(door.url)
     exchanges, differences = door.exchanges(), []
     for first, second in zip(direct.exchanges(), exchanges, strict=True):
-        expected = outline(normalize(first), direct.authority)
-        actual = outline(normalize(without_message_id(second)), door.authority)
+        expected = outline(normalize(private(first) if DOOR_CREDENTIAL else first), direct.authority)
+        actual = outline(normalize(without_evidence(second)), door.authority)
         differences += [
             f"{first.method} {first.target}: {part}\n  direct: {expected.get(part)}\n  door:   {actual.get(part)}"
             for part in sorted(expected.keys() | actual.keys())
@@ -78,9 +80,17 @@ def mask_body(exchange, pattern, mask=b"*"):
     return replace(exchange, body=re.sub(pattern, mask, exchange.body))
 
 
-def without_message_id(exchange):
-    """Removes the one header that the door adds."""
-    return replace(exchange, headers=[header for header in exchange.headers if header[0] != "cmtp-message-id"])
+def without_evidence(exchange):
+    """Removes the headers that a door adds."""
+    added = {"cmtp-message-id", "cmtp-proof"} if DOOR_CREDENTIAL else {"cmtp-message-id"}
+    return replace(exchange, headers=[header for header in exchange.headers if header[0] not in added])
+
+
+def private(exchange):
+    """Restricts a response to private caches, as a shared door does."""
+    directives = [it for it in exchange.header("cache-control").split(", ") if it not in ("", "public", "private")]
+    others = [header for header in exchange.headers if header[0] != "cache-control"]
+    return replace(exchange, headers=[*others, ("cache-control", ", ".join(["private", *directives]))])
 
 
 def outline(exchange, authority):

@@ -5,9 +5,9 @@ use std::process::Command;
 
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::http::{Service, get};
-use cmtp_tests::{Home, Node};
+use cmtp_tests::{Home, Node, parity_python};
 
-use super::{api_route, port_of, python, script};
+use super::{api_route, script};
 
 #[test]
 fn no_spelling_bypasses_a_policy_on_express() {
@@ -16,7 +16,7 @@ fn no_spelling_bypasses_a_policy_on_express() {
 
 #[test]
 fn no_spelling_bypasses_a_policy_on_fastapi() {
-    check_policies(python().arg(script("paths_app.py")), &["/%61dmin", "/admin%2Fx"]);
+    check_policies(parity_python().arg(script("paths_app.py")), &["/%61dmin", "/admin%2Fx"]);
 }
 
 /// `aliases` are spellings that this server itself sends to the handler of `/admin`.
@@ -39,7 +39,7 @@ fn check_policies(server: &mut Command, aliases: &[&str]) {
     for (api, cases) in [("wide", FORBID_ADMIN), ("narrow", PERMIT_PUBLIC)] {
         let door = ApiDoor::start(&node, &home, api, &[]);
         for &(path, status) in cases {
-            let (head, response) = get(port_of(&door), path).unwrap();
+            let (head, response) = get(door.port(), path).unwrap();
             let response = String::from_utf8_lossy(&response);
             assert!(head.starts_with(&format!("HTTP/1.1 {status} ")), "{path}: {head}\n{response}");
             assert_eq!(response == "other", status == 200, "{api} {path}: {response}");

@@ -1,4 +1,4 @@
-"""A TCP relay that passes bytes unchanged and records them, so that no client needs a hook."""
+"""A TCP relay that records the bytes that it passes, so that no client needs a hook."""
 
 import contextlib
 import socket
@@ -25,10 +25,14 @@ class Exchange:
 
 
 class Tap:
-    """Relays connections from a free port to a loopback port. Clients must not pipeline requests."""
+    """Relays connections from a free port to a loopback port. Clients must not pipeline requests.
 
-    def __init__(self, port):
+    With `credential`, it adds the one header that a shared door needs to each request.
+    """
+
+    def __init__(self, port, credential=None):
         self._port = port
+        self._header = f"proxy-authorization: Bearer {credential}\r\n".encode() if credential else b""
         self._listener = socket.create_server(("127.0.0.1", 0))
         self._recorded = []
         self.authority = f"127.0.0.1:{self._listener.getsockname()[1]}"
@@ -60,9 +64,18 @@ class Tap:
                 del request[-len(following) :]
                 record_request(following)
 
+        def pass_request(data):
+            before = request
+            record_request(data)
+            return data.replace(b"\r\n", b"\r\n" + self._header, 1) if request is not before else data
+
+        def pass_response(data):
+            response.extend(data)
+            return data
+
         with client, socket.create_connection(("127.0.0.1", self._port)) as server:
-            responses = spawn(copy, server, client, lambda data: response.extend(data))
-            copy(client, server, record_request)
+            responses = spawn(copy, server, client, pass_response)
+            copy(client, server, pass_request)
             responses.join()
 
 
@@ -72,12 +85,11 @@ def spawn(function, *arguments):
     return thread
 
 
-def copy(source, sink, record):
+def copy(source, sink, convert):
     sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     with contextlib.suppress(OSError):
         while data := source.recv(1 << 16):
-            record(data)
-            sink.sendall(data)
+            sink.sendall(convert(data))
     with contextlib.suppress(OSError):
         sink.shutdown(socket.SHUT_WR)
 

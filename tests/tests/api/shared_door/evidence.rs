@@ -1,0 +1,89 @@
+//! Proofs, and what each tool says about them.
+
+use std::fs;
+
+use cmtp_tests::{stdout_of, until};
+use serde_json::Value;
+
+use super::super::client::Call;
+use super::{Shared, with};
+
+#[test]
+fn a_proof_is_served_only_to_its_user() {
+    // [DOR-13]
+    let mut shared = Shared::new("", &[]);
+    let response = shared.call("POST /orders").body("1 tea").to(&shared.door);
+    let (get, id) = (format!("GET {}", response.header("cmtp-proof")), response.id());
+    assert_eq!(response.header("cache-control"), "private");
+    shared.door.stop();
+    shared.door = shared.state.start(&shared.scene.node, &["--plain"]);
+    let proof = shared.call(&get).to(&shared.door);
+    assert_eq!((proof.status(), proof.header("content-type")), (200, "application/cmtp"));
+    assert_eq!(shared.scene.layers(proof.body)[0].data().unwrap(), "1 tea");
+
+    let status = |call: Call| call.to(&shared.door).status();
+    assert_eq!(status(with(&shared.state.add_key("bob", &[]), &get)), 404);
+    assert_eq!(status(Call::new(&get)), 401);
+    // The log has the id.
+    let simple = id.replace('-', "");
+    for name in [id, &simple, &simple.repeat(2), &format!("{id}.cmtp"), "../door.key"] {
+        assert_eq!(status(shared.call(&format!("GET /.cmtp/{name}"))), 404, "{name}");
+    }
+    fs::remove_file(shared.door.proof(id)).unwrap();
+    assert_eq!(status(shared.call(&get)), 410);
+}
+
+#[tokio::test]
+async fn the_proof_of_a_stream_is_complete_with_the_stream() {
+    let shared = Shared::new("", &[]);
+    let mut stream = shared.stream(&shared.key);
+    stream.pass("data: 1\n\n");
+    let link = stream.client.head.header("cmtp-proof").to_owned();
+    let get = |query: &str| shared.call(&format!("GET {link}{query}")).to(&shared.door);
+    assert_eq!((get("").status(), get("?partial").status()), (409, 200));
+    stream.upstream.chunk("");
+    stream.client.finish().unwrap();
+    shared.scene.layers(get("").body);
+}
+
+#[tokio::test]
+async fn one_user_cannot_displace_the_proofs_of_another() {
+    let shared = Shared::new("", &["--keep-max", "1MB"]);
+    let light = shared.call("GET /").to(&shared.door);
+    let heavy = with(&shared.state.add_key("bob", &[]), "POST /").body(vec![7; 200_000]);
+    let ids: Vec<_> = (0..8).map(|_| heavy.to(&shared.door).id().to_owned()).collect();
+    until("a proof is removed", async || !shared.door.proof(&ids[0]).exists()).await;
+    assert!(shared.door.proof(light.id()).exists() && shared.door.proof(&ids[7]).exists());
+}
+
+#[test]
+fn every_view_says_that_the_door_signed() {
+    // [DOR-9]
+    let shared = Shared::new("", &[]);
+    let (home, node) = (&shared.scene.home, &shared.scene.node);
+    let cmtp = |arguments: &[&str]| stdout_of(home.command().args(arguments));
+    let denied = with(&shared.state.add_key("bob", &["--group", "none"]), "POST /");
+    for (call, user) in [(shared.call("POST /"), "api_key/ada"), (denied, "api_key/bob")] {
+        let proof = shared.door.proof(call.to(&shared.door).id());
+        let (proof, page) = (proof.to_str().unwrap(), home.file("page.html"));
+        let pinned = |arguments: &[&str]| cmtp(&[arguments, &[proof, "--pin", &node.did]].concat());
+        pinned(&["audit", "replay", "--html", page.to_str().unwrap()]);
+        let page = fs::read_to_string(page).unwrap();
+        let json = pinned(&["inspect", "--json"]);
+        assert_eq!(serde_json::from_str::<Value>(&json).unwrap()["door"]["user"]["id"], user);
+        let says = format!("the door says that {user} asked");
+        for view in [pinned(&["verify"]), pinned(&["inspect"]), page, json] {
+            assert!(view.contains("signed by door") && !view.contains("by caller"), "{view}");
+            assert!(view.contains(&says) || view.starts_with('{'), "{view}");
+        }
+    }
+    let data = node.data().to_str().unwrap();
+    let rows = cmtp(&["audit", "grep", data, "--user", "api_key/ada"]);
+    assert!(
+        rows.lines().count() == 2 && rows.lines().all(|it| it.contains("(api_key/ada)")),
+        "{rows}"
+    );
+    let audit =
+        cmtp(&["audit", "verify", data, "--pin", &node.did, "--policies", "journal", "--json"]);
+    assert!(audit.contains("\"signed-by-door\": 2"), "{audit}");
+}

@@ -1,0 +1,77 @@
+//! Responses that no gRPC library sends on purpose, from a plain HTTP/2 server.
+
+use std::fs;
+use std::process::Command;
+
+use cmtp_spec::{FieldIndex, Step};
+use cmtp_tests::http::Service;
+use cmtp_tests::stdout_of;
+
+use super::{Scene, script};
+
+/// Calls a method with curl. Returns the headers and trailers.
+fn call(scene: &Scene, method: &str, options: &[&str]) -> String {
+    let mut curl = Command::new("curl");
+    curl.args(["--silent", "--noproxy", "*", "--http2-prior-knowledge", "--data", "hi"]);
+    curl.args([
+        "--header",
+        "content-type: application/grpc",
+        "--dump-header",
+        "-",
+        "--output",
+        "/dev/null",
+    ]);
+    stdout_of(curl.args(options).arg(scene.door.url(&format!("/test.Frames/{method}"))))
+}
+
+fn value<'a>(headers: &'a str, name: &str) -> &'a str {
+    let mut values = headers.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+    values.next().unwrap_or_default().trim()
+}
+
+#[tokio::test]
+async fn only_a_response_that_ends_with_status_0_is_committed() {
+    // [HTP-26] [HTP-27] [HTP-29] [HTP-30]
+    let server = Service::start(&mut script("frames.mjs"));
+    // The second upstream gets a request that the first has refused.
+    let url = format!("\"http://127.0.0.1:{}\"", server.port());
+    let scene =
+        Scene::with_upstreams(&format!("[{url}, {}]", url.replace("127.0.0.1", "localhost")), "");
+    for (method, code, status, effect) in [
+        ("Good", "0", 200, None),
+        ("RefusedOnce", "0", 200, None),
+        ("NoStatus", "", 500, Some(FieldIndex::OUTCOME_UNKNOWN)),
+        ("LateNoStatus", "", 500, Some(FieldIndex::OUTCOME_UNKNOWN)),
+        ("Reset", "2", 502, Some(FieldIndex::OUTCOME_UNKNOWN)),
+        ("LateReset", "2", 502, Some(FieldIndex::OUTCOME_UNKNOWN)),
+        ("Refused", "14", 503, Some(FieldIndex::NO_EFFECT)),
+    ] {
+        let headers = call(&scene, method, &[]);
+        assert_eq!(value(&headers, "grpc-status"), code, "{method}: {headers}");
+        let layers = scene.layers(&scene.door.proof(value(&headers, "cmtp-message-id"))).await;
+        let last = layers.last().unwrap();
+        match effect {
+            None => assert_eq!(last.step, Step::COMMIT, "{method}"),
+            Some(effect) => {
+                assert!(last.status.0 == status && last.value(effect).is_some(), "{last:?}")
+            }
+        }
+    }
+    scene.audit();
+}
+
+#[test]
+fn a_secret_trailer_is_named_but_neither_passed_nor_stored() {
+    // [HTP-26]
+    let server = Service::start(&mut script("frames.mjs"));
+    let scene = Scene::new(server.port(), "");
+    let headers = call(&scene, "Good", &[]);
+    assert_eq!((value(&headers, "cmtp-dropped"), value(&headers, "x-token")), ("x-token", ""));
+    let proof = fs::read(scene.door.proof(value(&headers, "cmtp-message-id"))).unwrap();
+    assert!(!proof.windows(6).any(|bytes| bytes == b"secret"));
+    assert!(call(&scene, "Good", &["--http1.1"]).starts_with("HTTP/1.1 505"));
+    assert_eq!(
+        value(&call(&scene, "Good", &["--header", "grpc-timeout: soon"]), "grpc-status"),
+        "3"
+    );
+}
