@@ -65,6 +65,13 @@ cosmwasm() {
     RUST_LOG=warn cargo test --workspace --test all --locked -- contracts::cosmwasm:: --ignored
 }
 
+named_suite shared-door "h2spec, all parity scripts through a shared door, and a full-duplex gRPC call"
+shared_door() {
+    tests/install python javascript parity h2spec
+    cargo build --workspace --locked --bins --test all
+    RUST_LOG=warn cargo test --workspace --test all --locked -- shared_door:: grpc:: --ignored --show-output
+}
+
 named_suite fuel "10,000 calls use the same fuel with the previous wasmtime release"
 fuel() {
     tests/install contracts
@@ -97,6 +104,14 @@ cluster_bench() {
     cargo build --release --workspace --locked --bins
     cargo build --release --manifest-path tests/bench/Cargo.toml --locked
     python3 tests/bench/cluster.py "$CARGO_TARGET_DIR/release" "$CARGO_TARGET_DIR/etcd/etcd"
+}
+
+named_suite door-speed "a shared door beside nginx, and a gRPC call through it beside a direct one"
+door_speed() {
+    tests/install door-speed
+    cargo build --release --workspace --locked --bins
+    python3 -B tests/bench/door.py "$CARGO_TARGET_DIR/release" --nginx "$CARGO_TARGET_DIR/nginx/nginx" \
+        ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
 }
 
 named_suite environment "installs the tests' Python packages"
