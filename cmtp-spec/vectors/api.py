@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import re
 import uuid
 from collections.abc import Callable
@@ -62,7 +63,7 @@ def is_listed_read(path: bytes, reads: list[str]) -> bool:
 
 def field_name(header: str) -> str | None:
     """Returns the field that carries a header, or None if the header does not pass (HTP-5, HTP-20)."""
-    if header in ("host", "idempotency-key"):
+    if header in ("host", "idempotency-key", "door-user"):
         return f"http-{header}"
     dashed = re.sub(r"[^0-9A-Za-z]", "-", header)
     if dashed in RESERVED_NAMES or dashed.startswith(RESERVED_PREFIXES):
@@ -82,6 +83,25 @@ def idempotency_key(caller: bytes, value: bytes) -> str:
     """Returns the header that the service gets in place of the caller's (HTP-21)."""
     key = uuid.UUID(bytes=hashlib.sha256(caller + b"\0" + value).digest()[:16], version=4)
     return f'"{key}"' if re.fullmatch(rb'".*"', value, re.DOTALL) else str(key)
+
+
+def grpc_status(value: str) -> int:
+    """Returns the status of the layer whose `grpc-status` is `value` (HTP-27)."""
+    statuses = {0: 200, 1: 499, 3: 400, 4: 504, 5: 404, 6: 409, 7: 403, 8: 429, 9: 400, 10: 409, 11: 400, 12: 501, 14: 503, 16: 401}
+    return statuses.get(int(value), 500) if re.fullmatch("[0-9]+", value) else 500
+
+
+def door_user(text: str) -> str | None:
+    """Returns the id in the field `door-user`, or None if the field is invalid (DOR-1)."""
+    match json.loads(text):
+        case {"attributes": dict(attributes), "groups": list(groups), "id": str(user)}:
+            if not all(isinstance(it, str) for it in [*attributes.values(), *groups]):
+                return None
+            members = {"attributes": attributes, "groups": sorted(set(groups)), "id": user}
+            is_same = text == json.dumps(members, ensure_ascii=False, separators=(",", ":"), sort_keys=True)
+            is_id = re.fullmatch("anonymous|[a-z0-9_-]+/[!-~]+", user) and len(user) <= LIMIT["door-user-max"]
+            return user if is_same and is_id else None
+    return None
 
 
 def _variants(path: bytes) -> set[Segments]:

@@ -19,6 +19,8 @@ NOTES = {
     "Reads": ("BYPASS", "a POST is taken for a read although the route does not list it", "HTP-18"),
     "Field": ("CONFUSION", "a header is lost, or is taken for one of CMTP's own fields", "HTP-5 HTP-20"),
     "Secret": ("LEAK", "a credential is stored, or another header is kept out of the evidence", "HTP-12"),
+    "Grpc": ("CONFUSION", "a failed gRPC call is taken for a success", "HTP-27"),
+    "User": ("AMBIGUITY", "two readers find different users in one field", "DOR-1"),
 }
 KEY_NOTES = {
     "Key": ("CONFUSION", "two callers share an idempotency key, or a retry gets another", "HTP-21"),
@@ -76,6 +78,12 @@ def add_cases(file: File) -> File:
     file.group("api-secret", secrets=["x-pin", "x_otp", "idempotency-key"])
     for header in SECRET_HEADERS.split():
         file.case(header, "Secret", header=header)
+    file.group("api-field")
+    file.case("door-user", "Field", header="door-user")
+    file.group("grpc-status")
+    for value in [*map(str, range(18)), "", "+0", "-0", "OK", "4294967296"]:
+        file.case(value or "empty", "Grpc", value=value)
+    _users(file)
     return file
 
 
@@ -86,6 +94,26 @@ def add_key_cases(file: File) -> File:
     for value in (b"order-7", b"order-8", b'"order-7"', b'""', b'"', b'"order-7', b'order-7"', b"", b"\xff"):
         file.case(repr(value), "Key", caller=bytes(range(32)), value=value)
     return file
+
+
+def _users(file: File) -> None:
+    def case(comment: str, user: str = "corp/ada", attributes: str = "", groups: str = "", more: str = "") -> None:
+        file.case(comment, "User", value=f'{{"attributes":{{{attributes}}},"groups":[{groups}],"id":"{user}"{more}}}')
+
+    file.group("door-user")
+    case("groups and attributes", attributes='"a":"é\\n","b":"/"', groups='"corp/a","corp/b"')
+    for user in ("anonymous", "api_key/ci", "corp/a%20b/c", "ada", "/ada", "corp/", "corp/a b", "corp/é", "did:key:z6Mk/a"):
+        case(f"the id {user}", user)
+    for length in (LIMIT["door-user-max"], LIMIT["door-user-max"] + 1):
+        case(f"an id of {length} bytes", "c/".ljust(length, "a"))
+    case("an escape that is not needed", "corp/\\u0061da")
+    case("a second id", more=',"id":"corp/bob"')
+    case("another member", more=',"name":"Ada"')
+    case("white space", more=" ")
+    case("an attribute twice", attributes='"a":"1","a":"2"')
+    case("groups out of order", groups='"corp/b","corp/a"')
+    case("a group twice", groups='"corp/a","corp/a"')
+    case("a group that is a number", groups="1")
 
 
 def _paths(file: File) -> None:

@@ -493,6 +493,14 @@ def run_api_secret(group, case):
     return {"isSecret": api.is_secret(case["header"], group["secrets"])}
 
 
+def run_grpc_status(group, case):
+    return {"status": api.grpc_status(case["value"])}
+
+
+def run_door_user(group, case):
+    return {"id": api.door_user(case["value"])}
+
+
 def run_idempotency_key(group, case):
     return {"key": api.idempotency_key(case["caller"], case["value"])}
 

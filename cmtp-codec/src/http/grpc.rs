@@ -155,24 +155,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_zero_is_a_success() {
-        // [HTP-27]
-        for (value, status) in [
-            ("0", 200),
-            ("1", 499),
-            ("5", 404),
-            ("16", 401),
-            ("17", 500),
-            ("", 500),
-            ("+0", 500),
-            ("OK", 500),
-            ("4294967296", 500),
-        ] {
-            assert_eq!(Code::parse(value.as_bytes()).status(), Status(status), "{value}");
-        }
-    }
-
-    #[test]
     fn an_unknown_outcome_gets_no_code_that_clients_retry() {
         // [HTP-30]
         for (status, known, unknown) in [

@@ -146,28 +146,16 @@ mod tests {
     use crate::hash::Salt;
 
     #[test]
-    fn a_user_has_one_encoding() {
+    fn a_user_is_one_private_field() {
         // [DOR-1]
-        let origin = || Layer::new(Step::ORIGIN, PublicKey([7; 32]), 0, Salt([0; 16]));
-        let field = |json: &'static str| Field::new(binding::DOOR_USER, json).unwrap();
-        let read = |json| DoorUser::read(&origin().with_private(Salt([0; 16]), field(json)));
-        let good = r#"{"attributes":{"a":"é"},"groups":["c/a","c/b"],"id":"c/x"}"#;
-        assert_eq!(read(good).unwrap().unwrap().id, "c/x");
-        for bad in [
-            r#"{"attributes":{},"groups":[],"id":"c/x","id":"c/y"}"#,
-            r#"{"attributes":{"a":"1","a":"2"},"groups":[],"id":"c/x"}"#,
-            r#"{"attributes":{},"groups":["c/b","c/a"],"id":"c/x"}"#,
-            r#"{"attributes":{},"groups":[],"id":"c/x","more":1}"#,
-            r#"{"attributes":{},"groups":[],"id":"c/\u0078"}"#,
-            r#"{"attributes":{},"groups":[],"id":"c/x "}"#,
-            r#"{"attributes":{},"groups":[],"id":"did:key:z6Mk/x"}"#,
-            r#"{"attributes":{},"groups":[],"id":"ada"}"#,
-            r#"[{},[],"c/x"]"#,
-        ] {
-            assert_eq!(read(bad), Err(DoorUserError), "{bad}");
-        }
-        assert_eq!(DoorUser::read(&origin()), Ok(None));
-        assert_eq!(DoorUser::read(&origin().with_public(field(good))), Err(DoorUserError));
+        let (salt, user) = (Salt([0; 16]), DoorUser::of("c", "ada"));
+        let (origin, field) =
+            (Layer::new(Step::ORIGIN, PublicKey([7; 32]), 0, salt), user.field().unwrap());
+        assert_eq!(DoorUser::read(&origin), Ok(None));
+        let once = origin.clone().with_private(salt, field.clone());
+        assert_eq!(DoorUser::read(&once), Ok(Some(user)));
+        assert_eq!(DoorUser::read(&once.with_private(salt, field.clone())), Err(DoorUserError));
+        assert_eq!(DoorUser::read(&origin.with_public(field)), Err(DoorUserError));
     }
 
     #[test]

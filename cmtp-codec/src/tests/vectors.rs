@@ -377,6 +377,8 @@ fn check_of(group: &str) -> fn(&Case) -> Outcome {
         "api-reads" => api::reads,
         "api-field" => api::field,
         "api-secret" => api::secret,
+        "grpc-status" => api::grpc_status,
+        "door-user" => api::door_user,
         other => panic!("no check for the group type {other}"),
     }
 }

@@ -1,11 +1,13 @@
 //! Paths and headers of API routes.
 
-use cmtp_spec::{CloseCode, Status};
+use cmtp_spec::{CloseCode, Status, Step, binding};
 use serde_json::{Value, json};
 
 use super::{Case, Outcome, Stop};
 use crate::fqmn::Fqmn;
-use crate::http::{ApiPath, Headers, PathError, header_name, is_reserved, is_secret};
+use crate::http::grpc::Code;
+use crate::http::{ApiPath, DoorUser, Headers, PathError, header_name, is_reserved, is_secret};
+use crate::{Field, Layer, PublicKey, Salt};
 
 pub(super) fn path(case: &Case) -> Outcome {
     let api = case.text("api").parse().unwrap();
@@ -40,6 +42,19 @@ pub(super) fn field(case: &Case) -> Outcome {
 
 pub(super) fn secret(case: &Case) -> Outcome {
     Ok(json!({ "isSecret": is_secret(case.text("header"), &texts(case.list("secrets"))) }))
+}
+
+pub(super) fn grpc_status(case: &Case) -> Outcome {
+    // [HTP-27]
+    Ok(json!({ "status": Code::parse(case.text("value").as_bytes()).status().0 }))
+}
+
+pub(super) fn door_user(case: &Case) -> Outcome {
+    // [DOR-1]
+    let field = Field::new(binding::DOOR_USER, case.text("value").to_owned()).unwrap();
+    let origin = Layer::new(Step::ORIGIN, PublicKey([7; 32]), 0, Salt([0; 16]));
+    let user = DoorUser::read(&origin.with_private(Salt([0; 16]), field));
+    Ok(json!({ "id": user.ok().flatten().map(|user| user.id) }))
 }
 
 impl From<PathError> for Stop {
