@@ -11,6 +11,7 @@
 mod api;
 mod body;
 mod connection;
+mod discard;
 mod error_log;
 mod gateway;
 mod grpc;

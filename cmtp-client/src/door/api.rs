@@ -169,7 +169,13 @@ impl Gateway {
             |layer: &&Layer| answer.is_success() && !answer.is_cut() || is_service_error(layer);
         let layer = answer.status_details().layer.filter(is_of_service);
         let layer = layer.and(answer.serve_layer());
-        let layer = layer.ok_or_else(|| Problem::from_response(answer, relay.is_write))?;
+        let layer = layer.ok_or_else(|| match Problem::from_response(answer, relay.is_write) {
+            problem if share.owner != 0 => problem.for_user(),
+            problem => problem,
+        })?;
+        if !relay.is_write {
+            share.memory.check_share(answer.body().map_or(0, |body| body.len()))?;
+        }
         let mut headers = response_headers(layer, answer.secrets(), origin);
         let body = complete_body(answer, &relay.method, &mut headers, &share.memory);
         let response = (http_status(answer.status(), false), headers, body).into_response();
@@ -200,7 +206,7 @@ impl ApiRequest {
         // [HTP-18] [HTP-25]
         let is_listed_read = || {
             head.method == Method::POST && path.is_listed_read(&route.reads)
-                || is_grpc && is_standard_read(&text)
+                || is_grpc && is_standard_read(&text) && head.uri.query().is_none()
         };
         let is_write = !is_safe_method(method) && !is_listed_read();
         let (target, readings) = (path.target(api, is_write), path.readings(api, is_write));

@@ -1,5 +1,7 @@
 //! Reading of an HTTP request's body.
 
+use std::error::Error;
+use std::iter;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,8 +35,7 @@ pub(super) async fn read_body(
     let read = async {
         let mut body = BytesMut::with_capacity(announced);
         while let Some(part) = parts.next().await {
-            let part = part
-                .map_err(|error| Problem::bad_request(format!("can't read the body: {error}")))?;
+            let part = part.map_err(|error| unreadable(&error))?;
             let length = body.len() + part.len();
             if length as u64 > max {
                 return Err(too_large());
@@ -51,6 +52,13 @@ pub(super) async fn read_body(
         Err(Problem::new(StatusCode::REQUEST_TIMEOUT, detail))
     })?;
     Ok((body, charge))
+}
+
+/// Returns the problem with which the listener ended the body, or else reports a broken one.
+fn unreadable(error: &(dyn Error + 'static)) -> Problem {
+    let mut causes = iter::successors(Some(error), |&error| error.source());
+    let own = causes.find_map(|cause| cause.downcast_ref().cloned());
+    own.unwrap_or_else(|| Problem::bad_request(format!("can't read the body: {error}")))
 }
 
 /// Equal to the node's own timeout for a request body.

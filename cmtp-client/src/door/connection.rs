@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
-use axum::http::Version;
+use axum::http::{Request, Version};
 use futures::TryFutureExt;
 use http_body_util::BodyExt;
+use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -17,6 +18,7 @@ use tokio::io::{self, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::door::discard::DiscardOnDrop;
 use crate::door::gateway::Gateway;
 
 /// The server side of one HTTP connection. It limits the size of request heads and the idle time.
@@ -75,7 +77,8 @@ impl<'a> HttpConnection<'a> {
         // A client may cancel all of its calls at once.
         http.max_pending_accept_reset_streams(STREAMS_MAX as usize);
         let (router, activity) = (TowerToHyperService::new(self.router), Arc::new(Activity::new()));
-        let service = service_fn(|request| {
+        let service = service_fn(|request: Request<Incoming>| {
+            let request = request.map(|body| DiscardOnDrop(Some(body)));
             let active = Activity::begin(&activity);
             // The body holds the reference until it is dropped.
             router.call(request).map_ok(|response| {

@@ -31,6 +31,8 @@ pub(super) struct Memory {
 pub(super) struct Charge {
     memory: Arc<Memory>,
     bytes: usize,
+    /// The part of `bytes` that does not count for the parent.
+    excess: usize,
 }
 
 impl Memory {
@@ -42,10 +44,6 @@ impl Memory {
         self.parent.as_deref().unwrap_or(self)
     }
 
-    fn with_parent(&self) -> impl Iterator<Item = &Self> {
-        [self].into_iter().chain(self.parent.as_deref())
-    }
-
     /// Adds `bytes` if `fits` accepts the total, and returns that total.
     fn try_add(&self, bytes: usize, fits: impl Fn(usize) -> bool) -> Option<usize> {
         let add = |used: usize| used.checked_add(bytes).filter(|total| fits(*total));
@@ -55,7 +53,7 @@ impl Memory {
 
     /// Waits until `bytes` more fit, and charges them.
     pub(super) async fn reserve(self: &Arc<Self>, bytes: usize) -> Result<Charge, Problem> {
-        let mut charge = Charge { memory: Arc::clone(self), bytes: 0 };
+        let mut charge = Charge { memory: Arc::clone(self), bytes: 0, excess: 0 };
         let waiting = async {
             loop {
                 let released = pin!(self.root().released.notified());
@@ -71,15 +69,25 @@ impl Memory {
         Ok(charge)
     }
 
+    /// Fails if a user has too many unread responses to be sent another of `bytes`.
+    pub(super) fn check_share(&self, bytes: usize) -> Result<(), Problem> {
+        let is_over = self.parent.is_some() && self.used.load(Ordering::Acquire) > USER_MAX;
+        if is_over && bytes >= UNCHARGED { Err(user_exhausted()) } else { Ok(()) }
+    }
+
     /// Charges a response's body until its last copy is dropped.
     pub(super) fn charge(self: &Arc<Self>, body: Bytes) -> Bytes {
-        if body.len() < UNCHARGED {
+        let bytes = body.len();
+        if bytes < UNCHARGED && self.parent.is_none() {
             return body;
         }
-        for memory in self.with_parent() {
-            memory.used.fetch_add(body.len(), Ordering::AcqRel);
+        let own = self.used.fetch_add(bytes, Ordering::AcqRel) + bytes;
+        // One user's unread responses must not stop the requests of others.
+        let excess = own.saturating_sub(USER_MAX).min(bytes);
+        if let Some(parent) = &self.parent {
+            parent.used.fetch_add(bytes - excess, Ordering::AcqRel);
         }
-        let _charge = Charge { memory: Arc::clone(self), bytes: body.len() };
+        let _charge = Charge { memory: Arc::clone(self), bytes, excess };
         Bytes::from_owner(ChargedBody { body, _charge })
     }
 }
@@ -111,8 +119,9 @@ impl Charge {
 impl Drop for Charge {
     fn drop(&mut self) {
         if self.bytes > 0 {
-            for memory in self.memory.with_parent() {
-                memory.used.fetch_sub(self.bytes, Ordering::AcqRel);
+            self.memory.used.fetch_sub(self.bytes, Ordering::AcqRel);
+            if let Some(parent) = &self.memory.parent {
+                parent.used.fetch_sub(self.bytes - self.excess, Ordering::AcqRel);
             }
             self.memory.root().released.notify_waiters();
         }
@@ -149,6 +158,28 @@ fn user_exhausted() -> Problem {
 const BYTES_MAX: usize = 2 * cmtp_spec::limits::BODY_CEILING as usize;
 /// The share of one user of a shared door.
 const USER_MAX: usize = BYTES_MAX / 8;
-/// Smaller responses are bounded by the number of connections.
+/// Smaller responses are bounded by the number of connections, and charged only to users.
 const UNCHARGED: usize = 64 << 10;
 const WAIT: Duration = Duration::from_secs(30);
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn unread_responses_stop_only_their_own_user() {
+        let door = Arc::<Memory>::default();
+        let (eve, ada) = (door.child(), door.child());
+        let small = Bytes::from(vec![0; 60_000]);
+        let unread: Vec<_> = (0..10_000).map(|_| eve.charge(small.clone())).collect();
+        assert!(eve.reserve(0).now_or_never().is_none() && eve.check_share(UNCHARGED).is_err());
+        // A single body may exceed the share.
+        let upload = ada.reserve(2 * USER_MAX).now_or_never().unwrap().unwrap();
+        assert!(ada.reserve(1).now_or_never().is_none());
+        drop((unread, upload));
+        assert!([door, eve, ada].iter().all(|memory| memory.used.load(Ordering::Acquire) == 0));
+    }
+}

@@ -17,7 +17,8 @@ use crate::message::request::PrepareError;
 use crate::message::response::Answer;
 
 /// An error from the node or from the door itself. As a response it is `application/problem+json`.
-#[derive(Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{detail}")]
 pub struct Problem {
     status: StatusCode,
     /// The status before an unknown outcome changed it.
@@ -80,11 +81,6 @@ impl Problem {
         self.status
     }
 
-    /// Returns the cause and the fix.
-    pub fn detail(&self) -> &str {
-        &self.detail
-    }
-
     /// Returns the trailers that end a gRPC stream with this error.
     pub fn grpc_trailers(&self) -> HeaderMap {
         grpc::status(Code::of_rejection(self.original, self.is_outcome_unknown), &self.detail)
@@ -100,6 +96,19 @@ impl Problem {
     #[must_use]
     pub fn with_header(self, name: HeaderName, value: HeaderValue) -> Self {
         Self { header: Some(Box::new((name, value))), ..self }
+    }
+
+    /// Rewords a rejection of a shared door's own session, which its user would take for one of
+    /// their credentials.
+    pub(super) fn for_user(self) -> Self {
+        let is_of_node = self.header.is_none() && !self.is_of_service;
+        if !is_of_node
+            || ![Status::TOKEN_INVALID, Status::IDENTITY_REQUIRED].contains(&self.original)
+        {
+            return self;
+        }
+        let detail = format!("the node rejects the door's session: {}", self.detail);
+        Self::unavailable(detail).with_unknown_outcome(self.is_outcome_unknown)
     }
 
     pub(super) fn with_remedy(self, remedy: Remedy) -> Self {

@@ -92,8 +92,13 @@ impl RouteCache {
             if let Some((route, _)) = named().find(|(route, _)| route.door || !as_door) {
                 return Ok(Arc::clone(route));
             }
-            if named().next().is_some() {
-                return Err(RoutesError::NoDoor { name: name.to_string() });
+            // Nodes learned gRPC and shared doors in the same release.
+            match named().next().and_then(|(route, _)| route.api.as_ref()) {
+                Some(api) if api.grpc => {
+                    return Err(RoutesError::NoDoor { name: name.to_string() });
+                }
+                Some(_) => return Err(RoutesError::Unsupported),
+                None => {}
             }
             let mut offered: Vec<_> = apis().map(|(_, name)| printable(name)).collect();
             offered.sort_unstable();
@@ -178,7 +183,7 @@ pub enum RoutesError {
     /// The node offers the API, but does not admit the caller as a shared door.
     #[error(
         "the node does not accept this door for {name}; its operator must add the door's policy \
-         (cmtpd door policy --for {name}), and upgrade the node if it is older than the door"
+         (cmtpd door policy --for {name})"
     )]
     NoDoor {
         /// The requested API.

@@ -6,12 +6,11 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use cmtp_codec::Field;
 use cmtp_codec::http::DoorUser;
 use cmtp_spec::binding;
 
-use crate::door::error_log::Cause;
 use crate::door::gateway::Gateway;
 use crate::door::memory::Memory;
 use crate::door::problem::Problem;
@@ -81,18 +80,7 @@ impl Gateway {
         user: User,
         http: Request,
     ) -> Result<Response, Problem> {
-        // The user would take these for a rejection of their own credentials.
-        let is_about_session = |status: StatusCode| [401, 511].contains(&status.as_u16());
-        let response = match self.forward(Some(user), http).await {
-            Err(problem) if !is_about_session(problem.status()) => return Err(problem),
-            result => result.unwrap_or_else(Problem::into_response),
-        };
-        match response.extensions().get::<Cause>().filter(|_| is_about_session(response.status())) {
-            Some(Cause { detail, .. }) => {
-                Err(Problem::unavailable(format!("the node rejects the door's session: {detail}")))
-            }
-            None => Ok(response),
-        }
+        self.forward(Some(user), http).await.map_err(Problem::for_user)
     }
 
     /// Checks that the node is reachable, and accepts this gateway as a shared door of its API.

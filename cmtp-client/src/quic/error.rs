@@ -41,7 +41,7 @@ pub enum ConnectError {
     Connection(#[from] quinn::ConnectionError),
     /// The node is at its connection limit, in total or for the caller's address.
     #[error(
-        "the node accepts no more connections from this address for now: all callers at one \
+        "the node is stopping, or accepts no more connections from this address for now: all callers at one \
          address share a limit ({} by default, connections-per-address-max under [limits]), and \
          many invalid tokens block an address for a while; close some connections and retry",
         limits::CONNECTIONS_PER_ADDRESS_MAX

@@ -34,13 +34,13 @@ impl Code {
     /// Returns the code for an error of a node or a gateway (`[HTP-30]`).
     pub const fn of_rejection(status: Status, is_outcome_unknown: bool) -> Self {
         Self(match status.0 {
+            504 => 4,
+            // Clients take the other codes to mean that nothing was done, and retry some.
+            _ if is_outcome_unknown => Self::UNKNOWN.0,
             400 => 3,
             401 | 511 => 16,
             403 => 7,
             404 | 501 => 12,
-            504 => 4,
-            // Clients retry the remaining codes.
-            _ if is_outcome_unknown => Self::UNKNOWN.0,
             413 | 429 | 431 => 8,
             503 | 507 => 14,
             _ => 13,
@@ -74,6 +74,13 @@ pub fn is_content_type(value: &[u8]) -> bool {
 pub fn is_standard_read(path: &str) -> bool {
     matches!(path.strip_prefix("/grpc.health.v1.Health/"), Some("Check" | "List" | "Watch"))
         || is_reflection(path)
+}
+
+/// Returns whether `body` is exactly one message with its prefix.
+pub fn is_one_message(body: &[u8]) -> bool {
+    body.split_first_chunk().is_some_and(|(&[flag, a, b, c, d], message)| {
+        flag <= 1 && u32::try_from(message.len()) == Ok(u32::from_be_bytes([a, b, c, d]))
+    })
 }
 
 /// Returns whether `path` is the method of gRPC's reflection service.
@@ -155,12 +162,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_outcome_gets_no_code_that_clients_retry() {
+    fn an_unknown_outcome_gets_no_code_that_denies_an_effect() {
         // [HTP-30]
         for (status, known, unknown) in [
-            (400, "INVALID_ARGUMENT", "INVALID_ARGUMENT"),
-            (511, "UNAUTHENTICATED", "UNAUTHENTICATED"),
-            (404, "UNIMPLEMENTED", "UNIMPLEMENTED"),
+            (400, "INVALID_ARGUMENT", "UNKNOWN"),
+            (511, "UNAUTHENTICATED", "UNKNOWN"),
+            (404, "UNIMPLEMENTED", "UNKNOWN"),
             (429, "RESOURCE_EXHAUSTED", "UNKNOWN"),
             (502, "INTERNAL", "UNKNOWN"),
             (503, "UNAVAILABLE", "UNKNOWN"),

@@ -40,6 +40,7 @@ pub struct ApiKey {
 impl ApiKey {
     /// The start of every key.
     pub const PREFIX: &'static str = "cmtp_";
+    pub(super) const LENGTH: usize = Self::PREFIX.len() + 2 * RANDOM_BYTES;
 
     /// Returns the user that the key stands for.
     pub fn user(&self) -> DoorUser {
@@ -96,7 +97,7 @@ impl ApiKeyFile {
         if groups.len() > GROUPS_MAX {
             return Err(ApiKeyError::Groups);
         }
-        let mut random = [0; 24];
+        let mut random = [0; RANDOM_BYTES];
         entropy::fill(&mut random).map_err(|error| self.io(io::Error::other(error)))?;
         let secret = format!("{}{}", ApiKey::PREFIX, HEXLOWER.encode(&random));
         let (created, sha256) = (clock::now() / 1_000_000, ApiKey::hash(secret.as_bytes()));
@@ -194,6 +195,7 @@ fn is_name(name: &str) -> bool {
     (1..=NAME_MAX).contains(&name.len()) && name.bytes().all(is_plain)
 }
 
+const RANDOM_BYTES: usize = 24;
 const NAME_MAX: usize = 64;
 /// Few enough for `door-user`, even if all names are long.
 const GROUPS_MAX: usize = limits::GROUPS_MAX as usize / 2;

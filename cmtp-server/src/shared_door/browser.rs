@@ -107,6 +107,12 @@ impl Cors {
     }
 }
 
+/// Tells caches that the response depends on the door's credentials, which the service may never see.
+pub(super) fn vary_by_user(headers: &mut HeaderMap) {
+    let names = HeaderValue::from_static("authorization, proxy-authorization, x-api-key");
+    headers.append(header::VARY, names);
+}
+
 /// Keeps shared caches from storing a response, which they could give to a caller that no policy
 /// permits. The service's rules for private caches stay.
 pub(super) fn make_private(headers: &mut HeaderMap) {

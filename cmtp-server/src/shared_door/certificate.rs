@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use cmtp_base::text::{self, TextError};
+use cmtp_base::text::{self, TextError, TextFault};
 use rustls::crypto::aws_lc_rs::{Ticketer, default_provider};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -76,8 +76,8 @@ impl ResolvesServerCert for Certificate {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CertificateError {
-    /// A file cannot be read as text.
-    #[error("{0}; a PEM file is expected")]
+    /// A file cannot be read.
+    #[error(transparent)]
     Read(#[from] TextError),
     /// A file's content is unusable.
     #[error("{}: {cause}", path.display())]
@@ -110,14 +110,24 @@ fn read(chain_path: &Path, key_path: &Path) -> Result<CertifiedKey, CertificateE
             let chain = chain_path.display();
             invalid(key_path, format!("it is not the key of the first certificate in {chain}"))
         }
-        rustls::Error::InvalidCertificate(_) => invalid(chain_path, error.to_string()),
+        rustls::Error::InvalidCertificate(_) => {
+            invalid(chain_path, format!("expected an X.509 v3 certificate: {error}"))
+        }
         _ => invalid(key_path, format!("unsupported key: {error}")),
     })
 }
 
-/// Reads a PEM file, without the indentation that it gets in a YAML file or an e-mail.
-fn read_pem(path: &Path) -> Result<String, TextError> {
-    let text = text::read(path, FILE_MAX)?;
+/// Reads a PEM file. It may be indented, as in a YAML file, or joined from files that lack a final
+/// line break.
+fn read_pem(path: &Path) -> Result<String, CertificateError> {
+    let text = text::read(path, FILE_MAX).map_err(|error| match error.fault {
+        TextFault::NotText(_) => {
+            let cause = "it is not PEM; convert a DER or PKCS #12 file with openssl".to_owned();
+            CertificateError::Invalid { path: path.to_owned(), cause }
+        }
+        _ => error.into(),
+    })?;
+    let text = text.replace("----------BEGIN", "-----\n-----BEGIN");
     Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect())
 }
 

@@ -4,10 +4,13 @@ use std::collections::HashMap;
 use std::future::pending;
 use std::sync::{Arc, Mutex};
 
+use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use cmtp_client::door::Problem;
 use cmtp_codec::Digest;
 use cmtp_codec::http::DoorUser;
+use data_encoding::BASE64;
+use memchr::memmem;
 use quick_cache::sync::Cache;
 use tokio::sync::watch;
 
@@ -60,11 +63,14 @@ impl Authenticator {
     /// `may_verify` is called before a signature is checked.
     pub(super) async fn authenticate(
         &self,
-        headers: &mut HeaderMap,
+        request: &mut Request,
         may_verify: impl FnOnce() -> Result<(), Problem>,
     ) -> Result<Identity, Problem> {
-        let mut keys = take_keys(headers);
+        self.reload_keys();
+        let mut keys = take_keys(request.headers_mut());
         keys.dedup();
+        self.check_misplaced_keys(request)?;
+        let headers = request.headers();
         let mut tokens = [header::PROXY_AUTHORIZATION, header::AUTHORIZATION]
             .into_iter()
             .filter(|name| headers.contains_key(name));
@@ -115,8 +121,26 @@ impl Authenticator {
         self.keys.send_replace(users.collect());
     }
 
+    /// [DOR-11] Rejects a request that has one of the door's keys in another place, from where it
+    /// would reach the journal or the service.
+    fn check_misplaced_keys(&self, request: &Request) -> Result<(), Problem> {
+        let has_key = |text: &[u8]| {
+            let starts = memmem::find_iter(text, ApiKey::PREFIX);
+            let mut candidates = starts.filter_map(|start| text.get(start..start + ApiKey::LENGTH));
+            candidates.any(|key| self.keys.borrow().contains_key(&ApiKey::hash(key)))
+        };
+        let basic = request.headers().get_all(header::AUTHORIZATION).iter();
+        let mut basic =
+            basic.filter_map(|it| BASE64.decode(it.as_bytes().get("Basic ".len()..)?).ok());
+        let target = request.uri().path_and_query().map(|target| target.as_str().as_bytes());
+        let mut texts = request.headers().values().map(HeaderValue::as_bytes).chain(target);
+        match texts.any(has_key) || basic.any(|text| has_key(&text)) {
+            true => Err(unauthorized(MISPLACED_KEY)),
+            false => Ok(()),
+        }
+    }
+
     fn key(&self, key: &[u8]) -> Result<Identity, Problem> {
-        self.reload_keys();
         let hash = ApiKey::hash(key);
         let user = self.keys.borrow().get(&hash).cloned();
         let user = user.ok_or_else(|| unauthorized("this door does not know the API key"))?;
@@ -212,6 +236,7 @@ pub(super) fn unauthorized(detail: impl Into<String>) -> Problem {
 const X_API_KEY: HeaderName = HeaderName::from_static("x-api-key");
 const NO_CREDENTIALS: &str =
     "no credentials; send an API key or a token as `Authorization: Bearer …`";
+const MISPLACED_KEY: &str = "send the API key only as `Authorization: Bearer …` or `X-Api-Key: …`";
 const FOREIGN_TOKEN: &str = "the bearer token is neither an API key nor a JWT of an identity provider that this door trusts";
 /// Time for which a verified token is not verified again, so also the delay after a provider has
 /// withdrawn a key.

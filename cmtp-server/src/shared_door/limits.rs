@@ -105,8 +105,8 @@ impl Limiter {
 }
 
 impl Account {
-    /// Admits a request.
-    pub(super) fn enter(self: Arc<Self>) -> Result<Permit, Problem> {
+    /// Admits a request whose head costs `bytes`.
+    pub(super) fn enter(self: Arc<Self>, bytes: usize) -> Result<Permit, Problem> {
         let (before, permit) = (self.in_flight.fetch_add(1, Ordering::Relaxed), Permit(self));
         let max = permit.0.limits.in_flight;
         if before >= max.get() {
@@ -114,19 +114,19 @@ impl Account {
                 format!("you have {max} requests and streams in flight, which is the limit");
             return Err(too_many(detail, Duration::ZERO));
         }
-        permit.0.take_request().map(|()| permit)
+        permit.0.take_request(bytes).map(|()| permit)
     }
 
-    /// Charges one request.
-    pub(super) fn take_request(&self) -> Result<(), Problem> {
+    /// Charges one request whose head costs `bytes`.
+    pub(super) fn take_request(&self, bytes: usize) -> Result<(), Problem> {
         let now = Instant::now();
         lock(&self.bytes)
-            .check(REQUEST_BYTES, now)
+            .check(bytes as f64, now)
             .map_err(|wait| too_many(self.no_bytes(), wait))?;
         let mut requests = lock(&self.requests);
         requests.check(1.0, now).map_err(|wait| self.too_fast(wait))?;
         requests.charge(1.0, now);
-        lock(&self.bytes).charge(REQUEST_BYTES, now);
+        lock(&self.bytes).charge(bytes as f64, now);
         Ok(())
     }
 
@@ -190,9 +190,6 @@ impl Bucket {
 fn too_many(detail: String, wait: Duration) -> Problem {
     Problem::new(StatusCode::TOO_MANY_REQUESTS, detail).after(wait.as_secs().saturating_add(1))
 }
-
-/// About what an exchange without bodies adds to the node's journal.
-const REQUEST_BYTES: f64 = 2048.0;
 
 #[cfg(test)]
 mod tests {

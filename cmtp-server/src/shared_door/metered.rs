@@ -1,6 +1,5 @@
 //! Bodies that are charged to their user, and that end with the user's credential.
 
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -23,19 +22,26 @@ pub(super) struct Metered {
     pub(super) permit: Arc<Permit>,
     /// Ends once the user's credential is no longer valid, and gives the reason.
     pub(super) lapsed: BoxFuture<'static, &'static str>,
-    /// Set for the response to a gRPC call, which ends with trailers instead of an error.
-    pub(super) is_grpc_response: bool,
+    pub(super) role: Role,
     /// The number of frames that have passed.
     pub(super) frames: u64,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Request,
+    Response,
+    /// It ends with trailers instead of an error.
+    GrpcResponse,
+}
+
 impl Metered {
     /// Drops the inner body, which stops its exchange.
-    fn end(&mut self, problem: &Problem) -> Result<Frame<Bytes>, axum::Error> {
+    fn end(&mut self, problem: Problem) -> Result<Frame<Bytes>, axum::Error> {
         self.body = None;
-        match self.is_grpc_response {
-            true => Ok(Frame::trailers(problem.grpc_trailers())),
-            false => Err(axum::Error::new(io::Error::other(problem.detail().to_owned()))),
+        match self.role {
+            Role::GrpcResponse => Ok(Frame::trailers(problem.grpc_trailers())),
+            Role::Request | Role::Response => Err(axum::Error::new(problem)),
         }
     }
 }
@@ -58,7 +64,7 @@ impl HttpBody for Metered {
             && !matches!(polled, Poll::Ready(None))
             && let Poll::Ready(reason) = this.lapsed.poll_unpin(context)
         {
-            return Poll::Ready(Some(this.end(&unauthorized(reason))));
+            return Poll::Ready(Some(this.end(unauthorized(reason))));
         }
         let frame = ready!(polled);
         this.frames += 1;
@@ -66,9 +72,10 @@ impl HttpBody for Metered {
         if let Some(Err(detail)) = data.map(|data| this.permit.0.take_bytes(data.len()))
             && is_stream
         {
-            // A client would retry RESOURCE_EXHAUSTED, although the call has been executed.
             let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, detail);
-            return Poll::Ready(Some(this.end(&problem.with_unknown_outcome(true))));
+            return Poll::Ready(Some(
+                this.end(problem.with_unknown_outcome(this.role != Role::Request)),
+            ));
         }
         Poll::Ready(frame)
     }

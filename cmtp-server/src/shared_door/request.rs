@@ -12,11 +12,11 @@ use cmtp_client::door::{Problem, Responder, User};
 use cmtp_codec::http::DoorUser;
 use futures::FutureExt;
 
-use crate::shared_door::browser::{Cors, make_private};
+use crate::shared_door::browser::{Cors, make_private, vary_by_user};
 use crate::shared_door::credentials::{Identity, unauthorized};
 use crate::shared_door::forwarded::Client;
 use crate::shared_door::limits::{Party, Permit};
-use crate::shared_door::metered::Metered;
+use crate::shared_door::metered::{Metered, Role};
 use crate::shared_door::{SharedDoor, proofs};
 
 impl SharedDoor {
@@ -55,7 +55,8 @@ impl SharedDoor {
             true => Party::Anonymous(client.address),
             false => Party::User(identity.user.id.clone()),
         };
-        let permit = Arc::new(self.limiter.account(party).enter()?);
+        let head = head_size(&request, &identity.user);
+        let permit = Arc::new(self.limiter.account(party).enter(head)?);
         let user = &identity.user.id;
         let mut response = match proofs::requested(&request).map(str::to_owned) {
             Some(name) => {
@@ -65,15 +66,20 @@ impl SharedDoor {
                     .await?
             }
             None => {
-                let request = request.map(|body| self.metered(body, &identity, &permit, false));
-                self.gateway.call_for(self.user(&identity, &permit, client), request).await?
+                let request =
+                    request.map(|body| self.metered(body, &identity, &permit, Role::Request));
+                self.gateway.call_for(self.user(&identity, &permit, client, head), request).await?
             }
         };
         self.proofs.add_link(response.headers_mut(), user);
+        if !is_grpc {
+            vary_by_user(response.headers_mut());
+        }
         if !is_anonymous && !is_grpc {
             make_private(response.headers_mut());
         }
-        Ok(response.map(|body| self.metered(body, &identity, &permit, is_grpc)))
+        let role = if is_grpc { Role::GrpcResponse } else { Role::Response };
+        Ok(response.map(|body| self.metered(body, &identity, &permit, role)))
     }
 
     /// [DOR-10] Identifies the user before the body is read. Failures are limited by address.
@@ -84,7 +90,7 @@ impl SharedDoor {
     ) -> Result<Identity, Problem> {
         let rejected = || self.limiter.account(Party::Rejected(client.address));
         let may_verify = || rejected().check_rate();
-        match self.authenticator.authenticate(request.headers_mut(), may_verify).await {
+        match self.authenticator.authenticate(request, may_verify).await {
             Err(problem) if problem.status() == StatusCode::UNAUTHORIZED => {
                 rejected().take_rejection().and(Err(problem))
             }
@@ -92,32 +98,37 @@ impl SharedDoor {
         }
     }
 
-    fn user(&self, identity: &Identity, permit: &Arc<Permit>, client: Client) -> User {
+    fn user(&self, identity: &Identity, permit: &Arc<Permit>, client: Client, head: usize) -> User {
         let lapsed = self.authenticator.lapsed(identity.clone()).boxed().shared();
         let (share, permit) = (permit.0.share.clone(), Arc::clone(permit));
         let admit = Arc::new(move || match lapsed.clone().now_or_never() {
             Some(reason) => Err(unauthorized(reason)),
-            None => permit.0.take_request(),
+            None => permit.0.take_request(head),
         });
         User { identity: Arc::clone(&identity.user), share, is_https: client.is_https, admit }
     }
 
-    fn metered(
-        &self,
-        body: Body,
-        identity: &Identity,
-        permit: &Arc<Permit>,
-        is_grpc: bool,
-    ) -> Body {
+    fn metered(&self, body: Body, identity: &Identity, permit: &Arc<Permit>, role: Role) -> Body {
         Body::new(Metered {
             body: Some(body),
             permit: Arc::clone(permit),
             lapsed: self.authenticator.lapsed(identity.clone()).boxed(),
-            is_grpc_response: is_grpc,
+            role,
             frames: 0,
         })
     }
 }
 
+/// Returns about the bytes that a request adds to the node's journal, besides its bodies.
+fn head_size(request: &Request, user: &DoorUser) -> usize {
+    let headers = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len());
+    let subject = user.groups.iter().chain(user.attributes.values()).map(String::len);
+    let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
+    // The path is also in the target and in the dispatch layer.
+    LAYERS_SIZE + 2 * request.uri().path().len() + target + headers.chain(subject).sum::<usize>()
+}
+
+/// About the bytes of the layers of an exchange without headers and bodies.
+const LAYERS_SIZE: usize = 2048;
 /// The health check for a load balancer, which needs no credentials.
 const HEALTH: &str = "/.cmtp/healthz";

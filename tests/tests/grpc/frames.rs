@@ -4,24 +4,23 @@ use std::fs;
 use std::process::Command;
 
 use cmtp_spec::{FieldIndex, Step};
+use cmtp_tests::door::ApiDoor;
 use cmtp_tests::http::Service;
 use cmtp_tests::stdout_of;
 
 use super::{Scene, script};
 
-/// Calls a method with curl. Returns the headers and trailers.
-fn call(scene: &Scene, method: &str, options: &[&str]) -> String {
+/// Returns a gRPC call that prints its headers and trailers.
+fn curl() -> Command {
     let mut curl = Command::new("curl");
-    curl.args(["--silent", "--noproxy", "*", "--http2-prior-knowledge", "--data", "hi"]);
-    curl.args([
-        "--header",
-        "content-type: application/grpc",
-        "--dump-header",
-        "-",
-        "--output",
-        "/dev/null",
-    ]);
-    stdout_of(curl.args(options).arg(scene.door.url(&format!("/test.Frames/{method}"))))
+    curl.args(["--silent", "--noproxy", "*", "--http2-prior-knowledge", "--dump-header", "-"]);
+    curl.args(["--header", "content-type: application/grpc", "--output", "/dev/null"]);
+    curl
+}
+
+fn call(scene: &Scene, method: &str, options: &[&str]) -> String {
+    let url = scene.door.url(&format!("/test.Frames/{method}"));
+    stdout_of(curl().args(["--data", "hi", &url]).args(options))
 }
 
 fn value<'a>(headers: &'a str, name: &str) -> &'a str {
@@ -74,4 +73,31 @@ fn a_secret_trailer_is_named_but_neither_passed_nor_stored() {
         value(&call(&scene, "Good", &["--header", "grpc-timeout: soon"]), "grpc-status"),
         "3"
     );
+}
+
+#[test]
+fn only_a_real_health_check_is_a_read() {
+    // [HTP-25]
+    let server = Service::start(&mut script("frames.mjs"));
+    let scene = Scene::new(server.port(), "");
+    let mut read_only = scene.home.command();
+    let token = scene.node.grant(&scene.home.did, &["--scope", "0xS:**"]);
+    let door = ApiDoor::spawn(read_only.args([
+        "door",
+        &scene.node.url(""),
+        "--for",
+        "app",
+        "--token",
+        &token,
+    ]));
+    for (query, body, is_read) in
+        [("", &[0; 5][..], true), ("?do=delete", &[0; 5], false), ("", b"{\"a\":1}", false)]
+    {
+        fs::write(scene.home.file("body"), body).unwrap();
+        let mut curl = curl();
+        curl.arg("--data-binary").arg(format!("@{}", scene.home.file("body").display()));
+        let headers =
+            stdout_of(curl.arg(door.url(&format!("/grpc.health.v1.Health/Check{query}"))));
+        assert_eq!(value(&headers, "grpc-status") == "0", is_read, "{headers}");
+    }
 }

@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use crate::door::error_log::ErrorLog;
 use crate::door::proofs::holdings::Holdings;
-use crate::door::proofs::{ProofFile, ProofLimits};
+use crate::door::proofs::{Owner, ProofFile, ProofLimits};
 
 /// A directory of proofs, and the space that they use. Its methods block on the disk.
 #[derive(Debug)]
@@ -31,8 +31,8 @@ pub(super) struct Directory {
 #[derive(Debug, Default)]
 struct Usage {
     closed: Holdings,
-    /// The space of the files that are being written.
-    open: HashMap<Uuid, u64>,
+    /// The owner and the space of each file that is being written.
+    open: HashMap<Uuid, (Owner, u64)>,
     /// The space of all files, in bytes.
     space: u64,
     /// Files that were removed since the last log line about that, and the time of that line.
@@ -130,23 +130,24 @@ impl Directory {
     pub(super) fn reserve(&self, file: &ProofFile) -> io::Result<()> {
         self.check_size(file.size)?;
         let mut usage = self.usage();
-        let more =
-            file.space().saturating_sub(usage.open.get(&file.id).copied().unwrap_or_default());
+        let reserved = usage.open.get(&file.id).map_or(0, |(_, space)| *space);
+        let more = file.space().saturating_sub(reserved);
         // Evicting cannot help if the files being written already use the space.
-        if usage.open.values().sum::<u64>() + more > self.limits.bytes {
+        if usage.open.values().map(|(_, space)| space).sum::<u64>() + more > self.limits.bytes {
             let cause = "the responses in flight use all of --keep-max";
             return Err(io::Error::new(ErrorKind::FileTooLarge, cause));
         }
+        self.remove_own(&mut usage, file.owner, more)?;
         self.remove_oldest(&mut usage, more);
         usage.space += more;
-        *usage.open.entry(file.id).or_default() += more;
+        usage.open.insert(file.id, (file.owner, reserved + more));
         Ok(())
     }
 
     /// Marks a file as written, so that it can be removed later.
     pub(super) fn close(&self, file: ProofFile) {
         let mut usage = self.usage();
-        let reserved = usage.open.remove(&file.id).unwrap_or_default();
+        let (_, reserved) = usage.open.remove(&file.id).unwrap_or_default();
         usage.space = (usage.space + file.space()).saturating_sub(reserved);
         usage.closed.push(file);
     }
@@ -156,9 +157,8 @@ impl Directory {
         // It may never have been created.
         let _missing = fs::remove_file(file.path(&self.path));
         let mut usage = self.usage();
-        usage.space =
-            usage.space.saturating_sub(usage.open.get(&file.id).copied().unwrap_or_default());
-        usage.open.remove(&file.id);
+        let (_, reserved) = usage.open.remove(&file.id).unwrap_or_default();
+        usage.space = usage.space.saturating_sub(reserved);
         self.is_failing.fetch_or(error.kind() != ErrorKind::FileTooLarge, Ordering::Relaxed);
         self.warn(|| format!("the proof of {} is lost: {error}", file.id));
     }
@@ -180,6 +180,27 @@ impl Directory {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => self.warn(|| format!("can't remove the proof of {}: {error}", file.id)),
         }
+    }
+
+    /// Makes a user's own proofs give way to `more` bytes while that user has the most space. Files
+    /// that are being written count too, or open streams could displace all other users' proofs.
+    fn remove_own(&self, usage: &mut Usage, owner: Owner, more: u64) -> io::Result<()> {
+        let is_full = |usage: &Usage| usage.space + more > self.limits.bytes;
+        if owner == 0 || !is_full(usage) {
+            return Ok(());
+        }
+        let open = usage.open.values().filter(|(of, _)| *of == owner);
+        let open = open.map(|(_, space)| space).sum::<u64>() + more;
+        // Without the minimum, many small users would leave no room for one larger proof.
+        let allowed = |usage: &Usage| usage.closed.largest_space().max(self.limits.bytes / 8);
+        while is_full(usage) && open + usage.closed.space_of(owner) > allowed(usage) {
+            let Some(file) = usage.closed.take_from(owner) else {
+                let cause = "the user's responses in flight exceed their share of --keep-max";
+                return Err(io::Error::new(ErrorKind::FileTooLarge, cause));
+            };
+            self.remove(usage, &file);
+        }
+        Ok(())
     }
 
     /// Removes proofs until `more` bytes fit.

@@ -47,7 +47,20 @@ impl Holdings {
     /// displace the proofs of users with fewer.
     pub(super) fn take_from_largest(&mut self) -> Option<ProofFile> {
         let &(_, owner) = self.by_space.last()?;
+        self.take_from(owner)
+    }
+
+    /// Takes the oldest file of `owner`.
+    pub(super) fn take_from(&mut self, owner: Owner) -> Option<ProofFile> {
         self.take_oldest(owner, |_| true)
+    }
+
+    pub(super) fn space_of(&self, owner: Owner) -> u64 {
+        self.owners.get(&owner).map_or(0, |holding| holding.space)
+    }
+
+    pub(super) fn largest_space(&self) -> u64 {
+        self.by_space.last().map_or(0, |(space, _)| *space)
     }
 
     pub(super) fn take_expired(

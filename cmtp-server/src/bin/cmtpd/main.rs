@@ -72,7 +72,7 @@ enum Command {
     Init(init::Init),
     Serve(serve::Serve),
     Status(status::Status),
-    Door(door::Door),
+    Door(Box<door::Door>),
     Member(member::Member),
     Grant(grant::Grant),
     /// Print the node's DID, which clients pin.
@@ -116,13 +116,13 @@ enum Command {
 
 const AFTER_HELP: &str = "\
 Environment:
-  CMTPD_DATA       Data directory of the node [default: ~/.local/share/cmtpd]
-  CMTPD_BUS        NATS URL for `serve` and `bench` [default: local]
-  CMTPD_DOOR_STATE Directory of the shared doors [default: ~/.local/share/cmtpd-door]
-  CMTPD_INTERPRET  If true, `serve` interprets contracts instead of compiling them
-  CMTP_PASSPHRASE  Passphrase of an exported root key, instead of a prompt
-  RUST_LOG         Log filter of `serve`, such as cmtp_server=debug [default: info]
-  NO_COLOR         If set and not empty, disables colors in the log
+  CMTPD_DATA        Data directory of the node [default: ~/.local/share/cmtpd]
+  CMTPD_BUS         NATS URL for `serve` and `bench` [default: local]
+  CMTPD_DOOR_STATE  Directory of the shared doors [default: ~/.local/share/cmtpd-door]
+  CMTPD_INTERPRET   If true, `serve` interprets contracts instead of compiling them
+  CMTP_PASSPHRASE   Passphrase of an exported root key, instead of a prompt
+  RUST_LOG          Log filter of `serve`, such as cmtp_server=debug [default: info]
+  NO_COLOR          If set and not empty, disables colors in the log
 
 Exit codes:
   0    Success

@@ -112,7 +112,7 @@ struct Explain {
     /// Target of the request. Use the write opcode for a write, such as 0xSW:0x001:color.
     #[arg(long, value_name = "FQMN", value_parser = target)]
     target: Fqmn,
-    /// Additional group of the caller; may be repeated.
+    /// Additional group of the caller; may be repeated. A --user has only these groups.
     #[arg(long, value_name = "GROUP")]
     group: Vec<String>,
     /// Attribute of the caller; may be repeated.

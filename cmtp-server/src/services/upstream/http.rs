@@ -201,7 +201,9 @@ impl HttpService {
         // [HTP-14] A node MUST NOT send a `POST` again, even if it is a read.
         let is_repeatable = !is_write && line.method != Method::POST;
         let deadline = Instant::now() + call.time_left;
-        let options = SendOptions { is_repeatable, is_of_door, deadline };
+        let is_callers_deadline =
+            grpc.and_then(GrpcCall::time_left).is_some_and(|left| left <= call.time_left);
+        let options = SendOptions { is_repeatable, is_of_door, deadline, is_callers_deadline };
         let exchange = self.connections.send(request, options, budget.account()).await;
         let exchange = exchange.map_err(|failure| failure.refusal(is_repeatable))?;
         let info =

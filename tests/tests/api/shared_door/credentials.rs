@@ -24,6 +24,14 @@ fn an_api_key_names_its_user_and_goes_no_further() {
         assert!(!arrived.to_string().contains(key), "{arrived}");
         assert_eq!(arrived.values("door-user"), call.0.values("door-user"));
     }
+    let basic = format!("Basic {}", data_encoding::BASE64.encode(format!("x:{key}").as_bytes()));
+    for call in [
+        Call::new(&format!("GET /?key={key}")),
+        Call::new("GET /").header("authorization", &basic),
+        shared.call("GET /").header("x-note", &format!("Token {key}")),
+    ] {
+        assert!(shared.rejects(&call, 401).contains("send the API key only as"));
+    }
     assert!(!shared.scene.journal_has(key) && !shared.door.log().contains(key));
     assert!(
         !std::fs::read_to_string(shared.state.file("shop/api-keys.json")).unwrap().contains(key)
@@ -76,6 +84,9 @@ fn anonymous_callers_need_the_flag_and_a_policy() {
     shared.rejects(&Call::new("GET /closed"), 403);
     shared.rejects(&with("cmtp_0000", "GET /open"), 401);
     shared.rejects(&with(&sign(2, &claims("ada", &[])), "GET /open"), 401);
+    let mut long = claims("ada", &[]);
+    long["padding"] = "a".repeat(30_000).into();
+    shared.rejects(&with(&sign(1, &long), "GET /open"), 401);
     let link = Call::new("GET /open").to(&shared.door).header("cmtp-proof").to_owned();
     assert_eq!(Call::new(&format!("GET {link}")).to(&shared.door).status(), 200);
 }

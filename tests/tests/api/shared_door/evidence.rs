@@ -57,6 +57,24 @@ async fn one_user_cannot_displace_the_proofs_of_another() {
 }
 
 #[test]
+fn open_streams_cannot_displace_the_proofs_of_another_user() {
+    let shared = Shared::new("", &["--keep-max", "1MB"]);
+    let (bob, call) = (shared.state.add_key("bob", &[]), shared.call("POST /"));
+    let before = call.to(&shared.door);
+    shared.scene.upstream.take_one();
+    let mut streams: Vec<_> = (0..20).map(|_| shared.stream(&bob)).collect();
+    for stream in &mut streams {
+        stream.upstream.chunk(&"a".repeat(60_000));
+        let mut left = 60_000;
+        while left > 0 {
+            left -= stream.client.part().unwrap().len();
+        }
+    }
+    let after = call.to(&shared.door);
+    assert!(shared.door.proof(before.id()).exists() && shared.door.proof(after.id()).exists());
+}
+
+#[test]
 fn every_view_says_that_the_door_signed() {
     // [DOR-9]
     let shared = Shared::new("", &[]);
@@ -70,7 +88,17 @@ fn every_view_says_that_the_door_signed() {
         pinned(&["audit", "replay", "--html", page.to_str().unwrap()]);
         let page = fs::read_to_string(page).unwrap();
         let json = pinned(&["inspect", "--json"]);
-        assert_eq!(serde_json::from_str::<Value>(&json).unwrap()["door"]["user"]["id"], user);
+        let door = &serde_json::from_str::<Value>(&json).unwrap()["door"];
+        assert_eq!(door["user"]["id"], user);
+        pinned(&[
+            "verify",
+            "--asked",
+            "shop/",
+            "-X",
+            "POST",
+            "--by",
+            door["did"].as_str().unwrap(),
+        ]);
         let says = format!("the door says that {user} asked");
         for view in [pinned(&["verify"]), pinned(&["inspect"]), page, json] {
             assert!(view.contains("signed by door") && !view.contains("by caller"), "{view}");

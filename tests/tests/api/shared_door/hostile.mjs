@@ -27,10 +27,10 @@ const unannounced = post(connect());
 unannounced.write(Buffer.alloc(20 << 20));
 assert.equal(await outcome(unannounced), 413);
 
-// Together these uploads would need 400 MiB.
+// Together these uploads would need 800 MiB.
 const stalled = connect();
 const uploads = Array.from({ length: 200 }, () => post(stalled));
-const part = Buffer.alloc(2 << 20);
+const part = Buffer.alloc(4 << 20);
 await Promise.all(uploads.map((stream) => Promise.race([outcome(stream), new Promise((done) => stream.write(part, done))])));
 stalled.destroy();
 

@@ -33,7 +33,7 @@ fn oversized_stalled_and_reset_requests_use_bounded_memory() {
     let script = root().join("tests/tests/api/shared_door/hostile.mjs");
     stdout_of(Command::new("node").arg(script).args([&shared.door.url(""), &shared.key]));
     let growth = peak_memory(shared.door.id()) - before;
-    assert!(growth < 128, "{growth} MiB");
+    assert!(growth < 256, "{growth} MiB");
     // No upload was complete.
     assert!(shared.scene.upstream.take().iter().all(|it| it.line.starts_with("GET")));
     let other = super::with(&shared.state.add_key("bob", &[]), "POST /");

@@ -33,7 +33,13 @@ fn the_bytes_of_a_day_count_by_user() {
     let shared = Shared::new("", &["--daily-bytes", "1MB"]);
     let upload = shared.call("POST /").body(vec![7; 10_000]);
     assert!(exhaust(&shared, &upload).contains("bytes a day"));
-    shared.passes(&with(&shared.state.add_key("bob", &[]), "GET /"));
+    let bob = with(&shared.state.add_key("bob", &[]), "GET /");
+    shared.passes(&bob);
+    // Heads are stored too.
+    let large = bob.header("x-large", &"a".repeat(15_000));
+    assert!((0..100).any(|_| large.to(&shared.door).status() == 429));
+    let upload = with(&shared.state.add_key("cy", &[]), "POST /").body(vec![7; 3_000_000]);
+    assert_eq!(upload.to(&shared.door).status(), 429);
 }
 
 #[test]

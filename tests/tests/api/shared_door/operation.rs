@@ -40,6 +40,10 @@ async fn the_first_start_needs_only_a_certificate_and_follows_its_renewal() {
     until("the door warns", async || door.log().contains("previous certificate stays")).await;
     stdout_of(&mut curl(&state, &door, &key));
     state.renew_certificate();
+    // One file may have both, also without a line break between them.
+    let [cert, key_pem] =
+        ["cert.pem", "key.pem"].map(|it| fs::read_to_string(state.file(it)).unwrap());
+    fs::write(state.file("key.pem"), cert.trim_end().to_owned() + &key_pem).unwrap();
     let is_renewed = async || curl(&state, &door, &key).output().unwrap().status.success();
     until("the door uses the new certificate", is_renewed).await;
 }

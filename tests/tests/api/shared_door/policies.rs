@@ -121,7 +121,7 @@ fn policy_check_explains_what_stops_a_door() {
         )
     };
     let forbid = r#"forbid (principal, action, resource in Fqmn::"0xS:shop:admin")"#;
-    let unless = format!(r#"{forbid} unless {{ principal in Group::"api_key/shop" }}"#);
+    let unless = format!(r#"{forbid} unless {{ principal in Group::"corp/admins" }}"#);
     let (_, text) = run(&format!("{unless};"), &["check"]);
     let exception = text.split_once("add this to the policy: ").expect(&text).1.trim();
     for quiet in [format!("{unless} {exception};"), format!("{forbid};")] {

@@ -39,6 +39,7 @@ pub(super) struct Serve {
     #[arg(long, value_name = "ADDRESS", value_parser = socket_address, required = true)]
     listen: Option<SocketAddr>,
     /// PEM file with the door's certificate and its intermediates. Reloaded when it changes.
+    /// Required unless --plain is given.
     #[arg(long, value_name = "FILE", requires = "key", required_unless_present = "plain")]
     cert: Option<PathBuf>,
     /// PEM file with the certificate's private key.
@@ -186,11 +187,15 @@ impl Serve {
         loop {
             match door.check_node().await {
                 Ok(()) => return Ok(door),
+                Err(RoutesError::Unsupported) => {
+                    bail!("the node is too old for a shared door; upgrade it")
+                }
                 Err(_) if is_new && started.elapsed() < START_TIMEOUT => sleep(RETRY).await,
                 Err(error @ (RoutesError::NotListed { .. } | RoutesError::NoDoor { .. })) => {
                     tracing::warn!("calls are rejected for now: {error}");
                     note(
-                        "the node needs this policy, in its policy directory or by `cmtpd cluster apply`:",
+                        "if the node serves an API of this name, it needs this policy, in its policy \
+                         directory or by `cmtpd cluster apply`:",
                     );
                     eprintln!("\n{}", enrol::policy(state));
                     return Ok(door);

@@ -16,6 +16,7 @@ use cmtp_server::shared_door::ApiKeyFile;
 use data_encoding::HEXLOWER;
 
 use crate::owner;
+use crate::terminal::note;
 
 /// The flags that select a door.
 #[derive(Args)]
@@ -41,6 +42,9 @@ impl StateArgs {
     pub(super) fn open(&self) -> anyhow::Result<State> {
         let (parent, api) = self.locate()?;
         let directory = parent.join(api.as_str());
+        if !directory.exists() {
+            note(format_args!("creating a door for the API {api} in {}", directory.display()));
+        }
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&directory);
         created.with_context(|| {
             format!("can't create {}; choose a directory with --state", directory.display())

@@ -25,10 +25,11 @@ pub(super) fn door_warnings(policies: &Policies) -> BTreeSet<String> {
                 granted,
                 target: &target,
             });
-            let is_allowed = |user| policies.decide_user(user, &target).is_allowed;
-            if !decision.is_allowed && users.iter().any(is_allowed) {
-                warnings.extend(decision.policies.iter().map(|id| warning(id, door)));
-            }
+            let is_spared = |id: &&String| {
+                users.iter().any(|user| !policies.decide_user(user, &target).policies.contains(id))
+            };
+            let forbids = decision.policies.iter().filter(|_| !decision.is_allowed);
+            warnings.extend(forbids.filter(is_spared).map(|id| warning(id, door)));
         }
     }
     warnings

@@ -2,6 +2,7 @@
 
 use cmtp_codec::http::DoorUser;
 use cmtp_spec::limits;
+use data_encoding::BASE64URL_NOPAD;
 use serde_json::Value;
 
 use super::error::IssuerError;
@@ -31,10 +32,13 @@ impl Issuers {
     /// [DOR-10] Verifies a token like that of a login, but without a nonce. `now` is in seconds
     /// since 1970.
     pub(crate) fn verify_bearer(&self, token: &str, now: u64) -> Result<Bearer, BearerError> {
-        // Such a token names no user, whoever issued it.
-        let token = OutsideToken::read(token).map_err(|_unreadable| BearerError::Foreign)?;
-        let issuer = self.oidc.iter().find(|issuer| token.is_issued_by(&issuer.settings.iss));
+        let iss = claimed_issuer(token).ok_or(BearerError::Foreign)?;
+        let issuer = self.oidc.iter().find(|issuer| issuer.settings.iss == iss);
         let issuer = issuer.ok_or(BearerError::Foreign)?;
+        let token = OutsideToken::read(token).map_err(|it| BearerError::Invalid(it.to_string()))?;
+        if !token.is_issued_by(&iss) {
+            return Err(BearerError::Foreign);
+        }
         let subject = issuer.subject(&token, None, now).map_err(|refusal| match refusal.error {
             IssuerError::NoKeys => BearerError::NoKeys,
             _ => BearerError::Invalid(refusal.to_string()),
@@ -50,4 +54,10 @@ impl Issuers {
         let end = time("exp").min(too_old).unwrap_or_default();
         Ok(Bearer { user, expires: end.saturating_add(limits::OUTSIDE_LEEWAY) })
     }
+}
+
+/// Returns `iss` even of a token that breaks other rules, which must not pass as anonymous.
+fn claimed_issuer(token: &str) -> Option<String> {
+    let claims = BASE64URL_NOPAD.decode(token.split('.').nth(1)?.as_bytes()).ok()?;
+    Some(serde_json::from_slice::<Value>(&claims).ok()?.get("iss")?.as_str()?.to_owned())
 }

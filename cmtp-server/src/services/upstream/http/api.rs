@@ -60,14 +60,18 @@ impl ApiMapper {
         }
         required.retain(|reading| reading.target() != target.target());
         let readings = Readings { required, folded: parsed.folded_readings(api, is_write) };
-        // [HTP-25] Health checks and reflection are reads.
-        let is_listed =
-            parsed.is_listed_read(&self.settings.reads) || is_grpc && grpc::is_standard_read(&path);
+        let body = origin.data().map_or(&[][..], |body| body);
+        // [HTP-25] Health checks and reflection are reads. A service that ignores the path must not
+        // find another request in one.
+        let is_standard_read = is_grpc
+            && grpc::is_standard_read(&path)
+            && origin.literal(binding::HTTP_QUERY).is_none()
+            && grpc::is_one_message(body);
+        let is_listed = is_standard_read || parsed.is_listed_read(&self.settings.reads);
         let method = self.method(is_write, literal(origin, binding::HTTP_METHOD)?, is_listed)?;
         let line = RequestLine::new(method, path, target, origin)?;
         let is_method_fixed = !is_write || !self.methods.is_empty();
         check_overrides(headers, is_method_fixed)?;
-        let body = origin.data().map_or(&[][..], |body| body);
         if is_method_fixed
             && line.method == Method::POST
             && has_method_parameter(&line.query, headers, body)

@@ -48,6 +48,8 @@ pub(super) struct SendOptions {
     pub(super) is_repeatable: bool,
     pub(super) is_of_door: bool,
     pub(super) deadline: Instant,
+    /// Whether the caller chose the deadline, so that missing it says nothing about the server.
+    pub(super) is_callers_deadline: bool,
 }
 
 /// A response whose body has not been read yet, and its connection.
@@ -153,7 +155,7 @@ impl Upstream {
                 Ok(response) => return Ok((response, sender)),
                 // The server may just have closed an idle connection.
                 Err(FailedAttempt { retry: Some(retry), .. }) => request = *retry,
-                Err(failed) => return Err(self.count_lost(failed)),
+                Err(failed) => return Err(self.count_lost(failed, options)),
             }
         }
         let Some(mut sender) = self.connect(version, connect_timeout).await else {
@@ -163,7 +165,7 @@ impl Upstream {
             });
         };
         let response = self.send_on(&mut sender, request, options).await;
-        Ok((response.map_err(|failed| self.count_lost(failed))?, sender))
+        Ok((response.map_err(|failed| self.count_lost(failed, options))?, sender))
     }
 
     async fn send_on(
@@ -200,8 +202,11 @@ impl Upstream {
         Err(FailedAttempt { failure, retry: copy.filter(|_| is_safe).map(Box::new) })
     }
 
-    fn count_lost(&self, failed: FailedAttempt) -> FailedAttempt {
-        if self.health().lost(Instant::now()) {
+    fn count_lost(&self, failed: FailedAttempt, options: SendOptions) -> FailedAttempt {
+        // A caller must not be able to pause a healthy upstream.
+        let is_callers_fault = failed.failure == HttpFailure::NotHttp2
+            || failed.failure == HttpFailure::TimedOut && options.is_callers_deadline;
+        if !is_callers_fault && self.health().lost(Instant::now()) {
             let (route, upstream) = (&self.route, &self.server.origin);
             tracing::warn!(route, upstream, "the service does not respond");
         }

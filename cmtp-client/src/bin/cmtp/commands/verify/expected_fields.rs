@@ -99,7 +99,10 @@ impl ExpectedFields<'_> {
             (None, binding::HTTP_PATH) => {
                 self.api.is_some() && plain_path(self.target).is_some_and(|it| field.value == it)
             }
-            (None, name) => name == binding::HTTP_SECRETS,
+            // A door adds these, and the verdict names its user.
+            (None, name) => {
+                [binding::HTTP_SECRETS, binding::HTTP_SCHEME, binding::DOOR_USER].contains(&name)
+            }
         }
     }
 
