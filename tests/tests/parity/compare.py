@@ -28,8 +28,8 @@ def service_port():
     return int(sys.argv[1])
 
 
-def door_port():
-    return int(sys.argv[2])
+def door_tap():
+    return Tap(int(sys.argv[2]), DOOR_CREDENTIAL)
 
 
 def serve_wsgi(app):
@@ -52,7 +52,7 @@ def compare(calls, normalize=lambda exchange: exchange):
 
     `normalize` masks the values that the service itself changes from one call to the next.
     """
-    direct, door = Tap(service_port()), Tap(door_port(), DOOR_CREDENTIAL)
+    direct, door = Tap(service_port()), door_tap()
     calls(direct.url)
     calls(door.url)
     exchanges, differences = door.exchanges(), []
@@ -90,7 +90,8 @@ def private(exchange):
     """Restricts a response to private caches, as a shared door does."""
     directives = [it for it in exchange.header("cache-control").split(", ") if it not in ("", "public", "private")]
     others = [header for header in exchange.headers if header[0] != "cache-control"]
-    return replace(exchange, headers=[*others, ("cache-control", ", ".join(["private", *directives]))])
+    vary = ("vary", "authorization, proxy-authorization, x-api-key")
+    return replace(exchange, headers=[*others, vary, ("cache-control", ", ".join(["private", *directives]))])
 
 
 def outline(exchange, authority):

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 from typing import Annotated
 
-from compare import TIMEOUT_SECONDS, compare, door_port, serve_asgi
+from compare import TIMEOUT_SECONDS, compare, door_tap, serve_asgi
 from fastapi import Depends, FastAPI, File, Header, HTTPException, Query, Response
 from fastapi.security import HTTPAuthorizationCredentials, HTTPBearer
 from pydantic import BaseModel, Field
@@ -79,7 +79,7 @@ def generate_client():
     """Generates the package `shop` from the document that the door serves."""
     directory = Path(sys.argv[3]).parent
     (directory / "config.json").write_text('{"post_hooks": []}')
-    url = f"http://127.0.0.1:{door_port()}/openapi.json"
+    url = f"{door_tap().url}/openapi.json"
     options = ["--url", url, "--meta", "none", "--output-path", "shop", "--config", "config.json", "--fail-on-warning"]
     subprocess.run([sys.executable, "-m", "openapi_python_client", "generate", *options], cwd=directory, check=True)
     sys.path.insert(0, str(directory))

@@ -9,9 +9,10 @@ from urllib.parse import unquote, urlsplit
 import brotlicffi
 import requests
 from compare import (
+    DOOR_CREDENTIAL,
     TIMEOUT_SECONDS,
     compare,
-    door_port,
+    door_tap,
     mask_body,
     mask_header,
     serve_wsgi,
@@ -69,7 +70,7 @@ ECHOES = {
 }
 # [HTP-6] The node tells the service who calls. httpbin itself hides `via` and `x-forwarded-proto`.
 ADDED = {f"Cmtp-{it}" for it in ("Action", "Caller", "Deadline", "Message-Id", "Node", "Origin", "Service", "Target")}
-ADDED.add("Idempotency-Key")
+ADDED |= {"Cmtp-User", "Idempotency-Key"}
 DECODERS = {"": bytes, "br": brotlicffi.decompress, "deflate": zlib.decompress, "gzip": gzip.decompress}
 
 URLS = app.url_map.bind("localhost")
@@ -197,8 +198,6 @@ def check_calls_that_differ():
         (501, "GET", "/get", {"Connection": "Upgrade", "Upgrade": "websocket"}),
         # Other sites' pages must not call with the identity of the door's user.
         (403, "GET", "/get", {"Origin": "https://elsewhere.invalid"}),
-        (403, "GET", "/get", {"Sec-Fetch-Site": "cross-site"}),
-        (421, "GET", "/get", {"Host": "elsewhere.invalid"}),
         # [HTP-19]
         (400, "GET", "/get", {"X-HTTP-Method-Override": "DELETE"}),
         (400, "GET", "/get", {"X-Original-URL": "/deny"}),
@@ -206,10 +205,13 @@ def check_calls_that_differ():
         (400, "GET", "/anything/a%2F..%2Fb", {}),
         (400, "GET", "/anything/a%09b", {}),
     ]
+    # A shared door has a public name, and a link to it carries no credential.
+    if not DOOR_CREDENTIAL:
+        cases += [(403, "GET", "/get", {"Sec-Fetch-Site": "cross-site"}), (421, "GET", "/get", {"Host": "elsewhere.invalid"})]
+    urls = [f"http://127.0.0.1:{service_port()}", door_tap().url]
     for status, method, path, headers in cases:
         direct, door = (
-            new_session().request(method, f"http://127.0.0.1:{port}{path}", headers=headers, allow_redirects=False)
-            for port in (service_port(), door_port())
+            new_session().request(method, url + path, headers=headers, allow_redirects=False) for url in urls
         )
         assert direct.status_code != status, f"{method} {path} {headers}: {direct.status_code}"
         assert door.status_code == status, f"{method} {path} {headers}: {door.status_code} {door.text}"
