@@ -120,9 +120,7 @@ impl Account {
     /// Charges one request whose head costs `bytes`.
     pub(super) fn take_request(&self, bytes: usize) -> Result<(), Problem> {
         let now = Instant::now();
-        lock(&self.bytes)
-            .check(bytes as f64, now)
-            .map_err(|wait| too_many(self.no_bytes(), wait))?;
+        lock(&self.bytes).check(bytes as f64, now).map_err(|wait| self.no_bytes(wait))?;
         let mut requests = lock(&self.requests);
         requests.check(1.0, now).map_err(|wait| self.too_fast(wait))?;
         requests.charge(1.0, now);
@@ -141,9 +139,9 @@ impl Account {
     }
 
     /// Charges a part of a body. Fails if the party had no bytes left before it.
-    pub(super) fn take_bytes(&self, bytes: usize) -> Result<(), String> {
+    pub(super) fn take_bytes(&self, bytes: usize) -> Result<(), Problem> {
         let (mut bucket, now) = (lock(&self.bytes), Instant::now());
-        let had_some = bucket.check(0.0, now).map_err(|_wait| self.no_bytes());
+        let had_some = bucket.check(0.0, now).map_err(|wait| self.no_bytes(wait));
         bucket.charge(bytes as f64, now);
         had_some
     }
@@ -152,8 +150,8 @@ impl Account {
         too_many(format!("you exceed the limit of {} requests a second", self.limits.rate), wait)
     }
 
-    fn no_bytes(&self) -> String {
-        format!("you have used your {} bytes a day", self.limits.daily_bytes)
+    fn no_bytes(&self, wait: Duration) -> Problem {
+        too_many(format!("you have used your {} bytes a day", self.limits.daily_bytes), wait)
     }
 }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, HttpBody};
-use axum::http::StatusCode;
 use bytes::Bytes;
 use cmtp_client::door::Problem;
 use futures::FutureExt;
@@ -69,10 +68,9 @@ impl HttpBody for Metered {
         let frame = ready!(polled);
         this.frames += 1;
         let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
-        if let Some(Err(detail)) = data.map(|data| this.permit.0.take_bytes(data.len()))
+        if let Some(Err(problem)) = data.map(|data| this.permit.0.take_bytes(data.len()))
             && is_stream
         {
-            let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, detail);
             return Poll::Ready(Some(
                 this.end(problem.with_unknown_outcome(this.role != Role::Request)),
             ));

@@ -14,7 +14,7 @@ use crate::output::Output;
 /// Run a shared door, an HTTPS proxy for callers who install nothing.
 ///
 /// The door serves one API of a node over HTTP/1.1, HTTP/2 and gRPC. Callers send an API key, or a
-/// bearer token of an identity provider in the [[issuer]] tables of --config. The door signs each
+/// bearer token of an identity provider in the `[[issuer]]` tables of --config. The door signs each
 /// request with its own key and names the user. Policies, the service and the audit see that user.
 /// The header cmtp-proof of a response is the path from which the user can download its proof.
 ///
@@ -23,7 +23,7 @@ use crate::output::Output;
 ///
 ///   cmtpd serve --api orders=http://127.0.0.1:8080 &
 ///   cmtpd door --for orders --listen 0.0.0.0:443 --cert chain.pem --key key.pem
-///   curl https://api.example.com/v1/orders/7 -H "Authorization: Bearer cmtp_…"
+///   curl "$DOOR_URL/v1/orders/7" -H "Authorization: Bearer cmtp_…"
 ///
 /// SIGINT and SIGTERM stop the door after the requests in flight have finished. Logs go to standard
 /// error, filtered by RUST_LOG.

@@ -204,11 +204,16 @@ impl HttpService {
         let is_callers_deadline =
             grpc.and_then(GrpcCall::time_left).is_some_and(|left| left <= call.time_left);
         let options = SendOptions { is_repeatable, is_of_door, deadline, is_callers_deadline };
-        let exchange = self.connections.send(request, options, budget.account()).await;
-        let exchange = exchange.map_err(|failure| failure.refusal(is_repeatable))?;
         let info =
             RequestInfo { line: &line, is_write, is_grpc, has_path, hides_secrets, deadline };
-        self.responses.read(exchange, info, budget, extras).await
+        let reply = match self.connections.send(request, options, budget.account()).await {
+            Ok(exchange) => self.responses.read(exchange, info, budget, extras).await,
+            Err(failure) => Err(failure.refusal(is_repeatable)),
+        };
+        reply.map_err(|refusal| match grpc {
+            Some(grpc) => grpc.explain(refusal),
+            None => refusal,
+        })
     }
 
     /// Adds the caller's identity, the signature and the service's credentials.

@@ -10,7 +10,7 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::refusal::Refusal;
+use crate::refusal::{Refusal, deadline_exceeded};
 use crate::services::upstream::http::failure::HttpFailure;
 use crate::services::upstream::http::headers::HeaderFilter;
 use crate::services::upstream::http::request::bad;
@@ -39,6 +39,14 @@ impl GrpcCall {
 
     pub(super) fn time_left(self) -> Option<Duration> {
         self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
+    }
+
+    /// Reports a call that broke off after its deadline as late. Servers reset such a call.
+    pub(super) fn explain(self, refusal: Refusal) -> Refusal {
+        let is_broken =
+            refusal.status == Status::BAD_SERVICE_ANSWER && refusal.service_response.is_none();
+        let is_late = self.time_left().is_some_and(|left| left.is_zero());
+        if is_broken && is_late { deadline_exceeded() } else { refusal }
     }
 
     /// [HTP-28] The service MUST get the time that is left.
