@@ -131,7 +131,8 @@ def envelope() -> Iterator[Seed]:
 
 def api() -> Iterator[Seed]:
     for name, _, case in cases("api"):
-        yield name, (case["path"] if "path" in case else f"{case['header']}:1").encode()
+        if "value" not in case:
+            yield name, (case["path"] if "path" in case else f"{case['header']}:1").encode()
     yield "link", b'<http://a/?q="x">; title="\\"<no>", </b>; rel=next'
     yield "many-secrets", b"cookie:a=1\nx-key:\xff\n" * 65
     yield "large-secrets", (b"cookie:" + b"a" * 16_384 + b"\n") * 4

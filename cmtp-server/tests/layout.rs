@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 /// The layers, from the top. Each row may import only from later rows.
 const ORDER: &[&[&str]] = &[
-    &["cluster", "witness"],
+    &["cluster", "shared_door", "witness"],
     &["doors"],
     &["node"],
     &["pipeline"],

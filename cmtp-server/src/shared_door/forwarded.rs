@@ -79,7 +79,7 @@ mod tests {
             ("10.0.0.1", "[2001:db8::7]", "2001:db8::"),
         ] {
             let mut headers = HeaderMap::new();
-            headers.insert(FOR, header.parse().unwrap());
+            headers.insert(FOR, header.as_bytes().try_into().unwrap());
             let found = Client::of(peer.parse().unwrap(), false, &mut headers, &proxies);
             assert_eq!(found.address.to_string(), client, "{header}");
         }
