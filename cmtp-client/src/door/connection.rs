@@ -53,9 +53,8 @@ impl<'a> HttpConnection<'a> {
 
     /// Serves HTTP/2 if the stream begins with its preface, and HTTP/1.1 otherwise.
     pub async fn serve(self, mut stream: impl AsyncRead + AsyncWrite + Unpin) -> ConnectionEnd {
-        let mut start = [0; PREFACE.len()];
-        let reading = timeout(IDLE_TIMEOUT, stream.read_exact(&mut start));
-        let Some(Ok(Ok(_))) = self.stop.run_until_cancelled(reading).await else {
+        let reading = timeout(IDLE_TIMEOUT, read_start(&mut stream));
+        let Some(Ok(Ok(start))) = self.stop.run_until_cancelled(reading).await else {
             return ConnectionEnd::Close;
         };
         let (reader, writer) = io::split(stream);
@@ -148,6 +147,18 @@ impl<'a> HttpConnection<'a> {
     }
 }
 
+/// Reads until the bytes are HTTP/2's preface, or cannot become it.
+async fn read_start(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+    let mut start = Vec::with_capacity(PREFACE.len());
+    while start.len() < PREFACE.len() && PREFACE.starts_with(&start) {
+        let missing = (PREFACE.len() - start.len()) as u64;
+        if stream.take(missing).read_buf(&mut start).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(start)
+}
+
 /// The use of an HTTP/2 connection. Each request in flight holds a reference.
 struct Activity {
     was_used: AtomicBool,
@@ -178,8 +189,8 @@ impl Activity {
     }
 }
 
-/// The start of HTTP/2's connection preface. No HTTP/1.1 request begins like this.
-const PREFACE: [u8; 4] = *b"PRI ";
+/// RFC 9113 section 3.4.
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Maximum size of a request head, in bytes.
 const HEAD_MAX: usize = 64 << 10;
 /// As many as a layer has fields, so that the gateway's own error explains its lower limit.
