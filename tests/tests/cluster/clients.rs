@@ -1,6 +1,7 @@
 //! The command line, the door, the miner and services across a failover.
 
 use std::fs::{self, File};
+use std::io::Write;
 use std::process::Command;
 use std::sync::Arc;
 
@@ -80,7 +81,9 @@ fn clients_ride_out_a_failover() {
     );
     assert_eq!(shown.matches("Open a session?").count(), 1, "{shown}");
     cluster[leader].kill();
-    fs::write(&queue, "1;0xEW:news;one\n2;0xEW:news;two\n").unwrap();
+    // Rewriting the file would empty it for a moment, and the miner would start over.
+    let mut appended = File::options().append(true).open(&queue).unwrap();
+    appended.write_all(b"2;0xEW:news;two\n").unwrap();
     fetch();
     received("one\ntwo\n");
     stdout_of(guest.command().args(["call", &cluster.url("0xS:echo"), "--retry", "2m"]));
