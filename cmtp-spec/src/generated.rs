@@ -64,6 +64,7 @@ crate::registry! {
         OUTCOME_UNKNOWN = 0x0002, "outcome-unknown", "The write may or may not have taken effect.";
         NO_EFFECT = 0x0004, "no-effect", "The write is known to have had no effect; its id can be used again.";
         CUT = 0x0008, "cut", "A stream ended early.";
+        CLAIMS_ID = 0x0010, "claims-id", "A forwarded write was rejected, and the rejection is final for its id, even with `no-effect`.";
     }
 }
 
@@ -87,6 +88,8 @@ crate::registry! {
         CHANGES = 15, "changes", "The contract rows that the request of the next entry read and changed; F is their digest.";
         MEMBERS = 16, "members", "The members of a cluster; F is the digest of the JSON text that lists them.";
         TEAM = 17, "team", "A team member was added, invited or removed; F is the digest of the JSON text that describes the change.";
+        PEERS = 18, "peers", "The node's peers, with their rights and policies; F is the digest of the JSON text that lists them.";
+        PEER_KEYS = 19, "peer-keys", "The newest key list of a peer; F is its digest.";
     }
 }
 
@@ -952,6 +955,22 @@ pub mod limits {
     ///
     /// Unit: seconds.
     pub const WRITE_STREAM_MAX: u64 = 3_000;
+    /// Maximum number of peers of one node.
+    ///
+    /// Unit: peers.
+    pub const PEERS_MAX: u64 = 256;
+    /// Maximum number of forwarded writes to one peer that have no outcome yet.
+    ///
+    /// Unit: writes.
+    pub const FORWARDS_MAX: u64 = 1_024;
+    /// Time after `not-after` for which a node keeps asking a peer for the outcome of a forwarded write.
+    ///
+    /// Unit: seconds.
+    pub const FORWARD_GRACE: u64 = 600;
+    /// Interval at which a forwarding node checks that its peer's log has only grown.
+    ///
+    /// Unit: seconds.
+    pub const PEER_LOG_INTERVAL: u64 = 60;
 }
 
 /// Fuel prices for contracts: `spec/30-contracts.md`.
@@ -1122,6 +1141,18 @@ pub mod binding {
     pub const CONTRACT_EVENTS: &str = "events";
     /// Literal private field of an assemble layer: the State values that contracts read, as JSON.
     pub const CONTRACT_STATE: &str = "state-read";
+    /// TLS ALPN identifier of a link between two nodes.
+    pub const PEER_ALPN: &str = "cmtp-peer/0";
+    /// Literal private field of a forward layer: the caller's groups and attributes that the forwarder attests, as JSON.
+    pub const VOUCHED: &str = "vouched";
+    /// Literal public field of the admit layer of a forwarded request: the digest of the peer's policy set, 32 bytes.
+    pub const PEER_POLICY_DIGEST: &str = "peer-policy-digest";
+    /// Literal public field of a check layer: the key of the server's seal, 32 bytes.
+    pub const PEER_KEY: &str = "peer-key";
+    /// Literal public field of a check layer: the server's key list, encoded as in KEYS.
+    pub const PEER_KEYS: &str = "peer-keys";
+    /// Header of a forwarded request to an HTTP or plain NATS service: the forwarder's DID.
+    pub const PEER_HEADER: &str = "cmtp-peer";
 }
 
 /// First eight bytes of every hash pre-image: `spec/04-hashing.md`.
@@ -1178,6 +1209,8 @@ pub mod uses {
     pub const REVOKE: &str = "revoke";
     /// Payload: node root key, persona; signer: the key of an invitation to a team.
     pub const INVITATION: &str = "invitation";
+    /// Payload: exporter, server's root key, forwarder's root key; signer: a TLS key of the forwarder.
+    pub const LINK: &str = "link";
 }
 
 /// NATS headers sent to a plain service: `spec/11-nats.md`.
