@@ -15,6 +15,7 @@ use crate::field::Private;
 use crate::frame::{Auth, Frame};
 use crate::http::Secrets;
 use crate::layer::Layer;
+use crate::mesh::FORWARDED_LAYERS;
 use crate::seal::Seal;
 
 /// The source of a frame sequence, which determines the frames allowed in it.
@@ -50,6 +51,8 @@ pub enum Part {
 #[derive(Debug)]
 pub struct Assembler {
     source: Source,
+    /// Whether the request comes from a forwarding node.
+    is_link: bool,
     body_max: u64,
     open: Option<OpenLayer>,
     authenticated: bool,
@@ -80,6 +83,7 @@ impl Assembler {
     pub const fn new(source: Source, body_max: u64) -> Self {
         Self {
             source,
+            is_link: false,
             body_max,
             open: None,
             authenticated: false,
@@ -100,6 +104,13 @@ impl Assembler {
     #[must_use]
     pub const fn after(mut self, number: u32) -> Self {
         self.number = number;
+        self
+    }
+
+    /// Expects a request on a link between nodes: three layers, without AUTH or SECRETS.
+    #[must_use]
+    pub const fn on_link(mut self) -> Self {
+        self.is_link = true;
         self
     }
 
@@ -147,17 +158,21 @@ impl Assembler {
     /// Returns [`Kind::EndsEarly`] if the message is incomplete.
     pub const fn finish(&self) -> Result<(), Kind> {
         let complete = match self.source {
-            Source::Request => self.number > 0 && self.open.is_none(),
+            Source::Request => self.number >= self.request_layers() && self.open.is_none(),
             Source::Answer | Source::Stored => self.sealed,
         };
         // [QUI-18] [STO-1] A truncated stream or file MUST be treated as malformed.
         if complete { Ok(()) } else { Err(Kind::EndsEarly) }
     }
 
+    const fn request_layers(&self) -> u32 {
+        if self.is_link { FORWARDED_LAYERS as u32 } else { 1 }
+    }
+
     fn on_auth(&mut self, auth: Auth) -> Result<Part, Kind> {
         let started = self.authenticated || self.number > 0 || self.open.is_some();
         // [QUI-9] AUTH MUST be the first frame of a request stream and appear only once.
-        if self.source != Source::Request || started {
+        if self.source != Source::Request || started || self.is_link {
             return Err(Kind::Unexpected);
         }
         self.authenticated = true;
@@ -167,7 +182,7 @@ impl Assembler {
     fn on_secrets(&mut self, secrets: Secrets) -> Result<Part, Kind> {
         // [FRM-22] SECRETS MAY appear once, between layer 0 and layer 1, and MUST NOT be stored.
         let follows_origin = self.number == 1 && self.open.is_none();
-        if self.source == Source::Stored || !follows_origin || self.has_secrets {
+        if self.source == Source::Stored || !follows_origin || self.has_secrets || self.is_link {
             return Err(Kind::Unexpected);
         }
         self.has_secrets = true;
@@ -287,7 +302,8 @@ impl Assembler {
     fn admit_link(&mut self, step: Step) -> Result<(), Kind> {
         // [FRM-7] A LAYER or CORE frame MUST NOT come while a layer with a body is open.
         // [QUI-15] A client MUST NOT send a layer other than the origin.
-        if self.open.is_some() || self.source == Source::Request && self.number > 0 {
+        let is_extra = self.source == Source::Request && self.number >= self.request_layers();
+        if self.open.is_some() || is_extra {
             return Err(Kind::Unexpected);
         }
         let (count, limit) = match step {

@@ -59,6 +59,7 @@ mod keylist;
 mod layer;
 pub mod log;
 pub mod merkle;
+pub mod mesh;
 mod message;
 pub mod object;
 mod pattern;
@@ -109,7 +110,7 @@ pub use crate::persona::{Root, WordsError};
 pub use crate::policies::{PolicyFiles, PolicyFilesError, PolicyName};
 pub use crate::process::{
     BecameWrite, EffectFields, Expected, ProcessError, StepTaken, check_process, check_resolved,
-    message_status,
+    check_served_process, message_status,
 };
 pub use crate::receipt::{Entry, KnownStatements, Receipt, ReceiptError, Statement};
 pub use crate::recovery::RecoveryCommitment;

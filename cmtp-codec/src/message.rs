@@ -1,6 +1,6 @@
 //! Complete messages and verification results (`cmtp-spec/spec/13-receipts.md`).
 
-use cmtp_spec::{FieldIndex, Opcode, Status};
+use cmtp_spec::{FieldIndex, Opcode, Status, Step};
 
 use crate::chain::{Link, LinkError};
 use crate::hash::Digest;
@@ -8,6 +8,7 @@ use crate::http::Door;
 use crate::key::SignatureError;
 use crate::layer::Layer;
 use crate::log::LogProofError;
+use crate::mesh::PeerSealError;
 use crate::process::{self, ProcessError, StepTaken};
 use crate::receipt::ReceiptError;
 use crate::seal::Seal;
@@ -82,11 +83,16 @@ impl Replay {
     }
 
     /// Returns the label to show for the grade of a layer. For the origin of a
-    /// [door](Replay::door) it is `signed by door` (`[DOR-9]`).
+    /// [door](Replay::door) it is `signed by door` (`[DOR-9]`). A forwarded message also has the
+    /// labels `signed by forwarder` and `vouched by peer`.
     pub fn grade_label(&self, number: usize) -> &'static str {
+        let is_forward = || self.message.links[number].step() == Step::FORWARD;
+        let is_peers = || self.forwarding().is_some_and(|it| it.vouched.contains(&number));
         let is_door = || self.message.links.get(1).is_some_and(Door::is_admitted_by);
         match self.grade(number) {
             Grade::SignedByCaller if is_door() => "signed by door",
+            Grade::SignedByService if is_forward() => "signed by forwarder",
+            Grade::VouchedByNode if is_peers() => "vouched by peer",
             grade => grade.as_str(),
         }
     }
@@ -275,6 +281,9 @@ pub enum Fault {
     /// The seal is `unlogged`, but this response requires R0 (RCP-10).
     #[error("the seal has no R0, but this response requires one")]
     Unlogged,
+    /// A check layer does not prove the server's layers.
+    #[error(transparent)]
+    PeerSeal(PeerSealError),
     /// The inclusion proof (R1) is invalid.
     #[error("the inclusion proof: {0}")]
     Proof(LogProofError),

@@ -14,8 +14,10 @@ use crate::chain::Link;
 use crate::fqmn::{Fqmn, is_write};
 
 pub use effect::EffectFields;
+pub use served::check_served_process;
 
 mod effect;
+mod served;
 
 /// The properties of a layer that the process check uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

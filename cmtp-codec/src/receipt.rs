@@ -1,7 +1,7 @@
 //! Log entries and R0, the node's signed receipt (`cmtp-spec/spec/13-receipts.md`).
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Buf, BufMut, Bytes};
 
@@ -11,7 +11,9 @@ use crate::cursor::Cursor;
 use crate::error::{DecodeError, DecodeErrorKind as Kind};
 use crate::hash::Digest;
 use crate::key::{PublicKey, Signature, SignatureError, SigningKey};
+use crate::keylist::KeyList;
 use crate::merkle;
+use crate::trust::Verified;
 use crate::varint;
 
 /// A log entry. It has a fixed size and contains no personal data.
@@ -91,6 +93,14 @@ impl Entry {
     /// [`Entry::is_of_message`].
     pub const fn ends_message(&self) -> bool {
         !matches!(self.entry_type, EntryType::INTENT | EntryType::SEGMENT)
+    }
+
+    /// [MSH-23] Returns whether this entry of a write is its final record, so that a retry gets the
+    /// same response.
+    pub const fn claims_id(&self) -> bool {
+        let is_outcome = matches!(self.entry_type, EntryType::OUTCOME);
+        is_outcome && self.flags.0 & EntryFlags::NO_EFFECT.0 == 0
+            || self.flags.0 & EntryFlags::CLAIMS_ID.0 != 0
     }
 
     /// Returns the RFC 6962 leaf hash.
@@ -337,7 +347,11 @@ impl Receipt {
 /// All messages of a commit share one statement, so a client sees it many times. Verifying its
 /// signature costs more than all other work on a response.
 #[derive(Debug, Default)]
-pub struct KnownStatements(Mutex<VecDeque<(PublicKey, Signature, Statement)>>);
+pub struct KnownStatements {
+    statements: Mutex<VecDeque<(PublicKey, Signature, Statement)>>,
+    /// The last key list from a check layer.
+    list: Mutex<Option<Arc<Verified<KeyList>>>>,
+}
 
 impl KnownStatements {
     /// Returns whether this exact statement was verified with this key and signature.
@@ -347,6 +361,15 @@ impl KnownStatements {
             // Compare the signature first, because it differs whenever anything else does.
             with == signature && by == key && known == statement
         })
+    }
+
+    /// Verifies a key list, unless it is the one that was verified last.
+    pub(crate) fn verify_list(&self, list: &KeyList) -> Option<Arc<Verified<KeyList>>> {
+        let mut last = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.as_ref().is_none_or(|last| ***last != *list) {
+            *last = Some(Arc::new(list.clone().verify().ok()?));
+        }
+        last.clone()
     }
 
     fn insert(&self, key: PublicKey, receipt: &Receipt) {
@@ -362,7 +385,7 @@ impl KnownStatements {
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<(PublicKey, Signature, Statement)>> {
         // Each update leaves the cache valid, so poisoning can be ignored.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.statements.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

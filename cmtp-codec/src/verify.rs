@@ -1,6 +1,7 @@
 //! Incremental message verification (`cmtp-spec/spec/12-stored.md`,
 //! `cmtp-spec/spec/13-receipts.md`).
 
+mod forward;
 #[cfg(not(target_arch = "wasm32"))]
 mod journalled;
 mod log;
@@ -17,6 +18,7 @@ use crate::key::PublicKey;
 use crate::keylist::KeyList;
 use crate::layer::Layer;
 use crate::log::Policy;
+use crate::mesh::ForwardedTarget;
 use crate::message::{
     Fault, Invalid, LogInclusion, Message, Place, ProcessVerdict, Replay, Verdict, target_opcode,
 };
@@ -25,6 +27,7 @@ use crate::receipt::KnownStatements;
 use crate::seal::Seal;
 use crate::session::SessionTarget;
 use crate::trust::Verified;
+use crate::verify::forward::ForwardState;
 use crate::verify::process::{Clock, Resolutions};
 
 /// An incremental verifier for one message. Pass it each layer and seal once, in order.
@@ -64,7 +67,7 @@ pub struct Verifier {
     status: Status,
     request: Option<OriginFields>,
     steps: Vec<StepTaken>,
-    forwarded: bool,
+    forward: Option<Box<ForwardState>>,
     clocks: Vec<Clock>,
     resolutions: Resolutions,
     known: Arc<KnownStatements>,
@@ -79,6 +82,8 @@ struct OriginFields {
     message_id: Option<[u8; 16]>,
     audience: Option<PublicKey>,
     session: Option<SessionTarget>,
+    /// The server and the inner opcode of a forwarded target.
+    served: Option<(PublicKey, Opcode)>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -118,7 +123,7 @@ impl Verifier {
             status: Status::NONE,
             request: None,
             steps: Vec::new(),
-            forwarded: false,
+            forward: None,
             clocks: Vec::new(),
             resolutions: Resolutions::default(),
             known: Arc::default(),
@@ -255,6 +260,12 @@ impl Verifier {
             .push(link)
             .map_err(|error| Invalid { place: Place::Layer(number), fault: Fault::Link(error) })?;
         self.track(number, link);
+        if link.step() == Step::CHECK {
+            self.check_peer_seal(link).map_err(|error| Invalid {
+                place: Place::Layer(number),
+                fault: Fault::PeerSeal(error),
+            })?;
+        }
         Ok(hash)
     }
 
@@ -265,7 +276,7 @@ impl Verifier {
             self.status = status;
         }
         self.steps.push(StepTaken::from(link));
-        self.forwarded |= step == Step::FORWARD;
+        self.track_forward(link);
         if number == 0 {
             self.request = link.layer().map(OriginFields::read);
         } else if let Some(clock) = self.clocks.iter_mut().find(|clock| clock.key == link.actor()) {
@@ -320,9 +331,15 @@ impl Verifier {
             None if seal.unlogged => return Ok(Verdict::Consistent),
             None => return Err(at(Fault::NoKeyList)),
         }
-        // [RCP-9] Another audience is invalid, unless the request was forwarded or rejected for it.
-        let is_exempt = self.forwarded || rejected_with(&[Status::WRONG_AUDIENCE]);
-        if self.request.is_some_and(|request| request.audience != Some(*root)) && !is_exempt {
+        // [MSH-26] A served message MUST be sealed by the server that its target names.
+        let is_served = seal.receipt.as_ref().is_some_and(|it| self.is_served(it.opcode));
+        let addressee = |request: OriginFields| match is_served {
+            true => request.served.map(|(server, _)| server),
+            false => request.audience,
+        };
+        // [RCP-9] Another audience is invalid, unless the request was rejected for it.
+        let is_exempt = self.forward.is_none() && rejected_with(&[Status::WRONG_AUDIENCE]);
+        if self.request.is_some_and(|request| addressee(request) != Some(*root)) && !is_exempt {
             return Err(Invalid { place: Place::Layer(0), fault: Fault::OtherAudience });
         }
         // [RCP-16] A seal by a marked key is authentic only with a proof under a mark.
@@ -347,7 +364,13 @@ impl Verifier {
     /// [RCP-4] Checks that opcode and message ID match the origin, unless it is withheld.
     fn check_request(&self, opcode: Opcode, message_id: [u8; 16]) -> Result<(), Fault> {
         let is_other = |request: OriginFields| {
-            request.opcode != opcode || request.message_id != Some(message_id)
+            // [MSH-15] The server's entries have the opcode of the inner target.
+            let inner = request.served.filter(|_| self.is_served(opcode)).map(|(_, inner)| inner);
+            let is_other_opcode = match inner {
+                Some(inner) => inner != opcode,
+                None => request.opcode != opcode || self.is_served(opcode),
+            };
+            is_other_opcode || request.message_id != Some(message_id)
         };
         if self.request.is_some_and(is_other) { Err(Fault::OtherRequest) } else { Ok(()) }
     }
@@ -370,6 +393,7 @@ impl OriginFields {
             message_id: origin.fixed(FieldIndex::MESSAGE_ID),
             audience: origin.key(FieldIndex::AUDIENCE),
             session: origin.text(FieldIndex::TARGET).and_then(SessionTarget::of),
+            served: ForwardedTarget::of(origin).map(|it| (it.peer, it.inner.opcode())),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Reassembly of a message from its journal records.
 
 use bytes::{Bytes, BytesMut};
-use cmtp_spec::{EntryType, limits};
+use cmtp_spec::{EntryType, Step, limits};
 
 use crate::assemble::{Assembler, Part, Source};
 use crate::chain::{Chain, Link, LinkError};
@@ -10,6 +10,7 @@ use crate::error::{DecodeError, DecodeErrorKind};
 use crate::frame::{Frame, FrameReader};
 use crate::journal::record::Record;
 use crate::key::PublicKey;
+use crate::mesh::{FORWARDED_LAYERS, ForwardedTarget};
 use crate::message::Message;
 use crate::receipt::Receipt;
 use crate::seal::Seal;
@@ -111,10 +112,18 @@ impl MessageReader {
     pub fn answer_frames(mut self) -> Option<Bytes> {
         let mut seal = self.seal.take()?;
         seal.recorded = true;
+        // [MSH-15] The response on a link omits the three layers of the request.
+        let is_served =
+            seal.receipt.as_ref().is_some_and(|it| !ForwardedTarget::is_opcode(it.opcode))
+                && self
+                    .links
+                    .get(FORWARDED_LAYERS - 1)
+                    .is_some_and(|link| link.step() == Step::FORWARD);
+        let requested = if is_served { FORWARDED_LAYERS as u32 } else { 1 };
         let mut out = BytesMut::new();
         let mut interims = self.interims.into_iter().peekable();
         for (number, link) in (1..).zip(&self.links) {
-            if number > 1 {
+            if number > requested {
                 link.encode(&mut out);
             }
             while let Some((_, seal)) = interims.next_if(|(covered, _)| *covered == number) {

@@ -32,9 +32,12 @@ impl Verifier {
     /// origin is withheld.
     pub(crate) fn process(&self, seal: &Seal) -> ProcessVerdict {
         let receipt_opcode = || seal.receipt.as_ref().map(|receipt| receipt.opcode);
-        let opcode = self.request.map(|request| request.opcode).or_else(receipt_opcode);
+        let served = receipt_opcode().filter(|&opcode| self.is_served(opcode));
+        let opcode = served.or(self.request.map(|request| request.opcode)).or_else(receipt_opcode);
         let Some(opcode) = opcode else { return ProcessVerdict::NotChecked };
-        let checked = process::check_process(opcode, &self.steps).map_err(Deviation::Steps);
+        let check =
+            if served.is_some() { process::check_served_process } else { process::check_process };
+        let checked = check(opcode, &self.steps).map_err(Deviation::Steps);
         let checked = checked
             .and_then(|()| self.check_order(&seal.key))
             .and_then(|()| self.resolutions.check(opcode));
