@@ -3,6 +3,7 @@
 pub(crate) mod channel;
 pub(crate) mod client;
 pub(crate) mod lines;
+pub(crate) mod link;
 pub(crate) mod retry;
 pub(crate) mod streaming;
 pub(crate) mod tls_sessions;

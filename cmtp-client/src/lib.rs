@@ -106,6 +106,7 @@ pub use crate::connection::Connection;
 pub use crate::connection::channel::{Channel, ChannelError};
 pub use crate::connection::client::{Client, ClientConfig};
 pub use crate::connection::lines::Lines;
+pub use crate::connection::link::{LinkConfig, LinkError, LinkResponse, PeerLink};
 pub use crate::connection::streaming::Streaming;
 pub use crate::home::{Home, HomeError};
 #[cfg(feature = "keyring")]

@@ -7,7 +7,7 @@ use cmtp_spec::limits;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
-use crate::question::is_judged;
+use crate::question::{GrantedBy, is_judged};
 use crate::{Decision, Policies, Question, Subject, User};
 
 /// Evaluates one policy set and caches the decisions.
@@ -52,6 +52,22 @@ impl Decider {
     pub fn decide_user(&self, user: &User, target: &Fqmn) -> Arc<Decision> {
         let key = key(u8::MAX, user.id().as_bytes(), user.subject(), target);
         self.cached_or(key, || self.policies.decide_user(user, target))
+    }
+
+    /// [MSH-11] Returns the decision for a request that a peer forwarded. `peer` is that peer's
+    /// policy set, and `question` has the subject that the peer vouches for.
+    ///
+    /// This set can only forbid. Without Cedar, or with an empty set, the peer's set permits nothing.
+    pub fn decide_forwarded(&self, peer: &Self, question: &Question<'_>) -> Arc<Decision> {
+        let question = Question { granted: GrantedBy::Session, ..*question };
+        let own = self.decide(&Question { subject: &Subject::default(), ..question });
+        if !own.is_allowed && !own.policies.is_empty() {
+            return own;
+        }
+        if !peer.policies.are_asked() || !is_judged(question.target) {
+            return Arc::new(Decision { is_allowed: false, policies: Vec::new() });
+        }
+        peer.decide(&question)
     }
 
     fn cached_or(&self, key: Digest, decide: impl FnOnce() -> Decision) -> Arc<Decision> {

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use cmtp_spec::{CloseCode, limits};
 use quinn::{ConnectionError, Endpoint, TransportConfig, TransportErrorCode, VarInt};
 use rustls::pki_types::CertificateDer;
@@ -355,7 +356,14 @@ impl Client {
                 let mut connections = self.connections();
                 connections.retain(|it| it.close_reason().is_none());
                 connections.push(quic.clone());
-                Ok(Established { quic, control, settings, keys, trusted_by })
+                Ok(Established {
+                    quic,
+                    control,
+                    settings,
+                    keys,
+                    trusted_by,
+                    credentials: Bytes::new(),
+                })
             }
             Err(error) => {
                 quic.close(quic::varint(CloseCode::UNTRUSTED), b"");
@@ -390,9 +398,12 @@ const fn ca_check(address: SocketAddr, trust: Trust) -> CaCheck {
 }
 
 /// Starts the attempts to reach `host` one after another, and returns the first that succeeds.
-async fn race<F>(host: &str, attempts: impl Iterator<Item = F>) -> Result<Connection, ConnectError>
+pub(super) async fn race<T: Send + 'static, F>(
+    host: &str,
+    attempts: impl Iterator<Item = F>,
+) -> Result<T, ConnectError>
 where
-    F: Future<Output = Result<Connection, ConnectError>> + Send + 'static,
+    F: Future<Output = Result<T, ConnectError>> + Send + 'static,
 {
     let mut running = JoinSet::new();
     for (turn, attempt) in (0..).zip(attempts) {
@@ -413,7 +424,7 @@ where
     Err(failed.unwrap_or_else(|| ConnectError::NoAddress { host: host.to_owned() }))
 }
 
-fn transport(idle_timeout: Duration) -> TransportConfig {
+pub(super) fn transport(idle_timeout: Duration) -> TransportConfig {
     let mut transport = TransportConfig::default();
     // [QUI-4] A node MUST NOT open bidirectional streams.
     transport.max_concurrent_bidi_streams(VarInt::from_u32(0));
@@ -436,7 +447,7 @@ const RESPONSE_MAX: u64 = 4 * limits::BODY_MAX;
 const NEWER_KEYS_TIMEOUT: Duration = Duration::from_secs(1);
 /// With quinn's initial RTT of 333 ms, lost initial packets are retransmitted after about 1 and 3
 /// seconds.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The control stream, plus some streams of future types.
 const NODE_STREAMS: u32 = 8;
 /// `idle-timeout` of chapter 15.

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use cmtp_spec::binding;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{TokenMemoryCache, TransportConfig};
 use rustls::NamedGroup;
@@ -78,7 +79,8 @@ impl TlsSessions {
         // [IDY-9] A session MUST NOT be resumed under another certificate check, so each profile
         // has its own tickets.
         let resumption = Resumption::store(Arc::clone(&tickets) as Arc<dyn ClientSessionStore>);
-        let crypto = tls::quic_config(self.provider.clone(), verifier.clone(), resumption)?;
+        let crypto =
+            tls::quic_config(self.provider.clone(), verifier.clone(), resumption, binding::ALPN)?;
         let address_tokens = Arc::clone(&self.address_tokens);
         let profile = TlsProfile { verifier, crypto: Arc::new(crypto), tickets, address_tokens };
         Ok(Arc::clone(slot.insert(Arc::new(profile))))

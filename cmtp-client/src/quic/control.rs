@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use cmtp_base::{StreamTypeError, read_stream_type};
 use cmtp_codec::log::{Growth, SignedCheckpoint};
 use cmtp_codec::{DecodeError, DecodeErrorKind, Frame, FrameReader, KeyList, Verified};
@@ -106,6 +106,8 @@ impl UpdateSender {
 /// Requests and verifies the node's log checkpoints.
 pub(crate) struct LogChecker {
     pub(crate) logs: Arc<KnownLogs>,
+    /// The frames that follow SETTINGS.
+    pub(crate) credentials: Bytes,
     pub(crate) keys: watch::Receiver<Arc<Verified<KeyList>>>,
 }
 
@@ -134,6 +136,7 @@ impl LogChecker {
         // A stream type below 64 is a varint of one byte.
         out.put_uint(StreamType::CONTROL.0, 1);
         Frame::Settings(vec![(SettingId::LOG_SIZE, known)]).encode(&mut out);
+        out.put_slice(&self.credentials);
         stream.write_all(&out).await?;
         Ok(stream)
     }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use cmtp_codec::PublicKey;
-use cmtp_spec::binding;
 use quinn::crypto::rustls::{NoInitialCipherSuite, QuicClientConfig};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier};
@@ -129,6 +128,7 @@ pub(crate) fn quic_config(
     provider: Arc<CryptoProvider>,
     verifier: Arc<NodeVerifier>,
     resumption: Resumption,
+    alpn: &str,
 ) -> Result<QuicClientConfig, TlsError> {
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
@@ -136,7 +136,7 @@ pub(crate) fn quic_config(
         .with_custom_certificate_verifier(verifier)
         .with_no_client_auth();
     // [QUI-1] Both sides MUST negotiate the ALPN `cmtp/0`.
-    config.alpn_protocols = vec![binding::ALPN.as_bytes().to_vec()];
+    config.alpn_protocols = vec![alpn.as_bytes().to_vec()];
     // [QUI-2] 0-RTT data MUST NOT be sent.
     config.enable_early_data = false;
     config.resumption = resumption;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use cmtp_codec::{KeyList, PublicKey, Verified};
 use cmtp_spec::{CloseCode, KeyUse};
 use futures::FutureExt;
@@ -45,6 +46,8 @@ pub(crate) struct Established {
     pub(crate) settings: Settings,
     pub(crate) keys: Verified<KeyList>,
     pub(crate) trusted_by: TrustedBy,
+    /// The frames that follow SETTINGS on the control stream. Empty, except on a link between nodes.
+    pub(crate) credentials: Bytes,
 }
 
 impl Wire {
@@ -55,11 +58,11 @@ impl Wire {
         logs: Arc<KnownLogs>,
         numbers: Arc<KeyListNumbers>,
     ) -> Self {
-        let Established { quic, control, settings, keys, trusted_by } = established;
+        let Established { quic, control, settings, keys, trusted_by, credentials } = established;
         let node = keys.root;
         let (sender, updates) = UpdateSender::channels(Arc::new(keys), numbers);
         let Updates { keys, goaway, log } = updates;
-        let log_checker = LogChecker { logs, keys: keys.clone() };
+        let log_checker = LogChecker { logs, keys: keys.clone(), credentials };
         let (stops, stopped) = mpsc::unbounded_channel();
         let watcher = tokio::spawn(control.watch(quic.clone(), log_checker, sender, stopped));
         Self { quic, settings, trusted_by, node, limits, keys, goaway, log, stops, watcher }
@@ -82,8 +85,13 @@ impl Wire {
 
     /// Waits until the key list has `key` as a layer key. May never complete.
     pub(crate) async fn keys_with(&self, key: PublicKey) {
+        self.keys_that(|keys| keys.lists(KeyUse::LAYER, &key)).await;
+    }
+
+    /// Waits until the key list satisfies `condition`. May never complete.
+    pub(crate) async fn keys_that(&self, condition: impl Fn(&Verified<KeyList>) -> bool) {
         let mut keys = self.keys.clone();
-        if keys.wait_for(|keys| keys.lists(KeyUse::LAYER, &key)).await.is_err() {
+        if keys.wait_for(|keys| condition(keys)).await.is_err() {
             // The connection is closed, so no other list can arrive.
             std::future::pending().await
         }
