@@ -41,8 +41,8 @@ pub use cmtp_codec::journal::Degree;
 pub use crate::config::{
     AuditSettings, Binding, Bus, Config, ConfigError, Destination, HttpRoute, HttpRouteError,
     IrmaId, IrmaSettings, IssuerAlgorithm, IssuerSettings, IssuerSettingsError, JOURNAL, KeySource,
-    LOG, LogSettings, MINED, RetentionSettings, RouteConfig, SessionSettings, StateSettings,
-    WitnessSettings,
+    LOG, LogSettings, MINED, PEERS, PeersError, RetentionSettings, RouteConfig, SessionSettings,
+    StateSettings, WitnessSettings, read_peers, remove_peer, write_peer,
 };
 pub use crate::doors::http::Http;
 pub use crate::doors::quic::listener::{Bound, ListenError, Listener};
@@ -66,6 +66,8 @@ pub use crate::services::iam::token::{Grant, MintError, TokenError};
 pub use crate::services::operator::{NodeSession, NodeStatus, SessionPage};
 pub use crate::services::registrar::registered_form;
 pub use crate::services::service::Service;
+pub use crate::services::upstream::peer::logs::accept_peer_log;
+pub use crate::services::upstream::peer::{LinkStatus, PeerStatus};
 pub use crate::storage::index::{IndexCheck, check_index};
 pub use crate::storage::journal::{
     JournalCheck, JournalEntry, JournalFault, JournalFaultKind, JournalOpenError, JournalReport,

@@ -7,6 +7,7 @@ mod error;
 pub(crate) mod keys;
 pub(crate) mod monitor;
 mod open;
+mod peers;
 pub(crate) mod recovery;
 mod reload;
 pub(crate) mod replica;
@@ -19,6 +20,7 @@ use std::time::Duration;
 use cmtp_client::Identity;
 use cmtp_codec::{Digest, PublicKey};
 pub use error::NodeError;
+use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::LOG;
@@ -139,12 +141,13 @@ impl Node {
     }
 
     /// Runs all background tasks: [`Node::keep_keys`], [`Node::keep_policies`],
-    /// [`Node::keep_summaries`], [`Node::keep_outcomes`] and [`Node::keep_retention`]. Never
-    /// returns.
+    /// [`Node::keep_peers`], [`Node::keep_summaries`], [`Node::keep_outcomes`] and
+    /// [`Node::keep_retention`]. Never returns.
     pub async fn keep(&self) {
         tokio::join!(
             self.keep_keys(),
             self.keep_policies(),
+            self.keep_peers(),
             self.keep_summaries(),
             self.keep_outcomes(),
             self.keep_retention()
@@ -171,12 +174,17 @@ impl Node {
     /// the journal recovers. It also forgets writes whose ids have expired.
     ///
     /// Without this task, such an outcome is recorded when the write is retried or the node
-    /// restarts, and no write is forgotten.
+    /// restarts, no write is forgotten, and no forwarded write is resumed.
     pub async fn keep_outcomes(&self) {
         let mut every = tokio::time::interval(OUTCOME_INTERVAL);
+        let mut resumed = JoinSet::new();
         loop {
             every.tick().await;
-            self.pipeline.ledger.close_unclosed().await;
+            while resumed.try_join_next().is_some() {}
+            for (claimed, intent) in self.pipeline.ledger.close_unclosed().await {
+                let pipeline = Arc::clone(&self.pipeline);
+                resumed.spawn(async move { pipeline.resume(claimed, intent).await });
+            }
             self.pipeline.ledger.forget_writes().await;
         }
     }

@@ -276,6 +276,16 @@ impl NodeKeys {
         self.tls.public()
     }
 
+    /// Whether `key` is the root key, or is in the key list.
+    pub(crate) fn has(&self, key: &PublicKey) -> bool {
+        self.public() == *key || self.list().keys.iter().any(|listed| listed.key == *key)
+    }
+
+    /// Returns the TLS key, with which the node also authenticates its links to peers.
+    pub(crate) const fn tls_signer(&self) -> &SigningKey {
+        &self.tls
+    }
+
     /// The key for TLS, as PKCS #8.
     pub(crate) fn tls_pkcs8(&self) -> Result<Vec<u8>, SignatureError> {
         self.tls.to_pkcs8()

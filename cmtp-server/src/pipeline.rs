@@ -12,6 +12,7 @@ pub(crate) mod dispatch;
 mod door_user;
 pub(crate) mod exchange;
 pub(crate) mod fault;
+mod forward;
 pub(crate) mod handshake;
 pub(crate) mod live;
 pub(crate) mod metrics;
@@ -22,6 +23,7 @@ mod proxy;
 pub(crate) mod receipt;
 pub(crate) mod resolve;
 pub(crate) mod response;
+mod served;
 pub(crate) mod stops;
 pub(crate) mod stream;
 pub(crate) mod traffic;
@@ -30,9 +32,9 @@ pub(crate) mod unauthenticated;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Instant;
 
-use cmtp_codec::Layer;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::session::SessionTarget;
+use cmtp_codec::{KnownStatements, Layer};
 
 use crate::clock;
 use crate::limits::Limits;
@@ -52,6 +54,7 @@ use crate::refusal::Refusal;
 use crate::services::iam::Iam;
 use crate::services::iam::sessions::SessionFault;
 use crate::services::order::Order;
+use crate::services::upstream::peer::Links;
 use crate::storage::ledger::Ledger;
 use crate::storage::log::TransparencyLog;
 
@@ -67,6 +70,9 @@ pub(crate) struct Pipeline {
     pub(crate) metrics: RequestMetrics,
     /// The transparency log, whose checkpoint is sent to connecting clients.
     pub(crate) log: Arc<TransparencyLog>,
+    pub(crate) links: Links,
+    /// The receipts of peers that were verified last.
+    peer_statements: Arc<KnownStatements>,
     live: RwLock<Arc<LiveConfig>>,
 }
 
@@ -76,6 +82,7 @@ pub(crate) struct Subsystems {
     pub(crate) ledger: Ledger,
     pub(crate) order: Order,
     pub(crate) log: Arc<TransparencyLog>,
+    pub(crate) links: Links,
 }
 
 /// The result of evaluating a request's head.
@@ -119,12 +126,14 @@ impl Verdict {
 
 impl Pipeline {
     pub(crate) fn new(subsystems: Subsystems, limits: Limits, live: LiveConfig) -> Self {
-        let Subsystems { iam, ledger, order, log } = subsystems;
+        let Subsystems { iam, ledger, order, log, links } = subsystems;
         Self {
             iam,
             ledger,
             order,
             log,
+            links,
+            peer_statements: Arc::default(),
             unauthenticated: Unauthenticated::default(),
             traffic: Traffic::default(),
             budget: Budget::new(&limits),

@@ -30,6 +30,16 @@ impl SessionSettings {
         self.scope.parse().unwrap_or_default()
     }
 
+    /// Returns the settings for a node that forwards: its default scope also covers other nodes.
+    pub(crate) fn with_peers(&self) -> Self {
+        let mut settings = self.clone();
+        if IS_BUILT_IN && self.scope == Self::offered(true) {
+            settings.scope.read.push(ALL_PEERS.to_owned());
+            settings.scope.write.push(ALL_PEERS.to_owned());
+        }
+        settings
+    }
+
     /// Returns the default maximum scope.
     ///
     /// With policies it covers everything. Without them every session gets the whole scope, so it
@@ -107,6 +117,7 @@ impl From<&SessionSettings> for SessionTable {
 
 /// All targets except those on other nodes. Policies restrict them further.
 const ALL_LOCAL: [&str; 6] = ["0xI:**", "0xS:**", "0xE:**", "0xA:**", "0xC:**", "0xR:**"];
+const ALL_PEERS: &str = "0xP:**";
 /// The targets that the default policies permit to every caller.
 const HARMLESS: [&str; 2] = ["0xS:echo", "0xS:time"];
 /// One month, so a user consents about twelve times a year.

@@ -187,7 +187,12 @@ impl Node {
     ///
     /// No member watches its files: after a failover, an outdated copy would undo a change.
     pub(crate) async fn keep_leading(&self) {
-        tokio::join!(self.keep_summaries(), self.keep_outcomes(), self.keep_retention());
+        tokio::join!(
+            self.keep_summaries(),
+            self.keep_outcomes(),
+            self.keep_retention(),
+            self.keep_links()
+        );
     }
 
     /// Stops proposing and signing checkpoints, once the epoch has ended.

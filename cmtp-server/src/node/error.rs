@@ -4,7 +4,7 @@ use async_nats::{ConnectError, SubscribeError};
 use cmtp_base::entropy::NoEntropy;
 use cmtp_policy::PolicyError;
 
-use crate::config::ConfigError;
+use crate::config::{ConfigError, PeersError};
 use crate::node_keys::NodeKeysError;
 use crate::services::Services;
 use crate::services::iam::issuers::IssuerOpenError;
@@ -32,6 +32,9 @@ pub enum NodeError {
     /// The policies cannot be loaded.
     #[error(transparent)]
     Policy(#[from] PolicyError),
+    /// The peers cannot be loaded.
+    #[error(transparent)]
+    Peers(#[from] PeersError),
     /// The journal cannot be opened.
     #[error(transparent)]
     Journal(#[from] JournalOpenError),

@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::clock::now;
-use crate::config::{CLUSTER, Config, INDEX, JOURNAL, LOG};
+use crate::config::{CLUSTER, Config, INDEX, JOURNAL, LOG, read_peers};
 use crate::node::Node;
 use crate::node::backup;
 use crate::node::error::{NodeError, unless_full};
@@ -25,6 +25,7 @@ use crate::services::evidence::erase::Eraser;
 use crate::services::evidence::log::LogService;
 use crate::services::iam::Iam;
 use crate::services::iam::issuers::Issuers;
+use crate::services::iam::peers::Peers;
 use crate::services::iam::policies::ActivePolicies;
 use crate::services::iam::sessions::{GrantLimits, Grants, SessionService, Sessions};
 use crate::services::iam::team::TeamService;
@@ -33,6 +34,7 @@ use crate::services::order::Order;
 use crate::services::registrar::Registrar;
 use crate::services::state::{self, State};
 use crate::services::upstream::nats::Bus;
+use crate::services::upstream::peer::Links;
 use crate::services::{BuiltIns, Local, Services};
 use crate::storage::cluster::Consensus;
 use crate::storage::index::Index;
@@ -83,6 +85,7 @@ impl Node {
             return Err(NodeError::Member { data: config.data.clone() });
         }
         let policies = ActivePolicies::open(config)?;
+        let peers = read_peers(&config.data)?;
         let counters = Counters::default();
         let folder = config.data.join(JOURNAL);
         let found =
@@ -126,6 +129,10 @@ impl Node {
             Err(error) => unless_full(error)?,
         }
         node.retire(&keys).await?;
+        match node.apply_peers(peers).await {
+            Err(NodeError::Rebuild(error)) => unless_full(error)?,
+            applied => applied?,
+        }
         Ok(node)
     }
 
@@ -209,10 +216,11 @@ impl Node {
             config.journal.segment_bytes,
             journal.reserve().free(),
         );
+        let peers = Peers::open(Arc::clone(&index), &journal).map_err(RebuildError::from)?;
         let order = Order::new(index, &journal, setbacks);
         let ledger = Ledger::new(journal, writes, quota, no_writes_until);
-        let iam = Iam { keys: current, sessions, policies };
-        let subsystems = Subsystems { iam, ledger, order, log };
+        let iam = Iam { keys: current, sessions, policies, peers };
+        let subsystems = Subsystems { iam, ledger, order, log, links: Links::new(&config.data) };
         let pipeline = Arc::new(Pipeline::new(subsystems, config.limits.clone(), live));
         let witnesses = config.log.witnesses.iter().map(|witness| witness.key.clone()).collect();
         let publishes = publishing.is_some();
@@ -253,13 +261,18 @@ impl Node {
     }
 }
 
-/// [JRN-6] Closes the messages that a crash or a failover left open.
+/// [JRN-6] Closes the messages that a crash or a failover left open. Forwarded writes are
+/// queued to be resumed instead.
 pub(super) async fn close_unfinished(
     node: &Node,
     unfinished: Vec<Vec<u64>>,
 ) -> Result<(), RebuildError> {
     // Concurrently, so that they share commits.
-    let closing = unfinished.iter().map(|pieces| node.pipeline.ledger.close_message(pieces));
+    let ledger = &node.pipeline.ledger;
+    let closing = unfinished
+        .iter()
+        .filter(|it| !ledger.reopen_forward(it))
+        .map(|it| ledger.close_message(it));
     join_all(closing).await.into_iter().try_for_each(|closed| closed.map(drop).or_else(unless_full))
 }
 

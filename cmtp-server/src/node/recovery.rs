@@ -11,6 +11,7 @@ use cmtp_spec::{EntryType, Opcode};
 
 use crate::node_keys::NodeKeys;
 use crate::services::events::{channels, groups};
+use crate::services::iam::peers;
 use crate::services::iam::sessions::{self, Grants, Unreadable};
 use crate::services::{assembly, registrar, state};
 use crate::storage::index::{Index, Row};
@@ -26,6 +27,7 @@ pub(crate) fn derive_rows(index: &Index, at: u64, piece: &Record) -> io::Result<
     rows.extend(unfinished::rows(index, at, piece)?);
     rows.extend(sessions::rows(at, piece));
     rows.extend(NodeNotes::row(piece));
+    rows.extend(peers::rows::rows(index, piece)?);
     if let Some(degree) = Degree::of(piece.entry.entry_type)
         && let Some(erasure) = Erasure::read(piece)
     {
@@ -244,6 +246,7 @@ pub(crate) struct NodeNotes {
     pub(crate) config: Option<Digest>,
     pub(crate) policy: Option<Digest>,
     pub(crate) members: Option<Digest>,
+    pub(crate) peers: Option<Digest>,
 }
 
 impl NodeNotes {
@@ -255,9 +258,11 @@ impl NodeNotes {
             EntryType::OPENED => {
                 [&entry.layers.to_be_bytes()[..], &entry.time.to_be_bytes()].concat()
             }
-            EntryType::KEYS | EntryType::CONFIG | EntryType::POLICY | EntryType::MEMBERS => {
-                entry.seal.0.to_vec()
-            }
+            EntryType::KEYS
+            | EntryType::CONFIG
+            | EntryType::POLICY
+            | EntryType::MEMBERS
+            | EntryType::PEERS => entry.seal.0.to_vec(),
             _ => return None,
         };
         Some(Row { key: note(entry.entry_type), value: Some(value) })
@@ -279,6 +284,7 @@ impl NodeNotes {
             config: seal(EntryType::CONFIG)?,
             policy: seal(EntryType::POLICY)?,
             members: seal(EntryType::MEMBERS)?,
+            peers: seal(EntryType::PEERS)?,
         })
     }
 

@@ -23,6 +23,8 @@ pub(crate) enum WarningSubject {
     Keys,
     /// The session that the node opens with itself.
     OwnSession,
+    /// The directory of peers.
+    Peers,
     /// A jump of the clock that retention does not follow yet.
     Retention,
 }

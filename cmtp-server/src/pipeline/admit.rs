@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Auth, Digest, Field, Fqmn, Layer, PublicKey, Salt};
 use cmtp_policy::{Decider, for_every_caller};
 use cmtp_spec::{
-    ConnectionKind, FieldIndex, JournalMode, LayerFlags, Opcode, Status, Step, limits, remedies,
+    ConnectionKind, FieldIndex, JournalMode, LayerFlags, Opcode, Status, Step, binding, limits,
+    remedies,
 };
 
 use crate::clock::on_calendar;
@@ -24,6 +26,8 @@ use crate::services::iam::access::not_covered;
 use crate::services::iam::policies::{PolicyCaller, denied};
 use crate::services::iam::token::Token;
 use crate::storage::writes;
+
+pub(crate) mod forwarded;
 
 /// The head of a request: AUTH, if any, and the origin, whose body may not have arrived yet.
 #[derive(Clone, Copy)]
@@ -43,6 +47,8 @@ pub(crate) struct Admission {
     denied: Option<Box<PolicyDenial>>,
     /// Whether the caller was admitted as a door before another check rejected the request.
     was_door: bool,
+    /// For a forwarded request: the digest of its peer's policies.
+    peer_policy: Option<Digest>,
 }
 
 /// The digest of a token, and the connection that presented it.
@@ -89,6 +95,7 @@ impl Admission {
                 policies,
                 denied: None,
                 was_door: false,
+                peer_policy: None,
             },
             Ok(token) => {
                 let presented = Presentation { credentials, token_digest };
@@ -103,6 +110,7 @@ impl Admission {
                     policies,
                     denied,
                     was_door: false,
+                    peer_policy: None,
                 }
             }
         };
@@ -126,7 +134,7 @@ impl Admission {
             // [ADM-11] A 401 always counts as a rejection without a token, however late it comes.
             self.token_accepted = false;
             reject_token(unauthenticated, lapse.into())
-        } else if let Err(refusal) = check_times(origin, now) {
+        } else if let Err(refusal) = check_times_at_admission(origin, now) {
             refusal
         } else {
             return self.reevaluate_policies(credentials, iam);
@@ -201,16 +209,22 @@ impl Admission {
         time: u64,
         salt: Salt,
     ) -> Layer {
+        // [MSH-12] The admit layer of a forwarded request MUST name the peer's policies too.
+        let peer_policy = self
+            .peer_policy
+            .and_then(|it| Field::new(binding::PEER_POLICY_DIGEST, it.0.to_vec()).ok());
         let refusal = match &self.outcome {
             Ok(admitted) => {
-                let public = admitted.fields.clone();
+                let public = admitted.fields.iter().cloned().chain(peer_policy).collect();
                 return Layer { public, ..Layer::new(Step::ADMIT, actor, time, salt) };
             }
             Err(refusal) => refusal,
         };
         let policy = self.policies.policies().digest();
         let decided = self.denied.as_ref().map(|it| &*it.decided);
-        let public = admit_fields(credentials, self.was_door, self.token_digest, policy, decided);
+        let mut public =
+            admit_fields(credentials, self.was_door, self.token_digest, policy, decided);
+        public.extend(peer_policy);
         refusal.mark(Layer { public, ..Layer::new(Step::ADMIT, actor, time, salt) })
     }
 }
@@ -225,7 +239,11 @@ pub(crate) fn admit_fields(
 ) -> Vec<Field> {
     // [ADM-8] An admit layer MUST carry these fields. One that admits also carries `policies`.
     // [POL-8] `policy-digest` MUST be that of the set in force when the request arrived.
-    let kind = if is_door { ConnectionKind::DOOR } else { ConnectionKind::DIRECT };
+    let kind = match (credentials.peer, is_door) {
+        (Some(_), _) => ConnectionKind::FORWARDED,
+        (None, true) => ConnectionKind::DOOR,
+        (None, false) => ConnectionKind::DIRECT,
+    };
     let always = [
         Field::octet(FieldIndex::CONNECTION_KIND, kind.0),
         Field::digest(FieldIndex::EXPORTER_DIGEST, credentials.exporter_digest),
@@ -250,7 +268,7 @@ fn admit(
 ) -> Result<Arc<Admitted>, NotAdmitted> {
     let plain = |refusal| (refusal, None);
     check_audience(iam.keys.did(), origin).map_err(plain)?;
-    check_times(origin, now).map_err(plain)?;
+    check_times_at_admission(origin, now).map_err(plain)?;
     check_fields(origin).map_err(plain)?;
     let text = origin.text(FieldIndex::TARGET).unwrap_or_default();
     let last = presented.credentials.last_admitted();
@@ -264,7 +282,8 @@ fn admit(
             let target = target(text).map_err(plain)?;
             check_signed(&target, origin).map_err(plain)?;
             // [ADM-7] A target that no pattern covers MUST be rejected with status 403.
-            let pattern = covering(&token, &target).ok_or_else(|| plain(not_covered(&target)))?;
+            let pattern =
+                covering(&token, &target).ok_or_else(|| plain(not_covered(&token, &target)))?;
             let policy_caller = iam.policy_caller(&token, policies);
             // [POL-1] A node MUST evaluate the policies in force for each target in the scope.
             let admitted = Arc::new(decide(presented, &token, policy_caller, target, pattern)?);
@@ -312,15 +331,17 @@ fn check_signed(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Rejects a request that needs a feature which this node lacks.
+/// Rejects a request that needs a journal mode or a form of forwarding that this node lacks.
 fn check_supported(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
     let wanted = origin.octet(FieldIndex::JOURNAL).unwrap_or(JournalMode::NONE.0);
     if wanted > JournalMode::WAL.0 {
         let detail = format!("this node has no journal mode {wanted}");
         return Err(Refusal::new(Status::NOT_IMPLEMENTED, detail));
     }
-    if matches!(target.opcode(), Opcode::P | Opcode::PW) {
-        return Err(Refusal::new(Status::NOT_IMPLEMENTED, "this node does not forward requests"));
+    if ForwardedTarget::is_opcode(target.opcode()) {
+        // [MSH-1] A forwarded target MUST have one spelling and one hop.
+        ForwardedTarget::parse(target.target())
+            .map_err(|error| Refusal::new(Status::BAD_REQUEST, format!("target: {error}")))?;
     }
     Ok(())
 }
@@ -352,7 +373,17 @@ fn with_clock_skew(mut refusal: Refusal, origin: &Layer, now: u64) -> Refusal {
     refusal
 }
 
-pub(crate) fn check_times(origin: &Layer, now: u64) -> Result<(), Refusal> {
+/// [MSH-25] Like [`check_times`], but leaves an expired `0xPW` request to the lookup of its id.
+fn check_times_at_admission(origin: &Layer, now: u64) -> Result<(), Refusal> {
+    let is_forwarded_write =
+        || Opcode::of_target(origin.text(FieldIndex::TARGET).unwrap_or_default()) == Opcode::PW;
+    match check_times(origin, now) {
+        Err(refusal) if refusal.status == Status::TOO_LATE && is_forwarded_write() => Ok(()),
+        checked => checked,
+    }
+}
+
+pub(crate) fn check_id_time(origin: &Layer, now: u64) -> Result<(), Refusal> {
     let id: [u8; 16] = origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default();
     let id_time = writes::id_time(&id);
     // [IDM-3] A node MUST reject an id whose time is further than `id-window` from its clock.
@@ -360,6 +391,11 @@ pub(crate) fn check_times(origin: &Layer, now: u64) -> Result<(), Refusal> {
         let detail = "the time in the message id is too far from this node's clock";
         return Err(Refusal::new(Status::ID_OUTSIDE_WINDOW, detail));
     }
+    Ok(())
+}
+
+pub(crate) fn check_times(origin: &Layer, now: u64) -> Result<(), Refusal> {
+    check_id_time(origin, now)?;
     if until_not_after(origin, now)? > limits::NOT_AFTER_MAX * MICROSECONDS {
         let detail = format!("not-after is more than {} seconds ahead", limits::NOT_AFTER_MAX);
         return Err(Refusal::new(Status::BAD_REQUEST, detail));

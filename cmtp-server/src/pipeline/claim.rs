@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use cmtp_codec::{Fqmn, PublicKey};
-use cmtp_spec::{FieldIndex, Status, limits, remedies};
+use cmtp_spec::{FieldIndex, Opcode, Status, limits, remedies};
 
 use crate::clock;
 use crate::pipeline::Pipeline;
@@ -42,10 +42,18 @@ impl Exchange<'_, '_> {
         let is_repeatable = route.is_some_and(|route| route.service.is_repeatable());
         // [LOG-19] A write that is safe to repeat, such as a revocation, need not wait.
         let checked = if is_repeatable { self.check_reserve(*caller) } else { self.check_lost() };
-        match checked {
-            Ok(()) => Box::pin(self.claim(*caller, is_repeatable)).await,
-            Err(refusal) => IdClaim::Rejected(refusal),
+        if let Err(refusal) = checked {
+            return IdClaim::Rejected(refusal);
         }
+        let claim = Box::pin(self.claim(*caller, is_repeatable)).await;
+        // [MSH-25] Only a new forwarded write is rejected after `not-after`.
+        if target.opcode() == Opcode::PW
+            && matches!(claim, IdClaim::Claimed(_))
+            && let Err(refusal) = admit::time_left(self.response.origin, clock::now())
+        {
+            return IdClaim::Rejected(refusal);
+        }
+        claim
     }
 
     /// [IDM-9] Replaces the remedy `new-id` in the rejection of a write that an earlier attempt may
@@ -73,7 +81,7 @@ impl Exchange<'_, '_> {
     }
 
     /// Rejects a write that may have been executed in a lost part of the journal.
-    fn check_lost(&self) -> Result<(), Refusal> {
+    pub(super) fn check_lost(&self) -> Result<(), Refusal> {
         match self.pipeline.ledger.writes_after(&self.response.message_id(), clock::now()) {
             None => Ok(()),
             Some(seconds) => {
@@ -117,7 +125,7 @@ impl Exchange<'_, '_> {
         let time_left = admit::time_left(self.response.origin, clock::now()).unwrap_or_default();
         let deadline = tokio::time::Instant::now() + RUNNING_WAIT.min(time_left);
         loop {
-            let origin = self.response.origin_hash();
+            let origin = self.response.request_hash();
             // [IDM-2] A write with a known id and the same L_0 MUST NOT be executed again.
             let claim = match self.pipeline.ledger.writes.claim(caller, address, id, origin) {
                 Ok(claim) => claim,
@@ -135,10 +143,14 @@ impl Exchange<'_, '_> {
                 Claim::Running(mut running) => {
                     // A closed channel also means that the write has finished.
                     if tokio::time::timeout_at(deadline, running.changed()).await.is_err() {
-                        let detail = "the same request is still being executed";
-                        let refusal = Refusal::new(Status::RUNNING, detail).after(RETRY_AFTER);
-                        return IdClaim::Rejected(refusal);
+                        return IdClaim::Rejected(still_running());
                     }
+                }
+                // [MSH-25] Dropping the claim leaves a forwarded write to be resumed.
+                Claim::Unknown(_, pieces)
+                    if self.pipeline.ledger.open_forward(&pieces).is_some() =>
+                {
+                    return IdClaim::Rejected(still_running());
                 }
                 // [IDM-2] A dispatched write without an outcome is closed as `outcome-unknown`.
                 Claim::Unknown(claimed, pieces) => {
@@ -159,6 +171,10 @@ impl Exchange<'_, '_> {
             }
         }
     }
+}
+
+fn still_running() -> Refusal {
+    Refusal::new(Status::RUNNING, "the same request is still being executed").after(RETRY_AFTER)
 }
 
 pub(crate) fn erased() -> Refusal {

@@ -31,6 +31,8 @@ pub(crate) struct Credentials {
     pub(crate) session_exporter: Option<[u8; 32]>,
     /// The peer's address as validated by the handshake.
     pub(crate) address: IpAddr,
+    /// The node at the other end, if the connection is a link.
+    pub(crate) peer: Option<PublicKey>,
     /// The account that the peer's journal entries are charged to.
     pub(crate) payer: Payer,
     /// The address's usage of the shared pools.
@@ -59,6 +61,7 @@ impl Credentials {
             exporter_digest: Digest::of(&exporter),
             session_exporter,
             address,
+            peer: None,
             payer: Payer::new(address),
             account,
             bad_max,
@@ -69,13 +72,27 @@ impl Credentials {
         }
     }
 
+    /// [MSH-13] Returns the address under which the limits and quotas of a peer are counted.
+    ///
+    /// No packet comes from a multicast address, so no caller shares its networks.
+    pub(crate) fn address_of(peer: &PublicKey) -> IpAddr {
+        let mut address = [0xff; 16];
+        address[1..].copy_from_slice(&Digest::of(&peer.0).0[..15]);
+        address.into()
+    }
+
+    /// Whether the connection carries the requests of many callers: those of a peer or a shared door.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.peer.is_some() || self.is_door()
+    }
+
     /// Records that the connection belongs to the shared door `key`.
     pub(crate) fn mark_door(&self, key: PublicKey, iam: &Iam) {
         self.door.get_or_init(|| (key, iam.policies.watch()));
     }
 
     /// [DOR-8] Whether the connection belongs to a shared door that is still enrolled.
-    pub(crate) fn is_door(&self) -> bool {
+    fn is_door(&self) -> bool {
         self.door.get().is_some_and(|(key, policies)| {
             policies.borrow().policies().doors().iter().any(|it| it.door == *key)
         })

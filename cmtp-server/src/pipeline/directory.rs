@@ -2,6 +2,9 @@
 //!
 //! See `cmtp-spec/spec/22-sessions.md`.
 
+use std::sync::Arc;
+
+use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Fqmn, Pattern};
 use cmtp_spec::{FieldIndex, Status, limits};
 use serde::Serialize;
@@ -14,6 +17,7 @@ use crate::pipeline::fault::Fault;
 use crate::pipeline::live::LiveConfig;
 use crate::refusal::Refusal;
 use crate::services::iam::Iam;
+use crate::services::iam::peers::Peer;
 use crate::services::iam::token::Token;
 use crate::services::routes::{GatewaySettings, Route};
 use crate::services::service::{Reply, arguments};
@@ -52,6 +56,13 @@ impl Exchange<'_, '_> {
         let (live, iam, token) = (self.live, &self.pipeline.iam, &admitted.token);
         let found = permitted(live, iam, token, candidates(live, iam, token));
         let mut list = json!({ "targets": describe(&found) });
+        let is_open =
+            |peer: &Arc<Peer>| peer.is_open_to(&admitted.caller, &admitted.policy_caller.subject);
+        let describe = |peer: Arc<Peer>| json!({ "name": peer.settings.name, "did": peer.settings.did.to_string() });
+        let peers: Vec<_> = iam.peers.all().into_iter().filter(is_open).map(describe).collect();
+        if !peers.is_empty() {
+            list["peers"] = json!(peers);
+        }
         // [SES-22] If the arguments are `["http"]`, a node MUST add the member `routes`.
         let args = arguments(self.response.origin.text(FieldIndex::ARGS)).unwrap_or_default();
         if args == ["http"] {
@@ -198,6 +209,7 @@ impl Candidate<'_> {
 pub(crate) fn missing(live: &LiveConfig, target: &Fqmn) -> Option<Refusal> {
     match live.names.resolve(target, &mut Vec::new()) {
         Err(refusal) => Some(refusal).filter(|it| it.status == Status::NOT_FOUND),
+        Ok(None) if ForwardedTarget::is_opcode(target.opcode()) => None,
         Ok(None) if live.routes.find(target).is_none() => Some(no_route(target)),
         Ok(_) => None,
     }

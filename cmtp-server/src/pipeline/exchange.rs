@@ -4,11 +4,11 @@ use std::time::Instant;
 
 use cmtp_base::entropy;
 use cmtp_codec::http::Secrets;
+use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Fqmn, Layer};
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, Status, binding};
 use uuid::Uuid;
 
-use crate::pipeline::Pipeline;
 use crate::pipeline::admit::Admission;
 use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::claim::{IdClaim, erased};
@@ -20,6 +20,7 @@ use crate::pipeline::live::LiveConfig;
 use crate::pipeline::misrouted::check_misrouted;
 use crate::pipeline::resolve::Targets;
 use crate::pipeline::response::ResponseBuilder;
+use crate::pipeline::{Pipeline, served};
 use crate::refusal::Refusal;
 use crate::storage::journal::JournalError;
 use crate::storage::writes::Claimed;
@@ -69,6 +70,15 @@ impl Exchange<'_, '_> {
                 None
             }
         };
+        self.execute(admission, claimed).await
+    }
+
+    /// Runs and reports a request whose id, if it is a write, has been looked up.
+    pub(super) async fn execute(
+        &mut self,
+        admission: &mut Admission,
+        claimed: Option<Claimed>,
+    ) -> Result<(), Fault> {
         let result = match self.run(admission, claimed).await {
             Err(Fault::Journal(
                 error @ (JournalError::Full | JournalError::NoDescriptor | JournalError::GivenUp),
@@ -101,10 +111,14 @@ impl Exchange<'_, '_> {
 
     /// Runs the request's steps up to the first rejection, and seals the response.
     async fn run(&mut self, admission: &Admission, claimed: Option<Claimed>) -> Result<(), Fault> {
-        self.append_admit(admission)?;
+        let admit = self.append_admit(admission)?;
         let Ok(admitted) = &admission.outcome else {
             return self.response.finish_rejected(admission.token_accepted).await;
         };
+        if ForwardedTarget::is_opcode(admitted.target.opcode()) {
+            return Box::pin(self.forward(admitted, &admit, claimed)).await;
+        }
+        drop(admit);
         let Some(targets) = self.resolve(admitted)? else {
             return self.response.finish_rejected(true).await;
         };
@@ -118,6 +132,11 @@ impl Exchange<'_, '_> {
                 with_suggestion(no_route(target), self.live, iam, &admitted.token, target);
             return self.reject_undispatched(admitted, refusal).await;
         };
+        if admitted.token.peer().is_some()
+            && let Err(refusal) = served::check_route(route, self.response.origin)
+        {
+            return self.reject_undispatched(admitted, refusal).await;
+        }
         let iam = &self.pipeline.iam;
         let is_permitted = |other: &Fqmn| iam.admits(&admitted.token, std::slice::from_ref(other));
         if target.is_write()
@@ -159,7 +178,7 @@ impl Exchange<'_, '_> {
                 .finish_unrecorded(EntryType::OUTCOME, EntryFlags::OUTCOME_UNKNOWN)
                 .await;
         }
-        self.response.rewind_to_origin();
+        self.response.rewind_to_origin()?;
         self.append_rejection(admission, unrecorded(error))?;
         self.response.finish_unrecorded(EntryType::REFUSAL, EntryFlags(0)).await
     }
@@ -180,12 +199,13 @@ impl Exchange<'_, '_> {
         refusal: Refusal,
     ) -> Result<(), Fault> {
         admission.reject(refusal);
-        self.append_admit(admission)
+        self.append_admit(admission).map(drop)
     }
 
-    fn append_admit(&mut self, admission: &Admission) -> Result<(), Fault> {
+    fn append_admit(&mut self, admission: &Admission) -> Result<Layer, Fault> {
         let (actor, time) = (self.response.actor, self.response.now());
-        self.response.append(&admission.layer(self.credentials, actor, time, entropy::salt()?))
+        let layer = admission.layer(self.credentials, actor, time, entropy::salt()?);
+        self.response.append(&layer).map(|()| layer)
     }
 }
 

@@ -131,7 +131,10 @@ fn process(
         cookie: cookie_of(response.origin),
         actor: response.origin.actor,
     };
-    let (sessions, settings, issuers) = (&pipeline.iam.sessions, &live.session, &live.issuers);
+    let forwards = pipeline.iam.peers.all().iter().any(|peer| peer.settings.address.is_some());
+    let with_peers = forwards.then(|| live.session.with_peers());
+    let settings = with_peers.as_ref().unwrap_or(&live.session);
+    let (sessions, issuers) = (&pipeline.iam.sessions, &live.issuers);
     let (keys, address) = (&pipeline.iam.keys.get(), credentials.address);
     let handshake = Handshake { sessions, settings, issuers, keys, exporter, address, now };
     Ok(handshake.take(target, message)?)
@@ -181,7 +184,7 @@ async fn commit(
     exchange.response.set_journal_mode(JournalMode::WAL);
     let recorded = match exchange.response.finish(EntryType::OUTCOME, EntryFlags(0)).await {
         Err(Fault::Journal(error @ (JournalError::Full | JournalError::NoDescriptor))) => {
-            exchange.response.rewind_to_origin();
+            exchange.response.rewind_to_origin()?;
             return reject(exchange, &unrecorded(error).into()).await;
         }
         recorded => recorded?,

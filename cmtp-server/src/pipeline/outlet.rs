@@ -15,7 +15,8 @@ use crate::refusal::Refusal;
 
 /// The sending side of a request stream.
 pub(crate) struct Outlet<'a> {
-    pub(crate) stream: &'a mut SendStream,
+    /// `None` if the request has no caller any more.
+    pub(crate) stream: Option<&'a mut SendStream>,
     /// Time for the caller to read a response, or one piece of a streamed response.
     pub(crate) answer_timeout: Duration,
     /// Tells the door that the request has started waiting.
@@ -24,9 +25,14 @@ pub(crate) struct Outlet<'a> {
 }
 
 impl<'a> Outlet<'a> {
+    /// Returns an outlet that accepts any response, and is never stopped.
+    pub(crate) fn discarding(stops: &'a Stops) -> Self {
+        Self { stream: None, answer_timeout: Duration::ZERO, on_wait: &|| (), stops }
+    }
+
     /// Starts to accept a STOP frame for this stream.
     pub(crate) fn stop_signal(&self) -> StopSignal<'a> {
-        self.stops.watch(VarInt::from(self.stream.id()).into_inner())
+        self.stops.watch(self.stream.as_ref().map_or(0, |it| VarInt::from(it.id()).into_inner()))
     }
 
     /// Writes a response, or one piece of a streamed response.
@@ -35,18 +41,20 @@ impl<'a> Outlet<'a> {
     /// [`Fault::Timeout`] if the caller is too slow, which resets the stream. [`Fault::Gone`] if
     /// the caller has left.
     pub(crate) async fn write(&mut self, bytes: Bytes) -> Result<(), Fault> {
+        let Some(stream) = self.stream.as_deref_mut() else { return Ok(()) };
         let ends = || Instant::now() + self.answer_timeout;
-        match in_time(ends, self.stream.write_chunk(bytes)).await {
+        match in_time(ends, stream.write_chunk(bytes)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_stopped_or_lost)) => Err(Fault::Gone),
-            Err(_elapsed) => Err(reset_on_timeout(self.stream)),
+            Err(_elapsed) => Err(reset_on_timeout(stream)),
         }
     }
 
     /// Waits until the caller stops the stream.
     pub(crate) fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
-        let stopped = self.stream.stopped();
+        let stopped = self.stream.as_ref().map(|stream| stream.stopped());
         async {
+            let Some(stopped) = stopped else { return std::future::pending().await };
             // A lost connection counts as a stop.
             let _why = stopped.await;
         }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::{iter, slice};
 
 use cmtp_codec::Fqmn;
+use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_policy::User;
 use cmtp_spec::{Status, Step};
 
@@ -94,6 +95,15 @@ impl Exchange<'_, '_> {
         // [NAM-8] Policies apply to the registered spelling too.
         names.canonical(target).map_or(Ok(()), |canonical| access.check_policies(&canonical))?;
         let Some(resolved) = names.resolve(target, seen)? else { return Ok(None) };
+        // [MSH-2] A name MUST NOT lead to another node, nor lead a peer to this node's own targets.
+        let (opcode, is_served) = (resolved.opcode(), admitted.token.peer().is_some());
+        if ForwardedTarget::is_opcode(opcode) || is_served && !ForwardedTarget::can_forward(opcode)
+        {
+            return Err(Refusal::new(
+                Status::FORBIDDEN,
+                format!("this request cannot use a name that resolves to {opcode}"),
+            ));
+        }
         // A name gives no authority.
         access.check(&resolved).map_err(|mut refusal| {
             // [POL-16] The caller did not spell this target, so they learn it only if the policies

@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cmtp_base::entropy;
+use cmtp_codec::http::Secrets;
 use cmtp_codec::journal::{Hidden, RecordError};
-use cmtp_codec::{Chain, Digest, Field, Fqmn, Frame, Layer, Name, PublicKey, Receipt, Seal};
+use cmtp_codec::{
+    Chain, Digest, Field, Fqmn, Frame, Layer, Name, PublicKey, Receipt, Seal, SigningKey,
+};
 use cmtp_policy::Decision;
 use cmtp_spec::{
-    BusAuth, EntryFlags, EntryType, FieldClass, FieldIndex, JournalMode, LayerFlags, Opcode,
+    BusAuth, EntryFlags, EntryType, FieldClass, FieldIndex, JournalMode, LayerFlags, Opcode, Retry,
     Status, Step, binding,
 };
 
@@ -37,6 +40,8 @@ pub(crate) struct ResponseBuilder<'a> {
     pub(crate) outlet: Outlet<'a>,
     pub(crate) origin: &'a Layer,
     origin_hash: Digest,
+    /// Set if a peer forwarded the request.
+    served: Option<Served<'a>>,
     opcode: Opcode,
     message_id: [u8; 16],
     message: MessageBuffer,
@@ -63,6 +68,16 @@ pub(crate) struct ResponseBuilder<'a> {
     time: u64,
 }
 
+/// The peer's part of a forwarded request.
+struct Served<'a> {
+    /// The admit and forward layers.
+    layers: [&'a Layer; 2],
+    /// The hash of the forward layer.
+    head: Digest,
+    /// Whether a rejection claims the id.
+    holds_id: bool,
+}
+
 impl<'a> ResponseBuilder<'a> {
     /// Creates an empty response. Call [`ResponseBuilder::begin`] next.
     #[inline]
@@ -77,6 +92,7 @@ impl<'a> ResponseBuilder<'a> {
             ledger,
             outlet,
             origin_hash: Digest::ZERO,
+            served: None,
             opcode: Opcode::of_target(origin.text(FieldIndex::TARGET).unwrap_or_default()),
             message_id: origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default(),
             message: MessageBuffer::new(origin),
@@ -113,6 +129,44 @@ impl<'a> ResponseBuilder<'a> {
         Ok(is_large)
     }
 
+    /// Adds the admit and forward layers of a peer after [`ResponseBuilder::begin`].
+    ///
+    /// [MSH-15] The entries MUST have the opcode `inner`, and be journalled in mode `wal`.
+    pub(crate) fn begin_served(
+        &mut self,
+        layers: [&'a Layer; 2],
+        inner: Opcode,
+    ) -> Result<(), Fault> {
+        for layer in layers {
+            self.message.begin(layer, true)?;
+        }
+        self.served = Some(Served { layers, head: self.message.chain.head(), holds_id: false });
+        (self.opcode, self.mode) = (inner, JournalMode::WAL);
+        Ok(())
+    }
+
+    /// Continues a forwarded write whose layers, `chain`, are journalled as entry `intent`.
+    pub(crate) fn resume(&mut self, chain: Chain, intent: u64) {
+        self.time = chain.core().map_or(0, |core| core.time);
+        self.actor = self.ledger.journal.signing().layer_key().public();
+        (self.message.chain, self.pieces, self.mode) = (chain, vec![intent], JournalMode::WAL);
+    }
+
+    /// [MSH-23] Makes a rejection of this forwarded write final, unless a retry may succeed later.
+    pub(crate) fn claim_id_on_rejection(&mut self) {
+        self.served.iter_mut().for_each(|served| served.holds_id = true);
+    }
+
+    /// Returns the entry of the write's intent, if that has no outcome in the journal.
+    pub(crate) fn open_intent(&self) -> Option<u64> {
+        self.pieces.first().copied()
+    }
+
+    /// Returns the hash that tells a retry from another request: L_0, or that of a peer's forward layer.
+    pub(crate) fn request_hash(&self) -> Digest {
+        self.served.as_ref().map_or(self.origin_hash, |served| served.head)
+    }
+
     /// Returns L_0, the hash of the origin.
     pub(crate) const fn origin_hash(&self) -> Digest {
         self.origin_hash
@@ -138,7 +192,9 @@ impl<'a> ResponseBuilder<'a> {
 
     /// [JRN-3] Sets the route's journal mode. The caller can raise the mode but not lower it.
     pub(crate) fn set_journal_mode(&mut self, route: JournalMode) {
-        self.mode = route.max(requested_mode(self.origin));
+        if self.served.is_none() {
+            self.mode = route.max(requested_mode(self.origin));
+        }
     }
 
     /// [STT-9] Journals this response's bodies as hashes only.
@@ -149,6 +205,10 @@ impl<'a> ResponseBuilder<'a> {
     /// [HTP-13] Sets the secret headers and the trailers of the service's response.
     pub(crate) fn set_extras(&mut self, extras: ReplyExtras) {
         self.extras = extras;
+        if self.served.is_some() {
+            // A link carries no SECRETS.
+            self.extras.secrets = Secrets::default();
+        }
     }
 
     /// [HTP-26] Returns the last segment of a stream that the service has completed, with its
@@ -208,6 +268,24 @@ impl<'a> ResponseBuilder<'a> {
         self.message.append(layer)
     }
 
+    /// Signs and appends one of the node's own layers.
+    pub(crate) fn append_signed(
+        &mut self,
+        layer: &mut Layer,
+        key: &SigningKey,
+    ) -> Result<(), Fault> {
+        self.message.append_signed(layer, key)
+    }
+
+    /// Appends a layer that needs no verification, on another thread if its body is large.
+    pub(crate) async fn append_large(&mut self, layer: Layer) -> Result<(), Fault> {
+        let bytes = layer.data().map_or(0, Bytes::len);
+        if !self.offloads(bytes) {
+            return self.append(&layer);
+        }
+        self.message.offload(self.offload, bytes, move |message| message.append(&layer)).await
+    }
+
     pub(crate) fn append_step(&mut self, step: Step) -> Result<(), Fault> {
         let layer = self.layer(step)?;
         self.append(&layer)
@@ -250,16 +328,8 @@ impl<'a> ResponseBuilder<'a> {
         if let Some(served) = reply.served {
             return self.message.append_served(*served);
         }
-        let bytes = reply.body.as_ref().map_or(0, Bytes::len);
-        if self.offloads(bytes) {
-            let layer = self.layer_of(reply)?;
-            return self
-                .message
-                .offload(self.offload, bytes, move |message| message.append(&layer))
-                .await;
-        }
         let layer = self.layer_of(reply)?;
-        self.append(&layer)
+        self.append_large(layer).await
     }
 
     fn layer_of(&mut self, reply: Reply) -> Result<Layer, Fault> {
@@ -301,8 +371,12 @@ impl<'a> ResponseBuilder<'a> {
     }
 
     /// Discards all layers that the node appended.
-    pub(crate) fn rewind_to_origin(&mut self) {
+    pub(crate) fn rewind_to_origin(&mut self) -> Result<(), Fault> {
         self.message.rewind_to_origin(self.origin);
+        for layer in self.served.iter().flat_map(|served| served.layers) {
+            self.message.begin(layer, false)?;
+        }
+        Ok(())
     }
 
     /// Journals the intent to dispatch the request, and returns the entry's index.
@@ -348,8 +422,13 @@ impl<'a> ResponseBuilder<'a> {
     pub(crate) async fn finish(
         &mut self,
         entry_type: EntryType,
-        flags: EntryFlags,
+        mut flags: EntryFlags,
     ) -> Result<Vec<u64>, Fault> {
+        let frees_id = entry_type == EntryType::REFUSAL || flags.0 & EntryFlags::NO_EFFECT.0 != 0;
+        let holds_id = self.served.as_ref().is_some_and(|served| served.holds_id);
+        if frees_id && holds_id && self.status().retry() != Retry::Later {
+            flags.0 |= EntryFlags::CLAIMS_ID.0;
+        }
         let seal = self.sealed(entry_type, flags, Chain::seal).await?;
         self.append_seal(seal);
         Ok(std::mem::take(&mut self.pieces))
@@ -482,6 +561,7 @@ impl<'a> ResponseBuilder<'a> {
         };
         // A single-entry message without an effect is never looked up, so its index is not needed.
         let is_single_entry = self.pieces.is_empty()
+            && flags.0 & EntryFlags::CLAIMS_ID.0 == 0
             && matches!(entry_type, EntryType::EXCHANGE | EntryType::REFUSAL);
         let receipt = if is_single_entry && self.place.is_none() {
             let recording = self

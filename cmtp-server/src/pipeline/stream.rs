@@ -267,10 +267,15 @@ impl SegmentSource {
 
 impl From<Unauthorized> for StreamEnd {
     fn from(why: Unauthorized) -> Self {
-        Self::Cut(match why {
-            Unauthorized::NoToken => NO_TOKEN,
-            Unauthorized::Denied => DENIED,
-        })
+        Self::Cut(cut_reason(why))
+    }
+}
+
+/// Returns the detail for a stream that has lost its authorization.
+pub(super) const fn cut_reason(why: Unauthorized) -> &'static str {
+    match why {
+        Unauthorized::NoToken => NO_TOKEN,
+        Unauthorized::Denied => DENIED,
     }
 }
 
@@ -281,14 +286,15 @@ fn append_segment(response: &mut ResponseBuilder<'_>, body: Bytes) -> Result<(),
 
 /// [STA-3] The message does not reveal why the token is invalid.
 const NO_TOKEN: &str = "this connection has shown no token of yours that still holds";
-const STOPPING: &str = "the node stops";
+pub(super) const STOPPING: &str = "the node stops";
 const DENIED: &str = "policies of this node do not permit it any more";
-const TOO_LONG: &str = "it has as many segments as a stream may have";
-const OVER_QUOTA: &str =
+pub(super) const TOO_LONG: &str = "it has as many segments as a stream may have";
+pub(super) const OVER_QUOTA: &str =
     "callers from your network added as much to this node's journal as they may for now";
-const STOPPED: &str = "the caller stopped the stream";
-const WRITE_TOO_LONG: &str = "the response to a write may be streamed for at most 50 minutes";
-const GONE: &str = "the caller went away";
+pub(super) const STOPPED: &str = "the caller stopped the stream";
+pub(super) const WRITE_TOO_LONG: &str =
+    "the response to a write may be streamed for at most 50 minutes";
+pub(super) const GONE: &str = "the caller went away";
 /// Time between two seals of a stream. Users notice no delay, and it costs at most 20 syncs a
 /// second.
 const GATHER_INTERVAL: Duration = Duration::from_millis(50);

@@ -70,6 +70,12 @@ impl Handler {
         matches!(self, Self::Operator(_))
     }
 
+    /// Whether a request reads or writes as a member of a consumer group.
+    pub(crate) fn is_for_group(&self, origin: &Layer) -> bool {
+        let is_named = |name| origin.fields().any(|field| field.name.as_str() == name);
+        matches!(self, Self::Channels(_)) && (is_named(fields::GROUP) || is_named(fields::VERB))
+    }
+
     /// Whether a call does nothing but wait for time to pass.
     pub(crate) fn only_waits(&self, call: &Call<'_>) -> bool {
         matches!(self, Self::Log(log) if log.only_waits(call))

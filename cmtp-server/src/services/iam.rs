@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod issuers;
 mod local_apis;
+pub(crate) mod peers;
 pub(crate) mod policies;
 pub(crate) mod presented;
 pub(crate) mod recheck;
@@ -17,6 +18,7 @@ use cmtp_policy::{Decider, GrantedBy, Subject};
 
 use crate::node_keys::CurrentKeys;
 use crate::services::iam::access::Access;
+use crate::services::iam::peers::Peers;
 use crate::services::iam::policies::{ActivePolicies, PolicyCaller};
 use crate::services::iam::sessions::Sessions;
 use crate::services::iam::token::{Token, TokenError, TokenKind};
@@ -26,12 +28,13 @@ pub(crate) struct Iam {
     pub(crate) keys: CurrentKeys,
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) policies: ActivePolicies,
+    pub(crate) peers: Peers,
 }
 
 /// The reason that a previously verified token is no longer valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lapse {
-    /// The key that signed it was replaced.
+    /// The key that signed it was replaced, or the settings of the peer that it stands for.
     KeyRetired,
     OutsideTimes,
     /// The token was revoked, or its grant has ended.
@@ -74,6 +77,9 @@ fn policy_caller(sessions: &Sessions, token: &Token, policies: &Arc<Decider>) ->
         // The grant ended after the token was checked.
         (TokenKind::Session(_), None) => (GrantedBy::Session, Arc::clone(&EMPTY_SUBJECT)),
         (TokenKind::Operator, _) => (GrantedBy::Operator, Arc::clone(&EMPTY_SUBJECT)),
+        (TokenKind::Peer, _) => {
+            (GrantedBy::Session, Arc::clone(token.vouched().unwrap_or(&EMPTY_SUBJECT)))
+        }
     };
     let caller = PolicyCaller {
         principal: token.holder,
@@ -82,6 +88,7 @@ fn policy_caller(sessions: &Sessions, token: &Token, policies: &Arc<Decider>) ->
         subject,
         policies: Arc::clone(policies),
         team_version: 0,
+        peer: token.peer().cloned(),
     };
     caller.updated(sessions, policies)
 }
@@ -95,7 +102,11 @@ fn check_validity(
 ) -> Result<u64, Lapse> {
     // [NKY-8] A token signed by a replaced key MUST be rejected, even on a connection that
     // presented it earlier.
-    if !keys.with(|keys| token.has_current_key(keys, now)) {
+    let is_current = match token.peer() {
+        Some(peer) => !peer.replaced.is_cancelled(),
+        None => keys.with(|keys| token.has_current_key(keys, now)),
+    };
+    if !is_current {
         return Err(Lapse::KeyRetired);
     }
     // [QUI-13] [ADM-4] Expiry and revocation are checked on every request.

@@ -48,6 +48,8 @@ pub(crate) struct Route {
     /// For the default route to State: the allowed first elements of new keys, besides addresses.
     /// `None` allows any.
     pub(crate) prefixes: Option<Vec<String>>,
+    /// Whether the route serves requests that a peer forwarded.
+    pub(crate) accepts_peers: bool,
     /// Set if the service is outside the node.
     pub(crate) gateway: Option<Arc<GatewaySettings>>,
 }
@@ -101,6 +103,7 @@ impl Routes {
                 journal,
                 about,
                 prefixes,
+                accepts_peers: true,
                 gateway: None,
             })
         };
@@ -277,6 +280,8 @@ impl Route {
             journal: route.journal.unwrap_or(config.journal.mode),
             about: route.about.clone(),
             prefixes: None,
+            // OPERATOR-MARKER
+            accepts_peers: false,
             gateway: GatewaySettings::of(route).map(Arc::new),
         }
     }

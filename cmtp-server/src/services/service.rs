@@ -39,7 +39,7 @@ pub trait Service: Send + Sync {
 pub struct Call<'a> {
     /// The caller's public key, as named in the token.
     pub caller: PublicKey,
-    /// The `jti` of that token.
+    /// The `jti` of that token. For a forwarded request, `peer.` and the key of the [peer](Call::peer).
     pub token_id: &'a str,
     /// The resolved target, without arguments.
     pub target: &'a Fqmn,
@@ -65,6 +65,12 @@ pub struct Dispatched {
 }
 
 impl Call<'_> {
+    /// Returns the DID of the node that forwarded the request, if one did. The caller then has no
+    /// session with this node.
+    pub fn peer(&self) -> Option<PublicKey> {
+        PublicKey::from_multibase(self.token_id.strip_prefix(PEER_TOKEN)?).ok()
+    }
+
     /// Returns the arguments as JSON text.
     pub fn args(&self) -> Option<&str> {
         self.origin.text(FieldIndex::ARGS)
@@ -202,3 +208,6 @@ pub(crate) fn number(args: &[serde_json::Value], at: usize) -> Result<Option<u64
     let bad = || format!("argument {}: expected a number", at + 1);
     number.map(Some).ok_or_else(|| Refusal::new(Status::BAD_REQUEST, bad()))
 }
+
+/// The prefix of a forwarded request's token id. No token that the node issues has it.
+pub(crate) const PEER_TOKEN: &str = "peer.";

@@ -2,21 +2,24 @@
 //! callers' quotas.
 
 use std::io;
+use std::net::Ipv6Addr;
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use cmtp_base::entropy;
 use cmtp_codec::journal::{Record, RecordError, read_links};
+use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Chain, Core, Digest, Entry, Layer, Link, PublicKey, Receipt, RedactedLayer};
-use cmtp_spec::{EntryFlags, EntryType, JournalMode, LayerFlags, Status, Step};
+use cmtp_spec::{EntryFlags, EntryType, JournalMode, LayerFlags, Opcode, Status, Step};
 
 use crate::clock;
 use crate::refusal::{Refusal, mark_cut_write, mark_dispatched};
 use crate::storage::journal::{
-    Draft, Journal, JournalError, JournalOpenError, ReadError, Recorded, hide, unfinished,
+    Draft, Journal, JournalError, JournalOpenError, ReadError, Recorded, caller_and_origin, hide,
+    unfinished,
 };
 use crate::storage::quota::{Payer, Quota};
-use crate::storage::writes::{self, Claimed, Writes};
+use crate::storage::writes::{self, Claim, Claimed, Writes};
 
 /// The journal, together with write deduplication and quotas.
 pub(crate) struct Ledger {
@@ -160,17 +163,48 @@ impl Ledger {
     }
 
     /// [IDM-2] Closes the writes whose outcome could not be journalled, once the journal accepts
-    /// entries again.
-    pub(crate) async fn close_unclosed(&self) {
+    /// entries again. Returns the forwarded ones with their intents, which must be resumed instead.
+    pub(crate) async fn close_unclosed(&self) -> Vec<(Claimed, u64)> {
+        let mut forwards = Vec::new();
         if self.journal.condition().shortage().is_some() {
-            return;
+            return forwards;
         }
         for (claimed, pieces) in self.writes.take_unclosed() {
+            if let Some((intent, _)) = self.open_forward(&pieces) {
+                forwards.push((claimed, intent));
+                continue;
+            }
             // Dropping the remaining claims requeues them for the next call.
             if self.close_write(claimed, &pieces).await.is_err() {
-                return;
+                break;
             }
         }
+        forwards
+    }
+
+    /// Returns the intent of a forwarded write that can be sent again, if `pieces` are one.
+    pub(crate) fn open_forward(&self, pieces: &[u64]) -> Option<(u64, Record)> {
+        let [intent] = *pieces else { return None };
+        let piece = self.journal.piece(intent).ok()?;
+        let is_open = (piece.entry.entry_type, piece.entry.opcode)
+            == (EntryType::INTENT, Opcode::PW)
+            && piece.hidden.keys.has_content()
+            && unfinished::segments(self.writes.index(), intent).ok()?.is_empty();
+        is_open.then_some((intent, piece))
+    }
+
+    /// [MSH-21] Queues an interrupted message for [`Self::close_unclosed`] if it is a forwarded
+    /// write that can be sent again, and returns whether it is.
+    pub(crate) fn reopen_forward(&self, pieces: &[u64]) -> bool {
+        let claim = || {
+            let (_, piece) = self.open_forward(pieces)?;
+            let (caller, origin) = caller_and_origin(&piece)?;
+            self.writes
+                .claim(caller, Ipv6Addr::UNSPECIFIED.into(), piece.entry.message_id, origin)
+                .ok()
+        };
+        // Dropping the claim queues the write.
+        matches!(claim(), Some(Claim::Unknown(..)))
     }
 
     /// [IDM-3] Drops the records of writes whose ids have expired, and restores those that a wrong
@@ -221,20 +255,34 @@ impl Ledger {
         let detail = "the node was interrupted before it knew what came of this request";
         let is_stream = piece.entry.entry_type == EntryType::SEGMENT;
         let is_write = piece.entry.opcode.name().is_some_and(|name| name.ends_with('W'));
-        let (layer, entry_type, flags) = if is_stream && is_write {
+        let is_forwarded = ForwardedTarget::is_opcode(piece.entry.opcode);
+        let unchecked = Refusal::new(Status::BAD_SERVICE_ANSWER, detail);
+        let (last, entry_type, flags) = if is_stream && is_write {
             let (layer, flags) = mark_cut_write(layer(Step::SEGMENT)?, detail);
             (layer, EntryType::OUTCOME, flags)
         } else if is_stream {
             let layer = layer(Step::SEGMENT)?.with_flag(LayerFlags::CUT);
             (layer, EntryType::EXCHANGE, EntryFlags::CUT)
+        } else if is_forwarded {
+            (unchecked.mark(layer(Step::ADMIT)?), EntryType::OUTCOME, EntryFlags::OUTCOME_UNKNOWN)
         } else {
             // [IDM-2] A crash between intent and outcome: `outcome-unknown`.
             let refusal = Refusal::new(Status::INTERNAL_ERROR, detail);
             let layer = mark_dispatched(layer(Step::SERVE)?, &refusal);
             (layer, EntryType::OUTCOME, EntryFlags::OUTCOME_UNKNOWN)
         };
+        let mut layers = vec![last];
+        if is_forwarded {
+            // [MSH-19] [MSH-20] The check layer has no seal of the peer.
+            let check = layer(Step::CHECK)?;
+            layers.push(if is_write {
+                mark_dispatched(check, &unchecked)
+            } else {
+                unchecked.mark(check)
+            });
+        }
         let message = UnclosedMessage { begin, last: &piece.entry, core };
-        let draft = closing(message, key, layer, entry_type, flags)?;
+        let draft = closing(message, key, &layers, entry_type, flags)?;
         Ok(self.journal.record(draft).await?.index)
     }
 }
@@ -258,22 +306,24 @@ struct UnclosedMessage<'a> {
     core: Core,
 }
 
-/// Builds the draft that closes a message with a final layer, sealed by `key`.
+/// Builds the draft that closes a message with its final layers, sealed by `key`.
 fn closing(
     UnclosedMessage { begin, last, core }: UnclosedMessage<'_>,
     key: PublicKey,
-    layer: Layer,
+    layers: &[Layer],
     entry_type: EntryType,
     flags: EntryFlags,
 ) -> Result<Draft, RebuildError> {
     let mut chain = Chain::ending_with(core);
-    chain.append(&layer).map_err(RecordError::from).map_err(ReadError::from)?;
-    let seal = chain.seal(&key);
     let (mut content, mut cores) = (BytesMut::new(), BytesMut::new());
-    layer.encode(&mut content);
-    if let Some(core) = chain.core() {
-        Link::Core(RedactedLayer { core: *core, signature: None }).encode(&mut cores);
+    for layer in layers {
+        chain.append(layer).map_err(RecordError::from).map_err(ReadError::from)?;
+        layer.encode(&mut content);
+        if let Some(core) = chain.core() {
+            Link::Core(RedactedLayer { core: *core, signature: None }).encode(&mut cores);
+        }
     }
+    let seal = chain.seal(&key);
     Ok(Draft {
         mode: JournalMode::WAL,
         is_urgent: false,
@@ -281,7 +331,11 @@ fn closing(
         opcode: last.opcode,
         flags,
         // [PRC-4] The status of the last layer whose status is not 0.
-        status: if layer.status == Status::NONE { last.status } else { layer.status },
+        status: layers
+            .iter()
+            .map(|it| it.status)
+            .rfind(|it| *it != Status::NONE)
+            .unwrap_or(last.status),
         layers: chain.length(),
         message_id: last.message_id,
         seal,

@@ -33,12 +33,19 @@ pub(crate) struct Quota {
 pub(crate) struct Payer {
     address: IpAddr,
     networks: OnceLock<Vec<Arc<Mutex<Usage>>>>,
+    /// The daily quota in bytes, or `u64::MAX` for the node's default.
+    daily_max: AtomicU64,
 }
 
 impl Payer {
     /// Creates a payer with no cached counters.
     pub(crate) const fn new(address: IpAddr) -> Self {
-        Self { address, networks: OnceLock::new() }
+        Self { address, networks: OnceLock::new(), daily_max: AtomicU64::new(u64::MAX) }
+    }
+
+    /// Sets a daily quota in bytes. `None` restores the node's default.
+    pub(crate) fn set_daily_max(&self, bytes: Option<u64>) {
+        self.daily_max.store(bytes.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 }
 
@@ -56,12 +63,18 @@ impl Quota {
 
     /// Returns the error for this payer's requests if one of its networks has used up its quota.
     pub(crate) fn check(&self, payer: &Payer, now: u64) -> Option<Refusal> {
+        let daily_max = match payer.daily_max.load(Ordering::Relaxed) {
+            u64::MAX => self.daily_max,
+            own => own,
+        };
         let (detail, seconds) = match payer.networks.get() {
-            Some(networks) => self.over(networks.iter().map(|used| Some(*lock(used))), now),
+            Some(networks) => {
+                self.over(networks.iter().map(|used| Some(*lock(used))), daily_max, now)
+            }
             None => {
                 let all = self.used();
                 let used = |network| all.get(&network).map(|used| *lock(used));
-                self.over(Network::of(payer.address).map(used), now)
+                self.over(Network::of(payer.address).map(used), daily_max, now)
             }
         }?;
         let address = payer.address;
@@ -74,6 +87,7 @@ impl Quota {
     fn over(
         &self,
         networks: impl Iterator<Item = Option<Usage>>,
+        daily_max: u64,
         now: u64,
     ) -> Option<(&'static str, u64)> {
         // [JRN-21] A network may not add more than remains free for others.
@@ -81,7 +95,7 @@ impl Quota {
         let widths = (0..).map(|wider| limits::WIDER_NETWORK.saturating_pow(wider));
         networks.zip(widths).find_map(|(used, width)| {
             let used = used.filter(|used| !used.is_expired(now))?;
-            if used.bytes > self.daily_max.saturating_mul(width) {
+            if used.bytes > daily_max.saturating_mul(width) {
                 return Some((QUOTA_EXCEEDED, (used.since + DAY - now).div_ceil(SECOND)));
             }
             // Space may be freed at any time.

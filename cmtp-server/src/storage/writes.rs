@@ -186,7 +186,7 @@ impl Writes {
         })
     }
 
-    pub(super) fn index(&self) -> &Index {
+    pub(crate) fn index(&self) -> &Index {
         &self.index
     }
 

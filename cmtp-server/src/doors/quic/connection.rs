@@ -21,6 +21,7 @@ use tokio::time::{MissedTickBehavior, timeout};
 use crate::clock::now;
 use crate::doors::quic::control::Control;
 use crate::doors::quic::fair_queue::FairQueue;
+use crate::doors::quic::link::{InboundLink, is_link};
 use crate::doors::quic::request::{self, RequestStream};
 use crate::doors::quic::state::ConnectionState;
 use crate::node_keys::NodeKeys;
@@ -35,11 +36,6 @@ pub(crate) async fn serve(
     queue: Arc<FairQueue>,
     certified: Arc<NodeKeys>,
 ) {
-    let state = ConnectionState::new(connection.clone(), &pipeline.limits, &pipeline.budget, queue);
-    let Some(state) = state else {
-        close(&connection, CloseCode::INTERNAL);
-        return;
-    };
     // The control stream stays open as long as the connection: a client that sees it end must
     // close.
     let mut keys = pipeline.iam.keys.watch();
@@ -56,11 +52,34 @@ pub(crate) async fn serve(
             return;
         }
     };
+    let mut link = None;
+    if is_link(&connection) {
+        link = Box::pin(InboundLink::accept(&pipeline, &connection)).await;
+        if link.is_none() {
+            return;
+        }
+    }
+    let peer = link.as_ref().map(|link| link.peer);
+    let state =
+        ConnectionState::new(connection.clone(), peer, &pipeline.limits, &pipeline.budget, queue);
+    let Some(state) = state else {
+        close(&connection, CloseCode::INTERNAL);
+        return;
+    };
     pipeline.metrics.connections.inc();
     let (sizes, log_size) = oneshot::channel();
     let stops = Arc::clone(&state.stops);
-    let unidirectional =
-        tokio::spawn(accept_unidirectional(pipeline.clone(), connection.clone(), sizes, stops));
+    let unidirectional = match link {
+        Some(link) => {
+            state.raise_limits(&pipeline.limits);
+            // The receiver is above. The checkpoint tells the peer that its link is accepted.
+            let _never_closed = sizes.send(link.log_size);
+            tokio::spawn(link.watch(pipeline.clone(), connection.clone()))
+        }
+        None => {
+            tokio::spawn(accept_unidirectional(pipeline.clone(), connection.clone(), sizes, stops))
+        }
+    };
     // Boxed: most connections wait only for this future.
     let mut checkpoint = Box::pin(checkpoint(&pipeline, &state, log_size));
     let mut is_checkpoint_sent = false;

@@ -1,7 +1,8 @@
 //! Reads a request up to its end or an early rejection: `cmtp-spec/spec/09-quic.md`.
 
 use cmtp_codec::http::Secrets;
-use cmtp_codec::{Assembler, Auth, DecodeErrorKind, Frame, FrameReader, Link, Part, Source};
+use cmtp_codec::mesh::FORWARDED_LAYERS;
+use cmtp_codec::{Assembler, Auth, DecodeErrorKind, Frame, FrameReader, Layer, Link, Part, Source};
 use cmtp_spec::{FrameType, Status};
 use quinn::RecvStream;
 use tokio::time::Instant;
@@ -27,6 +28,8 @@ pub(crate) struct Incoming<'a, 'n> {
     assembler: Assembler,
     auth: Option<Auth>,
     origin: Option<Box<Link>>,
+    /// The layers after the origin, which only a link carries.
+    forwarded: Vec<Link>,
     secrets: Secrets,
     body_max: u64,
     body_length: u64,
@@ -43,6 +46,7 @@ impl<'a, 'n> Incoming<'a, 'n> {
         state: &'a ConnectionState,
         share: &'a mut RequestBudget<'n>,
     ) -> Self {
+        let assembler = Assembler::new(Source::Request, body_max);
         Self {
             recv,
             limits,
@@ -50,9 +54,14 @@ impl<'a, 'n> Incoming<'a, 'n> {
             head_memory: state.heads.hold(),
             body_memory: &mut share.body,
             reader: FrameReader::default(),
-            assembler: Assembler::new(Source::Request, body_max),
+            assembler: if state.credentials.peer.is_some() {
+                assembler.on_link()
+            } else {
+                assembler
+            },
             auth: None,
             origin: None,
+            forwarded: Vec::new(),
             secrets: Secrets::default(),
             body_max,
             body_length: 0,
@@ -122,6 +131,25 @@ impl<'a, 'n> Incoming<'a, 'n> {
         Ok((self.origin.take().ok_or(Fault::Internal)?, None))
     }
 
+    /// [MSH-9] Reads a whole request on a link.
+    pub(crate) async fn read_forwarded(mut self) -> Result<[Layer; FORWARDED_LAYERS], Fault> {
+        self.read_head().await?;
+        while self.take_frame()? || self.read().await? {
+            // A forwarder knows the limit from SETTINGS.
+            if self.body_length > self.body_max {
+                return Err(DecodeErrorKind::LimitExceeded.into());
+            }
+        }
+        self.assembler.finish()?;
+        let layer = |link| match link {
+            Link::Layer(layer) => Some(layer),
+            Link::Core(_) => None,
+        };
+        let links = self.origin.map(|origin| *origin).into_iter().chain(self.forwarded);
+        let layers: Vec<_> = links.filter_map(layer).collect();
+        layers.try_into().map_err(|_incomplete| Fault::Internal)
+    }
+
     /// Returns the secret headers of a request that has been read.
     pub(crate) fn take_secrets(&mut self) -> Secrets {
         std::mem::take(&mut self.secrets)
@@ -143,6 +171,7 @@ impl<'a, 'n> Incoming<'a, 'n> {
         }
         match self.assembler.take(frame)? {
             Some(Part::Auth(auth)) => self.auth = Some(auth),
+            Some(Part::Link(link)) if self.origin.is_some() => self.forwarded.push(*link),
             Some(Part::Link(origin)) => self.origin = Some(origin),
             Some(Part::Secrets(secrets)) => self.secrets = secrets,
             _ => {}

@@ -304,8 +304,8 @@ fn server_config(
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_no_client_auth()
         .with_single_cert(vec![certificate.der().clone()], PrivateKeyDer::Pkcs8(pkcs8))?;
-    // [QUI-1] Both sides MUST negotiate the ALPN `cmtp/0`.
-    tls.alpn_protocols = vec![binding::ALPN.as_bytes().to_vec()];
+    // [QUI-1] Both sides MUST negotiate the ALPN `cmtp/0`, or `cmtp-peer/0` for a link.
+    tls.alpn_protocols = [binding::ALPN, binding::PEER_ALPN].map(Vec::from).into();
     // [QUI-2] 0-RTT data MUST NOT be accepted.
     tls.max_early_data_size = 0;
     tls.ticketer = Arc::clone(&resumption.ticketer);

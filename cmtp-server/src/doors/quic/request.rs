@@ -58,6 +58,22 @@ async fn respond<'n>(
     // A request uses the configuration that was in force when it arrived.
     let live = pipeline.live();
     let (limits, credentials) = (&pipeline.limits, &state.credentials);
+    let on_wait = || state.begin_wait(limits);
+    let outlet = Outlet {
+        stream: Some(send),
+        answer_timeout: limits.answer_timeout,
+        on_wait: &on_wait,
+        stops: &state.stops,
+    };
+    if credentials.peer.is_some() {
+        // Boxed, so that this path does not enlarge every request's future.
+        return Box::pin(async {
+            let layers =
+                Incoming::new(recv, limits, live.body_max, state, share).read_forwarded().await?;
+            pipeline.respond_to_peer(&live, credentials, share, &layers, outlet).await
+        })
+        .await;
+    }
     // The block drops the reader's state before the response is built.
     let (verdict, (origin, late_refusal), secrets, has_waited) = {
         let mut request = Incoming::new(recv, limits, live.body_max, state, share);
@@ -72,13 +88,7 @@ async fn respond<'n>(
         let rest = request.read_rest(verdict.is_rejected()).await?;
         (verdict, rest, request.take_secrets(), request.has_waited())
     };
-    let on_wait = || state.begin_wait(limits);
-    let outlet = Outlet {
-        stream: send,
-        answer_timeout: limits.answer_timeout,
-        on_wait: &on_wait,
-        stops: &state.stops,
-    };
+
     let origin = origin.layer().ok_or(Fault::Internal)?;
     let received = ReceivedRequest { verdict, origin, secrets: &secrets, late_refusal, has_waited };
     pipeline.respond(&live, credentials, share, received, outlet).await

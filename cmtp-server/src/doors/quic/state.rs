@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use cmtp_codec::PublicKey;
 use cmtp_spec::{CloseCode, binding, limits};
 use quinn::{Connection, SendStream, VarInt};
 use tokio::sync::watch;
@@ -33,9 +34,10 @@ pub(crate) struct ConnectionState {
 }
 
 impl ConnectionState {
-    /// Creates the state, or returns `None` if TLS provides no exporter.
+    /// Creates the state, or returns `None` if TLS provides no exporter. `peer` is set for a link.
     pub(crate) fn new(
         connection: Connection,
+        peer: Option<PublicKey>,
         limits: &Limits,
         budget: &Budget,
         queue: Arc<FairQueue>,
@@ -48,10 +50,14 @@ impl ConnectionState {
         let auth = exporter(binding::EXPORTER_LABEL_AUTH)?;
         let session = exporter(binding::EXPORTER_LABEL_SESSION);
         // Keep the address of the handshake. A later packet's address may be forged.
-        let address = connection.remote_address().ip();
+        let address =
+            peer.as_ref().map_or(connection.remote_address().ip(), Credentials::address_of);
         let account = budget.account(address);
+        let mut credentials =
+            Credentials::new(auth, session, address, account, limits.bad_tokens_max);
+        credentials.peer = peer;
         Some(Self {
-            credentials: Credentials::new(auth, session, address, account, limits.bad_tokens_max),
+            credentials,
             connection,
             heads: ConnectionMemory::new(limits.head_memory_max),
             stops: Arc::default(),
@@ -147,7 +153,7 @@ impl ConnectionState {
 
     /// Sets the connection's limit on request streams to its current share.
     fn update_stream_limit(&self, limits: &Limits) {
-        if self.credentials.is_door() {
+        if self.credentials.is_shared() {
             self.connection.set_max_concurrent_bi_streams(window(limits::DOOR_STREAMS));
         } else if *self.accepted.borrow() {
             let account = &self.credentials.account;
@@ -162,7 +168,7 @@ impl ConnectionState {
 
     fn count(&self, deliveries: Deliveries) {
         // [DOR-8] One user's cancellations must not close the connection of all.
-        if deliveries == Deliveries::default() || self.credentials.is_door() {
+        if deliveries == Deliveries::default() || self.credentials.is_shared() {
             return;
         }
         let mut failed_streams = self.failed_streams();

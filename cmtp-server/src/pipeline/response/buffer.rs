@@ -4,7 +4,7 @@ use std::mem;
 
 use bytes::{Buf, Bytes, BytesMut};
 use cmtp_codec::journal::Hidden;
-use cmtp_codec::{Body, Chain, Digest, Frame, Layer, Link, RedactedLayer};
+use cmtp_codec::{Body, Chain, Digest, Frame, Layer, Link, RedactedLayer, SigningKey};
 use cmtp_spec::Status;
 use futures::future::BoxFuture;
 
@@ -66,7 +66,8 @@ impl MessageBuffer {
         }
     }
 
-    /// Adds `origin` as layer 0, and returns its hash.
+    /// Adds a layer of the request, which is not sent back, and returns its hash. That is the
+    /// origin, or on a link one of the two layers after it.
     pub(super) fn begin(&mut self, origin: &Layer, is_verified: bool) -> Result<Digest, Fault> {
         let hash = match is_verified {
             // [LAY-9] A bad signature gets no response: the stream is reset with `bad-chain`.
@@ -102,6 +103,17 @@ impl MessageBuffer {
     /// Appends one of the node's own layers.
     pub(super) fn append(&mut self, layer: &Layer) -> Result<(), Fault> {
         self.chain.append(layer)?;
+        self.store(layer);
+        Ok(())
+    }
+
+    /// Signs and appends one of the node's own layers.
+    pub(super) fn append_signed(
+        &mut self,
+        layer: &mut Layer,
+        key: &SigningKey,
+    ) -> Result<(), Fault> {
+        self.chain.append_signed(layer, key)?;
         self.store(layer);
         Ok(())
     }

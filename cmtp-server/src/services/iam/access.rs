@@ -1,12 +1,13 @@
 //! The authorization rule for every target after admission: the token's scope covers it, and the policies permit it.
 
 use cmtp_codec::Fqmn;
+use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_policy::{User, for_every_caller};
 use cmtp_spec::Status;
 
 use crate::refusal::Refusal;
 use crate::services::iam::policies::{PolicyCaller, denied};
-use crate::services::iam::token::Token;
+use crate::services::iam::token::{Token, TokenKind};
 
 /// One token under one set of policies.
 #[derive(Clone, Copy)]
@@ -18,7 +19,7 @@ pub(crate) struct Access<'a> {
 impl Access<'_> {
     /// Authorizes a target as if the caller had requested it.
     pub(crate) fn check(self, target: &Fqmn) -> Result<(), Refusal> {
-        self.token.covering(target).ok_or_else(|| not_covered(target))?;
+        self.token.covering(target).ok_or_else(|| not_covered(self.token, target))?;
         self.check_policies(target)
     }
 
@@ -65,6 +66,16 @@ impl Access<'_> {
 }
 
 /// Returns the error for a target that the token does not cover.
-pub(crate) fn not_covered(target: &Fqmn) -> Refusal {
-    Refusal::new(Status::FORBIDDEN, format!("the token does not cover {}", target.target()))
+pub(crate) fn not_covered(token: &Token, target: &Fqmn) -> Refusal {
+    let (is_forwarded, target) = (ForwardedTarget::is_opcode(target.opcode()), target.target());
+    let detail = match token.kind() {
+        TokenKind::Peer => {
+            format!("the scope that this node grants to yours does not cover {target}")
+        }
+        TokenKind::Session(_) if is_forwarded => {
+            format!("the token does not cover {target}; if the peer is new, log in again")
+        }
+        _ => format!("the token does not cover {target}"),
+    };
+    Refusal::new(Status::FORBIDDEN, detail)
 }

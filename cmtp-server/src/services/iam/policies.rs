@@ -25,6 +25,7 @@ use tokio::sync::{Mutex, watch};
 use crate::config::Config;
 use crate::refusal::Refusal;
 use crate::services::iam::local_apis::{load_policies, log_if_open};
+use crate::services::iam::peers::Peer;
 use crate::services::iam::sessions::Sessions;
 use crate::storage::ledger::{Ledger, RebuildError};
 use crate::storage::lock;
@@ -42,6 +43,8 @@ pub(crate) struct PolicyCaller {
     pub(crate) policies: Arc<Decider>,
     /// The version of the team that `subject` reflects.
     pub(crate) team_version: u64,
+    /// The peer that forwarded the request, if one did.
+    pub(crate) peer: Option<Arc<Peer>>,
 }
 
 impl PolicyCaller {
@@ -55,7 +58,10 @@ impl PolicyCaller {
         // Read before the groups, so that a concurrent change makes the result outdated.
         let team_version = sessions.team_version();
         let mut subject = Arc::clone(&self.token_subject);
-        if let Some(groups) = sessions.with_team(|team| team.groups(&self.principal).cloned()) {
+        // [MSH-11] The caller of a forwarded request has only the groups that its peer vouches for.
+        if self.peer.is_none()
+            && let Some(groups) = sessions.with_team(|team| team.groups(&self.principal).cloned())
+        {
             Arc::make_mut(&mut subject).groups.extend(groups);
         }
         Self { subject, policies: Arc::clone(policies), team_version, ..self.clone() }
@@ -64,13 +70,18 @@ impl PolicyCaller {
     /// Evaluates the policies for `target`.
     pub(crate) fn decide(&self, target: &Fqmn) -> Arc<Decision> {
         let Self { principal, granted, subject, policies, .. } = self;
-        policies.decide(&Question { principal: *principal, subject, granted: *granted, target })
+        let question = Question { principal: *principal, subject, granted: *granted, target };
+        match &self.peer {
+            Some(peer) => policies.decide_forwarded(&peer.policies, &question),
+            None => policies.decide(&question),
+        }
     }
 
     /// [DOR-3] Whether the caller is admitted to `target` as a shared door.
     pub(crate) fn is_door(&self, target: &Fqmn) -> bool {
         let policies = self.policies.policies();
-        policies.doors().iter().any(|it| it.door == self.principal)
+        self.peer.is_none()
+            && policies.doors().iter().any(|it| it.door == self.principal)
             && policies.admits_door(&self.decide(target), target)
     }
 }

@@ -1,6 +1,7 @@
 //! Rechecks of an admitted caller's rights against the current tokens and policies.
 
 use std::sync::Arc;
+use std::{future, iter};
 
 use cmtp_codec::{Fqmn, Pattern};
 use cmtp_policy::{Decider, User};
@@ -11,6 +12,7 @@ use crate::clock;
 use crate::node_keys::CurrentKeys;
 use crate::refusal::Refusal;
 use crate::services::iam::access::Access;
+use crate::services::iam::peers::Peer;
 use crate::services::iam::policies::PolicyCaller;
 use crate::services::iam::presented::PresentedTokens;
 use crate::services::iam::sessions::Sessions;
@@ -129,8 +131,9 @@ impl CallerRights {
     /// Whether the caller may read every target that `pattern` covers.
     pub(crate) fn may_read_all(&self, pattern: &Pattern) -> bool {
         let decider = Arc::clone(&self.policies.borrow());
+        let mut sets = iter::once(&*decider).chain(self.token.peer().map(|peer| &peer.policies));
         self.token.scope().read().iter().any(|granted| granted.includes(pattern))
-            && decider.policies().representatives(pattern).iter().all(|target| self.may(target))
+            && sets.all(|set| set.policies().representatives(pattern).iter().all(|it| self.may(it)))
     }
 
     /// Whether a scope pattern that explicitly names `code` covers the target.
@@ -141,6 +144,11 @@ impl CallerRights {
     /// [SES-17] [POL-8] Rejects a request whose token has lapsed, or that newer policies deny.
     pub(crate) fn check(&self, now: u64) -> Result<(), Refusal> {
         check_validity(&self.keys, &self.sessions, &self.token, now).map_err(|_lapse| {
+            if self.token.peer().is_some() {
+                // The caller has no token to renew. Admission decides on the next attempt.
+                let detail = "the peer's or the caller's rights have just changed";
+                return Refusal::new(Status::UNAVAILABLE, detail).after(1);
+            }
             let detail = "the token does not hold any more; get a new one";
             Refusal::new(Status::TOKEN_INVALID, detail)
         })?;
@@ -201,6 +209,7 @@ impl CallerRights {
                 Ok(()) = policies.changed() => {}
                 // [NKY-8] The key that signed a token may have been replaced.
                 Ok(()) = keys.changed() => {}
+                () = peer_replaced(self.token.peer()) => {}
             }
         }
     }
@@ -227,6 +236,14 @@ impl CallerRights {
 
     fn access<'a>(&'a self, policy_caller: &'a PolicyCaller) -> Access<'a> {
         Access { token: &self.token, policy_caller }
+    }
+}
+
+/// Waits until the settings of `peer` change. Never returns without a peer.
+async fn peer_replaced(peer: Option<&Arc<Peer>>) {
+    match peer {
+        Some(peer) => peer.replaced.cancelled().await,
+        None => future::pending().await,
     }
 }
 

@@ -75,6 +75,7 @@ impl Sessions {
                 grant.is_none_or(|grant| grant.persona != token.holder)
             }
             TokenKind::Operator => grants.is_revoked(token.id(), &token.holder, token.issued_at()),
+            TokenKind::Peer => grants.is_stolen(&token.holder),
         }
     }
 
@@ -82,7 +83,7 @@ impl Sessions {
     pub(crate) fn grant_of(&self, token: &Token) -> Option<Arc<StoredGrant>> {
         match token.kind() {
             TokenKind::Session(name) => self.grants().find(name, clock::now()),
-            TokenKind::Operator => None,
+            TokenKind::Operator | TokenKind::Peer => None,
         }
     }
 

@@ -1,17 +1,21 @@
 //! Minting and verification of the node's tokens. See `cmtp-spec/spec/10-admission.md`.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_codec::object::{Object, object};
 use cmtp_codec::session::{GrantName, ScopeTexts};
 use cmtp_codec::{Fqmn, Pattern, PublicKey, Scope, SignatureError};
+use cmtp_policy::Subject;
 use cmtp_spec::{KeyUse, binding, limits};
 use data_encoding::BASE64URL_NOPAD;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header};
 use serde::{Deserialize, Serialize};
 
 use crate::node_keys::NodeKeys;
+use crate::services::iam::peers::Peer;
+use crate::services::service::PEER_TOKEN;
 
 /// The holder, scope and lifetime of a token to mint.
 #[derive(Clone, Debug)]
@@ -111,6 +115,8 @@ pub(crate) struct Token {
     issued: u64,
     not_before: u64,
     expires: u64,
+    /// For a forwarded request: the peer, and the subject that it vouches for.
+    forwarded: Option<(Arc<Peer>, Arc<Subject>)>,
 }
 
 /// The way that a token was issued.
@@ -120,6 +126,8 @@ pub(crate) enum TokenKind {
     Session(GrantName),
     /// Manually, by the node's operator.
     Operator,
+    /// The token was never issued. It holds the rights of one request that a peer forwarded.
+    Peer,
 }
 
 impl Token {
@@ -144,6 +152,33 @@ impl Token {
         let Object(claims): Object<Claims> =
             serde_json::from_slice(&claims).map_err(|_foreign_claims| TokenError::Claims)?;
         claims.check(&keys.public())?.into_token(key)
+    }
+
+    /// Returns the rights of `holder`, whose request `peer` has forwarded. They last until the
+    /// peer's settings change.
+    pub(crate) fn forwarded(holder: PublicKey, peer: Arc<Peer>, vouched: Subject) -> Self {
+        let key = peer.settings.did;
+        Self {
+            holder,
+            id: format!("{PEER_TOKEN}{}", key.multibase()),
+            kind: TokenKind::Peer,
+            key,
+            scope: peer.scope.clone(),
+            issued: 0,
+            not_before: 0,
+            expires: u64::MAX,
+            forwarded: Some((peer, Arc::new(vouched))),
+        }
+    }
+
+    /// Returns the peer that forwarded the request, if one did.
+    pub(crate) fn peer(&self) -> Option<&Arc<Peer>> {
+        self.forwarded.as_ref().map(|(peer, _)| peer)
+    }
+
+    /// Returns the subject that a peer vouches for.
+    pub(crate) fn vouched(&self) -> Option<&Arc<Subject>> {
+        self.forwarded.as_ref().map(|(_, subject)| subject)
     }
 
     /// Whether the token is valid at `now`, microseconds since 1970.
@@ -334,7 +369,7 @@ impl Claims {
         };
         let (id, issued) = (self.jti, self.iat);
         let (not_before, expires) = (self.nbf, self.exp);
-        Ok(Token { holder, id, kind, key, scope, issued, not_before, expires })
+        Ok(Token { holder, id, kind, key, scope, issued, not_before, expires, forwarded: None })
     }
 }
 

@@ -5,7 +5,9 @@ use std::io;
 use std::time::Duration;
 
 use cmtp_codec::journal::{Degree, Erasure, Record, read_links};
+use cmtp_codec::mesh::{FORWARDED_LAYERS, ForwardedTarget};
 use cmtp_codec::{Digest, Entry, Link, PublicKey, RedactedLayer};
+use cmtp_spec::Step;
 use tokio::sync::oneshot;
 
 use crate::storage::index::{Index, Row, StoredRow};
@@ -83,10 +85,17 @@ impl Journal {
 }
 
 /// Returns the caller and the origin hash L_0 of the message that starts with this piece.
+///
+/// [MSH-22] For a message that a peer forwarded, the hash is that of the forward layer.
 pub(crate) fn caller_and_origin(piece: &Record) -> Option<(PublicKey, Digest)> {
     let cores = piece.hidden.cores(&piece.entry.seal)?;
-    match read_links(cores, 0).ok()?.first()? {
-        Link::Core(RedactedLayer { core, .. }) => Some((core.actor, core.hash())),
+    let links = read_links(cores, 0).ok()?;
+    let is_served = |link: &&Link| {
+        link.step() == Step::FORWARD && !ForwardedTarget::is_opcode(piece.entry.opcode)
+    };
+    let origin = links.first()?;
+    match links.get(FORWARDED_LAYERS - 1).filter(is_served).unwrap_or(origin) {
+        Link::Core(RedactedLayer { core, .. }) => Some((origin.actor(), core.hash())),
         Link::Layer(_) => None,
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use cmtp_codec::Entry;
 use cmtp_codec::journal::Degree;
-use cmtp_spec::{EntryFlags, EntryType, limits};
+use cmtp_spec::{EntryType, limits};
 
 use crate::storage::index::{Index, Row};
 use crate::storage::journal::Journal;
@@ -85,6 +85,7 @@ fn entries_of_writes(journal: &Journal, time: u64) -> io::Result<Option<Vec<u64>
         for entry in &page {
             let is_wanted = Entry::from_bytes(entry).is_some_and(|it| {
                 matches!(it.entry_type, EntryType::INTENT | EntryType::OUTCOME)
+                    || it.claims_id()
                     || Degree::of(it.entry_type).is_some()
             });
             found.extend(is_wanted.then_some(next));
@@ -100,9 +101,7 @@ fn replay(journal: &Journal, entries: &[u64], from: u64) -> io::Result<(Index, u
     let (records, mut unreadable, mut result) = (Index::default(), Vec::new(), Ok(()));
     journal.each_piece(entries, |at, piece| {
         let entry = &piece.entry;
-        let had_effect = entry.flags.0 & EntryFlags::NO_EFFECT.0 == 0;
-        if entry.entry_type == EntryType::OUTCOME && had_effect && !piece.hidden.keys.has_content()
-        {
+        if entry.claims_id() && !piece.hidden.keys.has_content() {
             unreadable.push(entry.message_id);
         }
         match rows(&records, at, &piece) {

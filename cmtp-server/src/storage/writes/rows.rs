@@ -9,7 +9,7 @@ use std::io;
 use cmtp_codec::journal::{Degree, Erasure, Record, read_links};
 use cmtp_codec::session::SessionTarget;
 use cmtp_codec::{Digest, PublicKey};
-use cmtp_spec::{EntryFlags, EntryType, FieldIndex, Opcode};
+use cmtp_spec::{EntryType, FieldIndex, Opcode};
 
 use crate::storage::index::{Index, Row, StoredRow};
 use crate::storage::journal::caller_and_origin;
@@ -28,7 +28,6 @@ pub(super) struct WriteRecord {
 /// Returns the index changes for an entry.
 pub(crate) fn rows(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row>> {
     let (entry, id) = (&piece.entry, &piece.entry.message_id);
-    let no_effect = entry.flags.0 & EntryFlags::NO_EFFECT.0 != 0;
     Ok(match entry.entry_type {
         EntryType::INTENT => match caller_and_origin(piece) {
             Some((caller, origin)) => {
@@ -53,11 +52,12 @@ pub(crate) fn rows(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row
             };
             let known = known.row(id, &PublicKey(caller));
             // [IDM-5] If the write had no effect, the same request is evaluated again.
-            let known = if no_effect { Row { value: None, ..known } } else { known };
+            let known = if entry.claims_id() { known } else { Row { value: None, ..known } };
             vec![known, Row { key, value: None }]
         }
         // [IDM-7] A renewal has no record.
-        EntryType::OUTCOME if !no_effect && !is_renewal(piece) => {
+        // [MSH-23] The rejection of a forwarded write can have one.
+        EntryType::OUTCOME | EntryType::REFUSAL if entry.claims_id() && !is_renewal(piece) => {
             let known = caller_and_origin(piece).map(|(caller, origin)| {
                 WriteRecord { origin, pieces: vec![at], has_outcome: true }.row(id, &caller)
             });

@@ -1,0 +1,157 @@
+//! The forward step, which passes a request to a peer: `cmtp-spec/spec/34-mesh.md`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cmtp_base::entropy;
+use cmtp_client::PeerLink;
+use cmtp_codec::http::DoorUser;
+use cmtp_codec::mesh::ForwardedTarget;
+use cmtp_codec::{Field, Layer};
+use cmtp_policy::Subject;
+use cmtp_spec::{EntryFlags, EntryType, FieldIndex, JournalMode, Status, Step, binding, limits};
+
+use crate::clock;
+use crate::pipeline::admit;
+use crate::pipeline::admitted::Admitted;
+use crate::pipeline::exchange::{Exchange, RETRY_AFTER};
+use crate::pipeline::fault::Fault;
+use crate::pipeline::forward::delivery::{Caller, Delivery};
+use crate::pipeline::resolve::Targets;
+use crate::refusal::{Refusal, mark_dispatched};
+use crate::services::iam::peers::Peer;
+use crate::storage::writes::Claimed;
+
+mod check;
+mod delivery;
+mod peer_response;
+mod relay;
+mod resume;
+
+/// The peer of a request that may be forwarded now.
+struct Destination {
+    peer: Arc<Peer>,
+    link: Arc<PeerLink>,
+    vouched: Option<Field>,
+}
+
+impl Exchange<'_, '_> {
+    /// Forwards a request whose admit layer is `admit`, and responds with the peer's layers.
+    pub(super) async fn forward(
+        &mut self,
+        admitted: &Admitted,
+        admit: &Layer,
+        claimed: Option<Claimed>,
+    ) -> Result<(), Fault> {
+        let target = ForwardedTarget::of(self.response.origin).ok_or(Fault::Internal)?;
+        let destination = self.destination(admitted, &target).await;
+        // [MSH-7] The forward layer MUST carry `peer`.
+        let named = Field::key(FieldIndex::PEER, target.peer);
+        let mut forward = self.response.layer(Step::FORWARD)?.with_public(named);
+        let Destination { peer, link, vouched } = match destination {
+            Ok(destination) => destination,
+            Err(refusal) => return self.reject_forward(forward, refusal, claimed).await,
+        };
+        if let Some(vouched) = vouched {
+            forward = forward.with_private(entropy::salt()?, vouched);
+        }
+        self.response.append_signed(&mut forward, self.live.keys.layer_key())?;
+        let slot = self.pipeline.links.slot(&target.peer);
+        let delivery = Delivery {
+            request: self.response.dispatched(),
+            layers: [self.response.origin, admit, &forward],
+            inner: target.inner.opcode(),
+            server: target.peer,
+            caller: Some(Caller {
+                admitted,
+                rights: self.caller_rights(Targets::new(admitted, &[])),
+                peer,
+            }),
+        };
+        let Some(mut claimed) = claimed else { return self.deliver_read(&delivery, link).await };
+        let _open = slot.open_write();
+        self.response.set_journal_mode(JournalMode::WAL);
+        // [MSH-21] The three layers MUST be journalled as the write's intent.
+        self.record_intent(Some(&mut claimed)).await?;
+        // From here on, an error must leave the write open instead of rejecting it.
+        self.response.has_sent = true;
+        self.deliver_write(&delivery, Some(link), claimed).await
+    }
+
+    /// Checks that the caller may use the peer, and that the request can be sent to it now.
+    async fn destination(
+        &self,
+        admitted: &Admitted,
+        target: &ForwardedTarget,
+    ) -> Result<Destination, Refusal> {
+        let (origin, subject) = (self.response.origin, &admitted.policy_caller.subject);
+        // [MSH-6] Only the callers that the peer's settings list may speak in this node's name.
+        let peer = self.pipeline.iam.peers.get(&target.peer);
+        let peer =
+            peer.filter(|peer| peer.is_open_to(&admitted.caller, subject)).ok_or_else(|| {
+                let detail =
+                    format!("{} is not a peer that you may call through this node", target.peer);
+                Refusal::new(Status::FORBIDDEN, detail)
+            })?;
+        if admitted.is_door
+            || !self.secrets.is_empty()
+            || !matches!(DoorUser::read(origin), Ok(None))
+        {
+            let detail = "a request with secret headers or a door's user cannot be forwarded";
+            return Err(Refusal::new(Status::BAD_REQUEST, detail));
+        }
+        let vouched = vouched_field(&peer.vouched(subject))?;
+
+        // [MSH-8] Without a link or with too many open writes, the forward layer rejects.
+        let name = &peer.settings.name;
+        let unavailable = |detail| Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER);
+        let slot = self.pipeline.links.slot(&target.peer);
+        let wait = admit::time_left(origin, clock::now())?.min(LINK_WAIT);
+        let link = slot.link(self.live.keys.list().number, wait).await;
+        let link = link.filter(|_| !peer.replaced.is_cancelled());
+        let link =
+            link.ok_or_else(|| unavailable(format!("this node has no link to the peer {name}")))?;
+        if target.inner.is_write() && slot.open_writes() >= limits::FORWARDS_MAX {
+            return Err(unavailable(format!("too many writes to the peer {name} are open")));
+        }
+        let body_max = link.settings().body_max;
+        if origin.data().is_some_and(|body| body.len() as u64 > body_max) {
+            let detail = format!("the peer {name} takes bodies of up to {body_max} bytes");
+            return Err(Refusal::new(Status::BODY_TOO_LARGE, detail));
+        }
+        // The caller's rights may have ended during the wait.
+        self.caller_rights(Targets::new(admitted, &[])).check(clock::now())?;
+        Ok(Destination { peer, link, vouched })
+    }
+
+    /// Rejects a request in its forward layer. Nothing was sent, so a write had no effect.
+    async fn reject_forward(
+        &mut self,
+        forward: Layer,
+        refusal: Refusal,
+        claimed: Option<Claimed>,
+    ) -> Result<(), Fault> {
+        let (layer, flags) = match claimed {
+            Some(_) => (mark_dispatched(forward, &refusal.without_effect()), EntryFlags::NO_EFFECT),
+            None => (refusal.mark(forward), EntryFlags(0)),
+        };
+        drop(claimed);
+        self.response.append(&layer)?;
+        self.response.finish(EntryType::REFUSAL, flags).await?;
+        self.response.flush().await
+    }
+}
+
+/// [MSH-7] Returns the field that attests `subject`, unless that is empty.
+fn vouched_field(subject: &Subject) -> Result<Option<Field>, Refusal> {
+    if *subject == Subject::default() {
+        return Ok(None);
+    }
+    let field =
+        serde_json::to_vec(subject).ok().and_then(|it| Field::new(binding::VOUCHED, it).ok());
+    let detail = "the groups and attributes to vouch for are too long";
+    field.map(Some).ok_or_else(|| Refusal::new(Status::FIELDS_TOO_LARGE, detail))
+}
+
+/// Maximum time that a request waits while the node connects: as long as one attempt can take.
+const LINK_WAIT: Duration = Duration::from_secs(6);

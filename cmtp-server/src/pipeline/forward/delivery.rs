@@ -1,0 +1,178 @@
+//! Sends a forwarded request until the peer's response settles it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cmtp_client::PeerLink;
+use cmtp_codec::mesh::FORWARDED_LAYERS;
+use cmtp_codec::{Layer, PublicKey};
+use cmtp_spec::{FieldIndex, Opcode, Status, limits};
+use futures::FutureExt;
+use tokio::time::{sleep, timeout};
+
+use crate::clock;
+use crate::pipeline::admitted::Admitted;
+use crate::pipeline::exchange::Exchange;
+use crate::pipeline::fault::Fault;
+use crate::pipeline::forward::LINK_WAIT;
+use crate::pipeline::forward::check::WriteEffect;
+use crate::pipeline::forward::peer_response::{Failure, PeerResponse, SealedLayers};
+use crate::services::iam::peers::Peer;
+use crate::services::iam::recheck::CallerRights;
+use crate::services::service::Dispatched;
+use crate::storage::writes::Claimed;
+
+/// A request with its forward layer.
+pub(super) struct Delivery<'a> {
+    /// [MSH-21] The only bytes that are ever sent for this request.
+    pub(super) request: Dispatched,
+    pub(super) layers: [&'a Layer; FORWARDED_LAYERS],
+    /// The opcode of the inner target.
+    pub(super) inner: Opcode,
+    /// The peer's root key.
+    pub(super) server: PublicKey,
+    /// `None` for a write that is resumed without its caller.
+    pub(super) caller: Option<Caller<'a>>,
+}
+
+/// The caller who waits for a forwarded request.
+pub(super) struct Caller<'a> {
+    pub(super) admitted: &'a Admitted,
+    pub(super) rights: CallerRights,
+    /// The settings under which the request was forwarded.
+    pub(super) peer: Arc<Peer>,
+}
+
+impl Delivery<'_> {
+    fn not_after(&self) -> u64 {
+        self.layers[0].number(FieldIndex::NOT_AFTER).unwrap_or_default()
+    }
+
+    /// Returns the time by which a write must have an outcome, so that no auditor reports it.
+    pub(super) fn write_deadline(&self) -> u64 {
+        self.layers[FORWARDED_LAYERS - 1].time.saturating_add(limits::WRITE_STREAM_MAX * SECOND)
+    }
+}
+
+impl<'a> Exchange<'a, '_> {
+    /// Sends a read once, and responds.
+    pub(super) async fn deliver_read(
+        &mut self,
+        delivery: &Delivery<'_>,
+        link: Arc<PeerLink>,
+    ) -> Result<(), Fault> {
+        let stopped = self.response.outlet.stopped();
+        let attempt = tokio::select! {
+            biased;
+            attempt = self.attempt(delivery, link, READ_GRACE) => attempt,
+            // The caller has left. Dropping the attempt cancels it at the peer.
+            () = stopped => return Err(Fault::Gone),
+        };
+        let (peer, first) = match attempt {
+            Ok(attempt) => attempt,
+            Err(failure) => return self.close_unanswered(failure, None).await,
+        };
+        // [STT-9] The peer's journal has the bodies.
+        self.response.withhold_bodies();
+        match first.seal.is_interim() {
+            true => Box::pin(self.relay(delivery, peer, first, None)).await,
+            false => self.close_answered(first, None).await,
+        }
+    }
+
+    /// [MSH-24] Sends a write until it is settled. `first` is the link for the first attempt ever.
+    ///
+    /// An error leaves the write open. Dropping its claim passes it to [`Pipeline::resume`].
+    ///
+    /// [`Pipeline::resume`]: crate::pipeline::Pipeline::resume
+    pub(super) async fn deliver_write(
+        &mut self,
+        delivery: &Delivery<'_>,
+        mut first: Option<Arc<PeerLink>>,
+        claimed: Claimed,
+    ) -> Result<(), Fault> {
+        let grace = delivery.not_after().saturating_add(limits::FORWARD_GRACE * SECOND);
+        let deadline = grace.min(delivery.write_deadline());
+        loop {
+            let is_sole_attempt = first.is_some();
+            let link = match first.take() {
+                Some(link) => Ok(link),
+                None => self.link_for_retry(delivery).await,
+            };
+            let attempt = match link {
+                Ok(link) => self.attempt(delivery, link, WRITE_GRACE).await,
+                Err(failure) => Err(failure),
+            };
+            let failure = match attempt {
+                Ok((peer, sealed)) if sealed.seal.is_interim() => {
+                    return Box::pin(self.relay(delivery, peer, sealed, Some(claimed))).await;
+                }
+                Ok((_, sealed)) => match settled_effect(&sealed, is_sole_attempt) {
+                    Some(effect) => {
+                        return self.close_answered(sealed, Some((claimed, effect))).await;
+                    }
+                    None => Failure::Rejected(sealed.status),
+                },
+                Err(failure) => failure,
+            };
+            if !failure.is_transient() || clock::now() >= deadline {
+                return self.close_unanswered(failure, Some(claimed)).await;
+            }
+            let has_caller_left = || {
+                clock::now() >= delivery.not_after()
+                    || self.pipeline.traffic.is_draining()
+                    || self.response.outlet.stopped().now_or_never().is_some()
+            };
+            if delivery.caller.is_some() && has_caller_left() {
+                return Err(Fault::Timeout);
+            }
+            // Without a waiting slot, the write keeps the slot that it has.
+            let _in_flight = self.response.outlet.start_waiting(self.share);
+            self.share.response.clear();
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn link_for_retry(&self, delivery: &Delivery<'_>) -> Result<Arc<PeerLink>, Failure> {
+        let peer = self.pipeline.iam.peers.get(&delivery.server);
+        peer.filter(|peer| peer.settings.address.is_some()).ok_or(Failure::Removed)?;
+        let slot = self.pipeline.links.slot(&delivery.server);
+        slot.link(self.live.keys.list().number, LINK_WAIT).await.ok_or(Failure::Lost)
+    }
+
+    /// Sends the request, and waits for the first sealed layers until `grace` after `not-after`.
+    async fn attempt(
+        &mut self,
+        delivery: &Delivery<'_>,
+        link: Arc<PeerLink>,
+        grace: Duration,
+    ) -> Result<(PeerResponse<'a>, SealedLayers), Failure> {
+        let left = Duration::from_micros(delivery.not_after().saturating_sub(clock::now()));
+        let (pipeline, budget) = (self.pipeline, &mut self.share.response);
+        let attempt = async {
+            let mut response = PeerResponse::request(pipeline, link, delivery).await?;
+            let first = response.next(budget).await?;
+            Ok((response, first))
+        };
+        timeout(left + grace, attempt).await.unwrap_or(Err(Failure::TimedOut))
+    }
+}
+
+/// [MSH-24] Returns the effect of a write, if the peer's complete response settles it.
+fn settled_effect(sealed: &SealedLayers, is_sole_attempt: bool) -> Option<WriteEffect> {
+    if sealed.is_final() {
+        return Some(if sealed.is_unknown() { WriteEffect::Unknown } else { WriteEffect::Final });
+    }
+    // After 410 and 422, the peer has seen this id before.
+    let is_rejected = sealed.status >= Status::BAD_REQUEST
+        && !matches!(sealed.status, Status::ERASED | Status::ID_REUSED);
+    (is_sole_attempt && is_rejected && !sealed.is_unknown()).then_some(WriteEffect::None)
+}
+
+/// Time for the peer's own 504 to arrive. A client waits longer than this after `not-after`.
+const READ_GRACE: Duration = Duration::from_secs(2);
+/// Time for the peer to find a recorded response, or to wait for a copy that is still running.
+const WRITE_GRACE: Duration = Duration::from_secs(15);
+/// The same as the peer's `retry-after` for most rejections.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const SECOND: u64 = 1_000_000;

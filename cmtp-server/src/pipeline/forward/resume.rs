@@ -1,0 +1,75 @@
+//! Continues a forwarded write without its caller, after a timeout, a crash or a failover.
+
+use std::net::{IpAddr, Ipv6Addr};
+use std::time::Instant;
+
+use bytes::BytesMut;
+use cmtp_codec::Link;
+use cmtp_codec::http::Secrets;
+use cmtp_codec::journal::MessageReader;
+use cmtp_codec::mesh::ForwardedTarget;
+
+use crate::pipeline::Pipeline;
+use crate::pipeline::credentials::Credentials;
+use crate::pipeline::exchange::Exchange;
+use crate::pipeline::fault::Fault;
+use crate::pipeline::forward::delivery::Delivery;
+use crate::pipeline::outlet::Outlet;
+use crate::pipeline::response::ResponseBuilder;
+use crate::pipeline::stops::Stops;
+use crate::services::service::Dispatched;
+use crate::storage::writes::Claimed;
+
+impl Pipeline {
+    /// [MSH-21] Sends the write whose intent is entry `intent` again, until it has an outcome.
+    ///
+    /// If the journal cannot take the outcome, the write stays open for a later call.
+    pub(crate) async fn resume(&self, claimed: Claimed, intent: u64) {
+        let result = match self.ledger.journal.read(&[intent]) {
+            Ok(message) => self.send_again(&message, claimed, intent).await,
+            Err(error) => {
+                tracing::error!(%error, intent, "cannot read a forwarded write, so its outcome is unknown");
+                self.ledger.close_write(claimed, &[intent]).await.map(drop).map_err(Fault::from)
+            }
+        };
+        if let Err(error) = result {
+            tracing::warn!(%error, intent, "cannot journal the outcome of a forwarded write yet");
+        }
+    }
+
+    async fn send_again(
+        &self,
+        message: &MessageReader,
+        claimed: Claimed,
+        intent: u64,
+    ) -> Result<(), Fault> {
+        let [Link::Layer(origin), Link::Layer(admit), Link::Layer(forward)] = message.links()
+        else {
+            return Err(Fault::Internal);
+        };
+        let target = ForwardedTarget::of(origin).ok_or(Fault::Internal)?;
+        let slot = self.links.slot(&target.peer);
+        let _open = slot.open_write();
+        let mut frames = BytesMut::new();
+        message.links().iter().for_each(|link| link.encode(&mut frames));
+        let delivery = Delivery {
+            request: Dispatched { frames: frames.freeze(), chain: message.chain() },
+            layers: [origin, admit, forward],
+            inner: target.inner.opcode(),
+            server: target.peer,
+            caller: None,
+        };
+
+        let nobody = IpAddr::from(Ipv6Addr::UNSPECIFIED);
+        let credentials = &Credentials::new([0; 32], None, nobody, self.budget.account(nobody), 0);
+        let (live, stops, secrets) = (&*self.live(), Stops::default(), &Secrets::default());
+        let share = &mut self.budget.share(&credentials.account);
+        let outlet = Outlet::discarding(&stops);
+        let mut response = ResponseBuilder::new(&self.ledger, live, outlet, credentials, origin);
+        response.resume(message.chain(), intent);
+        let started = Instant::now();
+        let mut exchange =
+            Exchange { pipeline: self, live, credentials, share, secrets, started, response };
+        exchange.deliver_write(&delivery, None, claimed).await
+    }
+}

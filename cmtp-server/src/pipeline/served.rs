@@ -1,0 +1,128 @@
+//! Serves a request that a peer forwarded: `cmtp-spec/spec/34-mesh.md`.
+
+use std::time::Instant;
+
+use cmtp_codec::http::Secrets;
+use cmtp_codec::mesh::{FORWARDED_LAYERS, ForwardedTarget};
+use cmtp_codec::{DecodeErrorKind, Fqmn, Layer};
+use cmtp_spec::{FieldIndex, LayerFlags, Status, Step};
+
+use crate::clock;
+use crate::node_keys::NodeKeys;
+use crate::pipeline::Pipeline;
+use crate::pipeline::admit::forwarded::ForwardedRequest;
+use crate::pipeline::admit::{self, Admission};
+use crate::pipeline::budget::RequestBudget;
+use crate::pipeline::claim::{IdClaim, erased};
+use crate::pipeline::credentials::Credentials;
+use crate::pipeline::exchange::Exchange;
+use crate::pipeline::fault::Fault;
+use crate::pipeline::live::LiveConfig;
+use crate::pipeline::outlet::Outlet;
+use crate::pipeline::response::ResponseBuilder;
+use crate::refusal::Refusal;
+use crate::services::routes::Route;
+
+impl Pipeline {
+    /// Responds to the three layers that arrived on a link.
+    pub(crate) async fn respond_to_peer<'a>(
+        &'a self,
+        live: &'a LiveConfig,
+        credentials: &'a Credentials,
+        share: &'a mut RequestBudget<'_>,
+        layers: &'a [Layer; FORWARDED_LAYERS],
+        outlet: Outlet<'a>,
+    ) -> Result<(), Fault> {
+        let target = self.iam.keys.with(|keys| inner_target(keys, layers));
+        let target = target.ok_or(DecodeErrorKind::Unexpected)?;
+        let [origin, admit, forward] = layers;
+        let mut response = ResponseBuilder::new(&self.ledger, live, outlet, credentials, origin);
+        response.begin(true).await?;
+        response.begin_served([admit, forward], target.opcode())?;
+        let (secrets, started) = (&Secrets::default(), Instant::now());
+        let mut exchange =
+            Exchange { pipeline: self, live, credentials, share, secrets, started, response };
+        exchange.serve_peer(ForwardedRequest { origin, admit, forward, target: &target }).await
+    }
+}
+
+impl Exchange<'_, '_> {
+    async fn serve_peer(&mut self, request: ForwardedRequest<'_>) -> Result<(), Fault> {
+        let Pipeline { iam, ledger, traffic, .. } = self.pipeline;
+        let (mut claim, mut rejection, mut is_erased) = (None, None, false);
+        // [MSH-10] Only the node that the caller addressed may forward the request.
+        if request.origin.key(FieldIndex::AUDIENCE) != self.credentials.peer {
+            let detail = "the caller addressed this request to another node than yours";
+            rejection = Some(Refusal::new(Status::WRONG_AUDIENCE, detail));
+        } else if request.target.is_write() {
+            // [MSH-22] The lookup MUST come before any other check.
+            match self.claim(request.origin.actor, false).await {
+                IdClaim::Recorded(pieces) => {
+                    if self.response.send_recorded(&pieces, &mut self.share.response).await? {
+                        return Ok(());
+                    }
+                    is_erased = true;
+                }
+                IdClaim::Erased => is_erased = true,
+                IdClaim::Rejected(refusal) => rejection = Some(refusal),
+                IdClaim::Claimed(claimed) => {
+                    let is_known = admit::check_id_time(request.origin, clock::now());
+                    rejection = is_known.and_then(|()| self.check_lost()).err();
+                    claim = rejection.is_none().then_some(claimed);
+                }
+                IdClaim::NoWrite => {}
+            }
+        }
+        let now = clock::now();
+        let mut admission = Admission::of_forwarded(iam, self.credentials, request, rejection, now);
+        // [MSH-13] The payer of a link is the peer.
+        let peer = self.credentials.peer.and_then(|did| iam.peers.get(&did));
+        self.credentials.payer.set_daily_max(peer.and_then(|peer| peer.settings.journal_max));
+        // [ERA-5] Erased content must not enter the journal again.
+        if let Some(refusal) = is_erased.then(erased).or_else(|| self.response.over_quota()) {
+            return self.respond(&mut admission, Some(refusal)).await;
+        }
+        admission.acquire_slot(traffic, self.share);
+        let Some(mut claimed) = claim else { return self.execute(&mut admission, None).await };
+
+        // [MSH-23] A rejection claims the id too, so the id must be held until that is journalled.
+        // The steps would release it earlier, and get a claim that holds nothing.
+        self.response.claim_id_on_rejection();
+        let result = self.execute(&mut admission, Some(ledger.writes.unrecorded())).await;
+        if let Some(intent) = self.response.open_intent() {
+            claimed.dispatched(vec![intent]);
+        }
+        result
+    }
+}
+
+/// [MSH-9] Returns the inner target, if `layers` are a forwarded request for the node with `keys`.
+fn inner_target(keys: &NodeKeys, layers: &[Layer; FORWARDED_LAYERS]) -> Option<Fqmn> {
+    let [origin, admit, forward] = layers;
+    let (target, own) = (ForwardedTarget::of(origin)?, keys.public());
+    let is_valid = (admit.step, forward.step) == (Step::ADMIT, Step::FORWARD)
+        && layers.iter().all(|layer| layer.status == Status::NONE)
+        && origin.has(LayerFlags::SIGNED)
+        && forward.has(LayerFlags::SIGNED)
+        // The peer's admit layer is unsigned. In this node's name, it would spoil this node's audit.
+&& !keys.has(&admit.actor) && target.peer == own
+        && forward.key(FieldIndex::PEER) == Some(own);
+    is_valid.then_some(target.inner)
+}
+
+/// [MSH-14] Rejects a forwarded request that `route` does not serve.
+pub(super) fn check_route(route: &Route, origin: &Layer) -> Result<(), Refusal> {
+    let (status, detail) = if route.service.is_layered() {
+        (Status::NOT_IMPLEMENTED, "a layered NATS service cannot take forwarded requests")
+    } else if !route.accepts_peers {
+        (
+            Status::FORBIDDEN,
+            "this route takes no forwarded requests; its operator can set peers = true",
+        )
+    } else if route.service.is_for_group(origin) {
+        (Status::NOT_IMPLEMENTED, "consumer groups cannot be used through a peer")
+    } else {
+        return Ok(());
+    };
+    Err(Refusal::new(status, detail))
+}
