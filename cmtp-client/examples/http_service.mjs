@@ -40,7 +40,8 @@ async function caller(request, body) {
   const signature = Buffer.from((headers.signature ?? "").replace("cmtp=", ""), "base64");
   const key = await keyOf(/keyid="([^"]+)"/.exec(parameters)?.[1]);
   const isSigned = verify(null, Buffer.from(text, "latin1"), key, signature);
-  if (!isSigned || !SIGNED.every((name) => covered.includes(name))) throw new Error("not signed by the node");
+  const required = "cmtp-peer" in headers ? [...SIGNED, "cmtp-peer"] : SIGNED; // the node that forwarded the call
+  if (!isSigned || !required.every((name) => covered.includes(name))) throw new Error("not signed by the node");
   const digest = createHash("sha256").update(body).digest("base64");
   if (headers["content-digest"] !== `sha-256=:${digest}:`) throw new Error("signed for another body");
   const isOver = Date.now() / 1000 >= Number(/expires=(\d+)/.exec(parameters)[1]);

@@ -35,7 +35,8 @@ def caller(request, body, secret):
     text = "\n".join(f'"{name}"{bs}: {values.get(name) or joined(headers, name, bs)}' for name, bs in covered.items())
     signature = f"cmtp=:{encoded(hmac.digest(secret, text.encode('latin-1'), 'sha256'))}:"
     is_signed = hmac.compare_digest(signature.encode(), headers.get("signature", "").encode())
-    if not is_signed or not SIGNED <= set(covered):
+    required = SIGNED | ({"cmtp-peer"} if "cmtp-peer" in headers else set())  # the node that forwarded the call
+    if not is_signed or not required <= set(covered):
         raise PermissionError("not signed by the node")
     if headers["content-digest"] != f"sha-256=:{encoded(hashlib.sha256(body).digest())}:":
         raise PermissionError("signed for another body")
@@ -50,7 +51,8 @@ class Greeter(BaseHTTPRequestHandler):
     def do_GET(self):
         body = self.rfile.read(int(self.headers.get("content-length", 0)))
         try:
-            status, text = 200, f"Hello, {caller(self, body, SECRET)}!\n"
+            who, peer = caller(self, body, SECRET), self.headers["cmtp-peer"]
+            status, text = 200, f"Hello, {who} of {peer}!\n" if peer else f"Hello, {who}!\n"
         except PermissionError as error:
             status, text = 403, f"{error}\n"
         self.send_response(status)

@@ -96,6 +96,22 @@ groups:
           summary: "{{ $labels.instance }} receives {{ $value | humanize }} invalid tokens per second"
           description: An attacker may be guessing tokens, or clients still use tokens from before a key rotation. See docs/operations/incidents.md.
 
+      # Only a node with peers exports the metrics of the next two rules.
+      - alert: CmtpdPeerDown
+        expr: cmtpd_peer_up == 0 and cmtpd_peer_forked == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no link to its peer {{ $labels.peer }}"
+          description: "Calls to the peer are rejected. Run `cmtpd peer list` to see the cause."
+
+      - alert: CmtpdPeerLogForked
+        expr: cmtpd_peer_forked == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The log of {{ $labels.peer }} contradicts a checkpoint that {{ $labels.instance }} has seen
+          description: Calls to the peer are rejected until you accept its log. See docs/guides/mesh.md.
+
       # Only the members of a cluster export the metrics below. Scrape every member.
       - alert: CmtpdClusterNoLeader
         expr: cmtpd_cluster_has_leader == 0

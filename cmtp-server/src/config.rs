@@ -263,10 +263,8 @@ impl Config {
 
     /// Resolves relative paths against `folder` if they do not exist in the working directory.
     fn find_files_in(&mut self, folder: &Path) {
-        let of_routes = self.routes.iter_mut().filter_map(|route| match &mut route.to {
-            Destination::Http(http) => Some(http.files()),
-            _ => None,
-        });
+        let of_routes =
+            self.routes.iter_mut().filter_map(|route| Some(route.to.http_mut()?.files()));
         let of_issuers = self.issuers.iter_mut().filter_map(|issuer| match &mut issuer.jwks {
             KeySource::File(path) => Some(path),
             _ => None,

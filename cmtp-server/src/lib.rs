@@ -63,7 +63,7 @@ pub use crate::services::iam::issuers::{
 };
 pub use crate::services::iam::sessions::SessionFault;
 pub use crate::services::iam::token::{Grant, MintError, TokenError};
-pub use crate::services::operator::{NodeSession, NodeStatus, SessionPage};
+pub use crate::services::operator::{ActiveSettings, NodeSession, NodeStatus, SessionPage};
 pub use crate::services::registrar::registered_form;
 pub use crate::services::service::Service;
 pub use crate::services::upstream::peer::logs::accept_peer_log;

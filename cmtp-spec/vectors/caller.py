@@ -8,12 +8,14 @@ from reader import *
 
 HEADERS = list(_table("service-headers", "name"))
 TOLD, KEYS, SIGNATURE = HEADERS[:6], "cmtp-keys", "cmtp-signature"
+PEER = "cmtp-peer"
 NOTES = {
     "Told": ("BASIC", "what a node tells, and what a service takes from it", "NAT-23"),
     "Text": ("AMBIGUITY", "targets, bodies and subjects that look like others", "NAT-23"),
     "Forged": ("FORGERY", "a request that the node did not make so", "NAT-23"),
     "OtherNode": ("CONFUSION", "another node's request, or by a key that the node does not have for this", "NAT-23 NKY-10"),
     "Late": ("REPLAY", "a request after its time", "NAT-23"),
+    "Forwarded": ("CONFUSION", "a request from a peer, which must not pass as a direct one or as another peer's", "NAT-23 MSH-14"),
 }
 
 
@@ -23,7 +25,7 @@ def told(node: bytes, caller: bytes, message_id: bytes, target: str, write: bool
 
 
 def signed_text(subject: str, headers: dict[str, str], payload: bytes) -> bytes:
-    return "".join(f"{line}\n" for line in [subject] + [headers[name] for name in TOLD]).encode() + H(payload).hex().encode()
+    return "".join(f"{line}\n" for line in [subject] + [headers[name] for name in TOLD + [PEER] * (PEER in headers)]).encode() + H(payload).hex().encode()
 
 
 def base64_of(text: str) -> bytes:
@@ -58,6 +60,8 @@ def _holds(key: bytes, text: bytes, signature: bytes) -> bool:
 
 def run_sign(case: dict) -> dict:
     headers = told(*(case[name] for name in ("node", "caller", "messageId", "target", "write", "deadline")))
+    if "peer" in case:
+        headers[PEER] = did_of(case["peer"])
     text = signed_text(case["subject"], headers, case["payload"])
     return {"text": text.decode(), "headers": headers | {SIGNATURE: base64.b64encode(sign(case["seed"], "caller", text)).decode()}}
 
@@ -73,8 +77,8 @@ def make(File, key_list, seed, at: int):
     deadline = at + 30_000_000
     f.group("caller-sign")
 
-    def case(comment, flag, subject="orders.create", payload=b'["Dexter"]', target="0xSW:orders:create", write=True):
-        f.case(comment, flag, seed=seed("node"), subject=subject, payload=payload, node=node, caller=caller, messageId=id, target=target, write=write, deadline=deadline)
+    def case(comment, flag, subject="orders.create", payload=b'["Dexter"]', target="0xSW:orders:create", write=True, **peer):
+        f.case(comment, flag, seed=seed("node"), subject=subject, payload=payload, node=node, caller=caller, messageId=id, target=target, write=write, deadline=deadline, **peer)
     case("a write", "Told")
     case("a read", "Told", target="0xS:orders:create", write=False)
     case("an empty payload", "Told", payload=b"")
@@ -82,12 +86,13 @@ def make(File, key_list, seed, at: int):
     case("a target with an encoded line feed", "Text", target="0xSW:orders:a%0Ab")
     case("a target with letters outside of ASCII", "Text", target="0xSW:b\u00fccher:\u732b")
     case("a target that ends with a space of Unicode", "Text", target="0xSW:orders:x\u2003")
+    case("a forwarded write", "Forwarded", peer=public_key(seed("other")))
 
     f.group("caller")
     signed = key_list().encode()
 
-    def made(subject="orders.create", payload=b"{}", key="node", keys=signed, use="caller", node=node, until=deadline, **change) -> dict[str, str]:
-        headers = told(node, caller, id, "0xSW:orders:create", True, until)
+    def made(subject="orders.create", payload=b"{}", key="node", keys=signed, use="caller", node=node, until=deadline, peer=None, **change) -> dict[str, str]:
+        headers = told(node, caller, id, "0xSW:orders:create", True, until) | ({PEER: peer} if peer else {})
         signature = sign(seed(key), use, signed_text(subject, headers, payload))
         return headers | {KEYS: base64.b64encode(keys).decode(), SIGNATURE: base64.b64encode(signature).decode()} | {
             name.replace("_", "-"): value for name, value in change.items()}
@@ -116,4 +121,9 @@ def make(File, key_list, seed, at: int):
     case("of another node", "OtherNode", "NAT-23", made(keys=key_list(root="other").encode(), node=public_key(seed("other"))))
     case("with the list of another node", "OtherNode", "NAT-23", made(keys=key_list(root="other").encode()))
     case("with a list that somebody changed", "OtherNode", "NAT-23", made(keys=signed[:39] + b"\xff" + signed[40:]))
+    peer = did_of(public_key(seed("other")))
+    case("a forwarded write", "Forwarded", headers=made(peer=peer))
+    case("a forwarded write without its peer", "Forwarded", "NAT-23", {name: value for name, value in made(peer=peer).items() if name != PEER})
+    case("a forwarded write with another peer", "Forwarded", "NAT-23", made(peer=peer, cmtp_peer=did_of(caller)))
+    case("a direct write with a peer", "Forwarded", "NAT-23", made(cmtp_peer=peer))
     return f

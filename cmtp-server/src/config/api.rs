@@ -79,7 +79,7 @@ impl Config {
             entry.to.others.push(url.to_owned());
         }
         let mut route = RouteConfig::from_entry(entry)?;
-        if let Destination::Http(http) = &mut route.to {
+        if let Some(http) = route.to.http_mut() {
             http.api.iter_mut().for_each(|api| api.is_added = true);
         }
         // The permit goes by name, so no other service may be reachable under that name.
@@ -123,7 +123,7 @@ impl Config {
 }
 
 fn api_of(route: &RouteConfig) -> Option<(&HttpRoute, &ApiSettings)> {
-    let Destination::Http(http) = &route.to else { return None };
+    let Destination::Http(http) = route.service() else { return None };
     Some((http, http.api.as_ref()?))
 }
 

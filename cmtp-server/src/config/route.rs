@@ -22,7 +22,7 @@ pub struct RouteConfig {
     pub serves_writes: bool,
     /// The journal mode, if it overrides the node's default.
     pub journal: Option<JournalMode>,
-    /// The service.
+    /// The service, and whether peers may call it. See [`RouteConfig::service`].
     pub to: Destination,
     /// Time for the service to reply.
     pub timeout: Duration,
@@ -48,12 +48,42 @@ pub enum Destination {
     Nats(Option<String>),
     /// An HTTP service.
     Http(Box<HttpRoute>),
+    /// One of the other services, on a route that also takes forwarded requests: `peers = true`.
+    ForPeers(Box<Self>),
 }
 
 impl Destination {
     /// Whether the node signs the caller's identity if the route has no `sign` key.
     const fn signs_by_default(&self) -> bool {
-        !matches!(self, Self::Http(_))
+        !matches!(self.service(), Self::Http(_))
+    }
+
+    /// Returns the service, which is never [`Self::ForPeers`].
+    const fn service(&self) -> &Self {
+        match self {
+            Self::ForPeers(inner) => inner.service(),
+            service => service,
+        }
+    }
+
+    /// Returns the first value of the `to` key.
+    fn to_text(&self) -> String {
+        match self {
+            Self::Local(service) => format!("local:{service}"),
+            Self::Nats(Some(subject)) => format!("nats:{subject}"),
+            Self::Nats(None) => "nats".to_owned(),
+            Self::Http(route) => route.to.clone(),
+            Self::ForPeers(inner) => inner.to_text(),
+        }
+    }
+
+    /// Returns the settings of an HTTP service.
+    pub(super) fn http_mut(&mut self) -> Option<&mut HttpRoute> {
+        match self {
+            Self::Http(http) => Some(http),
+            Self::ForPeers(inner) => inner.http_mut(),
+            Self::Local(_) | Self::Nats(_) => None,
+        }
     }
 }
 
@@ -106,6 +136,7 @@ impl RouteConfig {
         let journal = entry.journal.as_deref().map(journal_mode).transpose()?;
         let (actors, bus_auth) = entry.auth(&to)?;
         let signs = entry.signs(&to, bus_auth)?;
+        let to = entry.opened_to_peers(to)?;
         let (headers, about) = (entry.headers, entry.about);
         if about.as_ref().is_some_and(|about| !is_line(about)) {
             return Err(ConfigError::About { target: entry.target });
@@ -124,23 +155,28 @@ impl RouteConfig {
         })
     }
 
+    /// Returns the service, which is never [`Destination::ForPeers`].
+    pub const fn service(&self) -> &Destination {
+        self.to.service()
+    }
+
+    /// [MSH-14] Returns whether the route takes requests that a peer forwards.
+    pub const fn accepts_peers(&self) -> bool {
+        matches!(self.to, Destination::ForPeers(_))
+    }
+
     /// Returns the route's fixed NATS subject, or `None` if it has none or derives it from the
     /// target.
     pub(crate) fn subject(&self) -> Option<&str> {
-        match &self.to {
+        match self.service() {
             Destination::Nats(subject) => subject.as_deref(),
-            Destination::Local(_) | Destination::Http(_) => None,
+            _ => None,
         }
     }
 
     pub(super) fn to_entry(&self) -> RouteEntry {
         let is_layered = !self.actors.is_empty();
-        let to = match &self.to {
-            Destination::Local(service) => format!("local:{service}"),
-            Destination::Nats(Some(subject)) => format!("nats:{subject}"),
-            Destination::Nats(None) => "nats".to_owned(),
-            Destination::Http(route) => route.to.clone(),
-        };
+
         let mut entry = RouteEntry {
             target: spelled(&self.target, self.serves_writes),
             timeout_ms: u64::try_from(self.timeout.as_millis()).ok(),
@@ -151,9 +187,10 @@ impl RouteConfig {
             actors: is_layered.then(|| self.actors.iter().map(PublicKey::to_string).collect()),
             bus_auth: self.bus_auth.name().filter(|_| is_layered).map(str::to_owned),
             about: self.about.clone(),
-            ..RouteEntry::new(to.into())
+            peers: self.accepts_peers().then_some(true),
+            ..RouteEntry::new(self.to.to_text().into())
         };
-        if let Destination::Http(route) = &self.to {
+        if let Destination::Http(route) = self.service() {
             route.fill(&mut entry);
         }
         entry
@@ -175,6 +212,7 @@ pub(super) struct RouteEntry {
     actors: Option<Vec<String>>,
     bus_auth: Option<String>,
     about: Option<String>,
+    peers: Option<bool>,
     pub(super) methods: Option<Vec<String>>,
     pub(super) plain: Option<bool>,
     pub(super) refusals: Option<String>,
@@ -199,6 +237,7 @@ impl RouteEntry {
             actors: None,
             bus_auth: None,
             about: None,
+            peers: None,
             methods: None,
             plain: None,
             refusals: None,
@@ -239,7 +278,7 @@ impl RouteEntry {
         let has_choice = match to {
             Destination::Http(_) => true,
             Destination::Nats(_) => bus_auth == BusAuth::PLAIN,
-            Destination::Local(_) => false,
+            _ => false,
         };
         if self.sign.is_some() && !has_choice {
             let message = format!(
@@ -251,15 +290,32 @@ impl RouteEntry {
         Ok(self.sign.unwrap_or_else(|| to.signs_by_default()))
     }
 
+    /// Applies the `peers` key to the service `to`.
+    fn opened_to_peers(&self, to: Destination) -> Result<Destination, ConfigError> {
+        if self.peers != Some(true) {
+            return Ok(to);
+        }
+        // [MSH-14] A layered service rejects a chain with another node's layers.
+        if self.actors.is_some() {
+            let message = format!(
+                "route target {:?}: a layered NATS service can't serve peers; remove `peers` or `actors`",
+                self.target
+            );
+            return Err(ConfigError::Toml { message });
+        }
+        Ok(Destination::ForPeers(Box::new(to)))
+    }
+
     /// Returns the actors that may reply, and the scheme that authenticates them.
     fn auth(&self, to: &Destination) -> Result<(Vec<PublicKey>, BusAuth), ConfigError> {
         let misplaced = |key| Err(ConfigError::NotLayered { target: self.target.clone(), key });
         let Some(actors) = &self.actors else {
             return match (to, &self.bus_auth) {
                 (_, Some(_)) => misplaced("bus-auth"),
-                (Destination::Local(_), None) => Ok((Vec::new(), BusAuth::LOCAL)),
+
                 (Destination::Nats(_), None) => Ok((Vec::new(), BusAuth::PLAIN)),
                 (Destination::Http(route), None) => Ok((Vec::new(), route.bus_auth())),
+                (_, None) => Ok((Vec::new(), BusAuth::LOCAL)),
             };
         };
         if !matches!(to, Destination::Nats(_)) || !self.headers.is_empty() {

@@ -1,20 +1,26 @@
 //! Health and metrics, as reported by `/healthz`, `/metrics` and `cmtpd status`.
 
+mod peers;
+
+use std::path::absolute;
 use std::sync::Arc;
 
 use cmtp_codec::log::{SignedCheckpoint, VerifierKey};
+use cmtp_codec::{Digest, PolicyFiles};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::clock::now;
+use crate::config::Config;
 use crate::node::epoch::Standby;
 use crate::node::warnings::Warnings;
 use crate::pipeline::Pipeline;
 use crate::pipeline::metrics;
-use crate::services::operator::NodeStatus;
+use crate::services::operator::{ActiveSettings, NodeStatus};
 use crate::services::upstream::nats::{AuditMetrics, BusMetrics};
+use crate::services::upstream::peer::PeerStatus;
 use crate::storage::cluster::Consensus;
 use crate::storage::journal::{Disk, Journal, JournalMetrics};
 
@@ -72,6 +78,35 @@ impl Monitor {
             trouble: self.trouble(),
             warnings: self.warnings(),
             metrics: self.metrics_text(),
+            peers: self.peers(),
+            settings: Some(self.settings()),
+        }
+    }
+
+    fn peers(&self) -> Vec<PeerStatus> {
+        self.pipeline.links.status(&self.pipeline.iam.peers)
+    }
+
+    fn settings(&self) -> ActiveSettings {
+        let (live, iam) = (self.pipeline.live(), &self.pipeline.iam);
+        let config = Config {
+            routes: live.config.routes.clone(),
+            session: live.config.session.clone(),
+            // The operator's commands have another working directory.
+            policy: absolute(live.config.policy_folder()).ok(),
+            ..Config::new(&live.config.data)
+        };
+        // Without policies, the listing is empty.
+        let files =
+            PolicyFiles::from_listing(iam.policies.get().policies().note()).unwrap_or_default();
+        let digest = |bytes: &[u8]| Digest::of(bytes).to_string();
+        ActiveSettings {
+            config: config.to_toml(),
+            policy_files: files
+                .iter()
+                .map(|(name, text)| (name.to_owned(), digest(text)))
+                .collect(),
+            peers_digest: digest(&iam.peers.list().to_note()),
         }
     }
 
@@ -90,6 +125,7 @@ impl Monitor {
         all.extend(self.pipeline.ledger.trouble());
         all.extend(self.pipeline.ledger.wait(now()));
         all.extend(self.pipeline.iam.policies.trouble());
+        all.extend(self.peers().iter().filter_map(peers::warning));
         all.extend(self.cluster.iter().flat_map(|cluster| cluster.status().warnings()));
         all
     }
@@ -108,6 +144,7 @@ impl Monitor {
             iam.policies.register(registry);
             self.counters.journal.register(registry);
             self.register_log(registry);
+            peers::register(registry, &self.peers());
             self.counters.bus.register(registry);
             if self.publishes {
                 self.counters.audit.register(registry, ledger.journal.follow().durable());

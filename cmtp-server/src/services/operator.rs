@@ -1,6 +1,7 @@
 //! Node status for the operator: `0xI:status` and `0xI:status:sessions`. See
 //! `cmtp-spec/spec/25-node-keys.md`.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
@@ -14,6 +15,7 @@ use crate::node_keys::CurrentKeys;
 use crate::refusal::Refusal;
 use crate::services::iam::sessions::Sessions;
 use crate::services::service::{Call, Reply, Service, arguments, number};
+use crate::services::upstream::peer::PeerStatus;
 
 /// The service that reports the node's status and sessions to its operator.
 pub(crate) struct OperatorService {
@@ -35,6 +37,25 @@ pub struct NodeStatus {
     pub warnings: Vec<String>,
     /// Metrics in the OpenMetrics 1.0 text format.
     pub metrics: String,
+    /// The peers, in the order of their names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub peers: Vec<PeerStatus>,
+    /// The settings in force, or `None` from a node of an earlier release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<ActiveSettings>,
+}
+
+/// The settings of a running node, against which a command can check its changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ActiveSettings {
+    /// A configuration in TOML with the node's routes, session settings and policy directory. All
+    /// other keys have their defaults.
+    pub config: String,
+    /// The digest of each policy file in hexadecimal, by the file's name.
+    pub policy_files: BTreeMap<String, String>,
+    /// The digest of the list of peers in hexadecimal.
+    pub peers_digest: String,
 }
 
 /// One page of a node's sessions.

@@ -67,10 +67,10 @@ pub(crate) struct GatewaySettings {
 
 impl GatewaySettings {
     fn of(route: &RouteConfig) -> Option<Self> {
-        let (http, api) = match &route.to {
-            Destination::Local(_) => return None,
+        let (http, api) = match route.service() {
             Destination::Nats(_) => (false, None),
             Destination::Http(http) => (true, http.api.as_ref()),
+            _ => return None,
         };
         let api = api.map(|api| {
             let (name, reads, secrets) = (api.name.as_str(), &api.reads, &api.secrets);
@@ -169,7 +169,7 @@ impl Routes {
                 }
                 opened => opened?,
             };
-            let api = if let Destination::Http(http) = &route.to { http.api() } else { None };
+            let api = if let Destination::Http(http) = route.service() { http.api() } else { None };
             let Some(api) = api else {
                 routes.push(opened);
                 continue;
@@ -196,7 +196,7 @@ impl Routes {
     ) -> Result<(), RouteError> {
         for route in &config.routes {
             let target = route.target.to_string();
-            match &route.to {
+            match route.service() {
                 Destination::Local(name) if !own.has(name) => {
                     return Err(RouteError::no_service(name, own));
                 }
@@ -245,7 +245,7 @@ impl Route {
         local: &Local,
         keys: &Arc<NodeKeys>,
     ) -> Result<Self, RouteError> {
-        let (service, subject) = match &route.to {
+        let (service, subject) = match route.service() {
             Destination::Local(name) => {
                 let missing = || RouteError::no_service(name, &local.own);
                 (local.find(name).ok_or_else(missing)?, Subject::Local)
@@ -266,6 +266,8 @@ impl Route {
                 let service = HttpService::open(route, http, config.body_max, keys);
                 (Handler::Http(Arc::new(service.map_err(invalid)?)), Subject::Local)
             }
+            // `service` never returns this.
+            Destination::ForPeers(_) => (Handler::generic(Unopened), Subject::Local),
         };
         Ok(Self::new(route, config, service, subject))
     }
@@ -280,8 +282,7 @@ impl Route {
             journal: route.journal.unwrap_or(config.journal.mode),
             about: route.about.clone(),
             prefixes: None,
-            // OPERATOR-MARKER
-            accepts_peers: false,
+            accepts_peers: route.accepts_peers(),
             gateway: GatewaySettings::of(route).map(Arc::new),
         }
     }

@@ -61,7 +61,7 @@ impl CheckConfig {
 fn check_routes(config: &Config) -> Result<(), NodeError> {
     let services = Services::default();
     for route in &config.routes {
-        match &route.to {
+        match route.service() {
             Destination::Local(name) if !services.has(name) => {
                 return Err(NodeError::no_service(name, &services));
             }

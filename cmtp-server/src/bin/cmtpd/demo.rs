@@ -2,6 +2,7 @@
 
 mod api;
 mod cluster;
+mod mesh;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -34,6 +35,7 @@ use crate::terminal::print_line;
 ///   cmtpd demo
 ///   cmtpd demo --nats nats://127.0.0.1:4222      # with a service on a NATS server
 ///   cmtpd demo --cluster                         # three members, of which one is killed
+///   cmtpd demo --mesh                            # a call from one owner's node to another's
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Demo {
@@ -43,14 +45,18 @@ pub(crate) struct Demo {
     /// Show a cluster instead: start three members, kill the leader, and prove a write offline.
     #[arg(long, conflicts_with = "nats")]
     cluster: bool,
+    /// Show two nodes instead: forward a payment, and verify it under both DIDs.
+    #[arg(long, conflicts_with_all = ["nats", "cluster"])]
+    mesh: bool,
 }
 
 impl Demo {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let runtime = tokio::runtime::Runtime::new()?;
-        match self.cluster {
-            true => runtime.block_on(cluster::demo()),
-            false => runtime.block_on(demo(self.nats.map(BusUrl::from))),
+        match (self.cluster, self.mesh) {
+            (true, _) => runtime.block_on(cluster::demo()),
+            (_, true) => runtime.block_on(mesh::demo()),
+            _ => runtime.block_on(demo(self.nats.map(BusUrl::from))),
         }
     }
 }

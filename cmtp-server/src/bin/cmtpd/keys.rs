@@ -16,6 +16,7 @@ use crate::data::Data;
 use crate::output::{Output, print_json};
 use crate::root::{Root, new_passphrase};
 use crate::terminal::{note, print_line};
+use crate::{owner, peer};
 
 /// List and rotate a node's keys, or take its root key offline.
 ///
@@ -73,7 +74,8 @@ enum Command {
     /// token key stay valid until they expire, in at most 15 minutes.
     ///
     /// With --now, those tokens are rejected, and saved responses sealed with the old layer key
-    /// also need a proof from the node (`cmtp prove`).
+    /// also need a proof from the node (`cmtp prove`). The command then waits a few seconds, and names
+    /// the peers that have not confirmed the new list.
     ///
     ///   cmtpd keys rotate
     ///   cmtpd keys rotate --use token --now
@@ -241,10 +243,19 @@ fn rotate_keys(
         }
     };
     let (number, did) = (list.number, list.root.to_string());
-    output.print(
-        &json!({ "number": number, "did": did, "rotated": rotated }),
-        format_args!("key list {number} of {did}: {effect}"),
-    )?;
+    let mut result = json!({ "number": number, "did": did, "rotated": rotated });
+    let not_reached = if at_once { peers_without(&directory, number) } else { Vec::new() };
+    if !not_reached.is_empty() {
+        result["peers_not_reached"] = json!(not_reached);
+    }
+    output.print(&result, format_args!("key list {number} of {did}: {effect}"))?;
+    if !not_reached.is_empty() {
+        note(format_args!(
+            "these peers have not confirmed the new list, and may still accept the old keys: {}; \
+             send their operators the output of `cmtpd peer keys`",
+            not_reached.join(", ")
+        ));
+    }
     if at_once && RootKey::in_data(&directory).is_ok() {
         note(format_args!(
             "the root key is also in {}: anyone who copied that directory can impersonate this node even after a rotation; \
@@ -253,6 +264,16 @@ fn rotate_keys(
         ));
     }
     Ok(())
+}
+
+/// Returns the names of the peers that may lack key list `number`.
+fn peers_without(data: &Path, number: u64) -> Vec<String> {
+    // The node's user must be able to read the new keys.
+    owner::restore_ownership();
+    peer::keys::not_reached(data, number).unwrap_or_else(|error| {
+        note(format_args!("can't tell which peers have the new list: {error:#}"));
+        Vec::new()
+    })
 }
 
 /// Rotates the keys through the cluster's leader.

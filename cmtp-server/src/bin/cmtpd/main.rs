@@ -23,6 +23,7 @@ mod mine;
 mod operator;
 mod output;
 mod owner;
+mod peer;
 mod policy;
 mod revoke;
 mod root;
@@ -106,6 +107,7 @@ enum Command {
     #[command(alias = "hangup")]
     Revoke(revoke::Revoke),
     Keys(keys::KeysCommand),
+    Peer(peer::Peer),
     Cluster(cluster::Cluster),
     Mine(mine::Mine),
     Witness(witness::Witness),
@@ -148,6 +150,7 @@ fn main() -> ExitCode {
         Command::Erase(erase) => erase.run(),
         Command::Revoke(revoke) => revoke.run(),
         Command::Keys(keys) => keys.run(),
+        Command::Peer(peer) => peer.run(),
         Command::Witness(witness) => witness.run(),
         Command::CheckConfig(check) => check.run(),
         Command::Issuer(issuer) => issuer.run(),

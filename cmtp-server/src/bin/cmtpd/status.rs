@@ -22,7 +22,7 @@ use crate::terminal::note;
 
 /// Show the status of a running node.
 ///
-/// Reports health, load, journal, disk, transparency log, keys and NATS. The command queries the
+/// Reports health, load, journal, disk, transparency log, keys, NATS and peers. It queries the
 /// node over QUIC with the keys in the data directory, so the node needs no --http. It takes one
 /// second, to measure the current request rate.
 ///
@@ -64,7 +64,7 @@ async fn read(data: &Path, operator: &Operator) -> anyhow::Result<Snapshot> {
     Snapshot::new(data, status, &Samples::read(&before.metrics), elapsed)
 }
 
-async fn fetch(operator: &Operator) -> anyhow::Result<NodeStatus> {
+pub(crate) async fn fetch(operator: &Operator) -> anyhow::Result<NodeStatus> {
     let response = operator.call(Fqmn::parse(binding::NODE_STATUS)?, QUERY_TIMEOUT).await?;
     Ok(serde_json::from_slice(&response)?)
 }

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::sync::LazyLock;
 
 use cmtp_codec::PublicKey;
-use cmtp_spec::{FieldIndex, headers};
+use cmtp_spec::{FieldIndex, binding, headers};
 use data_encoding::HEXLOWER;
 use quick_cache::sync::Cache;
 
@@ -21,6 +21,8 @@ pub(crate) struct CallerHeaders<'a> {
     pub(crate) is_write: bool,
     /// Microseconds since 1970.
     pub(crate) deadline: u64,
+    /// The forwarder of a forwarded request.
+    pub(crate) peer: Option<PublicKey>,
 }
 
 impl<'a> CallerHeaders<'a> {
@@ -34,11 +36,14 @@ impl<'a> CallerHeaders<'a> {
             target: call.target.target(),
             is_write: call.target.is_write(),
             deadline: clock::now().saturating_add(time_left),
+            peer: call.peer(),
         }
     }
 
     /// Returns the names and values, in the order in which they are signed for NATS services.
-    pub(crate) fn headers(&self) -> [(&'static str, String); 6] {
+    pub(crate) fn headers(&self) -> impl Iterator<Item = (&'static str, String)> + use<> {
+        // [MSH-14] A server MUST send the signed header `cmtp-peer`.
+        let peer = self.peer.map(|peer| (binding::PEER_HEADER, did(peer)));
         let action = if self.is_write { "write" } else { "read" };
         [
             (headers::NODE, did(self.node)),
@@ -48,6 +53,8 @@ impl<'a> CallerHeaders<'a> {
             (headers::ACTION, action.to_owned()),
             (headers::DEADLINE, self.deadline.to_string()),
         ]
+        .into_iter()
+        .chain(peer)
     }
 }
 

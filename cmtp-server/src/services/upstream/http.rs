@@ -230,7 +230,7 @@ impl HttpService {
             (http_headers::SERVICE, self.name.clone()),
             (http_headers::ORIGIN, HEXLOWER.encode(&call.origin_hash.0)),
         ];
-        for (name, value) in caller.headers().into_iter().chain(own) {
+        for (name, value) in caller.headers().chain(own) {
             // The values are DIDs, digits and printable ASCII, so this succeeds.
             if let Ok(value) = HeaderValue::from_str(&value) {
                 headers.insert(name, value);

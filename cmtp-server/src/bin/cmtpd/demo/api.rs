@@ -34,7 +34,7 @@ impl HttpServer {
         Self::start(Router::new().route(PATH, get(order))).await
     }
 
-    async fn start(router: Router) -> io::Result<Self> {
+    pub(super) async fn start(router: Router) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let (address, shutdown) = (listener.local_addr()?, CancellationToken::new());
         let server = axum::serve(listener, router)

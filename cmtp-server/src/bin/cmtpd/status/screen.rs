@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
+use cmtp_server::PeerStatus;
+
 use crate::amounts::{bytes, count, latency, span, time};
+use crate::peer::list::link;
 use crate::status::snapshot::{Bus, Disk, KeyStatus, LogStatus, Requests, Snapshot};
 
 /// Formats a snapshot as rows of a name and a value. Long values wrap within their column.
@@ -30,6 +33,7 @@ pub(crate) fn text(snapshot: &Snapshot) -> String {
     rows.extend(log(&snapshot.log));
     rows.push(("keys", keys(&snapshot.keys, *now)));
     rows.push(("bus", snapshot.bus.as_ref().map_or_else(|| "none".to_owned(), bus)));
+    rows.extend(snapshot.peers.iter().map(|it| ("peer", peer(it))));
     let rows = rows.iter().flat_map(|(name, text)| {
         let names = [*name].into_iter().chain(std::iter::repeat(""));
         names.zip(wrapped(text)).map(|(name, line)| format!("{name:<NAME$}{line}"))
@@ -89,6 +93,19 @@ fn bus(bus: &Bus) -> String {
         format!("connected, {}", count(connections, "connection", "connections"))
     } else {
         "disconnected".to_owned()
+    }
+}
+
+fn peer(peer: &PeerStatus) -> String {
+    let name = &peer.name;
+    let keys =
+        peer.key_list.map_or_else(|| "no key list".to_owned(), |it| format!("key list {it}"));
+    match link(peer) {
+        Some(link) => format!(
+            "{name}: {link}, {keys}, {}",
+            count(peer.open_forwards, "open write", "open writes")
+        ),
+        None => format!("{name}: calls this node, {keys}"),
     }
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-use cmtp_server::{JOURNAL, NodeKeys, NodeStatus};
+use cmtp_server::{JOURNAL, NodeKeys, NodeStatus, PeerStatus};
 use serde::Serialize;
 
 use crate::address_file;
@@ -34,6 +34,8 @@ pub(crate) struct Snapshot {
     pub(crate) keys: KeyStatus,
     /// `None` if the node does not use NATS.
     pub(crate) bus: Option<Bus>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) peers: Vec<PeerStatus>,
 }
 
 /// Request statistics since the node started, and for the last second.
@@ -132,6 +134,7 @@ impl Snapshot {
             }),
             trouble: status.trouble,
             warnings: status.warnings,
+            peers: status.peers,
         })
     }
 }

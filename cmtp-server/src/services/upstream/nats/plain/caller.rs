@@ -18,7 +18,7 @@ impl CallerHeaders<'_> {
         payload: &[u8],
         keys: Option<&NodeKeys>,
     ) {
-        let caller_headers = self.headers();
+        let caller_headers: Vec<_> = self.headers().collect();
         if let Some(keys) = keys {
             let text = signed_text(subject, &caller_headers, payload);
             let signature = keys.layer_key().sign(uses::CALLER, text.as_bytes());
@@ -77,6 +77,7 @@ mod tests {
             target: text("target"),
             is_write: test["write"] == true,
             deadline: test["deadline"].as_u64().unwrap(),
+            peer: test.get("peer").map(|_| PublicKey(bytes("peer").try_into().unwrap())),
         };
         let keys = NodeKeys::from_seed(&bytes("seed").try_into().unwrap()).unwrap();
         let mut headers = HeaderMap::new();

@@ -1,0 +1,145 @@
+//! The node whose peers a command changes, and the wait until it has applied the change.
+
+use std::fmt;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use cmtp_codec::Digest;
+use cmtp_server::{Config, JOURNAL, NodeStatus, cluster, is_in_use, read_peers};
+
+use crate::data::Data;
+use crate::peer::policies::callers_file_name;
+use crate::terminal::note;
+use crate::{operator, owner, status};
+
+/// The node on a data directory.
+pub(super) struct LocalNode {
+    pub(super) data: PathBuf,
+    /// The configuration. Its routes, sessions and policy directory are those in force, if known.
+    pub(super) config: Config,
+    pub(super) is_member: bool,
+    /// The status at the start of the command, if the node runs and responded.
+    pub(super) status: Option<NodeStatus>,
+    is_running: bool,
+}
+
+/// The state of a change once the files are written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effect {
+    Applied,
+    /// The node runs, but did not report its status.
+    Unconfirmed,
+    Stopped,
+    Cluster,
+}
+
+impl LocalNode {
+    pub(super) fn open(data: &Data) -> anyhow::Result<Self> {
+        data.existing_keys()?;
+        let mut config = data.config()?;
+        let data = config.data.clone();
+        let (is_member, journal) = (cluster::is_member(&data), data.join(JOURNAL));
+        let is_running = is_in_use(&journal).with_context(|| journal.display().to_string())?;
+        let status = is_running.then(|| fetch(&data)).transpose().unwrap_or_else(|error| {
+            note(format_args!("can't get the node's status: {error:#}"));
+            None
+        });
+        if let Some(active) = status.as_ref().and_then(|status| status.settings.as_ref()) {
+            let active = Config::from_toml(&active.config).context("the node's configuration")?;
+            (config.routes, config.session) = (active.routes, active.session);
+            // A cluster's status comes from its leader, which may be another machine.
+            if !is_member {
+                config.policy = active.policy;
+            }
+        }
+        Ok(Self { data, config, is_member, status, is_running })
+    }
+
+    /// Waits until a running single node uses the peers on disk, and the policies for the callers
+    /// of the peers in `names`.
+    pub(super) fn apply(&self, names: &[&str]) -> anyhow::Result<Effect> {
+        // The node's user must be able to read the new files.
+        owner::restore_ownership();
+        if self.is_member {
+            return Ok(Effect::Cluster);
+        }
+        let digest = |bytes: &[u8]| Digest::of(bytes).to_string();
+        let is_applied = self.wait_until(|status| {
+            let active = status.settings.as_ref().context(
+                "the files were saved, but the running node is from a release without peers; restart it",
+            )?;
+            let is_loaded = |file: String| {
+                let stored = fs::read(self.config.policy_folder().join(&file)).ok();
+                active.policy_files.get(&file) == stored.map(|bytes| digest(&bytes)).as_ref()
+            };
+            // Another command may change the files meanwhile, so they are read each time.
+            Ok(active.peers_digest == digest(&read_peers(&self.data)?.to_note())
+                && names.iter().map(|name| callers_file_name(name)).all(is_loaded))
+        })?;
+        Ok(match (is_applied, self.is_running) {
+            (true, _) => Effect::Applied,
+            (false, true) => Effect::Unconfirmed,
+            (false, false) => Effect::Stopped,
+        })
+    }
+
+    /// Polls the node's status until `is_done`. Returns false if the node does not report one.
+    pub(super) fn wait_until(
+        &self,
+        is_done: impl Fn(&NodeStatus) -> anyhow::Result<bool>,
+    ) -> anyhow::Result<bool> {
+        owner::restore_ownership();
+        if self.status.is_none() {
+            return Ok(false);
+        }
+        let started = Instant::now();
+        loop {
+            sleep(POLL_INTERVAL);
+            let status = fetch(&self.data).context("the files were saved")?;
+            if is_done(&status)? {
+                return Ok(true);
+            }
+            if started.elapsed() > TIMEOUT {
+                let problems: Vec<_> = status.trouble.into_iter().chain(status.warnings).collect();
+                let cause = match problems.is_empty() {
+                    true => "check its log".to_owned(),
+                    false => format!("it reports: {}", problems.join("; ")),
+                };
+                let seconds = TIMEOUT.as_secs();
+                bail!(
+                    "the files were saved, but the node did not apply them within {seconds} s; {cause}"
+                );
+            }
+        }
+    }
+}
+
+impl Effect {
+    pub(super) fn is_applied(self) -> bool {
+        self == Self::Applied
+    }
+}
+
+impl fmt::Display for Effect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Applied => "the node has applied the change",
+            Self::Unconfirmed => "the node should apply the change within two seconds",
+            Self::Stopped => "the change takes effect when the node starts",
+            Self::Cluster => "to put the change into effect, run `cmtpd cluster apply`",
+        })
+    }
+}
+
+/// Returns the status of the node that runs on `data`.
+pub(super) fn fetch(data: &Path) -> anyhow::Result<NodeStatus> {
+    operator::query(data, status::fetch)?.context("the node has stopped")
+}
+
+/// Each query is a journal entry, and the node reads the files only twice a second.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A node needs about a second, and more if its disk is busy.
+const TIMEOUT: Duration = Duration::from_secs(30);
