@@ -21,7 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::order::batch::{CommitBatch, SlotMessage};
-pub(crate) use crate::services::order::decode::{key, successful_write};
+pub(crate) use crate::services::order::decode::{key, successful_write, written_target};
 pub(crate) use crate::services::order::setbacks::Setbacks;
 pub(crate) use crate::services::order::view::{View, prefix_end, unreadable};
 use crate::services::service::Reply;

@@ -14,7 +14,8 @@ use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use cmtp_client::Request;
 use cmtp_codec::Fqmn;
-use cmtp_server::{Degree, Erased, erase_closed};
+use cmtp_codec::mesh::PeerList;
+use cmtp_server::{Degree, Erased, erase_closed, read_peers};
 use cmtp_spec::limits;
 use serde::Deserialize;
 
@@ -64,6 +65,10 @@ use crate::terminal::{confirm, note, print_line};
 /// also removes its value, unless the key has been overwritten since. Copies that callers saved
 /// must be erased separately. The keys also survive in backups, and on file systems that retain old
 /// versions (snapshots, copy-on-write).
+///
+/// A forwarded message is erased only on this node. The command names the peer that has a copy, and
+/// the message ID to ask its operator for. To select the messages that this node forwarded, use
+/// their full target, as in --of 0xP:z6Mk…:0xS:0x001:color.
 ///
 /// A running node performs the erasure itself and keeps serving. That needs the root key, so pass
 /// --root if it was exported.
@@ -162,11 +167,14 @@ impl Erase {
                 erased => Ok(erased?.into_iter().map(|it| it.map_err(Into::into)).collect()),
             }
         })?;
+        // The names are a convenience, and the erasure is done by now.
+        let peers = read_peers(&directory).unwrap_or_default();
         let mut unconfirmed = BTreeSet::new();
         for (message, result) in messages.iter().zip(results) {
             match result {
                 Ok(erased) => {
-                    self.output.print(&erased, describe(&erased))?;
+                    self.output
+                        .print(&erased, describe(&erased) + &describe_copy(&erased, &peers))?;
                     unconfirmed.extend(erased.unconfirmed.iter().map(u64::to_string));
                 }
                 Err(error) if self.of.is_none() => return Err(error),
@@ -188,6 +196,14 @@ fn describe(Erased { seal, erased, entries, noted, again, .. }: &Erased) -> Stri
     let entries: Vec<_> = entries.iter().map(u64::to_string).collect();
     let before = if *again { " before" } else { "" };
     format!("{erased}{before}: {seal}, entries {}; recorded in entry {noted}", entries.join(", "))
+}
+
+/// [ERA-11] Returns a further line for a forwarded message, and nothing for any other.
+fn describe_copy(erased: &Erased, peers: &PeerList) -> String {
+    let (Some(did), Some(id)) = (&erased.peer, &erased.message_id) else { return String::new() };
+    let known = peers.peers().iter().find(|peer| peer.did.to_string() == *did);
+    let peer = known.map_or_else(|| did.clone(), |peer| format!("{} ({did})", peer.name));
+    format!("\n  the peer {peer} has its own copy; ask its operator to erase message ID {id}")
 }
 
 /// The node's result for one message of a list.
@@ -236,7 +252,7 @@ async fn erase_on_node(
 /// Timeout of an erase request: enough to read 70 bytes of each of a few hundred million entries.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// Bytes reserved per message in a request and in its response. With the default body limit, a
-/// request has 65,536 messages.
-const BYTES_PER_MESSAGE: u64 = 256;
+/// request has 32,768 messages.
+const BYTES_PER_MESSAGE: u64 = 512;
 /// Maximum lines in each list above the prompt. `--dry-run` shows all.
 const TARGETS_SHOWN: usize = 10;

@@ -102,7 +102,7 @@ impl AuditTail {
         let durable = self.follower.durable();
         while self.seen < durable {
             match read(&self.follower, self.seen, durable).await {
-                // [AUS-7] `segment` entries with opcode 0xE do not trigger a segment. They are sent
+                // [AUS-7] `segment` entries with opcode 0xE or 0xP do not trigger a segment. They are sent
                 // with the next entry of another kind.
                 Ok(entries) if entries.iter().any(|entry| !is_event_segment(entry)) => {
                     (self.due, self.seen) = (durable, durable);
@@ -123,10 +123,12 @@ async fn read(follower: &Follower, from: u64, end: u64) -> io::Result<Vec<EntryB
     if entries.is_empty() { Err(io::ErrorKind::NotFound.into()) } else { Ok(entries) }
 }
 
-/// Whether an entry is a segment of an event stream, such as the audit stream itself.
+/// Whether an entry is a segment of an event stream, such as the audit stream itself, or of a
+/// forwarded stream, which may be a peer's audit stream.
 fn is_event_segment(entry: &EntryBytes) -> bool {
-    Entry::from_bytes(entry)
-        .is_some_and(|it| it.entry_type == EntryType::SEGMENT && it.opcode == Opcode::E)
+    Entry::from_bytes(entry).is_some_and(|it| {
+        it.entry_type == EntryType::SEGMENT && matches!(it.opcode, Opcode::E | Opcode::P)
+    })
 }
 
 fn text(first: u64, entries: &[EntryBytes]) -> String {

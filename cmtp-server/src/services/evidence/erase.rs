@@ -1,6 +1,7 @@
 //! Erasure of messages: writes a note, then destroys the keys. See `cmtp-spec/spec/17-journal.md`,
 //! section Erasure.
 
+mod peer;
 mod request;
 
 use std::collections::{BTreeMap, HashMap};
@@ -8,7 +9,8 @@ use std::sync::Arc;
 
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{Degree, Erasure, Record};
-use cmtp_spec::{EntryFlags, EntryType, Opcode, Status};
+use cmtp_spec::{Opcode, Status};
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
@@ -66,6 +68,13 @@ pub struct Erased {
     /// The members of a cluster that have not confirmed the erasure. They erase when they return.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unconfirmed: Vec<u64>,
+    /// The DID of the peer that has its own copy of a forwarded message. Only that peer's operator can
+    /// erase the copy. `None` also if an earlier erasure has destroyed the content that names the peer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peer: Option<String>,
+    /// The message id in hexadecimal, which identifies that copy. Present only with `peer`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message_id: Option<String>,
 }
 
 impl Eraser {
@@ -126,6 +135,15 @@ struct NotedMessage {
     note: u64,
     /// Whether this request wrote the note.
     is_new: bool,
+    /// The other node of a forwarded message.
+    peer: Option<PublicKey>,
+}
+
+/// An erasure note that was just written.
+#[derive(Clone, Copy)]
+struct NewNote {
+    entry: u64,
+    peer: Option<PublicKey>,
 }
 
 /// The reason why a message has no erasure note.
@@ -148,7 +166,7 @@ impl EraserInner {
         // [ERA-1] The entry is durable before a key is destroyed.
         let pieces = noted.iter().flatten().flat_map(|it| &it.message.pieces);
         let destroyed = self.destroy(pieces, degree).await?;
-        let finish = |NotedMessage { message, note, is_new }| {
+        let finish = |NotedMessage { message, note, is_new, peer }| {
             let FoundMessage { pieces, last, noted } = message;
             let done = noted.iter().filter(|(_, noted)| *noted <= degree).map(|(index, _)| *index);
             Pending::done(self.state.rows().index(), done.chain(is_new.then_some(note)));
@@ -161,6 +179,8 @@ impl EraserInner {
                 noted: note,
                 again: !is_new && !had_keys,
                 unconfirmed: Vec::new(),
+                peer: peer.map(|peer| peer.to_string()),
+                message_id: peer.map(|_| HEXLOWER.encode(&last.message_id)),
             }
         };
         Ok(noted.into_iter().map(|it| it.map(finish)).collect())
@@ -199,8 +219,10 @@ impl EraserInner {
         let noted = found.into_iter().map(|found| {
             let message = found?;
             match (old_note(&message), notes.get(&message.first())) {
-                (Some(note), _) => Ok(NotedMessage { message, note, is_new: false }),
-                (None, Some(Ok(note))) => Ok(NotedMessage { message, note: *note, is_new: true }),
+                (Some(note), _) => Ok(NotedMessage { message, note, is_new: false, peer: None }),
+                (None, Some(&Ok(NewNote { entry, peer }))) => {
+                    Ok(NotedMessage { message, note: entry, is_new: true, peer })
+                }
                 (None, Some(Err(NoteError::Name(name)))) => Err(EraseError::Name(name.clone())),
                 (None, Some(Err(NoteError::Journal(error)))) => Err(EraseError::Journal(*error)),
                 (None, None) => Err(EraseError::Journal(JournalError::Failed)),
@@ -218,18 +240,19 @@ impl EraserInner {
         &self,
         messages: &BTreeMap<u64, &FoundMessage>,
         degree: Degree,
-    ) -> Result<HashMap<u64, Result<u64, NoteError>>, EraseError> {
+    ) -> Result<HashMap<u64, Result<NewNote, NoteError>>, EraseError> {
         let has_names = messages.values().any(|it| it.last.opcode == Opcode::RW);
         let names = has_names.then(|| NameWrites::read(&self.journal)).transpose();
         let mut names = names.map_err(FindError::Io)?.unwrap_or_default();
         let (firsts, mut notes) = (Vec::from_iter(messages.keys().copied()), HashMap::new());
         for firsts in firsts.chunks(NOTES_PER_COMMIT) {
-            let mut drafts = Vec::new();
+            let (mut drafts, mut peers) = (Vec::new(), HashMap::new());
             let read = self.journal.each_piece(firsts, |first, piece| {
                 if let Some(name) = self.dependent_name(&piece) {
                     notes.insert(first, Err(NoteError::Name(name)));
                 } else if let Some(found) = messages.get(&first) {
                     drafts.push((first, self.draft(found, &piece, &mut names, degree)));
+                    peers.extend(peer::with_copy(&piece).map(|peer| (first, peer)));
                 }
             });
             read.map_err(FindError::Io)?;
@@ -241,7 +264,7 @@ impl EraserInner {
                 let note = submitted.and_then(|(keys, recorded)| {
                     let recorded = Handle::current().block_on(recorded)?;
                     keys.into_iter().for_each(|key| self.state.forget(first, key));
-                    Ok(recorded.index)
+                    Ok(NewNote { entry: recorded.index, peer: peers.get(&first).copied() })
                 });
                 notes.insert(first, note.map_err(NoteError::Journal));
             }
@@ -306,10 +329,9 @@ impl EraserInner {
 
 /// Returns the caller and L_0 of a write that claims its id, as long as that id can be retried.
 fn claimed_write(found: &FoundMessage, first: &Record) -> Option<(PublicKey, cmtp_codec::Digest)> {
-    let is_free = found.last.flags.0 & EntryFlags::NO_EFFECT.0 != 0;
-    let claims = found.last.entry_type == EntryType::OUTCOME && !is_free;
     let may_be_sent = writes::expiry(&found.last.message_id) >= clock::now();
-    (claims && may_be_sent).then(|| caller_and_origin(first))?
+    // [ERA-5] [MSH-23] This includes the final rejection of a forwarded write.
+    (found.last.claims_id() && may_be_sent).then(|| caller_and_origin(first))?
 }
 
 /// Parses `redact` or `forget`.

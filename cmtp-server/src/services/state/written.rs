@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::refusal::Refusal;
 use crate::services::fields::{VERB, number, text};
-use crate::services::order::{key, successful_write};
+use crate::services::order::{key, successful_write, written_target};
 use crate::services::state::version::{TTL, Value, VersionInfo};
 
 /// The result of a write to one key.
@@ -43,7 +43,7 @@ impl RecordedWrite {
     /// Decodes a State write. Returns `None` if `piece` is anything else, or was erased.
     pub(crate) fn read(piece: &Record) -> Option<Self> {
         let (origin, serve) = successful_write(piece, Opcode::SW)?;
-        let target = Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?;
+        let target = written_target(&origin)?;
         // [STT-8] Check the serve layer, because older nodes ignored the origin's `verb`.
         match is_batch(&serve) {
             Ok(true) => read_batch(&target, &origin, &serve).map(Self::Batch),

@@ -1,11 +1,13 @@
 //! The targets that a message names, read from its structure.
 //!
-//! Every target is given in its read form: `0xS:…` for `0xSW:…`.
+//! Every target is given in its read form: `0xS:…` for `0xSW:…`. A message that a peer forwarded
+//! names targets of this node. One that this node forwarded names only targets below `0xP:PEER`.
 
 use std::collections::HashMap;
 
+use cmtp_codec::mesh::{ForwardedTarget, served_target};
 use cmtp_codec::session;
-use cmtp_codec::{Body, Layer, Link, Message, encode_segment};
+use cmtp_codec::{Body, Layer, Link, Message, PublicKey, encode_segment};
 use cmtp_server::registered_form;
 use cmtp_spec::{FieldIndex, Opcode, Step, binding};
 use serde_json::Value;
@@ -15,6 +17,10 @@ pub(super) struct RecordedExchange<'a> {
     pub(super) message: &'a Message,
     /// The request's target. Empty if the request is already redacted.
     pub(super) target: String,
+    /// The target at the node that executed the request.
+    inner: String,
+    /// That node, if this one forwarded the request.
+    server: Option<PublicKey>,
     /// Whether the request used a write opcode.
     pub(super) is_write: bool,
 }
@@ -33,10 +39,14 @@ pub(super) struct Contracts(HashMap<String, String>);
 
 impl<'a> RecordedExchange<'a> {
     pub(super) fn new(message: &'a Message) -> Self {
-        let target = message.origin().and_then(|it| it.text(FieldIndex::TARGET));
-        let target = target.unwrap_or_default();
-        let is_write = target.split(':').next().is_some_and(|opcode| opcode.ends_with('W'));
-        Self { message, target: read_form(target), is_write }
+        let origin = message.origin();
+        // [MSH-16] A served message counts under its inner target.
+        let inner = origin.and_then(served_target).unwrap_or_default();
+        let forwarded = origin.and_then(ForwardedTarget::of).filter(|_| !message.is_served());
+        let server = forwarded.map(|forwarded| forwarded.peer);
+        let is_write = inner.split(':').next().is_some_and(|opcode| opcode.ends_with('W'));
+        let inner = read_form(&inner);
+        Self { message, target: at_server(server, inner.clone()), inner, server, is_write }
     }
 
     /// The layers that are not erased.
@@ -46,10 +56,10 @@ impl<'a> RecordedExchange<'a> {
 
     /// The target that was served: the request's, or the last one that a name resolved to.
     pub(super) fn served(&self) -> String {
-        self.resolved().last().unwrap_or_else(|| self.target.clone())
+        self.resolved().last().unwrap_or_else(|| self.inner.clone())
     }
 
-    /// Returns whether the node served the request itself, so that the specification defines the
+    /// Returns whether a node served the request itself, so that the specification defines the
     /// response.
     pub(super) fn is_local(&self) -> bool {
         self.message.links.iter().all(|link| link.step() != Step::DISPATCH)
@@ -65,8 +75,11 @@ impl<'a> RecordedExchange<'a> {
 
     /// [ERA-10] All targets that the message names.
     pub(super) fn targets(&self, contracts: &Contracts) -> Vec<String> {
+        // A peer's contracts have addresses of their own.
+        let unknown = Contracts::default();
+        let contracts = if self.server.is_some() { &unknown } else { contracts };
         let mut targets = Vec::new();
-        for target in self.resolved().chain([self.target.clone()]) {
+        for target in self.resolved().chain([self.inner.clone()]) {
             targets.extend(implied(&target, contracts));
             targets.push(target);
         }
@@ -91,12 +104,13 @@ impl<'a> RecordedExchange<'a> {
                 targets.extend(self.response().iter().flat_map(|page| listed(page, &served)));
             }
         }
-        targets
+        targets.into_iter().map(|target| at_server(self.server, target)).collect()
     }
 
     /// Returns the data that the message stored, if it is a successful write to State or a channel.
     pub(super) fn stored(&self) -> Option<Stored> {
-        let serve = self.serve().filter(|_| self.is_write && self.is_local())?;
+        let is_stored_here = self.is_write && self.is_local() && self.server.is_none();
+        let serve = self.serve().filter(|_| is_stored_here)?;
         if self.target.starts_with("0xE:") {
             return serve.number(FieldIndex::SEQUENCE).map(|_| Stored::Event);
         }
@@ -133,7 +147,7 @@ impl<'a> RecordedExchange<'a> {
         let origin = self.message.origin()?;
         // [STT-8] If a write was executed, its serve layer says whether it was a batch.
         let is_batch = self.serve().unwrap_or(origin).literal("verb") == Some("batch");
-        if !is_batch || self.message.opcode() != Some(Opcode::SW) {
+        if !is_batch || !self.is_write || Opcode::of_target(&self.inner) != Opcode::S {
             return None;
         }
         // A truncated body still names the keys before the cut.
@@ -146,7 +160,7 @@ impl<'a> RecordedExchange<'a> {
             let member = |name, index| item.get(name).or_else(|| item.get::<usize>(index));
             if let Some(key) = member("key", 0).and_then(Value::as_str) {
                 let is_removal = member("delete", 3) == Some(&Value::Bool(true));
-                keys.push((format!("{}:{key}", self.target), !is_removal));
+                keys.push((format!("{}:{key}", self.inner), !is_removal));
             }
             let after = rest[items.byte_offset()..].trim_ascii_start();
             let Some(next) = after.strip_prefix(b",") else { break };
@@ -175,6 +189,14 @@ impl Contracts {
     fn target(&self, contract: &str, rest: &[&str]) -> String {
         let name = self.0.get(contract).map_or(contract, String::as_str);
         [&["0xA", name], rest].concat().join(":")
+    }
+}
+
+/// The target by which this node addresses a target of `server`, or of its own if that is `None`.
+fn at_server(server: Option<PublicKey>, target: String) -> String {
+    match server {
+        Some(server) => format!("{}:{}:{target}", Opcode::P, server.multibase()),
+        None => target,
     }
 }
 
@@ -236,7 +258,7 @@ const LISTINGS: [&str; 4] = ["0xE:0xS", "0xE:0xR", "0xR:list", "0xA:code:list"];
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
-    use cmtp_codec::{Digest, Field, PublicKey, Salt, Seal};
+    use cmtp_codec::{Digest, Field, Salt, Seal};
 
     use super::*;
 

@@ -4,16 +4,16 @@
 use std::collections::HashSet;
 use std::io;
 
+use cmtp_codec::Digest;
 use cmtp_codec::journal::{Erasure, Expiry, Record};
-use cmtp_codec::{Digest, Fqmn};
-use cmtp_spec::{FieldIndex, Opcode};
+use cmtp_spec::Opcode;
 
 use crate::services::events::groups::change::{DELAY, not_before};
 use crate::services::events::groups::progress::{
     GROUPS, GroupEffect, GroupId, POSITION, sequence_of,
 };
 use crate::services::fields::{VERB, number, text};
-use crate::services::order::successful_write;
+use crate::services::order::{successful_write, written_target};
 use crate::services::state::Rows;
 use crate::storage::index::{Index, Row};
 
@@ -27,7 +27,7 @@ pub(crate) fn replay(rows: &Rows, piece: &Record) -> Vec<Row> {
 fn written(rows: &Rows, piece: &Record) -> Option<(GroupId, GroupEffect, u64)> {
     let (origin, serve) = successful_write(piece, Opcode::EW)?;
     text(&origin, VERB).ok()??;
-    let group = GroupId::of(rows, &Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?)?;
+    let group = GroupId::of(rows, &written_target(&origin)?)?;
     let effect = serde_json::from_slice(serve.data()?).ok()?;
     let delay = number(&origin, DELAY).ok()?.unwrap_or_default();
     Some((group, effect, not_before(serve.time, delay)))

@@ -120,7 +120,8 @@ impl Sweep {
             return Ok(false);
         }
         let before = self.open.remove(&piece.begin).unwrap_or_default();
-        let is_write = entry.entry_type == EntryType::OUTCOME;
+        // [MSH-23] The rejection of a forwarded write may have claimed its id, too.
+        let is_write = entry.entry_type == EntryType::OUTCOME || entry.claims_id();
         // [RET-2] A message must be two `id-window` old. By then, IDM-3 rejects its id.
         if entry.time > self.until() || !self.expires(at, piece)? {
             return Ok(false);
