@@ -14,7 +14,7 @@ use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::node_keys::error::NodeKeysError;
 use crate::node_keys::root::RootKey;
-use crate::node_keys::{LOG_KEY, OWN_PERSONA, RETIRED, Secrets, random};
+use crate::node_keys::{LOG_KEY, NodeKeys, OWN_PERSONA, RETIRED, Secrets, random};
 
 /// The contents of the file. The list's signature has not been verified yet.
 pub(super) struct OnlineKeys {
@@ -123,9 +123,13 @@ impl OnlineKeys {
         Ok(())
     }
 
-    /// Writes the file atomically.
+    /// Writes the file atomically. [NKY-17] The header of a node with peers stays.
     pub(super) fn save(&self, data: &Path, existing: Existing) -> Result<(), NodeKeysError> {
-        let (path, text) = (data.join(FILE), self.to_text());
+        self.write(data, has_peers_header(data)?, existing)
+    }
+
+    fn write(&self, data: &Path, has_peers: bool, existing: Existing) -> Result<(), NodeKeysError> {
+        let (path, text) = (data.join(FILE), self.text_under(header(self.is_member, has_peers)));
         // Never replace a readable file with one that could not be read back.
         if Self::parse(&text).is_none() {
             return Err(NodeKeysError::Unfit { path });
@@ -134,10 +138,15 @@ impl OnlineKeys {
             .map_err(|source| NodeKeysError::Io { path, source })
     }
 
+    /// Returns the text for another member, which chooses the header by its own journal.
     pub(super) fn to_text(&self) -> String {
+        self.text_under(header(self.is_member, false))
+    }
+
+    fn text_under(&self, header: &str) -> String {
         let hex = |bytes: &[u8]| HEXLOWER_PERMISSIVE.encode(bytes);
         let Seeds { tls, token, layer, log } = &self.seeds;
-        let mut text = format!("{}\n", if self.is_member { MEMBER_HEADER } else { HEADER });
+        let mut text = format!("{header}\n");
         for (name, seed) in [(TLS, tls), (TOKEN, token), (LAYER, layer), (LOG, log)] {
             text += &format!("{name} {}\n", hex(seed));
         }
@@ -150,8 +159,11 @@ impl OnlineKeys {
 
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines();
-        let header = lines.next().filter(|header| [HEADER, MEMBER_HEADER].contains(header))?;
-        let is_member = header == MEMBER_HEADER;
+        let is_member = match lines.next()? {
+            HEADER | PEER_HEADER => false,
+            MEMBER_HEADER | PEER_MEMBER_HEADER => true,
+            _ => return None,
+        };
         let mut seed = |name: &str| decode(lines.next()?.strip_prefix(name)?.strip_prefix(' ')?);
         let seeds =
             Seeds { tls: seed(TLS)?, token: seed(TOKEN)?, layer: seed(LAYER)?, log: seed(LOG)? };
@@ -173,6 +185,41 @@ impl OnlineKeys {
                 _ => return None,
             }
         }
+    }
+}
+
+impl NodeKeys {
+    /// [NKY-17] Changes the header of the keys in the data directory `data`, so that releases without
+    /// forwarding do not start on it. They would rebuild the index without the writes of peers.
+    ///
+    /// Call this before a `peers` entry is journalled. Blocks on the disk.
+    pub(crate) fn mark_peers(data: &Path) -> Result<(), NodeKeysError> {
+        if has_peers_header(data)? {
+            return Ok(());
+        }
+        let _lock = lock(data)?;
+        let lost = || NodeKeysError::Lost { path: data.join(FILE) };
+        OnlineKeys::load(data)?.ok_or_else(lost)?.write(data, true, Existing::Replace)
+    }
+}
+
+const fn header(is_member: bool, has_peers: bool) -> &'static str {
+    match (is_member, has_peers) {
+        (false, false) => HEADER,
+        (true, false) => MEMBER_HEADER,
+        (false, true) => PEER_HEADER,
+        (true, true) => PEER_MEMBER_HEADER,
+    }
+}
+
+fn has_peers_header(data: &Path) -> Result<bool, NodeKeysError> {
+    let path = data.join(FILE);
+    match fs::read(&path) {
+        Ok(text) => {
+            Ok([PEER_HEADER, PEER_MEMBER_HEADER].iter().any(|it| text.starts_with(it.as_bytes())))
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(source) => Err(NodeKeysError::Io { path, source }),
     }
 }
 
@@ -262,6 +309,8 @@ pub(super) const FILE: &str = "online.keys";
 const LOCK: &str = "online.keys.lock";
 const HEADER: &str = "cmtp-online-keys-v0";
 const MEMBER_HEADER: &str = "cmtp-member-online-keys-v0";
+const PEER_HEADER: &str = "cmtp-peer-online-keys-v0";
+const PEER_MEMBER_HEADER: &str = "cmtp-peer-member-online-keys-v0";
 const TLS: &str = "tls";
 const TOKEN: &str = "token";
 const LAYER: &str = "layer";
