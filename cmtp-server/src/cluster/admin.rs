@@ -1,6 +1,7 @@
 //! An operator's commands to a running cluster.
 
-use std::io;
+use std::{io, mem};
+
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -16,7 +17,7 @@ use tokio::time::sleep;
 use crate::cluster::control::{Control, LeaderCommand, LeaderKeys};
 use crate::cluster::error::{ClusterError, at};
 use crate::cluster::identity::MemberFile;
-use crate::config::{Config, shared_part};
+use crate::config::{Config, PEERS, shared_part};
 use crate::doors::quic::member::MemberPort;
 use crate::node::epoch::SharedSettings;
 use crate::node::replica::Digests;
@@ -32,7 +33,7 @@ pub struct Admin {
     own: Peer,
 }
 
-/// A change of the configuration and the policies that has not been applied yet.
+/// A change of the configuration, the policies and the peers that has not been applied yet.
 #[derive(Debug)]
 pub struct Plan {
     current: SharedSettings,
@@ -115,13 +116,16 @@ impl Admin {
         self.command(LeaderCommand::Upgrade).await
     }
 
-    /// Compares the cluster's settings with the policy directory of `config`, if that exists, and with
-    /// `config` itself, if `has_config`.
+    /// Compares the cluster's settings with the directories of policies and of peers, if they exist,
+    /// and with `config` itself, if `has_config`.
     pub async fn plan(&self, config: &Config, has_config: bool) -> Result<Plan, ClusterError> {
         let current: SharedSettings = self.command(LeaderCommand::Settings).await?;
         let mut new = current.clone();
         if config.policy.is_some() || config.policy_folder().exists() {
-            new.policy = SharedSettings::of(config)?.policy;
+            new.policy = SharedSettings::policy_of(config)?;
+        }
+        if config.data.join(PEERS).exists() {
+            new.peers = SharedSettings::peers_of(config)?;
         }
         if has_config && shared_part(&config.to_toml()) != shared_part(&current.config) {
             new.config = config.to_toml();
@@ -132,6 +136,10 @@ impl Admin {
     /// [CLU-25] Asks each member whether it can use the new settings, and then commits them. Returns
     /// the members that could not be asked.
     pub async fn apply(&self, Plan { current, new }: Plan) -> Result<Vec<u64>, ClusterError> {
+        // [CLU-31] An older leader would ignore the peers, and report success.
+        if new.peers.is_some() && !self.status().await?.allows_peers() {
+            return Err(ClusterError::PeersNeedUpgrade);
+        }
         let mut unasked = Vec::new();
         for (id, result) in self.ask_all::<()>(&Control::CheckSettings(new.clone())).await? {
             match result {
@@ -250,7 +258,9 @@ impl Admin {
 impl Plan {
     /// Returns the change as a unified diff, which is empty if nothing changes.
     pub fn diff(&self) -> String {
-        let parts = |it: &SharedSettings| [shared_part(&it.config), policy_text(&it.policy)];
+        let parts = |it: &SharedSettings| {
+            [shared_part(&it.config), policy_text(&it.policy), peers_text(it)]
+        };
         let pairs = parts(&self.current).into_iter().zip(parts(&self.new));
         let diff = |(name, (current, new)): (&str, (String, String))| {
             let (old_name, new_name) = (format!("{name} in force"), format!("new {name}"));
@@ -259,7 +269,7 @@ impl Plan {
                 .header(&old_name, &new_name)
                 .to_string()
         };
-        ["configuration", "policies"].into_iter().zip(pairs).map(diff).collect()
+        ["configuration", "policies", "peers"].into_iter().zip(pairs).map(diff).collect()
     }
 }
 
@@ -269,6 +279,17 @@ fn policy_text(listing: &[u8]) -> String {
     let file =
         |(name, text): (&str, &Bytes)| format!("// {name}\n{}\n", String::from_utf8_lossy(text));
     files.iter().map(file).collect()
+}
+
+/// Returns the files of the peers as one text, each under its path.
+fn peers_text(settings: &SharedSettings) -> String {
+    let mut text = String::new();
+    for mut peer in settings.peer_list().unwrap_or_default().peers().iter().cloned() {
+        let (name, policies) = (mem::take(&mut peer.name), mem::take(&mut peer.policies));
+        text += &format!("# {name}/peer.toml\n{}\n", toml::to_string(&peer).unwrap_or_default());
+        text.extend(policies.iter().map(|(file, policy)| format!("// {name}/{file}\n{policy}\n")));
+    }
+    text
 }
 
 /// Time that a command waits for a leader: enough for a hand-over and a repeated election.

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
+use crate::cluster::error::ClusterError;
 use crate::cluster::identity::MemberAddress;
 use crate::cluster::invitation::{Invitations, JoinRequest, Welcome};
 use crate::cluster::leadership::Leadership;
@@ -168,6 +169,10 @@ impl MemberState {
             LeaderCommand::Upgrade => json!(epoch.upgrade().await.map_err(io::Error::other)?),
             LeaderCommand::Settings => json!(self.standby.settings().map_err(io::Error::other)?),
             LeaderCommand::Apply { settings, replaces } => {
+                // [CLU-31] An older member would leave forwarded writes out of its index.
+                if settings.peers.is_some() && !self.consensus.status().allows_peers() {
+                    return Err(io::Error::other(ClusterError::PeersNeedUpgrade));
+                }
                 let before = node.pipeline().live();
                 let is_applied = node
                     .apply(&self.standby, &settings, &replaces)

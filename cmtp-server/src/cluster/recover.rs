@@ -8,12 +8,13 @@ use std::sync::Arc;
 use cmtp_base::files::{Existing, sync_directory, write_whole};
 use cmtp_codec::PolicyFiles;
 use cmtp_codec::PublicKey;
+use cmtp_codec::mesh::PeerList;
 use cmtp_spec::{EntryType, KeyUse};
 
 use crate::clock;
 use crate::cluster::error::{ClusterError, at};
 use crate::cluster::identity::{self, is_member, raft_directory};
-use crate::config::{CLUSTER, Config, shared_part};
+use crate::config::{CLUSTER, Config, PEERS, shared_part, write_peer};
 use crate::node::backup::{is_copy, mark_as_copy};
 use crate::node::keys::EMPTY_MARK;
 use crate::node::replica::{Replica, is_importing};
@@ -88,6 +89,7 @@ impl Survivor {
             Succession { root, rotation, log: EMPTY_MARK, moment, number_min: now / 1_000_000 };
         let keys = journal.signing().rotated(&succession)?;
         write_settings(&replica, &data).map_err(at(&data))?;
+        write_peers(&replica, &data).map_err(at(&data.join(PEERS)))?;
         mark_as_copy(&data, journal.entries()).map_err(at(&data))?;
         remove_cluster(&data).map_err(at(&data.join(CLUSTER)))?;
         keys.save(&data, false)?;
@@ -107,17 +109,33 @@ fn write_settings(replica: &Replica, data: &Path) -> io::Result<()> {
     };
     let files = PolicyFiles::from_listing(&listing).map_err(io::Error::other)?;
     let (directory, replaced) = (Config::new(data).policy_folder(), data.join(REPLACED_POLICIES));
-    if replaced.exists() {
-        // This recovery is a repetition, or not the first.
-        fs::remove_dir_all(&replaced)?;
-    }
-    if directory.exists() {
-        fs::rename(&directory, replaced)?;
-    }
+    set_aside(&directory, &replaced)?;
     fs::create_dir(&directory)?;
     files
         .iter()
         .try_for_each(|(name, text)| write_whole(&directory.join(name), text, Existing::Replace))
+}
+
+/// Writes out the journal's peers. This member's own directory of peers may be outdated.
+fn write_peers(replica: &Replica, data: &Path) -> io::Result<()> {
+    let note = replica.note(EntryType::PEERS)?;
+    let list = note.map(|note| PeerList::from_note(&note)).transpose().map_err(io::Error::other)?;
+    set_aside(&data.join(PEERS), &data.join(REPLACED_PEERS))?;
+    list.iter()
+        .flat_map(PeerList::peers)
+        .try_for_each(|peer| write_peer(data, peer).map_err(io::Error::other))
+}
+
+/// Renames `directory`, if it exists, to `replaced`.
+fn set_aside(directory: &Path, replaced: &Path) -> io::Result<()> {
+    if !directory.exists() {
+        return Ok(());
+    }
+    if replaced.exists() {
+        // This recovery is a repetition, or not the first.
+        fs::remove_dir_all(replaced)?;
+    }
+    fs::rename(directory, replaced)
 }
 
 fn remove_cluster(data: &Path) -> io::Result<()> {
@@ -134,3 +152,4 @@ fn remove_cluster(data: &Path) -> io::Result<()> {
 
 const RECOVERED_CONFIG: &str = "recovered.toml";
 const REPLACED_POLICIES: &str = "policies.replaced";
+const REPLACED_PEERS: &str = "peers.replaced";

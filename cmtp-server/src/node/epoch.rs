@@ -5,14 +5,15 @@
 
 use std::sync::Arc;
 
-use cmtp_codec::Digest;
+use cmtp_codec::mesh::PeerList;
+use cmtp_codec::{Digest, PublicKey};
 use cmtp_policy::Policies;
 use cmtp_spec::EntryType;
 
 use crate::clock::now;
-use crate::config::{Config, LOG};
+use crate::config::{Config, LOG, PeersError, read_peers};
 use crate::node::Node;
-use crate::node::error::NodeError;
+use crate::node::error::{NodeError, unless_full};
 use crate::node::monitor::Counters;
 use crate::node::open::{Foundation, close_unfinished};
 use crate::node::recovery::{NodeNotes, RecoveredState};
@@ -21,6 +22,7 @@ use crate::node::replica::Replica;
 use crate::node_keys::NodeKeys;
 use crate::services::Services;
 use crate::services::iam::issuers::Issuers;
+use crate::services::iam::peers;
 use crate::services::iam::policies::ActivePolicies;
 use crate::services::routes::Routes;
 use crate::services::upstream::nats::Bus;
@@ -43,11 +45,14 @@ pub(crate) struct Standby {
     past: Arc<KnownCheckpoints>,
 }
 
-/// The configuration and the policies of a cluster, as the content of their entries.
+/// The configuration, the policies and the peers of a cluster, as the content of their entries.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct SharedSettings {
     pub(crate) config: String,
     pub(crate) policy: Vec<u8>,
+    /// `None` if there are no peers. The settings then look as they do to older releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) peers: Option<String>,
 }
 
 impl Standby {
@@ -86,7 +91,8 @@ impl Standby {
         // A journal without a policy entry is from a node that authorized by scope alone.
         let policy =
             note(EntryType::POLICY)?.map_or_else(|| Policies::none().note().into(), Vec::from);
-        Ok(SharedSettings { config: String::from_utf8_lossy(&config).into_owned(), policy })
+        let peers = note(EntryType::PEERS)?.and_then(|entry| unless_empty(&entry));
+        Ok(SharedSettings { config: String::from_utf8_lossy(&config).into_owned(), policy, peers })
     }
 
     /// Returns the digest of the journal's newest `members` entry, if there is one.
@@ -100,7 +106,9 @@ impl Standby {
         config.check()?;
         Policies::from_note(&settings.policy)?;
         self.issuers.reopen(&config)?;
-        Ok(Routes::check(&config, &self.services, &self.replica.journal().signing())?)
+        let keys = self.replica.journal().signing();
+        settings.checked_peers(&keys.public())?;
+        Ok(Routes::check(&config, &self.services, &keys)?)
     }
 
     /// Opens the node for `epoch`. `members` cosign its checkpoints.
@@ -144,6 +152,13 @@ impl Standby {
         node.backends.local.shared.eraser.finish_interrupted(&erased).await;
         close_unfinished(&node, unfinished).await?;
         node.retire(&keys).await?;
+        if settings.peers.is_some() {
+            // The last leader may have stopped before it journalled the key lists among the peers.
+            match node.apply_peers(settings.peer_list()?).await {
+                Err(NodeError::Rebuild(error)) => unless_full(error)?,
+                applied => applied?,
+            }
+        }
         let cosigners = Cosigners::new(&config.log.witnesses).with_members(members);
         log.lead(cosigners, config.log.interval, Arc::clone(&self.past)).await?;
         Ok(node)
@@ -151,16 +166,44 @@ impl Standby {
 }
 
 impl SharedSettings {
-    /// Reads the settings from a configuration and its policy directory.
+    /// Reads the settings from a configuration and its directories of policies and peers.
     pub(crate) fn of(config: &Config) -> Result<Self, NodeError> {
-        let policy = ActivePolicies::open(config)?.get().policies().note().to_vec();
-        Ok(Self { config: config.to_toml(), policy })
+        let (policy, peers) = (Self::policy_of(config)?, Self::peers_of(config)?);
+        Ok(Self { config: config.to_toml(), policy, peers })
     }
 
-    /// Returns a digest of both parts.
+    /// Reads the policy directory of `config`.
+    pub(crate) fn policy_of(config: &Config) -> Result<Vec<u8>, NodeError> {
+        Ok(ActivePolicies::open(config)?.get().policies().note().to_vec())
+    }
+
+    /// Reads the peers in the data directory of `config`.
+    pub(crate) fn peers_of(config: &Config) -> Result<Option<String>, NodeError> {
+        Ok(unless_empty(&read_peers(&config.data)?.to_note()))
+    }
+
+    /// Parses the peers.
+    pub(crate) fn peer_list(&self) -> Result<PeerList, PeersError> {
+        Ok(PeerList::from_note(self.peers_note())?)
+    }
+
+    /// Parses the peers, and checks that the node `own` can use them.
+    fn checked_peers(&self, own: &PublicKey) -> Result<PeerList, PeersError> {
+        let list = self.peer_list()?;
+        peers::check(&list, own)?;
+        Ok(list)
+    }
+
+    fn peers_note(&self) -> &[u8] {
+        self.peers.as_ref().map_or(NO_PEERS, String::as_bytes)
+    }
+
+    /// Returns a digest of all parts.
     pub(crate) fn digest(&self) -> String {
-        let digests = [self.config.as_bytes(), &self.policy].map(|part| Digest::of(part).0);
-        Digest::of(&digests.concat()).to_string()
+        let parts = [self.config.as_bytes(), &self.policy]
+            .into_iter()
+            .chain(self.peers.as_ref().map(String::as_bytes));
+        Digest::of(&parts.flat_map(|part| Digest::of(part).0).collect::<Vec<_>>()).to_string()
     }
 
     /// Journals, in one commit, the parts that differ from the newest `notes`.
@@ -168,6 +211,7 @@ impl SharedSettings {
         let parts = [
             (EntryType::CONFIG, self.config.as_bytes(), notes.config),
             (EntryType::POLICY, &self.policy, notes.policy.or(Some(Policies::none().digest()))),
+            (EntryType::PEERS, self.peers_note(), notes.peers.or(Some(Digest::of(NO_PEERS)))),
         ];
         let changed = parts.into_iter().filter(|(_, new, old)| Some(Digest::of(new)) != *old);
         let drafts =
@@ -227,12 +271,14 @@ impl Node {
         let config = standby.local.with_shared(&settings.config)?;
         let (iam, policies) = (&self.pipeline.iam, Policies::from_note(&settings.policy)?);
         policies.check(iam.policies.get().policies())?;
+        let peers = settings.checked_peers(&self.did())?;
         let live = live(&config, &self.backends, &self.pipeline.live().issuers, &iam.keys.get())?;
         let notes = NodeNotes::read(standby.replica.index()).map_err(RebuildError::from)?;
         // [POL-10] A set MUST be journalled before it takes effect.
         settings.journal(&self.pipeline.ledger.journal, &notes).await?;
         iam.policies.replace(policies);
         self.pipeline.set_live(live);
+        self.apply_peers(peers).await?;
         Ok(true)
     }
 
@@ -261,3 +307,11 @@ impl Node {
         Ok(true)
     }
 }
+
+/// Returns the content of a `peers` entry as text, unless it lists none.
+fn unless_empty(entry: &[u8]) -> Option<String> {
+    (entry != NO_PEERS).then(|| String::from_utf8_lossy(entry).into_owned())
+}
+
+/// The content of the `peers` entry that follows the removal of the last peer.
+const NO_PEERS: &[u8] = b"[]";

@@ -42,6 +42,8 @@ pub(crate) use crate::storage::cluster::salvage::Salvage;
 pub use crate::storage::cluster::status::{ClusterStatus, MemberRole, MemberStatus};
 
 /// The highest format level of Raft entries and member messages that this release can apply.
-pub(crate) const LEVEL: u32 = 2;
+pub(crate) const LEVEL: u32 = 3;
 /// The format level from which every member applies `team` entries.
 pub(crate) const TEAM_LEVEL: u32 = 2;
+/// The format level from which every member applies `peers` entries and forwarded writes.
+const PEERS_LEVEL: u32 = 3;

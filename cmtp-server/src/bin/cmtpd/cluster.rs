@@ -119,11 +119,12 @@ enum Command {
         #[command(flatten)]
         common: Common,
     },
-    /// Change the cluster's configuration and policies.
+    /// Change the cluster's configuration, policies and peers.
     ///
     /// Members use the settings in the journal, and do not watch their files. This command shows how
-    /// this machine's policy directory and --config differ from those settings, asks each member
+    /// this machine's policies, peers and --config differ from those settings, asks each member
     /// whether it can use the new ones, and commits them. Without --config, the configuration stays.
+    /// The policies or peers stay if this machine has no such directory.
     ///
     /// Each member has its own listen, threads, data, bus, `[http]`, `[limits]` and
     /// journal.segment-bytes, which it reads at its start.

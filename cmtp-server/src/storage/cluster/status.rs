@@ -9,6 +9,7 @@ use prometheus_client::registry::Registry;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
+use crate::storage::cluster::PEERS_LEVEL;
 use crate::storage::cluster::consensus::Consensus;
 use crate::storage::cluster::election::{CLOCK_SKEW_MAX, Contact, Role};
 use crate::storage::cluster::roster::{MemberId, Peer};
@@ -147,6 +148,13 @@ impl ClusterStatus {
     /// Returns the members that vote.
     pub fn voters(&self) -> impl Iterator<Item = &MemberStatus> {
         self.members.iter().filter(|member| member.role != MemberRole::Learner)
+    }
+
+    /// [CLU-31] Returns whether every member can apply a `peers` entry. A sole member raises the level
+    /// before it adds another.
+    pub(crate) fn allows_peers(&self) -> bool {
+        let is_sole_member = matches!(&self.members[..], [only] if only.level >= Some(PEERS_LEVEL));
+        self.level >= PEERS_LEVEL || is_sole_member
     }
 
     /// Returns the problems that the leader sees, one sentence each.

@@ -24,8 +24,8 @@ use crate::terminal::confirm;
 /// but clients that have seen the new keys reject them. The backup of a member is restored with
 /// this command too.
 ///
-/// The cluster's policies replace the directory `policies`, and its configuration is written to
-/// recovered.toml in the data directory.
+/// The cluster's policies and peers replace the directories `policies` and `peers`, and its
+/// configuration is written to recovered.toml in the data directory.
 ///
 ///   cmtpd cluster recover --dry-run
 ///   cmtpd cluster recover --root /media/stick/root.key
