@@ -69,8 +69,12 @@ impl Verifier {
         let (chain, status) = state.earlier[usize::from(seal.is_interim())];
         let matches = if seal.is_interim() {
             let last = self.steps.iter().rev().nth(1);
-            last.is_some_and(|last| last.flags.0 & LayerFlags::CUT.0 != 0)
-                && chain.interim_seal(&seal.key) == seal.hash
+            // The forwarder's segment must add nothing to the server's response.
+            last.is_some_and(|last| {
+                let flags = last.flags.0 & (LayerFlags::CUT.0 | LayerFlags::BODY.0);
+                flags == LayerFlags::CUT.0
+                    && (last.status == Status::NONE || last.status >= Status::BAD_REQUEST)
+            }) && chain.interim_seal(&seal.key) == seal.hash
         } else {
             chain.seal(&seal.key) == seal.hash
         };
