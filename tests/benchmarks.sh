@@ -114,6 +114,28 @@ door_speed() {
         ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
 }
 
+named_suite mesh-soak "10,000 forwarded writes, while each node is killed 20 times and the link is cut 20 times"
+mesh_soak() {
+    cargo build --workspace --locked --bins --test all
+    RUST_LOG=error cargo test --workspace --test all --locked -- mesh::soak:: --ignored --nocapture
+}
+
+named_suite mesh-release "the cmtp of the last release without forwarding calls a peer, and verifies each shape of proof"
+mesh_release() {
+    local before="$CARGO_TARGET_DIR/before-mesh"
+    rm -rf "$before" && mkdir "$before"
+    git archive f2803731 | tar --extract --touch --directory "$before"
+    cargo build --manifest-path "$before/Cargo.toml" --target-dir "$before-target" --locked --package cmtp-client --bin cmtp
+    cargo build --workspace --locked --bins --test all
+    CMTP_EARLIER="$before-target/debug/cmtp" cargo test --workspace --test all --locked -- mesh::calls:: --ignored
+}
+
+named_suite mesh-speed "a forwarded call beside a direct signed call"
+mesh_speed() {
+    cargo build --release --workspace --locked --bins
+    python3 -B tests/bench/mesh.py "$CARGO_TARGET_DIR/release" ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
+}
+
 named_suite environment "installs the tests' Python packages"
 environment() {
     tests/install python

@@ -15,6 +15,7 @@ mod kill_point;
 pub mod load;
 pub mod log;
 pub mod login;
+pub mod mesh;
 pub mod modules;
 mod nats;
 pub mod network;

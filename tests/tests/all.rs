@@ -37,6 +37,7 @@ mod linearizability;
 mod log;
 mod long_running;
 mod manual;
+mod mesh;
 mod mine;
 mod names;
 mod nats;
