@@ -4,6 +4,7 @@
 pub(crate) mod caller;
 pub(crate) mod events;
 pub(crate) mod group;
+pub(crate) mod peers;
 pub(crate) mod state;
 pub(crate) mod unrouted;
 pub(crate) mod watch;

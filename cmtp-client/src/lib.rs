@@ -99,6 +99,7 @@ pub use cmtp_view::{
 pub use crate::api::caller::{CallUrlError, Caller, FromHomeError};
 pub use crate::api::events::{Beginning, Event, Events, EventsError};
 pub use crate::api::group::{Delivery, Group, Member};
+pub use crate::api::peers::{ListedPeer, PeerLookupError};
 pub use crate::api::state::{Change, Kept, KeptRow, State, StateError};
 pub use crate::api::unrouted::unrouted_warning;
 pub use crate::api::watch::{RemovalCause, Update, Watch, Watched};
@@ -129,7 +130,9 @@ pub use crate::quic::tls::TlsError;
 pub use crate::trust::known_keys::KnownKeys;
 pub use crate::trust::known_logs::{KnownLogs, KnownLogsError, LogBroken, LogSeen};
 pub use crate::trust::known_nodes::{KnownNodes, KnownNodesError};
+pub use crate::trust::known_peers::{KnownPeers, KnownPeersError};
 pub use crate::trust::{KnownNode, Trust, TrustedBy, Untrusted};
+pub use crate::url::peer::{PeerRef, PeerRefError};
 pub use crate::url::{NodeUrl, UrlError};
 
 /// Deprecated form of [`page`] that takes no file.

@@ -1,5 +1,7 @@
 //! Node URLs. See `cmtp-spec/spec/06-fqmn.md`.
 
+pub(crate) mod peer;
+
 use std::fmt;
 use std::net::Ipv6Addr;
 use std::str::FromStr;

@@ -9,13 +9,15 @@ use cmtp_client::{
     Answer, BadAnswer, Beginning, CallError, Change, Channel, ChannelError, Chunk, ChunkVerdict,
     Client, ClientConfig, ConnectError, Connection, ControlError, Delivery, Ending, Event, Events,
     EventsError, Existing, Fqmn, Group, Home, HomeError, Identity, IdentityError, Kept, KeptRow,
-    KnownKeys, KnownLogs, KnownLogsError, KnownNode, KnownNodes, KnownNodesError, Lines, LogBroken,
-    LogSeen, Member, NodeUrl, Paint, Pending, PendingError, Piece, PrepareError, PreparedRequest,
-    PrintableJson, ProcessVerdict, PublicKey, RemovalCause, Request, RestoreError, SavedFile,
-    Settings, Standing, State, StateError, Status, StreamTypeError, Streaming, Style, TlsError,
-    Token, TokenError, Trust, TrustedBy, Untrusted, Unverified, Update, UrlError, Verdict, Watch,
-    Watched, fit, hold_records, json, outside_nonce, page, printable, read_stream_type, salvage,
-    tree, unrouted_warning, untrusted_tree, walk, walk_html, without_password, write_whole,
+    KnownKeys, KnownLogs, KnownLogsError, KnownNode, KnownNodes, KnownNodesError, KnownPeers,
+    KnownPeersError, Lines, ListedPeer, LogBroken, LogSeen, Member, NodeUrl, Paint,
+    PeerLookupError, PeerRef, PeerRefError, Pending, PendingError, Piece, PrepareError,
+    PreparedRequest, PrintableJson, ProcessVerdict, PublicKey, RemovalCause, Request, RestoreError,
+    SavedFile, Settings, Standing, State, StateError, Status, StreamTypeError, Streaming, Style,
+    TlsError, Token, TokenError, Trust, TrustedBy, Untrusted, Unverified, Update, UrlError,
+    Verdict, Watch, Watched, fit, hold_records, json, outside_nonce, page, printable,
+    read_stream_type, salvage, tree, unrouted_warning, untrusted_tree, walk, walk_html,
+    without_password, write_whole,
 };
 #[cfg(feature = "keyring")]
 use cmtp_client::{

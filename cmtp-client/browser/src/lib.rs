@@ -7,7 +7,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cmtp_codec::{Digest, Layer, Link, ProcessVerdict, PublicKey, Unverified, Verdict};
-use cmtp_spec::FieldIndex;
+use cmtp_spec::{FieldIndex, Step};
 use cmtp_view::{HttpRequest, SavedFile, StatusText, article, target_text, value};
 use serde_json::{Value, json};
 
@@ -56,7 +56,9 @@ fn verify_exchange(did: &[u8], file: &[u8]) -> Result<Value, String> {
     let name = format!("{}.cmtp", id.as_deref().unwrap_or("answer"));
     let saved = SavedFile { name, digest: Digest::of(file) };
     let status = replay.message.status();
-    let response = replay.message.answer().and_then(Link::layer);
+    // [MSH-19] The body of a check layer is an unusable response.
+    let response = replay.message.answer().filter(|link| link.step() != Step::CHECK);
+    let response = response.and_then(Link::layer);
     Ok(json!({
         "verdict": match replay.verdict {
             Verdict::Authentic => "authentic",

@@ -10,6 +10,7 @@ use cmtp_base::text::TextError;
 use cmtp_codec::{Fqmn, FqmnError, PublicKey};
 use cmtp_spec::Status;
 
+use crate::api::peers::PeerLookupError;
 use crate::connection::channel::{Channel, ChannelError};
 use crate::connection::client::{Client, ClientConfig};
 use crate::home::{Home, HomeError};
@@ -22,7 +23,9 @@ use crate::session::{Login, Sessions};
 use crate::trust::known_keys::KnownKeys;
 use crate::trust::known_logs::KnownLogs;
 use crate::trust::known_nodes::{KnownNodes, KnownNodesError};
+use crate::trust::known_peers::KnownPeers;
 use crate::trust::{Trust, TrustedBy};
+use crate::url::peer::{PeerRef, PeerRefError};
 use crate::url::{NodeUrl, UrlError};
 
 /// A client that calls nodes by URL, like `cmtp call`.
@@ -106,6 +109,9 @@ impl Caller {
     ///
     /// An empty `body` sends no body. Calls to the same node share a connection.
     ///
+    /// A target that starts with `@peer/` is forwarded to that peer of the node. Its key is
+    /// [pinned on first use](KnownPeers::resolve).
+    ///
     /// The node must match the DID in the URL, or else the node known at this address. An unknown
     /// node is accepted only on a loopback address, where it is then remembered, or if a
     /// certificate authority attests it.
@@ -114,9 +120,16 @@ impl Caller {
     /// [`CallUrlError`].
     pub async fn call(&self, url: &str, body: impl Into<Bytes>) -> Result<Answer, CallUrlError> {
         let (url, body): (NodeUrl, Bytes) = (url.parse()?, body.into());
-        let request = Request::new(Fqmn::from_sugar(&url.path)?);
+        let (peer, target) = PeerRef::split(&url.path)?;
+        let request = Request::new(Fqmn::from_sugar(target)?);
         let request = if body.is_empty() { request } else { request.body(body) };
-        Ok(self.channel(&url).await?.call(request).await?)
+        let mut channel = self.channel(&url).await?;
+        if let Some(peer) = peer {
+            let known = KnownPeers::in_home(&self.home);
+            let key = known.resolve(&channel, &peer, |message| tracing::info!("{message}")).await?;
+            channel = channel.forwarding_to(key);
+        }
+        Ok(channel.call(request).await?)
     }
 
     /// Closes all connections and waits until the close frames are sent. Call this before exiting.
@@ -194,6 +207,12 @@ pub enum CallUrlError {
     /// The URL's target is invalid.
     #[error("invalid target in the URL: {0}")]
     Target(#[from] FqmnError),
+    /// The URL's `@peer/` is invalid.
+    #[error(transparent)]
+    Peer(#[from] PeerRefError),
+    /// The key of the URL's peer is unknown. The request was not sent.
+    #[error(transparent)]
+    PeerLookup(#[from] PeerLookupError),
     /// The known nodes can't be read or written.
     #[error(transparent)]
     Known(#[from] KnownNodesError),

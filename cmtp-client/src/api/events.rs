@@ -6,6 +6,7 @@ mod position;
 use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
 
+use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Element, Fqmn};
 use cmtp_spec::{FieldIndex, Status, Step};
 use data_encoding::BASE64;
@@ -278,7 +279,10 @@ impl Events {
     /// Moves the position past an event.
     fn advance_past(&mut self, mut event: Event) -> Event {
         if self.kind == SubscriptionKind::Follower {
-            let is_feed = matches!(self.target.elements().nth(1), Some(Element::Opcode(_)));
+            // `0xP` and the peer's key precede a forwarded target.
+            let skipped = if ForwardedTarget::is_opcode(self.target.opcode()) { 2 } else { 0 };
+            let is_feed =
+                matches!(self.target.elements().nth(skipped + 1), Some(Element::Opcode(_)));
             // [EVT-1] [RET-4] Only retention leaves a gap in the numbers of a channel.
             if let (Beginning::Event(next), false) = (self.from, is_feed) {
                 let gap = next.max(1)..=event.sequence.saturating_sub(1);

@@ -5,6 +5,7 @@ mod member;
 use std::fmt::Write;
 use std::time::{Duration, SystemTime};
 
+use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Fqmn, FqmnError};
 use cmtp_spec::Opcode;
 use serde_json::Value;
@@ -19,7 +20,7 @@ use crate::message::response::Answer;
 ///
 /// Receive events with [`Group::join`] or [`Events::shared`](crate::Events::shared), and report
 /// their outcome with the methods of this type. The node may reject any request, so check
-/// [`Answer::is_success`].
+/// [`Answer::is_success`]. A peer of the node rejects every request of a group with 501.
 #[derive(Clone, Debug)]
 pub struct Group {
     channel: Channel,
@@ -36,7 +37,10 @@ impl Group {
     pub fn new(channel: Channel, events: &Fqmn, name: &str) -> Result<Self, FqmnError> {
         let target = events.target();
         let followed = target.split_once(':').map_or(target, |(_, channel)| channel);
-        let target = Fqmn::parse_target(&format!("{}:{followed}:{name}", Opcode::EW))?;
+        // Commands must go where the events come from, even though a peer rejects them.
+        let opcode =
+            if ForwardedTarget::is_opcode(events.opcode()) { Opcode::PW } else { Opcode::EW };
+        let target = Fqmn::parse_target(&format!("{opcode}:{followed}:{name}"))?;
         Ok(Self { channel, target, events: events.clone(), name: name.to_owned() })
     }
 

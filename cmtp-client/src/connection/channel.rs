@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cmtp_codec::PublicKey;
+use cmtp_spec::limits;
 use tokio::sync::Mutex;
 
 use crate::clock;
@@ -48,6 +49,7 @@ use crate::trust::{Trust, TrustedBy, Untrusted};
 #[derive(Clone, Debug)]
 pub struct Channel {
     inner: Arc<ChannelInner>,
+    peer: Option<PublicKey>,
 }
 
 #[derive(Debug)]
@@ -88,6 +90,35 @@ impl Channel {
                 connections: AtomicU64::new(0),
                 resent: AtomicU64::new(0),
             }),
+            peer: None,
+        }
+    }
+
+    /// Returns a channel on the same connection whose requests the node forwards to its peer with
+    /// the root key `peer`.
+    ///
+    /// Give it to [`State`](crate::State) or [`Events`](crate::Events) to use them at the peer.
+    /// Requests that are prepared already, or sent on a [`Connection`], are not affected.
+    #[must_use]
+    pub fn forwarding_to(&self, peer: PublicKey) -> Self {
+        Self { inner: Arc::clone(&self.inner), peer: Some(peer) }
+    }
+
+    /// Returns the peer of [`Channel::forwarding_to`].
+    pub const fn peer(&self) -> Option<PublicKey> {
+        self.peer
+    }
+
+    /// Returns a channel on the same connection that does not forward.
+    pub(crate) fn direct(&self) -> Self {
+        Self { inner: Arc::clone(&self.inner), peer: None }
+    }
+
+    /// Addresses a request to the channel's peer, if it has one.
+    pub(crate) fn address(&self, request: Request) -> Result<Request, PrepareError> {
+        match self.peer {
+            Some(peer) => request.forwarded_to(peer),
+            None => Ok(request),
         }
     }
 
@@ -148,6 +179,7 @@ impl Channel {
     /// # Errors
     /// [`ChannelError`]. The request was not sent.
     pub async fn prepare(&self, request: Request) -> Result<PreparedRequest, ChannelError> {
+        let request = self.address(request)?;
         let known = self.inner.state.lock().await.node;
         let node = match known {
             Some(node) => node,
@@ -160,12 +192,14 @@ impl Channel {
 
     /// Sends a prepared request, and retries it if the status allows that or no response arrived.
     ///
-    /// Retries stop at the request's deadline, and the last result is returned.
+    /// Retries stop at the request's deadline, and the last result is returned. A
+    /// [forwarded write](PreparedRequest::is_forwarded_write) whose deadline has passed gets another
+    /// ten seconds to fetch its outcome.
     ///
     /// # Errors
     /// [`ChannelError`]. If [`ChannelError::is_outcome_unknown`], a write may have taken effect.
     pub async fn send(&self, request: &PreparedRequest) -> Result<Answer, ChannelError> {
-        self.send_with_retries(request, request.not_after(), RetryBackoff::after_response).await
+        self.send_with_retries(request, retry_deadline(request), RetryBackoff::after_response).await
     }
 
     /// Sends a prepared request, and retries it for up to `timeout` only if no response arrived.
@@ -180,7 +214,8 @@ impl Channel {
         request: &PreparedRequest,
         timeout: Duration,
     ) -> Result<Answer, ChannelError> {
-        let until = clock::now().saturating_add(clock::micros(timeout)).min(request.not_after());
+        let until =
+            clock::now().saturating_add(clock::micros(timeout)).min(retry_deadline(request));
         let sent = self.send_with_retries(request, until, |_, _| None);
         let sent = tokio::time::timeout(timeout.saturating_add(RESPONSE_GRACE), sent).await;
         // An attempt before the timeout may have taken effect.
@@ -239,6 +274,7 @@ impl Channel {
     /// # Errors
     /// [`ChannelError`].
     pub async fn open(&self, request: Request) -> Result<Streaming, ChannelError> {
+        let request = self.address(request)?;
         let connection = self.connect_by(deadline(&request)).await?;
         Ok(connection.open(request).await?)
     }
@@ -415,6 +451,17 @@ fn deadline(request: &Request) -> u64 {
     clock::now().saturating_add(clock::micros(request.span()))
 }
 
+/// Returns the time at which retries of `request` stop, in microseconds since 1970.
+fn retry_deadline(request: &PreparedRequest) -> u64 {
+    // [MSH-25] A forwarder looks up the id of a write even after `not-after`.
+    match request.is_over() && request.is_forwarded_write() {
+        true => clock::now().saturating_add(clock::micros(FETCH_TIMEOUT)),
+        false => request.not_after(),
+    }
+}
+
+/// Time to fetch the outcome of a forwarded write. It is the grace period of one attempt.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(limits::HEADER_TIMEOUT);
 /// Extra time for the node's own timeout response to arrive.
 const RESPONSE_GRACE: Duration = Duration::from_millis(500);
 

@@ -25,12 +25,15 @@ use crate::door::user::User;
 use crate::door::warnings::Warnings;
 use crate::door::{grpc, reflection};
 use crate::trust::known_logs::{LogBroken, LogSeen};
+use crate::trust::known_peers::KnownPeers;
 
 /// An HTTP gateway to one node.
 ///
 /// The path of an HTTP request names a target, such as `/0xS:echo`. The gateway checks the target
 /// against its [`Scope`], sends the request on its [`Channel`], and returns the verified response
 /// with a `cmtp-message-id` header. Its own errors are `application/problem+json` (RFC 9457).
+///
+/// A path such as `/@bank/0xS:rates` names a target at a peer of the node.
 ///
 /// With [`GatewayConfig::api`], the path is instead that of the API, and passes unchanged.
 ///
@@ -53,6 +56,7 @@ pub struct Gateway {
     pub(super) scope: Scope,
     pub(super) api: Option<ApiConfig>,
     pub(super) routes: RouteCache,
+    pub(super) peers: KnownPeers,
     pub(super) memory: Arc<Memory>,
     /// Derives the owner of a proof from its user.
     pub(super) owners: RandomState,
@@ -75,6 +79,9 @@ pub struct GatewayConfig {
     pub scope: Scope,
     /// The API for which the gateway is a reverse proxy. Default: none, so that paths are targets.
     pub api: Option<ApiConfig>,
+    /// The keys for paths that start with `/@peer/`. Default: each name is looked up once, and
+    /// pinned for the life of the gateway.
+    pub peers: KnownPeers,
     /// Whether to store the latest exchanges for [`Gateway::recent`]. Default: `false`.
     pub record_recent: bool,
     /// Receives warnings and rejected requests for the operator. Default: they are logged with
@@ -85,14 +92,20 @@ pub struct GatewayConfig {
 impl Default for GatewayConfig {
     fn default() -> Self {
         let warn = |warning: &str| tracing::warn!("{warning}");
-        Self { scope: Scope::default(), api: None, record_recent: false, warn }
+        Self {
+            scope: Scope::default(),
+            api: None,
+            peers: KnownPeers::default(),
+            record_recent: false,
+            warn,
+        }
     }
 }
 
 impl Gateway {
     /// Creates a gateway that sends its requests on `channel`.
     pub fn new(channel: Channel, config: GatewayConfig) -> Arc<Self> {
-        let GatewayConfig { mut scope, api, record_recent, warn } = config;
+        let GatewayConfig { mut scope, api, peers, record_recent, warn } = config;
         if let Some(api) = &api {
             scope.include_root(&api.name);
         }
@@ -101,6 +114,7 @@ impl Gateway {
             scope,
             api,
             routes: RouteCache::default(),
+            peers,
             memory: Arc::default(),
             owners: RandomState::new(),
             recent: Recent::new(record_recent),

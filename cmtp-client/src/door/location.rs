@@ -3,6 +3,7 @@
 use axum::http::{HeaderMap, HeaderValue, header};
 use cmtp_codec::Link;
 use cmtp_codec::http::strip_origin;
+use cmtp_codec::mesh::{ForwardedTarget, served_target};
 use cmtp_spec::{FieldIndex, Step, binding};
 
 use crate::door::headers::rewrite_urls;
@@ -13,8 +14,17 @@ use crate::message::response::Answer;
 /// removed, and such a link stays as it is.
 pub(super) fn map_urls(answer: &Answer, headers: &mut HeaderMap) {
     let base = answer.status_details().layer.and_then(|layer| layer.literal(binding::HTTP_BASE));
+    let forwarded = answer.replay().message.origin().and_then(ForwardedTarget::of);
     let map = |url: &str| {
-        map_location(base.and_then(|base| strip_origin(url, base)).unwrap_or(url), answer)
+        let path =
+            map_location(base.and_then(|base| strip_origin(url, base)).unwrap_or(url), answer)?;
+        // A peer's path names a target at that peer.
+        Some(
+            match forwarded.as_ref().filter(|_| path.starts_with('/') && !path.starts_with("//")) {
+                Some(forwarded) => format!("/@{}{path}", forwarded.peer.multibase()),
+                None => path,
+            },
+        )
     };
     for name in [header::LOCATION, header::CONTENT_LOCATION] {
         let mapped =
@@ -35,8 +45,8 @@ fn map_location(location: &str, answer: &Answer) -> Option<String> {
         // A CMTP-aware service already returns a door path.
         return Some(location.to_owned());
     };
-    let target = text(Step::RESOLVE, FieldIndex::RESOLVED);
-    let target = target.or_else(|| message.origin()?.text(FieldIndex::TARGET))?;
+    let requested = message.origin().and_then(served_target);
+    let target = text(Step::RESOLVE, FieldIndex::RESOLVED).or(requested.as_deref())?;
     // RFC 9110 section 15.4: these two redirects preserve the method.
     dispatch.target(location, target, [307, 308].contains(&answer.status().0))
 }

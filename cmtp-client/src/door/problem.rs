@@ -8,6 +8,7 @@ use cmtp_codec::http::is_service_error;
 use cmtp_spec::{Remedy, Status, remedies};
 use serde_json::{Map, Value, json};
 
+use crate::api::peers::PeerLookupError;
 use crate::connection::channel::ChannelError;
 use crate::door::error_log::Cause;
 use crate::door::grpc;
@@ -134,6 +135,10 @@ impl Problem {
         let is_repeated = is_outcome_unknown && !is_of_service && status == Status::ID_REUSED;
         let sent = if is_repeated { Status::INTERNAL_ERROR } else { status };
         let http = http_status(sent, is_outcome_unknown && !is_of_service);
+        let detail = match answer.detail().unwrap_or_default() {
+            detail if answer.is_from_peer() => format!("from the peer: {detail}"),
+            detail => detail.to_owned(),
+        };
         Self {
             status: http,
             original: sent,
@@ -141,7 +146,7 @@ impl Problem {
                 Some(reason) => reason.to_owned(),
                 None => status.to_string(),
             },
-            detail: answer.detail().unwrap_or_default().to_owned(),
+            detail,
             remedy: answer.remedy().map(str::to_owned),
             retry_after: answer.retry_after(),
             is_outcome_unknown,
@@ -183,6 +188,22 @@ impl From<RoutesError> for Problem {
             RoutesError::Call(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, error.to_string())
+    }
+}
+
+impl From<PeerLookupError> for Problem {
+    fn from(error: PeerLookupError) -> Self {
+        match &error {
+            PeerLookupError::Channel(error) => Self::from_error(error, false),
+            PeerLookupError::Rejected(answer) => Self::from_response(answer, false),
+            // A 404 would look like the service's own.
+            PeerLookupError::NotListed { .. } => {
+                Self::new(StatusCode::FORBIDDEN, error.to_string())
+            }
+            PeerLookupError::Known(_) => {
+                Self::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+            }
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use cmtp_codec::http::ApiName;
+use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::session::SessionTarget;
 use cmtp_codec::{Fqmn, Pattern};
 
@@ -12,6 +13,8 @@ use crate::door::problem::Problem;
 /// The default allows all reads and no writes. A target outside the scope gets 403, and so does a
 /// name that resolves to one. Targets that open, renew or revoke a session are always rejected. The
 /// node still applies the persona's own permissions.
+///
+/// A target at a peer needs a pattern that starts with `0xP` and the peer's key.
 #[derive(Debug, Default)]
 pub struct Scope {
     /// Patterns of the allowed reads. An empty list allows all reads.
@@ -41,9 +44,15 @@ impl Scope {
         }
         // A change feed names every key below its target. The door cannot filter a signed stream,
         // so all of them must be in scope.
-        if let ("0xE", Ok(watched)) = (opcode, Fqmn::parse_target(resource)) {
-            self.check(&watched)?;
-            let below = format!("{resource}:**");
+        let (peer, inner) = split_peer(target);
+        if let Some(Ok(watched)) =
+            inner.strip_prefix("0xE:").filter(|_| !target.is_write()).map(Fqmn::parse_target)
+        {
+            let watched = format!("{peer}{watched}");
+            self.check(
+                &Fqmn::parse_target(&watched).map_err(|it| Problem::bad_request(it.to_string()))?,
+            )?;
+            let below = format!("{watched}:**");
             let is_included = |below| patterns.iter().any(|pattern| pattern.includes(&below));
             if !Pattern::parse(&below).is_ok_and(is_included) {
                 return Err(forbidden(name, option, &below));
@@ -73,9 +82,15 @@ impl Scope {
         self.check(reading)
     }
 
-    /// Checks each target that a name resolved to.
-    pub(super) fn check_resolved(&self, resolved: Vec<&str>) -> Result<(), Problem> {
-        resolved.into_iter().try_for_each(|target| match Fqmn::parse_target(target) {
+    /// Checks each target that the name in `called` resolved to. A peer's names map to targets at
+    /// that peer.
+    pub(super) fn check_resolved(&self, called: &Fqmn, resolved: Vec<&str>) -> Result<(), Problem> {
+        let peer = ForwardedTarget::parse(called.target()).ok().map(|it| it.peer);
+        let read = |target| match (peer, Fqmn::parse_target(target)?) {
+            (Some(peer), inner) => ForwardedTarget { peer, inner }.to_fqmn(),
+            (None, target) => Ok(target),
+        };
+        resolved.into_iter().try_for_each(|target| match read(target) {
             Ok(target) => self.check(&target),
             Err(error) => {
                 let detail = format!("the node resolved the name to an invalid target: {error}");
@@ -83,6 +98,13 @@ impl Scope {
             }
         })
     }
+}
+
+/// Splits a target after its `0xP:<peer>:`. The first part is empty if it is not forwarded.
+fn split_peer(target: &Fqmn) -> (&str, &str) {
+    let colon = target.target().match_indices(':').nth(1);
+    let colon = colon.filter(|_| ForwardedTarget::is_opcode(target.opcode()));
+    target.target().split_at(colon.map_or(0, |(at, _)| at + 1))
 }
 
 fn forbidden(target: &str, option: &str, pattern: &str) -> Problem {

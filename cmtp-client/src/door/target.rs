@@ -5,6 +5,18 @@ use std::borrow::Cow;
 use cmtp_codec::{Fqmn, FqmnError, encode_segment};
 use percent_encoding::percent_decode_str;
 
+use crate::url::peer::{PeerRef, PeerRefError};
+
+/// Like [`read`], for a path that may start with `/@peer/`.
+pub(super) fn read_with_peer(path: &str) -> Result<(Option<PeerRef>, Fqmn), BadPath> {
+    let (head, _args) = split_args(path);
+    match PeerRef::split(head.strip_prefix('/').unwrap_or_default())? {
+        // The slash after the peer starts the path of the inner target.
+        (Some(peer), target) => Ok((Some(peer), read(&path[head.len() - target.len() - 1..])?)),
+        (None, _) => Ok((None, read(path)?)),
+    }
+}
+
 /// Parses the target and its optional arguments, a trailing JSON array.
 ///
 /// Each element is percent-decoded once. A path that another server could interpret differently is
@@ -88,6 +100,8 @@ pub(super) enum BadPath {
     Encoding,
     #[error("invalid target: {0}")]
     Target(#[from] FqmnError),
+    #[error(transparent)]
+    Peer(#[from] PeerRefError),
 }
 
 #[cfg(test)]

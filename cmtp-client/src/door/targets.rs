@@ -5,6 +5,8 @@ use std::sync::Arc;
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use cmtp_codec::Fqmn;
+use cmtp_codec::mesh::ForwardedTarget;
 
 use crate::door::body::read_body;
 use crate::door::gateway::Gateway;
@@ -20,8 +22,8 @@ impl Gateway {
     /// Forwards a request to the target that its path names.
     pub(super) async fn call_target(self: &Arc<Self>, http: Request) -> Result<Response, Problem> {
         let (head, body) = http.into_parts();
-        let target = target::read(head.uri.path());
-        let target = target.map_err(|error| Problem::bad_request(error.to_string()))?;
+        let target = self.read_target(head.uri.path()).await?;
+        let is_forwarded = ForwardedTarget::is_opcode(target.opcode());
         if head.method == Method::OPTIONS {
             let allow = [(header::ALLOW, allowed(&target))];
             return Ok((StatusCode::NO_CONTENT, allow).into_response());
@@ -29,7 +31,11 @@ impl Gateway {
         self.scope.check(&target)?;
         let body_max = self.connect().await?;
         let passes_all = |route: Option<&Route>| dropped_headers(&head.headers, route).is_empty();
-        let route = self.routes.of_target(&self.channel, &target, passes_all).await;
+        // A node does not know the routes of its peers.
+        let route = match is_forwarded {
+            true => None,
+            false => self.routes.of_target(&self.channel, &target, passes_all).await,
+        };
         let route = route.as_deref();
         let mut http_request = HttpRequest::read(target.clone(), &head, route)?;
         let (body, _charge) = read_body(body, body_max, &self.memory).await?;
@@ -45,7 +51,7 @@ impl Gateway {
         let received = self.relay(&relay).await?;
         self.check_log_after(&relay)?;
         // Anyone may register a name, so the scope applies to its target too.
-        self.scope.check_resolved(received.resolved())?;
+        self.scope.check_resolved(&target, received.resolved())?;
         let mut response = match received {
             NodeResponse::Complete { answer, stored } => {
                 let mut response = response::whole(&answer, &http_request, route, &self.memory);
@@ -63,10 +69,21 @@ impl Gateway {
         };
         let dropped = dropped_headers(&head.headers, route);
         headers::report_dropped(response.headers_mut(), &dropped);
-        self.warnings.log_dropped(
-            &dropped,
-            "list it under `headers` in the node's route, or use an API route and --for",
-        );
+        let advice = match is_forwarded {
+            true => "only Accept, Accept-Language, content and conditional headers reach a peer",
+            false => "list it under `headers` in the node's route, or use an API route and --for",
+        };
+        self.warnings.log_dropped(&dropped, advice);
         Ok(relay.identify(response))
+    }
+
+    /// Returns the target to send for a path. `/@peer/` becomes a `0xP` or `0xPW` target.
+    async fn read_target(&self, path: &str) -> Result<Fqmn, Problem> {
+        let read = target::read_with_peer(path);
+        let (peer, inner) = read.map_err(|error| Problem::bad_request(error.to_string()))?;
+        let Some(peer) = peer else { return Ok(inner) };
+        let peer = self.peers.resolve(&self.channel, &peer, |message| self.warnings.log(message));
+        let target = ForwardedTarget { peer: peer.await?, inner }.to_fqmn();
+        target.map_err(|error| Problem::bad_request(error.to_string()))
     }
 }

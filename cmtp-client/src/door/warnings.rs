@@ -6,6 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use cmtp_codec::Fqmn;
+use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_spec::{FieldIndex, Status, Step};
 use cmtp_view::printable;
 
@@ -25,11 +26,16 @@ impl Warnings {
         Self { log, logged: Mutex::default(), is_token_rejected: AtomicBool::default() }
     }
 
+    pub(super) fn log(&self, message: &str) {
+        (self.log)(message);
+    }
+
     /// Logs when the node starts to reject the door's token.
     pub(super) fn check_token(&self, answer: &Answer) {
         let is_rejected = [Status::TOKEN_INVALID, Status::IDENTITY_REQUIRED]
             .contains(&answer.status())
-            && answer.refused_at() == Some(Step::ADMIT);
+            && answer.refused_at() == Some(Step::ADMIT)
+            && !answer.is_from_peer();
         let was_rejected = self.is_token_rejected.swap(is_rejected, Ordering::Relaxed);
         if is_rejected && !was_rejected {
             let cause = printable(answer.detail().unwrap_or_default());
@@ -53,6 +59,9 @@ impl Warnings {
     /// Warns if State stored a write to `target` that does not start with an address.
     pub(super) fn add(&self, target: &Fqmn, answer: &Answer, headers: &mut HeaderMap) {
         let is_stored = answer.is_success() && answer.number(FieldIndex::STATE_VERSION).is_some();
+        let forwarded = answer.replay().message.origin().and_then(ForwardedTarget::of);
+        let (place, target) =
+            forwarded.as_ref().map_or(("", target), |it| ("at the peer: ", &it.inner));
         let Some(prefix) = unrouted::prefix(target).filter(|_| is_stored) else { return };
         headers
             .insert(WARNING, HeaderValue::from_static("stored in State; no service received it"));
@@ -61,7 +70,7 @@ impl Warnings {
             && logged.insert(prefix.to_owned())
             && let Some(warning) = unrouted::unrouted_warning(target)
         {
-            (self.log)(&printable(&warning));
+            (self.log)(&format!("{place}{}", printable(&warning)));
         }
     }
 }

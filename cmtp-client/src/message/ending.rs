@@ -14,6 +14,7 @@ use crate::message::response::{Answer, StatusDetails, is_success};
 pub struct Ending {
     judgement: Verified<Judgement>,
     deciding: Option<Layer>,
+    check: Option<Box<Layer>>,
     last_segment: Option<Layer>,
     is_cut: bool,
     secrets: Secrets,
@@ -21,7 +22,18 @@ pub struct Ending {
 
 impl Ending {
     pub(crate) fn new(judgement: Verified<Judgement>, deciding: Option<Layer>) -> Self {
-        Self { judgement, deciding, last_segment: None, is_cut: false, secrets: Secrets::default() }
+        Self {
+            judgement,
+            deciding,
+            check: None,
+            last_segment: None,
+            is_cut: false,
+            secrets: Secrets::default(),
+        }
+    }
+
+    pub(crate) fn with_check(self, check: Option<Box<Layer>>) -> Self {
+        Self { check, ..self }
     }
 
     pub(crate) fn with_last_segment(self, last_segment: Option<Layer>) -> Self {
@@ -66,6 +78,11 @@ impl Ending {
     /// [`Answer::refused_at`].
     pub fn refused_at(&self) -> Option<Step> {
         self.status_details().refused_at()
+    }
+
+    /// Returns whether the status is from a peer of the node. See [`Answer::is_from_peer`].
+    pub fn is_from_peer(&self) -> bool {
+        self.status_details().is_from_peer()
     }
 
     /// Returns whether the node rejected the token or requires one.
@@ -136,6 +153,10 @@ impl Ending {
     }
 
     fn status_details(&self) -> StatusDetails<'_> {
-        StatusDetails { status: self.status(), layer: self.deciding.as_ref() }
+        StatusDetails {
+            status: self.status(),
+            layer: self.deciding.as_ref(),
+            check: self.check.as_deref(),
+        }
     }
 }

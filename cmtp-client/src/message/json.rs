@@ -6,7 +6,7 @@ use cmtp_codec::{
     Seal, Verdict,
 };
 use cmtp_spec::{FieldIndex, LayerFlags, binding};
-use cmtp_view::{HttpRequest, SecretNames, StatusText, value};
+use cmtp_view::{Attestation, HttpRequest, SecretNames, StatusText, value};
 use data_encoding::BASE64;
 use serde_json::{Map, Value, json};
 
@@ -20,6 +20,9 @@ use crate::message::response::{deciding_layer, response_body};
 /// `status_name` is CMTP's name for the status, and `status_text` the text to show to people, such
 /// as `404 Not Found` from an HTTP service. `http_request` is null unless the exchange is with an
 /// API route. `secret_headers` names the headers whose values are not part of the evidence.
+///
+/// A forwarded message has `forwarding`: the DIDs of `forwarder` and `peer`, the `evidence` of the
+/// peer's response, the numbers of the layers that are `vouched_by_peer`, and the peer's `seal`.
 ///
 /// ```no_run
 /// # fn example(response: &cmtp_client::Answer) {
@@ -58,6 +61,9 @@ pub fn json(replay: &Replay) -> Value {
     if let Some(door) = replay.door() {
         view.insert("door".to_owned(), json!({ "did": door.key.to_string(), "user": door.user }));
     }
+    if let Some(attestation) = Attestation::of(replay) {
+        view.insert("forwarding".to_owned(), forwarding(&attestation));
+    }
     view.insert("verdict".to_owned(), json!(verdict(replay.verdict)));
     view.insert("standing".to_owned(), standing(&replay.standing));
     view.insert("process".to_owned(), process(&replay.process));
@@ -73,6 +79,25 @@ pub(crate) const fn verdict(verdict: Verdict) -> &'static str {
         Verdict::Consistent => "consistent",
         Verdict::Authentic => "authentic",
     }
+}
+
+fn forwarding(attestation: &Attestation<'_>) -> Value {
+    let forwarding = attestation.forwarding();
+    let seal = forwarding.seal.as_ref().map(|seal| {
+        json!({
+            "key": seal.key.to_string(),
+            "hash": seal.hash.to_string(),
+            "r0": receipt(&seal.receipt),
+            "keys": key_list(&seal.keys),
+        })
+    });
+    json!({
+        "forwarder": forwarding.forwarder.map(|key| key.to_string()),
+        "peer": forwarding.server.map(|key| key.to_string()),
+        "evidence": attestation.evidence().as_str(),
+        "vouched_by_peer": attestation.vouched().collect::<Vec<_>>(),
+        "seal": seal,
+    })
 }
 
 fn http_request(request: HttpRequest<'_>) -> Value {

@@ -78,7 +78,8 @@ impl PreparedRequest {
 ///
 /// The request can be sent only until its not-after. If [`PreparedRequest::is_over`], an earlier
 /// attempt may have succeeded: check the result by a read before you remove the file and make a new
-/// request.
+/// request. A [forwarded write](PreparedRequest::is_forwarded_write) can still be sent, to fetch its
+/// outcome.
 ///
 /// ```no_run
 /// # async fn example(channel: cmtp_client::Channel, identity: cmtp_client::Identity) -> Result<(), Box<dyn std::error::Error>> {

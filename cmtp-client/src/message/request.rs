@@ -6,8 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use cmtp_base::entropy::{self, NoEntropy};
 use cmtp_codec::http::Secrets;
+use cmtp_codec::mesh::{ForwardedTarget, ForwardedTargetError};
 use cmtp_codec::{Chain, DecodeErrorKind, Digest, Field, Fqmn, Layer, PublicKey, Salt};
-use cmtp_spec::{FieldClass, FieldIndex, JournalMode, Step, limits};
+use cmtp_spec::{FieldClass, FieldIndex, JournalMode, Opcode, Step, limits};
 use uuid::{Builder, Uuid};
 
 use crate::clock;
@@ -53,6 +54,15 @@ impl Request {
         }
     }
 
+    /// Has the node forward the request to its peer with the root key `peer`.
+    ///
+    /// # Errors
+    /// [`PrepareError::Forward`] unless the target begins with `0xS`, `0xE`, `0xA` or `0xR`.
+    pub fn forwarded_to(self, peer: PublicKey) -> Result<Self, PrepareError> {
+        let target = ForwardedTarget { peer, inner: self.target }.to_fqmn()?;
+        Ok(Self { target, ..self })
+    }
+
     /// Adds a field.
     ///
     /// The field registry determines whether it is public or private. Unregistered names are
@@ -96,8 +106,8 @@ impl Request {
         fields.try_fold(self, |request, (name, value)| Ok(request.field(Field::new(name, value)?)))
     }
 
-    /// Leaves a read unsigned, so that its origin is graded `vouched by node`. A write is always
-    /// signed.
+    /// Leaves a read unsigned, so that its origin is graded `vouched by node`. A write and a
+    /// forwarded request are always signed.
     #[must_use]
     pub const fn unsigned(mut self) -> Self {
         self.signed = false;
@@ -189,7 +199,9 @@ impl Request {
         }
         let mut chain = Chain::default();
         // Chapter 7: the process of a write starts with `origin(signed)`.
-        if self.signed || self.target.is_write() {
+        // [MSH-9] A server accepts only a signed origin, also for a read.
+        let is_forwarded = ForwardedTarget::is_opcode(self.target.opcode());
+        if self.signed || self.target.is_write() || is_forwarded {
             chain.append_signed(&mut origin, identity.key())?;
         } else {
             chain.append(&origin)?;
@@ -244,9 +256,18 @@ impl PreparedRequest {
         self.not_after
     }
 
-    /// Returns whether the deadline has passed. An expired request is not sent.
+    /// Returns whether the deadline has passed. An expired request is not sent, unless it is a
+    /// [forwarded write](Self::is_forwarded_write).
     pub fn is_over(&self) -> bool {
         clock::now() >= self.not_after
+    }
+
+    /// Returns whether this is a write to a peer of the node.
+    ///
+    /// The node can learn its outcome long after the deadline. Send the request again to fetch the
+    /// outcome; after the deadline, that never starts the write (`[MSH-25]`).
+    pub fn is_forwarded_write(&self) -> bool {
+        Opcode::of_target(self.target()) == Opcode::PW
     }
 
     /// Returns the root key of the node that the request is for.
@@ -280,6 +301,9 @@ pub enum PrepareError {
     /// The random number generator failed.
     #[error(transparent)]
     Randomness(#[from] NoEntropy),
+    /// The target can't be forwarded to a peer.
+    #[error(transparent)]
+    Forward(#[from] ForwardedTargetError),
 }
 
 impl PrepareError {

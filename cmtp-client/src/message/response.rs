@@ -5,7 +5,7 @@ use cmtp_codec::http::Secrets;
 use cmtp_codec::{
     Deviation, Field, Fqmn, Invalid, Layer, Link, Message, Replay, Verdict, Verified,
 };
-use cmtp_spec::{FieldIndex, LayerFlags, Retry, Status, Step, remedies};
+use cmtp_spec::{FieldIndex, LayerFlags, Opcode, Retry, Status, Step, remedies};
 
 /// A verified response.
 ///
@@ -49,12 +49,12 @@ impl Answer {
 
     /// Returns whether this is a stream that ended early. See [`crate::Ending::is_cut`].
     pub fn is_cut(&self) -> bool {
-        self.last().is_some_and(|last| last.flags().0 & LayerFlags::CUT.0 != 0)
+        self.last_before_check().is_some_and(|last| last.flags().0 & LayerFlags::CUT.0 != 0)
     }
 
     /// Returns the reason that the stream ended early. See [`crate::Ending::cut_because`].
     pub fn cut_because(&self) -> Option<&str> {
-        let last = self.last().filter(|_| self.is_cut())?;
+        let last = self.last_before_check().filter(|_| self.is_cut())?;
         last.layer()?.text(FieldIndex::DETAIL)
     }
 
@@ -62,9 +62,24 @@ impl Answer {
     ///
     /// The node's own errors about tokens, access and names come from [`Step::ADMIT`],
     /// [`Step::RESOLVE`] and [`Step::DISPATCH`]. At other steps, such an error is only a service's
-    /// claim.
+    /// claim. For a forwarded request, the step may be the peer's: see [`Answer::is_from_peer`].
     pub fn refused_at(&self) -> Option<Step> {
         self.status_details().refused_at()
+    }
+
+    /// Returns whether the request was forwarded, and the status is from the peer instead of the
+    /// called node. The caller's session and token have no bearing on such a status.
+    pub fn is_from_peer(&self) -> bool {
+        self.status_details().is_from_peer()
+    }
+
+    /// [MSH-25] Returns whether this is the 409 for a forwarded write that has no outcome yet. Send
+    /// the same request again later to fetch the outcome.
+    pub fn is_still_open(&self) -> bool {
+        let message = &self.replay.message;
+        self.status() == Status::RUNNING
+            && message.opcode() == Some(Opcode::PW)
+            && check_layer(message).is_none()
     }
 
     /// Returns the fields of the layer that set the status.
@@ -136,9 +151,10 @@ impl Answer {
 
     /// Returns whether a write may have taken effect despite the error status.
     ///
-    /// This happens if the node can't tell, or if an earlier attempt ended without a response.
+    /// This happens if the node can't tell, if an earlier attempt ended without a response, or if
+    /// the write [is still open](Answer::is_still_open).
     pub fn is_outcome_unknown(&self) -> bool {
-        self.follows_unknown() || self.status_details().is_outcome_unknown()
+        self.follows_unknown() || self.is_still_open() || self.status_details().is_outcome_unknown()
     }
 
     /// Returns the verdict. Every response is authentic, except a rejection before the node
@@ -158,8 +174,9 @@ impl Answer {
         self.replay.to_saved()
     }
 
-    fn last(&self) -> Option<&Link> {
-        self.replay.message.links.last()
+    /// [MSH-20] A check layer follows the last segment of a forwarded stream.
+    fn last_before_check(&self) -> Option<&Link> {
+        self.replay.message.links.iter().rfind(|link| link.step() != Step::CHECK)
     }
 
     /// Returns whether a resent write was rejected at admission, which says nothing about the
@@ -177,7 +194,12 @@ impl Answer {
     }
 
     pub(crate) fn status_details(&self) -> StatusDetails<'_> {
-        StatusDetails { status: self.status(), layer: deciding_layer(&self.replay.message) }
+        let message = &self.replay.message;
+        StatusDetails {
+            status: self.status(),
+            layer: deciding_layer(message),
+            check: check_layer(message),
+        }
     }
 }
 
@@ -186,6 +208,8 @@ impl Answer {
 pub(crate) struct StatusDetails<'a> {
     pub(crate) status: Status,
     pub(crate) layer: Option<&'a Layer>,
+    /// The last layer of a forwarded request, which reports the effect of a write.
+    pub(crate) check: Option<&'a Layer>,
 }
 
 impl<'a> StatusDetails<'a> {
@@ -197,6 +221,12 @@ impl<'a> StatusDetails<'a> {
         // A withheld layer can't be attributed to the node's own steps.
         let step = || self.layer.map_or(Step::SERVE, |layer| layer.step);
         (!is_success(self.status)).then(step)
+    }
+
+    pub(crate) fn is_from_peer(self) -> bool {
+        let (Some(layer), Some(check)) = (self.layer, self.check) else { return false };
+        // [MSH-17] No layer of the server has a key of the forwarder as its actor.
+        check.value(FieldIndex::PEER_SEAL).is_some() && layer.actor != check.actor
     }
 
     pub(crate) fn remedy(self) -> Option<&'a str> {
@@ -216,8 +246,9 @@ impl<'a> StatusDetails<'a> {
         // [IDM-9] At admission, the remedy is the node's only way to say so.
         let is_late_retry = self.refused_at() == Some(Step::ADMIT)
             && self.remedy() == Some(remedies::LOOK_BEFORE_RETRY.0);
-        is_late_retry
-            || self.layer.is_some_and(|layer| layer.value(FieldIndex::OUTCOME_UNKNOWN).is_some())
+        // [MSH-24] The check layer knows of all attempts, and the peer's layer of only one.
+        let mut layers = self.layer.into_iter().chain(self.check);
+        is_late_retry || layers.any(|layer| layer.value(FieldIndex::OUTCOME_UNKNOWN).is_some())
     }
 
     pub(crate) fn retry(self) -> Retry {
@@ -248,6 +279,10 @@ fn known(status: Status) -> Status {
 /// Returns the layer that set the status.
 pub(crate) fn deciding_layer(message: &Message) -> Option<&Layer> {
     message.answer().and_then(Link::layer)
+}
+
+fn check_layer(message: &Message) -> Option<&Layer> {
+    message.links.last()?.layer().filter(|layer| layer.step == Step::CHECK)
 }
 
 /// Returns the response body.

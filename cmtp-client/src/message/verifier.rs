@@ -77,6 +77,8 @@ pub(crate) struct ResponseVerifier {
     admit: Result<(), BadAnswer>,
     layers: u32,
     deciding: Option<Layer>,
+    /// The check layer of a forwarded request.
+    check: Option<Box<Layer>>,
     /// Whether a seal covers the deciding layer.
     is_decided: bool,
     /// Whether a dispatch layer has arrived.
@@ -108,6 +110,7 @@ impl ResponseVerifier {
             // The origin is also layer 0 of the response.
             layers: 1,
             deciding: None,
+            check: None,
             is_decided: false,
             is_dispatched: false,
             resolved: Vec::new(),
@@ -250,7 +253,7 @@ impl ResponseVerifier {
         if let Some(recorder) = &mut self.recorder {
             recorder.seal(judgement.seal.clone());
         }
-        Ok(Ending::new(judgement, self.deciding.take()))
+        Ok(Ending::new(judgement, self.deciding.take()).with_check(self.check.take()))
     }
 
     /// Starts the hash chain, once it is known whether the origin's body was read.
@@ -290,6 +293,9 @@ impl ResponseVerifier {
             let chunk = Chunk { layer: self.layers, data: data.clone(), standing };
             self.provisional.push(chunk.clone());
             self.ready.push_back(chunk);
+        }
+        if layer.step == Step::CHECK {
+            self.check = Some(Box::new(layer.clone()));
         }
         self.is_dispatched |= layer.step == Step::DISPATCH;
         self.resolved.extend(layer.text(FieldIndex::RESOLVED).map(str::to_owned));

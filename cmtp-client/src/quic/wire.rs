@@ -107,7 +107,8 @@ impl Wire {
         if request.audience() != self.node {
             return Err(CallError::OtherNode(request.audience()));
         }
-        if request.is_over() {
+        // [MSH-25] An expired forwarded write can still fetch its outcome.
+        if request.is_over() && !request.is_forwarded_write() {
             return Err(CallError::TooLate);
         }
         // Fast path: a stream is usually available without waiting.

@@ -3,6 +3,7 @@
 //! This crate does no I/O and builds for `wasm32`, so the terminal and the browser show the same.
 //! Start from [`tree`] or [`page()`].
 
+mod attestation;
 mod fit;
 mod http;
 mod page;
@@ -11,6 +12,7 @@ mod status;
 pub mod value;
 mod walk;
 
+pub use crate::attestation::{Attestation, PeerEvidence};
 pub use crate::fit::fit;
 pub use crate::http::{HttpRequest, SecretNames, is_http_dispatch};
 pub use crate::page::{SavedFile, article, page, target_text};

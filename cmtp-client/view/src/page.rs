@@ -2,9 +2,12 @@
 
 use std::fmt::Write;
 
-use cmtp_codec::{Body, Digest, Fqmn, Grade, Layer, Link, LogInclusion, Replay, Verdict};
+use cmtp_codec::{
+    Body, Digest, Fqmn, Grade, Layer, Link, LogInclusion, PublicKey, Replay, Verdict,
+};
 use cmtp_spec::{FieldIndex, Status, Step};
 
+use crate::attestation::{Attestation, PeerEvidence};
 use crate::http::{HttpRequest, SecretNames};
 use crate::render::Style;
 use crate::status::StatusText;
@@ -74,9 +77,15 @@ fn facts(replay: &Replay) -> String {
         ("Request body", origin.and_then(Link::layer).and_then(body_text)),
         ("Sent", origin.map(|origin| value::time(origin.time()))),
         ("Node", node(replay)),
-        ("Response", Some(StatusText::of(&replay.message).to_string())),
     ]);
-    let bodies = links.iter().skip(1).filter_map(Link::layer).filter_map(body_text);
+    if let Some(attestation) = Attestation::of(replay) {
+        rows.push(("Forwarder", Some(attestation.forwarder_text())));
+        rows.push(("Peer", Some(attestation.peer_text())));
+    }
+    rows.push(("Response", Some(StatusText::of(&replay.message).to_string())));
+    // [MSH-19] The body of a check layer is an unusable response.
+    let responses = links.iter().skip(1).filter(|link| link.step() != Step::CHECK);
+    let bodies = responses.filter_map(Link::layer).filter_map(body_text);
     rows.extend(bodies.map(|body| ("", Some(body))));
     rows.push(("Completed", links.last().map(|last| value::time(last.time()))));
     rows.push(("In its log", Some(log_status(&replay.standing))));
@@ -147,11 +156,17 @@ fn proved(replay: &Replay) -> Vec<String> {
             Grade::SignedByCaller => {
                 proved.push(format!("The holder of the key {key} signed exactly this request."));
             }
+            Grade::SignedByService if link.step() == Step::FORWARD => {
+                proved.push(format!("The forwarder's key {key} signed step {number}."));
+            }
             Grade::SignedByService => {
                 proved.push(format!("The service with the key {key} signed step {number}."));
             }
             Grade::VouchedByNode | Grade::Unproved => {}
         }
+    }
+    if let Some(peer) = sealing_peer(replay) {
+        proved.push(format!("The peer {peer} signed its part of the response."));
     }
     match &replay.standing {
         LogInclusion::Logged { index, .. } => {
@@ -187,10 +202,22 @@ fn not_proved(replay: &Replay) -> Vec<String> {
         open.push("That the user sent this request: the user signed nothing, so only the door attests it.");
     }
     let is_dispatched = replay.message.links.iter().any(|link| link.step() == Step::DISPATCH);
-    if is_dispatched && !grades().any(|grade| grade == Grade::SignedByService) {
+    let is_by_service = |(link, grade): (&Link, Grade)| {
+        grade == Grade::SignedByService && link.step() != Step::FORWARD
+    };
+    if is_dispatched && !replay.message.links.iter().zip(grades()).any(is_by_service) {
         open.push(
             "That the service sent this response: it is unsigned, so only the node attests it.",
         );
+    }
+    match Attestation::of(replay).map(|it| it.evidence()) {
+        None | Some(PeerEvidence::Served) => {}
+        Some(PeerEvidence::Sealed) => open.push(
+            "That this is the peer you expect: compare its DID with the one from its operator.",
+        ),
+        Some(_) => open.push(
+            "That the peer received the request or responded: this is only the forwarder's claim.",
+        ),
     }
     if replay.standing == LogInclusion::Promised {
         open.push("That it is in the node's public log: this file has a receipt, but no proof.");
@@ -211,12 +238,16 @@ fn list(title: &str, items: &[String]) -> String {
 /// Renders each step, with its fields and hashes in a collapsible section.
 fn steps(replay: &Replay) -> String {
     let mut html = "<h2>Step by step</h2>\n".to_owned();
-    let mut links = replay.message.links.iter();
+    let mut links = replay.message.links.iter().enumerate();
+    let attestation = Attestation::of(replay);
     for branch in branches(replay, Style::Plain) {
         // Seals appear between the layers, and their titles have no number.
         let is_layer = branch.title.starts_with(|first: char| first.is_ascii_digit());
         let step_title = match is_layer.then(|| links.next()).flatten() {
-            Some(link) => step_title(link),
+            Some((number, link)) => attestation
+                .as_ref()
+                .and_then(|it| forwarded_title(it, number, link))
+                .unwrap_or_else(|| step_title(link)),
             None if branch.title.starts_with("verdict") => "The verdict",
             None => "The node sealed the preceding steps",
         };
@@ -232,6 +263,36 @@ fn steps(replay: &Replay) -> String {
         html.push_str("</dl>\n</details>\n</section>\n");
     }
     html
+}
+
+/// Returns the title of a step that has another meaning in a forwarded message.
+fn forwarded_title(
+    attestation: &Attestation<'_>,
+    number: usize,
+    link: &Link,
+) -> Option<&'static str> {
+    let is_error = link.status() >= Status::BAD_REQUEST;
+    let is_peers = attestation.vouched().contains(&number);
+    let is_served = attestation.evidence() == PeerEvidence::Served;
+    Some(match link.step() {
+        Step::FORWARD if is_error => "The node did not forward the request",
+        Step::FORWARD => "The forwarder sent the request to its peer",
+        Step::CHECK if attestation.forwarding().seal.is_some() => {
+            "The node checked the peer's response"
+        }
+        Step::CHECK if is_error => "The node got no usable response from the peer",
+        Step::ADMIT if number == 1 && is_served => {
+            "The forwarder checked the caller's token and its policies"
+        }
+        Step::ADMIT if number == 1 => return None,
+        Step::ADMIT if !is_peers && !is_served => "The node reports on the peer's admission",
+        Step::ADMIT if is_error => "The peer rejected the request",
+        Step::ADMIT => "The peer checked the forwarder and its policies",
+        Step::RESOLVE if is_peers => "The peer resolved the name",
+        Step::DISPATCH if is_peers => "The peer forwarded the request to the service",
+        Step::COMMIT if is_peers => "The peer recorded the write",
+        _ => return None,
+    })
 }
 
 fn step_title(link: &Link) -> &'static str {
@@ -253,6 +314,7 @@ fn step_title(link: &Link) -> &'static str {
 /// Renders the instructions for independent verification.
 fn check(replay: &Replay, file: Option<&SavedFile>) -> String {
     let node = node(replay).unwrap_or_else(|| "DID".to_owned());
+    let peer = sealing_peer(replay).map(|peer| format!(" --peer {peer}")).unwrap_or_default();
     let name = file.map(|file| &*file.name);
     let name = escape(name.unwrap_or("FILE"));
     let digest = file.map_or(String::new(), |file| {
@@ -263,7 +325,7 @@ fn check(replay: &Replay, file: Option<&SavedFile>) -> String {
     });
     format!(
         "<h2>Check it yourself</h2>\n{digest}<p>This page is not evidence, because anyone can write one. Verify the file itself, offline, with cmtp:</p>\n\
-         <pre>cmtp verify {name} --pin {node}</pre>\n\
+         <pre>cmtp verify {name} --pin {node}{peer}</pre>\n\
          <p>Get the DID for --pin from the node's operator, not from this page. This page was generated by cmtp {}.</p>\n",
         env!("CARGO_PKG_VERSION")
     )
@@ -286,6 +348,11 @@ fn is_write(replay: &Replay) -> bool {
 /// Returns the node's DID, if the file includes its key list.
 fn node(replay: &Replay) -> Option<String> {
     replay.message.seal.keys.as_ref().map(|keys| keys.root.to_string())
+}
+
+/// Returns the peer's DID, if the check layer has its valid seal.
+fn sealing_peer(replay: &Replay) -> Option<PublicKey> {
+    Attestation::of(replay).filter(|it| it.evidence() == PeerEvidence::Sealed)?.forwarding().server
 }
 
 fn escape(text: &str) -> String {

@@ -8,6 +8,7 @@ use cmtp_codec::{
 };
 use cmtp_spec::{FieldIndex, LayerFlags, Status};
 
+use crate::attestation::Attestation;
 use crate::http::{HttpRequest, SecretNames, is_http_dispatch};
 use crate::status::StatusText;
 use crate::value;
@@ -221,24 +222,10 @@ impl Tree {
         let hash = self.paint(Paint::Dim, &seal.hash.to_string());
         self.item(" ", "F", &hash);
         if let Some(receipt) = &seal.receipt {
-            let statement = &receipt.statement;
-            let place = match receipt.index() {
-                Some(index) => format!("entry {index}"),
-                None => "no entry named".to_owned(),
-            };
-            let text = format!(
-                "{} {}, mode {}, {place} of log {}, {}",
-                receipt.entry_type,
-                receipt.opcode,
-                statement.mode,
-                statement.log_origin,
-                value::time(statement.time),
-            );
-            self.item(" ", "R0", &text);
+            self.item(" ", "R0", &value::receipt(receipt));
         }
         if let Some(keys) = &seal.keys {
-            let text = format!("list {} of {}, {} keys", keys.number, keys.root, keys.keys.len());
-            self.item(" ", "keys", &text);
+            self.item(" ", "keys", &value::key_list(keys));
         }
         let marks = [
             (seal.unlogged, "unlogged"),
@@ -276,6 +263,14 @@ impl Tree {
         };
         self.line(&format!("process  {process}"));
         self.note("process", &process);
+        if let Some(attestation) = Attestation::of(replay) {
+            for (name, text) in
+                [("forward", attestation.forwarder_text()), ("peer", attestation.peer_text())]
+            {
+                self.line(&format!("{name:8} {text}"));
+                self.note(name, &text);
+            }
+        }
     }
 
     fn branch(&mut self, mark: &str, title: String) {

@@ -1,7 +1,7 @@
 //! Formatting of values as text and JSON.
 
-use cmtp_codec::{Digest, Field, PublicKey};
-use cmtp_spec::{BusAuth, ConnectionKind, FieldKind, JournalMode};
+use cmtp_codec::{Digest, Field, KeyList, PublicKey, Receipt};
+use cmtp_spec::{BusAuth, ConnectionKind, FieldIndex, FieldKind, JournalMode, binding};
 use data_encoding::{BASE64, HEXLOWER};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -14,6 +14,9 @@ pub(crate) fn count(number: u64, singular: &str, plural: &str) -> String {
 
 /// Formats a field's value on one line, with control characters escaped.
 pub(crate) fn text(field: &Field) -> String {
+    if let Some(summary) = summary(field) {
+        return printable(&summary);
+    }
     match json(field) {
         Value::String(text) => printable(&text),
         Value::Bool(_) => "yes".to_owned(),
@@ -21,11 +24,56 @@ pub(crate) fn text(field: &Field) -> String {
     }
 }
 
+/// Describes the receipt or the key list in a check layer.
+fn summary(field: &Field) -> Option<String> {
+    let value = field.value.clone();
+    match (field.name.index(), field.name.as_str()) {
+        (Some(FieldIndex::PEER_RECEIPT), _) => {
+            Receipt::from_bytes(value).ok().map(|it| receipt(&it))
+        }
+        (None, binding::PEER_KEYS) => KeyList::from_bytes(value).ok().map(|it| key_list(&it)),
+        _ => None,
+    }
+}
+
+/// Describes an R0 on one line.
+pub(crate) fn receipt(receipt: &Receipt) -> String {
+    let statement = &receipt.statement;
+    let place = match receipt.index() {
+        Some(index) => format!("entry {index}"),
+        None => "no entry named".to_owned(),
+    };
+    format!(
+        "{} {}, mode {}, {place} of log {}, {}",
+        receipt.entry_type,
+        receipt.opcode,
+        statement.mode,
+        statement.log_origin,
+        time(statement.time)
+    )
+}
+
+/// Describes a key list on one line.
+pub(crate) fn key_list(keys: &KeyList) -> String {
+    format!("list {} of {}, {} keys", keys.number, keys.root, keys.keys.len())
+}
+
+/// Returns the kind of a field with a literal name. Text stays text, because a caller or a service
+/// may use the same name.
+fn literal_kind(field: &Field) -> FieldKind {
+    match field.name.as_str() {
+        _ if field.value.iter().all(|byte| (b' '..=b'~').contains(byte)) => FieldKind::Bytes,
+        binding::PEER_KEY => FieldKind::Key,
+        binding::PEER_POLICY_DIGEST => FieldKind::Digest,
+        _ => FieldKind::Bytes,
+    }
+}
+
 /// Converts a field's value to JSON: digests in hexadecimal, keys as DIDs, times in RFC 3339.
 pub fn json(field: &Field) -> Value {
     let value = field.value.as_ref();
-    let own = field.name.index().and_then(cmtp_spec::FieldIndex::field);
-    let kind = own.map_or(FieldKind::Bytes, |own| own.kind);
+    let own = field.name.index().and_then(FieldIndex::field);
+    let kind = own.map_or_else(|| literal_kind(field), |own| own.kind);
     let shown = match kind {
         FieldKind::Bytes | FieldKind::Text | FieldKind::Json => None,
         FieldKind::Flag => Some(json!(true)),

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::message::ending::Ending;
 
-/// A series of 503 rejections, as from a node that has just restarted.
+/// A series of 503 rejections, as from a node that has just restarted or can't reach its peer.
 #[derive(Debug)]
 pub(crate) struct Outage {
     /// The times of the first and the latest rejection.
@@ -22,7 +22,13 @@ impl Outage {
     /// Returns whether to retry a rejected subscription. An outage has the same timeout as an
     /// unreachable node.
     pub(crate) fn may_retry(&mut self, ending: &Ending) -> bool {
-        if (ending.refused_at(), ending.status()) != (Some(Step::ADMIT), Status::UNAVAILABLE) {
+        let is_outage = matches!(
+            (ending.refused_at(), ending.status()),
+            // [MSH-8] [MSH-19] The node has no link to the peer, or has just lost it.
+            (Some(Step::ADMIT | Step::FORWARD), Status::UNAVAILABLE)
+                | (Some(Step::CHECK), Status::BAD_SERVICE_ANSWER | Status::DEADLINE_EXCEEDED)
+        );
+        if !is_outage {
             return false;
         }
         let now = Instant::now();

@@ -116,6 +116,7 @@ impl Member {
     async fn join(&self) -> Result<(Lines, SilenceTimer), ChannelError> {
         sleep_until(self.join_at).await;
         let request = Request::new(self.target.clone()).text_fields(self.fields.clone())?;
+        let request = self.channel.address(request)?;
         let connection = self.channel.connect_within(request.span()).await?;
         // Older nodes send nothing before the first event.
         let lines = Lines::new(connection.open(request).await?.begins_within(Duration::MAX));

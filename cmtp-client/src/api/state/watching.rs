@@ -65,7 +65,12 @@ impl State {
         let fields = [("verb", "list".to_owned()), ("limit", "1".to_owned())];
         let now =
             Request::new(target(Opcode::S, key)?).journal(JournalMode::WAL).text_fields(fields);
-        let receipt = self.call(now).await?.to_saved().seal.receipt;
+        let response = self.call(now).await?;
+        // A peer's feed has the numbers of the peer's journal.
+        let receipt = match response.replay().forwarding() {
+            Some(forwarding) => forwarding.seal.map(|seal| seal.receipt),
+            None => response.replay().message.seal.receipt.clone(),
+        };
         let (channel, feed) =
             (self.channel.clone(), target(Opcode::E, &format!("{}:{key}", Opcode::S))?);
         Ok(match receipt.and_then(|it| Some((it.index()?, it.statement.time))) {

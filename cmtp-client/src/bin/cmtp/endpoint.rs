@@ -9,21 +9,57 @@ use std::str::FromStr;
 
 use anyhow::{anyhow, bail};
 use clap::Args;
-use cmtp_client::{NodeUrl, UrlError, text};
+use cmtp_client::{NodeUrl, PeerRef, UrlError, text};
 use cmtp_codec::PublicKey;
 use cmtp_spec::binding;
+
+use crate::peer;
 
 /// A node's URL, from the command line or completed from `CMTP_URL`.
 #[derive(Clone, Debug)]
 pub(crate) struct Endpoint {
+    /// With a peer, the path is the target at that peer.
     url: NodeUrl,
+    peer: Option<PeerRef>,
     is_default: bool,
 }
 
 impl Endpoint {
     /// Parses the URL of a node. It needs no target.
-    pub(crate) fn of_node(text: &str) -> Result<Self, UrlError> {
-        NodeUrl::of_node(text).map(|url| Self { url, is_default: false })
+    pub(crate) fn of_node(text: &str) -> anyhow::Result<Self> {
+        let url = NodeUrl::of_node(text)?;
+        // Such a command ignores the target, so `@peer` needs no slash.
+        let (peer, _) = peer::split(&format!("{}/", url.path))?;
+        Ok(Self { url, peer, is_default: false })
+    }
+
+    /// Splits the peer, if any, from the target of `url`.
+    fn with_target(mut url: NodeUrl, is_default: bool) -> anyhow::Result<Self> {
+        let (peer, target) = peer::split(&url.path)?;
+        if let (Some(peer), "") = (&peer, target.as_str()) {
+            bail!("no target after the peer; add one, such as @{peer}/0xS:echo");
+        }
+        // [MSH-1] A request takes one hop.
+        if peer.is_some() && matches!(PeerRef::split(&target), Ok((Some(_), _))) {
+            bail!("a request can be forwarded only once; name one peer");
+        }
+        url.path = target;
+        Ok(Self { url, peer, is_default })
+    }
+
+    /// Returns the peer of the node that is to serve the target.
+    pub(crate) const fn peer(&self) -> Option<&PeerRef> {
+        self.peer.as_ref()
+    }
+
+    /// Fails if there is a peer. `what` names the feature that needs a direct connection.
+    pub(crate) fn check_direct(&self, what: &str) -> anyhow::Result<()> {
+        match &self.peer {
+            Some(peer) => bail!(
+                "{what} can't be used through another node; connect to the peer {peer} directly"
+            ),
+            None => Ok(()),
+        }
     }
 
     /// Returns the node in `CMTP_URL`.
@@ -56,7 +92,9 @@ impl Endpoint {
     pub(crate) fn pin_argument(&self, did: &PublicKey) -> String {
         if self.url.did.is_some() && !self.is_default {
             // `--pin` would have no effect.
-            format!("cmtp://{did}@{}/{}", self.url.authority(), self.url.path)
+            let peer = self.peer.as_ref().filter(|_| !self.url.path.starts_with('@'));
+            let peer = peer.map(|peer| format!("@{peer}/")).unwrap_or_default();
+            format!("cmtp://{did}@{}/{peer}{}", self.url.authority(), self.url.path)
         } else {
             format!("--pin {did}")
         }
@@ -75,7 +113,7 @@ impl Endpoint {
         if !url.path.is_empty() {
             return Err(invalid("it must not have a target"));
         }
-        Ok(Some(Self { url, is_default: true }))
+        Ok(Some(Self { url, peer: None, is_default: true }))
     }
 }
 
@@ -88,7 +126,7 @@ impl FromStr for Endpoint {
         match argument.parse() {
             // `0xE:2024/orders` also parses as a host, a port and a target.
             Ok(_url) if target.starts_with("0x") && matches!(Self::from_env(), Ok(Some(_))) => {}
-            Ok(url) => return Ok(Self { url, is_default: false }),
+            Ok(url) => return Self::with_target(url, false),
             Err(error) if resembles_url(target) => return Err(error.into()),
             Err(_not_a_url) => {}
         }
@@ -98,7 +136,7 @@ impl FromStr for Endpoint {
                  cmtp://127.0.0.1:4433/0xS:echo, or set {VARIABLE}=cmtp://HOST[:PORT]"
             );
         };
-        Ok(Self { url: format!("{}{target}", node.url).parse()?, is_default: true })
+        Self::with_target(format!("{}{target}", node.url).parse()?, true)
     }
 }
 
@@ -130,7 +168,8 @@ impl NodeArg {
 /// Such an argument must not reach the default node: the user meant another node. When in doubt
 /// this returns `true`, since a leading opcode always marks a target.
 fn resembles_url(argument: &str) -> bool {
-    if argument.starts_with("0x") {
+    // A URL has a DID before its `@`.
+    if argument.starts_with("0x") || matches!(PeerRef::split(argument), Ok((Some(_), _))) {
         return false;
     }
     // Arguments and the query may contain any character.

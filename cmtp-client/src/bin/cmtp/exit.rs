@@ -78,6 +78,16 @@ impl Failure {
         self.exit
     }
 
+    /// Returns the cause, if it has the type `E`.
+    pub(crate) fn cause<E: std::error::Error + Send + Sync + 'static>(&self) -> Option<&E> {
+        self.error.downcast_ref()
+    }
+
+    /// Adds a line of advice to the message.
+    pub(crate) fn with_advice(self, advice: &str) -> Self {
+        Self { error: Error::msg(format!("{self}\nwhat to do: {advice}")), ..self }
+    }
+
     /// Prefixes the message with `what`.
     pub(crate) fn about(self, what: String) -> Self {
         Self { error: self.error.context(what), ..self }

@@ -18,6 +18,7 @@ mod http;
 mod inclusion;
 mod output;
 mod passphrase;
+mod peer;
 mod receipts;
 mod rejection;
 mod remote;
@@ -107,6 +108,10 @@ Getting started:
   cmtp ls                                 list the targets that you may call
   cmtp call 0xS:echo --data hello --save hello.cmtp
   cmtp verify hello.cmtp                  verify the saved response offline
+
+Peers:
+  @NAME/ before a target calls it at a peer of the node, as in cmtp://shop.example/@bank/0xS:rates.
+  `cmtp ls` lists the peers that you may call. See `cmtp call --help`.
 
 Environment:
   CMTP_URL             Default node, as cmtp://[DID@]HOST[:PORT]. A bare target can then replace a

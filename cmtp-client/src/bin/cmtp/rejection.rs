@@ -3,8 +3,9 @@
 use std::env;
 
 use cmtp_client::{Answer, CallError, ChannelError, Ending};
+use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Field, Fqmn, PublicKey};
-use cmtp_spec::{FieldIndex, Remedy, Status, Step, binding, remedies};
+use cmtp_spec::{CloseCode, FieldIndex, Remedy, Status, Step, binding, remedies};
 use cmtp_view::StatusText;
 
 use crate::caller::Caller;
@@ -26,6 +27,12 @@ pub(crate) struct Rejection {
     is_forbidden: bool,
     /// Whether part of a stream arrived before the error.
     is_cut: bool,
+    /// Whether `step` is that of a peer, which knows nothing of the caller's session.
+    is_from_peer: bool,
+    /// Whether this is a forwarded write that has no outcome yet.
+    is_still_open: bool,
+    /// Whether to suggest a grant for the target, if one would help.
+    suggests_grant: bool,
 }
 
 impl Rejection {
@@ -42,6 +49,9 @@ impl Rejection {
             retry_after: response.retry_after(),
             outcome_unknown: response.is_outcome_unknown(),
             is_cut: response.is_cut(),
+            is_from_peer: response.is_from_peer(),
+            is_still_open: response.is_still_open(),
+            suggests_grant: true,
         })
     }
 
@@ -58,7 +68,16 @@ impl Rejection {
             retry_after: ending.retry_after(),
             outcome_unknown: ending.is_outcome_unknown(),
             is_cut: ending.is_cut(),
+            is_from_peer: ending.is_from_peer(),
+            // A streamed request is never a retry.
+            is_still_open: false,
+            suggests_grant: true,
         })
+    }
+
+    /// Omits the grant command, for a request that only prepares the user's own.
+    pub(crate) fn without_grant(self) -> Self {
+        Self { suggests_grant: false, ..self }
     }
 
     /// Whether `step` rejected the request with `status`, in CMTP's meaning of that status.
@@ -75,20 +94,28 @@ impl Rejection {
     /// Returns the status with its name, and the cause.
     fn summary(&self) -> String {
         let status = StatusText::cmtp(self.status, self.remedy.as_deref());
+        let source = match self.step {
+            _ if self.is_from_peer => " (from the peer)",
+            Step::FORWARD => " (not sent to the peer)",
+            Step::CHECK => " (no usable response from the peer)",
+            _ => "",
+        };
+        let service = if self.is_from_peer { "the peer's service" } else { "the service" };
         match &self.detail {
             // The detail repeats the status, and then says whether the body is omitted.
             Some(detail) if self.is_of_http_service() => {
                 let rest = detail.find("; ").map_or("", |start| &detail[start..]);
-                format!("{} (from the service){rest}", StatusText::http(self.status))
+                format!("{} (from {service}){rest}", StatusText::http(self.status))
             }
-            Some(detail) => format!("{status}: {detail}"),
-            None => status.to_string(),
+            Some(detail) => format!("{status}{source}: {detail}"),
+            None => format!("{status}{source}"),
         }
     }
 
     /// Whether the node accepted no token. It sends such a caller no checkpoint of its log.
     pub(crate) fn is_unauthenticated(&self) -> bool {
         self.step == Step::ADMIT
+            && !self.is_from_peer
             && [Status::TOKEN_INVALID, Status::IDENTITY_REQUIRED].contains(&self.status)
     }
 
@@ -106,6 +133,15 @@ impl Rejection {
         }
         if self.is_cut {
             say!("the stream was cut here: the output is incomplete");
+        }
+        if self.is_of_forwarding() {
+            if let Some(advice) = self.advice(caller, target) {
+                say!("what to do: {advice}");
+            }
+            if let Some(seconds) = self.retry_after {
+                say!("try again after {seconds} s");
+            }
+            return;
         }
         if self.is_unauthenticated()
             && let Some((status, detail)) = caller.sessions.login_rejection()
@@ -129,6 +165,7 @@ impl Rejection {
             say!("what to do: {advice}{instead}");
         }
         if is_access_step(self.step)
+            && self.suggests_grant
             && caller.is_stored
             && self.remedy.as_deref().is_some_and(is_fixed_by_grant)
             && !has_suggestion
@@ -167,6 +204,7 @@ impl Rejection {
     pub(crate) fn page_text(&self, caller: &Caller, target: &Fqmn) -> String {
         let name = target.target();
         let is_granted = is_access_step(self.step)
+            && !self.is_from_peer
             && !self.is_unauthenticated()
             && self.remedy.as_deref().is_some_and(is_fixed_by_grant);
         if is_granted && !self.is_forbidden && (!self.is_denied_by_policy || !caller.has_token()) {
@@ -185,6 +223,37 @@ impl Rejection {
         }
     }
 
+    /// Whether the error arose on the way to a peer or at the peer, so that no grant can fix it.
+    fn is_of_forwarding(&self) -> bool {
+        self.is_from_peer || self.is_still_open || matches!(self.step, Step::FORWARD | Step::CHECK)
+    }
+
+    /// Returns the next step for an error in forwarding, unless the usual advice applies.
+    fn forwarding_advice(&self, target: &Fqmn) -> Option<String> {
+        let is_access = self.status == Status::FORBIDDEN && is_access_step(self.step);
+        Some(match (self.step, self.status) {
+            _ if self.is_still_open => FETCH_OUTCOME.to_owned(),
+            _ if self.outcome_unknown && target.is_write() => CHECK_AT_PEER.to_owned(),
+            (Step::FORWARD, Status::FORBIDDEN) => NOT_A_CALLER.to_owned(),
+            (Step::FORWARD, Status::UNAVAILABLE) | (Step::CHECK, _) => PEER_DOWN.to_owned(),
+            _ if is_access => {
+                let inner = ForwardedTarget::parse(target.target()).ok()?.inner;
+                let resolved = self.resolved_target().map(|it| format!(" and {}", it.target()));
+                format!(
+                    "another session or token does not help; ask the peer's operator to let your \
+                     node's callers use {}{}",
+                    inner.target(),
+                    resolved.unwrap_or_default()
+                )
+            }
+            (_, Status::NOT_FOUND) if !self.is_of_http_service() => SPELLING.to_owned(),
+            _ if self.is_from_peer && self.remedy.as_deref() == Some(remedies::ASK_OPERATOR.0) => {
+                PEER_AT_FAULT.to_owned()
+            }
+            _ => return None,
+        })
+    }
+
     /// Returns the target that a denied name maps to. The caller needs a grant for both.
     fn resolved_target(&self) -> Option<Fqmn> {
         let mut words = self.detail.as_deref().filter(|_| self.step == Step::RESOLVE)?.split(' ');
@@ -200,9 +269,15 @@ impl Rejection {
 
     /// Returns the next step for the user.
     fn advice(&self, caller: &Caller, target: &Fqmn) -> Option<String> {
+        if self.is_of_forwarding()
+            && let Some(advice) = self.forwarding_advice(target)
+        {
+            return Some(advice);
+        }
         let remedy = self.remedy.as_deref()?;
         if self.is_of_http_service() {
             match self.status.0 {
+                401 | 403 | 407 if self.is_from_peer => return Some(SERVICE_REJECTED.to_owned()),
                 401 | 403 | 407 => return Some(SERVICE_CREDENTIALS.to_owned()),
                 // Only the service knows what is missing.
                 404 => return None,
@@ -238,7 +313,8 @@ impl Rejection {
         if self.detail.as_deref().is_some_and(|it| it.contains(" also needs access to ")) {
             return Some("ask the node's operator for access to that target too".to_owned());
         }
-        let is_from_node = matches!(self.step, Step::ADMIT | Step::RESOLVE | Step::DISPATCH);
+        let is_from_node =
+            matches!(self.step, Step::ADMIT | Step::RESOLVE | Step::DISPATCH | Step::FORWARD);
         if !is_from_node && NODE_REMEDIES.iter().any(|word| word.0 == remedy) {
             return Some(SERVICE_REJECTED.to_owned());
         }
@@ -269,6 +345,17 @@ pub(crate) fn failed_write(error: ChannelError) -> Failure {
     let unknown = error.is_outcome_unknown() && exit == Exit::NoNode;
     let error = anyhow::Error::from(error);
     Failure::new(exit, if unknown { error.context(UNKNOWN) } else { error })
+}
+
+/// [MSH-25] Explains the end of a forwarded write that had no outcome by its deadline.
+pub(crate) fn note_open_write(failure: Failure) -> Failure {
+    match failure.cause() {
+        Some(ChannelError::Call {
+            source: CallError::Reset(CloseCode::TIMEOUT) | CallError::TimedOut,
+            ..
+        }) => failure.with_advice(STILL_OPEN),
+        _ => failure,
+    }
 }
 
 fn exit_of(error: &ChannelError) -> Exit {
@@ -358,9 +445,19 @@ const BY_POLICIES: &str =
 const BY_POLICIES_IN_A_SESSION: &str =
     "ask the node's operator to grant it to you, or for a policy that permits it in a session";
 const UNSET: &str = "; or unset CMTP_TOKEN, which overrides your session";
-const UNKNOWN: &str = "the write may or may not have taken effect";
+pub(crate) const UNKNOWN: &str = "the write may or may not have taken effect";
 
 const RENEW_AND_CHECK: &str = "get a new token (cmtp login URL, or ask the node's operator), then check whether the write took effect before you make a new one";
+const STILL_OPEN: &str = "the node may still be waiting for the peer; do not make a new write \
+     before you know the outcome. `cmtp call --pending FILE` stores a request, so that it can \
+     fetch the outcome later";
+const FETCH_OUTCOME: &str =
+    "the node still waits for the peer; send the same request again later to fetch the outcome";
+const CHECK_AT_PEER: &str = "check at the peer before you call again";
+const NOT_A_CALLER: &str = "check that `cmtp ls URL` lists this peer with this DID; if not, \
+     ask the node's operator to add you to its callers (cmtpd peer add --callers)";
+const PEER_DOWN: &str = "call again later; the node's operator can check the link: cmtpd peer list";
+const PEER_AT_FAULT: &str = "the peer or its service is at fault; tell the peer's operator";
 const CHECK: &str = "check before you call again";
 const SERVICE_CREDENTIALS: &str =
     "check the service's own credentials, such as -H 'authorization: …', or ask its operator";

@@ -8,11 +8,12 @@ use cmtp_client::{Answer, Channel, ChannelError, EventsError, NodeUrl, Request, 
 use cmtp_codec::{Field, Fqmn, FqmnError};
 use serde_json::Value;
 
-use crate::caller::CallerArgs;
+use crate::caller::{Caller, CallerArgs};
 use crate::connect::with_channel;
 use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
-use crate::rejection::{Rejection, failed, failed_write};
+use crate::peer;
+use crate::rejection::{Rejection, failed, failed_write, note_open_write};
 
 /// A node, and the options for calling it. Each method connects, does its work and disconnects.
 #[derive(Clone, Copy)]
@@ -35,13 +36,16 @@ impl<'a> Remote<'a> {
         first: Request,
         mut next: impl FnMut(&Answer) -> anyhow::Result<Option<Request>>,
     ) -> Outcome {
-        let caller = self.args.caller().map_err(Failure::usage)?;
-        with_channel(&caller, self.url, self.args.pin, async |channel| {
+        self.connect(target, async |caller, channel| {
             let mut pending = Some(first);
             while let Some(request) = pending {
                 let response = channel.call(request).await.map_err(failed_write)?;
                 if let Some(rejection) = Rejection::of(&response) {
-                    rejection.show(&caller, target, channel.node().await);
+                    rejection.show(
+                        caller,
+                        &peer::target_at(channel.peer(), target)?,
+                        channel.node().await,
+                    );
                     return Ok(Exit::Rejected);
                 }
                 pending = next(&response)?;
@@ -91,17 +95,35 @@ impl<'a> Remote<'a> {
         target: &Fqmn,
         work: impl AsyncFnOnce(&Channel, &mut Shutdown) -> Result<(), Stopped>,
     ) -> Outcome {
-        let caller = self.args.caller().map_err(Failure::usage)?;
-        with_channel(&caller, self.url, self.args.pin, async |channel| {
+        self.connect(target, async |caller, channel| {
             let result = work(channel, &mut catch_signals()?).await;
             match result {
                 Ok(()) => Ok(Exit::Success),
                 Err(Stopped::Failed(failure)) => Err(failure),
                 Err(Stopped::Signal(signal)) => Ok(Exit::stopped_by(signal)),
                 Err(Stopped::Rejected(rejection, other)) => {
-                    rejection.show(&caller, other.as_ref().unwrap_or(target), channel.node().await);
+                    let target = peer::target_at(channel.peer(), other.as_ref().unwrap_or(target))?;
+                    rejection.show(caller, &target, channel.node().await);
                     Ok(Exit::Rejected)
                 }
+            }
+        })
+    }
+
+    /// Runs `work` with a channel to the node, which forwards if the URL names a peer.
+    fn connect(
+        self,
+        target: &Fqmn,
+        work: impl AsyncFnOnce(&Caller, &Channel) -> Outcome,
+    ) -> Outcome {
+        let caller = self.args.caller().map_err(Failure::usage)?;
+        with_channel(&caller, self.url, self.args.pin, async |channel| {
+            match peer::resolve(&caller, channel, self.url.peer()).await? {
+                Some(peer) => {
+                    let outcome = work(&caller, &channel.forwarding_to(peer)).await;
+                    if target.is_write() { outcome.map_err(note_open_write) } else { outcome }
+                }
+                None => work(&caller, channel).await,
             }
         })
     }

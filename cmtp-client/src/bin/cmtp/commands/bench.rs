@@ -16,11 +16,11 @@ use futures::future::join_all;
 use futures::{StreamExt, stream};
 
 use crate::caller::{Caller, CallerArgs, RETRY_IDLE_TIMEOUT};
-use crate::connect;
 use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::receipts::Receipts;
 use crate::terminal;
+use crate::{connect, peer};
 
 /// Load-test a node, verify its responses and print the results.
 ///
@@ -86,6 +86,12 @@ impl Bench {
             .context("can't start the runtime")?;
         runtime.block_on(async {
             let channels = self.connect(&caller).await?;
+            let peer = match channels.first() {
+                Some(channel) => peer::resolve(&caller, channel, self.url.peer()).await?,
+                None => None,
+            };
+            let targets = targets.iter().map(|target| peer::target_at(peer, target));
+            let targets = targets.collect::<anyhow::Result<_>>()?;
             let mut shutdown = catch_signals()?;
             let mut running =
                 self.load(targets, receipts.clone())?.start(channels).context("a load")?;

@@ -12,18 +12,20 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use clap::{Args, ColorChoice, Command};
-use cmtp_client::{Channel, Client, Pending, Request, text};
-use cmtp_codec::{Field, Fqmn};
+use cmtp_client::{Channel, Client, Pending, PreparedRequest, Request, text};
+use cmtp_codec::mesh::ForwardedTarget;
+use cmtp_codec::{Field, Fqmn, PublicKey};
 use cmtp_spec::limits;
 use tokio::time::{Instant, timeout};
 
 use crate::caller::{Caller, CallerArgs, RETRY_IDLE_TIMEOUT};
 use crate::commands::call::exchange::{CallContext, CallResult};
-use crate::connect;
 use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::inclusion::ReceiptLevel;
+use crate::rejection::note_open_write;
 use crate::terminal::{self, say};
+use crate::{connect, peer};
 use crate::{header, http, inclusion};
 
 /// Call a target, verify the response and print its body.
@@ -55,6 +57,17 @@ use crate::{header, http, inclusion};
 /// On a route to an HTTP service, credentials such as authorization and cookie are secret headers.
 /// Only their names are signed, journalled and stored by --save or --pending. To learn the route,
 /// the command makes one more request. Any other target, and an older node, gets them as fields.
+///
+/// With @NAME/ before the target, the node forwards the request to that peer (see `cmtp ls`):
+///
+///   cmtp call shop.example/@bank/0xSW:pay:order --data @order.json --save paid.cmtp
+///   cmtp call shop.example/@bank/hello.mcom:hi
+///   cmtp call shop.example/@did:key:z6Mk…/0xS:rates
+///
+/// On first use, the command asks the node for the peer's DID, prints it and pins it in
+/// CMTP_HOME/known_peers. To accept another DID for the name, remove its line there. Secret headers
+/// can't be forwarded. If a forwarded write times out, the node keeps trying. With --pending, the
+/// same command then fetches the outcome, also after the request has expired.
 ///
 /// A streamed response is printed as the node seals its parts; Ctrl-C cancels it. A stream lasts at
 /// most as long as the session (cmtp login) or the token. If it is cut short, the command exits 6.
@@ -128,6 +141,9 @@ impl Call {
         let state_request = self.state_request(&called).map_err(Failure::usage)?;
         let caller = self.caller.caller().map_err(Failure::usage)?;
         let pending = self.load_pending(&target, &caller).map_err(Failure::usage)?;
+        if self.url.peer().is_some() {
+            secrets::check_forwardable(&self.fields)?;
+        }
         let policy = self.policy.as_deref().map(inclusion::read_policy).transpose()?;
         let request = self.request(target).map_err(Failure::usage)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -143,11 +159,18 @@ impl Call {
                 Ok(channel) => channel,
                 Err(signal) => return Ok(Exit::stopped_by(signal)),
             };
-            let channel = channel.inspect_err(|_| {
+            let (channel, peer) = channel.inspect_err(|_| {
                 if pending.is_some() {
                     self.report_pending();
                 }
             })?;
+            let (request, sent) = match self.address(peer, request, &called, pending.as_ref()) {
+                Ok(addressed) => addressed,
+                Err(error) => {
+                    channel.close().await;
+                    return Err(error.into());
+                }
+            };
             let style = terminal::style(&io::stderr(), color);
             let knows_log = caller.knows_log(channel.node().await);
             let span = Duration::from_secs(self.timeout);
@@ -186,12 +209,15 @@ impl Call {
                 Ok(Ok(CallResult::Rejected(rejection))) => {
                     match state_request.guard_message(&rejection) {
                         Some(saved) => say!("{saved}"),
-                        None => rejection.show(&caller, &called, node),
+                        None => rejection.show(&caller, &sent, node),
                     }
                     if let Some(missing_body_hint) = state_request.missing_body_hint(&rejection) {
                         say!("{missing_body_hint}");
                     }
                     Ok(Exit::Rejected)
+                }
+                Ok(Err(failure)) if peer.is_some() && sent.is_write() && self.pending.is_none() => {
+                    Err(note_open_write(failure))
                 }
                 Ok(Err(failure)) => Err(failure),
                 Err(signal) => Ok(Exit::stopped_by(signal)),
@@ -214,11 +240,38 @@ impl Call {
         Ok(target.with_words(self.words.iter().map(String::as_str))?)
     }
 
-    /// Connects within `--retry` or `--timeout`.
-    async fn connect(&self, client: Client, caller: &Caller) -> Outcome<Channel> {
+    /// Returns the request and its target as they are sent, once the peer's key is known.
+    fn address(
+        &self,
+        peer: Option<PublicKey>,
+        request: Request,
+        target: &Fqmn,
+        pending: Option<&Pending>,
+    ) -> anyhow::Result<(Request, Fqmn)> {
+        let sent = peer::target_at(peer, target)?;
+        let Some(peer) = peer else { return Ok((request, sent)) };
+        if let Some(pending) = pending {
+            self.check_pending(pending.request(), pending.request().target() == sent.target())?;
+        }
+        Ok((request.forwarded_to(peer)?, sent))
+    }
+
+    /// Connects and looks up the URL's peer, within `--retry` or `--timeout`.
+    async fn connect(
+        &self,
+        client: Client,
+        caller: &Caller,
+    ) -> Outcome<(Channel, Option<PublicKey>)> {
         let (pin, home) = (self.caller.pin, caller.home.as_ref());
         let retry_for = self.retry.map(Duration::from_secs);
-        let connecting = connect::connect(client, &self.url, pin, home, retry_for);
+        let connecting = async {
+            let channel = connect::connect(client, &self.url, pin, home, retry_for).await?;
+            let peer = peer::resolve(caller, &channel, self.url.peer()).await;
+            if peer.is_err() {
+                channel.close().await;
+            }
+            Ok((channel, peer?))
+        };
         if retry_for.is_some() {
             return connecting.await;
         }
@@ -242,15 +295,17 @@ impl Call {
         let is_conditional = self.fields.iter().any(state::is_version);
         let deletes = self.delete || is_conditional || self.method.as_deref() == Some("DELETE");
         let has_body = self.data.is_some();
-        Ok(state::StateRequest { target, has_body, deletes })
+        let is_forwarded = self.url.peer().is_some();
+        Ok(state::StateRequest { target, has_body, deletes, is_forwarded })
     }
 
     /// Sets the validity to slightly less than `left`, so that the node's own timeout error
     /// arrives.
     fn with_validity(&self, request: Request, left: Duration) -> Request {
+        let margin = if self.url.peer().is_some() { FORWARDED_MARGIN } else { RESPONSE_MARGIN };
         match self.retry {
             Some(seconds) => request.valid_for(Duration::from_secs(seconds)),
-            None => request.valid_for(left - (left / 10).min(RESPONSE_MARGIN)),
+            None => request.valid_for(left - (left / 10).min(margin)),
         }
     }
 
@@ -291,20 +346,30 @@ impl Call {
         let pending = Pending::load(path, &caller.identity).with_context(named)?;
         let Some(pending) = pending else { return Ok(None) };
         let saved = pending.request();
-        if saved.is_over() {
+        if saved.is_over() && !saved.is_forwarded_write() {
             bail!(
                 "the request in {} is too old to be sent, and may have taken effect; check that, \
                  then remove the file",
                 named()
             );
         }
-        if (saved.target(), saved.args()) != (target.target(), target.args()) {
-            let args = saved.args().map(|args| format!(":{args}")).unwrap_or_default();
-            bail!("{} holds a request to another target: {}{args}", named(), saved.target());
-        }
+        // The peer's key is compared once it is known.
+        let is_same = match self.url.peer() {
+            Some(_) => ForwardedTarget::of(saved.origin())
+                .is_some_and(|it| it.inner.target() == target.target()),
+            None => saved.target() == target.target(),
+        };
+        self.check_pending(saved, is_same && saved.args() == target.args())?;
         let pending = secrets::restore(pending, &self.fields).with_context(named)?;
         say!("cmtp: sending the request that {} holds", named());
         Ok(Some(pending))
+    }
+
+    /// Fails unless the stored request is for the same target as the command line.
+    fn check_pending(&self, saved: &PreparedRequest, is_same: bool) -> anyhow::Result<()> {
+        let Some(path) = self.pending.as_ref().filter(|_| !is_same) else { return Ok(()) };
+        let args = saved.args().map(|args| format!(":{args}")).unwrap_or_default();
+        bail!("{} holds a request to another target: {}{args}", path.display(), saved.target())
     }
 }
 
@@ -347,6 +412,8 @@ const TOKEN_LIFETIME_HINT: &str =
 /// Time for the node's timeout error to reach the client.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
 
+/// The same for a forwarded request, where the node first waits for the peer's timeout error.
+const FORWARDED_MARGIN: Duration = Duration::from_secs(3);
 /// Maximum body size to read into memory. The node enforces its own limit.
 const BODY_MAX: u64 = 16 * limits::BODY_MAX;
 

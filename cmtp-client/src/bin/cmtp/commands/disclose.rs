@@ -19,7 +19,8 @@ use crate::terminal;
 ///
 /// The copy verifies like the original, because no hash changes. Each withheld part leaves a salted
 /// hash, which reveals nothing even if the value was only "yes" or "no". Bodies are withheld unless
-/// you pass --body. Public fields (target, times, statuses, actors) are always visible.
+/// you pass --body. Public fields (target, times, statuses, actors) are always visible. So is
+/// the peer's seal in a forwarded exchange: the copy still passes `cmtp verify --peer`.
 ///
 ///   cmtp disclose response.cmtp --field args -o shown.cmtp
 ///   cmtp disclose response.cmtp --field x-age --field x-city --layer 0 -o shown.cmtp
@@ -68,6 +69,9 @@ impl Disclose {
         // The copy must have the same verdict as the original.
         if again.verdict != replay.verdict {
             return Err(Failure::invalid(anyhow!("the copy is only {:?}", again.verdict)));
+        }
+        if again.forwarding() != replay.forwarding() {
+            return Err(Failure::invalid(anyhow!("the copy would lose the peer's seal")));
         }
         write(&self.output, &copy)?;
         let shown = again.message.links.iter().filter_map(Link::layer).flat_map(fields).count();

@@ -13,22 +13,24 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::Args;
 use cmtp_client::door::{ApiConfig, Gateway, GatewayConfig, ProofLimits, ProofStore, Scope};
 use cmtp_client::program::raise_descriptor_limit;
-use cmtp_client::{Home, text};
+use cmtp_client::{Channel, Home, PeerRef, text};
 use cmtp_codec::Pattern;
 use cmtp_codec::http::ApiName;
+use cmtp_spec::Opcode;
 use tokio::time::timeout;
 
-use crate::caller::CallerArgs;
+use crate::caller::{Caller, CallerArgs};
 use crate::commands::door::page::Page;
 use crate::commands::door::port::{Port, loopback_address};
 use crate::commands::door::socket::Socket;
 use crate::connect::with_channel;
-use crate::endpoint::NodeArg;
+use crate::endpoint::{Endpoint, NodeArg};
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
+use crate::peer::{known as known_peers, resolve as resolve_peer};
 use crate::terminal::{self, say};
 
 /// Run the door, a local HTTP proxy to a node.
@@ -53,6 +55,12 @@ use crate::terminal::{self, say};
 ///   cmtp door cmtp://127.0.0.1 --socket ~/.cmtp-door/socket --write '0xS:0x001:**'
 ///   cmtp door cmtp://127.0.0.1 --open
 ///
+/// A path or a pattern that starts with @NAME/ is at that peer of the node, as for `cmtp call`. This
+/// does not work with --for.
+///
+///   cmtp door cmtp://127.0.0.1 --listen 127.0.0.1:9000 --write '@bank/0xS:pay:**' &
+///   curl http://127.0.0.1:9000/@bank/0xSW:pay:order -d @order.json
+///
 /// Anyone who can use the door calls as you. The socket's directory must therefore be private (mode
 /// 0700), and the port serves only your own programs. The door logs rejected requests to standard
 /// error, and runs until Ctrl-C or SIGTERM.
@@ -65,7 +73,7 @@ pub(crate) struct Door {
     #[command(flatten)]
     node: NodeArg,
     /// Name of the node's API to be a reverse proxy for, such as orders. Implies --login.
-    #[arg(long = "for", value_name = "API")]
+    #[arg(long = "for", value_name = "API", value_parser = api_name)]
     api: Option<ApiName>,
     /// Loopback address to listen on, such as 127.0.0.1:9000; port 0 picks a free port.
     #[arg(long, value_name = "ADDRESS", value_parser = loopback_address)]
@@ -82,15 +90,22 @@ pub(crate) struct Door {
     open: bool,
     /// Limit reads to this pattern, such as '0xS:**'; may be repeated. A name needs one pattern for
     /// itself and one for its target.
-    #[arg(long, value_name = "PATTERN", value_parser = Pattern::parse)]
-    scope: Vec<Pattern>,
+    #[arg(long, value_name = "PATTERN", value_parser = read_pattern)]
+    scope: Vec<ScopePattern>,
     /// Allow writes to this pattern, such as '0xS:orders:**'; may be repeated.
     #[arg(long, value_name = "PATTERN", value_parser = write_pattern)]
-    write: Vec<Pattern>,
+    write: Vec<ScopePattern>,
     #[command(flatten)]
     keep: KeepArgs,
     #[command(flatten)]
     caller: CallerArgs,
+}
+
+/// The value of `--scope` or `--write`.
+#[derive(Clone)]
+struct ScopePattern {
+    peer: Option<PeerRef>,
+    pattern: Pattern,
 }
 
 /// The options for the proofs of `--for`.
@@ -111,13 +126,14 @@ struct KeepArgs {
 impl Door {
     pub(crate) fn run(mut self) -> Outcome {
         let url = self.node.url()?;
+        self.check_peers(&url)?;
         self.caller.login |= self.api.is_some();
         let caller = Arc::new(self.caller.caller().map_err(Failure::usage)?);
         let home = caller.home.as_ref();
         let socket = self.socket_path(home).map_err(Failure::usage)?;
         raise_descriptor_limit();
         if let Some(api) = &self.api {
-            for pattern in self.write.iter().filter(|pattern| !reaches(pattern, api)) {
+            for pattern in self.write.iter().map(|it| &it.pattern).filter(|it| !reaches(it, api)) {
                 say!(
                     "cmtp: --write {pattern} matches nothing in this API; did you mean '{}'?",
                     api.below()
@@ -125,10 +141,14 @@ impl Door {
             }
         }
         let mut config = GatewayConfig::default();
-        config.scope = Scope { read: self.scope, write: self.write };
+        config.peers = known_peers(&caller);
         config.record_recent = self.open;
         config.warn = warn;
         with_channel(&caller, &url, self.caller.pin, async |channel| {
+            config.scope = Scope {
+                read: resolve(self.scope, &caller, channel).await?,
+                write: resolve(self.write, &caller, channel).await?,
+            };
             let port = match self.listen {
                 Some(address) => Some(Port::bind(address, self.any_user).await?),
                 None => None,
@@ -187,6 +207,17 @@ impl Door {
         })
     }
 
+    /// Rejects a peer in the URL, and any peer with `--for`.
+    fn check_peers(&self, url: &Endpoint) -> anyhow::Result<()> {
+        let has_peer = self.scope.iter().chain(&self.write).any(|it| it.peer.is_some());
+        ensure!(self.api.is_none() || !has_peer && url.peer().is_none(), NO_PEER_API);
+        ensure!(
+            url.peer().is_none(),
+            "remove the peer from the door's URL; each request names it in its path: /@PEER/TARGET"
+        );
+        Ok(())
+    }
+
     /// Returns the socket to listen on, if any. The page of `--open` needs its private directory.
     fn socket_path(&self, home: Option<&Home>) -> anyhow::Result<Option<PathBuf>> {
         if self.socket.is_some() || self.listen.is_some() && !self.open {
@@ -230,15 +261,46 @@ fn reaches(pattern: &Pattern, api: &ApiName) -> bool {
     pairs.all(|(own, wanted)| own == wanted || own.starts_with('*'))
 }
 
+/// Replaces each `@peer/` with `0xP` and the peer's key.
+async fn resolve(
+    patterns: Vec<ScopePattern>,
+    caller: &Caller,
+    channel: &Channel,
+) -> Outcome<Vec<Pattern>> {
+    let mut resolved = Vec::new();
+    for ScopePattern { peer, pattern } in patterns {
+        resolved.push(match resolve_peer(caller, channel, peer.as_ref()).await? {
+            Some(key) => Pattern::parse(&format!("{}:{}:{pattern}", Opcode::P, key.multibase()))
+                .with_context(|| format!("can't use {pattern} at a peer"))?,
+            None => pattern,
+        });
+    }
+    Ok(resolved)
+}
+
+fn api_name(text: &str) -> anyhow::Result<ApiName> {
+    ensure!(!text.starts_with('@'), NO_PEER_API);
+    Ok(text.parse()?)
+}
+
+fn read_pattern(text: &str) -> anyhow::Result<ScopePattern> {
+    let (peer, text) = PeerRef::split(text)?;
+    Ok(ScopePattern { peer, pattern: Pattern::parse(text)? })
+}
+
 /// Parses a `--write` pattern. Its opcode may be in the read or the write form.
-fn write_pattern(text: &str) -> Result<Pattern, cmtp_codec::PatternError> {
-    match text.split_once(':') {
+fn write_pattern(text: &str) -> anyhow::Result<ScopePattern> {
+    let (peer, text) = PeerRef::split(text)?;
+    let pattern = match text.split_once(':') {
         Some((opcode, rest)) if opcode.starts_with("0x") => {
             Pattern::parse(&format!("{}:{rest}", opcode.trim_end_matches('W')))
         }
         _ => Pattern::parse(text),
-    }
+    };
+    Ok(ScopePattern { peer, pattern: pattern? })
 }
 
+const NO_PEER_API: &str = "--for can't reach the API of a peer; start the door without \
+     --for and call /@PEER/TARGET, or connect to the peer directly";
 /// Time for the calls in flight to finish after a stop signal.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);

@@ -182,6 +182,7 @@ impl Group {
 impl ChannelArgs {
     fn list(self, json: bool) -> Outcome {
         let target = channel_target(&self.url, "0xE").map_err(Failure::usage)?;
+        self.url.check_direct("consumer groups")?;
         let first = list_request(&target)?;
         Remote::new(&self.caller, &self.url).request_pages(&target, first, "groups", |mut list| {
             if let Some(Value::Array(groups)) = list.get_mut("groups") {
@@ -202,6 +203,7 @@ impl ChannelArgs {
 impl GroupArgs {
     fn act(self, action: impl AsyncFnOnce(&SelectedGroup<'_>) -> Result<(), Stopped>) -> Outcome {
         let ChannelArgs { url, caller } = self.channel;
+        url.check_direct("consumer groups")?;
         let (events, name) = (&channel_target(&url, "0xE").map_err(Failure::usage)?, &self.name);
         Remote::new(&caller, &url).run(events, async |channel| {
             action(&SelectedGroup {

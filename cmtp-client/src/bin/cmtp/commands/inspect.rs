@@ -9,10 +9,12 @@ use clap::{Args, ColorChoice};
 use cmtp_client::Style;
 use cmtp_codec::{PublicKey, Unverified};
 use cmtp_spec::{binding, limits};
+use cmtp_view::PeerEvidence;
 use data_encoding::HEXLOWER_PERMISSIVE;
 use serde_json::json;
 
 use crate::commands::verify;
+use crate::commands::verify::expected_peer;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::terminal;
 
@@ -29,7 +31,8 @@ use crate::terminal;
 ///   cmtpd journal export 17 | cmtp inspect
 ///
 /// Each layer is graded as signed by caller, door or service, vouched by node (true if the node
-/// is honest), or unproved (you do not trust the node).
+/// is honest), or unproved (you do not trust the node). A forwarded request also has signed by
+/// forwarder, and vouched by peer for the layers that the peer's own seal covers.
 ///
 /// Exit codes: 0 success, 2 no such file, 4 verification failed.
 #[derive(Args)]
@@ -53,12 +56,22 @@ impl Inspect {
         let style = terminal::style(&io::stdout(), color);
         match verify::replay_by(bytes.clone(), self.pin, None, None) {
             Ok(replay) => {
+                let attestation = expected_peer::attestation(&replay, None);
                 let shown = if self.json {
-                    format!("{:#}\n", terminal::Json(&cmtp_client::json(&replay)))
+                    format!(
+                        "{:#}\n",
+                        terminal::Json(&expected_peer::json(&replay, attestation.as_ref()))
+                    )
                 } else {
                     terminal::fitted(&io::stdout(), cmtp_client::tree(&replay, style))
                 };
                 terminal::write_out(shown.as_bytes())?;
+                // The tree knows only the key list in the file.
+                if let Some(revoked) =
+                    attestation.filter(|it| it.evidence() == PeerEvidence::Revoked)
+                {
+                    eprintln!("cmtp: warning: {}", revoked.peer_text());
+                }
                 verify::check_process(&replay).map_err(Failure::invalid)?;
                 Ok(Exit::Success)
             }

@@ -4,22 +4,26 @@ use std::io;
 
 use anyhow::Context;
 use clap::Args;
-use cmtp_codec::Fqmn;
+use cmtp_client::{KnownPeers, ListedPeer};
+use cmtp_codec::{Fqmn, PublicKey};
 use cmtp_spec::{Status, binding};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::caller::CallerArgs;
 use crate::connect::with_channel;
 use crate::endpoint::NodeArg;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::rejection::Rejection;
-use crate::terminal;
+use crate::{peer, terminal};
 
 /// List the targets that you may call at a node.
 ///
 /// Each line has a target, its kind of access and its description. In a target, * matches one
 /// element and ** all remaining ones. Targets that your token or a policy denies are not listed.
+///
+/// A line such as @bank/ is a peer of the node that you may call, with its DID. The peer decides
+/// which targets you may call there, and does not list them.
 ///
 ///   cmtp ls cmtp://127.0.0.1
 ///   cmtp ls cmtp://node.example --json | jq -r '.[] | select(.does == "write") | .target'
@@ -49,6 +53,7 @@ struct TargetRow {
 impl Ls {
     pub(crate) fn run(self) -> Outcome {
         let url = self.node.url()?;
+        url.check_direct("cmtp ls")?;
         let caller = self.caller.caller().map_err(Failure::usage)?;
         with_channel(&caller, &url, self.caller.pin, async |channel| {
             let connection = channel.connect().await.map_err(Failure::no_node)?;
@@ -65,7 +70,12 @@ impl Ls {
             let body = response.body().unwrap_or_default();
             let mut list: Value =
                 serde_json::from_slice(&body).context("the node's list is invalid")?;
-            self.show(list["targets"].take())?;
+            let (mut targets, peers) = (list["targets"].take(), ListedPeer::all_in(&response));
+            if let Some(targets) = targets.as_array_mut() {
+                targets.extend(peers.iter().map(peer_row));
+            }
+            self.show(targets)?;
+            warn_of_changes(&peer::known(&caller), &connection.node(), &peers);
             Ok(Exit::Success)
         })
     }
@@ -80,6 +90,27 @@ impl Ls {
             eprintln!("no targets: ask the node's operator for access (cmtpd grant, or a policy)");
         }
         terminal::write_out(terminal::fitted(&io::stdout(), table(&listed)).as_bytes())
+    }
+}
+
+fn peer_row(ListedPeer { name, did, .. }: &ListedPeer) -> Value {
+    let did = did.to_string();
+    json!({ "target": format!("@{name}/"), "does": "peer", "about": did, "name": name, "did": did })
+}
+
+/// Warns of each peer whose key differs from the pinned one. Calls still use the pinned key.
+fn warn_of_changes(known: &KnownPeers, node: &PublicKey, peers: &[ListedPeer]) {
+    let Some(path) = known.path() else { return };
+    for ListedPeer { name, did, .. } in peers {
+        match known.lookup(node, name) {
+            Ok(Some(pinned)) if pinned != *did => eprintln!(
+                "cmtp: the peer {name} is pinned as {pinned}, but the node now lists {did}. If the \
+                 peer's operator confirms the new DID, remove the line for {name} in {}",
+                path.display()
+            ),
+            Ok(_) => {}
+            Err(error) => return eprintln!("cmtp: {error}"),
+        }
     }
 }
 

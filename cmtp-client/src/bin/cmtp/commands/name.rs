@@ -1,8 +1,8 @@
 //! `cmtp name`. See `cmtp-spec/spec/28-names.md`.
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use clap::{Args, Subcommand};
-use cmtp_client::Request;
+use cmtp_client::{PeerRef, Request};
 use cmtp_codec::Fqmn;
 use serde_json::Value;
 
@@ -105,6 +105,7 @@ impl Name {
     pub(crate) fn run(self) -> Outcome {
         match self {
             Self::Register { name, target } => {
+                check_local(&target)?;
                 let target = Fqmn::from_sugar(&target).with_context(|| target.clone());
                 let target = target.map_err(Failure::usage)?;
                 name.request("0xRW:register:", &format!(":{}", target.target()))
@@ -129,6 +130,16 @@ impl NameArgs {
         })?;
         show(Remote::new(&self.caller, &self.url), &format!("{before}{name}{after}"), self.json)
     }
+}
+
+/// [MSH-2] A name must not resolve to a target at a peer.
+fn check_local(target: &str) -> anyhow::Result<()> {
+    ensure!(
+        !matches!(PeerRef::split(target), Ok((Some(_), _))),
+        "a name can't map to {target}, which is at a peer; register the name at that peer: \
+         @PEER/NAME"
+    );
+    Ok(())
 }
 
 /// Calls `target`, and prints the names in the response.

@@ -37,6 +37,7 @@ struct KeyArgs {
 ///
 ///   cmtp get cmtp://127.0.0.1/0x001:color
 ///   cmtp get cmtp://127.0.0.1/0x001:color --version 3
+///   cmtp get cmtp://127.0.0.1/@bank/rates:eur          at a peer of the node
 ///
 /// Exit codes: 0 success, 1 no value or rejected, 2 usage error, 3 connection or trust error.
 #[derive(Args)]

@@ -29,6 +29,7 @@ use crate::terminal::say;
 ///   cmtp sub cmtp://127.0.0.1/alarms:kitchen --from 2h
 ///   cmtp sub cmtp://127.0.0.1/0xS:0x001             changes below an address in State
 ///   cmtp sub cmtp://127.0.0.1/0xR:helloworld.mcom   changes of a name
+///   cmtp sub cmtp://127.0.0.1/@bank/rates           a channel of a peer; not with --group
 ///   cmtp sub cmtp://127.0.0.1/orders --group billing --run ./bill.sh
 ///
 /// In a group, each event goes to one member. Without --run, an event is done once it is printed,
@@ -71,6 +72,7 @@ impl Sub {
         let target = channel_target(&self.url, "0xE").map_err(Failure::usage)?;
         let remote = Remote::new(&self.caller, &self.url);
         if let Some(name) = &self.group {
+            self.url.check_direct("consumer groups")?;
             let config = WorkerConfig { args: &self.worker, count: self.count, json: self.json };
             return remote.run_with_shutdown(&target, async |channel, shutdown| {
                 Worker::join(open_group(channel, &target, name)?, config).run(shutdown).await

@@ -2,6 +2,7 @@
 
 mod asked;
 mod expected_fields;
+pub(crate) mod expected_peer;
 mod expected_request;
 mod partial;
 
@@ -19,10 +20,11 @@ use cmtp_codec::{
     KeyList, LogInclusion, Message, ProcessVerdict, PublicKey, Replay, Unverified, Verdict,
     Verified,
 };
-use cmtp_spec::{LayerFlags, binding, limits};
+use cmtp_spec::{LayerFlags, Step, binding, limits};
 use cmtp_view::{HttpRequest, SecretNames, StatusText};
 use serde_json::json;
 
+use crate::commands::verify::expected_peer::ExpectedPeer;
 use crate::commands::verify::expected_request::{ExpectedRequest, RequestMatcher};
 use crate::commands::verify::partial::Prefix;
 use crate::exit::{Exit, Failure, Outcome};
@@ -43,11 +45,15 @@ use crate::{inclusion, terminal};
 /// their values are not part of the evidence. The next line gives the exchange's status in the
 /// node's log: promised, proved or witnessed.
 ///
+/// For a forwarded request, two lines say which layers the node and its peer vouch for. Without a
+/// response from the peer, the file is only the node's claim; --peer rejects such a file.
+///
 ///   cmtp call cmtp://127.0.0.1:4433/0xS:echo --data hi --save response.cmtp
 ///   cmtp verify response.cmtp
 ///   cmtp verify response.cmtp --pin did:key:z6Mk…
 ///   cmtp verify response.cmtp --asked 0xS:echo --data hi     also check the request
 ///   cmtp verify $(cmtp proofs --last) -X DELETE --asked 'orders/v1/orders/7?force=1'
+///   cmtp verify paid.cmtp --pin did:key:z6MkA… --peer did:key:z6MkB…
 ///   cmtp verify response.cmtp --policy witnesses.policy
 ///   cmtp verify response.cmtp --json | jq .verdict,.standing
 ///   cmtp verify --pin did:key:z6Mk… *.cmtp
@@ -71,6 +77,8 @@ pub(crate) struct Verify {
     #[arg(long, value_name = "FILE")]
     key_list: Option<PathBuf>,
     #[command(flatten)]
+    peer: ExpectedPeer,
+    #[command(flatten)]
     expected: ExpectedRequest,
     /// Print the result as JSON.
     #[arg(long)]
@@ -80,7 +88,7 @@ pub(crate) struct Verify {
 impl Verify {
     pub(crate) fn run(self, color: ColorChoice) -> Outcome {
         check_known_nodes(self.pin.as_ref())?;
-        let matcher = self.expected.read().map_err(Failure::usage)?;
+        let matcher = self.expected.read(self.peer.peer).map_err(Failure::usage)?;
         if let [file] = self.files.as_slice() {
             return self.verify_file(file, matcher.as_ref(), color);
         }
@@ -109,6 +117,7 @@ impl Verify {
         let asks_for_witnesses = policy.as_ref().is_some_and(|it| it.asks_for_witnesses());
         let latest = self.key_list.as_deref().map(read_key_list).transpose();
         let latest = latest.map_err(Failure::usage)?.map(Arc::new);
+        let peer_keys = self.peer.key_list()?;
         if file.ends_with(".cmtp.part") {
             return self.verify_partial(file, bytes.into(), latest);
         }
@@ -124,7 +133,12 @@ impl Verify {
         if self.json {
             let mut view = match &verified {
                 Ok(replay) => {
-                    let mut view = cmtp_client::json(replay);
+                    let attestation = expected_peer::attestation(replay, peer_keys.as_ref());
+                    let mut view = expected_peer::json(replay, attestation.as_ref());
+                    if self.peer.peer.is_some() {
+                        view["peer_missing"] =
+                            json!(self.peer.missing(replay, attestation.as_ref()));
+                    }
                     if let Some(matched) = &matched {
                         view["answers"] = json!(matched.is_ok());
                     }
@@ -144,8 +158,14 @@ impl Verify {
             let other = other.context(format!("{file}: not the response to this request"));
             return Err(Failure::invalid(other));
         }
+        let attestation = expected_peer::attestation(&replay, peer_keys.as_ref());
+        let peer_missing = self.peer.missing(&replay, attestation.as_ref());
         let style = terminal::style(&io::stdout(), color);
         let (exit, text) = match missing(&replay, self.pin.as_ref(), latest.as_deref()) {
+            None if peer_missing.is_some() => {
+                let verdict = style.paint(Paint::Yellow, "authentic, but not signed by the peer");
+                (Exit::NotAuthentic, format!("{verdict}: {}", peer_missing.unwrap_or_default()))
+            }
             None if asks_for_witnesses && !is_witnessed(&replay) => {
                 let authentic = style.paint(Paint::Yellow, "authentic, not witnessed");
                 let text = format!(
@@ -158,7 +178,7 @@ impl Verify {
                 let node = node.unwrap_or_default();
                 let status = format!("status {}", StatusText::of(&replay.message));
                 let authentic = style.paint(Paint::Green, "authentic");
-                let last = replay.message.links.last();
+                let last = replay.message.links.iter().rfind(|it| it.step() != Step::CHECK);
                 let is_cut = last.is_some_and(|it| it.flags().0 & LayerFlags::CUT.0 != 0);
                 let cut = if is_cut { ", and the stream was cut before its end" } else { "" };
                 (Exit::Success, format!("{authentic}: signed by {node}; {status}{cut}"))
@@ -170,6 +190,10 @@ impl Verify {
         };
         if !self.json {
             terminal::write_line(&text)?;
+            if let Some(attestation) = &attestation {
+                terminal::write_line(&format!("  forwarder: {}", attestation.forwarder_text()))?;
+                terminal::write_line(&format!("  peer: {}", attestation.peer_text()))?;
+            }
             if let Some(request) = HttpRequest::of(&replay.message) {
                 terminal::write_line(&format!("  {request}"))?;
             }
@@ -191,8 +215,10 @@ impl Verify {
             terminal::write_line(&format!("  {standing}"))?;
             let layers = replay.message.links.iter().enumerate();
             for (number, link) in layers {
-                let grade =
-                    style.paint(Paint::of(replay.grade(number)), replay.grade_label(number));
+                let label = attestation
+                    .as_ref()
+                    .map_or_else(|| replay.grade_label(number), |it| it.grade_label(number));
+                let grade = style.paint(Paint::of(replay.grade(number)), label);
                 terminal::write_line(&format!("  {number} {}: {grade}", link.step()))?;
             }
         }

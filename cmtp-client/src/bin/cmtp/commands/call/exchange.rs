@@ -19,7 +19,7 @@ use crate::commands::call::secrets::Routes;
 use crate::commands::call::{Call, entries, state};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::inclusion::{self, ReceiptLevel};
-use crate::rejection::{Rejection, failed, failed_write};
+use crate::rejection::{Rejection, UNKNOWN, failed, failed_write};
 use crate::terminal::{self, BodyOut, say};
 
 /// State shared by the steps of one call.
@@ -35,6 +35,16 @@ pub(super) struct CallContext<'a> {
 impl CallContext<'_> {
     fn left(&self) -> Duration {
         self.until.saturating_duration_since(Instant::now())
+    }
+
+    /// [MSH-24] Reports a forwarded write whose response began well, but whose outcome is unknown.
+    fn note_cut_write(&self, result: &CallResult, is_outcome_unknown: bool) {
+        if is_outcome_unknown
+            && self.state_request.is_forwarded
+            && matches!(result, CallResult::Cut(_))
+        {
+            say!("cmtp: {UNKNOWN}");
+        }
     }
 
     /// Returns the conversion for a missing response. A write's outcome is then unknown.
@@ -67,7 +77,8 @@ impl Call {
     ) -> Outcome<CallResult> {
         let (channel, failed) = (context.channel, context.failed());
         let (target, mut routes) = (context.state_request.target, Routes::default());
-        if pending.is_none() && Routes::are_needed(target, &self.fields) {
+        let is_forwarded = context.state_request.is_forwarded;
+        if pending.is_none() && !is_forwarded && Routes::are_needed(target, &self.fields) {
             let response = self.list_routes(context).await?;
             match (Routes::read(&response), Rejection::of(&response)) {
                 (Some(listed), _) => routes = listed,
@@ -163,6 +174,7 @@ impl Call {
             None if ending.is_cut() => CallResult::cut(ending.cut_because()),
             None => CallResult::Complete,
         };
+        context.note_cut_write(&result, ending.is_outcome_unknown());
         let is_cut = ending.is_cut() && context.state_request.target.target() == AUDIT;
         if let Some(next) = entries.next().filter(|_| is_cut) {
             say!("cmtp: the next entry is {next}; resume with: cmtp call URL/{AUDIT} {next}");
@@ -183,11 +195,13 @@ impl Call {
         }
         context.state_request.print_note(response.status(), response.fields());
         self.report(context, response).await?;
-        Ok(match Rejection::of(response) {
+        let result = match Rejection::of(response) {
             Some(rejection) => CallResult::Rejected(rejection),
             None if response.is_cut() => CallResult::cut(response.cut_because()),
             None => CallResult::Complete,
-        })
+        };
+        context.note_cut_write(&result, response.is_outcome_unknown());
+        Ok(result)
     }
 
     /// Ends the body, so that a status or a tree starts on a new line.

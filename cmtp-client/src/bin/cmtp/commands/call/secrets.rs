@@ -79,6 +79,18 @@ impl Route {
     }
 }
 
+/// [MSH-6] Rejects credentials for a peer. A node forwards no secret headers, and as fields they
+/// would be journalled.
+pub(super) fn check_forwardable(fields: &[Field]) -> anyhow::Result<()> {
+    match fields.iter().filter_map(header_name).find(|name| is_secret(name, &[])) {
+        Some(name) => Err(anyhow!(
+            "the secret header {name} can't be sent to a peer, because both nodes would store its \
+             value; remove it, or call the peer directly"
+        )),
+        None => Ok(()),
+    }
+}
+
 /// Gives a stored request its secret headers again, because its file has only their names.
 pub(super) fn restore(pending: Pending, fields: &[Field]) -> anyhow::Result<Pending> {
     let mut secrets = Secrets::default();

@@ -14,6 +14,8 @@ pub(super) struct StateRequest<'a> {
     pub(super) has_body: bool,
     /// Whether the user intends a removal.
     pub(super) deletes: bool,
+    /// Whether `target` is at a peer of the node.
+    pub(super) is_forwarded: bool,
 }
 
 impl StateRequest<'_> {
@@ -55,7 +57,8 @@ impl StateRequest<'_> {
             && fields.any(is_version)
             && let Some(note) = self.note(status)
         {
-            say!("cmtp: {note}");
+            let place = if self.is_forwarded { "at the peer: " } else { "" };
+            say!("cmtp: {place}{note}");
         }
     }
 

@@ -87,6 +87,7 @@ struct SubjectEnd {
 impl Export {
     pub(super) fn run(self) -> Outcome {
         let BridgeArgs { url, caller, subject, .. } = &self.bridge;
+        url.check_direct("a JetStream bridge")?;
         let target = channel_target(url, "0xE").map_err(Failure::usage)?;
         if subject.contains(['*', '>']) {
             return Err(

@@ -73,6 +73,7 @@ struct Importer<'a> {
 impl Import {
     pub(super) fn run(self) -> Outcome {
         let BridgeArgs { url, caller, .. } = &self.bridge;
+        url.check_direct("a JetStream bridge")?;
         let target = channel_target(url, "0xEW").map_err(Failure::usage)?;
         Remote::new(caller, url).run_with_shutdown(&target, async |channel, shutdown| {
             let mut durable = shutdown.or(self.open(channel, &target)).await??;

@@ -1,13 +1,14 @@
 //! The value of `--asked`.
 
 use anyhow::{Context, bail};
+use cmtp_client::{Home, KnownPeers, PeerRef};
 use cmtp_codec::http::{ApiName, ApiPath, is_safe_method};
-use cmtp_codec::{Fqmn, Message};
+use cmtp_codec::{Fqmn, Layer, Message, PublicKey};
 use cmtp_spec::{FieldIndex, Step};
 use cmtp_view::{HttpRequest, is_http_dispatch};
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
-use crate::http;
+use crate::{http, peer};
 
 /// The meanings of the text. The file decides which one applies.
 #[derive(Clone)]
@@ -17,6 +18,8 @@ pub(super) struct Asked {
     /// The text as `cmtp call` reads it.
     called: Option<Meaning>,
     api: Option<ApiUrl>,
+    /// The peer at which `literal` and `called` are.
+    peer: Option<PeerRef>,
 }
 
 /// The request that [`Asked`] describes for one file.
@@ -38,15 +41,48 @@ struct ApiUrl {
 
 impl Asked {
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
+        let (peer, text) = PeerRef::split(text)?;
         let (target, query) = http::split_query(text);
         let query = query.map(str::to_owned);
         let called = Fqmn::from_sugar(target).map(|target| Meaning { target, path: None, query });
-        let (called, api) = match (called, ApiUrl::parse(text)) {
+        let (called, api) = match (called, ApiUrl::parse(text).filter(|_| peer.is_none())) {
             (Err(_), Some(Err(error))) => return Err(error),
             (Err(error), None) => bail!("{error}"),
             (called, api) => (called.ok(), api.and_then(Result::ok)),
         };
-        Ok(Self { literal: Fqmn::from_sugar(text).ok(), called, api })
+        Ok(Self { literal: Fqmn::from_sugar(text).ok(), called, api, peer })
+    }
+
+    /// Replaces `@peer/` with the peer's key. A name is the one pinned for the node that `origin`
+    /// addresses, or else means `fallback`.
+    pub(super) fn at_peer(
+        &self,
+        origin: &Layer,
+        fallback: Option<PublicKey>,
+    ) -> anyhow::Result<Self> {
+        let key = match &self.peer {
+            None => return Ok(self.clone()),
+            Some(PeerRef::Key(key)) => *key,
+            Some(PeerRef::Name(name)) => {
+                let known =
+                    Home::from_env().map(|home| KnownPeers::in_home(&home)).unwrap_or_default();
+                let node = origin.key(FieldIndex::AUDIENCE).context("the request names no node")?;
+                known.lookup(&node, name)?.or(fallback).with_context(|| {
+                    format!("the peer {name} of this node is unknown; pass its DID with --peer")
+                })?
+            }
+        };
+        let forward = |target: &Fqmn| peer::target_at(Some(key), target);
+        let called = self
+            .called
+            .clone()
+            .map(|it| anyhow::Ok(Meaning { target: forward(&it.target)?, ..it }));
+        Ok(Self {
+            literal: self.literal.as_ref().and_then(|it| forward(it).ok()),
+            called: called.transpose()?,
+            api: None,
+            peer: None,
+        })
     }
 
     /// Returns whether the text can be the name of an API with a path.

@@ -16,7 +16,8 @@ use crate::{http, terminal, unlocked};
 #[derive(Args)]
 pub(super) struct ExpectedRequest {
     /// The target that you called, such as 0xS:echo or '0xS:orders?page=2', or an API with its
-    /// path, such as 'orders/v1/orders?page=2'. A response to any other request exits 4.
+    /// path, such as 'orders/v1/orders?page=2'. In @bank/0xS:rates, the name must be pinned in
+    /// CMTP_HOME/known_peers, or else means --peer. A response to any other request exits 4.
     #[arg(long, value_name = "TARGET", value_parser = Asked::parse)]
     asked: Option<Asked>,
     /// The HTTP method that you used [default: GET; POST for a write, or for a path with --data]
@@ -45,11 +46,16 @@ pub(super) struct RequestMatcher<'a> {
     asked: &'a Asked,
     body: Option<Vec<u8>>,
     callers: Vec<PublicKey>,
+    /// The value of `--peer`.
+    peer: Option<PublicKey>,
 }
 
 impl ExpectedRequest {
     /// Returns `None` without `--asked`.
-    pub(super) fn read(&self) -> anyhow::Result<Option<RequestMatcher<'_>>> {
+    pub(super) fn read(
+        &self,
+        peer: Option<PublicKey>,
+    ) -> anyhow::Result<Option<RequestMatcher<'_>>> {
         let Some(asked) = &self.asked else { return Ok(None) };
         for header in &self.headers {
             header.field(asked.has_path()).context("invalid -H")?;
@@ -63,7 +69,7 @@ impl ExpectedRequest {
             Some(by) => vec![by],
             None => own_personas()?,
         };
-        Ok(Some(RequestMatcher { expected: self, asked, body: body.transpose()?, callers }))
+        Ok(Some(RequestMatcher { expected: self, asked, body: body.transpose()?, callers, peer }))
     }
 }
 
@@ -76,7 +82,8 @@ impl RequestMatcher<'_> {
         // A withheld field has no name, so it could be any field.
         let is_withheld = origin.private.iter().any(|it| matches!(it, Private::Withheld(_)));
         ensure!(!is_withheld, "the file withholds a field of the request");
-        let meaning = self.asked.meaning(&replay.message, self.path_method())?;
+        let asked = self.asked.at_peer(origin, self.peer)?;
+        let meaning = asked.meaning(&replay.message, self.path_method())?;
         let api = HttpRequest::of(&replay.message);
         let target = origin.text(FieldIndex::TARGET).unwrap_or_default();
         match &api {
