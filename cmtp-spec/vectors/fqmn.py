@@ -1,4 +1,4 @@
-"""Chapter 6: FQMN, their arguments, sugar, subjects; and the patterns of scopes (chapter 10)."""
+"""Chapter 6: FQMN, their arguments, sugar, subjects; the patterns of scopes (chapter 10); forwarded targets (chapter 34)."""
 from __future__ import annotations
 
 import json
@@ -6,7 +6,9 @@ import re
 from dataclasses import dataclass
 
 from base import BINDING, LIMIT, Malformed, decode_utf8, require
+from ed25519 import key_of_did
 
+FORWARDED_OPCODES = ("0xS", "0xE", "0xA", "0xR")
 _OPCODE = re.compile(r"0x[ISEACRP]W?")
 _ADDRESS = re.compile(r"0x[0-9a-f]{3,}")
 _RESERVED = set(range(0x21)) | {0x7f} | set(b'"%*:[]')
@@ -132,6 +134,18 @@ def parse_target(data: bytes) -> Fqmn:
     fqmn = parse_fqmn(data)
     require(fqmn.args is None, "FQN-8", "a target has no arguments")
     return fqmn
+
+
+def parse_forwarded(data: bytes) -> tuple[bytes, Fqmn]:
+    """The server's root key and the inner target of a forwarded target (MSH-1)."""
+    try:
+        outer, server, *inner = parse_target(data).elements
+        key = key_of_did(f"did:key:{server}")
+    except Malformed as error:
+        raise Malformed("MSH-1", str(error)) from None
+    require(outer in ("0xP", "0xPW"), "MSH-1", "not a forwarded target")
+    require(inner and inner[0] in FORWARDED_OPCODES, "MSH-1", "the inner target does not begin with 0xS, 0xE, 0xA or 0xR")
+    return key, Fqmn((inner[0] + outer.removeprefix("0xP"), *inner[1:]))
 
 
 def desugar(text: str, words: list[str] = ()) -> Fqmn:

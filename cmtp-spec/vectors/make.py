@@ -21,12 +21,14 @@ import ed25519
 import exchange
 import http_signature
 import logins
+import mesh_cases
 import policies
 import session
 import tokens
 from bus import *
 from identity import *
 from logins import run_invitation, run_irma_text
+from mesh import run_forwarded, run_forwarded_target, run_link, run_link_request, run_link_sign, run_peers
 from session import *
 
 HERE = Path(__file__).resolve().parent
@@ -2887,7 +2889,7 @@ FILES = [make_varint, make_frame, make_field, make_leaf, make_body, make_layer, 
          make_consistency, make_policy, make_token, lambda: make_identity(File), lambda: policies.make(File), lambda: caller.make(File, key_list, seed, T0),
          lambda: http_signature.make(File, seed, T0), lambda: contracts.make(File),
          lambda: api_cases.add_cases(File("api", **api_cases.NOTES)), lambda: api_cases.add_key_cases(File("idempotency-key", **api_cases.KEY_NOTES)),
-         *(lambda make=make: make(File) for make in session.MAKERS), lambda: logins.make(File)]
+         *(lambda make=make: make(File) for make in session.MAKERS), lambda: logins.make(File), lambda: mesh_cases.make(File)]
 
 
 def cases(data: dict) -> dict[int, tuple]:

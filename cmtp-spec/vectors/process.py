@@ -116,6 +116,14 @@ def check_process(opcode: int, layers: list) -> None:
         _check_effect(False, layers)
 
 
+def check_served_process(opcode: int, layers: list) -> None:
+    """MSH-16. `opcode` is that of the inner target."""
+    ends, _ = _Process("origin(signed) admit forward(signed)").run(layers, 0, min(len(layers), 3))
+    require(3 in ends, "MSH-16", "not a signed origin, an admit layer and a signed forward layer")
+    require(all(layer.status < 400 for layer in layers[:3]), "PRC-10", "the forwarder rejected the request")
+    check_process(opcode, layers[:1] + layers[3:])
+
+
 def _check_effect(in_question: bool, layers: list) -> None:
     """PRC-6. `in_question`: a write that stopped later than at admit and resolve."""
     *others, last = layers

@@ -8,7 +8,7 @@ Reading has three outcomes: a value, `Incomplete` (the bytes so far are the begi
 which carries the id of the rule that was broken. Whatever can be read can be written again: every class has `encode`.
 
     message = Message.decode(data)                 a stored file: chapter 12
-    verdict = verify(message, pin=root_key)        chapters 4, 5 and 13
+    verdict = verify(message, pin=root_key)        chapters 4, 5, 13 and 34
     findings = process_findings(message)           chapter 7
     read_request(data), read_answer(origin, data)  one direction of a request stream: chapter 9
     parse_fqmn(b"0xS:echo"), subject(fqmn), Pattern(b"0xS:**").covers(fqmn, "read")
@@ -655,6 +655,18 @@ class Message:
         """None where it is withheld."""
         return None if self.layers[0].redacted else self.layers[0]
 
+    def is_served(self, receipt: Receipt | None) -> bool:
+        """Whether this R0 makes the layers a served message: the server's copy of a forwarded one (chapter 34)."""
+        is_forwarded = [layer.step for layer in self.layers[2:3]] == [STEP["forward"]]
+        return is_forwarded and receipt is not None and receipt.opcode not in (OPCODE["0xP"], OPCODE["0xPW"])
+
+    def forwarded_target(self, rule: str) -> tuple[bytes, Fqmn]:
+        """The server and the inner target that the origin names. `rule` is broken if it names none."""
+        try:
+            return parse_forwarded(self.origin.get("target"))
+        except Malformed as error:
+            raise Malformed(rule, str(error)) from None
+
     def opcode(self) -> int | None:
         """The number of the opcode with which the target begins (0: with none) or, where the origin is withheld, R0's."""
         if not self.origin:
@@ -790,6 +802,7 @@ class Verdict:
     standing: str = "none"           # none, promised, logged or witnessed (LOG-18)
     hashes: list[bytes] = default(default_factory=list)
     seal: bytes = b""
+    vouched: range = range(0)        # the layers that the server's seal in the check layer proves (MSH-27)
 
 
 def verify(message: Message, pin: bytes | None = None, keys: KeyList | None = None, policy: Policy | None = None) -> Verdict:
@@ -804,6 +817,8 @@ def verify(message: Message, pin: bytes | None = None, keys: KeyList | None = No
             require(listed == hash, "STO-7", "not the hash listed in heads")
         for verdict.place, layer in enumerate(message.layers):
             layer.check_chain(verdict.place, hashes[verdict.place - 1] if verdict.place else ZERO)
+            if layer.step == STEP["check"]:
+                verdict.vouched = _check_peer_seal(message, verdict.place, hashes)
         verdict.place = "interim"
         for count, interim in message.interims:
             _check_seal(message, interim, count, hashes)
@@ -821,12 +836,48 @@ def _check_seal(message: Message, seal: Seal, count: int, hashes: list[bytes]) -
     computed = seal_hash(seal.name, seal.key, count, hashes[count - 1])
     require(seal.hash == computed, "HSH-5", "another seal hash")
     if seal.receipt:
-        origin = message.origin
-        seal.receipt.check_signature(seal.key)
-        seal.receipt.check_entry(message_status(message.layers[:count]), count, computed,
-                                 origin and message.opcode(), origin and origin.get("message-id"))
+        _check_receipt(message, seal.receipt, seal.key, count, computed)
     else:
         _check_unlogged(message)
+
+
+def _check_receipt(message: Message, receipt: Receipt, key: bytes, count: int, seal: bytes) -> None:
+    origin, opcode = message.origin, message.opcode()
+    if origin and count >= 3 and message.is_served(receipt):
+        opcode = OPCODE[message.forwarded_target("RCP-4")[1].opcode]
+    receipt.check_signature(key)
+    receipt.check_entry(message_status(message.layers[:count]), count, seal, origin and opcode, origin and origin.get("message-id"))
+
+
+def _check_peer_seal(message: Message, number: int, hashes: list[bytes]) -> range:
+    """MSH-27 for the check layer with this number. Returns the layers that its seal proves."""
+    check, forward = message.layers[number], next((it for it in message.layers[:number] if it.step == STEP["forward"]), None)
+    if forward is None:
+        return range(0)
+    require(not 0 < check.status < 400, "MSH-27", "a check layer with a status from 1 to 399")
+    if check.get("peer-seal") is None:
+        require(check.status or check.redacted, "MSH-27", "a check layer with status 0 and no seal")
+        return range(0)
+    literals = {field.name: field.value for field in reversed(check.public)}
+    key, receipt, keys = literals.get(BINDING["peer-key"]), check.get("peer-receipt"), literals.get(BINDING["peer-keys"])
+    require(None not in (key, receipt, keys), "MSH-27", "a part of the seal is missing")
+    try:
+        receipt, keys = Receipt.decode(receipt), KeyList.decode(keys)
+        keys.check(message.origin and message.forwarded_target("MSH-27")[0])
+        require(forward.get("peer") in (None, keys.root), None, "the forward layer names another server")
+        require(key in keys.valid("layer", receipt.time), None, "peer-key is not a layer key at the time of the receipt")
+        name, count = ("interim", number - 1) if receipt.type == ENTRY_TYPE["segment"] else ("seal", number)
+        if name == "interim":
+            cut = message.layers[count]
+            require(cut.flags & CUT, None, "an interim seal without a segment with cut after it")
+            require(not cut.has_body and not 0 < cut.status < 400, None, "the forwarder's segment has a body, or reports success")
+        require(count > 3 and message.is_served(receipt), None, "not the seal of a served message")
+        require(check.get("peer-seal") == seal_hash(name, key, count, hashes[count - 1]), None, "a seal over other layers")
+        _check_receipt(message, receipt, key, count, check.get("peer-seal"))
+    except Malformed as error:
+        raise Malformed("MSH-27", str(error)) from None
+    is_believed = keys.believes(Seal(name, key, check.get("peer-seal"), {}))
+    return range(3, count) if is_believed and number == len(message.layers) - 1 else range(0)
 
 
 def _check_unlogged(message: Message) -> None:
@@ -850,7 +901,11 @@ def _check_trust(message: Message, pin: bytes | None, keys: KeyList | None) -> s
     last = message.layers[-1]
     refused_for_it = last.step == STEP["admit"] and last.status == 421
     forwarded = any(layer.step == STEP["forward"] for layer in message.layers)
-    if message.origin and not forwarded and not refused_for_it:
+    if message.origin and forwarded:
+        is_served = message.is_served(message.seal.receipt)
+        sealer = message.forwarded_target("MSH-26")[0] if is_served else message.origin.get("audience")
+        require(sealer == pin, "MSH-26", "sealed by neither the forwarder nor, as a served message, the server")
+    elif message.origin and not refused_for_it:
         require(message.origin.get("audience") == pin, "RCP-9", "made for another node")
     if keys is None or message.seal.keys and message.seal.keys.number > keys.number:          # RCP-17
         keys = message.seal.keys
@@ -899,8 +954,16 @@ def _standing(message: Message, computed: bytes, keys: KeyList | None, policy: P
 
 def grades(message: Message, verdict: Verdict) -> list[str]:
     is_door = any(layer.get("connection-kind") == b"\2" for layer in message.layers[1:2])
-    return [(("signed by door" if is_door else "signed by caller") if number == 0 else "signed by service") if layer.is_signed else
-            "vouched by node" if verdict.verdict == "authentic" else "unproved" for number, layer in enumerate(message.layers)]
+
+    def grade(number: int, layer: Layer) -> str:
+        if layer.is_signed and number == 0:
+            return "signed by door" if is_door else "signed by caller"
+        if layer.is_signed:
+            return "signed by forwarder" if layer.step == STEP["forward"] else "signed by service"
+        if verdict.verdict != "authentic":
+            return "unproved"
+        return "vouched by peer" if number in verdict.vouched else "vouched by node"
+    return [grade(number, layer) for number, layer in enumerate(message.layers)]
 
 
 def process_findings(message: Message) -> Malformed | None:
@@ -908,7 +971,10 @@ def process_findings(message: Message) -> Malformed | None:
     opcode = message.opcode()
     try:
         require(opcode is not None, None, "the opcode is not known")
-        check_process(opcode, message.layers)
+        if message.is_served(message.seal.receipt):
+            check_served_process(message.seal.receipt.opcode, message.layers)
+        else:
+            check_process(opcode, message.layers)
         own = [layer.time for number, layer in enumerate(message.layers) if number and layer.actor == message.seal.key]
         require(own == sorted(own), "PRC-7", "the node's times go back")
         for layer in message.layers:

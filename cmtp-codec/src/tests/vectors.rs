@@ -15,6 +15,8 @@ mod frames;
 mod identity;
 mod layers;
 mod log;
+mod mesh;
+mod mesh_mutations;
 mod messages;
 mod names;
 mod policies;
@@ -39,6 +41,7 @@ use crate::fqmn::{FqmnError, FqmnErrorKind};
 use crate::hash::{Digest, Salt};
 use crate::key::{DidError, PublicKey, Signature, SignatureError};
 use crate::log::{CheckpointError, GrowthError, LogProofError, PolicyError, VerifierKeyError};
+use crate::mesh::{ForwardedTargetError, PeerError};
 use crate::pattern::PatternError;
 use crate::persona::WordsError;
 use crate::process::ProcessError;
@@ -90,6 +93,7 @@ files! {
     scope: "scope";
     logins: "logins";
     api: "api";
+    mesh: "mesh";
 }
 
 #[test]
@@ -185,10 +189,12 @@ stops!(
     CheckpointError,
     DidError,
     EnvelopeError,
+    ForwardedTargetError,
     GrowthError,
     LinkError,
     LogProofError,
     PatternError,
+    PeerError,
     PolicyError,
     ProcessError,
     MessageError,
@@ -379,6 +385,12 @@ fn check_of(group: &str) -> fn(&Case) -> Outcome {
         "api-secret" => api::secret,
         "grpc-status" => api::grpc_status,
         "door-user" => api::door_user,
+        "forwarded-target" => mesh::target,
+        "link-sign" => mesh::link_sign,
+        "link" => mesh::link,
+        "link-request" => mesh::link_request,
+        "peers" => mesh::peers,
+        "forwarded" => mesh::forwarded,
         other => panic!("no check for the group type {other}"),
     }
 }

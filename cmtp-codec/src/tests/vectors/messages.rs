@@ -132,7 +132,7 @@ fn read_request(input: &[u8]) -> Result<(Layer, bool), Stop> {
     }
 }
 
-fn read_to_end(assembler: &mut Assembler, input: &[u8]) -> Result<Vec<Part>, Stop> {
+pub(super) fn read_to_end(assembler: &mut Assembler, input: &[u8]) -> Result<Vec<Part>, Stop> {
     let Parts { parts, is_cut } = Parts::read(assembler, input)?;
     // [QUI-18] A stream that ends before a frame is complete MUST be treated as malformed.
     if is_cut {
@@ -182,7 +182,7 @@ fn heads(message: &Message) -> Vec<Digest> {
     heads
 }
 
-fn verdict(verified: &Result<Verified<Replay>, Invalid>) -> &'static str {
+pub(super) fn verdict(verified: &Result<Verified<Replay>, Invalid>) -> &'static str {
     match verified.as_ref().map(|replay| replay.verdict) {
         Ok(Verdict::Authentic) => "authentic",
         Ok(Verdict::Consistent) => "consistent",
