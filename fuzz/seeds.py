@@ -138,7 +138,20 @@ def api() -> Iterator[Seed]:
     yield "large-secrets", (b"cookie:" + b"a" * 16_384 + b"\n") * 4
 
 
-TARGETS = {target.__name__: target for target in (message, round_trip, chain, answer, fqmn, stored, audit, envelope, api)}
+def mesh() -> Iterator[Seed]:
+    for name, group, case in cases("mesh"):
+        if group["type"] == "forwarded-target":
+            yield name, bytes(6) + case["text"].encode()
+        elif group["type"] == "peers":
+            yield name, bytes(6) + case["input"].encode()
+        elif "input" in case:
+            data = bytes.fromhex(case["input"])
+            for kind in range(5 if case.get("vouched") else 1):
+                # Six bytes say what is changed, and where.
+                yield f"{name}-{kind}", bytes([kind]) + hashlib.sha256(data).digest()[kind:][:5] + data
+
+
+TARGETS = {target.__name__: target for target in (message, round_trip, chain, answer, fqmn, stored, audit, envelope, api, mesh)}
 
 
 def main() -> int:

@@ -151,7 +151,7 @@ fn salted_anew(origin: &Layer) -> Layer {
 /// mutated.
 fn check_resealed(origin: &Layer, message: Message, change: Change, piece: usize) {
     let recorded = message.seal.recorded;
-    let mut sealed = reseal(message).expect("no core stands in an answer");
+    let Some(mut sealed) = reseal(message) else { return };
     // An existing proof would cover the previous seal.
     (sealed.seal.recorded, sealed.seal.proof) = (recorded, None);
     let first = sealed.links[0].layer().expect("the origin is the client's own");
@@ -212,7 +212,7 @@ fn encode_link(link: &Link, piece: usize, out: &mut BytesMut) {
     Frame::End(End { body, signature: layer.signature }).encode(out);
 }
 
-fn change_of([kind, a, b, c, d, byte]: [u8; 6]) -> Change {
+pub(crate) fn change_of([kind, a, b, c, d, byte]: [u8; 6]) -> Change {
     let at = u32::from_be_bytes([a, b, c, d]);
     match kind % 5 {
         0 => Change::Flip { at, bits: byte },

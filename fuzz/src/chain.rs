@@ -124,7 +124,8 @@ impl Plan {
         let origin = [full, bare].into_iter().find_map(|layer| self.origin.link(&mut chain, layer));
         heads.push(chain.head());
         links.push(origin.expect("a bare origin breaks no rule"));
-        for plan in self.layers.iter().take(LAYERS) {
+        // [MSH-27] A forwarded message needs a second node. The target `mesh` covers those.
+        for plan in self.layers.iter().filter(|plan| plan.step() != Step::FORWARD).take(LAYERS) {
             let actor = if plan.is_signed { NODE.signer.public() } else { NODE.layer.public() };
             let layer = Layer::new(plan.step(), actor, plan.time.value(), Salt([plan.salt; 16]));
             let before = chain;

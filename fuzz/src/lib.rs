@@ -5,7 +5,8 @@
 //! `tests/tests/fuzz_replay.rs` passes in the seeds of `seeds.py` and the files in `regressions/`.
 //!
 //! Start with [`message`] (stream bytes), [`answer`] (a whole exchange), [`stored`] (file bytes),
-//! [`audit`] (a journal) or [`envelope`] (NATS bytes). [`chain`] builds its own messages.
+//! [`audit`] (a journal), [`envelope`] (NATS bytes) or [`mesh`] (forwarded messages). [`chain`]
+//! builds its own messages.
 #![forbid(unsafe_code)]
 
 mod answer;
@@ -14,6 +15,7 @@ mod audit;
 mod chain;
 mod envelope;
 mod fqmn;
+mod mesh;
 mod message;
 mod node;
 mod round_trip;
@@ -26,6 +28,7 @@ pub use crate::audit::audit;
 pub use crate::chain::chain;
 pub use crate::envelope::envelope;
 pub use crate::fqmn::fqmn;
+pub use crate::mesh::mesh;
 pub use crate::message::message;
 pub use crate::round_trip::round_trip;
 pub use crate::stored::stored;

@@ -15,7 +15,8 @@ use crate::node::{Commit, NODE};
 /// - `[CNV-5]` A message that parses encodes to the same bytes.
 /// - Verification returns a verdict or an error, with or without a pin. The heads match the layers.
 /// - `[STO-8]` Withholding never changes the heads or the verdict.
-/// - A message that parses but is invalid becomes valid once the node seals it.
+/// - A message that parses but is invalid becomes valid once the node seals it, unless it was
+///   forwarded.
 pub fn stored(data: &[u8]) {
     let file = Bytes::copy_from_slice(data);
     let message = match Unverified::from_stored(file.clone()) {
@@ -79,8 +80,12 @@ fn withhold(replay: &Verified<cmtp_codec::Replay>) {
 }
 
 /// Returns the message with correct hashes, signatures and receipts, or `None` if a core is itself
-/// invalid.
+/// invalid or the message was forwarded.
 pub(crate) fn reseal(mut message: Message) -> Option<Message> {
+    // [MSH-27] One node cannot make a forwarded message valid. The target `mesh` covers those.
+    if message.links.iter().any(|link| link.step() == Step::FORWARD) {
+        return None;
+    }
     let commit = Commit::default();
     let mut chain = Chain::default();
     let mut interims = message.interims.into_iter().peekable();

@@ -52,6 +52,11 @@ fn api() {
 }
 
 #[test]
+fn mesh() {
+    replay("mesh", cmtp_fuzz::mesh, 170);
+}
+
+#[test]
 fn api_with_generated_paths() {
     // [HTP-15] [HTP-17] Servers disagree on these pieces, and most of all on their combinations.
     let pieces =
