@@ -5,6 +5,7 @@
 //! modifies its input, and can run while the node does. Start from [`Audit`].
 
 mod checkpoints;
+mod compare;
 mod decisions;
 mod error;
 mod export;
@@ -13,6 +14,7 @@ mod indirect_targets;
 mod journal;
 mod log;
 mod order;
+mod peer_rights;
 mod rows;
 mod subjects;
 
@@ -29,6 +31,9 @@ use cmtp_codec::{Entry, KeyList, PublicKey, Replay, Verified};
 use cmtp_spec::EntryType;
 
 pub use crate::audit::checkpoints::{accept, keep};
+pub use crate::audit::compare::{
+    Comparison, Difference, DifferenceKind, ServerResult, UnknownWrite, compare,
+};
 pub use crate::audit::decisions::Decisions;
 pub use crate::audit::error::AuditError;
 pub use crate::audit::export::{Exported, export};

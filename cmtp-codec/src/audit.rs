@@ -14,6 +14,7 @@ mod entries;
 mod erased;
 mod finding;
 mod messages;
+mod peer_keys;
 mod receipts;
 mod report;
 mod summary;
@@ -25,6 +26,7 @@ use std::sync::Arc;
 use crate::audit::erased::Erased;
 pub use crate::audit::finding::{Finding, RootOf, TileName, What};
 use crate::audit::messages::Messages;
+use crate::audit::peer_keys::PeerKeys;
 use crate::audit::receipts::CallerReceipts;
 pub use crate::audit::report::{read_report, sign_report};
 pub use crate::audit::summary::{Grades, Summary};
@@ -74,6 +76,7 @@ pub struct Auditor {
     tree: TreeCheck,
     messages: Messages,
     erased: Erased,
+    peer_keys: PeerKeys,
     receipts: CallerReceipts,
     statements: Arc<KnownStatements>,
     summary: Summary,
@@ -103,6 +106,7 @@ impl Auditor {
             tree: TreeCheck::default(),
             messages: Messages::default(),
             erased: Erased::default(),
+            peer_keys: PeerKeys::default(),
             receipts: CallerReceipts::default(),
             statements: Arc::default(),
             summary: Summary::default(),

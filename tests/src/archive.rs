@@ -6,13 +6,14 @@ use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
-use cmtp_codec::journal::{Commit, EncryptionKeys, HEADER, Hidden, Record, header};
+use cmtp_codec::journal::{Commit, EncryptionKeys, HEADER, Hidden, Record, header, redacted};
 use cmtp_codec::log::{Checkpoint, Levels, NoteKind, NoteSigner, Tile, log_origin};
+use cmtp_codec::mesh::PeerSeal;
 use cmtp_codec::session::Random;
 use cmtp_codec::team::{Change, TeamEntry};
 use cmtp_codec::{
-    Chain, Digest, Entry, Field, KeyList, Layer, Link, ListedKey, PublicKey, RedactedLayer, Salt,
-    Signature, SigningKey,
+    Chain, Digest, Entry, Field, KeyList, Layer, Link, ListedKey, PublicKey, Receipt,
+    RedactedLayer, Salt, Signature, SigningKey,
 };
 use cmtp_spec::{
     EntryFlags, EntryType, FieldIndex, JournalMode, KeyUse, LayerFlags, Opcode, Status, Step,
@@ -61,6 +62,7 @@ pub struct Maker {
     next: u64,
     serial: u64,
     last: Entry,
+    last_commit: Option<Commit>,
     pieces: Vec<Record>,
     files: BTreeMap<u64, Option<Files>>,
     keys: Option<BufWriter<File>>,
@@ -146,6 +148,7 @@ impl Maker {
             next: 0,
             serial: 0,
             last: Self::entry(EntryType::OPENED),
+            last_commit: None,
             pieces: Vec::new(),
             files: BTreeMap::new(),
             keys,
@@ -166,6 +169,11 @@ impl Maker {
     /// The node's key.
     pub const fn node(&self) -> &SigningKey {
         &self.node
+    }
+
+    /// The node's key list.
+    pub const fn key_list(&self) -> &KeyList {
+        &self.list
     }
 
     /// Adds the next message in a mix of reads, rejections, writes with their intents, and streams.
@@ -308,6 +316,50 @@ impl Maker {
         self.commit();
     }
 
+    /// Commits a piece of a message whose layers so far are `layers`, and returns its seal.
+    ///
+    /// `entry` gives the type, opcode and flags. `earlier` is the receipt of the message's only
+    /// earlier piece, with the number of its layers.
+    ///
+    /// # Panics
+    /// If a layer is invalid, or a file can't be written.
+    pub fn commit_piece(
+        &mut self,
+        layers: &[Layer],
+        entry: Entry,
+        earlier: Option<(&Receipt, usize)>,
+    ) -> PeerSeal {
+        let (mut chain, mut content, mut cores) = (Chain::EMPTY, BytesMut::new(), BytesMut::new());
+        for (number, layer) in layers.iter().enumerate() {
+            chain.push_layer(layer).expect("a good layer");
+            if earlier.is_none_or(|(_, count)| number >= count) {
+                layer.encode(&mut content);
+                redacted(&chain, &Link::Layer(layer.clone())).encode(&mut cores);
+            }
+        }
+        let key = self.node.public();
+        let entry = Entry {
+            status: layers.iter().map(|it| it.status).rfind(|it| it.0 != 0).unwrap_or(Status::NONE),
+            layers: chain.length(),
+            message_id: layers[0].fixed(FieldIndex::MESSAGE_ID).expect("an id"),
+            seal: if entry.ends_message() { chain.seal(&key) } else { chain.head() },
+            ..entry
+        };
+        self.commit();
+        // The serial number decides the journal mode, and this piece needs `wal`.
+        let serial = std::mem::take(&mut self.serial);
+        self.push(entry, earlier.and_then(|(receipt, _)| receipt.index()), &cores, &content);
+        self.commit();
+        self.serial = serial;
+        let receipt = self.last_commit.as_ref().and_then(|it| it.receipt(&self.origin, 0));
+        PeerSeal {
+            key,
+            hash: entry.seal,
+            receipt: receipt.expect("a commit"),
+            keys: self.list.clone(),
+        }
+    }
+
     /// Adds a streamed response.
     pub fn stream(&mut self) {
         let mut message = Begun::new(self, "0xS:clock");
@@ -394,7 +446,7 @@ impl Maker {
         };
         for piece in &mut commit.pieces {
             piece.entry.time = self.time;
-            piece.entry.flags = EntryFlags(if is_async { EntryFlags::ASYNC.0 } else { 0 });
+            piece.entry.flags.0 |= if is_async { EntryFlags::ASYNC.0 } else { 0 };
         }
         commit.sign(&self.origin, &self.node);
         let begins = self
@@ -431,6 +483,7 @@ impl Maker {
             });
         }
         self.next += commit.pieces.len() as u64;
+        self.last_commit = Some(commit);
     }
 
     /// Encrypts a piece and returns its index. Commits once enough pieces are pending.

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use cmtp_codec::{Fqmn, Layer, Link};
+use cmtp_codec::mesh::{ForwardedTarget, served_target};
+use cmtp_codec::{Fqmn, Layer, Link, PublicKey};
 use cmtp_spec::{FieldIndex, Step, binding};
 
 use crate::call::Context;
@@ -63,7 +64,7 @@ impl<'a> Recorded<'a> {
             let args = origin.text(FieldIndex::ARGS);
             let request = Request::read_under(edition, &target, args, origin.data()).ok()?;
             let context = Context {
-                node: origin.key(FieldIndex::AUDIENCE)?,
+                node: executing_node(origin)?,
                 caller: origin.actor,
                 message_id: origin.fixed(FieldIndex::MESSAGE_ID)?,
                 time: assemble.literal(binding::CONTRACT_TIME)?.parse().ok()?,
@@ -80,9 +81,14 @@ impl<'a> Recorded<'a> {
     }
 }
 
+/// [MSH-16] The node that ran the call. The `audience` of a forwarded call is its forwarder.
+fn executing_node(origin: &Layer) -> Option<PublicKey> {
+    ForwardedTarget::of(origin).map(|target| target.peer).or(origin.key(FieldIndex::AUDIENCE))
+}
+
 /// The target that the call went to.
 fn target(origin: &Layer, links: &[Link]) -> Option<Fqmn> {
-    let signed = Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?;
+    let signed = Fqmn::parse_target(&served_target(origin)?).ok()?;
     let resolve = links.iter().filter_map(Link::layer).rfind(|it| it.step == Step::RESOLVE);
     match resolve {
         // Only reads go through names. A node must not redirect a signed write to another contract.

@@ -8,12 +8,16 @@ use std::sync::Arc;
 use cmtp_codec::audit::{Auditor, Finding, What};
 use cmtp_codec::http::Door;
 use cmtp_codec::journal::{Commit, Record, read_links};
-use cmtp_codec::{Digest, Fqmn, Layer, Link, Private};
-use cmtp_policy::{Decider, Decision, Policies, Question, User, is_judged, is_policy_file};
-use cmtp_spec::{EntryType, FieldIndex, Status, Step, binding};
+use cmtp_codec::mesh::{FORWARDED_LAYERS, ForwardedTarget};
+use cmtp_codec::{Digest, Fqmn, Layer, Link, Private, Scope};
+use cmtp_policy::{
+    Decider, Decision, GrantedBy, Policies, Question, User, is_judged, is_policy_file,
+};
+use cmtp_spec::{EntryType, FieldIndex, Opcode, Status, Step, binding};
 
 use crate::audit::error::AuditError;
 use crate::audit::indirect_targets::IndirectTargets;
+use crate::audit::peer_rights::{PeerRights, vouched};
 use crate::audit::subjects::Subjects;
 
 /// Re-evaluates policy decisions, using the sets in the journal and any that the auditor supplies.
@@ -26,6 +30,7 @@ pub struct Decisions {
     /// Digest of the journal's latest set.
     last: Option<Digest>,
     subjects: Subjects,
+    peers: PeerRights,
     indirect: IndirectTargets,
 }
 
@@ -71,6 +76,8 @@ impl Decisions {
                 self.add_set(piece);
             } else if piece.entry.entry_type == EntryType::TEAM {
                 self.subjects.learn_team(piece);
+            } else if piece.entry.entry_type == EntryType::PEERS {
+                self.peers.learn(piece);
             } else if piece.entry.entry_type == EntryType::CHANGES {
                 self.indirect.learn(piece);
             } else if piece.entry.is_of_message() && piece.begin == index {
@@ -104,11 +111,22 @@ impl Decisions {
             piece.hidden.content(&piece.entry.seal).and_then(|content| read_links(content, 0).ok());
         let Some(links) = links else { return auditor.decided(0, 1) };
         self.subjects.learn(&links);
-        match self.evaluate(&links) {
+        let has_forward =
+            links.get(FORWARDED_LAYERS - 1).is_some_and(|it| it.step() == Step::FORWARD);
+        let (evaluation, admit) =
+            match (has_forward, ForwardedTarget::is_opcode(piece.entry.opcode)) {
+                (true, false) => (self.evaluate_served(&links), SERVED_ADMIT),
+                // [AUD-18] The layers after a forwarder's own record the peer's decisions.
+                (true, true) => {
+                    (self.evaluate(links.get(..FORWARDED_LAYERS).unwrap_or_default()), ADMIT)
+                }
+                (false, _) => (self.evaluate(&links), ADMIT),
+            };
+        match evaluation {
             Evaluation::NotApplicable => {}
             Evaluation::Incomplete => auditor.decided(0, 1),
             Evaluation::Unknown(what) => {
-                auditor.find(Finding { index: Some(index), layer: Some(ADMIT), what });
+                auditor.find(Finding { index: Some(index), layer: Some(admit), what });
                 auditor.decided(0, 1);
             }
             Evaluation::Decision(found) => {
@@ -156,7 +174,7 @@ impl Decisions {
                 let principal = origin.actor;
                 decider.decide(&Question { principal, subject: &subject, granted, target })
             };
-            let evaluation = match self.compare(links, &target, &recorded, decide) {
+            let evaluation = match self.compare(links, &target, &recorded, None, decide) {
                 Evaluation::Decision(None) => {
                     let is_door = decider.policies().admits_door(&decide(&target), &target);
                     evaluate_user(links, &target, is_door, &decider)
@@ -175,26 +193,91 @@ impl Decisions {
         })
     }
 
-    /// Compares the decisions in a message with those of `decide`.
+    /// [AUD-19] Re-evaluates the admit layer that this node added to a peer's request.
+    fn evaluate_served(&self, links: &[Link]) -> Evaluation {
+        let [origin, _, forward, admit, ..] = links else { return Evaluation::NotApplicable };
+        let (Some(origin), Some(forward), Some(admit)) =
+            (origin.layer(), forward.layer(), admit.layer())
+        else {
+            return Evaluation::Incomplete;
+        };
+        let Some(recorded) = Recorded::of(admit) else { return Evaluation::NotApplicable };
+        let field = admit.public.iter().find(|it| it.name.as_str() == binding::PEER_POLICY_DIGEST);
+        let peer_digest = field.and_then(|it| it.value.as_ref().try_into().ok()).map(Digest);
+        let digests = admit.digest(FieldIndex::POLICY_DIGEST).zip(peer_digest);
+        let request = ForwardedTarget::of(origin).zip(origin.key(FieldIndex::AUDIENCE));
+        let (Some((digest, peer_digest)), Some((target, peer)), Some(subject)) =
+            (digests, request, vouched(forward))
+        else {
+            return Evaluation::Incomplete;
+        };
+        // [MSH-12] The digest is zero if the forwarder is no longer a peer.
+        if peer_digest == Digest::ZERO && !recorded.is_allowed {
+            return Evaluation::NotApplicable;
+        }
+        let own = match self.set(digest) {
+            Ok(own) => own,
+            Err(what) => return Evaluation::Unknown(what),
+        };
+        let mut first = None;
+        for rights in self.peers.at(&peer, admit.time) {
+            if rights.decider.policies().digest() != peer_digest {
+                continue;
+            }
+            let decide = |target: &Fqmn| {
+                let (principal, granted) = (origin.actor, GrantedBy::Session);
+                own.decide_forwarded(
+                    &rights.decider,
+                    &Question { principal, subject: &subject, granted, target },
+                )
+            };
+            match self.compare(links, &target.inner, &recorded, Some(&rights.scope), decide) {
+                finding @ Evaluation::Decision(Some(_)) => first = first.or(Some(finding)),
+                other => return other,
+            }
+        }
+        first.unwrap_or_else(|| {
+            Evaluation::Unknown(match self.peers.at(&peer, admit.time).next() {
+                Some(_) => What::UnknownPolicies(peer_digest),
+                None => What::OtherDecision {
+                    recorded: recorded.to_string(),
+                    judged: "denied: the forwarder is not a peer".to_owned(),
+                },
+            })
+        })
+    }
+
+    /// Compares the decisions in a message with those of `decide`. `scope` is the forwarder's, if the
+    /// message is served.
     fn compare(
         &self,
         links: &[Link],
         target: &Fqmn,
         recorded: &Recorded,
+        scope: Option<&Scope>,
         decide: impl Fn(&Fqmn) -> Arc<Decision>,
     ) -> Evaluation {
+        let admit = if scope.is_some() { SERVED_ADMIT } else { ADMIT };
+        // [MSH-11] The peer's scope MUST cover each target of a forwarded request.
+        let outside = |target: &Fqmn| scope?.admit(target).err().map(|_| OUTSIDE_SCOPE.to_owned());
+        let denied = |target: &Fqmn| {
+            Some(decide(target)).filter(|it| !it.is_allowed).map(|it| it.to_string())
+        };
+        if let Some(judged) = outside(target) {
+            let what = What::OtherDecision { recorded: recorded.to_string(), judged };
+            return Evaluation::Decision(recorded.is_allowed.then_some((admit, what)));
+        }
         let decision = decide(target);
         if !recorded.matches(&decision) {
             let (recorded, judged) = (recorded.to_string(), decision.to_string());
-            return Evaluation::Decision(Some((ADMIT, What::OtherDecision { recorded, judged })));
+            return Evaluation::Decision(Some((admit, What::OtherDecision { recorded, judged })));
         }
         let names = (0..).zip(links).filter_map(|(number, link)| Some((number, link.layer()?)));
         let mut names = names.filter(|(_, layer)| layer.step == Step::RESOLVE && !layer.refuses());
         let found = names.find_map(|(number, layer)| {
             let target = Fqmn::parse_target(layer.text(FieldIndex::RESOLVED)?).ok()?;
-            let decision = decide(&target);
-            let (target, judged) = (target.to_string(), decision.to_string());
-            (!decision.is_allowed).then_some((number, What::DeniedName { target, judged }))
+            let judged = outside(&target).or_else(|| denied(&target))?;
+            Some((number, What::DeniedName { target: target.to_string(), judged }))
         });
         if found.is_some() {
             return Evaluation::Decision(found);
@@ -203,14 +286,15 @@ impl Decisions {
         let Some(indirect) = origin.and_then(|it| self.indirect.targets(target, it, links)) else {
             return Evaluation::Incomplete;
         };
+        // [CON-3] Only policies apply to a method under Assembly's opcode if a route led there.
+        let is_assembly = |it: &Fqmn| matches!(it.opcode(), Opcode::A | Opcode::AW);
+        let may_be_routed = !is_assembly(target);
         // [POL-13] Batch keys, contract methods and a contract's reads MUST be evaluated with the
         // same set.
         Evaluation::Decision(indirect.iter().find_map(|target| {
-            let decision = decide(target);
-            (!decision.is_allowed).then(|| {
-                let (target, judged) = (target.to_string(), decision.to_string());
-                (ADMIT, What::DeniedTarget { target, judged })
-            })
+            let outside = outside(target).filter(|_| !(may_be_routed && is_assembly(target)));
+            let judged = outside.or_else(|| denied(target))?;
+            Some((admit, What::DeniedTarget { target: target.to_string(), judged }))
         }))
     }
 
@@ -320,6 +404,9 @@ impl std::fmt::Display for Recorded {
 
 /// The admit layer's number.
 const ADMIT: u32 = 1;
+/// The number of the server's admit layer in a served message.
+const SERVED_ADMIT: u32 = 3;
+const OUTSIDE_SCOPE: &str = "denied: outside the peer's scope";
 /// The dispatch layer's number in a door's message, which resolves no name.
 const DISPATCH: u32 = 2;
 /// Number of journal sets to cache. A request completes long before this many newer sets appear.

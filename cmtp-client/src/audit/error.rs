@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use cmtp_codec::PublicKey;
-use cmtp_codec::audit::What;
+use cmtp_codec::audit::{Finding, What};
 use cmtp_codec::log::CheckpointError;
 use cmtp_policy::PolicyError;
 
@@ -85,6 +85,26 @@ pub enum AuditError {
         "{0}; --policies takes a directory of .cedar files, a directory of such directories, or the word journal"
     )]
     Policies(PolicyError),
+    /// A journal that is to be compared fails its audit.
+    #[error("{}: {finding}; run `cmtp audit verify` for details", folder.display())]
+    Unsound {
+        /// The directory.
+        folder: PathBuf,
+        /// The audit's first finding.
+        finding: Box<Finding>,
+    },
+    /// The messages of a journal that is to be compared can't be read.
+    #[error("{}: the messages can't be read without their keys; pass this archive's key file with --keys FILE", folder.display())]
+    NoRecords {
+        /// The directory.
+        folder: PathBuf,
+    },
+    /// The journals that are to be compared belong to one node.
+    #[error("both journals belong to {node}; pass the journals of two peers")]
+    SameNode {
+        /// The node.
+        node: PublicKey,
+    },
     /// The data belongs to a different node.
     #[error("the data belongs to node {found}, expected {expected}")]
     OtherNode {

@@ -9,6 +9,7 @@ mod table;
 
 use cmtp_codec::audit::{Auditor, Finding, UncheckedReason, What};
 use cmtp_codec::journal::{Commit, Record, read_links};
+use cmtp_codec::mesh::served_target;
 use cmtp_codec::{Fqmn, Layer, Link};
 use cmtp_spec::{EntryType, FieldIndex, Opcode, Status, Step};
 
@@ -125,7 +126,8 @@ impl<'a> Write<'a> {
         let complete = |link: &'a Link| link.layer().filter(|layer| layer.is_complete());
         let origin = complete(links.first()?)?;
         let serve = complete(links.iter().find(|link| link.step() == Step::SERVE)?)?;
-        let target = Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?;
+        // [MSH-16] A served write is recomputed with its inner target.
+        let target = Fqmn::parse_target(&served_target(origin)?).ok()?;
         Some(Self { target, origin, serve })
     }
 }

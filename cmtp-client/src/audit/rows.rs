@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use cmtp_codec::http::Door;
 use cmtp_codec::journal::{Record, read_links};
+use cmtp_codec::mesh::{ForwardedTarget, PeerList};
 use cmtp_codec::team::{Change, Team, TeamEntry};
 use cmtp_codec::{Body, Entry, Layer, Link, PublicKey};
 use cmtp_spec::{EntryType, FieldIndex, Opcode, Step};
@@ -13,6 +14,7 @@ use serde_json::{Value, json};
 
 use crate::audit::error::AuditError;
 use crate::audit::journal::{Journal, Next};
+use crate::audit::peer_rights::read_peers;
 
 /// Search criteria for [`rows`]. An unset field matches every entry.
 #[derive(Clone, Debug, Default)]
@@ -36,6 +38,9 @@ pub struct Filter {
     pub member: Option<String>,
     /// The user that a shared door names, such as `corp/ada`. Matches only readable messages.
     pub user: Option<String>,
+    /// The local name or the DID of a peer that a message was forwarded to or from. Matches only
+    /// readable messages.
+    pub peer: Option<String>,
     /// A substring of any field or body. Matches only readable messages.
     pub text: Option<String>,
 }
@@ -50,7 +55,7 @@ pub struct Row {
     pub entry: Entry,
     /// Index of the message's first entry.
     pub begin: u64,
-    /// The message's target, if it is readable.
+    /// The message's target, if it is readable. For a request from a peer, this is the inner target.
     pub target: Option<String>,
     /// The actor of the message's first layer, if it is readable.
     pub caller: Option<PublicKey>,
@@ -58,6 +63,11 @@ pub struct Row {
     pub name: Option<String>,
     /// The user that the caller names, if the caller is a shared door.
     pub user: Option<String>,
+    /// The peer that the message was forwarded to or from. The entry's opcode is `0xP` or `0xPW` if
+    /// this node is the forwarder.
+    pub peer: Option<PublicKey>,
+    /// The local name of that peer at the time.
+    pub peer_name: Option<String>,
     /// The content of a `team` entry.
     pub team: Option<TeamChange>,
 }
@@ -78,6 +88,7 @@ struct Request {
     target: Option<String>,
     caller: Option<PublicKey>,
     user: Option<String>,
+    peer: Option<PublicKey>,
 }
 
 /// Calls `show` for each journal entry that matches `filter`, in order.
@@ -90,7 +101,7 @@ pub fn rows(
     mut show: impl FnMut(Row) -> Result<(), AuditError>,
 ) -> Result<(), AuditError> {
     let mut requests: BTreeMap<u64, Request> = BTreeMap::new();
-    let mut team = Team::default();
+    let (mut team, mut peers) = (Team::default(), PeerList::default());
     loop {
         let commit = match journal.read()? {
             Next::Commit(commit) => commit,
@@ -114,6 +125,9 @@ pub fn rows(
                 TeamChange { name: team.name(&key).map(str::to_owned), entry }
             });
             team.read(index, piece);
+            if entry.entry_type == EntryType::PEERS {
+                peers = read_peers(piece).unwrap_or_default();
+            }
             let continues = matches!(entry.entry_type, EntryType::INTENT | EntryType::SEGMENT);
             let is_wanted = filter.matches(&entry);
             let is_later = begin != index;
@@ -121,15 +135,32 @@ pub fn rows(
                 continue;
             }
             let links = if is_wanted || !is_later { links(piece, index) } else { Vec::new() };
-            let request = requests.remove(&begin).unwrap_or_else(|| request(&links));
+            let request = requests.remove(&begin).unwrap_or_else(|| request(&entry, &links));
             if continues {
                 requests.insert(begin, request.clone());
             }
             let name = request.caller.and_then(|caller| team.name(&caller));
             let is_member = filter.member.as_deref().is_none_or(|wanted| name == Some(wanted));
-            if is_wanted && is_member && filter.matches_content(&request, &links) {
-                let (Request { target, caller, user }, name) = (request, name.map(str::to_owned));
-                show(Row { index, entry, begin, target, caller, name, user, team: change })?;
+            let peer_name = request.peer.and_then(|did| Some(peers.find(&did)?.name.clone()));
+            let is_peer = filter.peer.as_ref().is_none_or(|wanted| {
+                peer_name.as_ref() == Some(wanted)
+                    || request.peer.is_some_and(|did| did.to_string() == *wanted)
+            });
+            if is_wanted && is_member && is_peer && filter.matches_content(&request, &links) {
+                let (Request { target, caller, user, peer }, name) =
+                    (request, name.map(str::to_owned));
+                show(Row {
+                    index,
+                    entry,
+                    begin,
+                    target,
+                    caller,
+                    name,
+                    user,
+                    peer,
+                    peer_name,
+                    team: change,
+                })?;
             }
         }
     }
@@ -150,6 +181,7 @@ impl Filter {
             || self.caller.is_some()
             || self.member.is_some()
             || self.user.is_some()
+            || self.peer.is_some()
             || self.text.is_some()
     }
 
@@ -177,6 +209,12 @@ impl Row {
         let door = caller.unwrap_or_else(|| "-".to_owned());
         // [DOR-9] The user is the door's claim, so the line names both.
         let caller = self.user.as_ref().map_or(door.clone(), |user| format!("{door}({user})"));
+        let caller = match self.peer.filter(|_| !ForwardedTarget::is_opcode(opcode)) {
+            Some(peer) => {
+                format!("{caller}@{}", self.peer_name.clone().unwrap_or(abbreviated(peer)))
+            }
+            None => caller,
+        };
         let target = self.target.as_deref().map(value::printable);
         let target = target.or_else(|| self.team.as_ref().map(TeamChange::text));
         // Fall back to the opcode if the target is unreadable.
@@ -212,6 +250,9 @@ impl Row {
         if let Some(user) = &self.user {
             row["user"] = json!(user);
         }
+        if let Some(peer) = self.peer {
+            row["peer"] = json!({ "did": peer.to_string(), "name": self.peer_name });
+        }
         if let Some(TeamChange { entry, name }) = &self.team {
             row["team"] =
                 json!({ "key": entry.key.to_string(), "name": name, "change": entry.change });
@@ -246,11 +287,24 @@ fn links(piece: &Record, index: u64) -> Vec<Link> {
     content.and_then(|content| read_links(content, number).ok()).unwrap_or_default()
 }
 
-fn request(links: &[Link]) -> Request {
+fn request(entry: &Entry, links: &[Link]) -> Request {
     let origin = links.first().and_then(Link::layer).filter(|layer| layer.step == Step::ORIGIN);
+    let forwarded = origin.and_then(ForwardedTarget::of);
+    let caller = origin.map(|origin| origin.actor);
+    // [MSH-16] The entries of a served message have the opcode of its inner target.
+    if let Some(served) = forwarded.as_ref().filter(|_| !ForwardedTarget::is_opcode(entry.opcode)) {
+        let peer = origin.and_then(|origin| origin.key(FieldIndex::AUDIENCE));
+        return Request {
+            target: Some(served.inner.target().to_owned()),
+            caller,
+            user: None,
+            peer,
+        };
+    }
     Request {
         target: origin.and_then(|it| it.text(FieldIndex::TARGET)).map(str::to_owned),
-        caller: origin.map(|origin| origin.actor),
+        caller,
+        peer: forwarded.map(|target| target.peer),
         user: Door::of(links).and_then(|door| Some(door.user?.id)),
     }
 }

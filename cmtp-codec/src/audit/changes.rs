@@ -6,6 +6,7 @@ use crate::audit::finding::{Finding, What};
 use crate::chain::Link;
 use crate::hash::Digest;
 use crate::journal::{Commit, Record};
+use crate::mesh::ForwardedTarget;
 
 /// [AUD-15] Returns whether the entry at `offset` is a `changes` entry that is not followed by a
 /// complete, successful write in the same commit.
@@ -30,6 +31,10 @@ pub(crate) fn check_named(
     links: &[Link],
     changes: Option<Digest>,
 ) -> Option<Finding> {
+    // [AUD-18] A peer's assemble layer names an entry of the peer's journal.
+    if ForwardedTarget::is_opcode(record.entry.opcode) {
+        return None;
+    }
     let orphaned = Finding::at(index.saturating_sub(1), What::ChangesWithoutCall);
     let Some(assemble) = links.iter().find(|link| link.step() == Step::ASSEMBLE) else {
         return changes.map(|_| orphaned);
@@ -46,6 +51,9 @@ pub(crate) fn check_named(
     (!is_paired).then(|| Finding::at(index, What::CallWithoutChanges))
 }
 
+/// Returns whether this node executed the write, and it succeeded.
 fn is_successful_write(record: &Record) -> bool {
-    record.entry.entry_type == EntryType::OUTCOME && record.entry.status < Status::BAD_REQUEST
+    record.entry.entry_type == EntryType::OUTCOME
+        && record.entry.status < Status::BAD_REQUEST
+        && !ForwardedTarget::is_opcode(record.entry.opcode)
 }

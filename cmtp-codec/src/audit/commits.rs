@@ -162,6 +162,7 @@ impl Auditor {
             root: self.node,
             keys: self.keys.as_ref(),
             known: &self.statements,
+            peer_keys: &self.peer_keys,
             is_trusted: self.is_trusted && self.keys.is_some(),
             reads_records: self.reads_records,
         };
@@ -200,6 +201,9 @@ impl Auditor {
             self.findings.push(Finding::at(index, What::BadKeyList));
         } else if entry.entry_type == EntryType::EXPIRED {
             self.findings.extend(self.erased.add_expiry_note(index, record));
+        } else if entry.entry_type == EntryType::PEER_KEYS {
+            let added = self.peer_keys.add(content, entry.time);
+            self.findings.extend(added.err().map(|what| Finding::at(index, what)));
         }
     }
 }

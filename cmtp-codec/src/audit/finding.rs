@@ -127,6 +127,14 @@ pub enum What {
     /// The supplied key list differs from the last one recorded in the log.
     #[error("the supplied key list differs from the node's latest, which this entry records")]
     OtherKeyList,
+    /// The key list of a `peer-keys` entry is invalid.
+    #[error("the recorded key list of a peer is invalid")]
+    BadPeerKeys,
+    /// The node admitted a forwarded request with a layer by a key that is not the forwarder's.
+    #[error(
+        "the node admitted a forwarded request, but no recorded key list of the forwarder had this layer's key at that time"
+    )]
+    ForeignForwarder,
     /// A record does not decrypt with its keys.
     #[error("the record does not decrypt with its keys")]
     OtherRecord,
@@ -308,6 +316,8 @@ impl What {
             Self::NoteGone => "note-gone",
             Self::BadKeyList => "bad-key-list",
             Self::OtherKeyList => "other-key-list",
+            Self::BadPeerKeys => "bad-peer-keys",
+            Self::ForeignForwarder => "foreign-forwarder",
             Self::OtherRecord => "other-record",
             Self::Record(_) => "record",
             Self::OtherCore => "other-core",

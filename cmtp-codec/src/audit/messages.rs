@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cmtp_spec::{EntryType, Opcode, limits};
+use cmtp_spec::{EntryType, Opcode, Step, limits};
 
 use crate::audit::changes;
 use crate::audit::erased::Erased;
 use crate::audit::finding::{Finding, What};
+use crate::audit::peer_keys::PeerKeys;
 use crate::audit::summary::{Grades, Summary};
 use crate::chain::Link;
 use crate::hash::Digest;
@@ -16,6 +17,7 @@ use crate::http::Door;
 use crate::journal::{EncryptionKeys, Record, RecordError, read_links, redacted};
 use crate::key::PublicKey;
 use crate::keylist::KeyList;
+use crate::mesh::{FORWARDED_LAYERS, ForwardedTarget};
 use crate::message::{Deviation, Grade, Invalid, Place, ProcessVerdict};
 use crate::receipt::{Entry, KnownStatements, Receipt};
 use crate::seal::Seal;
@@ -46,6 +48,8 @@ struct MessageCheck {
     grades: Grades,
     /// Whether a shared door signed the origin.
     is_signed_by_door: bool,
+    /// Whether the message has a signed forward layer.
+    is_signed_by_forwarder: bool,
     clock_was_behind: bool,
 }
 
@@ -56,6 +60,7 @@ pub(crate) struct SealContext<'a> {
     pub(crate) root: PublicKey,
     pub(crate) keys: Option<&'a Arc<Verified<KeyList>>>,
     pub(crate) known: &'a Arc<KnownStatements>,
+    pub(crate) peer_keys: &'a PeerKeys,
     /// Whether the auditor trusts the node's root key.
     pub(crate) is_trusted: bool,
     /// Whether the records and their encryption keys are available.
@@ -133,6 +138,7 @@ impl OpenMessage {
             verifier: verifier(),
             grades: Grades::default(),
             is_signed_by_door: false,
+            is_signed_by_forwarder: false,
             clock_was_behind: false,
         };
         Self {
@@ -198,12 +204,14 @@ impl OpenMessage {
             summary.not_checked += u64::from(is_unread);
             return None;
         };
-        let MessageCheck { clock_was_behind, is_signed_by_door, .. } = check;
+        let MessageCheck { clock_was_behind, is_signed_by_door, is_signed_by_forwarder, .. } =
+            check;
         match check.seal(logged, context) {
             Ok(grades) => {
                 summary.clock_behind += u64::from(clock_was_behind);
                 summary.messages += 1;
                 summary.signed_by_door += u64::from(is_signed_by_door);
+                summary.signed_by_forwarder += u64::from(is_signed_by_forwarder);
                 summary.grades.add(grades);
                 None
             }
@@ -228,10 +236,17 @@ impl MessageCheck {
         let before = self.verifier.layers();
         let (links, cores) = links(logged, before)?;
         let unpaired = changes::check_named(index, logged.record, &links, logged.changes);
+        let is_served = before == 0
+            && !ForwardedTarget::is_opcode(entry.opcode)
+            && links.get(FORWARDED_LAYERS - 1).is_some_and(|link| link.step() == Step::FORWARD);
+        let foreign_key = is_served.then(|| context.peer_keys.check(index, &links)).flatten();
         let has_extra_cores = cores.as_ref().is_some_and(|cores| cores.len() > links.len());
         for (offset, link) in links.into_iter().enumerate() {
             let number = self.verifier.layers();
-            self.clock_was_behind |= check_time(logged, context, number, &link)?;
+            // [AUD-18] The forwarder's layers are not the node's, whatever actor they name.
+            if !is_served || offset >= FORWARDED_LAYERS {
+                self.clock_was_behind |= check_time(logged, context, number, &link)?;
+            }
             let grade = match (link.is_signed(), number) {
                 (true, 0) => Grade::SignedByCaller,
                 (true, _) => Grade::SignedByService,
@@ -239,7 +254,11 @@ impl MessageCheck {
                 (false, _) => Grade::Unproved,
             };
             self.verifier.check_link(&link).map_err(|invalid| to_finding(index, invalid))?;
-            self.grades.count(grade);
+            if link.step() == Step::FORWARD && link.is_signed() {
+                self.is_signed_by_forwarder = true;
+            } else {
+                self.grades.count(grade);
+            }
             // [DOR-9] A door's origin does not count as signed by the caller.
             if number == 1 && self.grades.caller > 0 && Door::is_admitted_by(&link) {
                 (self.grades.caller, self.is_signed_by_door) = (0, true);
@@ -267,7 +286,7 @@ impl MessageCheck {
                 .map_err(|invalid| to_finding(index, invalid)),
             _ => Ok(()),
         }?;
-        unpaired.map_or(Ok(()), Err)
+        unpaired.or(foreign_key).map_or(Ok(()), Err)
     }
 
     fn seal(self, logged: &LoggedRecord<'_>, context: SealContext<'_>) -> Result<Grades, Finding> {

@@ -8,6 +8,7 @@ use crate::key::PublicKey;
 use crate::keylist::KeyList;
 use crate::log::parse_log_origin;
 use crate::message::Replay;
+use crate::seal::Seal;
 use crate::trust::Verified;
 
 /// Callers' receipts, keyed by log index.
@@ -42,10 +43,21 @@ impl CallerReceipts {
         keys: Option<&Verified<KeyList>>,
     ) -> Vec<Finding> {
         let mut findings = Vec::new();
+        // [AUD-10] The check layer of a forwarded message carries the server's receipt.
+        let forwarding = message.forwarding().filter(|it| !it.is_served);
+        let served = forwarding.and_then(|it| it.seal).filter(|seal| seal.keys.root == *node);
         let message = &message.message;
         let interims = message.interims.iter().map(|(layers, seal)| (*layers, seal));
         let layers = u32::try_from(message.links.len()).unwrap_or(u32::MAX);
-        for (layers, seal) in interims.chain([(layers, &message.seal)]) {
+        let served = served.map(|it| {
+            let layers = layers.saturating_sub(1 + u32::from(it.is_interim()));
+            (layers, Seal { receipt: Some(it.receipt), ..Seal::new(it.key, it.hash) })
+        });
+        let seals: Vec<_> = match &served {
+            Some((layers, seal)) => vec![(*layers, seal)],
+            None => interims.chain([(layers, &message.seal)]).collect(),
+        };
+        for (layers, seal) in seals {
             // [AUD-13] A marked key's receipt proves nothing without a proof under a mark.
             let is_trusted =
                 keys.is_none_or(|keys| keys.trusts_seal(&seal.key, seal.proof.as_ref()));

@@ -25,6 +25,8 @@ pub struct Summary {
     pub grades: Grades,
     /// Origins that a shared door signed. They are not in `grades`.
     pub signed_by_door: u64,
+    /// Signed forward layers. They are not in `grades`.
+    pub signed_by_forwarder: u64,
     /// Messages whose content is erased. Their cores were verified.
     pub redacted: u64,
     /// Messages whose content and cores are erased.
@@ -110,7 +112,9 @@ impl Summary {
     pub fn all_counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let [counts @ .., findings] = self.counts();
         let doors = (self.signed_by_door > 0).then_some(("signed-by-door", self.signed_by_door));
-        counts.into_iter().chain(doors).chain([
+        let forwarders = ("signed-by-forwarder", self.signed_by_forwarder);
+        let forwarders = (self.signed_by_forwarder > 0).then_some(forwarders);
+        counts.into_iter().chain(doors).chain(forwarders).chain([
             ("executed", self.executed),
             ("not-executed", self.not_executed),
             ("writes-not-checked", self.writes_not_checked),

@@ -1,6 +1,7 @@
 //! `cmtp audit`.
 
 mod accept;
+mod compare;
 mod difference;
 mod entries;
 mod execute;
@@ -26,6 +27,7 @@ use crate::exit::Outcome;
 #[command(verbatim_doc_comment)]
 pub(crate) enum Audit {
     Verify(Box<verify::Verify>),
+    Compare(compare::Compare),
     Export(export::Export),
     Tail(Box<entries::Tail>),
     Grep(Box<entries::Grep>),
@@ -37,6 +39,7 @@ impl Audit {
     pub(crate) fn run(self, color: ColorChoice) -> Outcome {
         match self {
             Self::Verify(verify) => verify.run(color),
+            Self::Compare(compare) => compare.run(color),
             Self::Export(export) => export.run(),
             Self::Tail(tail) => tail.run(),
             Self::Grep(grep) => grep.run(),

@@ -17,7 +17,7 @@ use crate::terminal;
 /// Each line has index, time, type, status, caller and target. Caller and target appear only if the
 /// records are readable: in a data directory, or in an archive with --keys. A member of the node's
 /// team appears by name, and --json has both name and DID. The user of a shared door follows the
-/// door in parentheses.
+/// door in parentheses. A request from a peer shows CALLER@PEER and the target at this node.
 ///
 ///   cmtp audit tail ~/.local/share/cmtpd
 ///   cmtp audit tail ~/.local/share/cmtpd -n 100 --status 400-599
@@ -90,6 +90,9 @@ pub(crate) struct Selection {
     /// Only readable messages that a shared door sent for this user, such as corp/ada.
     #[arg(long, value_name = "ID")]
     user: Option<String>,
+    /// Only readable messages forwarded to or from this peer: its name on this node, or its DID.
+    #[arg(long, value_name = "NAME|DID")]
+    peer: Option<String>,
     /// Print one JSON object per entry.
     #[arg(long)]
     json: bool,
@@ -140,12 +143,13 @@ impl Selection {
         filter.caller.clone_from(&self.caller);
         filter.member = self.member.as_deref().map(cmtp_client::text::name);
         filter.user.clone_from(&self.user);
+        filter.peer.clone_from(&self.peer);
         filter.text = text;
         let journal = open_journal(&self.source, self.keys.clone()).map_err(Failure::usage)?;
         if filter.needs_records() && !journal.has_keys() {
             let source = self.source.display();
             return Err(Failure::usage(anyhow!(
-                "{source}: --text, --target, --caller, --member and --user search messages, which can't be read \
+                "{source}: --text, --target, --caller, --member, --user and --peer search messages, which can't be read \
                  without their keys; pass --keys FILE"
             )));
         }

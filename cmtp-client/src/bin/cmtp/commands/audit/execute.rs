@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, anyhow};
 use cmtp_client::audit::{Journal, Next};
 use cmtp_codec::journal::Record;
-use cmtp_codec::{Digest, Message};
+use cmtp_codec::{Digest, Replay};
 use cmtp_contract::{Changes, Recorded, RecordedError, rows};
 use cmtp_spec::{EntryType, binding};
 use serde_json::json;
@@ -16,7 +16,8 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 
 /// [CON-17] Executes the message on the rows that the journal's earlier entries left.
-pub(super) fn execute(message: &Message, journal: Journal, format: Format) -> Outcome {
+pub(super) fn execute(replay: &Replay, journal: Journal, format: Format) -> Outcome {
+    let message = &replay.message;
     if !journal.has_keys() {
         return Err(Failure::usage(anyhow!("the archive's records need their keys: --keys FILE")));
     }
@@ -29,7 +30,9 @@ pub(super) fn execute(message: &Message, journal: Journal, format: Format) -> Ou
     let named = call.assemble.literal(binding::CONTRACT_CHANGES);
     let named = named
         .context("the call changed nothing, and a node does not store the input of queries")?;
-    let (index, changes) = find(journal.clone(), named, message.seal.hash)?;
+    // The archive is the server's, which knows a forwarded call by its own seal.
+    let served = replay.forwarding().and_then(|it| it.seal).map(|seal| seal.hash);
+    let (index, changes) = find(journal.clone(), named, served.unwrap_or(message.seal.hash))?;
     let history = history(journal, index, &changes)?;
     match history.execute(&message.links, &call, &changes) {
         Execution::Same | Execution::SameAfterGap => {}

@@ -87,7 +87,8 @@ impl ContractHistory {
         changes: &Changes,
     ) -> Execution {
         // A false clock would let an owner skip the wait before an upgrade.
-        let admitted = links.iter().find(|link| link.step() == Step::ADMIT).map_or(0, Link::time);
+        // [MSH-16] In a forwarded call, the last admit layer is that of the node that ran it.
+        let admitted = links.iter().rfind(|link| link.step() == Step::ADMIT).map_or(0, Link::time);
         if !(admitted..=call.assemble.time).contains(&call.context.time) {
             let text = "block-time is not between the times of the admit and assemble layers";
             return Execution::Differs(text.to_owned());

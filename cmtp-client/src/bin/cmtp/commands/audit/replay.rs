@@ -29,7 +29,7 @@ use crate::terminal;
 ///
 /// --execute runs a contract write again on the code and rows in the node's archive, and reports
 /// the first difference. It trusts the archive's earlier entries; `cmtp audit verify --execute`
-/// checks all of them.
+/// checks all of them. For a forwarded call, pass the archive of the node that served it.
 ///
 ///   cmtp audit replay transfer.cmtp --execute --archive audit --keys audit.keys
 ///
@@ -76,7 +76,7 @@ impl Replay {
                 return Err(Failure::new(Exit::NotAuthentic, error));
             }
             let journal = open_journal(archive, self.keys).map_err(Failure::usage)?;
-            return with_stack(|| execute(&replay.message, journal, self.format));
+            return with_stack(|| execute(&replay, journal, self.format));
         }
         if let Some(path) = &self.html {
             terminal::check_parent_dir("--html", path)?;

@@ -15,9 +15,9 @@ use cmtp_client::program::Progress;
 use cmtp_client::{
     Existing, Home, Identity, KnownNodes, Paint, Style, without_password, write_whole,
 };
-use cmtp_codec::PublicKey;
 use cmtp_codec::audit::{Finding, Summary};
 use cmtp_codec::log::{SignedCheckpoint, VerifierKey};
+use cmtp_codec::{PublicKey, Replay, Verified};
 use cmtp_spec::limits;
 use serde_json::json;
 
@@ -40,6 +40,7 @@ use crate::terminal::{self, say};
 ///   - the signature of every batch of journal entries
 ///   - the hashes, signatures, steps and seal of every message
 ///   - that every write has an outcome, and every erased message an entry that records it
+///   - that every request from a peer has that peer's keys
 ///   - that every --receipt is in the log
 ///   - with --policies, every policy decision, against the set that was in force
 ///
@@ -237,7 +238,7 @@ impl Verify {
         options.decide = self.decide;
         for name in &self.receipt {
             let bytes = terminal::read_file(name, limits::STORED_MAX)?;
-            let replay = verify::replay(&bytes, self.pin, None).with_context(|| name.clone());
+            let replay = read_receipt(&bytes, self.pin).with_context(|| name.clone());
             options.receipts.push((name.clone(), Arc::new(replay.map_err(Failure::invalid)?)));
         }
         Ok(options)
@@ -404,14 +405,23 @@ impl AuditReport {
     }
 }
 
-fn is_known(node: &PublicKey) -> bool {
+/// Verifies a `--receipt` file. The audited node `pin` sealed it, or served it for a forwarder.
+fn read_receipt(bytes: &[u8], pin: Option<PublicKey>) -> anyhow::Result<Verified<Replay>> {
+    verify::replay(bytes, pin, None).or_else(|error| {
+        let server = |it: &Verified<Replay>| Some(it.forwarding()?.seal?.keys.root);
+        let forwarded = verify::replay(bytes, None, None).ok();
+        forwarded.filter(|it| pin.is_some() && server(it) == pin).ok_or(error)
+    })
+}
+
+pub(super) fn is_known(node: &PublicKey) -> bool {
     let known = Home::from_env().ok().and_then(|home| KnownNodes::load(&home).ok());
     known.is_some_and(|known| known.holds(node))
 }
 
-fn failure(error: AuditError) -> Failure {
+pub(super) fn failure(error: AuditError) -> Failure {
     match error {
-        AuditError::OtherNode { .. } => Failure::invalid(error),
+        AuditError::OtherNode { .. } | AuditError::Unsound { .. } => Failure::invalid(error),
         AuditError::Http { .. } | AuditError::NoLog { .. } => Failure::no_node(error),
         error => Failure::usage(error),
     }
@@ -419,6 +429,6 @@ fn failure(error: AuditError) -> Failure {
 
 /// Maximum number of findings in JSON. After a lost entry, every later entry is a finding.
 const FINDINGS_MAX: usize = 1000;
-const PRINTED_FINDINGS_MAX: usize = 20;
+pub(super) const PRINTED_FINDINGS_MAX: usize = 20;
 /// Maximum size of a policy in bytes: a few hundred witnesses, even with post-quantum keys.
 const POLICY_MAX: u64 = 1 << 20;

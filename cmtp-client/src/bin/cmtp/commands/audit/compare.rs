@@ -1,0 +1,222 @@
+//! `cmtp audit compare`.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use anyhow::anyhow;
+use clap::{Args, ColorChoice};
+use cmtp_client::audit::{
+    Audit, AuditError, AuditOptions, Comparison, Difference, UnknownWrite, compare, open_journal,
+};
+use cmtp_client::program::Progress;
+use cmtp_client::{Paint, Style};
+use cmtp_codec::PublicKey;
+use cmtp_view::value;
+use serde_json::{Value, json};
+
+use crate::commands::audit::verify::{PRINTED_FINDINGS_MAX, failure, is_known};
+use crate::commands::verify;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::output::Format;
+use crate::terminal;
+
+/// Compare the journals of two peers, and name the forwarded calls on which they differ.
+///
+/// Audits both journals, and matches the calls that each node forwarded to the other by the serving
+/// node's seal. It reports:
+///
+///   - a call that the server signed a receipt for, but that its journal lacks
+///   - a write that the server executed, but that the forwarder's journal lacks
+///   - a write that the server executed, but that the forwarder recorded as rejected
+///   - a write that the server executed twice
+///
+/// For each write that the forwarder closed as outcome-unknown, it shows what the server did. The
+/// journals may end at different times: calls after the end of one count as pending.
+///
+/// The verdict is one of:
+///
+///   sound       (exit 0)  the journals agree, and you trust both nodes
+///   consistent  (exit 5)  they agree, but nothing ties one of them to a trusted node
+///   invalid     (exit 4)  they differ, or one fails its audit; the output names the entry
+///
+/// Examples:
+///
+///   cmtp audit compare shop bank --keys shop.keys --keys bank.keys --pin DID --pin DID
+///   cmtp audit compare ~/.local/share/cmtpd bank --keys bank.keys --json
+///
+/// Exits 2 if a journal is unreadable, or an archive's keys are missing.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Compare {
+    /// One node's archive or data directory.
+    #[arg(value_name = "ARCHIVE")]
+    first: PathBuf,
+    /// The other node's archive or data directory.
+    #[arg(value_name = "OTHER-ARCHIVE")]
+    second: PathBuf,
+    /// DID of a node to trust, once for each node, in any order [default: every node in
+    /// CMTP_HOME/known_nodes]
+    #[arg(long, value_name = "DID")]
+    pin: Vec<PublicKey>,
+    /// File with the keys of an archive's records, once for each archive, in any order.
+    #[arg(long, value_name = "FILE")]
+    keys: Vec<PathBuf>,
+    #[command(flatten)]
+    format: Format,
+}
+
+impl Compare {
+    pub(crate) fn run(self, color: ColorChoice) -> Outcome {
+        verify::check_known_nodes(self.pin.get(1))?;
+        let (first, second) = (self.open(&self.first)?, self.open(&self.second)?);
+        let nodes = [first.node(), second.node()];
+        if let Some(pin) = self.pin.iter().find(|pin| !nodes.contains(pin)) {
+            let [a, b] = nodes;
+            return Err(Failure::invalid(anyhow!(
+                "the journals belong to {a} and {b}, expected {pin}"
+            )));
+        }
+        let progress = Progress::new(None);
+        let compared = compare(first, second, |entries| {
+            progress.update(entries, || format!("{entries} entries"));
+        });
+        drop(progress);
+        let directions = compared.map_err(failure)?;
+        let untrusted = nodes.into_iter().filter(|it| !self.pin.contains(it) && !is_known(it));
+        let report = Report { directions, untrusted: untrusted.collect() };
+        if self.format.json {
+            self.format.print_if_json(&report.json())?;
+        } else {
+            terminal::write_out(report.text(terminal::style(&io::stdout(), color)).as_bytes())?;
+        }
+        match report.directions.iter().find_map(|it| Some((it, it.differences.first()?))) {
+            Some((Comparison { forwarder, server, .. }, first)) => {
+                Err(Failure::invalid(anyhow!("calls from {forwarder} to {server}: {first}")))
+            }
+            None if report.untrusted.is_empty() => Ok(Exit::Success),
+            None => Ok(Exit::NotAuthentic),
+        }
+    }
+
+    /// Opens a journal with the key file whose header names its node, if there is one.
+    fn open(&self, folder: &Path) -> Outcome<Audit> {
+        let mut options = AuditOptions::default();
+        for keys in &self.keys {
+            match open_journal(folder, Some(keys.clone())) {
+                Ok(_) => options.keys = Some(keys.clone()),
+                Err(AuditError::NoKeys { .. }) => {}
+                Err(error) => return Err(failure(error)),
+            }
+        }
+        Audit::open(folder, &options).map_err(failure)
+    }
+}
+
+struct Report {
+    directions: [Comparison; 2],
+    untrusted: Vec<PublicKey>,
+}
+
+impl Report {
+    fn verdict(&self) -> (Paint, &'static str) {
+        match (self.directions.iter().any(|it| it.findings > 0), self.untrusted.is_empty()) {
+            (true, _) => (Paint::Red, "invalid"),
+            (false, true) => (Paint::Green, "sound"),
+            (false, false) => (Paint::Yellow, "consistent"),
+        }
+    }
+
+    fn text(&self, style: Style) -> String {
+        let (paint, word) = self.verdict();
+        let [Comparison { forwarder, server, .. }, _] = &self.directions;
+        let mut out = format!("{}: {forwarder} and {server}\n", style.paint(paint, word));
+        for node in &self.untrusted {
+            out += &format!(
+                "  nothing ties {node} to a node that you trust; get the node's DID from its \
+                 operator and pass it with --pin\n"
+            );
+        }
+        for direction in &self.directions {
+            out += &direction_text(direction, style);
+        }
+        out
+    }
+
+    fn json(&self) -> Value {
+        let mut totals = serde_json::Map::new();
+        let [there, back] = self.directions.each_ref().map(Comparison::counts);
+        for ((name, there), (_, back)) in there.into_iter().zip(back) {
+            totals.insert(name.to_owned(), json!(there + back));
+        }
+        json!({
+            "verdict": self.verdict().1,
+            "counts": totals,
+            "directions": self.directions.each_ref().map(direction_json),
+        })
+    }
+}
+
+fn direction_text(direction: &Comparison, style: Style) -> String {
+    let Comparison { forwarder, server, differences, unknown, .. } = direction;
+    let mut out = format!("calls from {forwarder} to {server}\n");
+    if direction.counts().iter().all(|(_, count)| *count == 0) {
+        return out + "  none\n";
+    }
+    for difference in differences.iter().take(PRINTED_FINDINGS_MAX) {
+        let id = difference.message_id.map(|id| format!(" (message {})", value::message_id(id)));
+        let line = format!("{difference}{}", id.unwrap_or_default());
+        out += &format!("  {}\n", style.paint(Paint::Red, &line));
+    }
+    let more = direction.findings.saturating_sub(PRINTED_FINDINGS_MAX as u64);
+    if more > 0 {
+        out += &format!("  and {more} more\n");
+    }
+    for write in unknown.iter().take(PRINTED_FINDINGS_MAX) {
+        let UnknownWrite { message_id, forwarder_index, result, server_entry, .. } = write;
+        let entry =
+            server_entry.map(|(index, status)| format!(" (entry {index}, status {status})"));
+        let line = format!(
+            "message {}: unknown at the forwarder (entry {forwarder_index}), {} at the server{}",
+            value::message_id(*message_id),
+            result.name().replace('-', " "),
+            entry.unwrap_or_default()
+        );
+        out += &format!("  {}\n", style.paint(Paint::Yellow, &line));
+    }
+    if unknown.len() > PRINTED_FINDINGS_MAX {
+        out += &format!("  and {} more; --json lists all\n", unknown.len() - PRINTED_FINDINGS_MAX);
+    }
+    for (name, count) in direction.counts() {
+        out += &format!("  {name} {count}\n");
+    }
+    out
+}
+
+fn direction_json(direction: &Comparison) -> Value {
+    let finding = |it: &Difference| {
+        json!({
+            "kind": it.kind.name(),
+            "forwarder_index": it.forwarder_index,
+            "server_index": it.server_index,
+            "message_id": it.message_id.map(value::message_id),
+            "text": it.kind.to_string(),
+        })
+    };
+    let unknown = |it: &UnknownWrite| {
+        json!({
+            "message_id": value::message_id(it.message_id),
+            "result": it.result.name(),
+            "forwarder_index": it.forwarder_index,
+            "server_index": it.server_entry.map(|(index, _)| index),
+            "server_status": it.server_entry.map(|(_, status)| status),
+        })
+    };
+    let counts = direction.counts().map(|(name, count)| (name.to_owned(), json!(count)));
+    json!({
+        "forwarder": direction.forwarder.to_string(),
+        "server": direction.server.to_string(),
+        "counts": counts.into_iter().collect::<serde_json::Map<_, _>>(),
+        "findings": direction.differences.iter().map(finding).collect::<Value>(),
+        "unknown": direction.unknown.iter().map(unknown).collect::<Value>(),
+    })
+}
