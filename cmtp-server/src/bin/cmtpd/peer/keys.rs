@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use cmtp_client::text;
 use cmtp_codec::{KeyList, Verified};
-use cmtp_server::{JOURNAL, PeerStatus, cluster, is_in_use, read_peers, write_peer};
+use cmtp_server::{JOURNAL, LinkStatus, PeerStatus, cluster, is_in_use, read_peers, write_peer};
 use data_encoding::BASE64;
 use serde_json::json;
 
@@ -22,8 +22,8 @@ use crate::peer::apply::{self, LocalNode, POLL_INTERVAL};
 /// a peer, that peer still accepts the old key. Deliver the new list by hand then. The list is public,
 /// and signed by the node's root key, so any channel will do.
 ///
-///   cmtpd peer keys >shop.keys    # at the shop, after `cmtpd keys rotate --now`
-///   cmtpd peer keys shop.keys     # at the bank
+///   cmtpd peer keys >shop.keylist    # at the shop, after `cmtpd keys rotate --now`
+///   cmtpd peer keys shop.keylist     # at the bank
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(super) struct Keys {
@@ -95,8 +95,10 @@ pub(crate) fn not_reached(data: &Path, number: u64) -> anyhow::Result<Vec<String
         // A query fails while the node switches keys.
         if let Ok(status) = apply::fetch(data) {
             let lacks = |peer: &PeerStatus| peer.announced_key_list < Some(number);
-            names = status.peers.into_iter().filter(lacks).map(|peer| peer.name).collect();
-            if names.is_empty() {
+            let lacking: Vec<_> = status.peers.into_iter().filter(lacks).collect();
+            names = lacking.iter().map(|peer| peer.name.clone()).collect();
+            // Only a peer that this node calls can confirm the list.
+            if lacking.iter().all(|peer| peer.link == LinkStatus::None) {
                 break;
             }
         }
