@@ -36,6 +36,7 @@ pages! {
     guides_http_services: "docs/guides/http-services.md",
     guides_implementing: "docs/guides/implementing.md",
     guides_key_value: "docs/guides/key-value.md",
+    guides_mesh: "docs/guides/mesh.md",
     guides_miner: "docs/guides/miner.md",
     guides_names: "docs/guides/names.md",
     guides_nats_services: "docs/guides/nats-services.md",

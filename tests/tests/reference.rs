@@ -8,7 +8,7 @@ use std::{env, fs};
 use cmtp_tests::help::{Help, all_help, run, section};
 use cmtp_tests::http::get;
 use cmtp_tests::witness::{Site, Witness};
-use cmtp_tests::{Home, NatsServer, Node, files, root, until};
+use cmtp_tests::{Home, NatsServer, Node, files, reserve_port, root, until};
 use toml::{Table, Value};
 
 const PROGRAMS: [&str; 2] = ["cmtp", "cmtpd"];
@@ -124,6 +124,8 @@ async fn metrics() {
     let witness = Witness::start(&site.logs());
     let config =
         format!("bus = \"{}\"\n{}\n[audit]\nstream = true\n", server.url, site.config(&[&witness]));
+    let peer = format!("cmtp://{}@127.0.0.1:{}", Home::new().did, reserve_port());
+    run("cmtpd", &["peer", "add", "bank", &peer, "--data", site.data().to_str().unwrap()]);
     let node = Node::start_in(&site.data(), &config, &[]);
     // A metric with labels appears with its first sample.
     assert!(!Home::new().cmtp(["call", &node.url("0xS:echo")]).status.success());
@@ -147,8 +149,8 @@ async fn metrics() {
         [code(name), kind.to_owned(), Vec::from_iter(labels).join(", "), help.to_owned()]
     });
     let page = format!(
-        "# Metrics\n\nA node serves these at `/metrics`. Those for NATS, the audit stream and \
-         witnesses appear only if the\nfeature is configured. See \
+        "# Metrics\n\nA node serves these at `/metrics`. Those for NATS, the audit stream, \
+         witnesses and peers appear only\nif the feature is configured. See \
          [Monitoring](../operations/monitoring.md), which also lists the metrics of a cluster.\n\n{}",
         table(["Name", "Type", "Labels", "Meaning"], BTreeSet::from_iter(rows))
     );

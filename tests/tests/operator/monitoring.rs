@@ -6,7 +6,7 @@ use std::fs;
 use cmtp_tests::help::run;
 use cmtp_tests::http::get;
 use cmtp_tests::witness::{Site, Witness};
-use cmtp_tests::{NatsServer, Node, python, reserve_port, root};
+use cmtp_tests::{Home, NatsServer, Node, python, reserve_port, root};
 use serde_json::Value;
 
 fn file(name: &str) -> String {
@@ -75,6 +75,8 @@ fn alerts_and_dashboard_use_only_exported_metrics() {
     let witness = Witness::start(&site.logs());
     let config = format!("bus = \"{}\"\n{}", server.url, site.config(&[&witness]));
     let (data, address) = (site.data(), format!("127.0.0.1:{}", reserve_port()));
+    let peer = format!("cmtp://{}@127.0.0.1:{}", Home::new().did, reserve_port());
+    run("cmtpd", &["peer", "add", "bank", &peer, "--data", data.to_str().unwrap()]);
     run("cmtpd", &["cluster", "init", "--address", &address, "--data", data.to_str().unwrap()]);
     let node = Node::start_in(&data, &config, &[]);
     assert!(node.cmtpd(&["status"]).status.success());
