@@ -247,8 +247,8 @@ impl Decisions {
         })
     }
 
-    /// Compares the decisions in a message with those of `decide`. `scope` is the forwarder's, if the
-    /// message is served.
+    /// Compares the decisions in a message with those of `decide`. `scope` is the forwarder's, if
+    /// the message is served.
     fn compare(
         &self,
         links: &[Link],

@@ -55,7 +55,7 @@ pub struct Row {
     pub entry: Entry,
     /// Index of the message's first entry.
     pub begin: u64,
-    /// The message's target, if it is readable. For a request from a peer, this is the inner target.
+    /// The message's target, if it is readable. A request from a peer has its inner target.
     pub target: Option<String>,
     /// The actor of the message's first layer, if it is readable.
     pub caller: Option<PublicKey>,

@@ -88,7 +88,7 @@ impl Journals {
         (own, seal)
     }
 
-    /// Journals the forwarder's outcome. Without a response, the server's admit layer is a stand-in.
+    /// Journals the forwarder's outcome. Without a response, it has a stand-in admit layer.
     fn close(&mut self, write: &Write, response: Option<Response>, flags: EntryFlags) {
         let failed = |step| self.shop.layer(step).with_status(Status(504));
         let (served, check) = match response {
