@@ -53,22 +53,7 @@ impl ForgedNode {
     /// # Panics
     /// If the socket or the certificate can't be created.
     pub fn listen(root: SigningKey, keys: KeyList) -> Self {
-        let pkcs8 = PrivatePkcs8KeyDer::from(root.to_pkcs8().expect("a key"));
-        let pair = KeyPair::try_from(&pkcs8).expect("a key pair");
-        let certificate = CertificateParams::new(vec!["cmtp.invalid".to_owned()]).expect("a name");
-        let certificate = certificate.self_signed(&pair).expect("a certificate").der().clone();
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let mut tls = rustls::ServerConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .expect("TLS 1.3")
-            .with_no_client_auth()
-            .with_single_cert(vec![certificate], PrivateKeyDer::Pkcs8(pkcs8))
-            .expect("a certificate and its key");
-        tls.alpn_protocols = vec![binding::ALPN.as_bytes().to_vec()];
-        let tls = QuicServerConfig::try_from(tls).expect("QUIC over TLS 1.3");
-        let config = ServerConfig::with_crypto(Arc::new(tls));
-        let endpoint = Endpoint::server(config, (Ipv4Addr::LOCALHOST, 0).into());
-        Self { endpoint: endpoint.expect("a socket"), root, keys }
+        Self { endpoint: endpoint(&root, binding::ALPN), root, keys }
     }
 
     /// Returns the listening address.
@@ -228,6 +213,28 @@ impl ForgedConnection<'_> {
         exported.expect("an exporter value");
         exporter
     }
+}
+
+/// Listens on loopback with a self-signed certificate of `key`.
+///
+/// # Panics
+/// If the socket or the certificate can't be created.
+pub fn endpoint(key: &SigningKey, alpn: &str) -> Endpoint {
+    let pkcs8 = PrivatePkcs8KeyDer::from(key.to_pkcs8().expect("a key"));
+    let pair = KeyPair::try_from(&pkcs8).expect("a key pair");
+    let certificate = CertificateParams::new(vec!["cmtp.invalid".to_owned()]).expect("a name");
+    let certificate = certificate.self_signed(&pair).expect("a certificate").der().clone();
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let mut tls = rustls::ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .expect("TLS 1.3")
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate], PrivateKeyDer::Pkcs8(pkcs8))
+        .expect("a certificate and its key");
+    tls.alpn_protocols = vec![alpn.as_bytes().to_vec()];
+    let tls = QuicServerConfig::try_from(tls).expect("QUIC over TLS 1.3");
+    let config = ServerConfig::with_crypto(Arc::new(tls));
+    Endpoint::server(config, (Ipv4Addr::LOCALHOST, 0).into()).expect("a socket")
 }
 
 fn target(origin: &Layer) -> Fqmn {
