@@ -339,7 +339,12 @@ impl Verifier {
         };
         // [RCP-9] Another audience is invalid, unless the request was rejected for it.
         let is_exempt = self.forward.is_none() && rejected_with(&[Status::WRONG_AUDIENCE]);
-        if self.request.is_some_and(|request| addressee(request) != Some(*root)) && !is_exempt {
+        // The forward layer names the server even if the origin is withheld.
+        let is_other_server = is_served
+            && self.forward.as_ref().is_some_and(|it| it.peer.is_some_and(|peer| peer != *root));
+        if is_other_server
+            || self.request.is_some_and(|request| addressee(request) != Some(*root)) && !is_exempt
+        {
             return Err(Invalid { place: Place::Layer(0), fault: Fault::OtherAudience });
         }
         // [RCP-16] A seal by a marked key is authentic only with a proof under a mark.

@@ -180,7 +180,9 @@ async fn establish(address: SocketAddr, trust: Trust) -> Result<Established, Con
     let crypto =
         tls::quic_config(provider, verifier.clone(), Resumption::disabled(), binding::PEER_ALPN)?;
     let mut config = quinn::ClientConfig::new(Arc::new(crypto));
-    config.transport_config(Arc::new(transport(IDLE_TIMEOUT)));
+    let mut transport = transport(IDLE_TIMEOUT);
+    transport.stream_receive_window(STREAM_WINDOW.into());
+    config.transport_config(Arc::new(transport));
     let any: SocketAddr = match address {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
@@ -224,4 +226,6 @@ pub enum LinkError {
 const SERVER_NAME: &str = "cmtp.invalid";
 /// Shorter than a client's, so that a caller soon learns that the peer is down.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Bytes that are buffered for a response which the node is not reading yet. A link has thousands.
+const STREAM_WINDOW: u32 = 256 * 1024;
 const READ_MAX: usize = 64 * 1024;

@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use cmtp_codec::http::Secrets;
+use cmtp_codec::mesh::PeerSeal;
 use cmtp_codec::{
     Deviation, Field, Fqmn, Invalid, Layer, Link, Message, Replay, Verdict, Verified,
 };
@@ -226,7 +227,9 @@ impl<'a> StatusDetails<'a> {
     pub(crate) fn is_from_peer(self) -> bool {
         let (Some(layer), Some(check)) = (self.layer, self.check) else { return false };
         // [MSH-17] No layer of the server has a key of the forwarder as its actor.
-        check.value(FieldIndex::PEER_SEAL).is_some() && layer.actor != check.actor
+        let Ok(Some(seal)) = PeerSeal::read(check) else { return false };
+        // An interim seal does not cover the segment that cuts the stream.
+        layer.actor != check.actor && !(seal.is_interim() && layer.has(LayerFlags::CUT))
     }
 
     pub(crate) fn remedy(self) -> Option<&'a str> {

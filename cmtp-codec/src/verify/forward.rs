@@ -12,7 +12,7 @@ use crate::verify::Verifier;
 #[derive(Clone, Debug)]
 pub(super) struct ForwardState {
     /// The server that the forward layer names.
-    peer: Option<PublicKey>,
+    pub(super) peer: Option<PublicKey>,
     /// The chain and the status before the latest layer, and before the one that precedes it.
     earlier: [(Chain, Status); 2],
     /// The chain and the status after the latest layer.

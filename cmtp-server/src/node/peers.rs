@@ -1,7 +1,7 @@
 //! Changes to a running node's peers: `cmtp-spec/spec/34-mesh.md`.
 
 use std::io;
-use std::sync::Arc;
+
 use std::time::Duration;
 
 use cmtp_codec::Digest;
@@ -83,7 +83,7 @@ impl Node {
         }
         for peer in list.peers() {
             if let Some(keys) = peer.key_list().map_err(PeersError::from)? {
-                iam.peers.learn(ledger, Arc::new(keys)).await?;
+                iam.peers.import(ledger, keys).await?;
             }
         }
         iam.peers.replace(prepared);

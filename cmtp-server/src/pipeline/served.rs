@@ -55,6 +55,8 @@ impl Exchange<'_, '_> {
             let detail = "the caller addressed this request to another node than yours";
             rejection = Some(Refusal::new(Status::WRONG_AUDIENCE, detail));
         } else if request.target.is_write() {
+            // Dropped records may be restored during the lookup, so this is checked on both sides.
+            let was_known = self.check_lost();
             // [MSH-22] The lookup MUST come before any other check.
             match self.claim(request.origin.actor, false).await {
                 IdClaim::Recorded(pieces) => {
@@ -67,7 +69,7 @@ impl Exchange<'_, '_> {
                 IdClaim::Rejected(refusal) => rejection = Some(refusal),
                 IdClaim::Claimed(claimed) => {
                     let is_known = admit::check_id_time(request.origin, clock::now());
-                    rejection = is_known.and_then(|()| self.check_lost()).err();
+                    rejection = is_known.and(was_known).and_then(|()| self.check_lost()).err();
                     claim = rejection.is_none().then_some(claimed);
                 }
                 IdClaim::NoWrite => {}
@@ -114,7 +116,7 @@ fn inner_target(keys: &NodeKeys, layers: &[Layer; FORWARDED_LAYERS]) -> Option<F
 pub(super) fn check_route(route: &Route, origin: &Layer) -> Result<(), Refusal> {
     let (status, detail) = if route.service.is_layered() {
         (Status::NOT_IMPLEMENTED, "a layered NATS service cannot take forwarded requests")
-    } else if !route.accepts_peers {
+    } else if !route.accepts_peers && !route.service.is_sequenced() {
         (
             Status::FORBIDDEN,
             "this route takes no forwarded requests; its operator can set peers = true",

@@ -58,6 +58,12 @@ impl Handler {
         matches!(self, Self::State(_) | Self::Channels(_) | Self::Assembly(_))
     }
 
+    /// Whether it is State, names, events or contracts. Their data is also reached through batches,
+    /// lists and feeds on other routes, so only the caller's rights can protect it.
+    pub(crate) const fn is_sequenced(&self) -> bool {
+        self.reads_journal() || matches!(self, Self::Registrar(_))
+    }
+
     pub(crate) const fn is_layered(&self) -> bool {
         matches!(self, Self::Layered(_))
     }

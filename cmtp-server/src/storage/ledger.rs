@@ -186,8 +186,12 @@ impl Ledger {
     pub(crate) fn open_forward(&self, pieces: &[u64]) -> Option<(u64, Record)> {
         let [intent] = *pieces else { return None };
         let piece = self.journal.piece(intent).ok()?;
+        // [MSH-21] The lost part of a restored journal may have closed the write as `no-effect`.
+        let id_time = writes::id_time(&piece.entry.message_id);
+        let is_restored = self.no_writes_until.is_some_and(|until| id_time <= until);
         let is_open = (piece.entry.entry_type, piece.entry.opcode)
             == (EntryType::INTENT, Opcode::PW)
+            && !is_restored
             && piece.hidden.keys.has_content()
             && unfinished::segments(self.writes.index(), intent).ok()?.is_empty();
         is_open.then_some((intent, piece))

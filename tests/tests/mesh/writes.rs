@@ -147,6 +147,34 @@ async fn a_bank_that_stays_down_or_was_restored_leaves_the_outcome_unknown() {
     }
 }
 
+#[tokio::test]
+async fn a_restored_shop_does_not_send_an_open_write_again() {
+    // [MSH-21]
+    let (mut mesh, counter) = bank().await;
+    let (request, backup) = (prepare(&mesh, "1").await, mesh.ada.file("backup"));
+    mesh.relay.set(Flow::Cut);
+    let has_intent = async || {
+        String::from_utf8_lossy(&mesh.shop.cmtpd(&["journal", "list"]).stdout).contains("intent")
+    };
+    tokio::select! {
+    answer = mesh.channel.send_once(&request) => panic!("the link is cut: {answer:?}"),
+    () = until("the write is open", has_intent) => {}
+    }
+    let saved = mesh.shop.cmtpd(&["backup", backup.to_str().unwrap()]);
+    assert!(saved.status.success(), "{saved:?}");
+    mesh.shop.kill();
+    mesh.relay.set(Flow::Open);
+    mesh.shop = Node::start_in(&backup, "", &[]);
+    let entries = mesh.shop.cmtpd(&["journal", "list"]);
+    assert!(
+        String::from_utf8_lossy(&entries.stdout).contains("outcome"),
+        "it is closed at the start"
+    );
+    mesh.channel = channel(&mesh.shop, &mesh.identity);
+    mesh.until_status("0xS:echo", Status::OK).await;
+    assert_eq!(counter.count("1"), 0);
+}
+
 /// A lifetime that outlasts a test, and the two minutes by which a test moves the nodes' clock.
 const LONG: Duration = Duration::from_secs(240);
 

@@ -145,6 +145,7 @@ const NOT_A_PEER: &str =
 const BAD_PROOF: &str = "the key list or the proof is not validly signed";
 const KEY_ENDED: &str = "the link's key is not valid now in your newest key list; check the clocks";
 const OLD_LIST: &str = "this node knows a newer key list of yours; after a restore, run cmtpd keys rotate until the number is higher";
-const NO_JOURNAL: &str = "this node cannot journal your key list now";
+const NO_JOURNAL: &str =
+    "this node cannot journal your key list now, or has had too many new ones from you";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const READ_MAX: usize = 4096;

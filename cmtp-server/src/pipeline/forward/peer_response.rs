@@ -7,8 +7,8 @@ use bytes::Bytes;
 use cmtp_client::{LinkResponse, PeerLink};
 use cmtp_codec::mesh::PeerSeal;
 use cmtp_codec::{
-    KeyList, Layer, Link, Part, ProcessVerdict, Seal, StepTaken, Verified, Verifier, check_process,
-    check_served_process,
+    EffectFields, Fqmn, KeyList, Layer, Link, Part, ProcessVerdict, Seal, StepTaken, Verified,
+    Verifier, check_process, check_resolved, check_served_process,
 };
 use cmtp_spec::{FieldIndex, JournalMode, KeyUse, LayerFlags, Opcode, Status, Step, limits};
 use tokio::time::timeout;
@@ -89,6 +89,10 @@ impl<'a> PeerResponse<'a> {
         loop {
             let (seal, is_interim) =
                 match self.stream.next_part().map_err(|it| self.unusable(it))? {
+                    // Decoded layers take more memory than the bytes that are charged for them.
+                    Some(Part::Link(_)) if layers.len() >= UNSEALED_LAYERS_MAX => {
+                        return Err(self.unusable("too many layers have no seal"));
+                    }
                     Some(Part::Link(link)) => {
                         layers.push(self.take_layer(*link).map_err(|it| self.unusable(it))?);
                         continue;
@@ -126,6 +130,13 @@ impl<'a> PeerResponse<'a> {
         let misleads = [Status::TOKEN_INVALID, Status::WRONG_AUDIENCE, Status::IDENTITY_REQUIRED];
         if layer.step == Step::ADMIT && misleads.contains(&layer.status) {
             return Err(format!("the peer did not accept this node (status {})", layer.status.0));
+        }
+        // [PRC-8] The verifier checks this only at the final seal, which a stream may never have.
+        if layer.step == Step::RESOLVE && !layer.refuses() {
+            let resolved =
+                layer.text(FieldIndex::RESOLVED).and_then(|it| Fqmn::parse_target(it).ok());
+            let resolved = resolved.ok_or("a resolve layer has no valid target")?;
+            check_resolved(self.inner, &resolved).map_err(|error| error.to_string())?;
         }
         if let Some(steps) = &mut self.steps {
             steps.push(StepTaken::from(&link));
@@ -194,7 +205,10 @@ impl<'a> PeerResponse<'a> {
         let Some(mut steps) = self.steps.take() else {
             let continues = |layer: &Layer| {
                 let ends = layer.has(LayerFlags::COMPLETE) || layer.has(LayerFlags::CUT);
-                layer.step == Step::SEGMENT && layer.status == Status::NONE && !ends
+                layer.step == Step::SEGMENT
+                    && layer.status == Status::NONE
+                    && !ends
+                    && EffectFields::of(layer) == EffectFields::NONE
             };
             let is_valid = !is_interim || !layers.is_empty() && layers.iter().all(continues);
             return if is_valid {
@@ -258,6 +272,8 @@ const fn step(step: Step, status: Status, flags: LayerFlags) -> StepTaken {
 
 /// Maximum bytes between two seals: the largest body, and room for the layers around it.
 const UNSEALED_MAX: usize = limits::BODY_MAX as usize + (1 << 20);
+/// Maximum layers between two seals: all other layers, and as many segments.
+const UNSEALED_LAYERS_MAX: usize = 2 * limits::LAYERS_MAX as usize;
 /// [MSH-19] Bytes of an unusable response that the check layer keeps.
 const EVIDENCE_MAX: usize = 64 * 1024;
 const KEYS_WAIT: Duration = Duration::from_secs(limits::KEYS_WAIT);

@@ -45,7 +45,7 @@ impl Exchange<'_, '_> {
             if let Some(refusal) = no_slot.as_ref() {
                 break refusal.detail.clone();
             }
-            if caller.is_some() && self.response.over_quota().is_some() {
+            if self.response.over_quota().is_some() {
                 break OVER_QUOTA.to_owned();
             }
             let next = tokio::select! {

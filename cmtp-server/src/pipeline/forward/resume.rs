@@ -1,6 +1,5 @@
 //! Continues a forwarded write without its caller, after a timeout, a crash or a failover.
 
-use std::net::{IpAddr, Ipv6Addr};
 use std::time::Instant;
 
 use bytes::BytesMut;
@@ -60,8 +59,9 @@ impl Pipeline {
             caller: None,
         };
 
-        let nobody = IpAddr::from(Ipv6Addr::UNSPECIFIED);
-        let credentials = &Credentials::new([0; 32], None, nobody, self.budget.account(nobody), 0);
+        // Without a caller, the response counts against the peer's limits and quota.
+        let payer = Credentials::address_of(&target.peer);
+        let credentials = &Credentials::new([0; 32], None, payer, self.budget.account(payer), 0);
         let (live, stops, secrets) = (&*self.live(), Stops::default(), &Secrets::default());
         let share = &mut self.budget.share(&credentials.account);
         let outlet = Outlet::discarding(&stops);

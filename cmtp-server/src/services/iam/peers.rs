@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use cmtp_client::NodeUrl;
 use cmtp_codec::mesh::{PeerError, PeerList, PeerSettings};
@@ -22,8 +23,9 @@ pub(crate) mod rows;
 pub(crate) struct Peers {
     active: watch::Sender<Vec<Arc<Peer>>>,
     keys: watch::Sender<HashMap<PublicKey, Arc<Verified<KeyList>>>>,
-    /// Held while a key list is journalled, so that the lists are in order.
-    learning: Mutex<()>,
+    /// The times at which each peer's recent key lists were journalled. Locked while one is, so
+    /// that the lists are in order.
+    learned: Mutex<HashMap<PublicKey, Vec<Instant>>>,
     index: Arc<Index>,
 }
 
@@ -55,7 +57,7 @@ impl Peers {
             });
         }
         let (active, keys) = (watch::Sender::new(active), watch::Sender::new(keys.collect()));
-        Ok(Self { active, keys, learning: Mutex::default(), index })
+        Ok(Self { active, keys, learned: Mutex::default(), index })
     }
 
     /// Returns the peer with this root key.
@@ -109,24 +111,54 @@ impl Peers {
         self.keys.subscribe()
     }
 
-    /// Journals `list` if it is newer than the known one, and returns the newest of the two.
+    /// Journals a list from a link if it is newer than the known one, and returns the newest of the
+    /// two.
     pub(crate) async fn learn(
         &self,
         ledger: &Ledger,
         list: Arc<Verified<KeyList>>,
-    ) -> Result<Arc<Verified<KeyList>>, RebuildError> {
+    ) -> Result<Arc<Verified<KeyList>>, KeyListError> {
         let known = || self.keys(&list.root).filter(|known| known.number >= list.number);
         if let Some(known) = known() {
             return Ok(known);
         }
-        let _learning = self.learning.lock().await;
+        let mut learned = self.learned.lock().await;
         if let Some(known) = known() {
             return Ok(known);
         }
+        // No quota covers these entries, and they may use the reserved disk space.
+        let recent = learned.entry(list.root).or_default();
+        recent.retain(|time| time.elapsed() < Duration::from_secs(3600));
+        if recent.len() >= KEY_LISTS_PER_HOUR {
+            return Err(KeyListError::TooMany);
+        }
+        self.record(ledger, &list).await?;
+        recent.push(Instant::now());
+        Ok(list)
+    }
+
+    /// Journals a list that the operator has delivered, if it is newer than the known one.
+    pub(crate) async fn import(
+        &self,
+        ledger: &Ledger,
+        list: Verified<KeyList>,
+    ) -> Result<(), RebuildError> {
+        let _in_order = self.learned.lock().await;
+        if self.keys(&list.root).is_some_and(|known| known.number >= list.number) {
+            return Ok(());
+        }
+        self.record(ledger, &Arc::new(list)).await
+    }
+
+    async fn record(
+        &self,
+        ledger: &Ledger,
+        list: &Arc<Verified<KeyList>>,
+    ) -> Result<(), RebuildError> {
         // [MSH-3] A node MUST journal a peer's key list before it relies on it.
         ledger.note(EntryType::PEER_KEYS, &list.to_bytes()).await?;
-        self.keys.send_modify(|all| drop(all.insert(list.root, Arc::clone(&list))));
-        Ok(list)
+        self.keys.send_modify(|all| drop(all.insert(list.root, Arc::clone(list))));
+        Ok(())
     }
 }
 
@@ -183,3 +215,17 @@ pub(crate) fn check(list: &PeerList, own: &PublicKey) -> Result<Vec<Arc<Peer>>, 
 fn invalid(settings: &PeerSettings, cause: impl ToString) -> PeerError {
     PeerError::Invalid { name: settings.name.clone(), cause: cause.to_string() }
 }
+
+/// The reason why a key list from a link is not in force.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum KeyListError {
+    #[error(
+        "the peer has sent {KEY_LISTS_PER_HOUR} new key lists in an hour; wait, or import its list with cmtpd peer keys"
+    )]
+    TooMany,
+    #[error("cannot journal the peer's key list: {0}")]
+    Journal(#[from] RebuildError),
+}
+
+/// Far more rotations than an incident needs, and at most 100 KiB of entries.
+const KEY_LISTS_PER_HOUR: usize = 16;

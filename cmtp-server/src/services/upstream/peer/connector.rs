@@ -100,12 +100,17 @@ impl Connector<'_> {
 
     /// Journals each key list that the peer announces. Returns if the link is no longer trusted.
     async fn follow_keys(&self, link: &PeerLink) -> LinkState {
+        let mut known = self.iam.peers.watch_keys();
         loop {
             let keys = link.keys();
             match self.iam.peers.learn(self.ledger, Arc::clone(&keys)).await {
-                // The operator has added a list that the other end lacks.
+                // The other end lacks the newest list, so it may hold stolen keys.
                 Ok(newest) if newest.number > keys.number => return LinkState::Connecting,
-                Ok(_) => drop(link.newer_keys(keys.number).await),
+                Ok(_) => tokio::select! {
+                    _newer = link.newer_keys(keys.number) => {}
+                    // `iam` owns the sender, so the channel cannot close.
+                    _never_closed = known.changed() => {}
+                },
                 Err(error) => return down(error),
             }
         }
