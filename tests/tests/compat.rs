@@ -3,8 +3,11 @@
 use std::fs;
 use std::process::Command;
 
+use cmtp_spec::EntryType;
 use cmtp_tests::cluster::{fails, succeeds};
+use cmtp_tests::mesh::write_peer;
 use cmtp_tests::network::Network;
+use cmtp_tests::notes::notes;
 use cmtp_tests::wire::now;
 use cmtp_tests::witness::until;
 use cmtp_tests::{CONTRACT_PRIORITY, Home, Node, binary, root, stdout_of};
@@ -43,8 +46,13 @@ fn cluster_format_1_opens() {
     // [TEM-8] A team needs format level 2.
     let add = ["member", "add", "ada", &home.did];
     assert!(fails(&first, &add).contains("cmtpd cluster upgrade"));
+    // [CLU-31] Peers need level 3.
+    write_peer(first.data(), "bank", &home.did, "", "");
+    let apply = ["cluster", "apply", "--yes"];
+    assert!(fails(&first, &apply).contains("cmtpd cluster upgrade"));
     until("the upgrade", || first.cmtpd(&["cluster", "upgrade"]).status.success().then_some(()));
     succeeds(&first, &add);
+    succeeds(&first, &apply);
 }
 
 #[test]
@@ -74,12 +82,42 @@ fn team_format_1_opens() {
 }
 
 #[test]
+fn mesh_format_1_opens() {
+    // The data of a server. Its peer `shop` has forwarded each write, and one of them was rejected.
+    let (folder, archive) =
+        (tempfile::tempdir().unwrap(), root().join("tests/compat/mesh-1.tar.gz"));
+    stdout_of(Command::new("tar").arg("xzf").arg(archive).current_dir(folder.path()));
+    let (mut node, home) = (Node::start_in(&folder.path().join("mesh-1"), "", &[]), Home::new());
+    let token = node.grant(&home.did, &["--scope", "0xS:**", "--scope", "0xE:**"]);
+    let cmtp = |node: &Node, command: &str, target: &str, more: &[&str]| {
+        let output = home.cmtp([&[command, &node.url(target), "--token", &token], more].concat());
+        String::from_utf8(if output.status.success() { output.stdout } else { output.stderr })
+            .unwrap()
+    };
+    for is_rebuilt in [false, true] {
+        if is_rebuilt {
+            node.kill();
+            fs::remove_file(node.data().join("index")).unwrap();
+            node.restart();
+        }
+        assert_eq!(cmtp(&node, "call", "0xS:0x001:color", &[]).trim_end(), "green");
+        assert!(cmtp(&node, "call", "0xS:0x001:erased", &[]).starts_with("410"));
+        assert!(cmtp(&node, "sub", "orders", &["--from", "1", "--count", "1"]).contains("first"));
+    }
+    node.kill();
+    succeeds(&node, &["journal", "check"]);
+    // The directory of peers still means what its entry says, so no second one was journalled.
+    assert_eq!(notes(&node, EntryType::PEERS).len(), 1);
+}
+
+#[test]
 fn every_archive_has_a_test() {
     let files = fs::read_dir(root().join("tests/compat")).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
-    let is_archive =
-        |name: &String| ["format-", "cluster-", "team-"].iter().any(|it| name.starts_with(it));
-    assert_eq!(names.filter(is_archive).count(), 4);
+    let is_archive = |name: &String| {
+        ["format-", "cluster-", "team-", "mesh-"].iter().any(|it| name.starts_with(it))
+    };
+    assert_eq!(names.filter(is_archive).count(), 5);
 }
 
 fn checks_passed(format: u32) -> u32 {
