@@ -16,6 +16,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
+from types import SimpleNamespace
 from typing import NamedTuple
 
 from cryptography.exceptions import InvalidSignature, InvalidTag
@@ -32,7 +33,7 @@ from session import read_message, read_revoked
 FILE_MAGIC, COMMIT_MAGIC = (bytes.fromhex(BINDING[f"{name}-magic"].removeprefix("hex:")) for name in ("journal", "commit"))
 HEADER, ENTRY, ALIGN = 64, 68, 8
 TYPE_NAME = {number: name for name, number in ENTRY_TYPE.items()}
-OWN_TYPES = ("changes", "expired", "opened", "keys", "config", "members", "policy", "revoked", "summary", "team")
+OWN_TYPES = ("changes", "expired", "opened", "keys", "config", "members", "peers", "peer-keys", "policy", "revoked", "summary", "team")
 ERASURES = {"redacted": 1, "forgotten": 2}           # how much of a message is erased: its content, or its cores, too
 END_TYPES = ("outcome", "exchange", "refusal")
 WRITES = {number for name, number in OPCODE.items() if name.endswith("W")}
@@ -355,6 +356,11 @@ class Audit:
             require(json.loads(text).keys() == {"salt", "time", "key", "change"}, "TEM-4", "not a change to the team")
         elif kind == "members":
             check_members(text)
+        elif kind == "peers":
+            names = [peer["name"] for peer in json.loads(text)]
+            require(names == sorted(set(names)), "MSH-3", "the peers do not ascend by name")
+        elif kind == "peer-keys":
+            KeyList.decode(content)
         else:
             require(re.fullmatch(r"(\S+ [0-9]+\n)+", text), "entry", "a summary is a line `reason count` for each reason")
 
@@ -404,14 +410,19 @@ class Audit:
         last, head = layers[-1], message.hashes[-1]
         seal = head if kind == "intent" else seal_hash("interim" if kind == "segment" else "seal", key, len(layers), head)
         require(entry["seal"] == seal, "HSH-5", "another F than the layers'")
-        require(kind != "intent" or last.step == STEP["dispatch"], "entry", "an intent that does not end with dispatch")
+        sent = "forward" if entry["opcode"] == OPCODE["0xPW"] else "dispatch"
+        require(kind != "intent" or last.step == STEP[sent], "entry", f"an intent that does not end with {sent}")
+        is_served = Message(layers).is_served(SimpleNamespace(opcode=entry["opcode"]))
         origin = message.assembler.message.origin
         if origin:
-            require(entry["opcode"] == message.assembler.message.opcode(), "RCP-4", "another opcode than the target's")
+            whole = message.assembler.message
+            opcode = OPCODE[whole.forwarded_target("MSH-15")[1].opcode] if is_served else whole.opcode()
+            require(entry["opcode"] == opcode, "RCP-4", "another opcode than the target's")
             require(entry["message_id"] == origin.get("message-id"), "RCP-4", "another message id than the origin's")
         if last.effect is not None:
             flags = sum(ENTRY_FLAG[name] for name in last.effect) | (ENTRY_FLAG["cut"] if last.flags & CUT else 0)
-            require(entry["flags"] & ~ENTRY_FLAG["async"] == flags, "entry", "other flags than the last layer's")
+            others = ENTRY_FLAG["async"] | (ENTRY_FLAG["claims-id"] if is_served else 0)
+            require(entry["flags"] & ~others == flags, "entry", "other flags than the last layer's")
 
     def _end(self, message: Journalled, kind: str, entry: dict, key: bytes) -> None:
         """Chapter 7 over the whole message, and chapter 14: no write twice."""
@@ -421,15 +432,19 @@ class Audit:
             self.executed += 1
         if message.lost:
             return
+        # Of R0, the process depends only on the opcode.
+        seal = SimpleNamespace(key=key, receipt=SimpleNamespace(opcode=entry["opcode"]))
+        whole = Message(message.layers, seal=seal)
         if message.layers[0].redacted:
-            check_process(entry["opcode"], message.layers)
-        elif finding := process_findings(Message(message.layers, seal=Seal("seal", key, entry["seal"], {}))):
+            (check_served_process if whole.is_served(seal.receipt) else check_process)(entry["opcode"], message.layers)
+        elif finding := process_findings(whole):
             raise finding
         self._grant(message)
-        if kind == "outcome":
+        claims_id = entry["flags"] & ENTRY_FLAG["claims-id"]
+        if kind == "outcome" or claims_id:
             write = message.layers[0].actor, message.id
             require(write not in self.writes, "IDM-2", "a write that was executed before")
-            if not entry["flags"] & ENTRY_FLAG["no-effect"]:
+            if claims_id or not entry["flags"] & ENTRY_FLAG["no-effect"]:
                 self.writes.add(write)
 
     def _grant(self, message: Journalled) -> None:
