@@ -317,7 +317,7 @@ crate::registry! {
 crate::registry! {
     /// Unidirectional stream types: `spec/09-quic.md`.
     StreamType: u64 {
-        CONTROL = 0x00, "control", "SETTINGS, KEYS, GOAWAY, CHECKPOINT, STOP; one in each direction.";
+        CONTROL = 0x00, "control", "SETTINGS, KEYS, GOAWAY, CHECKPOINT, STOP, and AUTH on a link; one in each direction.";
     }
 }
 
@@ -507,7 +507,7 @@ pub mod limits {
     ///
     /// Unit: steps.
     pub const RESOLVE_MAX: u64 = 3;
-    /// Maximum number of forward layers in a request.
+    /// Maximum number of forward layers that the process of `0xP` allows; nodes forward over one hop (MSH-1).
     ///
     /// Unit: hops.
     pub const HOPS_MAX: u64 = 3;

@@ -315,6 +315,7 @@ def _served(file: Any) -> None:
 
     case("served by a node that the target does not name", OTHER.file(READ, "0xS"), "MSH-26", OTHER)
     case("served by the forwarder", SHOP.file(READ, "0xS"), "MSH-26", SHOP)
+    case("served by the forwarder, the origin is withheld", SHOP.file(withheld(READ, 0), "0xS"), "MSH-26", SHOP)
     case("a served message under the forwarder's root", BANK.file(READ, "0xS"), "MSH-26?", SHOP)
     case("forwarded by a node that is not the audience", OTHER.file([*READ, check(READ_SEAL)], "0xP"), "MSH-26", OTHER)
     case("the forwarder's copy, sealed by the server", BANK.file([*READ, check(READ_SEAL)], "0xP"), "MSH-26")

@@ -901,6 +901,8 @@ def _check_trust(message: Message, pin: bytes | None, keys: KeyList | None) -> s
     last = message.layers[-1]
     refused_for_it = last.step == STEP["admit"] and last.status == 421
     forwarded = any(layer.step == STEP["forward"] for layer in message.layers)
+    if forwarded and message.is_served(message.seal.receipt):
+        require(message.layers[2].get("peer") in (None, pin), "MSH-26", "served by another node than `peer` names")
     if message.origin and forwarded:
         is_served = message.is_served(message.seal.receipt)
         sealer = message.forwarded_target("MSH-26")[0] if is_served else message.origin.get("audience")
