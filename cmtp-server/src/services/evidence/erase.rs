@@ -462,7 +462,7 @@ mod tests {
         let Opened { eraser, .. } = open(folder.path());
         let inner = &eraser.inner;
         let seal = Digest([9; 32]);
-        let note = Draft::note(EntryType::EXCHANGE, &[]).unwrap();
+        let note = Draft::note(cmtp_spec::EntryType::EXCHANGE, &[]).unwrap();
         let hidden = hide(b"cores", b"content", &seal).unwrap();
         let keys = hidden.keys.0;
         let draft = Draft { seal, hidden, opcode: Opcode::S, message_id: [3; 16], ..note };
