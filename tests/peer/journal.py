@@ -420,7 +420,8 @@ class Audit:
             require(entry["opcode"] == opcode, "RCP-4", "another opcode than the target's")
             require(entry["message_id"] == origin.get("message-id"), "RCP-4", "another message id than the origin's")
         if last.effect is not None:
-            flags = sum(ENTRY_FLAG[name] for name in last.effect) | (ENTRY_FLAG["cut"] if last.flags & CUT else 0)
+            ending = layers[-2] if last.step == STEP["check"] else last
+            flags = sum(ENTRY_FLAG[name] for name in last.effect) | (ENTRY_FLAG["cut"] if ending.flags & CUT else 0)
             others = ENTRY_FLAG["async"] | (ENTRY_FLAG["claims-id"] if is_served else 0)
             require(entry["flags"] & ~others == flags, "entry", "other flags than the last layer's")
 

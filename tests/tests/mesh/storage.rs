@@ -55,6 +55,7 @@ async fn rebuild(mesh: &mut Mesh) {
         node.signal("TERM");
         assert!(node.wait().success());
         succeeds(node, &["journal", "check"]);
+        node.read_by_peer();
         fs::remove_file(node.data().join("index")).unwrap();
     }
     mesh.bank.restart();
