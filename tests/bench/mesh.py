@@ -34,7 +34,7 @@ def start(stack: ExitStack, cmtpd: Path, data: Path) -> Node:
     process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
     stack.callback(process.terminate)
     words = process.stdout.readline().split() if process.stdout else []
-    return Node(data, address=words[3], did=words[1])
+    return Node(data, address=words[3], did=words[5])
 
 
 def measure(programs: Path, seconds: int, rounds: int, folder: Path, stack: ExitStack) -> None:
