@@ -10,7 +10,7 @@ use cmtp_codec::journal::{
 };
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry, KnownStatements, Message, PublicKey, ReceiptError};
-use cmtp_spec::{EntryFlags, EntryType};
+use cmtp_spec::{EntryFlags, EntryType, Opcode, Status};
 
 use crate::storage::journal::scan::JournalWalk;
 use crate::storage::journal::{JournalOpenError, JournalReport};
@@ -282,8 +282,12 @@ impl JournalEntry {
     /// Returns whether this is the last entry of a write that was executed.
     pub fn is_executed_write(&self) -> bool {
         let has = |flag: EntryFlags| self.entry.flags.0 & flag.0 != 0;
+        // A peer's final rejection is an outcome without either flag.
+        let is_rejected =
+            self.entry.opcode == Opcode::PW && self.entry.status >= Status::BAD_REQUEST;
         self.entry.entry_type == EntryType::OUTCOME
             && !has(EntryFlags::NO_EFFECT)
+            && !is_rejected
             && !has(EntryFlags::OUTCOME_UNKNOWN)
     }
 }
