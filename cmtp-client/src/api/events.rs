@@ -307,7 +307,13 @@ impl Events {
             (Some(Step::SERVE), Status::VERSION_CONFLICT) => {
                 Err(EventsError::Diverged(Box::new(ending)))
             }
-            (Some(_), _) if self.outage.may_retry(&ending) => Ok(true),
+            (Some(step), _) if self.outage.may_retry(&ending) => {
+                if step == Step::FORWARD {
+                    // Each attempt costs the node an entry, and it reconnects only once a second.
+                    tokio::time::sleep(PEER_RETRY_DELAY).await;
+                }
+                Ok(true)
+            }
             (Some(_), _) => Err(EventsError::Refused(Box::new(ending))),
         }
     }
@@ -399,6 +405,8 @@ impl Event {
 
 /// Delay before resubscribing after a stream was cut.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The same after a node has reported that it has no link to the peer.
+const PEER_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -72,6 +72,16 @@ async fn a_vouched_group_counts_only_in_the_peers_own_policies() {
         assert_eq!(mesh.send(mesh.request(target)).await.status(), Status::FORBIDDEN, "{target}");
     }
 
+    let explain = |group, target| {
+        let question = ["--peer", "shop", "--as", &caller, "--group", group, "--target", target];
+        let output = mesh.bank.cmtpd(&[&["policy", "explain"], &question[..]].concat());
+        String::from_utf8(output.stdout).unwrap()
+    };
+    assert!(explain("buyers", "0xS:0x001:color").starts_with("allowed"));
+    assert!(explain("admins", "0xS:0x001:vault").contains("by vault"));
+    assert!(explain("admins", "0xS:0x002:a").contains("denied by default"));
+    assert!(explain("buyers", "0xSW:0x001:color").contains("no --write pattern"));
+
     let removed = mesh.bank.cmtpd(&["member", "remove", "ada"]);
     assert!(removed.status.success(), "{removed:?}");
     let answer = mesh.send(mesh.request("0xS:0x001:color")).await;

@@ -7,6 +7,7 @@ use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Field, Fqmn, PublicKey};
 use cmtp_spec::{CloseCode, FieldIndex, Remedy, Status, Step, binding, remedies};
 use cmtp_view::StatusText;
+use uuid::Uuid;
 
 use crate::caller::Caller;
 use crate::exit::{Exit, Failure};
@@ -31,6 +32,7 @@ pub(crate) struct Rejection {
     is_from_peer: bool,
     /// Whether this is a forwarded write that has no outcome yet.
     is_still_open: bool,
+    message_id: Option<[u8; 16]>,
     /// Whether to suggest a grant for the target, if one would help.
     suggests_grant: bool,
 }
@@ -51,6 +53,7 @@ impl Rejection {
             is_cut: response.is_cut(),
             is_from_peer: response.is_from_peer(),
             is_still_open: response.is_still_open(),
+            message_id: response.replay().message.seal.receipt.as_ref().map(|it| it.message_id),
             suggests_grant: true,
         })
     }
@@ -71,6 +74,7 @@ impl Rejection {
             is_from_peer: ending.is_from_peer(),
             // A streamed request is never a retry.
             is_still_open: false,
+            message_id: ending.receipt().map(|it| it.message_id),
             suggests_grant: true,
         })
     }
@@ -134,7 +138,7 @@ impl Rejection {
         if self.is_cut {
             say!("the stream was cut here: the output is incomplete");
         }
-        if self.is_of_forwarding() {
+        if self.is_of_forwarding(target) {
             if let Some(advice) = self.advice(caller, target) {
                 say!("what to do: {advice}");
             }
@@ -224,8 +228,22 @@ impl Rejection {
     }
 
     /// Whether the error arose on the way to a peer or at the peer, so that no grant can fix it.
-    fn is_of_forwarding(&self) -> bool {
-        self.is_from_peer || self.is_still_open || matches!(self.step, Step::FORWARD | Step::CHECK)
+    fn is_of_forwarding(&self, target: &Fqmn) -> bool {
+        let is_unlisted = self.is(Step::ADMIT, Status::FORBIDDEN)
+            && self.is_denied_by_policy
+            && !self.is_forbidden;
+        is_unlisted && ForwardedTarget::is_opcode(target.opcode())
+            || self.is_old_session()
+            || self.is_from_peer
+            || self.is_still_open
+            || matches!(self.step, Step::FORWARD | Step::CHECK)
+    }
+
+    /// Whether the session began before the node had a peer to call.
+    fn is_old_session(&self) -> bool {
+        self.is(Step::ADMIT, Status::FORBIDDEN)
+            && !self.is_from_peer
+            && self.detail.as_deref().is_some_and(|it| it.ends_with("log in again"))
     }
 
     /// Returns the next step for an error in forwarding, unless the usual advice applies.
@@ -233,15 +251,23 @@ impl Rejection {
         let is_access = self.status == Status::FORBIDDEN && is_access_step(self.step);
         Some(match (self.step, self.status) {
             _ if self.is_still_open => FETCH_OUTCOME.to_owned(),
-            _ if self.outcome_unknown && target.is_write() => CHECK_AT_PEER.to_owned(),
+            _ if self.outcome_unknown && target.is_write() => match self.message_id {
+                Some(id) => format!("{CHECK_AT_PEER}; the message id is {}", Uuid::from_bytes(id)),
+                None => CHECK_AT_PEER.to_owned(),
+            },
+            _ if self.is_old_session() => LOG_IN_AGAIN.to_owned(),
+            (Step::ADMIT, Status::FORBIDDEN) if !self.is_from_peer => NOT_A_CALLER.to_owned(),
+            (Step::DISPATCH, Status::FORBIDDEN) if self.is_from_peer => TELL_PEER.to_owned(),
             (Step::FORWARD, Status::FORBIDDEN) => NOT_A_CALLER.to_owned(),
             (Step::FORWARD, Status::UNAVAILABLE) | (Step::CHECK, _) => PEER_DOWN.to_owned(),
             _ if is_access => {
                 let inner = ForwardedTarget::parse(target.target()).ok()?.inner;
+                let option = if inner.is_write() { "--write" } else { "--read" };
                 let resolved = self.resolved_target().map(|it| format!(" and {}", it.target()));
                 format!(
                     "another session or token does not help; ask the peer's operator to let your \
-                     node's callers use {}{}",
+                     node's callers use {}{} (cmtpd peer add {option}); if the peer requires a \
+                     group, your own node must attest it (cmtpd peer add --vouch)",
                     inner.target(),
                     resolved.unwrap_or_default()
                 )
@@ -269,7 +295,7 @@ impl Rejection {
 
     /// Returns the next step for the user.
     fn advice(&self, caller: &Caller, target: &Fqmn) -> Option<String> {
-        if self.is_of_forwarding()
+        if self.is_of_forwarding(target)
             && let Some(advice) = self.forwarding_advice(target)
         {
             return Some(advice);
@@ -455,7 +481,10 @@ const FETCH_OUTCOME: &str =
     "the node still waits for the peer; send the same request again later to fetch the outcome";
 const CHECK_AT_PEER: &str = "check at the peer before you call again";
 const NOT_A_CALLER: &str = "check that `cmtp ls URL` lists this peer with this DID; if not, \
-     ask the node's operator to add you to its callers (cmtpd peer add --callers)";
+     ask the node's operator to add you to its callers (cmtpd peer add --callers). If it has another \
+     DID now, remove its line in CMTP_HOME/known_peers";
+const LOG_IN_AGAIN: &str = "run `cmtp login URL`; if the error remains, ask the node's operator";
+const TELL_PEER: &str = "another session or token does not help; tell the peer's operator";
 const PEER_DOWN: &str = "call again later; the node's operator can check the link: cmtpd peer list";
 const PEER_AT_FAULT: &str = "the peer or its service is at fault; tell the peer's operator";
 const CHECK: &str = "check before you call again";

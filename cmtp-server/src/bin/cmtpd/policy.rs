@@ -5,16 +5,16 @@ mod doors;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use cmtp_client::policy::{
-    Action, Decision, GrantedBy, IS_BUILT_IN, Policies, Question, Subject, User, is_judged,
-    passed_over,
+    Action, Decider, Decision, GrantedBy, IS_BUILT_IN, Policies, Question, Subject, User,
+    is_judged, passed_over,
 };
 use cmtp_codec::http::DoorUser;
 use cmtp_codec::team::{ListedMember, MemberState};
 use cmtp_codec::{Fqmn, PolicyName};
-use cmtp_server::Config;
+use cmtp_server::{Config, read_peers};
 use cmtp_spec::Opcode;
 use serde_json::json;
 
@@ -94,6 +94,7 @@ struct Check {
 ///   cmtpd policy explain --as did:key:z6Mk… --target 0xS:a --granted operator
 ///   cmtpd policy explain --as did:key:z6Mk… --target 0xS:a \
 ///     --group corp/editors --attribute country=ch
+///   cmtpd policy explain --peer shop --as did:key:z6Mk… --group buyers --target 0xSW:pay:order
 ///   cmtpd policy explain ./new-policies --as did:key:z6Mk… --target 0xE:audit --json
 ///
 /// Exit codes: 0 if the request is allowed; 1 if it is denied or the policies are invalid; 2 for a
@@ -109,6 +110,9 @@ struct Explain {
     /// User of a shared door, such as corp/ada, api_key/billing or anonymous.
     #[arg(long, value_name = "ID", value_parser = user, conflicts_with_all = ["principal", "granted"])]
     user: Option<String>,
+    /// Peer that forwards the request. --group and --attribute are then what that peer attests.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["user", "granted"])]
+    peer: Option<String>,
     /// Target of the request. Use the write opcode for a write, such as 0xSW:0x001:color.
     #[arg(long, value_name = "FQMN", value_parser = target)]
     target: Fqmn,
@@ -205,10 +209,44 @@ impl Explain {
                 .print(&result, "denied: this persona was removed; see `cmtpd member list`")?;
             return Ok(ExitCode::FAILURE);
         }
+        if let Some(name) = &self.peer {
+            let question = Question {
+                principal,
+                subject: &subject,
+                granted: self.granted,
+                target: &self.target,
+            };
+            return self.explain_forwarded(name, policies, &question, is_team_known);
+        }
         subject.groups.extend(member.into_iter().flat_map(|it| it.groups.clone()));
         let question =
             Question { principal, subject: &subject, granted: self.granted, target: &self.target };
         self.print(&policies, &policies.decide(&question), is_team_known)
+    }
+
+    /// [MSH-11] Explains the decision on a request that the peer `name` forwards.
+    fn explain_forwarded(
+        &self,
+        name: &str,
+        own: Policies,
+        question: &Question<'_>,
+        is_team_known: bool,
+    ) -> anyhow::Result<ExitCode> {
+        let peers = read_peers(&self.source.data.directory()?)?;
+        let peer = peers.peers().iter().find(|peer| peer.name == name);
+        let peer =
+            peer.with_context(|| format!("there is no peer {name}; see `cmtpd peer list`"))?;
+        if peer.scope()?.admit(&self.target).is_err() {
+            let option = if self.target.is_write() { "--write" } else { "--read" };
+            let result = json!({ "allowed": false, "in_scope": false, "policies": [] });
+            self.output.print(
+                &result,
+                format_args!("denied: no {option} pattern of {name} covers the target"),
+            )?;
+            return Ok(ExitCode::FAILURE);
+        }
+        let (own, peers) = (Decider::new(own), Decider::new(Policies::of(&peer.policy_files()?)?));
+        self.print(own.policies(), &own.decide_forwarded(&peers, question), is_team_known)
     }
 
     fn print(

@@ -120,7 +120,7 @@ struct Ending {
 }
 
 impl Failure {
-    /// Returns the error that stands in for the peer's response.
+    /// Returns the error that replaces the peer's response.
     pub(super) fn refusal(&self) -> Refusal {
         let bad = |detail: String| Refusal::new(Status::BAD_SERVICE_ANSWER, detail);
         match self {

@@ -16,11 +16,12 @@ use clap::{Args, ColorChoice};
 use cmtp_client::audit::read_key_list;
 use cmtp_client::{Home, HomeError, KnownKeys, KnownNodes, Paint, text};
 use cmtp_codec::log::Policy;
+use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{
     KeyList, LogInclusion, Message, ProcessVerdict, PublicKey, Replay, Unverified, Verdict,
     Verified,
 };
-use cmtp_spec::{LayerFlags, Step, binding, limits};
+use cmtp_spec::{FieldIndex, LayerFlags, Step, binding, limits};
 use cmtp_view::{HttpRequest, SecretNames, StatusText};
 use serde_json::json;
 
@@ -295,7 +296,21 @@ pub(crate) fn replay_by(
         None => known_root(message.untrusted())?,
     };
     let latest = latest.or_else(|| known_keys(root.as_ref()?));
-    Ok(message.verify_knowing(root.as_ref(), policy, latest)?)
+    let forwarder = root.and_then(|root| forwarder_to(message.untrusted(), &root));
+    let verified =
+        message.verify_knowing(root.as_ref(), policy, latest).map_err(anyhow::Error::from);
+    match forwarder {
+Some(forwarder) => verified.map_err(|error| error.context(format!("the pinned node is this file's peer; pass it as --peer, and the forwarder as --pin (the file names {forwarder})"))),
+None => verified,
+}
+}
+
+/// Returns the node that claims to have forwarded `message`, if it is that node's copy of a call to
+/// `server`.
+fn forwarder_to(message: &Message, server: &PublicKey) -> Option<PublicKey> {
+    let origin = message.origin().filter(|_| !message.is_served())?;
+    ForwardedTarget::of(origin).filter(|target| target.peer == *server)?;
+    origin.key(FieldIndex::AUDIENCE).filter(|forwarder| forwarder != server)
 }
 
 /// [RCP-17] Returns the latest stored key list of a node. An unreadable one counts as missing.

@@ -3,9 +3,9 @@
 use anyhow::{bail, ensure};
 use clap::Args;
 use cmtp_client::{NodeUrl, text};
-use cmtp_codec::PublicKey;
 use cmtp_codec::mesh::{PeerList, PeerSettings};
 use cmtp_codec::team::check_group;
+use cmtp_codec::{Pattern, PublicKey};
 use cmtp_server::{read_peers, remove_peer, write_peer};
 use cmtp_spec::limits;
 use serde_json::json;
@@ -121,6 +121,13 @@ impl Add {
 
     /// Rejects options that would have no effect.
     fn check_roles(&self) -> anyhow::Result<()> {
+        for pattern in &self.write {
+            let read_form = text::value(pattern).replacen("W:", ":", 1);
+            ensure!(
+                Pattern::parse(text::value(pattern)).is_ok() || Pattern::parse(&read_form).is_err(),
+                "a pattern has the read opcode, also for writes; use --write '{read_form}'"
+            );
+        }
         let calls = [&self.callers, &self.vouch, &self.vouch_attribute];
         ensure!(
             self.peer.address.is_some() || calls.iter().all(|list| list.is_empty()),

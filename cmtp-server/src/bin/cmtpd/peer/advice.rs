@@ -1,7 +1,7 @@
 //! Warnings and next steps after `cmtpd peer add`.
 
 use cmtp_codec::mesh::{PeerList, PeerSettings};
-use cmtp_codec::{Pattern, Scope};
+use cmtp_codec::{Fqmn, Pattern, Scope};
 use cmtp_policy::IS_BUILT_IN;
 use cmtp_server::{Destination, RouteConfig, SessionSettings};
 use cmtp_spec::Opcode;
@@ -28,6 +28,10 @@ pub(super) fn warnings(peer: &PeerSettings, node: &LocalNode) -> Vec<String> {
         warnings.push(format!(
             "no session can call {name}; add \"0xP:**\" to `read` and `write` in the [session] table"
         ));
+    }
+    if Fqmn::parse_target(AUDIT_STREAM).is_ok_and(|audit| scope.admit(&audit).is_ok()) {
+        warnings
+            .push(format!("--read includes {AUDIT_STREAM}, the stream of this node's log entries"));
     }
     for (patterns, is_write) in [(scope.read(), false), (scope.write(), true)] {
         for pattern in patterns {
@@ -115,3 +119,5 @@ fn overlaps(first: &str, second: &str) -> bool {
         }
     }
 }
+
+const AUDIT_STREAM: &str = "0xE:audit";
