@@ -36,7 +36,7 @@ pub(super) struct Add {
     /// Local name of the peer: lower-case letters, digits and hyphens. Callers write @NAME/.
     #[arg(value_parser = super::name)]
     name: String,
-    /// The peer's DID, or cmtp://DID@HOST[:PORT] to call it. For a cluster, list hosts with commas.
+    /// The peer's DID, or `cmtp://DID@HOST[:PORT]` to call it. For a cluster, list hosts with commas.
     #[arg(value_name = "DID|URL", value_parser = Location::parse)]
     peer: Location,
     /// Group or DID that may call the peer through this node.
