@@ -216,7 +216,7 @@ fn peers_are_added_replaced_and_removed_while_the_node_is_stopped() {
         (format!("bank {bank} --callers buyers"), 1, "give its URL"),
         (format!("bank {url} --group buyers"), 1, "add --read or --write"),
         (format!("bank {url} --callers did:key:z6"), 2, "--callers"),
-        (format!("bank {bank} --write 0xSW:a"), 1, "read forms"),
+        (format!("bank {bank} --write 0xSW:a"), 1, "use --write '0xS:a'"),
         (format!("bank {bank} --read 0xI:**"), 1, "only 0xS"),
         (format!("{} {url} --callers buyers", "b".repeat(60)), 1, "too long"),
     ] {
