@@ -3,6 +3,7 @@
 //! Client and upstream use plain sockets, so the tests control every byte and its order.
 
 mod access;
+mod audit;
 mod client;
 mod downloads;
 mod headers;

@@ -1,5 +1,7 @@
 //! `cmtp audit` on the data of real nodes, and on generated data of faulty or dishonest nodes.
 
+mod search;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Output;

@@ -4,6 +4,7 @@
 mod clock;
 mod followers;
 mod groups;
+mod search;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -6,6 +6,7 @@ mod http2;
 mod limits;
 mod operation;
 mod policies;
+mod search;
 
 use std::fs;
 

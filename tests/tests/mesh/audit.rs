@@ -1,5 +1,6 @@
 //! Audits of both nodes' journals, and their comparison.
 
+mod search;
 mod simulated;
 
 use std::fs;

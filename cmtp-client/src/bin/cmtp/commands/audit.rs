@@ -1,6 +1,7 @@
 //! `cmtp audit`.
 
 mod accept;
+mod commits;
 mod compare;
 mod difference;
 mod entries;
@@ -8,7 +9,11 @@ mod execute;
 mod executor;
 mod export;
 mod history;
+mod progress;
 mod replay;
+mod request;
+mod search;
+mod show;
 mod skipped;
 mod verify;
 
@@ -29,6 +34,8 @@ pub(crate) enum Audit {
     Verify(Box<verify::Verify>),
     Compare(compare::Compare),
     Export(export::Export),
+    Search(Box<search::Search>),
+    Show(Box<show::Show>),
     Tail(Box<entries::Tail>),
     Grep(Box<entries::Grep>),
     Replay(replay::Replay),
@@ -41,6 +48,8 @@ impl Audit {
             Self::Verify(verify) => verify.run(color),
             Self::Compare(compare) => compare.run(color),
             Self::Export(export) => export.run(),
+            Self::Search(search) => search.run(),
+            Self::Show(show) => show.run(),
             Self::Tail(tail) => tail.run(),
             Self::Grep(grep) => grep.run(),
             Self::Replay(replay) => replay.run(color),

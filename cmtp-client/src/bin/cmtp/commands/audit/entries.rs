@@ -1,14 +1,17 @@
 //! `cmtp audit tail` and `cmtp audit grep`.
 
 use std::collections::VecDeque;
+use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
 use anyhow::anyhow;
 use clap::Args;
 use cmtp_client::audit::{Filter, Row, open_journal, rows};
+use cmtp_client::program::Progress;
 use cmtp_spec::{EntryType, Opcode};
 
+use crate::commands::audit::progress::ticking;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::terminal;
 
@@ -33,12 +36,12 @@ pub(crate) struct Tail {
     selection: Selection,
 }
 
-/// Search a journal.
+/// Search the entries of a journal.
 ///
 /// Prints one line for each entry that matches all filters. --text searches the fields and bodies
-/// of messages whose records are readable.
+/// of messages whose records are readable. For one line per request, use `cmtp audit search`.
 ///
-///   cmtp audit grep ~/.local/share/cmtpd --opcode 0xSW --since 2026-11-01T00:00:00Z
+///   cmtp audit grep ~/.local/share/cmtpd --opcode 0xSW --since 2026-11-01
 ///   cmtp audit grep ~/.local/share/cmtpd --caller did:key:z6Mk…
 ///   cmtp audit grep ~/.local/share/cmtpd --member ada
 ///   cmtp audit grep ~/.local/share/cmtpd --user corp/ada
@@ -102,7 +105,7 @@ impl Tail {
     pub(crate) fn run(self) -> Outcome {
         let count = usize::try_from(self.count).unwrap_or(usize::MAX);
         let mut last = VecDeque::new();
-        self.selection.each(None, |row| {
+        self.selection.each(None, |row, _progress| {
             if last.len() == count {
                 last.pop_front();
             }
@@ -118,10 +121,11 @@ impl Tail {
 
 impl Grep {
     pub(crate) fn run(self) -> Outcome {
-        let mut printed = Ok(());
-        self.selection.each(self.text.clone(), |row| {
+        let (mut printed, is_terminal) = (Ok(()), io::stdout().is_terminal());
+        self.selection.each(self.text.clone(), |row, progress| {
             if printed.is_ok() {
-                printed = self.selection.print(&row);
+                let print = || self.selection.print(&row);
+                printed = if is_terminal { progress.suspend(print) } else { print() };
             }
             Ok(())
         })?;
@@ -134,7 +138,7 @@ impl Selection {
     fn each(
         &self,
         text: Option<String>,
-        mut show: impl FnMut(Row) -> Result<(), cmtp_client::audit::AuditError>,
+        mut show: impl FnMut(Row, &Progress) -> Result<(), cmtp_client::audit::AuditError>,
     ) -> Result<(), Failure> {
         let mut filter = Filter::default();
         (filter.since, filter.until, filter.status) = (self.since, self.until, self.status);
@@ -154,10 +158,15 @@ impl Selection {
             )));
         }
         let mut is_found = false;
-        let searched = rows(journal, &filter, |row| {
-            is_found = true;
-            show(row)
+        let progress = Progress::new(None);
+        let tick = || progress.update(0, || "reading the journal".to_owned());
+        let searched = ticking(tick, || {
+            rows(journal, &filter, |row| {
+                is_found = true;
+                show(row, &progress)
+            })
         });
+        drop(progress);
         if let Some(name) = filter.member.filter(|_| !is_found && searched.is_ok()) {
             let name = terminal::printable(&name);
             terminal::say!(
@@ -176,11 +185,11 @@ impl Selection {
     }
 }
 
-fn time(text: &str) -> anyhow::Result<u64> {
+pub(super) fn time(text: &str) -> anyhow::Result<u64> {
     Ok(u64::try_from(cmtp_client::text::time(text)?.duration_since(UNIX_EPOCH)?.as_micros())?)
 }
 
-fn statuses(text: &str) -> anyhow::Result<(u16, u16)> {
+pub(super) fn statuses(text: &str) -> anyhow::Result<(u16, u16)> {
     let (low, high) = text.split_once('-').unwrap_or((text, text));
     match (low.parse(), high.parse()) {
         (Ok(low), Ok(high)) => Ok((low, high)),

@@ -6,6 +6,7 @@ use clap::Args;
 use cmtp_client::audit::export;
 use serde_json::json;
 
+use crate::commands::audit::progress::{bar, moved_entries, ticking};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 
@@ -39,7 +40,14 @@ pub(crate) struct Export {
 
 impl Export {
     pub(crate) fn run(self) -> Outcome {
-        let exported = export(&self.data, &self.archive, self.with_keys.as_deref());
+        let progress = bar(&self.data);
+        let tick = || {
+            let copied = moved_entries(&self.archive);
+            progress.update(copied, || format!("{copied} entries"));
+        };
+        let exported =
+            ticking(tick, || export(&self.data, &self.archive, self.with_keys.as_deref()));
+        drop(progress);
         let exported = exported.map_err(Failure::usage)?;
         let log = match exported.logged {
             0 => "no checkpoint".to_owned(),

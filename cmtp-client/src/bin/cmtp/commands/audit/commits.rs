@@ -1,0 +1,79 @@
+//! One pass over the commits of a journal, with a progress bar.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use cmtp_client::audit::{AuditError, Journal, Next, open_journal};
+use cmtp_client::program::Progress;
+use cmtp_codec::journal::{Commit, Expired, Expiry};
+
+use crate::commands::audit::progress;
+use crate::exit::{Failure, Outcome};
+
+/// The journal to read.
+#[derive(Args)]
+pub(super) struct Source {
+    /// A node's data directory, or an archive.
+    #[arg(value_name = "DATA-DIR|ARCHIVE")]
+    pub(super) path: PathBuf,
+    /// File with the keys of an archive's records.
+    #[arg(long, value_name = "FILE")]
+    keys: Option<PathBuf>,
+}
+
+/// A reader that holds one commit at a time.
+pub(super) struct Commits {
+    pub(super) journal: Journal,
+    pub(super) progress: Progress,
+    /// The journal before its first commit.
+    start: Journal,
+    expired: Option<Expired>,
+}
+
+impl Commits {
+    pub(super) fn open(source: &Source) -> Outcome<Self> {
+        let journal = open_journal(&source.path, source.keys.clone()).map_err(Failure::usage)?;
+        let (start, progress) = (journal.clone(), progress::bar(&source.path));
+        Ok(Self { journal, progress, start, expired: None })
+    }
+
+    /// Returns the next commit, or `None` at the end of the journal.
+    pub(super) fn read(&mut self) -> Outcome<Option<Box<Commit>>> {
+        read(&mut self.journal, &self.progress)
+    }
+
+    /// Returns whether retention removed the entry at `index`.
+    ///
+    /// Only a later entry says so. The first call therefore reads the whole journal, and keeps one
+    /// bit for each entry.
+    pub(super) fn is_expired(&mut self, index: u64) -> bool {
+        let expired = self.expired.get_or_insert_with(|| {
+            let (mut journal, mut expired) = (self.start.clone(), Expired::default());
+            // The main pass reports damage when it gets there.
+            while let Ok(Some(commit)) = read(&mut journal, &self.progress) {
+                let records = (commit.first..).zip(&commit.pieces);
+                let notes = records.filter_map(|(index, record)| Expiry::read(index, record));
+                notes.for_each(|note| expired.note(note));
+            }
+            expired
+        });
+        expired.is_noted(index)
+    }
+}
+
+fn read(journal: &mut Journal, progress: &Progress) -> Outcome<Option<Box<Commit>>> {
+    loop {
+        match journal.read().map_err(Failure::usage)? {
+            Next::Commit(commit) => {
+                progress.update(commit.first, || format!("{} entries", commit.first));
+                return Ok(Some(commit));
+            }
+            Next::Broken { index, what, .. } => {
+                let folder = journal.folder().to_owned();
+                return Err(Failure::invalid(AuditError::Broken { folder, index, what }));
+            }
+            Next::End => return Ok(None),
+            _ => {}
+        }
+    }
+}

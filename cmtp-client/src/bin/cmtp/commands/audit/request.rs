@@ -1,0 +1,320 @@
+//! One request of a journal, assembled from its entries. Nothing here is verified.
+
+use cmtp_codec::batch::{self, BatchWrite};
+use cmtp_codec::http::Door;
+use cmtp_codec::journal::{Record, read_links};
+use cmtp_codec::mesh::{FORWARDED_LAYERS, ForwardedTarget, PeerList};
+use cmtp_codec::team::Team;
+use cmtp_codec::{Body, Entry, Fqmn, Layer, Link, PublicKey};
+use cmtp_spec::{EntryFlags, EntryType, FieldIndex, LayerFlags, Opcode, Status, Step, binding};
+use cmtp_view::{HttpRequest, is_http_dispatch, value};
+use serde_json::{Value, json};
+
+use crate::commands::audit::commits::Commits;
+
+/// A request and what the journal has of its response so far.
+pub(super) struct Request {
+    /// Index of the first entry.
+    pub(super) begin: u64,
+    /// Time of the first entry, in microseconds since 1970.
+    pub(super) time: u64,
+    /// Index of the latest entry.
+    pub(super) index: u64,
+    /// The latest entry.
+    pub(super) entry: Entry,
+    pub(super) content: Content,
+    /// The layers of the first entry, and for a forwarded write also those of its outcome.
+    pub(super) links: Vec<Link>,
+    /// The caller's name in the team at the time.
+    pub(super) name: Option<String>,
+    /// The target. A forwarded request has its inner target, on both nodes.
+    pub(super) target: Option<String>,
+    pub(super) direction: Option<Direction>,
+    pub(super) peer: Option<PublicKey>,
+    /// The peer's local name at the time.
+    pub(super) peer_name: Option<String>,
+}
+
+/// How much of a message can be read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Content {
+    Readable,
+    /// The archive was opened without its keys.
+    Encrypted,
+    /// Fields and bodies were erased. The caller is still known.
+    Redacted,
+    /// Everything but the entries was erased.
+    Forgotten,
+    /// Retention removed everything but the entries.
+    Expired,
+    /// The key does not decrypt the record, or the layers are malformed.
+    Damaged,
+}
+
+/// The way in which a request crossed a link.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Direction {
+    /// This node forwarded it.
+    To,
+    /// This node served it.
+    From,
+}
+
+/// The names of members and peers at one point in a journal.
+#[derive(Default)]
+pub(super) struct Names {
+    team: Team,
+    peers: PeerList,
+}
+
+impl Request {
+    /// Reads the first record of a message.
+    pub(super) fn new(begin: u64, record: &Record, names: &Names, commits: &mut Commits) -> Self {
+        let (entry, hidden) = (record.entry, &record.hidden);
+        let (content, frames) = match (hidden.keys.has_content(), hidden.keys.has_cores()) {
+            _ if !commits.journal.has_keys() => (Content::Encrypted, None),
+            (true, _) => (Content::Readable, hidden.content(&entry.seal)),
+            (false, true) => (Content::Redacted, hidden.cores(&entry.seal)),
+            (false, false) if commits.is_expired(begin) => (Content::Expired, None),
+            (false, false) => (Content::Forgotten, None),
+        };
+        let links = frames.and_then(|frames| read_links(frames, 0).ok()).unwrap_or_default();
+        let is_damaged =
+            links.is_empty() && matches!(content, Content::Readable | Content::Redacted);
+        let origin = links.first().and_then(Link::layer);
+        let forwarded = origin.and_then(ForwardedTarget::of);
+        let has_forward =
+            links.get(FORWARDED_LAYERS - 1).is_some_and(|it| it.step() == Step::FORWARD);
+        // [MSH-16] The entries of a served message have the opcode of its inner target.
+        let (direction, peer) = if ForwardedTarget::is_opcode(entry.opcode) {
+            (Some(Direction::To), forwarded.as_ref().map(|it| it.peer))
+        } else if has_forward {
+            (Some(Direction::From), origin.and_then(|it| it.key(FieldIndex::AUDIENCE)))
+        } else {
+            (None, None)
+        };
+        let inner = forwarded.as_ref().map(|it| it.inner.target());
+        let target = inner.or_else(|| origin?.text(FieldIndex::TARGET)).map(str::to_owned);
+        let name = links.first().and_then(|it| names.team.name(&it.actor())).map(str::to_owned);
+        Self {
+            begin,
+            time: entry.time,
+            index: begin,
+            entry,
+            content: if is_damaged { Content::Damaged } else { content },
+            links,
+            name,
+            target,
+            direction,
+            peer,
+            peer_name: peer.and_then(|did| Some(names.peers.find(&did)?.name.clone())),
+        }
+    }
+
+    /// Adds a later record of the message.
+    pub(super) fn extend(&mut self, index: u64, record: &Record) {
+        (self.index, self.entry) = (index, record.entry);
+        // [MSH-21] The intent of a forwarded write has none of the server's layers, which say what
+        // the target resolved to and which service executed it.
+        let needs_layers = self.direction == Some(Direction::To)
+            && self.content == Content::Readable
+            && self.links.len() == FORWARDED_LAYERS;
+        if needs_layers {
+            let frames = record.hidden.content(&record.entry.seal);
+            match frames.and_then(|frames| read_links(frames, FORWARDED_LAYERS as u32).ok()) {
+                Some(links) => self.links.extend(links),
+                None => self.content = Content::Damaged,
+            }
+        }
+    }
+
+    pub(super) fn origin(&self) -> Option<&Layer> {
+        self.links.first().and_then(Link::layer)
+    }
+
+    pub(super) fn caller(&self) -> Option<PublicKey> {
+        self.links.first().map(Link::actor)
+    }
+
+    /// Returns the user that a shared door names.
+    pub(super) fn user(&self) -> Option<String> {
+        // [MSH-6] A peer cannot forward a door's user.
+        let door = Door::of(&self.links).filter(|_| self.direction != Some(Direction::From))?;
+        Some(door.user?.id)
+    }
+
+    pub(super) fn is_write(&self) -> bool {
+        self.entry.opcode.name().is_some_and(|name| name.ends_with('W'))
+    }
+
+    /// Returns each target that a name resolved to, in order.
+    pub(super) fn resolved(&self) -> impl Iterator<Item = &str> {
+        self.layers(Step::RESOLVE).filter_map(|layer| layer.text(FieldIndex::RESOLVED))
+    }
+
+    /// Returns the target after resolution.
+    pub(super) fn final_target(&self) -> Option<&str> {
+        self.resolved().last().or(self.target.as_deref())
+    }
+
+    /// Returns the HTTP method, or its equivalent for a request that has none.
+    pub(super) fn method(&self) -> Option<&str> {
+        let origin = self.origin()?;
+        if self.is_batch() {
+            return Some("BATCH");
+        }
+        if self.is_state_write() {
+            // [QUI-17] A node may reject a request before it reads the body.
+            let has_body = origin.body != Body::Absent || origin.has(LayerFlags::BODY_UNREAD);
+            return Some(if has_body { "PUT" } else { "DELETE" });
+        }
+        // Other services ignore the field, so a caller could disguise a write with it.
+        let is_served = (1..Status::BAD_REQUEST.0).contains(&self.entry.status.0);
+        let counts = !is_served || self.links.iter().any(is_http_dispatch);
+        let is_method = |text: &&str| {
+            (1..=METHOD_MAX).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_uppercase())
+        };
+        let stated = origin.literal(binding::HTTP_METHOD).filter(|_| counts).filter(is_method);
+        Some(stated.unwrap_or(if self.is_write() { "POST" } else { "GET" }))
+    }
+
+    /// Returns the writes of a batch, or none for any other request.
+    pub(super) fn batch(&self) -> Vec<BatchWrite> {
+        let writes = || {
+            let target = Fqmn::parse_target(self.final_target()?).ok()?;
+            batch::parse_recorded(&target, self.origin()?.data()?).ok()
+        };
+        self.is_batch().then(writes).flatten().unwrap_or_default()
+    }
+
+    /// Returns the path and query of a request to an API.
+    pub(super) fn path(&self) -> Option<String> {
+        Some(HttpRequest::of_origin(self.origin()?)?.path_and_query())
+    }
+
+    /// Returns what the status alone does not say about the result.
+    pub(super) fn outcome(&self) -> Option<&'static str> {
+        if !self.entry.ends_message() {
+            return Some("open");
+        }
+        let flags = [
+            (EntryFlags::OUTCOME_UNKNOWN, "outcome-unknown"),
+            (EntryFlags::NO_EFFECT, "no-effect"),
+            (EntryFlags::CUT, "cut"),
+        ];
+        flags.into_iter().find(|(flag, _)| self.entry.flags.0 & flag.0 != 0).map(|(_, name)| name)
+    }
+
+    /// Returns the values of [`COLUMNS`].
+    pub(super) fn values(&self) -> [Value; COLUMNS.len()] {
+        [
+            json!(self.index),
+            json!(self.begin),
+            json!(value::time(self.time)),
+            json!(Some(self.entry.status.0).filter(|status| *status != 0)),
+            json!(self.outcome()),
+            json!(self.method()),
+            json!(self.entry.opcode.name()),
+            json!(self.target),
+            json!(self.resolved().last()),
+            json!(self.path()),
+            json!(self.caller().map(|did| did.to_string())),
+            json!(self.name),
+            json!(self.user()),
+            json!(self.direction.map(Direction::as_str)),
+            json!(self.peer.map(|did| did.to_string())),
+            json!(self.peer_name),
+            json!(self.content.as_str()),
+            json!(value::message_id(self.entry.message_id)),
+        ]
+    }
+
+    pub(super) fn json(&self) -> Value {
+        Value::Object(COLUMNS.into_iter().map(str::to_owned).zip(self.values()).collect())
+    }
+
+    fn layers(&self, step: Step) -> impl Iterator<Item = &Layer> {
+        self.links.iter().filter_map(Link::layer).filter(move |layer| layer.step == step)
+    }
+
+    /// Whether this is a write to a `0xS` target that the node passed to no service.
+    fn is_undispatched_write(&self) -> bool {
+        let opcode = self.final_target().map(Opcode::of_target);
+        self.is_write()
+            && matches!(opcode, Some(Opcode::S | Opcode::SW))
+            && self.layers(Step::DISPATCH).all(Layer::refuses)
+    }
+
+    fn is_state_write(&self) -> bool {
+        let is_state =
+            |serve: &Layer| serve.refuses() || serve.value(FieldIndex::STATE_VERSION).is_some();
+        // A write that was rejected earlier is for State only if it says so.
+        let expects_state =
+            |origin: &Layer| origin.literal(binding::EXPECTED_SERVICE) == Some("state");
+        self.is_undispatched_write()
+            && (self.layers(Step::SERVE).any(is_state) || self.origin().is_some_and(expects_state))
+    }
+
+    fn is_batch(&self) -> bool {
+        // [STT-8] The serve layer of a completed write says whether it was a batch.
+        let layer = self.layers(Step::SERVE).find(|serve| !serve.refuses()).or(self.origin());
+        self.is_undispatched_write() && layer.is_some_and(|it| it.literal("verb") == Some("batch"))
+    }
+}
+
+impl Content {
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Readable => "readable",
+            Self::Encrypted => "encrypted",
+            Self::Redacted => "redacted",
+            Self::Forgotten => "forgotten",
+            Self::Expired => "expired",
+            Self::Damaged => "damaged",
+        }
+    }
+}
+
+impl Direction {
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::To => "to",
+            Self::From => "from",
+        }
+    }
+}
+
+impl Names {
+    /// Applies the record at `index`. Every record must pass through here, in order.
+    pub(super) fn learn(&mut self, index: u64, record: &Record) {
+        self.team.read(index, record);
+        if record.entry.entry_type == EntryType::PEERS {
+            let note = record.hidden.content(&record.entry.seal);
+            self.peers = note.and_then(|note| PeerList::from_note(&note).ok()).unwrap_or_default();
+        }
+    }
+}
+
+/// The members of a request in JSON, and its columns in CSV.
+pub(super) const COLUMNS: [&str; 18] = [
+    "index",
+    "begin",
+    "time",
+    "status",
+    "outcome",
+    "method",
+    "opcode",
+    "target",
+    "resolved",
+    "path",
+    "caller",
+    "name",
+    "user",
+    "direction",
+    "peer",
+    "peer_name",
+    "content",
+    "message_id",
+];
+/// Maximum letters in `http-method`.
+const METHOD_MAX: usize = 20;

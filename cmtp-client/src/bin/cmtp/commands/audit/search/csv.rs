@@ -1,0 +1,36 @@
+//! CSV (RFC 4180) that is safe to open in a spreadsheet.
+
+use serde_json::Value;
+
+use crate::terminal::printable;
+
+/// Formats one record, with its line end. Null is an empty cell.
+pub(super) fn record(values: &[Value]) -> String {
+    let cell = |value: &Value| match value {
+        Value::Null => String::new(),
+        Value::String(text) => quoted(text),
+        number => number.to_string(),
+    };
+    values.iter().map(cell).collect::<Vec<_>>().join(",") + "\r\n"
+}
+
+/// Quotes text, escapes its control characters, and puts an apostrophe before a formula.
+///
+/// In many locales a spreadsheet splits a line at semicolons, even within these quotes. A formula
+/// can therefore also start after a semicolon.
+fn quoted(text: &str) -> String {
+    let (mut cell, mut is_start) = (String::from('"'), true);
+    for character in printable(text).chars() {
+        if is_start && FORMULA_STARTS.contains(character) {
+            cell.push('\'');
+        } else if character == '"' {
+            cell.push('"');
+        }
+        cell.push(character);
+        is_start = character == ';' || is_start && (character == '"' || character.is_whitespace());
+    }
+    cell + "\""
+}
+
+/// The characters that start a formula, and their full-width forms.
+const FORMULA_STARTS: &str = "=+-@＝＋－＠";

@@ -1,0 +1,181 @@
+//! The filters of `cmtp audit search`.
+
+use anyhow::ensure;
+use clap::Args;
+use cmtp_client::text;
+use cmtp_codec::{Fqmn, PublicKey};
+use cmtp_view::value;
+
+use crate::commands::audit::entries::{statuses, time};
+use crate::commands::audit::request::{Content, Direction, Request};
+use crate::commands::audit::search::target::{TargetPattern, forwarded, spellings};
+use crate::http;
+
+/// The filters. A request must match each option, and any one value of a repeated option.
+#[derive(Args)]
+pub(super) struct Filter {
+    /// Only requests from this time on: 2026-03-01 (UTC), 2026-03-01T18:00+01:00, or 2h (ago).
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    since: Option<u64>,
+    /// Only requests before this time. To include all of March, pass 2026-04-01.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    until: Option<u64>,
+    /// Only this target, such as orders:7 or '0xE:news:*'. * is one element, and ** one or more at
+    /// the end. The default opcode is 0xS. Can be repeated.
+    #[arg(long, value_name = "PATTERN", value_parser = TargetPattern::parse)]
+    target: Vec<TargetPattern>,
+    /// Only these methods, such as DELETE or PUT,PATCH.
+    #[arg(long, value_delimiter = ',', value_parser = http::method)]
+    method: Vec<String>,
+    /// Only writes, including rejected ones.
+    #[arg(long)]
+    writes: bool,
+    /// Only this status, or a range such as 400-599.
+    #[arg(long, value_name = "STATUS", value_parser = statuses)]
+    status: Option<(u16, u16)>,
+    /// Only requests from the team member who had this name at the time. Can be repeated.
+    #[arg(long, value_name = "NAME", value_parser = name)]
+    member: Vec<String>,
+    /// Only requests from this caller: a whole DID, or the part that a line shows.
+    #[arg(long, value_name = "DID")]
+    caller: Option<String>,
+    /// Only requests that a shared door sent for this user, such as corp/ada.
+    #[arg(long, value_name = "ID")]
+    user: Option<String>,
+    /// Only requests forwarded to or from this peer. --target then also matches the peer's targets.
+    #[arg(long, value_name = "NAME|DID")]
+    peer: Option<String>,
+}
+
+impl Filter {
+    /// Rejects filters that no request can match.
+    pub(super) fn check(&self) -> anyhow::Result<()> {
+        if let (Some(since), Some(until)) = (self.since, self.until) {
+            ensure!(
+                since < until,
+                "--until {} is not after --since; it is exclusive, so for one day pass the next day",
+                value::calendar(until, |at| format!("{at:.0}"))
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns an option that needs the record keys.
+    pub(super) fn needs_keys(&self) -> Option<&'static str> {
+        let options = [
+            ("--target", !self.target.is_empty()),
+            ("--method", !self.method.is_empty()),
+            ("--member", !self.member.is_empty()),
+            ("--caller", self.caller.is_some()),
+            ("--user", self.user.is_some()),
+            ("--peer", self.peer.is_some()),
+        ];
+        options.into_iter().find_map(|(option, is_set)| is_set.then_some(option))
+    }
+
+    pub(super) fn is_in_period(&self, time: u64) -> bool {
+        self.since.is_none_or(|since| time >= since) && !self.ends_before(time)
+    }
+
+    pub(super) fn ends_before(&self, time: u64) -> bool {
+        self.until.is_some_and(|until| time >= until)
+    }
+
+    /// Applies all filters but the period. Returns `None` if the result depends on a part of the
+    /// request that can't be read.
+    pub(super) fn matches(&self, request: &Request) -> Option<bool> {
+        let checks = [
+            Self::matches_entry,
+            Self::matches_caller,
+            Self::matches_user,
+            Self::matches_peer,
+            Self::matches_access,
+        ];
+        let mut result = Some(true);
+        for check in checks {
+            match check(self, request) {
+                Some(true) => {}
+                Some(false) => return Some(false),
+                None => result = None,
+            }
+        }
+        result
+    }
+
+    fn matches_entry(&self, request: &Request) -> Option<bool> {
+        let status = request.entry.status.0;
+        let has_status = self.status.is_none_or(|(low, high)| (low..=high).contains(&status));
+        Some(has_status && (!self.writes || request.is_write()))
+    }
+
+    fn matches_caller(&self, request: &Request) -> Option<bool> {
+        if self.member.is_empty() && self.caller.is_none() {
+            return Some(true);
+        }
+        let caller = request.caller()?;
+        let is_member = request.name.as_ref().is_some_and(|name| self.member.contains(name));
+        let is_caller = self.caller.as_ref().is_none_or(|part| caller.to_string().contains(part));
+        Some(is_caller && (is_member || self.member.is_empty()))
+    }
+
+    fn matches_user(&self, request: &Request) -> Option<bool> {
+        let Some(user) = &self.user else { return Some(true) };
+        request.origin().map(|_| request.user().as_ref() == Some(user))
+    }
+
+    fn matches_peer(&self, request: &Request) -> Option<bool> {
+        let Some(peer) = &self.peer else { return Some(true) };
+        let is_named = |did: PublicKey| did.to_string() == *peer || did.multibase() == *peer;
+        match request.origin() {
+            Some(_) => {
+                Some(request.peer_name.as_ref() == Some(peer) || request.peer.is_some_and(is_named))
+            }
+            None if request.content == Content::Redacted && request.direction.is_none() => {
+                Some(false)
+            }
+            None => None,
+        }
+    }
+
+    /// Applies `--target` and `--method` together, because each key of a batch has its own method.
+    fn matches_access(&self, request: &Request) -> Option<bool> {
+        if self.target.is_empty() && self.method.is_empty() {
+            return Some(true);
+        }
+        let Some(method) = request.method() else {
+            let is_excluded =
+                !self.target.is_empty() && !self.target.iter().any(|it| it.might_cover(request));
+            return is_excluded.then_some(false);
+        };
+        let has_method =
+            |it: &str| self.method.is_empty() || self.method.iter().any(|own| own == it);
+        let covers = |target: &Fqmn| self.covers(request, target);
+        if has_method(method) && (self.target.is_empty() || spellings(request).iter().any(covers)) {
+            return Some(true);
+        }
+        Some(request.batch().iter().any(|write| {
+            let own = if write.value.is_some() { "PUT" } else { "DELETE" };
+            (has_method(method) || has_method(own))
+                && (self.target.is_empty() || covers(&write.target))
+        }))
+    }
+
+    /// Whether a pattern covers `target`, which is a target of the node that served the request.
+    fn covers(&self, request: &Request, target: &Fqmn) -> bool {
+        let covers = |target: &Fqmn| self.target.iter().any(|it| it.covers(request, target));
+        // The peer's order 7 is not this node's.
+        match request.peer.filter(|_| request.direction == Some(Direction::To)) {
+            Some(peer) => {
+                self.peer.is_some() && covers(target)
+                    || forwarded(peer, target).is_some_and(|outer| covers(&outer))
+            }
+            None => covers(target),
+        }
+    }
+}
+
+fn name(typed: &str) -> anyhow::Result<String> {
+    let name = text::name(typed);
+    ensure!(!name.is_empty(), "expected a member's name, such as ada");
+    Ok(name)
+}

@@ -1,0 +1,128 @@
+//! `cmtp audit show`.
+
+mod find;
+mod view;
+
+use std::path::PathBuf;
+
+use anyhow::{Context, anyhow};
+use clap::{Args, ValueEnum};
+use cmtp_client::{Existing, text, write_whole};
+use cmtp_codec::PublicKey;
+
+use crate::commands::audit::commits::Source;
+use crate::commands::audit::request::Content;
+use crate::commands::audit::show::find::{Found, find};
+use crate::commands::audit::show::view::{Part, View};
+use crate::commands::verify;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::terminal::{self, BodyOut};
+
+/// Print or save the message of a journal entry.
+///
+/// Verifies the message, and prints its caller, request and response with their fields and bodies.
+/// ENTRY is a number from `cmtp audit search` or from a receipt. Any entry of a message selects the
+/// whole message. For an erased or expired message, it prints what remains.
+///
+///   cmtp audit show archive --keys archive.keys 20
+///   cmtp audit show archive --keys archive.keys 20 31 --json
+///   cmtp audit show archive --keys archive.keys 20 --body request > order.json
+///   cmtp audit show archive --keys archive.keys 20 --pin did:key:z6Mk… --save order.cmtp
+///
+/// The output says whether you trust the node, but only `cmtp verify` reflects that in the exit
+/// code.
+///
+/// Exit codes: 0 success, 1 the journal lacks the data for --save or --body, 2 no such message, 4
+/// verification failed.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Show {
+    #[command(flatten)]
+    source: Source,
+    /// Numbers of the entries.
+    #[arg(required = true, value_name = "ENTRY", value_parser = text::number)]
+    entries: Vec<u64>,
+    /// DID of the node to trust [default: every node in CMTP_HOME/known_nodes]
+    #[arg(long, value_name = "DID", value_parser = text::did)]
+    pin: Option<PublicKey>,
+    /// Also save the message for `cmtp verify` and `cmtp inspect`, replacing any existing file.
+    #[arg(long, value_name = "FILE")]
+    save: Option<PathBuf>,
+    /// Print only this body, unchanged.
+    #[arg(long, value_name = "SIDE", conflicts_with = "json")]
+    body: Option<Side>,
+    /// Print one JSON object per message.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Side {
+    Request,
+    Response,
+}
+
+impl Show {
+    pub(crate) fn run(self) -> Outcome {
+        verify::check_known_nodes(self.pin.as_ref())?;
+        if self.entries.len() > 1 && (self.save.is_some() || self.body.is_some()) {
+            let count = self.entries.len();
+            return Err(anyhow!("--save and --body take one entry, not {count}").into());
+        }
+        if let Some(path) = &self.save {
+            terminal::check_parent_dir("--save", path)?;
+        }
+        for (number, found) in find(&self.source, &self.entries)?.iter().enumerate() {
+            if number > 0 && !self.json {
+                terminal::write_line("")?;
+            }
+            let about = format!("entry {}", found.request.index);
+            self.show(found).map_err(|failure| failure.about(about))?;
+        }
+        Ok(Exit::Success)
+    }
+
+    fn show(&self, found: &Found) -> Outcome<()> {
+        let replay = found.stored.clone().map(|stored| {
+            let replay = verify::replay_by(stored, self.pin, None, None)?;
+            verify::check_process(&replay).map(|()| replay)
+        });
+        let replay =
+            replay.transpose().map_err(|fault| Failure::invalid(fault.context("invalid")))?;
+        let view = View { found, replay: replay.as_deref() };
+        match self.body {
+            Some(Side::Request) => print_body(&view.request_part(), found)?,
+            Some(Side::Response) => print_body(&view.response_part(), found)?,
+            None if self.json => terminal::write_line(&terminal::Json(&view.json()).to_string())?,
+            None => terminal::write_out(view.text().as_bytes())?,
+        }
+        if let Some(path) = &self.save {
+            let stored = found.stored.as_ref().ok_or_else(|| {
+                Failure::new(Exit::Rejected, anyhow!("nothing was saved, because {}", gap(found)))
+            })?;
+            let written = write_whole(path, stored, Existing::Replace);
+            written.with_context(|| format!("can't write {}", path.display()))?;
+        }
+        Ok(())
+    }
+}
+
+fn print_body(part: &Part<'_>, found: &Found) -> Outcome<()> {
+    let cause =
+        if part.layer.is_none() { Some(gap(found)) } else { part.missing.map(str::to_owned) };
+    if let Some(cause) = cause {
+        let error = anyhow!("the body is not in the journal, because {cause}");
+        return Err(Failure::new(Exit::Rejected, error));
+    }
+    let mut out = BodyOut::new();
+    out.write(part.body.as_deref().unwrap_or_default())?;
+    Ok(out.end()?)
+}
+
+/// Returns the reason that a message lacks layers.
+fn gap(found: &Found) -> String {
+    match found.request.content {
+        Content::Readable => "the message has not ended".to_owned(),
+        content => format!("the message is {}", content.as_str()),
+    }
+}

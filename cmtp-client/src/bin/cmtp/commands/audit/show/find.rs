@@ -1,0 +1,148 @@
+//! Reassembly of selected messages from a journal.
+
+use std::collections::BTreeMap;
+
+use anyhow::anyhow;
+use bytes::Bytes;
+use cmtp_codec::journal::{Commit, MessageReader, Sealers};
+use cmtp_codec::log::log_origin;
+use cmtp_codec::{KeyList, Link};
+use cmtp_spec::{EntryType, LayerFlags};
+
+use crate::commands::audit::commits::{Commits, Source};
+use crate::commands::audit::request::{Names, Request};
+use crate::exit::{Failure, Outcome};
+use crate::terminal::say;
+
+/// A message whose records match their entries.
+pub(super) struct Found {
+    pub(super) request: Request,
+    /// All layers that remain.
+    pub(super) links: Vec<Link>,
+    /// The message as a file, unless it has not ended or nothing remains of it.
+    pub(super) stored: Option<Bytes>,
+}
+
+/// The state of the pass that collects the records.
+struct Collector {
+    commits: Commits,
+    names: Names,
+    sealers: Sealers,
+    log: u32,
+    /// The newest key list.
+    keys: Option<KeyList>,
+    /// The wanted messages by their first entry. A value is `None` until that entry is read.
+    messages: BTreeMap<u64, Option<(Request, MessageReader)>>,
+}
+
+/// Returns the messages that have these entries, each once, in the order of the journal.
+pub(super) fn find(source: &Source, entries: &[u64]) -> Outcome<Vec<Found>> {
+    let messages = first_entries(source, entries)?.into_iter().map(|it| (it, None)).collect();
+    let commits = Commits::open(source)?;
+    let sealers = Sealers::new(commits.journal.node());
+    let mut collector =
+        Collector { commits, names: Names::default(), sealers, log: 0, keys: None, messages };
+    collector.run()?;
+    let Collector { messages, keys, .. } = collector;
+    let found = messages.into_iter().map(|(begin, message)| {
+        let (request, reader) = message.ok_or_else(|| {
+            Failure::invalid(anyhow!("no message starts at entry {begin}; run `cmtp audit verify`"))
+        })?;
+        let links = reader.links().to_vec();
+        let stored = reader.into_message().map(|mut message| {
+            // [STO-5] A stored response SHOULD include the node's key list.
+            message.seal.keys.clone_from(&keys);
+            // [QUI-17] The SEAL repeats this flag of the origin.
+            let flags = links.first().map_or(0, |origin| origin.flags().0);
+            message.seal.body_unread = flags & LayerFlags::BODY_UNREAD.0 != 0;
+            message.to_stored()
+        });
+        Ok(Found { request, links, stored })
+    });
+    found.collect()
+}
+
+/// Returns the first entry of the message that each entry belongs to.
+fn first_entries(source: &Source, entries: &[u64]) -> Outcome<Vec<u64>> {
+    let (mut commits, path) = (Commits::open(source)?, source.path.display());
+    if !commits.journal.has_keys() {
+        return Err(
+            anyhow!("{path}: messages can't be read without their keys; pass --keys FILE").into()
+        );
+    }
+    let (mut wanted, mut begins) = (entries.to_vec(), Vec::new());
+    wanted.sort_unstable_by(|left, right| right.cmp(left));
+    wanted.dedup();
+    while let Some(&next) = wanted.last() {
+        let Some(commit) = commits.read()? else {
+            let last = commits.journal.next_index().saturating_sub(1);
+            return Err(anyhow!("{path}: there is no entry {next}; the last one is {last}").into());
+        };
+        for (index, record) in (commit.first..).zip(&commit.pieces) {
+            if wanted.pop_if(|next| *next == index).is_none() {
+                continue;
+            }
+            if !record.entry.is_of_message() {
+                let entry_type = record.entry.entry_type;
+                return Err(Failure::usage(anyhow!(
+                    "entry {index} is the node's own record of type {entry_type}, not a message; find one with `cmtp audit search`"
+                )));
+            }
+            begins.push(record.begin);
+        }
+    }
+    Ok(begins)
+}
+
+impl Collector {
+    /// Reads to the end, because a later key list may mark the key that sealed a message.
+    fn run(&mut self) -> Outcome<()> {
+        loop {
+            match self.commits.read() {
+                Ok(Some(commit)) => self.read(&commit)?,
+                Ok(None) => return Ok(()),
+                Err(failure) if self.has_all() => {
+                    self.commits.progress.suspend(|| say!("cmtp: warning: {failure}"));
+                    return Ok(());
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+    }
+
+    fn has_all(&self) -> bool {
+        let mut messages = self.messages.values();
+        messages.all(|it| it.as_ref().is_some_and(|(request, _)| request.entry.ends_message()))
+    }
+
+    fn read(&mut self, commit: &Commit) -> Outcome<()> {
+        self.log = commit.opened_log().unwrap_or(self.log);
+        self.sealers.take(commit);
+        for (offset, (index, record)) in (commit.first..).zip(&commit.pieces).enumerate() {
+            self.names.learn(index, record);
+            if record.entry.entry_type == EntryType::KEYS {
+                let list = record.hidden.content(&record.entry.seal);
+                self.keys = list.and_then(|it| KeyList::from_bytes(it).ok()).or(self.keys.take());
+            }
+            let slot = self.messages.get_mut(&record.begin);
+            let Some(slot) = slot.filter(|_| record.entry.is_of_message()) else { continue };
+            if record.begin == index {
+                let request = Request::new(index, record, &self.names, &mut self.commits);
+                *slot = Some((request, MessageReader::new(Vec::new())));
+            }
+            let Some((request, reader)) = slot else { continue };
+            if record.begin != index {
+                request.extend(index, record);
+            }
+            let origin = log_origin(&self.commits.journal.node(), self.log);
+            let Some(receipt) = commit.receipt(&origin, offset) else { continue };
+            reader.sealed_by(self.sealers.at(commit.time));
+            reader.push_left(record, receipt).map_err(|error| {
+                Failure::invalid(anyhow!(
+                    "entry {index}: {error}; check that the keys belong to this archive, and run `cmtp audit verify`"
+                ))
+            })?;
+        }
+        Ok(())
+    }
+}
