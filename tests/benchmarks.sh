@@ -136,6 +136,17 @@ mesh_speed() {
     python3 -B tests/bench/mesh.py "$CARGO_TARGET_DIR/release" ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
 }
 
+named_suite mirror "cmtp-mirror with a real node and Hypercore peers, under kills, forked logs and a restore"
+mirror() {
+    tests/install mirror
+    cargo build --workspace --locked --bins --test all
+    # Node.js looks for a module's packages in the directories above it.
+    local folder="$CARGO_TARGET_DIR/mirror"
+    rm -rf "$folder/src" "$folder/test"
+    cp --recursive cmtp-client/mirror/{src,test} "$folder"
+    PATH="$CMTP_BIN:$PATH" node --test --test-reporter spec "$folder"/test/*.test.js 9>&-
+}
+
 named_suite environment "installs the tests' Python packages"
 environment() {
     tests/install python

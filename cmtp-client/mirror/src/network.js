@@ -1,0 +1,84 @@
+// Connections to peers.
+
+import { once } from "node:events";
+import net from "node:net";
+import { pipeline } from "node:stream/promises";
+
+import { Exit, Fatal, describe, retry } from "./failure.js";
+
+/** @import Corestore from "corestore" */
+/** @typedef {{ host: string, port: number }} Address */
+/** @typedef {{ listen: Address, peers: Address[], swarm: boolean }} NetworkOptions */
+
+/**
+ * Replicates a store with every peer that connects or is named. Returns the listening address.
+ * @param {Corestore} store
+ * @param {Buffer} topic The drive's discovery key.
+ * @param {NetworkOptions} options
+ */
+export async function joinPeers(store, topic, options) {
+  if (options.swarm) await joinSwarm(store, topic);
+  // Peers that call may leave at any time, so their errors are not reported.
+  const server = net.createServer((socket) => replicate(socket, store.replicate(false)).catch(() => {}));
+  server.maxConnections = CONNECTIONS_MAX;
+  const address = await listen(server, options.listen);
+  for (const peer of options.peers) {
+    retry(`peer ${format(peer)}`, () => replicate(net.connect(peer), store.replicate(true)));
+  }
+  return address;
+}
+
+/**
+ * Starts a server, and returns its address.
+ * @param {net.Server} server
+ * @param {Address} address
+ */
+export async function listen(server, address) {
+  try {
+    await once(server.listen(address), "listening");
+  } catch (error) {
+    throw new Fatal(Exit.USAGE, `cannot listen on ${format(address)}: ${describe(error)}; choose another address`);
+  }
+  const bound = /** @type {net.AddressInfo} */ (server.address());
+  return format({ host: bound.address, port: bound.port });
+}
+
+/**
+ * @param {net.Socket} socket
+ * @param {import("node:stream").Duplex} stream
+ */
+function replicate(socket, stream) {
+  socket.setNoDelay();
+  // A socket's own timeout would count the keep-alives that this side sends.
+  const silence = setTimeout(() => socket.destroy(new Error("the peer is silent")), SILENCE_MAX_MS);
+  const replicated = pipeline(socket, stream, socket);
+  socket.on("data", () => silence.refresh());
+  return replicated.finally(() => {
+    clearTimeout(silence);
+    stream.destroy();
+  });
+}
+
+/**
+ * @param {Corestore} store
+ * @param {Buffer} topic
+ */
+async function joinSwarm(store, topic) {
+  const { default: Hyperswarm } = await import("hyperswarm").catch(() => {
+    throw new Fatal(
+      Exit.USAGE,
+      "--swarm needs the package hyperswarm; in the directory of cmtp-mirror, run: " +
+        "npm install --no-save --ignore-scripts hyperswarm@4",
+    );
+  });
+  new Hyperswarm().on("connection", (connection) => store.replicate(connection)).join(topic);
+}
+
+/** @param {Address} address */
+function format({ host, port }) {
+  return net.isIPv6(host) ? `[${host}]:${port}` : `${host}:${port}`;
+}
+
+const CONNECTIONS_MAX = 256;
+/** Hypercore sends a keep-alive every 5 seconds. */
+const SILENCE_MAX_MS = 60_000;
