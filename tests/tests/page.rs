@@ -1,5 +1,7 @@
 //! The page of `cmtp door --open`: its verifier, and its behaviour in a browser.
 
+mod offline;
+
 use std::fs;
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::os::unix::fs::PermissionsExt;

@@ -40,6 +40,7 @@ pages! {
     guides_miner: "docs/guides/miner.md",
     guides_names: "docs/guides/names.md",
     guides_nats_services: "docs/guides/nats-services.md",
+    guides_proofs: "docs/guides/proofs.md",
     guides_rust_client: "docs/guides/rust-client.md",
     guides_service_accounts: "docs/guides/service-accounts.md",
     guides_shared_door: "docs/guides/shared-door.md",

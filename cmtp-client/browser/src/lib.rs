@@ -1,8 +1,11 @@
-//! Verification of saved exchanges in a browser. The page of `cmtp door --open` displays only
-//! results that it computed with this module.
+//! Verification of saved exchanges in a browser. The pages of `cmtp door --open` and
+//! `cmtp verify --page` display only results that they computed with this module.
 //!
 //! JavaScript allocates a buffer with [`input`], writes the node's DID and the file to it, calls
 //! [`verify`], and reads JSON from [`output`]. The text comes from `cmtp-view`, as in the terminal.
+//! [`report()`] also checks a peer, and returns data instead of HTML.
+
+mod report;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -11,7 +14,9 @@ use cmtp_spec::{FieldIndex, Step};
 use cmtp_view::{HttpRequest, SavedFile, StatusText, article, target_text, value};
 use serde_json::{Value, json};
 
-/// Allocates an input buffer of `length` bytes, for the trusted node's DID followed by the file.
+use crate::report::Report;
+
+/// Allocates an input buffer of `length` bytes, for the trusted DIDs followed by the file.
 #[expect(unsafe_code, reason = "JavaScript calls it by name")]
 #[unsafe(no_mangle)]
 pub extern "C" fn input(length: usize) -> *mut u8 {
@@ -29,11 +34,29 @@ pub extern "C" fn verify(did: usize) -> usize {
     let view = verify_exchange(did, file)
         .unwrap_or_else(|fault| json!({ "verdict": "invalid", "fault": fault }));
     let mut output = lock(&OUTPUT);
-    *output = view.to_string();
+    *output = view.to_string().into_bytes();
     output.len()
 }
 
-/// Returns a pointer to the result, UTF-8 JSON that is valid until the next call to [`verify`].
+/// Verifies the input: `node` bytes of the node's DID, `peer` bytes of the peer's, and the file.
+/// `peer` is 0 if no peer is expected.
+///
+/// Returns the length of the JSON. The bodies that it refers to follow it in the output.
+#[expect(unsafe_code, reason = "JavaScript calls it by name")]
+#[unsafe(no_mangle)]
+pub extern "C" fn report(node: usize, peer: usize) -> usize {
+    let mut input = std::mem::take(&mut *lock(&INPUT));
+    let mut take = |length: usize| input.drain(..length.min(input.len())).collect::<Vec<_>>();
+    let (node, peer) = (take(node), take(peer));
+    let report = Report::of(&node, &peer, input);
+    let mut output = lock(&OUTPUT);
+    *output = report.json.to_string().into_bytes();
+    let length = output.len();
+    output.extend_from_slice(&report.bodies);
+    length
+}
+
+/// Returns a pointer to the result, which starts with UTF-8 JSON and is valid until the next call.
 #[expect(unsafe_code, reason = "JavaScript calls it by name")]
 #[unsafe(no_mangle)]
 pub extern "C" fn output() -> *const u8 {
@@ -81,4 +104,4 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 static INPUT: Mutex<Vec<u8>> = Mutex::new(Vec::new());
-static OUTPUT: Mutex<String> = Mutex::new(String::new());
+static OUTPUT: Mutex<Vec<u8>> = Mutex::new(Vec::new());

@@ -4,6 +4,7 @@ mod asked;
 mod expected_fields;
 pub(crate) mod expected_peer;
 mod expected_request;
+mod page;
 mod partial;
 
 use std::io;
@@ -29,6 +30,7 @@ use crate::commands::verify::expected_peer::ExpectedPeer;
 use crate::commands::verify::expected_request::{ExpectedRequest, RequestMatcher};
 use crate::commands::verify::partial::Prefix;
 use crate::exit::{Exit, Failure, Outcome};
+use crate::output::Format;
 use crate::{inclusion, terminal};
 
 /// Verify a saved exchange offline.
@@ -49,6 +51,8 @@ use crate::{inclusion, terminal};
 /// For a forwarded request, two lines say which layers the node and its peer vouch for. Without a
 /// response from the peer, the file is only the node's claim; --peer rejects such a file.
 ///
+/// For a reader without cmtp, --page writes a web page that verifies files offline in a browser.
+///
 ///   cmtp call cmtp://127.0.0.1:4433/0xS:echo --data hi --save response.cmtp
 ///   cmtp verify response.cmtp
 ///   cmtp verify response.cmtp --pin did:key:z6Mk…
@@ -58,6 +62,7 @@ use crate::{inclusion, terminal};
 ///   cmtp verify response.cmtp --policy witnesses.policy
 ///   cmtp verify response.cmtp --json | jq .verdict,.standing
 ///   cmtp verify --pin did:key:z6Mk… *.cmtp
+///   cmtp verify --page verify.html
 ///
 /// Exits 2 if a file is missing. The node is not contacted, and need not exist any more.
 #[derive(Args)]
@@ -81,6 +86,14 @@ pub(crate) struct Verify {
     peer: ExpectedPeer,
     #[command(flatten)]
     expected: ExpectedRequest,
+    /// Write the browser verifier to this file instead, replacing any existing file, and print its
+    /// SHA-256. The page has no proof and no DID: its reader provides both.
+    #[arg(
+        long,
+        value_name = "FILE",
+        conflicts_with_all = ["files", "pin", "policy", "key_list", "ExpectedPeer", "ExpectedRequest"]
+    )]
+    page: Option<PathBuf>,
     /// Print the result as JSON.
     #[arg(long)]
     json: bool,
@@ -88,6 +101,9 @@ pub(crate) struct Verify {
 
 impl Verify {
     pub(crate) fn run(self, color: ColorChoice) -> Outcome {
+        if let Some(path) = &self.page {
+            return page::write(path, Format { json: self.json });
+        }
         check_known_nodes(self.pin.as_ref())?;
         let matcher = self.expected.read(self.peer.peer).map_err(Failure::usage)?;
         if let [file] = self.files.as_slice() {

@@ -1,0 +1,266 @@
+// Displays the content of a valid proof.
+
+import { bodyView } from "./body.js";
+import { button, card, count, icon, make, pairs } from "./elements.js";
+
+/** @import { Child, Tone } from "./elements.js" */
+/** @import { Layer, Trusted, Valid } from "./report.js" */
+
+/**
+ * @param {Valid} report
+ * @param {Trusted} trusted
+ */
+export async function exchangeView(report, trusted) {
+  // [MSH-19] The body of a check layer is an unusable response, so it does not count.
+  const responses = report.layers.slice(1).filter(it => ["serve", "assemble", "segment"].includes(it.step));
+  // A rejection has no such layer. Its reason is in the layer that set the status.
+  const deciding = report.layers.findLast(it => it.status !== 0);
+  const described = deciding && !responses.includes(deciding) ? [...responses, deciding] : responses;
+  return [
+    summary(report),
+    make("div", "columns",
+      await messageView(report, { side: "Request", described: report.layers.slice(0, 1), carriers: report.layers.slice(0, 1) }),
+      await messageView(report, { side: "Response", described, carriers: responses })),
+    card("Who signed", make("ul", "signers", ...signers(report, trusted))),
+    make("div", "columns", withheldView(report), card("What this does not prove", bullets(limits(report)))),
+    stepsView(report),
+  ];
+}
+
+/** @param {Valid} report */
+function summary(report) {
+  const { http_request: http, layers } = report;
+  const origin = layers[0], target = fieldOf(origin, "target");
+  const path = http && (http.query === null ? http.path : `${http.path}?${http.query}`);
+  // The peer's key is under "Who signed". The inner opcode is always in its read form.
+  const forwarded = target?.match(/^0xP(?<write>W?):\w+:(?<inner>.+)$/s)?.groups;
+  const method = http?.method ?? (forwarded && `Forwarded ${forwarded.write ? "write" : "read"}`);
+  const tone = report.status >= 400 ? "bad" : report.status >= 200 && report.status < 300 ? "good" : "plain";
+  return make("section", "card summary",
+    make("h2", "",
+      method ? make("span", "method", method) : null,
+      make("bdi", "path", path ?? forwarded?.inner ?? target ?? "Target withheld"),
+      make("span", `pill ${tone}`, report.status_text),
+      report.is_cut && make("span", "pill open", "Stream cut")),
+    Boolean(http?.may_hide_query) && make("p", "notice open", "A field of the request is withheld. It could be a query."),
+    pairs("facts", [
+      { name: "Sent", value: utc(origin.time) },
+      { name: "Completed", value: utc(layers[layers.length - 1].time) },
+      { name: "Node's public log", value: logStatus(report) },
+      { name: "Message ID", value: make("code", "", fieldOf(origin, "message-id") ?? "Withheld") },
+      { name: "Target", value: make("code", "", target ?? "Withheld") },
+    ]));
+}
+
+/** @param {Valid} report */
+function logStatus({ standing, verdict }) {
+  if (verdict !== "authentic") return "Not proved";
+  return { logged: `Included as entry ${standing.index}`, promised: "Promised by a receipt", unlogged: "Not logged" }[standing.is];
+}
+
+/**
+ * @param {Valid} report
+ * @param {{ side: string, described: Layer[], carriers: Layer[] }} message The layers with its fields, and with its body.
+ */
+async function messageView(report, { side, described, carriers }) {
+  const omitted = side === "Request" && report.http_request ? [...PROTOCOL_FIELDS, ...REQUEST_LINE_FIELDS] : PROTOCOL_FIELDS;
+  const fields = described.flatMap(it => it.fields).filter(it => !omitted.includes(it.name));
+  const parts = carriers.flatMap(({ body }) => (body && body !== "withheld" ? [report.bodies.subarray(body.start, body.end)] : []));
+  const isWithheld = carriers.some(it => it.withheld || it.body === "withheld");
+  const options = { name: `${side.toLowerCase()}-body.bin`, encoding: fields.find(it => it.name === "content-encoding")?.value };
+  const hidden = described.reduce((sum, it) => sum + it.withheld_fields, 0);
+  const element = card(side,
+    parts.length > 0 && await bodyView(parts, options),
+    isWithheld && make("p", "absent open", icon("lock"), parts.length > 0 ? "Parts of this body are withheld" : "Body withheld"),
+    !isWithheld && parts.length === 0 && make("p", "absent", "No body"),
+    fields.length + hidden > 0 && make("h3", "", "Headers", hidden > 0 && make("span", "pill open", `${hidden} withheld`)),
+    pairs("fields", fields.slice(0, ROWS_MAX)),
+    fields.length > ROWS_MAX && make("p", "notice open", `${count(fields.length - ROWS_MAX, "more header")} are under Steps.`));
+  element.id = side.toLowerCase();
+  return element;
+}
+
+/**
+ * @param {Valid} report
+ * @param {Trusted} trusted
+ */
+function signers(report, trusted) {
+  const { layers, forwarding } = report;
+  const isAuthentic = report.verdict === "authentic";
+  const node = isAuthentic
+    ? signer("Node", { tone: "good", state: "Signed", did: trusted.node, note: "The DID that you entered. Its signature covers the request and the response." })
+    : signer("Node", { tone: "open", state: "Not proved", did: null, note: "Nothing ties this file to the DID that you entered." });
+  const services = new Set(layers.filter(it => it.grade === "signed by service").map(it => it.actor));
+  const isUnsigned = services.size === 0 && layers.some(it => it.step === "dispatch");
+  return [
+    node,
+    forwarding && forwarding.evidence !== "served" && peerSigner(report, trusted),
+    forwarding?.evidence === "served" && signer("Forwarder", {
+      tone: "plain", state: "Not checked", did: forwarding.forwarder, note: "This is the serving node's own copy. It names this node as the sender.",
+    }),
+    callerSigner(report),
+    ...[...services].slice(0, ROWS_MAX).map(did => signer("Service", { tone: "signed", state: "Signed", did, note: "This key signed its steps." })),
+    isUnsigned && signer("Service", { tone: "plain", state: "Unsigned", did: null, note: "Only the node that called the service attests its response." }),
+  ];
+}
+
+/** @param {Valid} report */
+function callerSigner({ layers: [origin], door }) {
+  const did = origin.actor;
+  if (door) {
+    const user = door.user === null ? "a user whose name is withheld" : `the user ${door.user}`;
+    return signer("Door", { tone: "signed", state: "Signed", did, note: `This proxy signed the request for ${user}. The user signed nothing.` });
+  }
+  return origin.grade.startsWith("signed")
+    ? signer("Caller", { tone: "signed", state: "Signed", did, note: "The holder of this key signed exactly this request." })
+    : signer("Caller", { tone: "plain", state: "Unsigned", did, note: "Only the node attests that this caller sent the request." });
+}
+
+/**
+ * @param {Valid} report
+ * @param {Trusted} trusted
+ */
+function peerSigner(report, trusted) {
+  const { forwarding, peer_missing } = report;
+  const did = forwarding?.peer ?? null;
+  if (forwarding?.evidence !== "sealed") {
+    const note = `${PEER_FAULTS[forwarding?.evidence ?? ""] ?? ""} The response is only the forwarding node's claim.`;
+    return signer("Peer", { tone: "open", state: "Not proved", did, note });
+  }
+  const status = hasForwarderPart(report) ? " The rest is only the forwarding node's claim." : "";
+  if (!trusted.peer) {
+    return signer("Peer", { tone: "open", state: "Not checked", did, note: `The file names this peer, and it signed its part. Get the peer's DID from its operator and enter it.${status}` });
+  }
+  return peer_missing === null
+    ? signer("Peer", { tone: "good", state: "Signed", did, note: `The DID that you entered. It served the request and signed its part.${status}` })
+    : signer("Peer", { tone: "open", state: "Another peer", did, note: "This is not the DID that you entered." });
+}
+
+/**
+ * Returns whether a status or a part of the body follows the layers that the peer sealed.
+ * @param {Valid} report
+ */
+export function hasForwarderPart({ forwarding, layers }) {
+  const hasData = (/** @type {Layer} */ { body }) => body === "withheld" || (body !== null && body.end > body.start);
+  return forwarding?.evidence === "sealed" && layers.slice(forwarding.vouched_end).some(it => it.status !== 0 || hasData(it));
+}
+
+/**
+ * @param {string} role
+ * @param {{ tone: Tone | "signed", state: string, did: string | null, note: string }} facts
+ */
+function signer(role, { tone, state, did, note }) {
+  return make("li", "", make("b", "", role), make("div", "", did && make("code", "", did), make("p", "quiet", note)), make("span", `pill ${tone}`, state));
+}
+
+/**
+ * Lists the parts of the exchange that the file has only as hashes.
+ * @param {Valid} report
+ */
+export function withheldParts({ layers }) {
+  return layers.flatMap((layer, number) => {
+    const name = number === 0 ? "the request" : layer.step === "serve" ? "the response" : `step ${number} (${layer.step})`;
+    return [
+      ...(layer.withheld ? [`All of ${name}`] : []),
+      ...(layer.body === "withheld" ? [`The body of ${name}`] : []),
+      ...(layer.withheld_fields > 0 ? [`${count(layer.withheld_fields, "field")} of ${name}`] : []),
+    ];
+  });
+}
+
+/** @param {Valid} report */
+function withheldView(report) {
+  const parts = withheldParts(report);
+  const secrets = Object.entries(report.secret_headers).filter(([, names]) => names.length > 0);
+  const element = card("What was withheld",
+    make("p", "quiet", parts.length > 0 ? "This copy has only the hashes of these parts:" : "Nothing was removed from this copy."),
+    bullets(parts.length > ROWS_MAX ? [...parts.slice(0, ROWS_MAX), count(parts.length - ROWS_MAX, "more part")] : parts),
+    secrets.length > 0 && make("p", "quiet", "These secret headers were sent, but a proof never has their values:"),
+    bullets(secrets.map(([side, names]) => make("span", "", make("code", "", names.join(", ")), ` in the ${side}`))));
+  element.id = "withheld";
+  return element;
+}
+
+/** @param {Valid} report */
+function limits({ standing }) {
+  return [
+    "That the content is true, or which person holds a key.",
+    "That the clocks were right. Each party reported its own times.",
+    standing.is === "logged" ? "That witnesses saw the same log." : "That the exchange is in the node's public log.",
+    "That no signing key was revoked later. This page knows only the key lists in the file.",
+  ];
+}
+
+/** @param {Valid} report */
+function stepsView(report) {
+  const list = make("div", "steps");
+  const showMore = () => {
+    const start = list.childElementCount;
+    list.append(...report.layers.slice(start, start + ROWS_MAX).map((layer, index) => stepView(layer, start + index)));
+    more.hidden = list.childElementCount === report.layers.length;
+  };
+  const more = button("Show more steps", showMore);
+  showMore();
+  return card("Steps", list, more, pairs("facts digest", [{ name: "SHA-256 of the file", value: make("code", "", report.sha256) }]));
+}
+
+/**
+ * @param {Layer} layer
+ * @param {number} number
+ */
+function stepView(layer, number) {
+  const title = STEP_TITLES[layer.step] ?? "Another step";
+  const notes = [layer.step, ...(layer.status === 0 ? [] : [`status ${layer.status}`]), ...(layer.withheld ? ["withheld"] : [])];
+  return make("details", "",
+    make("summary", "",
+      make("span", "number", String(number)),
+      make("span", "title", title, make("code", "quiet", notes.join(" · "))),
+      make("span", "grade quiet", layer.grade)),
+    // A field's name has no capital letter, so it can't pose as one of these.
+    pairs("fields", [{ name: "Actor", value: layer.actor }, { name: "Time", value: utc(layer.time) }, { name: "Hash", value: layer.hash }, ...layer.fields]));
+}
+
+/** @param {Child[]} items */
+function bullets(items) {
+  return items.length > 0 && make("ul", "bullets", ...items.map(it => make("li", "", it)));
+}
+
+/**
+ * @param {Layer} layer
+ * @param {string} name
+ */
+function fieldOf(layer, name) {
+  return layer.fields.find(it => it.name === name)?.value;
+}
+
+/** @param {string} time */
+function utc(time) {
+  return time.replace(/T(.{12})\d*Z$/, " $1 UTC");
+}
+
+/** Fields that the summary or the steps show, and that say nothing about the content. */
+const PROTOCOL_FIELDS = ["message-id", "audience", "target", "not-after", "http-secrets", "connection-kind", "exporter-digest", "token-digest", "policy-digest"];
+const REQUEST_LINE_FIELDS = ["http-method", "http-path", "http-query"];
+/** @type {Record<string, string | undefined>} */
+const PEER_FAULTS = {
+  "revoked": "The peer has revoked the key of its signature.",
+  "no response": "The file has no response of the peer.",
+  "withheld": "The peer's signature is withheld.",
+  "not sent": "The request was not sent to the peer.",
+};
+/** @type {Record<string, string | undefined>} */
+const STEP_TITLES = {
+  origin: "Request",
+  admit: "Access check",
+  resolve: "Name lookup",
+  forward: "Forwarding to the peer",
+  dispatch: "Call to the service",
+  serve: "Response",
+  assemble: "Combined response",
+  segment: "Part of the response",
+  commit: "Record of the write",
+  publish: "Publication of the event",
+  check: "Check of the peer's response",
+};
+/** Rows that a list shows at once. A stream can have thousands of layers. */
+const ROWS_MAX = 50;

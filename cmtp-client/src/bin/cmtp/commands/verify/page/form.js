@@ -1,0 +1,137 @@
+// Reads the form, and verifies again after each change. The DIDs never come from the file.
+
+import { count, make } from "./elements.js";
+import { exchangeView } from "./exchange.js";
+import { verify } from "./report.js";
+import { banner, verdictView } from "./verdict.js";
+
+/** @typedef {{ verdict?: Node, details?: Node[], nodeError?: string, peerError?: string }} View */
+
+/** `limits::STORED_MAX`. */
+const FILE_MAX = 2 ** 30;
+
+const byId = (/** @type {string} */ id) => /** @type {HTMLElement} */ (document.getElementById(id));
+const fileInput = /** @type {HTMLInputElement} */ (byId("file"));
+const nodeInput = /** @type {HTMLTextAreaElement} */ (byId("node"));
+const peerInput = /** @type {HTMLTextAreaElement} */ (byId("peer"));
+/** @type {File[]} */
+let chosen = [];
+/** Counts the changes, so that a slow check can't show its verdict beside newer input. */
+let revision = 0;
+
+async function update() {
+  const started = ++revision;
+  document.body.ariaBusy = "true";
+  if (chosen.length > 0) show({ verdict: banner({ tone: "plain", title: "Checking…" }, "A large file takes a moment.") });
+  /** @type {View} */
+  const view = await evaluate().catch(error => ({
+    verdict: banner({ tone: "plain", title: "Not checked" },
+      "The browser could not read or check this file. Choose it again, try a current browser, or run cmtp verify.",
+      make("code", "fault", String(error))),
+  }));
+  if (started !== revision) return;
+  show(view);
+  for (const [id, error = ""] of Object.entries({ node: view.nodeError, peer: view.peerError })) {
+    byId(`${id}-error`).textContent = error;
+    byId(id).ariaInvalid = String(error !== "");
+  }
+  document.body.ariaBusy = "false";
+  // On a narrow screen, the verdict is below the form.
+  if (byId("verdict").querySelector("[data-verdict]")) byId("verdict").scrollIntoView({ block: "nearest" });
+}
+
+/** @returns {Promise<View>} */
+async function evaluate() {
+  const trusted = { node: didIn(nodeInput), peer: didIn(peerInput) };
+  const files = chosen, [file] = files, isConfirmed = byId("from-link").hidden;
+  const errors = { nodeError: await didError(trusted.node), peerError: await didError(trusted.peer) };
+  const waiting = (/** @type {string} */ title, /** @type {string} */ text) => ({ ...errors, verdict: banner({ tone: "plain", title }, text) });
+  if (!file) return errors;
+  if (files.length > 1) return waiting("Choose one file", "This page verifies one proof at a time.");
+  if (file.name.endsWith(".cmtp.part")) {
+    return waiting("Not checked", "This is the start of a stream that has no end, so it can't be authentic. cmtp verify checks such a file as far as it goes.");
+  }
+  if (file.size > FILE_MAX) return waiting("Not checked", "A proof has at most 1 GiB, and this file is larger.");
+  if (!trusted.node) return waiting("Enter the node's DID", "Anyone can sign a file, so this page never takes the DID from it.");
+  if (errors.nodeError || errors.peerError) return waiting("Correct the DID", "The file is checked once the DID is valid.");
+  if (!isConfirmed) return waiting("Compare the DID", "It came from a link. The file is checked once you confirm it.");
+  const report = await verify(trusted, new Uint8Array(await file.arrayBuffer()));
+  return { verdict: verdictView(report, trusted), details: report.verdict === "invalid" ? [] : await exchangeView(report, trusted) };
+}
+
+/** @param {View} view */
+function show({ verdict, details = [] }) {
+  byId("verdict").replaceChildren(verdict ?? "");
+  byId("details").replaceChildren(...details);
+  byId("intro").hidden = details.length > 0 || byId("verdict").querySelector("[data-verdict]") !== null;
+}
+
+/**
+ * Drops the spaces, invisible characters and quotes that come with pasted text.
+ * @param {HTMLTextAreaElement} input
+ */
+function didIn(input) {
+  return input.value.replace(/[\s\p{Cf}]/gu, "").replace(/^["'`“‘]|["'`”’]$/g, "");
+}
+
+/**
+ * Returns the fault of a DID, or "" if it is valid or empty.
+ * @param {string} did
+ */
+async function didError(did) {
+  if (!did) return "";
+  if (did.startsWith("did:web:")) return "This page can't look up a domain. Enter the did:key from the domain's did.json.";
+  if (/…|\.\./.test(did)) return "This DID is shortened. Enter all 56 characters.";
+  const report = await verify({ node: did, peer: "" }, new Uint8Array());
+  const isInvalid = report.verdict === "invalid" && report.cause === "node-did";
+  return isInvalid ? "Not a valid DID. It starts with did:key:z6Mk and has 56 characters." : "";
+}
+
+/** @param {FileList | null | undefined} files */
+function choose(files) {
+  if (!files?.length) return;
+  chosen = [...files];
+  byId("file-name").replaceChildren(make("bdi", "", chosen.length > 1 ? count(chosen.length, "file") : chosen[0].name));
+  byId("file-hint").textContent = `${count(chosen.reduce((sum, it) => sum + it.size, 0), "byte")} · choose another`;
+  byId("form").classList.add("has-file");
+  update();
+}
+
+/** Fills in the DIDs of `#did=…&peer=…`. They count only after the reader has confirmed them. */
+function readLink() {
+  const link = new URLSearchParams(location.hash.slice(1));
+  if (link.has("did")) {
+    nodeInput.value = link.get("did") ?? "";
+    peerInput.value = link.get("peer") ?? "";
+    byId("from-link").hidden = false;
+  }
+  update();
+}
+
+fileInput.addEventListener("change", () => {
+  choose(fileInput.files);
+  // Otherwise the same name could not be chosen again.
+  fileInput.value = "";
+});
+for (const input of [nodeInput, peerInput]) {
+  input.addEventListener("input", update);
+  input.addEventListener("keydown", event => event.key === "Enter" && event.preventDefault());
+}
+byId("compared").addEventListener("click", () => {
+  byId("from-link").hidden = true;
+  update();
+});
+addEventListener("dragover", event => {
+  if (!event.dataTransfer?.types.includes("Files")) return;
+  event.preventDefault();
+  document.body.classList.add("dragging");
+});
+addEventListener("dragleave", () => document.body.classList.remove("dragging"));
+addEventListener("drop", event => {
+  document.body.classList.remove("dragging");
+  if (!event.dataTransfer?.files.length) return;
+  event.preventDefault();
+  choose(event.dataTransfer.files);
+});
+addEventListener("hashchange", readLink);
+readLink();
