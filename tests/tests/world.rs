@@ -4,6 +4,7 @@
 mod callers;
 mod calls;
 mod copies;
+mod did_web;
 mod environment;
 mod http_services;
 mod life;

@@ -7,12 +7,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, bail};
 use clap::Args;
 use cmtp_client::session::{Login, Sessions};
-use cmtp_client::{
-    Client, ClientConfig, Home, HomeError, Identity, Keyring, KnownLogs, Token, text,
-};
+use cmtp_client::{Client, ClientConfig, Home, HomeError, Identity, Keyring, KnownLogs, Token};
 use cmtp_codec::PublicKey;
 use cmtp_spec::limits;
 
+use crate::did_web;
 use crate::exit::{Failure, Outcome};
 use crate::terminal::{self, say};
 use crate::unlocked;
@@ -51,8 +50,8 @@ pub(crate) struct CallerArgs {
     /// token.
     #[arg(long, env = "CMTP_TOKEN", hide_env_values = true)]
     token: Option<String>,
-    /// DID that the node must have, such as did:key:z6Mk…
-    #[arg(long, value_name = "DID", value_parser = text::did)]
+    /// DID that the node must have, such as did:key:z6Mk… or did:web:example.com
+    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin)]
     pub(crate) pin: Option<PublicKey>,
     /// If the node requires a session, open one without prompting and retry.
     #[arg(long)]

@@ -11,6 +11,7 @@ mod caller;
 mod channels;
 mod commands;
 mod connect;
+mod did_web;
 mod endpoint;
 mod exit;
 mod header;
@@ -112,6 +113,10 @@ Getting started:
 Peers:
   @NAME/ before a target calls it at a peer of the node, as in cmtp://shop.example/@bank/0xS:rates.
   `cmtp ls` lists the peers that you may call. See `cmtp call --help`.
+
+Trust by domain name:
+  --pin did:web:example.com fetches the node's key over HTTPS once, and stores it in
+  CMTP_HOME/known_domains. To accept a new key, remove the domain's file there.
 
 Environment:
   CMTP_URL             Default node, as cmtp://[DID@]HOST[:PORT]. A bare target can then replace a

@@ -9,6 +9,7 @@ mod cluster;
 mod compile;
 mod data;
 mod demo;
+mod did_web;
 mod door;
 mod erase;
 mod grant;
@@ -84,6 +85,7 @@ enum Command {
     ///   cmtp verify response.cmtp --pin "$(cmtpd did)"
     ///   cmtpd did --config /etc/cmtpd.toml --json
     ///   cmtpd did --log 0                         # `log KEY`, for a policy or a witness
+    ///   cmtpd did --web example.com >did.json     # for `--pin did:web:example.com`
     #[command(verbatim_doc_comment)]
     Did {
         #[command(flatten)]
@@ -94,6 +96,12 @@ enum Command {
         /// DATA/log.
         #[arg(long, value_name = "N")]
         log: Option<u32>,
+        /// Print the node's did:web document instead, as JSON.
+        ///
+        /// Publish it over HTTPS at DOMAIN/.well-known/did.json. DOMAIN may have a port and a path,
+        /// as in example.com:8443/nodes/eu; the document then goes to did.json under that path.
+        #[arg(long, value_name = "DOMAIN", conflicts_with = "log", value_parser = did_web::parse_domain)]
+        web: Option<String>,
         #[command(flatten)]
         output: Output,
     },
@@ -179,7 +187,8 @@ fn main() -> ExitCode {
         }
         Command::Demo(demo) => demo.run(),
         Command::Bench(bench) => bench.run(),
-        Command::Did { data, log, output } => did(&data, log, output),
+        Command::Did { data, web: Some(web), output, .. } => web_document(&data, &web, output),
+        Command::Did { data, log, web: None, output } => did(&data, log, output),
         Command::Man(man) => man.run(cmtp_client::manual::command::<Arguments>()),
         Command::Completions(completions) => {
             completions.run(cmtp_client::manual::command::<Arguments>())
@@ -203,6 +212,11 @@ fn did(data: &data::Data, log: Option<u32>, output: Output) -> anyhow::Result<()
     let Some(number) = log else { return output.print(&json!({ "did": did }), &did) };
     let key = keys.log_key(number)?.to_string();
     output.print(&json!({ "did": did, "log": number, "key": key }), format_args!("log {key}"))
+}
+
+fn web_document(data: &data::Data, did: &str, output: Output) -> anyhow::Result<()> {
+    let document = did_web::document(did, &data.keys()?.public());
+    output.print(&document, format_args!("{document:#}"))
 }
 
 /// Formats an error and its causes, skipping any cause that the text already contains.

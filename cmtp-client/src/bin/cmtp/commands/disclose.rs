@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
-use cmtp_client::{Existing, text, write_whole};
+use cmtp_client::{Existing, write_whole};
 use cmtp_codec::{Body, Layer, Link, Name, PublicKey, Replay, Withheld};
 use cmtp_spec::limits;
 use serde_json::json;
 
 use crate::commands::verify;
+use crate::did_web;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::terminal;
@@ -48,8 +49,8 @@ pub(crate) struct Disclose {
     /// File to write, replacing any existing file.
     #[arg(short, long, value_name = "FILE")]
     output: PathBuf,
-    /// DID of the node to trust [default: every node in CMTP_HOME/known_nodes]
-    #[arg(long, value_name = "DID", value_parser = text::did)]
+    /// DID of the node to trust, or did:web:DOMAIN [default: every node in CMTP_HOME/known_nodes]
+    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin)]
     pin: Option<PublicKey>,
     #[command(flatten)]
     format: Format,

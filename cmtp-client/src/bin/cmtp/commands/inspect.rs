@@ -15,6 +15,7 @@ use serde_json::json;
 
 use crate::commands::verify;
 use crate::commands::verify::expected_peer;
+use crate::did_web;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::terminal;
 
@@ -41,8 +42,8 @@ pub(crate) struct Inspect {
     /// A file, hexadecimal digits, or - for standard input.
     #[arg(value_name = "FILE|HEX|-", default_value = "-")]
     input: String,
-    /// DID of the node to trust [default: every node in CMTP_HOME/known_nodes]
-    #[arg(long, value_name = "DID")]
+    /// DID of the node to trust, or did:web:DOMAIN [default: every node in CMTP_HOME/known_nodes]
+    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin)]
     pin: Option<PublicKey>,
     /// Print everything as JSON.
     #[arg(long)]

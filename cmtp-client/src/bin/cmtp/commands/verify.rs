@@ -15,7 +15,7 @@ use anyhow::anyhow;
 use bytes::Bytes;
 use clap::{Args, ColorChoice};
 use cmtp_client::audit::read_key_list;
-use cmtp_client::{Home, HomeError, KnownKeys, KnownNodes, Paint, text};
+use cmtp_client::{Home, HomeError, KnownKeys, KnownNodes, Paint};
 use cmtp_codec::log::Policy;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{
@@ -31,7 +31,7 @@ use crate::commands::verify::expected_request::{ExpectedRequest, RequestMatcher}
 use crate::commands::verify::partial::Prefix;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
-use crate::{inclusion, terminal};
+use crate::{did_web, inclusion, terminal};
 
 /// Verify a saved exchange offline.
 ///
@@ -56,6 +56,7 @@ use crate::{inclusion, terminal};
 ///   cmtp call cmtp://127.0.0.1:4433/0xS:echo --data hi --save response.cmtp
 ///   cmtp verify response.cmtp
 ///   cmtp verify response.cmtp --pin did:key:z6Mk…
+///   cmtp verify response.cmtp --pin did:web:example.com      fetches the key once, over HTTPS
 ///   cmtp verify response.cmtp --asked 0xS:echo --data hi     also check the request
 ///   cmtp verify $(cmtp proofs --last) -X DELETE --asked 'orders/v1/orders/7?force=1'
 ///   cmtp verify paid.cmtp --pin did:key:z6MkA… --peer did:key:z6MkB…
@@ -72,8 +73,8 @@ pub(crate) struct Verify {
     /// code: 4, then 2, then 5.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
-    /// DID of the node to trust [default: every node in CMTP_HOME/known_nodes]
-    #[arg(long, value_name = "DID", value_parser = text::did)]
+    /// DID of the node to trust, or did:web:DOMAIN [default: every node in CMTP_HOME/known_nodes]
+    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin)]
     pin: Option<PublicKey>,
     /// Logs and witnesses to trust, as a C2SP tlog-policy file; exits 5 without their quorum.
     #[arg(long, value_name = "FILE")]

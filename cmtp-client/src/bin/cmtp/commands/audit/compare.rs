@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use crate::commands::audit::verify::{PRINTED_FINDINGS_MAX, failure, is_known};
 use crate::commands::verify;
+use crate::did_web;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::terminal;
@@ -56,7 +57,7 @@ pub(crate) struct Compare {
     second: PathBuf,
     /// DID of a node to trust, once for each node, in any order [default: every node in
     /// CMTP_HOME/known_nodes]
-    #[arg(long, value_name = "DID")]
+    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin)]
     pin: Vec<PublicKey>,
     /// File with the keys of an archive's records, once for each archive, in any order.
     #[arg(long, value_name = "FILE")]

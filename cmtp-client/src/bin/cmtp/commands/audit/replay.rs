@@ -12,6 +12,7 @@ use cmtp_spec::limits;
 use crate::commands::audit::execute::execute;
 use crate::commands::contract::with_stack;
 use crate::commands::verify;
+use crate::did_web;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::terminal;
@@ -39,8 +40,8 @@ use crate::terminal;
 pub(crate) struct Replay {
     /// File from `cmtp call --save` or `cmtpd journal export`.
     file: String,
-    /// DID of the node to trust [default: every node in CMTP_HOME/known_nodes]
-    #[arg(long, value_name = "DID")]
+    /// DID of the node to trust, or did:web:DOMAIN [default: every node in CMTP_HOME/known_nodes]
+    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin)]
     pin: Option<PublicKey>,
     /// Print every step without pausing.
     #[arg(long, conflicts_with = "json")]

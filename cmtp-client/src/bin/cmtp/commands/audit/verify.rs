@@ -26,6 +26,7 @@ use crate::commands::audit::executor::Executor;
 use crate::commands::audit::skipped::Skipped;
 use crate::commands::contract::with_stack;
 use crate::commands::verify;
+use crate::did_web;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::terminal::{self, say};
 
@@ -67,8 +68,8 @@ pub(crate) struct Verify {
     /// A node's data directory, an archive, or the URL of a log.
     #[arg(value_name = "DATA-DIR|ARCHIVE|URL")]
     source: String,
-    /// DID of the node to trust [default: every node in CMTP_HOME/known_nodes]
-    #[arg(long, value_name = "DID")]
+    /// DID of the node to trust, or did:web:DOMAIN [default: every node in CMTP_HOME/known_nodes]
+    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin)]
     pin: Option<PublicKey>,
     /// File with the keys of an archive's records; without it, messages are not read.
     #[arg(long, value_name = "FILE")]

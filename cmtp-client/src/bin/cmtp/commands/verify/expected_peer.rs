@@ -5,18 +5,18 @@ use std::path::PathBuf;
 use anyhow::ensure;
 use clap::Args;
 use cmtp_client::audit::read_key_list;
-use cmtp_client::text;
 use cmtp_codec::{KeyList, PublicKey, Replay, Verified};
 use cmtp_view::{Attestation, PeerEvidence};
 use serde_json::{Value, json};
 
 use crate::commands::verify::known_keys;
+use crate::did_web;
 
 /// The options that describe the expected peer.
 #[derive(Args)]
 pub(super) struct ExpectedPeer {
     /// DID of the peer that must have served a forwarded request; exits 5 without its valid seal.
-    #[arg(long, value_name = "DID", value_parser = text::did)]
+    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin)]
     pub(super) peer: Option<PublicKey>,
     /// The peer's latest key list [default: the last one that the peer sent you, if you have
     /// called it]
