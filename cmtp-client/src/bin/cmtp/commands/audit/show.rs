@@ -43,7 +43,7 @@ pub(crate) struct Show {
     #[arg(required = true, value_name = "ENTRY", value_parser = text::number)]
     entries: Vec<u64>,
     /// DID of the node to trust [default: every node in CMTP_HOME/known_nodes]
-    #[arg(long, value_name = "DID", value_parser = text::did)]
+    #[arg(long, value_name = "DID", value_parser = crate::did_web::parse_pin)]
     pin: Option<PublicKey>,
     /// Also save the message for `cmtp verify` and `cmtp inspect`, replacing any existing file.
     #[arg(long, value_name = "FILE")]
