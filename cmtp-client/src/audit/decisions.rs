@@ -8,7 +8,7 @@ use std::sync::Arc;
 use cmtp_codec::audit::{Auditor, Finding, What};
 use cmtp_codec::http::Door;
 use cmtp_codec::journal::{Commit, Record, read_links};
-use cmtp_codec::mesh::{FORWARDED_LAYERS, ForwardedTarget};
+use cmtp_codec::mesh::{FORWARDED_LAYERS, ForwardedTarget, is_served};
 use cmtp_codec::{Digest, Fqmn, Layer, Link, Private, Scope};
 use cmtp_policy::{
     Decider, Decision, GrantedBy, Policies, Question, User, is_judged, is_policy_file,
@@ -111,17 +111,14 @@ impl Decisions {
             piece.hidden.content(&piece.entry.seal).and_then(|content| read_links(content, 0).ok());
         let Some(links) = links else { return auditor.decided(0, 1) };
         self.subjects.learn(&links);
-        let has_forward =
-            links.get(FORWARDED_LAYERS - 1).is_some_and(|it| it.step() == Step::FORWARD);
-        let (evaluation, admit) =
-            match (has_forward, ForwardedTarget::is_opcode(piece.entry.opcode)) {
-                (true, false) => (self.evaluate_served(&links), SERVED_ADMIT),
-                // [AUD-18] The layers after a forwarder's own record the peer's decisions.
-                (true, true) => {
-                    (self.evaluate(links.get(..FORWARDED_LAYERS).unwrap_or_default()), ADMIT)
-                }
-                (false, _) => (self.evaluate(&links), ADMIT),
-            };
+        let (evaluation, admit) = if is_served(piece.entry.opcode, links.iter().map(Link::step)) {
+            (self.evaluate_served(&links), SERVED_ADMIT)
+        } else {
+            // [AUD-18] The layers after a forwarder's own record the peer's decisions.
+            let own = links.get(..FORWARDED_LAYERS);
+            let own = own.filter(|own| own.last().is_some_and(|it| it.step() == Step::FORWARD));
+            (self.evaluate(own.unwrap_or(&links)), ADMIT)
+        };
         match evaluation {
             Evaluation::NotApplicable => {}
             Evaluation::Incomplete => auditor.decided(0, 1),

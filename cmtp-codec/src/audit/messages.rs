@@ -17,7 +17,7 @@ use crate::http::Door;
 use crate::journal::{EncryptionKeys, Record, RecordError, read_links, redacted};
 use crate::key::PublicKey;
 use crate::keylist::KeyList;
-use crate::mesh::{FORWARDED_LAYERS, ForwardedTarget};
+use crate::mesh::{FORWARDED_LAYERS, is_served};
 use crate::message::{Deviation, Grade, Invalid, Place, ProcessVerdict};
 use crate::receipt::{Entry, KnownStatements, Receipt};
 use crate::seal::Seal;
@@ -236,9 +236,7 @@ impl MessageCheck {
         let before = self.verifier.layers();
         let (links, cores) = links(logged, before)?;
         let unpaired = changes::check_named(index, logged.record, &links, logged.changes);
-        let is_served = before == 0
-            && !ForwardedTarget::is_opcode(entry.opcode)
-            && links.get(FORWARDED_LAYERS - 1).is_some_and(|link| link.step() == Step::FORWARD);
+        let is_served = before == 0 && is_served(entry.opcode, links.iter().map(Link::step));
         let foreign_key = is_served.then(|| context.peer_keys.check(index, &links)).flatten();
         let has_extra_cores = cores.as_ref().is_some_and(|cores| cores.len() > links.len());
         for (offset, link) in links.into_iter().enumerate() {

@@ -4,9 +4,10 @@ use std::ops::Range;
 
 use cmtp_spec::{FieldIndex, KeyUse, Step};
 
+use crate::chain::Link;
 use crate::key::PublicKey;
 use crate::keylist::KeyList;
-use crate::mesh::{FORWARDED_LAYERS, ForwardedTarget, PeerSeal};
+use crate::mesh::{FORWARDED_LAYERS, ForwardedTarget, PeerSeal, is_served};
 use crate::message::{Message, Replay};
 use crate::trust::Verified;
 
@@ -41,8 +42,8 @@ impl Forwarding {
 impl Message {
     /// Returns whether this is the server's copy of a forwarded message.
     pub fn is_served(&self) -> bool {
-        self.links.get(FORWARDED_LAYERS - 1).is_some_and(|link| link.step() == Step::FORWARD)
-            && self.seal.receipt.as_ref().is_some_and(|it| !ForwardedTarget::is_opcode(it.opcode))
+        let steps = self.links.iter().map(Link::step);
+        self.seal.receipt.as_ref().is_some_and(|it| is_served(it.opcode, steps))
     }
 }
 

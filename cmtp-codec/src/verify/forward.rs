@@ -5,7 +5,7 @@ use cmtp_spec::{FieldIndex, KeyUse, LayerFlags, Opcode, Status, Step};
 use crate::chain::{Chain, Link};
 use crate::key::PublicKey;
 use crate::layer::Layer;
-use crate::mesh::{FORWARDED_LAYERS, ForwardedTarget, PeerSeal, PeerSealError};
+use crate::mesh::{FORWARDED_LAYERS, PeerSeal, PeerSealError, is_served};
 use crate::verify::Verifier;
 
 /// The state that a check layer is verified against.
@@ -50,8 +50,7 @@ impl Verifier {
 
     /// Returns whether an entry with `opcode` makes this the server's copy of a forwarded message.
     pub(super) fn is_served(&self, opcode: Opcode) -> bool {
-        let third = self.steps.get(FORWARDED_LAYERS - 1);
-        third.is_some_and(|it| it.step == Step::FORWARD) && !ForwardedTarget::is_opcode(opcode)
+        is_served(opcode, self.steps.iter().map(|it| it.step))
     }
 
     /// [MSH-27] Verifies the check layer that was just added.

@@ -5,9 +5,8 @@ use std::io;
 use std::time::Duration;
 
 use cmtp_codec::journal::{Degree, Erasure, Record, read_links};
-use cmtp_codec::mesh::{FORWARDED_LAYERS, ForwardedTarget};
+use cmtp_codec::mesh::{FORWARDED_LAYERS, is_served};
 use cmtp_codec::{Digest, Entry, Link, PublicKey, RedactedLayer};
-use cmtp_spec::Step;
 use tokio::sync::oneshot;
 
 use crate::storage::index::{Index, Row, StoredRow};
@@ -90,11 +89,9 @@ impl Journal {
 pub(crate) fn caller_and_origin(piece: &Record) -> Option<(PublicKey, Digest)> {
     let cores = piece.hidden.cores(&piece.entry.seal)?;
     let links = read_links(cores, 0).ok()?;
-    let is_served = |link: &&Link| {
-        link.step() == Step::FORWARD && !ForwardedTarget::is_opcode(piece.entry.opcode)
-    };
+    let is_served = is_served(piece.entry.opcode, links.iter().map(Link::step));
     let origin = links.first()?;
-    match links.get(FORWARDED_LAYERS - 1).filter(is_served).unwrap_or(origin) {
+    match links.get(FORWARDED_LAYERS - 1).filter(|_| is_served).unwrap_or(origin) {
         Link::Core(RedactedLayer { core, .. }) => Some((origin.actor(), core.hash())),
         Link::Layer(_) => None,
     }

@@ -3,7 +3,7 @@
 use cmtp_codec::batch::{self, BatchWrite};
 use cmtp_codec::http::Door;
 use cmtp_codec::journal::{Record, read_links};
-use cmtp_codec::mesh::{FORWARDED_LAYERS, ForwardedTarget, PeerList};
+use cmtp_codec::mesh::{self, FORWARDED_LAYERS, ForwardedTarget, PeerList};
 use cmtp_codec::team::Team;
 use cmtp_codec::{Body, Entry, Fqmn, Layer, Link, PublicKey};
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, LayerFlags, Opcode, Status, Step, binding};
@@ -83,12 +83,9 @@ impl Request {
             links.is_empty() && matches!(content, Content::Readable | Content::Redacted);
         let origin = links.first().and_then(Link::layer);
         let forwarded = origin.and_then(ForwardedTarget::of);
-        let has_forward =
-            links.get(FORWARDED_LAYERS - 1).is_some_and(|it| it.step() == Step::FORWARD);
-        // [MSH-16] The entries of a served message have the opcode of its inner target.
         let (direction, peer) = if ForwardedTarget::is_opcode(entry.opcode) {
             (Some(Direction::To), forwarded.as_ref().map(|it| it.peer))
-        } else if has_forward {
+        } else if mesh::is_served(entry.opcode, links.iter().map(Link::step)) {
             (Some(Direction::From), origin.and_then(|it| it.key(FieldIndex::AUDIENCE)))
         } else {
             (None, None)
