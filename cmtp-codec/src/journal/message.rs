@@ -1,7 +1,7 @@
 //! Reassembly of a message from its journal records.
 
 use bytes::{Bytes, BytesMut};
-use cmtp_spec::{EntryType, Step, limits};
+use cmtp_spec::{EntryType, LayerFlags, limits};
 
 use crate::assemble::{Assembler, Part, Source};
 use crate::chain::{Chain, Link, LinkError};
@@ -10,7 +10,7 @@ use crate::error::{DecodeError, DecodeErrorKind};
 use crate::frame::{Frame, FrameReader};
 use crate::journal::record::Record;
 use crate::key::PublicKey;
-use crate::mesh::{FORWARDED_LAYERS, ForwardedTarget};
+use crate::mesh::FORWARDED_LAYERS;
 use crate::message::Message;
 use crate::receipt::Receipt;
 use crate::seal::Seal;
@@ -109,20 +109,15 @@ impl MessageReader {
 
     /// Returns the frames of the recorded response, ending with a SEAL that has the `recorded`
     /// item.
-    pub fn answer_frames(mut self) -> Option<Bytes> {
-        let mut seal = self.seal.take()?;
-        seal.recorded = true;
+    pub fn answer_frames(self) -> Option<Bytes> {
+        let message = self.into_message()?;
         // [MSH-15] The response on a link omits the three layers of the request.
-        let is_served =
-            seal.receipt.as_ref().is_some_and(|it| !ForwardedTarget::is_opcode(it.opcode))
-                && self
-                    .links
-                    .get(FORWARDED_LAYERS - 1)
-                    .is_some_and(|link| link.step() == Step::FORWARD);
-        let requested = if is_served { FORWARDED_LAYERS as u32 } else { 1 };
+        let requested = if message.is_served() { FORWARDED_LAYERS as u32 } else { 1 };
+        let Message { links, interims, mut seal } = message;
+        seal.recorded = true;
         let mut out = BytesMut::new();
-        let mut interims = self.interims.into_iter().peekable();
-        for (number, link) in (1..).zip(&self.links) {
+        let mut interims = interims.into_iter().peekable();
+        for (number, link) in (1..).zip(&links) {
             if number > requested {
                 link.encode(&mut out);
             }
@@ -136,7 +131,11 @@ impl MessageReader {
 
     /// Returns the complete message, if its final seal was read.
     pub fn into_message(self) -> Option<Message> {
-        Some(Message { links: self.links, interims: self.interims, seal: self.seal? })
+        let mut seal = self.seal?;
+        // [FRM-17] A SEAL MUST carry `body-unread` if, and only if, layer 0 has the flag of that
+        // name.
+        seal.body_unread = self.links.first()?.flags().0 & LayerFlags::BODY_UNREAD.0 != 0;
+        Some(Message { links: self.links, interims: self.interims, seal })
     }
 }
 

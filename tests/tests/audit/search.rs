@@ -76,6 +76,10 @@ fn state_writes_have_methods_and_erased_ones_are_not_overlooked() {
     let shown = passes(&home, &format!("{show} {denied} --save denied.cmtp"));
     assert!(shown.contains("rejected the request without reading it"), "{shown}");
     assert!(passes(&home, "verify denied.cmtp").contains("status 403"));
+    // [FRM-17]
+    let exported = node.cmtpd(&["journal", "export", &denied.to_string()]);
+    fs::write(home.file("exported.cmtp"), exported.stdout).unwrap();
+    assert!(passes(&home, "verify exported.cmtp").contains("status 403"));
 
     succeeds(&node, &["erase", "--redact", &put.to_string(), "--yes"]);
     succeeds(&node, &["erase", "--forget", &del.to_string(), "--yes"]);
@@ -158,12 +162,12 @@ fn mistakes_and_damage_are_explained() {
     says(&home, &format!("audit show {keys} 3"), 4, "entry 3: a key does not decrypt");
 }
 
-/// Searches archives of a quarter, a half and all of `CMTP_ENTRIES`, 1,000,000 by default.
+/// Searches archives of a tenth and all of `CMTP_ENTRIES`, 1,000,000 by default.
 #[test]
-#[ignore = "takes minutes"]
+#[ignore = "takes minutes; run the suite audit-search"]
 fn a_search_takes_linear_time_and_bounded_memory() {
     let largest = std::env::var("CMTP_ENTRIES").map_or(1_000_000, |it| it.parse::<u64>().unwrap());
-    let peaks = [largest / 4, largest / 2, largest].map(|entries| {
+    let peaks = [largest / 10, largest].map(|entries| {
         let home = Home::empty();
         let plan = Plan { entries, file_entries: 100_000, commit_entries: 400, is_archive: true };
         let archive = Archive::make(&home.file("archive"), plan);
@@ -179,7 +183,7 @@ fn a_search_takes_linear_time_and_bounded_memory() {
             peak
         })
     });
-    for (small, large) in peaks[0].into_iter().zip(peaks[2]) {
+    for (small, large) in peaks[0].into_iter().zip(peaks[1]) {
         assert!(large < small + 8.0, "{small} MiB grew to {large} MiB");
     }
 }

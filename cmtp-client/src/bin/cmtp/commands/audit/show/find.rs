@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cmtp_codec::journal::{Commit, MessageReader, Sealers};
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{KeyList, Link};
-use cmtp_spec::{EntryType, LayerFlags};
+use cmtp_spec::EntryType;
 
 use crate::commands::audit::commits::{Commits, Source};
 use crate::commands::audit::request::{Names, Request};
@@ -52,9 +52,6 @@ pub(super) fn find(source: &Source, entries: &[u64]) -> Outcome<Vec<Found>> {
         let stored = reader.into_message().map(|mut message| {
             // [STO-5] A stored response SHOULD include the node's key list.
             message.seal.keys.clone_from(&keys);
-            // [QUI-17] The SEAL repeats this flag of the origin.
-            let flags = links.first().map_or(0, |origin| origin.flags().0);
-            message.seal.body_unread = flags & LayerFlags::BODY_UNREAD.0 != 0;
             message.to_stored()
         });
         Ok(Found { request, links, stored })
