@@ -9,6 +9,7 @@
 mod lines;
 mod retention;
 mod time;
+mod web_did;
 
 use std::borrow::Cow;
 use std::env::{self, VarError};
@@ -24,6 +25,7 @@ use zeroize::Zeroizing;
 pub use self::lines::{Line, LineFault, LineReader};
 pub use self::retention::{age, size};
 pub use self::time::{BadDuration, BadTime, duration, format_duration, seconds, time};
+pub use self::web_did::WebDid;
 
 /// Reads a text file of at most `max` bytes and normalizes its line endings to LF.
 ///

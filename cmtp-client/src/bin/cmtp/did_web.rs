@@ -11,7 +11,8 @@ use std::process;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use cmtp_client::{Existing, Home, printable, system_tls, text, write_whole};
+use cmtp_client::text::{self, WebDid};
+use cmtp_client::{Existing, Home, printable, system_tls, write_whole};
 use cmtp_codec::PublicKey;
 use serde_json::Value;
 use ureq::Agent;
@@ -22,124 +23,90 @@ use crate::exit::{Exit, Failure};
 ///
 /// Exits the process if the lookup fails, because clap would report that as a usage error.
 pub(crate) fn parse_pin(typed: &str) -> anyhow::Result<PublicKey> {
-    let Some(id) = text::value(typed).strip_prefix(PREFIX) else { return Ok(text::did(typed)?) };
-    let domain = WebDid::parse(id)?;
-    Ok(domain.key().unwrap_or_else(|error| {
-        Failure::no_node(error.context(domain.did.clone())).print();
+    if !text::value(typed).starts_with(WebDid::PREFIX) {
+        return Ok(text::did(typed)?);
+    }
+    let did = WebDid::parse(text::value(typed)).context(
+        "expected a domain name in ASCII, as in did:web:example.com; a port follows %3A, and the \
+         parts of a path follow colons",
+    )?;
+    Ok(pinned_key(&did).unwrap_or_else(|error| {
+        Failure::no_node(error.context(did.to_string())).print();
         process::exit(Exit::NoNode as i32)
     }))
 }
 
-/// A valid `did:web`. See <https://w3c-ccg.github.io/did-method-web/>.
-struct WebDid {
-    /// The DID, with its host in lower case. It is also a safe file name.
-    did: String,
-    host: String,
-    /// The location of the document.
-    url: String,
+/// Returns the pinned key. The first call fetches and pins it.
+fn pinned_key(did: &WebDid) -> anyhow::Result<PublicKey> {
+    let folder = Home::from_env()?.file(FOLDER);
+    let path = folder.join(did.to_string());
+    if let Some(key) = read_pin(&path)? {
+        return Ok(key);
+    }
+    let document = fetch(did).map_err(|error| {
+        anyhow!(
+            "can't fetch {}: {error}; check the domain, or pass the node's did:key instead",
+            did.url()
+        )
+    })?;
+    let key = key_in(did, &document).map_err(|error| {
+        anyhow!(
+            "{}: {error}; ask the node's operator to publish the output of `cmtpd did --web`",
+            did.url()
+        )
+    })?;
+    match write_pin(&folder, &path, &key) {
+        Ok(()) => {
+            eprintln!("cmtp: pinned {did} as {key}");
+            Ok(key)
+        }
+        // Another command was first.
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+            read_pin(&path)?.with_context(|| format!("can't write {}: {error}", path.display()))
+        }
+        Err(error) => {
+            bail!("can't write {}: {error}; pass its key instead: {key}", path.display())
+        }
+    }
 }
 
-impl WebDid {
-    /// Parses `HOST[%3APORT][:PATH…]`.
-    fn parse(id: &str) -> anyhow::Result<Self> {
-        let mut parts = id.split(':');
-        let authority = parts.next().unwrap_or_default().to_ascii_lowercase().replace("%3a", ":");
-        let path: Vec<_> = parts.collect();
-        let (host, port) = authority.split_once(':').unwrap_or((authority.as_str(), "443"));
-        let is_word = |word: &str| {
-            let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
-            !word.trim_matches('.').is_empty() && word.chars().all(is_allowed)
-        };
-        // The method excludes IP addresses. A top-level domain starts with a letter.
-        let top = host.rsplit('.').next().unwrap_or_default();
-        let is_name = host.split('.').all(is_word) && top.starts_with(char::is_alphabetic);
-        let is_port = is_word(port) && port.parse::<u16>().is_ok();
-        ensure!(
-            is_name && is_port && path.iter().copied().all(is_word) && id.len() <= ID_MAX,
-            "expected a domain name in ASCII, as in did:web:example.com; a port follows %3A, and \
-             the parts of a path follow colons"
-        );
-        let folder = if path.is_empty() { ".well-known".to_owned() } else { path.join("/") };
-        let suffix: String = path.iter().flat_map(|part| [":", *part]).collect();
-        Ok(Self {
-            did: format!("{PREFIX}{}{suffix}", authority.replace(':', "%3A")),
-            host: host.to_owned(),
-            url: format!("https://{authority}/{folder}/did.json"),
-        })
+fn fetch(did: &WebDid) -> anyhow::Result<Vec<u8>> {
+    // A redirect would extend the trust to a host that the user did not name.
+    let mut config = Agent::config_builder()
+        .max_redirects(0)
+        .http_status_as_error(false)
+        .timeout_global(Some(TIMEOUT))
+        .tls_config(system_tls())
+        .user_agent(concat!("cmtp/", env!("CARGO_PKG_VERSION")));
+    if did.host() == "localhost" {
+        config = config.proxy(None);
     }
+    let mut response = Agent::from(config.build()).get(did.url()).call()?;
+    let status = response.status();
+    ensure!(!status.is_redirection(), "it responded with a redirect, which is not followed");
+    ensure!(status.as_u16() == 200, "it responded with {status}");
+    Ok(response.body_mut().with_config().limit(DOCUMENT_MAX).read_to_vec()?)
+}
 
-    /// Returns the pinned key. The first call fetches and pins it.
-    fn key(&self) -> anyhow::Result<PublicKey> {
-        let folder = Home::from_env()?.file(FOLDER);
-        let path = folder.join(&self.did);
-        if let Some(key) = read_pin(&path)? {
-            return Ok(key);
-        }
-        let document = self.fetch().map_err(|error| {
-            anyhow!(
-                "can't fetch {}: {error}; check the domain, or pass the node's did:key instead",
-                self.url
-            )
-        })?;
-        let key = self.key_in(&document).map_err(|error| {
-            anyhow!(
-                "{}: {error}; ask the node's operator to publish the output of `cmtpd did --web`",
-                self.url
-            )
-        })?;
-        match write_pin(&folder, &path, &key) {
-            Ok(()) => {
-                eprintln!("cmtp: pinned {} as {key}", self.did);
-                Ok(key)
-            }
-            // Another command was first.
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                read_pin(&path)?.with_context(|| format!("can't write {}: {error}", path.display()))
-            }
-            Err(error) => {
-                bail!("can't write {}: {error}; pass its key instead: {key}", path.display())
-            }
-        }
-    }
-
-    fn fetch(&self) -> anyhow::Result<Vec<u8>> {
-        // A redirect would extend the trust to a host that the user did not name.
-        let mut config = Agent::config_builder()
-            .max_redirects(0)
-            .http_status_as_error(false)
-            .timeout_global(Some(TIMEOUT))
-            .tls_config(system_tls())
-            .user_agent(concat!("cmtp/", env!("CARGO_PKG_VERSION")));
-        if self.host == "localhost" {
-            config = config.proxy(None);
-        }
-        let mut response = Agent::from(config.build()).get(self.url.as_str()).call()?;
-        let status = response.status();
-        ensure!(!status.is_redirection(), "it responded with a redirect, which is not followed");
-        ensure!(status.as_u16() == 200, "it responded with {status}");
-        Ok(response.body_mut().with_config().limit(DOCUMENT_MAX).read_to_vec()?)
-    }
-
-    /// Returns the key of the verification method `#cmtp-node`. A document may have others.
-    fn key_in(&self, document: &[u8]) -> anyhow::Result<PublicKey> {
-        let document = document.strip_prefix("\u{feff}".as_bytes()).unwrap_or(document);
-        let document: Value = serde_json::from_slice(document).context("it is not JSON")?;
-        let id = document["id"].as_str().unwrap_or_default();
-        let shown: String = id.chars().take(ID_MAX).collect();
-        ensure!(id == self.did, "it is the document of \"{}\"", printable(&shown));
-        let is_node = |method: &&Value| {
-            let name = method["id"].as_str().unwrap_or_default();
-            name.strip_prefix(id).unwrap_or(name) == METHOD
-        };
-        let methods = document["verificationMethod"].as_array().into_iter().flatten();
-        let methods: Vec<&Value> = methods.filter(is_node).collect();
-        let [method] = methods.as_slice() else {
-            bail!("it must have one verification method {METHOD}, but has {}", methods.len());
-        };
-        let key = method["publicKeyMultibase"].as_str().unwrap_or_default();
-        let key = format!("did:key:{key}").parse::<PublicKey>();
-        key.map_err(|error| anyhow!("the publicKeyMultibase of {METHOD} is invalid: {error}"))
-    }
+/// Returns the key of the verification method `#cmtp-node`. A document may have others.
+fn key_in(did: &WebDid, document: &[u8]) -> anyhow::Result<PublicKey> {
+    let document = document.strip_prefix("\u{feff}".as_bytes()).unwrap_or(document);
+    let document: Value = serde_json::from_slice(document).context("it is not JSON")?;
+    let id = document["id"].as_str().unwrap_or_default();
+    let shown: String = id.chars().take(WebDid::LENGTH_MAX).collect();
+    ensure!(id == did.to_string(), "it is the document of \"{}\"", printable(&shown));
+    let is_node = |method: &&Value| {
+        let name = method["id"].as_str().unwrap_or_default();
+        name.strip_prefix(id).unwrap_or(name) == METHOD
+    };
+    let methods = document["verificationMethod"].as_array().into_iter().flatten();
+    let methods: Vec<&Value> = methods.filter(is_node).collect();
+    let [method] = methods.as_slice() else {
+        bail!("it must have one verification method {METHOD}, but has {}", methods.len());
+    };
+    let key = method["publicKeyMultibase"].as_str().unwrap_or_default();
+    let key = format!("did:key:{key}").parse::<PublicKey>();
+    key.map_err(|error| anyhow!("the publicKeyMultibase of {METHOD} is invalid: {error}"))
 }
 
 /// A damaged pin is an error, because a new fetch could return another key.
@@ -158,12 +125,8 @@ fn write_pin(folder: &Path, path: &Path, key: &PublicKey) -> io::Result<()> {
     write_whole(path, format!("{key}\n").as_bytes(), Existing::Keep)
 }
 
-const PREFIX: &str = "did:web:";
-/// The fragment that `cmtpd did --web` gives to the node's key.
-const METHOD: &str = "#cmtp-node";
+const METHOD: &str = WebDid::NODE_METHOD;
 const FOLDER: &str = "known_domains";
-/// With the prefix, this fits the 255 bytes of a file name.
-const ID_MAX: usize = 240;
 /// Room for a document with a hundred keys.
 const DOCUMENT_MAX: u64 = 64 * 1024;
 const TIMEOUT: Duration = Duration::from_secs(20);
