@@ -310,13 +310,13 @@ fn statuses_of_a_service_have_their_http_names() {
     let file = scene.file("saved.cmtp");
     let wrong = ["id-reused", "token-invalid", "0xcc", "0x1f3", "spelling", "login", "--data"];
     for (line, exit, status, name) in [
-        ("0xSW:shop:422 -d x", 1, "422 Unprocessable Entity", "id-reused"),
-        ("0xS:shop:401", 1, "401 Unauthorized", "token-invalid"),
+        ("0xSW:shop:422 -d x", 1, "422 Unprocessable Entity", "Unprocessable Entity"),
+        ("0xS:shop:401", 1, "401 Unauthorized", "Unauthorized"),
         ("0xSW:shop:404", 1, "404 Not Found", "not-found"),
-        ("0xSW:shop:412", 1, "412 Precondition Failed", "version-conflict"),
+        ("0xSW:shop:412", 1, "412 Precondition Failed", "Precondition Failed"),
         ("0xS:plain:499", 1, "499", "499"),
         ("0xSW:shop:204 -X DELETE", 0, "204 No Content", "No Content"),
-        ("0xSW:plain:a -X DELETE", 1, "405 Method Not Allowed", "write-form-required"),
+        ("0xSW:plain:a -X DELETE", 1, "405 Method Not Allowed", "Method Not Allowed"),
     ] {
         let run = scene.call(&format!("{line} -v --save {file}"));
         run.expect(exit, &[&format!("  {status}  ")]).lacks(&wrong);
@@ -325,6 +325,8 @@ fn statuses_of_a_service_have_their_http_names() {
         let view = scene.cmtp(&format!("inspect {file} --json")).json();
         assert_eq!((&view["status_text"], &view["status_name"]), (&json!(status), &json!(name)));
     }
+    let called = scene.call("0xSW:shop:422 -d x --json");
+    assert!(called.out.contains(r#""status_name": "Unprocessable Entity""#), "{called:?}");
     let (both, mut command) = (File::create(&file).unwrap(), scene.home.command());
     command.args(scene.call_line("0xSW:shop:422 -d x").split(' '));
     command.stdout(both.try_clone().unwrap()).stderr(both).status().unwrap();

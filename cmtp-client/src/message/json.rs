@@ -5,7 +5,7 @@ use cmtp_codec::{
     Body, Field, KeyList, Layer, Link, LogInclusion, Private, ProcessVerdict, Receipt, Replay,
     Seal, Verdict,
 };
-use cmtp_spec::{FieldIndex, LayerFlags, binding};
+use cmtp_spec::{FieldIndex, LayerFlags, Status, binding};
 use cmtp_view::{Attestation, HttpRequest, SecretNames, StatusText, value};
 use data_encoding::BASE64;
 use serde_json::{Map, Value, json};
@@ -17,9 +17,11 @@ use crate::message::response::{deciding_layer, response_body};
 /// `headers` and `body` have the shape of a CMesh message. `verdict`, `process`, `layers` and
 /// `seal` hold the evidence. A body that is not UTF-8 is in `body_base64`.
 ///
-/// `status_name` is CMTP's name for the status, and `status_text` the text to show to people, such
-/// as `404 Not Found` from an HTTP service. `http_request` is null unless the exchange is with an
-/// API route. `secret_headers` names the headers whose values are not part of the evidence.
+/// `status_name` is the name that the source of the status gives it, such as `id-reused` for a
+/// node's 422 and `Unprocessable Entity` for an HTTP service's. A name that both share is spelled as
+/// in CMTP, such as `not-found`. `status_text` is the text to show to people, such as
+/// `404 Not Found`. `http_request` is null unless the exchange is with an API route.
+/// `secret_headers` names the headers whose values are not part of the evidence.
 ///
 /// A forwarded message has `forwarding`: the DIDs of `forwarder` and `peer`, the `evidence` of the
 /// peer's response, the numbers of the layers that are `vouched_by_peer`, and the peer's `seal`.
@@ -46,11 +48,9 @@ pub fn json(replay: &Replay) -> Value {
         }),
     );
     put_body(&mut view, "body", body.as_deref());
-    let status = message.status();
-    let name = StatusText::cmtp(status, None).name();
-    let name = name.map_or_else(|| status.0.to_string(), str::to_owned);
-    view.insert("status_name".to_owned(), json!(name));
-    view.insert("status_text".to_owned(), json!(StatusText::of(message).to_string()));
+    let text = StatusText::of(message);
+    view.insert("status_name".to_owned(), json!(status_name(message.status(), text)));
+    view.insert("status_text".to_owned(), json!(text.to_string()));
     view.insert("http_request".to_owned(), json!(HttpRequest::of(message).map(http_request)));
     let SecretNames { request, response, .. } = SecretNames::of(message);
     view.insert("secret_headers".to_owned(), json!({ "request": request, "response": response }));
@@ -79,6 +79,12 @@ pub(crate) const fn verdict(verdict: Verdict) -> &'static str {
         Verdict::Consistent => "consistent",
         Verdict::Authentic => "authentic",
     }
+}
+
+fn status_name(status: Status, text: StatusText) -> String {
+    let Some(name) = text.name() else { return status.0.to_string() };
+    let shared = status.name().filter(|own| own.eq_ignore_ascii_case(&name.replace(' ', "-")));
+    shared.unwrap_or(name).to_owned()
 }
 
 fn forwarding(attestation: &Attestation<'_>) -> Value {
