@@ -18,6 +18,7 @@ use crate::api::events::position::{EventPosition, PREVIOUS};
 use crate::api::state::StateError;
 use crate::connection::channel::{Channel, ChannelError};
 use crate::connection::lines::Lines;
+use crate::connection::streaming::Streaming;
 use crate::message::ending::Ending;
 use crate::message::error::CallError;
 use crate::message::request::Request;
@@ -113,6 +114,11 @@ pub enum EventsError {
     /// The node sent a malformed event.
     #[error("malformed event: {0}")]
     Malformed(String),
+    /// The target is the node's stream of journal entries, whose lines are not events.
+    #[error(
+        "{AUDIT} is the node's stream of journal entries, not a channel; follow it with `cmtp call URL/{AUDIT}`, or choose another channel name"
+    )]
+    AuditStream,
 }
 
 impl Events {
@@ -201,7 +207,10 @@ impl Events {
                     true => tokio::time::sleep(RETRY_DELAY).await,
                     false => return Ok(()),
                 },
-                Ok(()) => self.confirm(),
+                Ok(()) => {
+                    check_source(&self.target, lines.streaming())?;
+                    self.confirm();
+                }
                 Err(error) => self.recover(error).await?,
             }
         }
@@ -403,6 +412,17 @@ impl Event {
     }
 }
 
+/// Fails if the node's audit stream responded to a subscription to `target`.
+pub(super) fn check_source(target: &Fqmn, response: &Streaming) -> Result<(), EventsError> {
+    let target = response.resolved().last().map_or(target.target(), String::as_str);
+    let is_audit = target == AUDIT
+        || target.ends_with(AUDIT)
+            && ForwardedTarget::parse(target).is_ok_and(|it| it.inner.target() == AUDIT);
+    // A route may pass this target to a service that does send events.
+    if is_audit && !response.is_dispatched() { Err(EventsError::AuditStream) } else { Ok(()) }
+}
+
+const AUDIT: &str = "0xE:audit";
 /// Delay before resubscribing after a stream was cut.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The same after a node has reported that it has no link to the peer.

@@ -61,6 +61,17 @@ fn a_pipe_gets_text_unchanged_and_a_terminal_no_controls() {
 }
 
 #[test]
+fn the_audit_stream_is_no_channel() {
+    let scene = Scene::new();
+    for line in ["sub|~0xE:audit", "sub|~audit|--from|1"] {
+        let output = scene.home.cmtp(scene.arguments(line));
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{error}");
+        assert!(error.contains("follow it with `cmtp call URL/0xE:audit`"), "{error}");
+    }
+}
+
+#[test]
 fn an_idle_follower_exits_when_its_output_is_closed() {
     let scene = Scene::new();
     scene.piped("pub|~news|first");

@@ -6,7 +6,7 @@ use cmtp_codec::Fqmn;
 use cmtp_spec::limits;
 use tokio::time::{Instant, sleep_until};
 
-use crate::api::events::{Event, EventsError, Outage};
+use crate::api::events::{Event, EventsError, Outage, check_source};
 use crate::connection::Connection;
 use crate::connection::channel::{Channel, ChannelError};
 use crate::connection::lines::Lines;
@@ -88,7 +88,10 @@ impl Member {
         let end = tokio::select! {
             biased;
             line = lines.next() => match line {
-                Ok(Some(line)) => return Event::read(&line).map(Delivery::Event),
+                Ok(Some(line)) => {
+                    check_source(&self.target, lines.streaming())?;
+                    return Event::read(&line).map(Delivery::Event);
+                }
                 Ok(None) => None,
                 Err(error) => Some(connection_lost(error)),
             },
