@@ -2,13 +2,17 @@
 //!
 //! Each peer has a subdirectory with `peer.toml` and its policy files.
 
+mod directory;
+
+use std::mem::take;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use cmtp_base::files::{Existing, sync_directory, write_whole};
 use cmtp_base::text::{self, TextError};
 use cmtp_codec::mesh::{PeerError, PeerList, PeerSettings};
 use cmtp_policy::{PolicyError, is_policy_file, read_policy_folder};
+
+use crate::config::peers::directory::Directory;
 
 /// The directory of peers, in the data directory.
 pub const PEERS: &str = "peers";
@@ -53,31 +57,31 @@ fn read_peer(directory: &Path, name: String) -> Result<Option<PeerSettings>, Pee
 
 /// Writes the settings and the policy files of `peer`, and deletes its other policy files.
 ///
+/// Root follows no symbolic link below a data directory that belongs to another user.
+///
 /// # Errors
 /// [`PeersError`] if the settings are invalid or cannot be written.
 pub fn write_peer(data: &Path, peer: &PeerSettings) -> Result<(), PeersError> {
     PeerList::new(vec![peer.clone()])?;
-    let (root, mut settings) = (data.join(PEERS), peer.clone());
-    let directory = root.join(std::mem::take(&mut settings.name));
-    let write = |name: &str, text: &str| {
-        let path = directory.join(name);
-        write_whole(&path, text.as_bytes(), Existing::Replace).map_err(at(&path))
-    };
-    fs::create_dir_all(&directory).map_err(at(&directory))?;
-    for (name, text) in std::mem::take(&mut settings.policies) {
-        write(&name, &text)?;
+    let mut settings = peer.clone();
+    let (name, policies) = (take(&mut settings.name), take(&mut settings.policies));
+    let settings = toml::to_string(&settings).map_err(io::Error::other).map_err(at(data))?;
+    fs::create_dir_all(data).map_err(at(data))?;
+    let root = Directory::open(data)?.create_child(PEERS.as_ref())?;
+    let directory = root.create_child(name.as_ref())?;
+    let existing = directory.names()?;
+    existing.iter().try_for_each(|file| directory.check_link(file))?;
+    for (file, text) in &policies {
+        directory.write(file, text)?;
     }
-    for entry in fs::read_dir(&directory).map_err(at(&directory))? {
-        let entry = entry.map_err(at(&directory))?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if is_policy_file(&name) && !peer.policies.contains_key(&name) {
-            fs::remove_file(entry.path()).map_err(at(&entry.path()))?;
+    for file in &existing {
+        let name = file.to_string_lossy();
+        if is_policy_file(&name) && !policies.contains_key(&*name) {
+            directory.remove(file)?;
         }
     }
     // Last, so that a new peer appears with all of its policies.
-    let settings = toml::to_string(&settings).map_err(io::Error::other).map_err(at(&directory))?;
-    write(SETTINGS, &settings)?;
-    sync_directory(&root).and_then(|()| sync_directory(data)).map_err(at(&root))
+    directory.write(SETTINGS, &settings)
 }
 
 /// Deletes the peer `name` with its policies.
@@ -86,11 +90,10 @@ pub fn write_peer(data: &Path, peer: &PeerSettings) -> Result<(), PeersError> {
 /// [`PeersError`] if there is no such peer, or its files cannot be deleted.
 pub fn remove_peer(data: &Path, name: &str) -> Result<(), PeersError> {
     PeerSettings::check_name(name)?;
-    let root = data.join(PEERS);
-    let (directory, settings) = (root.join(name), root.join(name).join(SETTINGS));
+    let root = Directory::open(data)?.child(PEERS.as_ref())?;
     // First, so that the peer never exists without its `forbid` policies.
-    fs::remove_file(&settings).and_then(|()| sync_directory(&directory)).map_err(at(&settings))?;
-    fs::remove_dir_all(&directory).and_then(|()| sync_directory(&root)).map_err(at(&directory))
+    root.child(name.as_ref())?.remove(SETTINGS.as_ref())?;
+    root.remove(name.as_ref())
 }
 
 fn at(path: &Path) -> impl FnOnce(io::Error) -> PeersError {
@@ -108,6 +111,15 @@ pub enum PeersError {
         path: PathBuf,
         /// The system's error.
         source: io::Error,
+    },
+    /// Root would change a file through a link that the owner of the data directory controls.
+    #[error(
+        "{} is a symbolic link, which root does not follow in another user's data directory; remove the link, or run the command as that user",
+        path.display()
+    )]
+    Link {
+        /// The link.
+        path: PathBuf,
     },
     /// A settings file cannot be read as text.
     #[error(transparent)]

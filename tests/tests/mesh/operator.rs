@@ -1,7 +1,7 @@
 //! The operator's side of the mesh: `cmtpd peer`, routes for peers, monitoring and the demo.
 
 use std::fs;
-use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::fs::{MetadataExt, chown, symlink};
 use std::path::Path;
 use std::process::{Command, Output};
 
@@ -268,6 +268,42 @@ fn peers_are_added_replaced_and_removed_while_the_node_is_stopped() {
     said(&cmtpd(&node, "peer remove credit"), 0);
     assert!(peers(&node).is_empty() && own_file.exists() && !data.join("peers/credit").exists());
     assert_has(&said(&cmtpd(&node, "peer remove credit"), 1), &["no peer is named credit"]);
+}
+
+#[test]
+fn root_follows_no_link_among_the_peers_of_another_user() {
+    let [directory, outside] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (node, data) = (Node::stopped(directory.path()), directory.path());
+    chown(data, Some(12_345), Some(12_345)).unwrap();
+    said(&cmtpd(&node, "did"), 0);
+    let add = format!("peer add bank {} --replace --read", Home::new().did);
+    said(&cmtpd(&node, &format!("{add} 0xS:a --group buyers")), 0);
+    let contents = || {
+        let found = files(outside.path(), &["toml", "cedar"]).into_iter();
+        found.map(|file| fs::read_to_string(file).unwrap()).collect::<Vec<_>>()
+    };
+    let (moved, replace) = (outside.path().join("moved"), format!("{add} 0xS:b"));
+    for name in ["peers/bank/permit.cedar", "peers/bank/peer.toml", "peers/bank", "peers"] {
+        let link = data.join(name);
+        let moved = moved.with_extension(link.extension().unwrap_or_default());
+        fs::rename(&link, &moved).unwrap();
+        symlink(&moved, &link).unwrap();
+        let (before, error) = (contents(), format!("{name} is a symbolic link"));
+        assert_has(&said(&cmtpd(&node, &replace), 1), &[&error]);
+        if moved.is_dir() {
+            assert_has(&said(&cmtpd(&node, "peer remove bank"), 1), &[&error]);
+        }
+        assert!(!before.is_empty() && contents() == before, "{name}");
+        fs::remove_file(&link).unwrap();
+        fs::rename(&moved, &link).unwrap();
+    }
+
+    // The owner's own commands follow links.
+    fs::rename(data.join("peers"), &moved).unwrap();
+    symlink(&moved, data.join("peers")).unwrap();
+    chown(data, Some(0), Some(0)).unwrap();
+    said(&cmtpd(&node, &replace), 0);
+    assert!(contents().concat().contains("0xS:b"));
 }
 
 #[test]

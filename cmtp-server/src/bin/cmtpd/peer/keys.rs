@@ -8,6 +8,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use cmtp_client::text;
 use cmtp_codec::{KeyList, Verified};
+use cmtp_policy::Policies;
 use cmtp_server::{JOURNAL, LinkStatus, PeerStatus, cluster, is_in_use, read_peers, write_peer};
 use data_encoding::BASE64;
 use serde_json::json;
@@ -61,6 +62,8 @@ impl Keys {
             number >= known,
             "this is key list {number} of {name}, but the node already has list {known}; ask its operator for the current one"
         );
+        // Root may have read a file through a link, and must copy nothing but policies.
+        Policies::of(&peer.policy_files()?)?;
         peer.keys = Some(BASE64.encode(&list.to_bytes()));
         write_peer(&node.data, &peer)?;
         let effect = node.apply(&[])?;
