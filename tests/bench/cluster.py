@@ -144,8 +144,8 @@ class Etcd(Servers):
         statuses = [self.post(member, "maintenance/status", "{}") for member in range(3)]
         return next(index for index, it in enumerate(statuses) if it["header"]["member_id"] == it["leader"])
 
-    def rate(self, *options: str, seconds: str = SECONDS) -> float:
-        output = run(self.bench, "etcd", self.urls[self.leader()], "--keys", "10000", "--seconds", seconds, *options)
+    def rate(self, operation: str, seconds: str = SECONDS) -> float:
+        output = run(self.bench, "load", f"etcd-{operation}", self.urls[self.leader()], "--seconds", seconds)
         return float(json.loads(output)["requests_per_second"])
 
     def write(self, member: int) -> None:
@@ -168,16 +168,16 @@ def compare(single: Cmtp, cluster: Cmtp, etcd: Etcd, rounds: int) -> None:
         "puts/s, single node": lambda: single.rate(0, "--write"),
         "puts/s, cluster": lambda: cluster.rate(cluster.leader(), "--write"),
         "puts/s, cluster through a follower": lambda: cluster.rate((cluster.leader() + 1) % 3, "--write"),
-        "puts/s, etcd": lambda: etcd.rate("--write"),
+        "puts/s, etcd": lambda: etcd.rate("put"),
         "gets/s, single node": lambda: single.rate(0),
         "gets/s, cluster": lambda: cluster.rate(cluster.leader()),
-        "gets/s, etcd": etcd.rate,
+        "gets/s, etcd": lambda: etcd.rate("get"),
         "pause in s, cluster": lambda: cluster.pause(cluster.leader(), cluster.write),
         "pause in s, etcd": lambda: etcd.pause(etcd.leader(), etcd.write),
     }
     for node in (single, cluster):
         run(*node.load(node.leader(), "--write", "--seconds", "8"))
-    etcd.rate("--write", seconds="8")
+    etcd.rate("put", seconds="8")
     samples = [{name: measure() for name, measure in measures.items()} for _ in range(rounds)]
     for name in measures:
         values = sorted(sample[name] for sample in samples)

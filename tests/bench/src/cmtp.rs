@@ -1,285 +1,267 @@
-//! CMTP cells: a node, the service it routes to, and the load generator.
+//! CMTP's rows: a build of `cmtp` and `cmtpd`, its nodes, and the load on them.
 
-use std::path::Path;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use tempfile::TempDir;
 
-use crate::cell::{KEYS, Load, Measure, Stage, load_peer, measure, serve};
-use crate::http::SOCKET;
+use crate::measure::{KEYS, Load, Measure, Report};
 use crate::nats::SUBJECT;
-use crate::process::{Process, output};
-use crate::shell;
+use crate::peer::Peer;
+use crate::process::{Process, Server, output};
+use crate::stage::Stage;
 
-/// A node and its load.
-#[derive(Clone, Copy)]
-pub(crate) struct Cmtp {
-    /// Journal mode.
-    pub(crate) mode: &'static str,
-    pub(crate) service: Service,
-    pub(crate) caller: Caller,
-    /// Whether the node starts with a day of data.
-    pub(crate) is_old: bool,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// What a node serves. Each service has its own node, as each peer has its own server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Service {
     /// The echo in the node.
-    Local,
-    /// The echo service that the peers also use. With `signs`, the node signs the caller headers.
-    Plain { signs: bool },
-    /// `cmtp-client/examples/layered_service.rs`.
-    Layered,
-    /// The HTTP service that the nginx cell also uses.
-    Http,
-    /// The same service on an API route.
+    Echo,
+    /// The NATS service that the gateway also uses.
+    Nats,
+    /// An API route to the HTTP service that nginx also uses.
     Api,
-    /// Reads of State.
-    Get,
-    /// Writes to `keys` keys of State.
-    Put { keys: u64 },
+    State,
     /// Events of one channel.
-    Publish,
+    Events,
+}
+
+/// The journal mode, which is the only setting that a row changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Journal {
+    /// The default.
+    Wal,
+    Async,
 }
 
 /// The client that generates the load.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub(crate) enum Caller {
-    /// `cmtp bench`, fully verifying one response in every `verify`.
-    Bench { connections: u32, signed: bool, verify: u32 },
-    /// `cmtp bench` on ten connections, while another keeps 256 requests in flight on one.
+    /// `cmtp bench`, which signs only writes and fully verifies one response in 64.
+    Unsigned,
+    /// `cmtp bench`, signing every request and verifying every response.
+    Signed,
+    /// Reads of all keys in rotation.
+    Get,
+    /// Writes to all keys in rotation.
+    Put,
+    /// One connection for each request in flight.
+    Light,
+    /// The same, while another connection keeps 256 requests in flight.
     BesideBusy,
     /// Repeated `cmtp call` commands.
     Shell,
-    /// HTTP through `cmtp door`.
+    /// HTTP through `cmtp door --for`, which stores the proof of each call.
     Door,
-    /// HTTP through `cmtp door --for` on a port, which stores the proof of each call.
-    ApiDoor,
 }
 
-impl Cmtp {
-    pub(crate) fn measure(self, load: Load, stage: &Stage) -> anyhow::Result<Measure> {
-        let fresh = tempfile::tempdir_in(stage.keys.folder())?.keep();
-        let measured = self.measure_in(&fresh, load, stage);
-        // Keep the log's many small files until the run ends: ext4 is slow to create files after
-        // many were removed.
-        let _none = std::fs::remove_dir_all(fresh.join("journal"));
-        measured
-    }
-
-    fn measure_in(self, fresh: &Path, load: Load, stage: &Stage) -> anyhow::Result<Measure> {
-        let data = if self.is_old { stage.day()? } else { fresh };
-        let is_http = matches!(self.service, Service::Http | Service::Api);
-        let http = is_http.then(|| serve(stage, "http", 2)).transpose()?;
-        let http = http.as_ref().map(|service| service.word(0)).transpose()?;
-        let node = self.node(data, stage, http)?;
-        let layered =
-            (self.service == Service::Layered).then(|| layered(stage, &node.did)).transpose()?;
-        if layered.is_some() {
-            // The service prints its identity before it has the node's keys.
-            let answered = (0..ATTEMPTS).any(|_| output(&mut node.command("call", stage)).is_ok());
-            ensure!(answered, "the layered service does not answer");
-        }
-        if self.service == Service::Get {
-            let mut fill = node.command("bench", stage);
-            let printed = output(fill.args([
-                "--write",
-                "--keys",
-                &KEYS.to_string(),
-                "--json",
-                "--seconds",
-                "4",
-            ]))?;
-            ensure!(requests(&printed)? > KEYS, "not each key got a value");
-        }
-        match self.caller {
-            Caller::BesideBusy => std::thread::scope(|scope| {
-                let mut busy = node.command("bench", stage);
-                busy.args([
-                    "--in-flight",
-                    "256",
-                    "--verify",
-                    "64",
-                    "--seconds",
-                    &(load.seconds + 1).to_string(),
-                ]);
-                let busy = scope.spawn(move || output(&mut busy));
-                std::thread::sleep(Duration::from_millis(500));
-                let mut ten = node.command("bench", stage);
-                ten.args(["--connections", "10", "--verify", "64", "--json"]);
-                let measured = measure(load.arguments(&mut ten), &node.process);
-                busy.join().ok().context("the busy caller")?.and(measured)
-            }),
-            Caller::Bench { connections, signed, verify } => {
-                let mut command = node.command("bench", stage);
-                command.args(["--connections", &connections.to_string()]);
-                command.args(["--json", "--verify", &verify.to_string()]);
-                let keys = match self.service {
-                    Service::Get => Some(KEYS),
-                    Service::Put { keys } => Some(keys),
-                    _ => None,
-                };
-                command.args(keys.map(|keys| format!("--keys={keys}")));
-                if signed {
-                    command.arg("--signed");
-                }
-                measure(load.arguments(&mut command), &node.process)
-            }
-            Caller::Shell => {
-                // Until a new node has its first checkpoint, each call waits a fifth of a second for it.
-                output(node.command("call", stage).args(["--receipt", "proof"]))?;
-                let mut command = node.command("call", stage);
-                command.args(["--data", &load.body()]);
-                shell::measure(&mut command, load, &node.process)
-            }
-            Caller::Door => {
-                let socket = fresh.join("door").join(SOCKET).display().to_string();
-                let mut command = node.command("door", stage);
-                let door = Process::start(command.args(["--socket", &socket]))?;
-                let mut command = load_peer(stage, "http", &socket);
-                command.args(["--path", &format!("/{TARGET}")]);
-                measure(load.arguments(&mut command), &door)
-            }
-            Caller::ApiDoor => {
-                let mut command = node.command("door", stage);
-                command.args(["--for", API, "--listen", "127.0.0.1:0"]);
-                // The proofs share a disk with the journal.
-                let door = Process::start(command.arg("--keep").arg(data.join("proofs")))?;
-                let (_, address) = door.ready.split_once("http://").context("the door's URL")?;
-                let mut command = load_peer(stage, "http", address);
-                command.args(["--path", "/v1/orders/7"]);
-                measure(load.arguments(&mut command), &door)
-            }
-        }
-    }
-
-    /// Starts a node with this data, and grants the caller a token.
-    fn node(self, data: &Path, stage: &Stage, http: Option<&str>) -> anyhow::Result<Node> {
-        let config = data.join("cmtpd.toml");
-        std::fs::write(&config, self.config(stage, http.unwrap_or_default()))?;
-        let process = Process::start(
-            Command::new(&stage.cmtpd)
-                .args(["serve", "--listen", "127.0.0.1:0", "--config"])
-                .arg(&config)
-                .arg("--data")
-                .arg(data)
-                .env("RUST_LOG", "warn"),
-        )?;
-        let token = output(
-            Command::new(&stage.cmtpd)
-                .args(["grant", "--to", &stage.caller.did, "--scope", "0xS:**"])
-                .args(["--write", "0xS:**", "--write", "0xE:**", "--data"])
-                .arg(data),
-        )?;
-        let target = match self.service {
-            Service::Local => "0xS:echo",
-            Service::Put { .. } => "0xSW:0x001:bench",
-            Service::Publish => "0xEW:bench",
-            _ => TARGET,
-        };
-        let url = format!("cmtp://{}/{target}", process.word(3)?);
-        let did = process.word(5)?.to_owned();
-        Ok(Node { process, url, did, token })
-    }
-
-    /// Returns the node's configuration, given the HTTP service's address.
-    fn config(self, stage: &Stage, http: &str) -> String {
-        let Self { mode, service, .. } = self;
-        let journal = format!("[journal]\nmode = \"{mode}\"\n");
-        let actors = format!("actors = [\"{}\"]\n", stage.service.did);
-        let (subject, more) = match service {
-            Service::Local | Service::Get | Service::Put { .. } | Service::Publish => {
-                return journal;
-            }
-            Service::Plain { signs } => (SUBJECT, if signs { "" } else { "sign = false" }),
-            Service::Layered => (LAYERED_SUBJECT, actors.as_str()),
-            Service::Http => {
-                return format!(
-                    "{journal}[[route]]\ntarget = \"{TARGET}\"\nto = \"http://{http}/\"\n"
-                );
-            }
-            Service::Api => {
-                return format!("{journal}[[route]]\napi = \"{API}\"\nto = \"http://{http}\"\n");
-            }
-        };
-        let bus = format!("bus = \"nats={}\"\n", stage.nats);
-        let route = format!("[[route]]\ntarget = \"{TARGET}\"\nto = \"nats:{subject}\"\n");
-        bus + &journal + &route + more
-    }
+/// A build under test. Its nodes start on first use and last for the whole run.
+pub(crate) struct Build {
+    client: Client,
+    nodes: HashMap<(Service, Journal), Node>,
 }
 
-/// A running node.
-struct Node {
-    process: Process,
-    url: String,
+/// The programs of a build, and the identity that calls its nodes.
+#[derive(Clone)]
+struct Client {
+    cmtp: PathBuf,
+    cmtpd: PathBuf,
+    /// Holds the identity and the data of all nodes.
+    folder: PathBuf,
     did: String,
-    token: String,
 }
 
-impl Node {
-    /// Returns `cmtp WORD URL`, run as the caller.
-    fn command(&self, word: &str, stage: &Stage) -> Command {
-        let mut command = Command::new(&stage.cmtp);
-        command.args([word, &self.url, "--token", &self.token, "--pin", &self.did]);
-        command.env("CMTP_HOME", stage.caller.home.path());
+impl Build {
+    /// Uses the programs in `programs`, and stores all data in the new directory `folder`.
+    pub(crate) fn new(programs: &Path, folder: PathBuf) -> anyhow::Result<Self> {
+        let (cmtp, cmtpd) = (programs.join("cmtp"), programs.join("cmtpd"));
+        for program in [&cmtp, &cmtpd] {
+            let path = program.display();
+            ensure!(program.is_file(), "{path} is missing; name a directory with cmtp and cmtpd");
+        }
+        fs::create_dir(&folder)?;
+        let mut client = Client { cmtp, cmtpd, folder, did: String::new() };
+        output(client.cmtp().args(["id", "new", "--no-passphrase"]))?;
+        client.did = output(client.cmtp().args(["id", "show"]))?;
+        Ok(Self { client, nodes: HashMap::new() })
+    }
+
+    /// Returns the node with this service and journal mode, and renews the caller's token.
+    pub(crate) fn node(
+        &mut self,
+        service: Service,
+        journal: Journal,
+        load: Load,
+        stage: &Stage,
+    ) -> anyhow::Result<&Node> {
+        match self.nodes.entry((service, journal)) {
+            Entry::Occupied(node) => {
+                node.get().grant()?;
+                Ok(node.into_mut())
+            }
+            Entry::Vacant(vacant) => {
+                let mut node = Node::start(self.client.clone(), service, journal, stage)?;
+                node.prepare(service, load)?;
+                Ok(vacant.insert(node))
+            }
+        }
+    }
+}
+
+impl Client {
+    fn cmtp(&self) -> Command {
+        let mut command = Command::new(&self.cmtp);
+        command.env("CMTP_HOME", self.folder.join("home"));
         command
     }
 }
 
-/// A CMTP identity.
-pub(crate) struct Person {
-    /// Its `CMTP_HOME`.
-    home: TempDir,
+/// A running node.
+pub(crate) struct Node {
+    /// Declared first, so that it stops before the node.
+    door: Option<Server>,
+    process: Process,
+    client: Client,
+    folder: PathBuf,
+    url: String,
     did: String,
 }
 
-impl Person {
-    /// Creates an identity with `cmtp`.
-    pub(crate) fn make(cmtp: &Path) -> anyhow::Result<Self> {
-        let home = tempfile::tempdir()?;
-        let id = |word| output(Command::new(cmtp).args(["id", word]).env("CMTP_HOME", home.path()));
-        id("new")?;
-        Ok(Self { did: id("show")?, home })
+impl Node {
+    fn start(
+        client: Client,
+        service: Service,
+        journal: Journal,
+        stage: &Stage,
+    ) -> anyhow::Result<Self> {
+        let folder = client.folder.join(format!("{service:?}-{journal:?}"));
+        fs::create_dir(&folder)?;
+        fs::write(folder.join("cmtpd.toml"), config(service, journal, stage)?)?;
+        let mut serve = Command::new(&client.cmtpd);
+        serve.args(["serve", "--listen", "127.0.0.1:0"]).env("RUST_LOG", "warn");
+        serve.arg("--config").arg(folder.join("cmtpd.toml"));
+        let process = Process::start(serve.arg("--data").arg(folder.join("data")))?;
+        let target = match service {
+            Service::Echo => "0xS:echo",
+            Service::Events => "0xEW:bench",
+            Service::Nats | Service::Api | Service::State => TARGET,
+        };
+        let url = format!("cmtp://{}/{target}", process.word(3)?);
+        let did = process.word(5)?.to_owned();
+        Ok(Self { door: None, process, client, folder, url, did })
+    }
+
+    /// Does the work that precedes the first measurement.
+    fn prepare(&mut self, service: Service, load: Load) -> anyhow::Result<()> {
+        self.grant()?;
+        match service {
+            // Until a new node has its first checkpoint, each `cmtp call` waits for it.
+            Service::Echo => drop(output(self.cmtp("call").args(["--receipt", "proof"]))?),
+            Service::State => load.fill(|| self.bench(Caller::Put, load))?,
+            Service::Api => {
+                let mut door = self.cmtp("door");
+                door.args(["--for", API, "--listen", "127.0.0.1:0", "--keep"]);
+                let process = Process::start(door.arg(self.folder.join("proofs")))?;
+                let (_, address) = process.ready.split_once("http://").context("the door's URL")?;
+                self.door = Some(Server { address: address.to_owned(), process });
+            }
+            Service::Nats | Service::Events => {}
+        }
+        Ok(())
+    }
+
+    pub(crate) fn measure(
+        &self,
+        caller: Caller,
+        load: Load,
+        stage: &Stage,
+    ) -> anyhow::Result<Measure> {
+        let node = &self.process;
+        match caller {
+            Caller::Shell => {
+                Measure::take(&[node], || load.repeat(self.cmtp("call").arg("--data")))
+            }
+            Caller::Door => {
+                let door = self.door.as_ref().context("only an API route has a door")?;
+                let mut generator = stage.generator(Peer::Http, &door.address);
+                Measure::take(&[&door.process, node], || load.generate(&mut generator))
+            }
+            Caller::BesideBusy => {
+                let measure = Measure::take(&[node], || self.beside_busy(load))?;
+                Ok(Measure { cpu: f64::NAN, ..measure })
+            }
+            _ => Measure::take(&[node], || load.generate(&mut self.bench(caller, load))),
+        }
+    }
+
+    /// Runs the light callers in the middle of a busy caller's run.
+    fn beside_busy(&self, load: Load) -> anyhow::Result<Report> {
+        let heavy = Load { in_flight: 256, seconds: load.seconds + 1, ..load };
+        let mut busy = self.bench(Caller::Unsigned, heavy);
+        std::thread::scope(|scope| {
+            let busy = scope.spawn(move || heavy.generate(&mut busy));
+            std::thread::sleep(Duration::from_millis(500));
+            let light = load.generate(&mut self.bench(Caller::Light, load));
+            busy.join().ok().context("the busy caller panicked")?.and(light)
+        })
+    }
+
+    /// Returns the `cmtp bench` command of a caller.
+    fn bench(&self, caller: Caller, load: Load) -> Command {
+        let mut command = self.cmtp("bench");
+        command.arg("--json");
+        match caller {
+            Caller::Signed => command.arg("--signed"),
+            Caller::Get => command.args([SAMPLE, &format!("--keys={KEYS}")]),
+            Caller::Put => command.args([SAMPLE, &format!("--keys={KEYS}"), "--write"]),
+            Caller::Light => command.args([SAMPLE, &format!("--connections={}", load.in_flight)]),
+            _ => command.arg(SAMPLE),
+        };
+        command
+    }
+
+    /// Returns `cmtp SUBCOMMAND URL`, run as the caller.
+    fn cmtp(&self, subcommand: &str) -> Command {
+        let mut command = self.client.cmtp();
+        let token = format!("@{}", self.folder.join("token").display());
+        command.args([subcommand, &self.url, "--token", &token, "--pin", &self.did]);
+        command
+    }
+
+    /// Replaces the token file, which the door follows. A run may outlast a token.
+    fn grant(&self) -> anyhow::Result<()> {
+        let mut grant = Command::new(&self.client.cmtpd);
+        grant.args(["grant", "--to", &self.client.did, "--scope", "0xS:**"]);
+        grant.args(["--write", "0xS:**", "--write", "0xE:**", "--data"]);
+        let new = self.folder.join("token.new");
+        fs::write(&new, output(grant.arg(self.folder.join("data")))?)?;
+        Ok(fs::rename(new, self.folder.join("token"))?)
     }
 }
 
-/// Generates the data of a node that served ten requests a second for a day.
-pub(crate) fn make_day(stage: &Stage) -> anyhow::Result<TempDir> {
-    let data = tempfile::tempdir()?;
-    let caller = Caller::Bench { connections: 1, signed: false, verify: 64 };
-    let cmtp = Cmtp { mode: "async", service: Service::Local, caller, is_old: false };
-    let node = cmtp.node(data.path(), stage, None)?;
-    let mut answered = 0;
-    while answered < DAY {
-        let mut load = node.command("bench", stage);
-        let printed = output(load.args(["--json", "--verify", "64", "--seconds", "10"]))?;
-        answered += requests(&printed)?;
-    }
-    Ok(data)
+/// Returns a node's configuration, and starts the service that it routes to.
+fn config(service: Service, journal: Journal, stage: &Stage) -> anyhow::Result<String> {
+    let route = match service {
+        Service::Echo | Service::State | Service::Events => String::new(),
+        Service::Nats => format!(
+            "bus = \"nats={}\"\n[[route]]\ntarget = \"{TARGET}\"\nto = \"nats:{SUBJECT}\"\n",
+            stage.nats_service()?
+        ),
+        Service::Api => {
+            format!("[[route]]\napi = \"{API}\"\nto = \"http://{}\"\n", stage.http_service()?)
+        }
+    };
+    Ok(match journal {
+        Journal::Wal => route,
+        Journal::Async => route + "[journal]\nmode = \"async\"\n",
+    })
 }
 
-/// Parses the request count from the output of `cmtp bench`.
-fn requests(printed: &str) -> anyhow::Result<u64> {
-    let printed: serde_json::Value = serde_json::from_str(printed)?;
-    printed["requests"].as_u64().context("a number of requests")
-}
-
-/// Starts the example of a layered service for the node with this DID.
-fn layered(stage: &Stage, node: &str) -> anyhow::Result<Process> {
-    let program = stage.layered.as_ref().context("the example was built")?;
-    let home = stage.service.home.path();
-    Process::start(Command::new(program).args([node, &stage.nats]).env("CMTP_HOME", home))
-}
-
-/// Number of requests in a simulated day.
-const DAY: u64 = 10 * 24 * 60 * 60;
-/// The target that is routed to an external service.
+/// The target of the NATS service, and the prefix of the keys in State.
 const TARGET: &str = "0xS:0x001:bench";
 /// The name of the API route.
 const API: &str = "bench";
-/// The subject of the example of a layered service.
-const LAYERED_SUBJECT: &str = "demo.hello";
-/// Maximum number of calls while waiting for a layered service to respond.
-const ATTEMPTS: usize = 100;
+const SAMPLE: &str = "--verify=64";

@@ -1,36 +1,35 @@
-//! Load on a running etcd, over its gRPC API. `tests/bench/cluster.py` starts the members.
+//! etcd: a single member, and load over its gRPC API.
 
+use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use bytes::Bytes;
-use clap::Args;
 use http::uri::PathAndQuery;
 use tonic::client::Grpc;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response};
 use tonic_prost::ProstCodec;
 
-use crate::load::{Call, Plan, load};
+use crate::load::Call;
+use crate::measure::KEYS;
+use crate::process::{Process, Server, free_address};
 
-/// Put or get 256-byte values in etcd, with 64 requests in flight, and print the result as JSON.
-#[derive(Args)]
-pub(crate) struct LoadEtcd {
-    /// A member's client URL.
-    url: String,
-    /// Put values. Without this, get values that were put earlier.
-    #[arg(long)]
-    write: bool,
-    /// Number of keys to cycle through.
-    #[arg(long)]
-    keys: u64,
-    /// Duration of the run.
-    #[arg(long)]
-    seconds: u64,
+/// Starts a single member with the default settings, which sync each put.
+pub(crate) fn start(program: &Path, folder: &Path) -> anyhow::Result<Server> {
+    let url = || anyhow::Ok(format!("http://{}", free_address()?));
+    let (address, peer) = (url()?, url()?);
+    let mut command = Command::new(program);
+    command.args(["--listen-client-urls", &address, "--advertise-client-urls", &address]);
+    command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+    command.arg(format!("--initial-cluster=default={peer}"));
+    command.arg("--data-dir").arg(folder.join("etcd"));
+    let process = Process::start_logging(&mut command, "ready to serve client requests")?;
+    Ok(Server { process, address })
 }
 
-/// etcd's `PutRequest`. Without a value, it is also a `RangeRequest` for one key.
+/// etcd's `PutRequest`. Without a value, it is also a linearizable `RangeRequest` for one key.
 #[derive(Clone, PartialEq, prost::Message)]
 struct KeyRequest {
     #[prost(string, tag = "1")]
@@ -51,34 +50,32 @@ struct KeyValue {
     value: Bytes,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Operation {
+    Put,
+    Get,
+}
+
+/// A put or a get for each call, of all keys in rotation.
 #[derive(Clone)]
-struct Store {
+pub(crate) struct Store {
     client: Grpc<Channel>,
-    write: bool,
-    keys: u64,
+    operation: Operation,
     calls: Arc<AtomicU64>,
 }
 
-impl LoadEtcd {
-    pub(crate) fn run(self) -> anyhow::Result<()> {
-        let Self { url, write, keys, seconds } = self;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let outcome = runtime.block_on(async {
-            let client = Grpc::new(Endpoint::from_shared(url)?.connect().await?);
-            let (span, body) = (Duration::from_secs(seconds), vec![b'x'; 256].into());
-            let store = Store { client, write, keys, calls: Arc::default() };
-            load(Plan { in_flight: 64, span, body }, store).await
-        })?;
-        println!("{}", outcome.to_json());
-        Ok(())
+impl Store {
+    pub(crate) async fn connect(url: &str, operation: Operation) -> anyhow::Result<Self> {
+        let client = Grpc::new(Endpoint::from_shared(url.to_owned())?.connect().await?);
+        Ok(Self { client, operation, calls: Arc::default() })
     }
 }
 
 impl Call for Store {
     async fn call(&mut self, body: Bytes) -> anyhow::Result<usize> {
         self.client.ready().await?;
-        let key = (self.calls.fetch_add(1, Ordering::Relaxed) % self.keys).to_string();
-        if self.write {
+        let key = format!("0x001:bench:{}", self.calls.fetch_add(1, Ordering::Relaxed) % KEYS);
+        if self.operation == Operation::Put {
             let (length, put) = (body.len(), Request::new(KeyRequest { key, value: body }));
             let path = PathAndQuery::from_static("/etcdserverpb.KV/Put");
             let _: Response<()> = self.client.unary(put, path, ProstCodec::default()).await?;

@@ -23,10 +23,10 @@ use crate::load::Call;
 use crate::nats::SUBJECT;
 use crate::peer::announce;
 
-/// Serves `POST /echo` through the NATS echo service. With `checks`, verifies each request's token.
-pub(crate) async fn serve(keys: &Keys, nats: &str, checks: bool) -> anyhow::Result<()> {
+/// Serves `POST /echo` through the NATS echo service. Verifies each request's token.
+pub(crate) async fn serve(keys: &Keys, nats: &str) -> anyhow::Result<()> {
     let nats = async_nats::connect(nats).await?;
-    let verifier = checks.then(|| keys.verifier()).transpose()?;
+    let verifier = keys.verifier()?;
     let gateway = Arc::new(Gateway { nats, verifier });
     let router = Router::new().route("/echo", post(echo)).with_state(gateway);
     let acceptor = TlsAcceptor::from(Arc::new(keys.server(ALPN)?));
@@ -48,7 +48,7 @@ pub(crate) async fn serve(keys: &Keys, nats: &str, checks: bool) -> anyhow::Resu
 
 struct Gateway {
     nats: async_nats::Client,
-    verifier: Option<Verifier>,
+    verifier: Verifier,
 }
 
 async fn echo(
@@ -56,12 +56,10 @@ async fn echo(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Bytes, StatusCode> {
-    if let Some(verifier) = &gateway.verifier {
-        let value = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
-        let token = value.and_then(|value| value.strip_prefix("Bearer "));
-        if !token.is_some_and(|token| verifier.grants(token)) {
-            return Err(StatusCode::UNAUTHORIZED);
-        }
+    let value = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
+    let token = value.and_then(|value| value.strip_prefix("Bearer "));
+    if !token.is_some_and(|token| gateway.verifier.grants(token)) {
+        return Err(StatusCode::UNAUTHORIZED);
     }
     let answer = gateway.nats.request(SUBJECT, body).await;
     answer.map(|answer| answer.payload).map_err(|_no_answer| StatusCode::BAD_GATEWAY)

@@ -24,9 +24,9 @@ pub(crate) struct Plan {
 
 /// Result of a load run. Exists only if every request got a response.
 pub(crate) struct Outcome {
-    elapsed: Duration,
+    pub(crate) elapsed: Duration,
     /// Microseconds.
-    latency: Histogram<u64>,
+    pub(crate) latency: Histogram<u64>,
 }
 
 impl Outcome {
@@ -71,6 +71,6 @@ async fn slot(mut call: impl Call, body: Bytes, until: Instant) -> anyhow::Resul
 }
 
 /// Returns a histogram for up to one minute, with three significant digits.
-fn histogram() -> anyhow::Result<Histogram<u64>> {
+pub(crate) fn histogram() -> anyhow::Result<Histogram<u64>> {
     Histogram::new_with_bounds(1, 60_000_000, 3).context("a histogram")
 }

@@ -5,27 +5,26 @@
 //! `cmtp bench`; no CMTP code is linked in. `tests/bench/run` builds everything and calls the
 //! runner.
 
-mod caller;
-mod ceiling;
-mod cell;
 mod cmtp;
 mod etcd;
-mod evidence;
+mod floor;
 mod gateway;
 mod grpc;
 mod h3;
 mod headers;
 mod http;
 mod keys;
-mod lanes;
 mod load;
+mod measure;
 mod nats;
+mod nginx;
 mod peer;
 mod process;
 mod quic;
-mod redb;
+mod results;
+mod row;
 mod run;
-mod shell;
+mod stage;
 mod table;
 
 use anyhow::anyhow;
@@ -41,8 +40,6 @@ enum Command {
     Run(run::Run),
     Serve(peer::Serve),
     Load(peer::LoadPeer),
-    NatsEcho(nats::NatsEcho),
-    Etcd(etcd::LoadEtcd),
 }
 
 fn main() -> anyhow::Result<()> {
@@ -52,7 +49,5 @@ fn main() -> anyhow::Result<()> {
         Command::Run(run) => run.run(),
         Command::Serve(serve) => serve.run(),
         Command::Load(load) => load.run(),
-        Command::NatsEcho(echo) => echo.run(),
-        Command::Etcd(etcd) => etcd.run(),
     }
 }

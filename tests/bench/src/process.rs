@@ -2,12 +2,21 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
-use std::path::Path;
+use std::net::{Ipv4Addr, TcpListener};
+use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
+use rustix::process::{Pid, Signal, kill_process_group};
 
-/// A server in a process of its own.
+/// A process that listens.
+pub(crate) struct Server {
+    pub(crate) process: Process,
+    /// Address or URL, as the server's clients take it.
+    pub(crate) address: String,
+}
+
+/// A process, in a process group with its workers.
 pub(crate) struct Process {
     child: Child,
     /// The readiness line.
@@ -17,42 +26,23 @@ pub(crate) struct Process {
 impl Process {
     /// Starts `command`, and waits for its first line on standard output.
     pub(crate) fn start(command: &mut Command) -> anyhow::Result<Self> {
-        let name = command.get_program().to_owned();
-        let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
-        let child = child.with_context(|| name.display().to_string())?;
-        let mut process = Self { child, ready: String::new() };
+        let mut process = Self::spawn(command.stdout(Stdio::piped()))?;
         let output = process.child.stdout.take().context("stdout is piped")?;
-        process.await_line(output, "").with_context(|| name.display().to_string())?;
+        process.ready = await_line(output, "").with_context(|| name(command))?;
         Ok(process)
     }
 
     /// Starts `command`, and waits for a line on standard error that contains `ready`.
     pub(crate) fn start_logging(command: &mut Command, ready: &str) -> anyhow::Result<Self> {
-        let name = command.get_program().to_owned();
-        let child = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn();
-        let child = child.with_context(|| name.display().to_string())?;
-        let mut process = Self { child, ready: String::new() };
+        let mut process = Self::spawn(command.stderr(Stdio::piped()))?;
         let output = process.child.stderr.take().context("stderr is piped")?;
-        process.await_line(output, ready).with_context(|| name.display().to_string())?;
+        process.ready = await_line(output, ready).with_context(|| name(command))?;
         Ok(process)
     }
 
-    fn await_line(
-        &mut self,
-        output: impl Read + Send + 'static,
-        ready: &str,
-    ) -> anyhow::Result<()> {
-        let mut lines = BufReader::new(output).lines();
-        for line in lines.by_ref() {
-            let line = line?;
-            if line.contains(ready) {
-                self.ready = line;
-                // Keep draining the pipe, or the process blocks once it is full.
-                std::thread::spawn(move || lines.for_each(drop));
-                return Ok(());
-            }
-        }
-        anyhow::bail!("it ended before it was ready")
+    fn spawn(command: &mut Command) -> anyhow::Result<Self> {
+        let child = command.stdin(Stdio::null()).process_group(0).spawn();
+        Ok(Self { child: child.with_context(|| name(command))?, ready: String::new() })
     }
 
     /// Returns a word of the readiness line.
@@ -61,29 +51,25 @@ impl Process {
         word.with_context(|| format!("word {number} of {:?}", self.ready))
     }
 
-    /// Returns the user and system CPU time used so far, in microseconds.
+    /// Returns the CPU time that the process and its workers have used, in microseconds.
     pub(crate) fn cpu(&self) -> anyhow::Result<u64> {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.child.id()))?;
-        // The second field is a name in parentheses, which may contain anything.
-        let (_, fields) = stat.rsplit_once(')').context("/proc/PID/stat has a name")?;
-        let mut fields = fields.split_whitespace().skip(UTIME - 3);
-        let mut ticks = || anyhow::Ok(fields.next().context("a field")?.parse::<u64>()?);
-        Ok((ticks()? + ticks()?) * MICROS_A_TICK)
+        let id = self.child.id().to_string();
+        let workers = fs::read_to_string(format!("/proc/{id}/task/{id}/children"))?;
+        workers.split_whitespace().chain([id.as_str()]).map(cpu).sum()
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
         // The process may have exited already.
-        let _ended = self.child.kill();
+        let _ended = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
         let _ended = self.child.wait();
     }
 }
 
 /// Runs `command` to completion and returns its output.
 pub(crate) fn output(command: &mut Command) -> anyhow::Result<String> {
-    let output = command.stdin(Stdio::null()).output();
-    let output = output.with_context(|| command.get_program().display().to_string())?;
+    let output = command.stdin(Stdio::null()).output().with_context(|| name(command))?;
     ensure!(
         output.status.success(),
         "{command:?}: {}\n{}{}",
@@ -94,18 +80,36 @@ pub(crate) fn output(command: &mut Command) -> anyhow::Result<String> {
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
-/// The path of a program that is next to this one.
-pub(crate) fn sibling(program: &Path, name: &str) -> anyhow::Result<std::path::PathBuf> {
-    let path = program.with_file_name(name);
-    ensure!(path.exists(), "{} is missing: tests/bench/run builds it", path.display());
-    Ok(path)
+/// Returns an unused loopback address, for a server that does not report its port.
+pub(crate) fn free_address() -> anyhow::Result<String> {
+    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.to_string())
 }
 
-/// Finds a system program. Debian installs servers in directories that are only on root's path.
-pub(crate) fn installed(name: &str) -> Option<std::path::PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
-    folders.map(|folder| folder.join(name)).find(|program| program.is_file())
+fn await_line(output: impl Read + Send + 'static, ready: &str) -> anyhow::Result<String> {
+    let (mut lines, mut last) = (BufReader::new(output).lines(), String::new());
+    for line in lines.by_ref() {
+        last = line?;
+        if last.contains(ready) {
+            // Keep draining the pipe, or the process blocks once it is full.
+            std::thread::spawn(move || lines.for_each(drop));
+            return Ok(last);
+        }
+    }
+    bail!("exited before it was ready\n{last}")
+}
+
+/// Returns the user and system CPU time of a process, in microseconds.
+fn cpu(id: &str) -> anyhow::Result<u64> {
+    let stat = fs::read_to_string(format!("/proc/{id}/stat"))?;
+    // The second field is a name in parentheses, which may contain anything.
+    let (_, fields) = stat.rsplit_once(')').context("/proc/PID/stat has a name")?;
+    let mut fields = fields.split_whitespace().skip(UTIME - 3);
+    let mut ticks = || anyhow::Ok(fields.next().context("a field")?.parse::<u64>()?);
+    Ok((ticks()? + ticks()?) * MICROS_A_TICK)
+}
+
+fn name(command: &Command) -> String {
+    command.get_program().display().to_string()
 }
 
 /// The number of the field in proc(5); the next one is stime.

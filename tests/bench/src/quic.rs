@@ -1,79 +1,15 @@
-//! Raw quinn with a bidirectional stream for each request. HTTP/3 shares these endpoints.
+//! The QUIC endpoints of HTTP/3.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 use anyhow::Context;
-use bytes::Bytes;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use quinn::{
-    ClientConfig, Connection, Endpoint, EndpointConfig, RecvStream, SendStream, ServerConfig,
-    TransportConfig,
-};
+use quinn::{ClientConfig, Connection, Endpoint, EndpointConfig, ServerConfig, TransportConfig};
 use socket2::SockRef;
 
 use crate::keys::{HOST, Keys};
-use crate::load::Call;
 use crate::peer::announce;
-
-/// Echoes the streams of all connections.
-pub(crate) async fn serve(keys: &Keys) -> anyhow::Result<()> {
-    serve_streams(keys, echo).await
-}
-
-async fn echo(mut send: SendStream, mut receive: RecvStream) -> anyhow::Result<()> {
-    let body = receive.read_to_end(BODY_MAX).await?;
-    send.write_all(&body).await?;
-    send.finish()?;
-    Ok(())
-}
-
-/// Serves each stream of every connection in its own task.
-pub(crate) async fn serve_streams<F>(
-    keys: &Keys,
-    answer: fn(SendStream, RecvStream) -> F,
-) -> anyhow::Result<()>
-where
-    F: Future<Output = anyhow::Result<()>> + Send + 'static,
-{
-    let endpoint = server(keys, ALPN)?;
-    while let Some(incoming) = endpoint.accept().await {
-        tokio::spawn(async move {
-            let connection = incoming.await?;
-            loop {
-                let (send, receive) = connection.accept_bi().await?;
-                tokio::spawn(answer(send, receive));
-            }
-            #[expect(unreachable_code, reason = "names the type of the task's errors")]
-            anyhow::Ok(())
-        });
-    }
-    Ok(())
-}
-
-/// A stream for each call.
-#[derive(Clone)]
-pub(crate) struct Stream {
-    connection: Connection,
-    /// Keeps the socket open.
-    _endpoint: Endpoint,
-}
-
-impl Stream {
-    pub(crate) async fn connect(address: SocketAddr, keys: &Keys) -> anyhow::Result<Self> {
-        let (_endpoint, connection) = connect(address, keys, ALPN).await?;
-        Ok(Self { connection, _endpoint })
-    }
-}
-
-impl Call for Stream {
-    async fn call(&mut self, body: Bytes) -> anyhow::Result<usize> {
-        let (mut send, mut receive) = self.connection.open_bi().await?;
-        send.write_chunk(body).await?;
-        send.finish()?;
-        Ok(receive.read_to_end(BODY_MAX).await?.len())
-    }
-}
 
 /// Creates a listening endpoint and prints its address.
 pub(crate) fn server(keys: &Keys, alpn: &[u8]) -> anyhow::Result<Endpoint> {
@@ -115,8 +51,6 @@ fn transport() -> Arc<TransportConfig> {
     Arc::new(transport)
 }
 
-pub(crate) const ALPN: &[u8] = b"echo";
-pub(crate) const BODY_MAX: usize = 1 << 20;
 /// The system default drops packets under load.
 const SOCKET_BUFFER: usize = 4 << 20;
 /// More than are ever in flight here; many more cost memory and time for each connection.
