@@ -1,12 +1,13 @@
 //! Verified responses. See `cmtp-spec/spec/08-statuses.md` and `cmtp-spec/spec/09-quic.md`.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::mesh::PeerSeal;
 use cmtp_codec::{
     Deviation, Field, Fqmn, Invalid, Layer, Link, Message, Replay, Verdict, Verified,
 };
 use cmtp_spec::{FieldIndex, LayerFlags, Opcode, Retry, Status, Step, remedies};
+pub(crate) use cmtp_view::response_body;
 
 /// A verified response.
 ///
@@ -286,21 +287,6 @@ pub(crate) fn deciding_layer(message: &Message) -> Option<&Layer> {
 
 fn check_layer(message: &Message) -> Option<&Layer> {
     message.links.last()?.layer().filter(|layer| layer.step == Step::CHECK)
-}
-
-/// Returns the response body.
-pub(crate) fn response_body(message: &Message) -> Option<Bytes> {
-    // Chapter 7: the body is that of the serve or assemble layer, followed by those of the
-    // segments.
-    let has_body =
-        |layer: &&Layer| matches!(layer.step, Step::SERVE | Step::ASSEMBLE | Step::SEGMENT);
-    let layers = message.links.iter().skip(1).filter_map(Link::layer).filter(has_body);
-    let mut bodies = layers.filter_map(Layer::data);
-    let first = bodies.next()?;
-    let Some(second) = bodies.next() else { return Some(first.clone()) };
-    let mut body = BytesMut::from(&first[..]);
-    [second].into_iter().chain(bodies).for_each(|part| body.extend_from_slice(part));
-    Some(body.freeze())
 }
 
 /// The reason that a well-formed response failed verification.

@@ -84,6 +84,24 @@ impl<'a> Attestation<'a> {
         }
     }
 
+    /// Returns the reason that an authentic message does not prove a response of the peer
+    /// `expected`. `attestation` is `None` for a message that was not forwarded.
+    pub fn missing_peer(attestation: Option<&Self>, expected: PublicKey) -> Option<String> {
+        let Some(attestation) = attestation else {
+            return Some("the request was not forwarded".to_owned());
+        };
+        let sealer = attestation.replay.message.seal.keys.as_ref().map(|keys| keys.root);
+        match (attestation.forwarding.server, attestation.evidence) {
+            (Some(server), _) if server != expected => {
+                Some(format!("the request was for the peer {server}, not {expected}"))
+            }
+            (_, PeerEvidence::Sealed) => None,
+            (_, PeerEvidence::Served) if sealer == Some(expected) => None,
+            (_, PeerEvidence::Served) => Some(format!("{expected} did not seal this copy")),
+            _ => Some(attestation.peer_text()),
+        }
+    }
+
     /// Describes the forwarder's part in one line.
     pub fn forwarder_text(&self) -> String {
         let (node, count) = (name(self.forwarding.forwarder), self.replay.message.links.len());

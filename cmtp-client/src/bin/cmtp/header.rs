@@ -1,10 +1,10 @@
-//! Parsing and formatting of `-H 'name: value'`.
+//! Parsing of `-H 'name: value'`.
 
 use anyhow::{anyhow, ensure};
 use cmtp_client::text;
-use cmtp_codec::{Digest, Field, Name, PublicKey};
-use cmtp_spec::{FieldIndex, FieldKind, JournalMode};
-use data_encoding::HEXLOWER_PERMISSIVE;
+use cmtp_codec::{Field, Name};
+use cmtp_spec::FieldKind;
+use cmtp_view::field_text;
 
 /// Parses `name: value`. CMTP's own fields use their display form: a number, a DID or hex digits.
 pub(crate) fn field(text: &str) -> anyhow::Result<Field> {
@@ -12,7 +12,9 @@ pub(crate) fn field(text: &str) -> anyhow::Result<Field> {
     if name.index().is_none() {
         check_spelling(name.as_str())?;
     }
-    encoded(&name, value)
+    // One string, because clap does not print an error's causes.
+    let value = unquoted(&name, value).map_err(|error| anyhow!("{name}: {error}"))?;
+    Ok(field_text::parse(&name, value)?)
 }
 
 /// Splits `name: value`.
@@ -23,11 +25,15 @@ pub(crate) fn split(text: &str) -> anyhow::Result<(Name, &str)> {
     Ok((Name::new(name.trim())?, value.trim()))
 }
 
-/// Builds a field from the display form of its value.
-pub(crate) fn encoded(name: &Name, value: &str) -> anyhow::Result<Field> {
-    // One string, because clap does not print an error's causes.
-    let value = encode(name, value).map_err(|error| anyhow!("{name}: {error}"))?;
-    Ok(Field::new(name.as_str(), value)?)
+/// Removes the quotes from a number, a DID or a digest, and explains common mistakes in them.
+pub(crate) fn unquoted<'a>(name: &Name, value: &'a str) -> anyhow::Result<&'a str> {
+    match field_text::kind(name) {
+        FieldKind::Number | FieldKind::Time => text::number(value).map(drop)?,
+        FieldKind::Key => text::did(value).map(drop)?,
+        FieldKind::Digest => {}
+        _ => return Ok(value),
+    }
+    Ok(text::value(value))
 }
 
 /// Rejects a misspelled `if-state-version`, which would make the write unconditional.
@@ -45,45 +51,6 @@ fn check_spelling(name: &str) -> anyhow::Result<()> {
         );
     }
     Ok(())
-}
-
-/// Formats a field as [`field`] reads it.
-pub(crate) fn typed(field: &Field) -> String {
-    let value = &field.value[..];
-    let value = match kind(&field.name) {
-        FieldKind::Number | FieldKind::Time => {
-            value.try_into().map(u64::from_be_bytes).unwrap_or_default().to_string()
-        }
-        FieldKind::Key => PublicKey(value.try_into().unwrap_or_default()).to_string(),
-        FieldKind::Digest => HEXLOWER_PERMISSIVE.encode(value),
-        _ => String::from_utf8_lossy(value).into_owned(),
-    };
-    format!("{}: {value}", field.name)
-}
-
-fn kind(name: &Name) -> FieldKind {
-    let own = name.index().and_then(FieldIndex::field).filter(cmtp_spec::Field::is_own);
-    own.map_or(FieldKind::Bytes, |own| own.kind)
-}
-
-fn encode(name: &Name, value: &str) -> anyhow::Result<Vec<u8>> {
-    Ok(match kind(name) {
-        FieldKind::Number | FieldKind::Time => text::number(value)?.to_be_bytes().to_vec(),
-        FieldKind::Key => text::did(value)?.0.to_vec(),
-        FieldKind::Digest => {
-            let bytes = HEXLOWER_PERMISSIVE
-                .decode(text::value(value).as_bytes())
-                .map_err(|_other| anyhow!("expected hexadecimal digits"))?;
-            let digest: [u8; 32] =
-                bytes.try_into().map_err(|_length| anyhow!("a digest has 64 digits"))?;
-            Digest(digest).0.to_vec()
-        }
-        FieldKind::Mode => {
-            let mode = JournalMode::from_name(value);
-            vec![mode.ok_or_else(|| anyhow!("a journal mode is none, async or wal"))?.0]
-        }
-        _ => value.as_bytes().to_vec(),
-    })
 }
 
 /// Common misspellings of `if-state-version`, without punctuation.

@@ -1,8 +1,8 @@
 //! Method and query for HTTP services. See `cmtp-spec/spec/26-http.md`.
 
 use anyhow::{bail, ensure};
-use cmtp_codec::{Field, Fqmn};
-use cmtp_spec::binding;
+use cmtp_codec::Fqmn;
+pub(crate) use cmtp_view::field_text::{method_and_query as fields, split_query};
 
 /// Parses a method, in any case.
 pub(crate) fn method(typed: &str) -> anyhow::Result<String> {
@@ -10,15 +10,6 @@ pub(crate) fn method(typed: &str) -> anyhow::Result<String> {
         (1..=20).contains(&typed.len()) && typed.bytes().all(|it| it.is_ascii_alphabetic());
     ensure!(is_word, "expected a method such as PUT or DELETE");
     Ok(typed.to_ascii_uppercase())
-}
-
-/// Splits a URL's path into target and query. A `?` in arguments or at the end starts no query.
-pub(crate) fn split_query(path: &str) -> (&str, Option<&str>) {
-    let target = path.split(":[").next().unwrap_or_default();
-    let split = target.find('?').and_then(|at| Some((&path[..at], path.get(at + 1..)?)));
-    split
-        .filter(|(_, query)| !query.is_empty())
-        .map_or((path, None), |(path, query)| (path, Some(query)))
 }
 
 /// Rejects a method that does not match the target's form, and names the right target.
@@ -37,13 +28,6 @@ pub(crate) fn check_form(method: &str, target: &Fqmn) -> anyhow::Result<()> {
         bail!("{method} writes: call {opcode}W:{rest}");
     }
     Ok(())
-}
-
-/// [HTP-1] Returns the fields that carry method and query.
-pub(crate) fn fields(method: Option<&str>, query: Option<&str>) -> anyhow::Result<Vec<Field>> {
-    let all = [(binding::HTTP_METHOD, method), (binding::HTTP_QUERY, query)];
-    let present = all.into_iter().filter_map(|(name, value)| Some((name, value?)));
-    present.map(|(name, value)| Ok(Field::new(name, value.to_owned())?)).collect()
 }
 
 #[cfg(test)]

@@ -1,7 +1,5 @@
 //! `cmtp verify`.
 
-mod asked;
-mod expected_fields;
 pub(crate) mod expected_peer;
 mod expected_request;
 mod page;

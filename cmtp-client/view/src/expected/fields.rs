@@ -2,48 +2,42 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{anyhow, bail, ensure};
 use cmtp_codec::http::{Headers, Secrets, header_name};
 use cmtp_codec::{Field, Fqmn, Layer, Name};
 use cmtp_spec::{FieldIndex, binding};
-use cmtp_view::HttpRequest;
 
-use crate::header;
-use crate::terminal::printable;
+use crate::expected::Mismatch;
+use crate::field_text::{self, BadField};
+use crate::http::HttpRequest;
 
-/// A `-H` option. It names a field, or an HTTP header if the file is of an API route.
-#[derive(Clone)]
-pub(super) struct HeaderOption {
-    name: Name,
-    value: String,
+/// A field of an expected request, or an HTTP header if the file is of an API route.
+#[derive(Clone, Debug)]
+pub struct ExpectedHeader {
+    /// The name.
+    pub name: Name,
+    /// The value, as [`field_text::parse`] reads it.
+    pub value: String,
 }
 
-impl HeaderOption {
-    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
-        let (name, value) = header::split(text)?;
-        Ok(Self { name, value: value.to_owned() })
-    }
-
-    /// Returns the value if the option has this name.
-    pub(super) fn value_of(&self, name: &str) -> Option<&str> {
-        (self.name.as_str() == name).then_some(&self.value)
-    }
-
+impl ExpectedHeader {
     /// Returns the field that carries it.
-    pub(super) fn field(&self, is_api: bool) -> anyhow::Result<Field> {
+    ///
+    /// # Errors
+    /// [`BadField`] if no field can.
+    pub fn field(&self, is_api: bool) -> Result<Field, BadField> {
         if !is_api || REQUEST_LINE.contains(&self.name.as_str()) {
-            return header::encoded(&self.name, &self.value);
+            return field_text::parse(&self.name, &self.value);
         }
         // [HTP-20] Some headers travel under another name.
         let mut headers = Headers::default();
-        headers.push(self.name.as_str(), self.value.as_bytes())?;
-        headers.fields.pop().ok_or_else(|| anyhow!("{} is not a header", self.name))
+        headers.push(self.name.as_str(), self.value.as_bytes()).map_err(BadField::new)?;
+        headers.fields.pop().ok_or_else(|| BadField::new(format!("{} is not a header", self.name)))
     }
 }
 
 /// The fields to expect in one file.
 pub(super) struct ExpectedFields<'a> {
-    /// The fields that the options name.
+    /// The fields that the description names.
     pub(super) named: Vec<Field>,
     pub(super) target: &'a Fqmn,
     pub(super) has_body: bool,
@@ -53,8 +47,9 @@ pub(super) struct ExpectedFields<'a> {
 
 impl ExpectedFields<'_> {
     /// Compares the named fields with those of `origin`, in both directions.
-    pub(super) fn check(&self, origin: &Layer) -> anyhow::Result<()> {
-        let default_method = Field::new(binding::HTTP_METHOD, self.default_method())?;
+    pub(super) fn check(&self, origin: &Layer) -> Result<(), Mismatch> {
+        let default_method =
+            Field::new(binding::HTTP_METHOD, self.default_method()).map_err(BadField::new)?;
         let (named, mut sent) = (by_name(&self.named), by_name(origin.fields()));
         sent.entry(binding::HTTP_METHOD).or_insert_with(|| vec![&default_method]);
         let unnamed = sent.iter().filter(|(name, _)| !named.contains_key(*name));
@@ -65,28 +60,23 @@ impl ExpectedFields<'_> {
         if let Some(request) = &self.api
             && different.iter().chain(&unnamed).any(|it| REQUEST_LINE.contains(&it.name.as_str()))
         {
-            return Err(other_request(request, origin));
+            return Err(Mismatch::of_request(request, origin));
         }
         if let Some(field) = different.first() {
             let name = self.http_name(field).unwrap_or(field.name.as_str());
-            ensure!(
-                Secrets::named_by(origin).all(|secret| secret != name),
-                "the header {name} was sent, but its value is not part of the evidence; remove \
-                 this -H"
-            );
-            bail!("the {} {name} differs", self.noun());
+            return Err(match Secrets::named_by(origin).any(|secret| secret == name) {
+                true => Mismatch::SecretHeader(name.to_owned()),
+                false => Mismatch::other(format!("the {} {name} differs", self.noun())),
+            });
         }
-        let options: Vec<_> = unnamed.iter().map(|field| self.option(field)).collect();
-        ensure!(
-            options.is_empty(),
-            "the request had more {}s; if they are yours, add: {}",
-            self.noun(),
-            options.join(" ")
-        );
-        Ok(())
+        let fields: Vec<_> = unnamed.iter().map(|field| self.text(field)).collect();
+        match fields.is_empty() {
+            true => Ok(()),
+            false => Err(Mismatch::MoreFields { noun: self.noun(), fields }),
+        }
     }
 
-    /// Whether a request may have this field without an option that names it.
+    /// Whether a request may have this field although the description lacks it.
     fn is_implied(&self, field: &Field) -> bool {
         let is_automatic = |name: &str| AUTOMATIC.contains(&name) || name.starts_with("sec-fetch-");
         if self.http_name(field).is_some_and(is_automatic) {
@@ -106,13 +96,12 @@ impl ExpectedFields<'_> {
         }
     }
 
-    /// Returns the option that names a field, safe to paste into a shell.
-    fn option(&self, field: &Field) -> String {
-        let text = match self.http_name(field) {
+    /// Formats a field as `name: value`.
+    fn text(&self, field: &Field) -> String {
+        match self.http_name(field) {
             Some(name) => format!("{name}: {}", String::from_utf8_lossy(&field.value)),
-            None => header::typed(field),
-        };
-        format!("-H {}", quoted(&text))
+            None => field_text::format(field),
+        }
     }
 
     fn http_name<'f>(&self, field: &'f Field) -> Option<&'f str> {
@@ -128,30 +117,11 @@ impl ExpectedFields<'_> {
     }
 }
 
-/// Returns the error for a request to an API that has another method, path or query.
-pub(super) fn other_request(request: &HttpRequest<'_>, origin: &Layer) -> anyhow::Error {
-    let target = origin.text(FieldIndex::TARGET).unwrap_or_default();
-    let api = target.split(':').nth(1).unwrap_or_default();
-    anyhow!(
-        "the request was {request}; if that is expected, pass: -X {} --asked {}",
-        quoted(request.method),
-        quoted(&format!("{api}{}", request.path_and_query()))
-    )
-}
-
 /// Returns the path that a target of an API spells, unless that needs any escapes.
 fn plain_path(target: &Fqmn) -> Option<String> {
     let segments: Vec<_> = target.target().split(':').skip(2).collect();
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     segments.iter().all(|it| it.bytes().all(is_plain)).then(|| format!("/{}", segments.join("/")))
-}
-
-/// Escapes text from a file, and quotes it for a shell if necessary.
-fn quoted(text: &str) -> String {
-    match !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphabetic()) {
-        true => text.to_owned(),
-        false => format!("'{}'", printable(text).replace('\'', r"'\''")),
-    }
 }
 
 /// Groups fields by name. Those of one name keep their order.

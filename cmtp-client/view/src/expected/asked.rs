@@ -1,29 +1,29 @@
-//! The value of `--asked`.
+//! The target of an expected request, as a user types it.
 
-use anyhow::{Context, bail};
-use cmtp_client::{Home, KnownPeers, PeerRef};
-use cmtp_codec::http::{ApiName, ApiPath, is_safe_method};
-use cmtp_codec::{Fqmn, Layer, Message, PublicKey};
+use cmtp_codec::http::{ApiName, ApiPath, PathError, is_safe_method};
+use cmtp_codec::mesh::{ForwardedTarget, ForwardedTargetError};
+use cmtp_codec::{Fqmn, FqmnError, Message, PublicKey};
 use cmtp_spec::{FieldIndex, Step};
-use cmtp_view::{HttpRequest, is_http_dispatch};
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
-use crate::{http, peer};
+use crate::expected::Mismatch;
+use crate::field_text::split_query;
+use crate::http::{HttpRequest, is_http_dispatch};
 
-/// The meanings of the text. The file decides which one applies.
-#[derive(Clone)]
-pub(super) struct Asked {
+/// A target such as `0xS:orders?page=2`, or an API with its path, such as `orders/v1/orders`.
+///
+/// The text can have several meanings. The file decides which one applies.
+#[derive(Clone, Debug)]
+pub struct Asked {
     /// The text as a target that contains its `?`.
     literal: Option<Fqmn>,
     /// The text as `cmtp call` reads it.
     called: Option<Meaning>,
     api: Option<ApiUrl>,
-    /// The peer at which `literal` and `called` are.
-    peer: Option<PeerRef>,
 }
 
 /// The request that [`Asked`] describes for one file.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(super) struct Meaning {
     pub(super) target: Fqmn,
     pub(super) path: Option<String>,
@@ -31,7 +31,7 @@ pub(super) struct Meaning {
 }
 
 /// `NAME/path?query`.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 struct ApiUrl {
     read: Fqmn,
     write: Fqmn,
@@ -40,58 +40,47 @@ struct ApiUrl {
 }
 
 impl Asked {
-    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
-        let (peer, text) = PeerRef::split(text)?;
-        let (target, query) = http::split_query(text);
+    /// Parses the text. It has no `@peer/` prefix.
+    ///
+    /// # Errors
+    /// [`BadAsked`] if it has no meaning.
+    pub fn parse(text: &str) -> Result<Self, BadAsked> {
+        let (target, query) = split_query(text);
         let query = query.map(str::to_owned);
         let called = Fqmn::from_sugar(target).map(|target| Meaning { target, path: None, query });
-        let (called, api) = match (called, ApiUrl::parse(text).filter(|_| peer.is_none())) {
-            (Err(_), Some(Err(error))) => return Err(error),
-            (Err(error), None) => bail!("{error}"),
+        let (called, api) = match (called, ApiUrl::parse(text)) {
+            (Err(_), Some(Err(error))) => return Err(error.into()),
+            (Err(error), None) => return Err(error.into()),
             (called, api) => (called.ok(), api.and_then(Result::ok)),
         };
-        Ok(Self { literal: Fqmn::from_sugar(text).ok(), called, api, peer })
+        Ok(Self { literal: Fqmn::from_sugar(text).ok(), called, api })
     }
 
-    /// Replaces `@peer/` with the peer's key. A name is the one pinned for the node that `origin`
-    /// addresses, or else means `fallback`.
-    pub(super) fn at_peer(
-        &self,
-        origin: &Layer,
-        fallback: Option<PublicKey>,
-    ) -> anyhow::Result<Self> {
-        let key = match &self.peer {
-            None => return Ok(self.clone()),
-            Some(PeerRef::Key(key)) => *key,
-            Some(PeerRef::Name(name)) => {
-                let known =
-                    Home::from_env().map(|home| KnownPeers::in_home(&home)).unwrap_or_default();
-                let node = origin.key(FieldIndex::AUDIENCE).context("the request names no node")?;
-                known.lookup(&node, name)?.or(fallback).with_context(|| {
-                    format!("the peer {name} of this node is unknown; pass its DID with --peer")
-                })?
-            }
+    /// Returns the same target at `peer`.
+    ///
+    /// # Errors
+    /// [`BadAsked::NotForwarded`].
+    pub fn at_peer(&self, peer: PublicKey) -> Result<Self, BadAsked> {
+        let forward = |target: &Fqmn| {
+            let forwarded = ForwardedTarget { peer, inner: target.clone() }.to_fqmn();
+            forwarded.map_err(|error| BadAsked::NotForwarded(target.target().to_owned(), error))
         };
-        let forward = |target: &Fqmn| peer::target_at(Some(key), target);
-        let called = self
-            .called
-            .clone()
-            .map(|it| anyhow::Ok(Meaning { target: forward(&it.target)?, ..it }));
+        let called = self.called.clone();
+        let called = called.map(|it| forward(&it.target).map(|target| Meaning { target, ..it }));
         Ok(Self {
             literal: self.literal.as_ref().and_then(|it| forward(it).ok()),
             called: called.transpose()?,
             api: None,
-            peer: None,
         })
     }
 
     /// Returns whether the text can be the name of an API with a path.
-    pub(super) const fn has_path(&self) -> bool {
+    pub const fn has_path(&self) -> bool {
         self.api.is_some()
     }
 
     /// Returns the meaning for `message`. `method` is the one to expect with a path.
-    pub(super) fn meaning(&self, message: &Message, method: &str) -> anyhow::Result<Meaning> {
+    pub(super) fn meaning(&self, message: &Message, method: &str) -> Result<Meaning, Mismatch> {
         let sent = message.origin().and_then(|origin| origin.text(FieldIndex::TARGET));
         let is_api = HttpRequest::of(message).is_some();
         if let Some(ApiUrl { read, write, path, query }) = self.api.clone().filter(|_| is_api) {
@@ -106,14 +95,32 @@ impl Asked {
             is_api || dispatches.any(|it| it.layer().is_none() || is_http_dispatch(it));
         match self.literal.clone().filter(|it| !may_be_http && sent == Some(it.target())) {
             Some(target) => Ok(Meaning { target, path: None, query: None }),
-            None => self.called.clone().context("the request was not for a path of an API"),
+            None => self
+                .called
+                .clone()
+                .ok_or_else(|| Mismatch::other("the request was not for a path of an API")),
         }
     }
 }
 
+/// The error for text that is not an [`Asked`].
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BadAsked {
+    /// The text is not a target.
+    #[error(transparent)]
+    Target(#[from] FqmnError),
+    /// The path of an API is invalid.
+    #[error(transparent)]
+    Path(#[from] PathError),
+    /// No node forwards the target.
+    #[error("can't call {0} at a peer: {1}")]
+    NotForwarded(String, ForwardedTargetError),
+}
+
 impl ApiUrl {
     /// Returns `None` unless the text begins with the name of an API and a slash.
-    fn parse(text: &str) -> Option<anyhow::Result<Self>> {
+    fn parse(text: &str) -> Option<Result<Self, PathError>> {
         let (name, rest) = text.split_at(text.find('/')?);
         let api: ApiName = name.parse().ok()?;
         // The door encodes bytes outside ASCII in the same way.
@@ -122,7 +129,7 @@ impl ApiUrl {
             Some((path, query)) => (path, Some(query.to_owned())),
             None => (rest.as_str(), None),
         };
-        Some(ApiPath::parse(path).map_err(Into::into).map(|parsed| Self {
+        Some(ApiPath::parse(path).map(|parsed| Self {
             read: parsed.target(&api, false),
             write: parsed.target(&api, true),
             path: path.to_owned(),

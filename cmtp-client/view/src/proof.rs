@@ -1,0 +1,242 @@
+//! Offline verification of a saved exchange, for the Python and Node.js packages.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use cmtp_codec::{
+    Body, KeyList, Layer, Link, Message, Name, ProcessVerdict, PublicKey, Replay, Unverified,
+    Verdict, Verified,
+};
+use cmtp_spec::{FieldIndex, LayerFlags, Step};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::attestation::Attestation;
+use crate::expected::{Asked, ExpectedHeader, ExpectedRequest};
+use crate::http::HttpRequest;
+use crate::value;
+
+/// The expectations for [`verify_proof`], as a user gives them. They mirror `cmtp verify`.
+#[derive(Clone, Debug, Default)]
+pub struct ProofOptions {
+    /// The DID of the node that must have signed the exchange.
+    pub node: String,
+    /// The DID of the peer that must have served it. `asked` is then at that peer.
+    pub peer: Option<String>,
+    /// The node's latest key list, which may mark the signing key as compromised.
+    pub key_list: Option<Vec<u8>>,
+    /// The target, or an API with its path. The options below need it.
+    pub asked: Option<String>,
+    /// The HTTP method.
+    pub method: Option<String>,
+    /// The request's body.
+    pub data: Option<Vec<u8>>,
+    /// The request's fields or HTTP headers.
+    pub fields: Vec<(String, String)>,
+    /// The request's message id.
+    pub id: Option<String>,
+    /// The caller's DID.
+    pub by: Option<String>,
+}
+
+/// The content of an authentic exchange. Text is not escaped.
+#[derive(Clone, Debug)]
+pub struct ProofSummary {
+    /// An object with `node`, `caller`, `peer`, `user`, `target`, `args`, `id`, `time`, `status`,
+    /// `is_cut`, `method`, `path` and `query`. A member is null if it is absent or withheld.
+    pub json: Value,
+    /// The request's body.
+    pub request: Option<Bytes>,
+    /// The response's body.
+    pub body: Option<Bytes>,
+}
+
+/// An error from [`verify_proof`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct ProofError {
+    /// The category.
+    pub reason: ProofFault,
+    /// The cause.
+    pub message: String,
+}
+
+/// The category of a [`ProofError`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ProofFault {
+    /// An option is invalid.
+    Usage,
+    /// The file is damaged, or is from another node.
+    Invalid,
+    /// All checks pass, but the node or the peer does not vouch for the file.
+    NotAuthentic,
+    /// The file is authentic, but is the response to another request.
+    Mismatch,
+}
+
+impl ProofFault {
+    /// Returns the name that the packages show.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Usage => "usage",
+            Self::Invalid => "invalid",
+            Self::NotAuthentic => "not-authentic",
+            Self::Mismatch => "mismatch",
+        }
+    }
+
+    fn because(self, cause: impl ToString) -> ProofError {
+        ProofError { reason: self, message: cause.to_string() }
+    }
+}
+
+/// Verifies a saved exchange, and returns its content.
+///
+/// # Errors
+/// [`ProofError`] unless the file is authentic and meets all of `options`.
+pub fn verify_proof(file: Vec<u8>, options: &ProofOptions) -> Result<ProofSummary, ProofError> {
+    let node = did("node", &options.node)?;
+    let peer = options.peer.as_deref().map(|peer| did("peer", peer)).transpose()?;
+    let latest = options.key_list.as_deref().map(|list| key_list(list, &node)).transpose()?;
+    let request = Description::read(options, peer)?;
+    let message = Unverified::from_stored(file).map_err(|it| ProofFault::Invalid.because(it))?;
+    let replay = message.verify_knowing(Some(&node), None, latest);
+    let replay = replay.map_err(|error| ProofFault::Invalid.because(error))?;
+    if let ProcessVerdict::Breaks(deviation) = &replay.process {
+        return Err(ProofFault::Invalid.because(format!("process violation: {deviation}")));
+    }
+    if replay.verdict != Verdict::Authentic {
+        return Err(ProofFault::NotAuthentic.because(match replay.message.seal.unlogged {
+            true => "the request was rejected before a token was accepted, so it has no receipt",
+            false => "the file is consistent, but no trusted key of this node vouches for it",
+        }));
+    }
+    let attestation = Attestation::of(&replay);
+    if let Some(cause) = peer.and_then(|peer| Attestation::missing_peer(attestation.as_ref(), peer))
+    {
+        return Err(ProofFault::NotAuthentic.because(format!("not signed by the peer: {cause}")));
+    }
+    request.map_or(Ok(()), |request| request.check(&replay, options))?;
+    Ok(summary(&replay, node, peer))
+}
+
+/// Returns the parts of the response body that a message has.
+pub fn response_body(message: &Message) -> Option<Bytes> {
+    let has_body = |layer: &&Layer| has_response_body(layer.step);
+    let layers = message.links.iter().skip(1).filter_map(Link::layer).filter(has_body);
+    let mut bodies = layers.filter_map(Layer::data);
+    let first = bodies.next()?;
+    let Some(second) = bodies.next() else { return Some(first.clone()) };
+    let mut body = BytesMut::from(&first[..]);
+    [second].into_iter().chain(bodies).for_each(|part| body.extend_from_slice(part));
+    Some(body.freeze())
+}
+
+/// The parsed options that describe the request.
+struct Description {
+    asked: Asked,
+    headers: Vec<ExpectedHeader>,
+    id: Option<Uuid>,
+    by: Option<PublicKey>,
+}
+
+impl Description {
+    /// Returns `None` without `asked`.
+    fn read(options: &ProofOptions, peer: Option<PublicKey>) -> Result<Option<Self>, ProofError> {
+        let ProofOptions { asked, method, data, fields, id, by, .. } = options;
+        let Some(asked) = asked else {
+            let has_text = [method, id, by].iter().any(|option| option.is_some());
+            return match has_text || data.is_some() || !fields.is_empty() {
+                true => Err(usage("asked", "it is required with method, data, fields, id or by")),
+                false => Ok(None),
+            };
+        };
+        let header = |(name, value): &(String, String)| {
+            let name = Name::new(name).map_err(|error| usage("fields", error))?;
+            Ok(ExpectedHeader { name, value: value.clone() })
+        };
+        Ok(Some(Self {
+            asked: parse_asked(asked, peer)?,
+            headers: fields.iter().map(header).collect::<Result<_, ProofError>>()?,
+            id: id.as_deref().map(Uuid::parse_str).transpose().map_err(|it| usage("id", it))?,
+            by: by.as_deref().map(|by| did("by", by)).transpose()?,
+        }))
+    }
+
+    fn check(&self, replay: &Replay, options: &ProofOptions) -> Result<(), ProofError> {
+        let method = options.method.as_deref().map(str::to_ascii_uppercase);
+        let expected = ExpectedRequest {
+            asked: &self.asked,
+            method: method.as_deref(),
+            body: options.data.as_deref(),
+            headers: &self.headers,
+            id: self.id.map(Uuid::into_bytes),
+            callers: self.by.as_slice(),
+        };
+        expected.check(replay).map_err(|mismatch| {
+            ProofFault::Mismatch.because(format!("not the response to this request: {mismatch}"))
+        })
+    }
+}
+
+/// Parses `asked`. Only `peer` identifies a peer, because the name in `@bank/` is local to a node.
+fn parse_asked(text: &str, peer: Option<PublicKey>) -> Result<Asked, ProofError> {
+    if text.starts_with('@') {
+        return Err(usage("asked", "remove the @PEER/ prefix, and pass the peer's DID as peer"));
+    }
+    let asked = Asked::parse(text).map_err(|error| usage("asked", error))?;
+    match peer {
+        Some(peer) => asked.at_peer(peer).map_err(|error| usage("asked", error)),
+        None => Ok(asked),
+    }
+}
+
+fn summary(replay: &Replay, node: PublicKey, peer: Option<PublicKey>) -> ProofSummary {
+    let (message, origin) = (&replay.message, replay.message.origin());
+    let text = |index| origin.and_then(|origin| origin.text(index));
+    let last = message.links.iter().rfind(|it| it.step() != Step::CHECK);
+    let (first, http) = (message.links.first(), HttpRequest::of(message));
+    let json = json!({
+        "node": node.to_string(),
+        "caller": first.map(|link| link.actor().to_string()),
+        "peer": peer.map(|peer| peer.to_string()),
+        "user": replay.door().and_then(|door| door.user).map(|user| user.id),
+        "target": text(FieldIndex::TARGET),
+        "args": text(FieldIndex::ARGS),
+        "id": origin.and_then(|it| it.fixed(FieldIndex::MESSAGE_ID)).map(value::message_id),
+        // The first layer has the caller's clock, and the second the node's.
+        "time": message.links.get(1).map(|link| value::time(link.time())),
+        "status": message.status().0,
+        "is_cut": last.is_some_and(|it| it.flags().0 & LayerFlags::CUT.0 != 0),
+        "method": http.map(|it| it.method),
+        "path": http.map(|it| it.path),
+        "query": http.and_then(|it| it.query),
+    });
+    // A body with a withheld part would read as the whole response.
+    let is_withheld = |link: &Link| {
+        has_response_body(link.step())
+            && link.layer().is_none_or(|layer| matches!(layer.body, Body::Withheld(_)))
+    };
+    let body = response_body(message).filter(|_| !message.links.iter().any(is_withheld));
+    ProofSummary { json, request: origin.and_then(Layer::data).cloned(), body }
+}
+
+/// Chapter 7: the body is that of the serve or assemble layer, followed by those of the segments.
+const fn has_response_body(step: Step) -> bool {
+    matches!(step, Step::SERVE | Step::ASSEMBLE | Step::SEGMENT)
+}
+
+fn key_list(bytes: &[u8], node: &PublicKey) -> Result<Arc<Verified<KeyList>>, ProofError> {
+    let list = KeyList::from_bytes(bytes.to_vec()).ok().and_then(|list| list.verify().ok());
+    let list = list.filter(|list| list.root == *node);
+    list.map(Arc::new).ok_or_else(|| usage("key list", format!("expected one signed by {node}")))
+}
+
+fn did(option: &str, text: &str) -> Result<PublicKey, ProofError> {
+    text.trim().parse::<PublicKey>().map_err(|error| usage(option, error))
+}
+
+fn usage(option: &str, cause: impl std::fmt::Display) -> ProofError {
+    ProofFault::Usage.because(format!("invalid {option}: {cause}"))
+}
