@@ -47,6 +47,8 @@
 //! - `bus`: the `service` and `bus` modules, for services that receive a node's requests over NATS.
 //! - `audit`: the `audit` module, which verifies a node's journal and log.
 //! - `door`: the `door` module, the local HTTP proxy of `cmtp door`.
+//! - `names`: `NameAction`, the requests that register and look up names.
+//! - `contracts`: the `contracts` module, the requests that deploy and call contracts.
 //! - `load`: the `load` module, a load generator.
 //! - `cedar`: Cedar policies in [`policy`]. Without it, only a token's scope decides access.
 //! - `manual`: help texts, manual pages and shell completions for command-line programs.
@@ -96,9 +98,13 @@ pub use cmtp_view::{
 };
 
 #[cfg(feature = "keyring")]
-pub use crate::api::caller::{CallUrlError, Caller, FromHomeError};
+pub use crate::api::caller::{CallUrlError, Caller, CallerOptions, FromHomeError};
+#[cfg(feature = "contracts")]
+pub use crate::api::contracts;
 pub use crate::api::events::{Beginning, Event, Events, EventsError};
 pub use crate::api::group::{Delivery, Group, Member};
+#[cfg(feature = "names")]
+pub use crate::api::names::{NameAction, NameError};
 pub use crate::api::peers::{ListedPeer, PeerLookupError};
 pub use crate::api::state::{Change, Kept, KeptRow, State, StateError};
 pub use crate::api::unrouted::unrouted_warning;

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::env;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_base::text::TextError;
@@ -15,7 +16,7 @@ use crate::connection::channel::{Channel, ChannelError};
 use crate::connection::client::{Client, ClientConfig};
 use crate::home::{Home, HomeError};
 use crate::identity::Identity;
-use crate::identity::keyring::{Keyring, KeyringError};
+use crate::identity::keyring::{Keyring, KeyringError, Passphrase};
 use crate::identity::token::{Token, TokenError};
 use crate::message::request::Request;
 use crate::message::response::Answer;
@@ -48,6 +49,22 @@ pub struct Caller {
     channels: Mutex<HashMap<(Option<PublicKey>, String), Channel>>,
 }
 
+/// The differences from [`Client::from_home`], for [`Caller::new`].
+#[derive(Default)]
+#[non_exhaustive]
+pub struct CallerOptions {
+    /// The home directory. Default: [`Home::from_env`].
+    pub home: Option<Home>,
+    /// The persona's name. Default: the default persona.
+    pub persona: Option<String>,
+    /// A token, or `@` and the path of a file with one. Default: `CMTP_TOKEN`.
+    pub token: Option<String>,
+    /// Whether to open a session if a node requires one. Default: only with `CMTP_IDENTITY`.
+    pub login: bool,
+    /// A shorter [`ClientConfig::idle_timeout`].
+    pub idle_timeout: Option<Duration>,
+}
+
 impl Client {
     /// Creates a [`Caller`] for the default persona of [`Home::from_env`].
     ///
@@ -58,30 +75,7 @@ impl Client {
     /// # Errors
     /// [`FromHomeError`] if the home directory, the identity or the token can't be loaded.
     pub fn from_home() -> Result<Caller, FromHomeError> {
-        let home = Home::from_env()?;
-        let account = Keyring::service_account()?.map(|it| it.identity(None)).transpose()?;
-        let login = account.is_some().then(Login::default);
-        let identity = Arc::new(match account {
-            Some(identity) => identity,
-            None => Identity::load(&home)?.ok_or(FromHomeError::NoIdentity)?,
-        });
-        let sessions = match login {
-            Some(_) => Sessions::of_service_account(Some(&home), Arc::clone(&identity)),
-            None => Sessions::in_home(&home, Arc::clone(&identity)),
-        };
-        let token = env::var("CMTP_TOKEN").ok().filter(|token| !token.is_empty());
-        let config = ClientConfig {
-            token: token.as_deref().map(Token::given).transpose()?,
-            logs: Arc::new(KnownLogs::in_home(&home, Arc::clone(&identity))),
-            sessions: Arc::new(sessions),
-            login,
-            ..ClientConfig::new(identity)
-        };
-        let mut client = Self::new(config)?;
-        if let Some(path) = token.as_deref().and_then(|token| token.strip_prefix('@')) {
-            client = client.with_token_file(Path::new(path));
-        }
-        Ok(Caller { home, client: Arc::new(client), channels: Mutex::default() })
+        Caller::new(CallerOptions::default())
     }
 
     /// Creates a [`Caller`] for an unattended program, which logs in by itself with `login`. Its
@@ -105,6 +99,52 @@ impl Client {
 }
 
 impl Caller {
+    /// Like [`Client::from_home`], with options.
+    ///
+    /// # Errors
+    /// [`FromHomeError`] if the home directory, the identity or the token can't be loaded.
+    pub fn new(options: CallerOptions) -> Result<Self, FromHomeError> {
+        let CallerOptions { home, persona, token, login, idle_timeout } = options;
+        let home = home.map_or_else(Home::from_env, Ok)?;
+        let account = Keyring::service_account()?;
+        let is_account = account.is_some();
+        let keyring = match account {
+            Some(account) => account,
+            None => Keyring::load(&home, Passphrase::from_env)?.ok_or(FromHomeError::NoIdentity)?,
+        };
+        let identity = Arc::new(keyring.identity(persona.as_deref())?);
+        let sessions = match is_account {
+            true => Sessions::of_service_account(Some(&home), Arc::clone(&identity)),
+            false => Sessions::in_home(&home, Arc::clone(&identity)),
+        };
+        let token = token.or_else(|| env::var("CMTP_TOKEN").ok()).filter(|it| !it.is_empty());
+        let (recovery, defaults) = (identity.recovery(), ClientConfig::new(Arc::clone(&identity)));
+        let config = ClientConfig {
+            token: token.as_deref().map(Token::given).transpose()?,
+            logs: Arc::new(KnownLogs::in_home(&home, identity)),
+            sessions: Arc::new(sessions),
+            // [SES-19] Setting CMTP_IDENTITY is the user's approval of logins.
+            login: (login || is_account).then(|| Login { recovery, ..Login::default() }),
+            idle_timeout: idle_timeout.unwrap_or(defaults.idle_timeout),
+            ..defaults
+        };
+        let mut client = Client::new(config)?;
+        if let Some(path) = token.as_deref().and_then(|token| token.strip_prefix('@')) {
+            client = client.with_token_file(Path::new(path));
+        }
+        Ok(Self { home, client: Arc::new(client), channels: Mutex::default() })
+    }
+
+    /// Returns the home directory.
+    pub const fn home(&self) -> &Home {
+        &self.home
+    }
+
+    /// Returns the caller's identity.
+    pub fn identity(&self) -> &Identity {
+        self.client.identity()
+    }
+
     /// Calls the target of `url` and returns the verified response.
     ///
     /// An empty `body` sends no body. Calls to the same node share a connection.

@@ -153,6 +153,13 @@ impl Gateway {
         self.router_with(Policy { accepts_any_label: false, has_page: false })
     }
 
+    /// Forwards a request that was made in this process. Its `Host` and `Origin` are not checked.
+    pub async fn call(self: &Arc<Self>, mut http: Request) -> Response {
+        let responder = Responder::begin(&mut http);
+        let result = self.forward(None, http).await;
+        responder.finish(self, result)
+    }
+
     /// Ends all streamed responses, and waits until the exchanges in flight are over and their
     /// proofs are stored. New requests are rejected with 503.
     pub async fn close(&self) {

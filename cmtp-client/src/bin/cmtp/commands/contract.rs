@@ -11,6 +11,7 @@ use std::thread;
 
 use anyhow::{Context, anyhow};
 use clap::Subcommand;
+use cmtp_client::contracts::ContractAction;
 
 use crate::exit::Outcome;
 
@@ -82,11 +83,11 @@ impl Contract {
             Self::Deploy(deploy) => deploy.run(),
             Self::Call(call) => call.run("0xAW"),
             Self::Query(call) => call.run("0xA"),
-            Self::Info(named) => named.request("0xA:code:info", None),
+            Self::Info(named) => named.run(ContractAction::Info),
             Self::List(list) => list.run(),
             Self::Upgrade(upgrade) => upgrade.run(),
-            Self::Pause(named) => named.request("0xAW:code:pause", None),
-            Self::Resume(named) => named.request("0xAW:code:resume", None),
+            Self::Pause(named) => named.run(ContractAction::Pause),
+            Self::Resume(named) => named.run(ContractAction::Resume),
         }
     }
 }

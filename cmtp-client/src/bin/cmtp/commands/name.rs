@@ -1,8 +1,7 @@
 //! `cmtp name`. See `cmtp-spec/spec/28-names.md`.
 
-use anyhow::{Context, anyhow, ensure};
 use clap::{Args, Subcommand};
-use cmtp_client::{PeerRef, Request};
+use cmtp_client::{NameAction, Request};
 use cmtp_codec::Fqmn;
 use serde_json::Value;
 
@@ -104,49 +103,29 @@ pub(crate) struct ListArgs {
 impl Name {
     pub(crate) fn run(self) -> Outcome {
         match self {
-            Self::Register { name, target } => {
-                check_local(&target)?;
-                let target = Fqmn::from_sugar(&target).with_context(|| target.clone());
-                let target = target.map_err(Failure::usage)?;
-                name.request("0xRW:register:", &format!(":{}", target.target()))
-            }
-            Self::Whois(name) => name.request("0xR:whois:", ""),
-            Self::Transfer { name, did } => name.request("0xRW:transfer:", &format!(":{did}")),
-            Self::Renew(name) => name.request("0xRW:renew:", ""),
-            Self::Release(name) => name.request("0xRW:release:", ""),
+            Self::Register { name, target } => name.request(&NameAction::Register(target)),
+            Self::Whois(name) => name.request(&NameAction::Whois),
+            Self::Transfer { name, did } => name.request(&NameAction::Transfer(did)),
+            Self::Renew(name) => name.request(&NameAction::Renew),
+            Self::Release(name) => name.request(&NameAction::Release),
             Self::List(ListArgs { node, caller, json }) => {
-                show(Remote::new(&caller, &node.url()?), "0xR:list", json)
+                let list = Fqmn::parse_target("0xR:list").map_err(Failure::usage)?;
+                show(Remote::new(&caller, &node.url()?), &list, json)
             }
         }
     }
 }
 
 impl NameArgs {
-    fn request(&self, before: &str, after: &str) -> Outcome {
-        let path = self.url.path.trim_start_matches("0xR:");
-        // [NAM-6] On the wire a name has its DNS form: lower case, with xn--… for non-ASCII labels.
-        let name = idna::domain_to_ascii(path).map_err(|_has_no_details| {
-            Failure::usage(anyhow!("{path:?} is not a valid domain name; {INVALID_NAME}"))
-        })?;
-        show(Remote::new(&self.caller, &self.url), &format!("{before}{name}{after}"), self.json)
+    fn request(&self, action: &NameAction) -> Outcome {
+        let target = action.target(&self.url.path).map_err(Failure::usage)?;
+        show(Remote::new(&self.caller, &self.url), &target, self.json)
     }
 }
 
-/// [MSH-2] A name must not resolve to a target at a peer.
-fn check_local(target: &str) -> anyhow::Result<()> {
-    ensure!(
-        !matches!(PeerRef::split(target), Ok((Some(_), _))),
-        "a name can't map to {target}, which is at a peer; register the name at that peer: \
-         @PEER/NAME"
-    );
-    Ok(())
-}
-
 /// Calls `target`, and prints the names in the response.
-fn show(remote: Remote<'_>, target: &str, json: bool) -> Outcome {
-    let target = Fqmn::parse_target(target).with_context(|| target.to_owned());
-    let target = target.map_err(Failure::usage)?;
-    remote.request_pages(&target, Request::new(target.clone()), "names", |body| {
+fn show(remote: Remote<'_>, target: &Fqmn, json: bool) -> Outcome {
+    remote.request_pages(target, Request::new(target.clone()), "names", |body| {
         if json {
             terminal::write_line(&format!("{:#}", terminal::Json(&body)))?;
             return Ok(());
@@ -169,6 +148,3 @@ fn line(name: &Value) -> String {
         None => format!("{} is free", text("name")),
     }
 }
-
-const INVALID_NAME: &str =
-    "check it for invisible characters, mixed writing directions and invalid xn-- labels";

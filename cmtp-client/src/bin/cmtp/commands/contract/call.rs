@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
+use cmtp_client::contracts::{message_target, method_target};
 use cmtp_client::{Answer, Existing, Request, text, write_whole};
 use cmtp_codec::Fqmn;
-use cmtp_contract::{check_message, method_of};
+use cmtp_contract::check_message;
 use cmtp_spec::limits;
 use data_encoding::BASE64;
 use serde_json::json;
@@ -64,25 +65,16 @@ impl Call {
 
     fn request(&self, opcode: &str) -> anyhow::Result<(Fqmn, Request)> {
         let contract = parse_target(&self.url, opcode).context("expected cmtp://host:port/NAME")?;
-        let of = |method: &str| {
-            Fqmn::parse_target(&format!(
-                "{}:{}",
-                contract.target(),
-                cmtp_codec::encode_segment(method)
-            ))
-        };
         if self.message.trim_start().starts_with(['{', '[', '"', '@']) {
             ensure!(
                 self.arguments.is_empty(),
                 "a JSON message must be one argument; put it in single quotes"
             );
             let message = message(&self.message)?;
-            check_message(message.as_bytes())?;
-            // Only the node knows whether the contract still accepts several members.
-            let target = of(method_of(message.as_bytes()).as_deref().unwrap_or("_"))?;
+            let target = message_target(&contract, &message)?;
             return Ok((target.clone(), Request::new(target).body(message)));
         }
-        let target = of(&self.message)?;
+        let target = method_target(&contract, &self.message)?;
         let target = match &self.arguments[..] {
             [] => target,
             [object] if object.starts_with('{') => target.with_args(&format!("[{object}]"))?,

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Args;
+use cmtp_client::contracts::{self, ContractAction, Deployment, DeploymentKind};
 use cmtp_client::{Answer, Request};
-use cmtp_codec::{Digest, Fqmn, Pattern};
+use cmtp_codec::{Fqmn, Pattern};
 use cmtp_contract::{Rule, Version};
-use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -117,42 +117,29 @@ pub(crate) struct ContractArgs {
     json: bool,
 }
 
-/// A module to upload, and the encoded [`Settings`] of the contract that uses it.
-pub(super) struct Deployment {
+/// A module to upload, and the body of the request that installs it.
+struct Upload {
     module: Vec<u8>,
     settings: Vec<u8>,
-}
-
-#[derive(Serialize)]
-struct Settings {
-    code: String,
-    version: Version,
-    message: Option<Box<RawValue>>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    reads: Vec<String>,
-    #[serde(flatten)]
-    more: Option<Value>,
 }
 
 impl Deploy {
     pub(super) fn run(self) -> Outcome {
         let Self { code, version, upgrade, rows, bytes } = self;
-        let more = serde_json::json!({ "upgrade": upgrade, "rows": rows, "bytes": bytes });
-        code.send("0xAW:code:instantiate", version, Some(more))
+        code.send(DeploymentKind::New { upgrade, rows, bytes }, version)
     }
 }
 
 impl Upgrade {
     pub(super) fn run(self) -> Outcome {
-        let verb = if self.announce { "0xAW:code:announce" } else { "0xAW:code:upgrade" };
-        let more = self.no_reads.then(|| serde_json::json!({ "reads": [] }));
-        self.code.send(verb, self.version, more)
+        let Self { code, version, announce, no_reads } = self;
+        code.send(DeploymentKind::Upgrade { announce, no_reads }, version)
     }
 }
 
 impl ListContracts {
     pub(super) fn run(self) -> Outcome {
-        let (url, list) = (self.node.url()?, target("0xA:code:list")?);
+        let (url, list) = (self.node.url()?, target(contracts::LIST)?);
         let mut all = Vec::new();
         Remote::new(&self.caller, &url).request(&list, Request::new(list.clone()), |response| {
             let names: Vec<String> = read(response)?;
@@ -170,28 +157,29 @@ impl ListContracts {
 }
 
 impl Code {
-    fn send(self, verb: &str, version: Version, more: Option<Value>) -> Outcome {
+    fn send(self, kind: DeploymentKind, version: Version) -> Outcome {
         let message =
             self.message.map(|it| anyhow::Ok(RawValue::from_string(call::message(&it)?)?));
         let message = message.transpose().context("--message")?;
         let module = build::module(&self.contract)?;
-        let reads = self.reads.iter().map(Pattern::to_string).collect();
-        let settings =
-            Settings { code: Digest::of(&module).to_string(), version, message, reads, more };
-        let settings = serde_json::to_vec(&settings).context("can't encode the settings")?;
-        self.named.request(verb, Some(Deployment { module, settings }))
+        let deployment = Deployment { kind, version, message, reads: self.reads };
+        let settings = deployment.body(&module).context("can't encode the settings")?;
+        self.named.request(deployment.verb(), Some(Upload { module, settings }))
     }
 }
 
 impl ContractArgs {
-    /// Calls `verb` and prints the contract in the response. Uploads the `deployment` first, if
-    /// any.
-    pub(super) fn request(&self, verb: &str, deployment: Option<Deployment>) -> Outcome {
+    pub(super) fn run(&self, action: ContractAction) -> Outcome {
+        self.request(action.verb(), None)
+    }
+
+    /// Calls `verb` and prints the contract in the response. Sends the `upload` first, if any.
+    fn request(&self, verb: &str, upload: Option<Upload>) -> Outcome {
         let name = self.url.path.trim_start_matches("0xAW:").trim_start_matches("0xA:");
-        let (deploy, target) = (target("0xAW:code:deploy")?, target(&format!("{verb}:{name}"))?);
+        let (deploy, target) = (target(contracts::UPLOAD)?, target(&format!("{verb}:{name}"))?);
         Remote::new(&self.caller, &self.url).run(&target, async |channel| {
             let mut request = Request::new(target.clone());
-            if let Some(Deployment { module, settings }) = deployment {
+            if let Some(Upload { module, settings }) = upload {
                 check_write(
                     &deploy,
                     channel.call(Request::new(deploy.clone()).body(module)).await,
