@@ -1,0 +1,202 @@
+//! HTTP requests to an API behind the node, through a door in this process.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use axum::body::{Body, HttpBody as _};
+use axum::http::{self, HeaderMap, HeaderName, HeaderValue, Uri, header};
+use bytes::Bytes;
+use cmtp_client::Channel;
+use cmtp_client::door::{ApiConfig, Gateway, GatewayConfig, ProofLimits, ProofStore};
+use cmtp_codec::http::ApiName;
+use http_body_util::BodyExt;
+use tokio::sync::OnceCell;
+use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use crate::error::{Error, ErrorKind};
+use crate::feed::Feed;
+use crate::node::Node;
+use crate::stored_proof::{Progress, StoredProof};
+
+/// An API of the node, as `cmtp door --for` offers it, with writes allowed.
+#[derive(Clone, Debug)]
+pub struct Api(Arc<Door>);
+
+#[derive(Debug)]
+struct Door {
+    channel: Channel,
+    name: ApiName,
+    proofs: PathBuf,
+    /// Created by the first request, because opening the store blocks.
+    gateway: OnceCell<Arc<Gateway>>,
+    closed: CancellationToken,
+}
+
+/// A request to an [`Api`].
+#[derive(Clone, Debug)]
+pub struct HttpRequest {
+    /// The method.
+    pub method: String,
+    /// An absolute URL. Its host is only the default of the `Host` header.
+    pub url: String,
+    /// The headers.
+    pub headers: Vec<(String, Bytes)>,
+    /// The whole body, which is signed before it is sent.
+    pub body: Bytes,
+}
+
+/// The verified head of a response, or an error of the door as `application/problem+json`.
+#[derive(Debug)]
+pub struct HttpResponse {
+    /// The status.
+    pub status: u16,
+    /// The headers.
+    pub headers: Vec<(String, Bytes)>,
+    /// The body.
+    pub body: HttpBody,
+    /// The proof, unless the request was not sent or its proof could not be stored.
+    pub proof: Option<StoredProof>,
+}
+
+/// The body of a response. The node has signed each chunk.
+#[derive(Clone, Debug)]
+pub struct HttpBody {
+    feed: Feed<Chunks>,
+}
+
+#[derive(Debug)]
+struct Chunks {
+    body: Body,
+    progress: Progress,
+}
+
+impl Node {
+    /// Returns the API `name`. Its proofs are stored in the directory `proofs`, or else where
+    /// `cmtp door` stores them, within the door's default limits.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Usage`] for an invalid name, or at a peer.
+    pub fn api(&self, name: &str, proofs: Option<PathBuf>) -> Result<Api, Error> {
+        self.check_open()?;
+        if self.channel.peer().is_some() {
+            return Err(Error::usage("the API of a peer is out of reach; connect to the peer"));
+        }
+        let parsed: ApiName = name.parse().map_err(Error::usage)?;
+        let default = || self.shared.caller.home().file("proofs").join(parsed.as_str());
+        let proofs = std::path::absolute(proofs.unwrap_or_else(default)).map_err(Error::usage)?;
+        let key = (name.to_owned(), proofs.clone());
+        let (channel, closed) = (self.channel.clone(), self.shared.closed.clone());
+        let door = Door { channel, name: parsed, proofs, gateway: OnceCell::new(), closed };
+        Ok(self.shared.apis().entry(key).or_insert_with(|| Api(Arc::new(door))).clone())
+    }
+}
+
+impl Api {
+    /// Sends a request. A rejection or a failed connection is a response with an error status.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Usage`] if the request is not valid HTTP, or the proofs can't be stored.
+    pub async fn send(&self, request: HttpRequest) -> Result<HttpResponse, Error> {
+        if self.0.closed.is_cancelled() {
+            return Err(Error::closed());
+        }
+        let request =
+            request.into_http().map_err(|it| Error::usage(format!("the request: {it}")))?;
+        let gateway = self.0.gateway.get_or_try_init(|| self.0.open()).await?;
+        let (head, body) = gateway.call(request).await.into_parts();
+        // A complete response has a known size, and its proof is stored already.
+        let progress = Progress::new(body.size_hint().exact().is_some());
+        let proof = proof_id(&head.headers)
+            .map(|id| StoredProof::new(id, self.0.proofs.clone(), progress.observer()));
+        let header = |(name, value): (&HeaderName, &HeaderValue)| {
+            (name.as_str().to_owned(), Bytes::copy_from_slice(value.as_bytes()))
+        };
+        // The gateway cuts its streams when it is closed. A reader must see that as an error.
+        let feed = Feed::new(Chunks { body, progress }, &CancellationToken::new());
+        let headers = head.headers.iter().map(header).collect();
+        Ok(HttpResponse { status: head.status.as_u16(), headers, body: HttpBody { feed }, proof })
+    }
+
+    pub(crate) async fn close(&self) {
+        if let Some(gateway) = self.0.gateway.get() {
+            gateway.close().await;
+        }
+    }
+}
+
+impl Door {
+    async fn open(&self) -> Result<Arc<Gateway>, Error> {
+        let mut config = GatewayConfig::default();
+        let (path, warn) = (self.proofs.clone(), config.warn);
+        let store = spawn_blocking(move || ProofStore::open(path, ProofLimits::default(), warn));
+        let store = store.await.map_err(Error::usage)?.map_err(|error| {
+            let path = self.proofs.display();
+            Error::usage(format!(
+                "can't store proofs in {path}: {error}; choose a directory with the option `proofs`"
+            ))
+        })?;
+        config.scope.write.push(self.name.below().clone());
+        config.api = Some(ApiConfig::new(self.name.clone(), store));
+        Ok(Gateway::new(self.channel.clone(), config))
+    }
+}
+
+impl HttpRequest {
+    fn into_http(self) -> Result<http::Request<Body>, http::Error> {
+        let url: Uri = self.url.parse()?;
+        let path = url.path_and_query().map_or("/", |it| it.as_str());
+        let mut request = http::Request::builder().method(self.method.as_str()).uri(path);
+        for (name, value) in &self.headers {
+            request = request.header(name.as_str(), &value[..]);
+        }
+        let mut request = request.body(Body::from(self.body))?;
+        // The text before an `@` is a credential.
+        if let Some(host) = url.authority().and_then(|it| it.as_str().rsplit('@').next()) {
+            request.headers_mut().entry(header::HOST).or_insert(HeaderValue::from_str(host)?);
+        }
+        Ok(request)
+    }
+}
+
+impl HttpBody {
+    /// Returns the next chunk, or `None` at the end. This method is cancel safe.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Unreachable`] if the stream was cut.
+    pub async fn next(&self) -> Result<Option<Bytes>, Error> {
+        let chunk = self.feed.read(|mut turn| async move {
+            let Some(chunks) = turn.reader() else { return Ok(None) };
+            chunks.next().await
+        });
+        chunk.await
+    }
+
+    /// Stops reading. The proof then ends where the node stopped the stream.
+    pub fn close(&self) {
+        self.feed.close();
+    }
+}
+
+impl Chunks {
+    async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        let end = loop {
+            match self.body.frame().await {
+                Some(Ok(frame)) => match frame.into_data() {
+                    Ok(data) if !data.is_empty() => return Ok(Some(data)),
+                    _trailers => {}
+                },
+                Some(Err(error)) => break Err(Error::new(ErrorKind::Unreachable, error)),
+                None => break Ok(None),
+            }
+        };
+        self.progress.finish();
+        end
+    }
+}
+
+fn proof_id(headers: &HeaderMap) -> Option<Uuid> {
+    let is_lost = headers.get("cmtp-proof").is_some_and(|value| value == "lost");
+    headers.get("cmtp-message-id").filter(|_| !is_lost)?.to_str().ok()?.parse().ok()
+}

@@ -1,0 +1,95 @@
+//! Calls to any target.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use cmtp_client::{PeerRef, Request};
+use cmtp_codec::http::is_secret;
+use cmtp_codec::{Field, Fqmn, Name};
+use cmtp_spec::limits;
+use cmtp_view::field_text;
+use tokio::time::timeout;
+
+use crate::error::{Error, ErrorKind};
+use crate::node::Node;
+use crate::response::Response;
+
+/// A request, in the terms of `cmtp call`.
+#[derive(Clone, Debug, Default)]
+pub struct Call {
+    /// A target or a name. It may start with `@peer/`, and end with `?query`.
+    pub target: String,
+    /// The body. No body differs from an empty one.
+    pub data: Option<Bytes>,
+    /// The arguments, as a JSON array.
+    pub args: Option<String>,
+    /// The method for an HTTP service.
+    pub method: Option<String>,
+    /// The names and values of further fields.
+    pub fields: Vec<(String, String)>,
+    /// The time to wait, including retries. Default: until the request expires after 30 seconds.
+    pub timeout: Option<Duration>,
+}
+
+impl Node {
+    /// Sends a request, retries it while that is safe, and returns the verified response.
+    ///
+    /// # Errors
+    /// Any [`ErrorKind`]. A status of 400 or more is an error.
+    pub async fn call(&self, call: Call) -> Result<Response, Error> {
+        let Call { target: text, data, args, method, fields, timeout: limit } = call;
+        let (peer, path) = PeerRef::split(&text).map_err(Error::usage)?;
+        let (path, query) = field_text::split_query(path);
+        let invalid = |error| Error::usage(format!("invalid target {text:?}: {error}"));
+        let mut target = Fqmn::from_sugar(path).map_err(invalid)?;
+        if let Some(args) = args {
+            target = target.with_args(&args).map_err(invalid)?;
+        }
+        let method = method.map(|method| method.to_ascii_uppercase());
+        let mut all =
+            field_text::method_and_query(method.as_deref(), query).map_err(Error::usage)?;
+        for (name, value) in &fields {
+            all.push(field(name, value)?);
+        }
+        let build = |request: Request| {
+            let request = all.into_iter().fold(request, Request::field);
+            let request = data.into_iter().fold(request, Request::body);
+            // A shorter validity would fail whenever the clocks differ.
+            let validity = limit.map(|limit| limit.clamp(VALIDITY_MIN, VALIDITY_MAX));
+            validity.into_iter().fold(request, Request::valid_for)
+        };
+        let is_write = target.is_write();
+        let calling = async {
+            match peer {
+                // Boxed, because the future is large and rarely needed.
+                Some(peer) => {
+                    Box::pin(async { self.forwarding(&peer).await?.send(target, build).await })
+                        .await
+                }
+                None => self.send(target, build).await,
+            }
+        };
+        let Some(limit) = limit else { return calling.await };
+        timeout(limit, calling).await.unwrap_or_else(|_elapsed| {
+            let error = Error::new(ErrorKind::Timeout, format!("no response within {limit:?}"));
+            Err(error.with_unknown_outcome(is_write))
+        })
+    }
+}
+
+fn field(name: &str, value: &str) -> Result<Field, Error> {
+    let name =
+        Name::new(name).map_err(|it| Error::usage(format!("invalid field {name:?}: {it}")))?;
+    if is_secret(name.as_str(), &[]) {
+        return Err(Error::usage(format!(
+            "the field {name} would be stored in the journal and in the proof; send secret headers \
+             to an API, with an HTTP client"
+        )));
+    }
+    field_text::parse(&name, value).map_err(Error::usage)
+}
+
+/// The default validity of a request.
+const VALIDITY_MIN: Duration = Duration::from_secs(30);
+/// Below the node's limit, to allow for clock skew.
+const VALIDITY_MAX: Duration = Duration::from_secs(limits::NOT_AFTER_MAX - 600);

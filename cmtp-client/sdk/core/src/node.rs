@@ -1,0 +1,200 @@
+//! The connection to a node.
+
+use std::collections::HashMap;
+use std::mem;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use cmtp_client::{
+    Answer, Caller, CallerOptions, Channel, ChannelError, Home, KnownPeers, NodeUrl, PeerRef,
+    Request, text,
+};
+use cmtp_codec::{Fqmn, PublicKey};
+use cmtp_spec::Status;
+use cmtp_view::printable;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use crate::api::Api;
+use crate::error::{Error, ErrorKind};
+use crate::response::Response;
+
+/// A connection to a node or a cluster, which reconnects by itself. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Node {
+    pub(crate) channel: Channel,
+    pub(crate) shared: Arc<Shared>,
+}
+
+/// The settings of [`Node::connect`].
+#[derive(Default)]
+pub struct ConnectOptions {
+    /// The node, as `cmtp://[DID@]HOST[:PORT]`. Default: `CMTP_URL`.
+    pub url: Option<String>,
+    /// The directory with the identity, sessions and known nodes. Default: `CMTP_HOME`.
+    pub home: Option<PathBuf>,
+    /// The persona to act as. Default: `CMTP_PERSONA`, or else the default persona.
+    pub persona: Option<String>,
+    /// A token to send instead of the session's, or `@FILE`. Default: `CMTP_TOKEN`.
+    pub token: Option<String>,
+    /// Whether to open a session if the node requires one. `CMTP_IDENTITY` implies it.
+    pub login: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) caller: Caller,
+    did: PublicKey,
+    peers: KnownPeers,
+    /// By name and directory of proofs.
+    apis: Mutex<HashMap<(String, PathBuf), Api>>,
+    pub(crate) closed: CancellationToken,
+}
+
+impl Node {
+    /// Loads the identity, and connects. The node is trusted as in [`Caller::call`].
+    ///
+    /// # Errors
+    /// [`ErrorKind::Usage`] without an identity, [`ErrorKind::Unreachable`] or
+    /// [`ErrorKind::Untrusted`].
+    pub async fn connect(options: ConnectOptions) -> Result<Self, Error> {
+        let url = node_url(options.url)?;
+        let mut settings = CallerOptions::default();
+        settings.home = options.home.map(Home::new);
+        settings.persona = or_variable(options.persona, "CMTP_PERSONA")?;
+        settings.token = options.token;
+        settings.login = options.login;
+        settings.idle_timeout = Some(IDLE_TIMEOUT);
+        // A passphrase takes about a second.
+        let caller = spawn_blocking(|| Caller::new(settings).map_err(Error::usage));
+        let caller = caller.await.map_err(Error::usage)??;
+        let channel = caller.channel(&url).await?;
+        let did = channel.node().await.ok_or_else(Error::closed)?;
+        let (peers, apis, closed) =
+            (KnownPeers::in_home(caller.home()), Mutex::default(), CancellationToken::new());
+        Ok(Self { channel, shared: Arc::new(Shared { caller, did, peers, apis, closed }) })
+    }
+
+    /// Returns the DID of the node that is connected. It signs the proofs, also those of a peer.
+    pub fn did(&self) -> String {
+        self.shared.did.to_string()
+    }
+
+    /// Returns the caller's DID.
+    pub fn caller(&self) -> String {
+        self.shared.caller.identity().did().to_string()
+    }
+
+    /// Returns a handle whose requests the node forwards to `peer`, a name or a DID.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Usage`] if the node offers no such peer, or those of a read.
+    pub async fn at_peer(&self, peer: &str) -> Result<Self, Error> {
+        self.forwarding(&peer.trim_start_matches('@').parse().map_err(Error::usage)?).await
+    }
+
+    /// Ends subscriptions, stores the proofs of responses in flight, and disconnects.
+    pub async fn close(&self) {
+        self.shared.closed.cancel();
+        let apis = mem::take(&mut *self.shared.apis());
+        let closing = async {
+            for api in apis.values() {
+                api.close().await;
+            }
+        };
+        // A proof that is not complete by then stays a `.part` file.
+        let _elapsed = timeout(DRAIN_TIMEOUT, closing).await;
+        self.channel.close().await;
+    }
+
+    pub(crate) async fn forwarding(&self, peer: &PeerRef) -> Result<Self, Error> {
+        self.check_open()?;
+        // [MSH-1] A request takes one hop.
+        if self.channel.peer().is_some() {
+            return Err(Error::usage("a request can be forwarded only once; name one peer"));
+        }
+        let notify = |message: &str| tracing::info!("{message}");
+        let key = self.shared.peers.resolve(&self.channel, peer, notify).await?;
+        Ok(Self { channel: self.channel.forwarding_to(key), shared: Arc::clone(&self.shared) })
+    }
+
+    /// Sends the request that `build` makes of a plain one to `target`.
+    pub(crate) async fn send(
+        &self,
+        target: Fqmn,
+        build: impl FnOnce(Request) -> Request,
+    ) -> Result<Response, Error> {
+        let is_write = target.is_write();
+        self.check_open()?;
+        self.checked(self.channel.call(build(Request::new(target))).await, is_write)
+    }
+
+    /// Returns the response, unless it is an error or incomplete.
+    pub(crate) fn checked(
+        &self,
+        result: Result<Answer, ChannelError>,
+        is_write: bool,
+    ) -> Result<Response, Error> {
+        Err(self.explained(match result {
+            Ok(answer) if answer.is_success() && !answer.is_cut() => return Ok(Response(answer)),
+            Ok(answer) => Error::of_answer(answer, is_write),
+            Err(error) => Error::of_channel(&error, is_write),
+        }))
+    }
+
+    /// Adds the cause that only the connection knows: a failed login, or that it was closed.
+    pub(crate) fn explained(&self, mut error: Error) -> Error {
+        if error.kind == ErrorKind::Unreachable && self.shared.closed.is_cancelled() {
+            return Error::closed();
+        }
+        let needs_session = [Status::IDENTITY_REQUIRED, Status::TOKEN_INVALID].map(|it| Some(it.0));
+        if needs_session.contains(&error.status)
+            && let Some((status, detail)) = self.shared.caller.login_rejection()
+        {
+            error.message +=
+                &format!("; the login failed with {}: {}", status.0, printable(&detail));
+        }
+        error
+    }
+
+    pub(crate) fn check_open(&self) -> Result<(), Error> {
+        if self.shared.closed.is_cancelled() { Err(Error::closed()) } else { Ok(()) }
+    }
+}
+
+impl Shared {
+    pub(crate) fn apis(&self) -> MutexGuard<'_, HashMap<(String, PathBuf), Api>> {
+        self.apis.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Parses `name`, such as a channel or a contract, as a target with `opcode`.
+pub(crate) fn target(opcode: &str, name: &str) -> Result<Fqmn, Error> {
+    let target = Fqmn::parse_target(&format!("{opcode}:{name}"));
+    target.map_err(|error| Error::usage(format!("invalid name {name:?}: {error}")))
+}
+
+fn node_url(url: Option<String>) -> Result<NodeUrl, Error> {
+    let missing = "no node given; pass its URL, such as cmtp://127.0.0.1:4433, or set CMTP_URL";
+    let text = or_variable(url, "CMTP_URL")?.ok_or_else(|| Error::usage(missing))?;
+    let invalid = |cause: &dyn std::fmt::Display| {
+        Error::usage(format!("invalid URL {text:?}: {cause}; expected cmtp://[DID@]HOST[:PORT]"))
+    };
+    let url = NodeUrl::of_node(&text).map_err(|error| invalid(&error))?;
+    if url.path.is_empty() { Ok(url) } else { Err(invalid(&"it must not have a target")) }
+}
+
+fn or_variable(value: Option<String>, name: &'static str) -> Result<Option<String>, Error> {
+    match value {
+        Some(value) => Ok(Some(value)),
+        None => text::variable(name).map_err(Error::usage),
+    }
+}
+
+/// A killed node sends nothing. After this silence, two thirds of a request's 30 seconds are left
+/// to reach another member.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for the API calls in flight to finish when the node is closed.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
