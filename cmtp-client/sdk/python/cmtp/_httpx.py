@@ -1,0 +1,132 @@
+"""Transports for httpx and for its fork httpx2, which the `openai` package uses.
+
+Each library accepts only its own classes, so the request determines which of them is used.
+"""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import AsyncIterator, Iterator
+from contextlib import contextmanager
+from functools import cache
+from typing import TYPE_CHECKING, Any
+
+from . import _native
+from ._api import ApiProof
+from ._errors import Timeout, Unreachable
+from ._streams import AsyncStream, Stream
+from ._wait import Connection, run, run_async
+
+if TYPE_CHECKING:
+    from typing import Self
+
+    Head = tuple[int, list[tuple[str, bytes]], _native.Stream, _native.StoredProof | None]
+
+
+class _Base:
+    def __init__(self, api: _native.Api, connection: Connection) -> None:
+        self._api, self._connection = api, connection
+
+    def _send(self, request: Any, body: bytes) -> _native.Operation[Head]:
+        headers = [(name.decode("latin-1"), value) for name, value in request.headers.raw]
+        return self._api.send(request.method, str(request.url), headers, body)
+
+    def _response(self, request: Any, head: Head, body_class: Any) -> Any:
+        status, headers, stream, proof = head
+        library = _library(request)
+        body = _derived(body_class, library)(request, stream, self._connection)
+        extensions = {"cmtp": proof and ApiProof(proof)}
+        return library.Response(status, headers=headers, stream=body, extensions=extensions)
+
+
+class Transport(_Base):
+    """Sends the requests of a `Client` to one API. Closing it leaves the node open."""
+
+    def handle_request(self, request: Any) -> Any:
+        with _library_errors(request):
+            head = run(self._send(request, request.read()), _timeout(request))
+        return self._response(request, head, _SyncBody)
+
+    def close(self) -> None:
+        pass
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        pass
+
+
+class AsyncTransport(_Base):
+    """Sends the requests of an `AsyncClient` to one API. Closing it leaves the node open."""
+
+    async def handle_async_request(self, request: Any) -> Any:
+        with _library_errors(request):
+            head = await run_async(self._send(request, await request.aread()), _timeout(request))
+        return self._response(request, head, _AsyncBody)
+
+    async def aclose(self) -> None:
+        pass
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        pass
+
+
+class _SyncBody:
+    base = "SyncByteStream"
+
+    def __init__(self, request: Any, stream: _native.Stream, connection: Connection) -> None:
+        self._request, self._chunks = request, Stream[bytes](stream, bytes, connection)
+
+    def __iter__(self) -> Iterator[bytes]:
+        with _library_errors(self._request):
+            while chunk := self._chunks.get(_timeout(self._request)):
+                yield chunk
+
+    def close(self) -> None:
+        self._chunks.close()
+
+
+class _AsyncBody:
+    base = "AsyncByteStream"
+
+    def __init__(self, request: Any, stream: _native.Stream, connection: Connection) -> None:
+        self._request, self._chunks = request, AsyncStream[bytes](stream, bytes, connection)
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        with _library_errors(self._request):
+            while chunk := await self._chunks.get(_timeout(self._request)):
+                yield chunk
+
+    async def aclose(self) -> None:
+        await self._chunks.aclose()
+
+
+@contextmanager
+def _library_errors(request: Any) -> Iterator[None]:
+    try:
+        yield
+    except Timeout as error:
+        raise _library(request).ReadTimeout(str(error), request=request) from error
+    except Unreachable as error:
+        raise _library(request).ReadError(str(error), request=request) from error
+
+
+def _timeout(request: Any) -> float | None:
+    seconds: float | None = request.extensions.get("timeout", {}).get("read")
+    return seconds
+
+
+def _library(request: Any) -> Any:
+    # The class may be a user's subclass.
+    packages = (base.__module__.partition(".")[0] for base in type(request).__mro__)
+    return importlib.import_module("httpx2" if "httpx2" in packages else "httpx")
+
+
+@cache
+def _derived(body_class: Any, library: Any) -> Any:
+    """Adds the base class that the library requires of a body."""
+    return type(body_class.__name__, (body_class, getattr(library, body_class.base)), {})

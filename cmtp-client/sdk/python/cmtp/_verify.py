@@ -1,0 +1,74 @@
+"""Offline verification."""
+
+import json
+from dataclasses import dataclass, field
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+from . import _native
+from ._values import Data, Fields, FilePath, time_of, to_bytes, to_fields
+
+
+@dataclass(frozen=True)
+class Exchange:
+    """An authentic request and response. An attribute is `None` if it is absent or withheld."""
+
+    node: str
+    caller: str
+    peer: str | None
+    """The peer whose signature was checked."""
+    user: str | None
+    """The user of a shared door, which is then the caller."""
+    target: str | None
+    args: list[Any] | None
+    id: str | None
+    time: datetime | None
+    """The time of admission, by the node's clock."""
+    status: int
+    is_cut: bool
+    """Whether the response is a stream that ended early."""
+    method: str | None
+    path: str | None
+    query: str | None
+    request: bytes | None = field(repr=False)
+    body: bytes | None = field(repr=False)
+
+
+def verify(
+    proof: bytes | FilePath,
+    *,
+    node: str,
+    asked: str | None = None,
+    data: Data | None = None,
+    method: str | None = None,
+    fields: Fields | None = None,
+    id: str | None = None,
+    by: str | None = None,
+    peer: str | None = None,
+    key_list: bytes | None = None,
+) -> Exchange:
+    """Verifies a proof or the file with one, and raises `VerificationError` unless it is authentic.
+
+    An authentic proof may have an error status, or be the response to another request. Check
+    `status`, and pass `asked`.
+
+    Args:
+        node: The DID of the node. Get it from its operator, never from the proof.
+        asked: The request's target, or an API with its path, such as `orders/v1/orders?page=2`.
+            The request must then have exactly `data`, `method` and `fields`, except for the
+            headers that HTTP clients add by themselves.
+        id: The request's message id.
+        by: The caller's DID.
+        peer: The DID of the peer that must have served `asked`.
+        key_list: The node's latest key list, which reveals a compromised signing key.
+    """
+    file = proof if isinstance(proof, bytes) else Path(proof).read_bytes()
+    options = {"node": node, "asked": asked, "method": method, "id": id, "by": by, "peer": peer}
+    body = None if data is None else to_bytes(data)
+    parts = {"data": body, "fields": to_fields(fields), "key_list": key_list}
+    text, request, response = _native.verify_proof(file, {**options, **parts})
+    summary = json.loads(text)
+    summary["args"] = summary["args"] and json.loads(summary["args"])
+    summary["time"] = time_of(summary["time"])
+    return Exchange(**summary, request=request, body=response)
