@@ -25,6 +25,13 @@ growth() {
     "$CMTP_BIN/growth" --reads 100000 1000000
 }
 
+named_suite audit-search "time and memory of cmtp audit search in 100,000 and 1,000,000 entries"
+audit_search() {
+    tests/install python
+    cargo build --release --workspace --locked --bins
+    CMTP_BIN="$CARGO_TARGET_DIR/release" cargo test --workspace --test all --locked -- audit::search:: --ignored --nocapture
+}
+
 named_suite flood "the cost of bad tokens to a node on one core, and to another caller"
 flood() {
     build_tool flood
@@ -145,6 +152,33 @@ mirror() {
     rm -rf "$folder/src" "$folder/test"
     cp --recursive cmtp-client/mirror/{src,test} "$folder"
     PATH="$CMTP_BIN:$PATH" node --test --test-reporter spec "$folder"/test/*.test.js 9>&-
+}
+
+named_suite packages "the wheel, a Git URL and the npm package, installed in empty environments, with a node and a cluster"
+packages() {
+    tests/install javascript
+    cargo build --workspace --locked --lib --bins --test all
+    CMTP_INSTALLED=$(mktemp -d) && export CMTP_INSTALLED
+    trap 'rm -rf "$CMTP_INSTALLED"' EXIT
+    # pip builds a clone with other features, so it gets a build directory of its own.
+    local for_pip=(CARGO_TARGET_DIR="$CARGO_TARGET_DIR/pip")
+    if [ "${CMTP_PROFILE:-}" = dev ]; then
+        tests/package --binaries "$CMTP_BIN" wheel npm
+        install --strip "$CMTP_BIN/libcmtp_python.so" "$CMTP_INSTALLED"
+        for_pip+=(CARGO="$PWD/tests/packaging/prebuilt" LIBRARY="$CMTP_INSTALLED/libcmtp_python.so")
+    else
+        tests/package wheel npm
+    fi
+    env "${for_pip[@]}" tests/packaging/install "$CARGO_TARGET_DIR/package" "$CMTP_INSTALLED"
+    RUST_LOG=error cargo test --workspace --test all --locked -- sdk::installed --ignored 9>&-
+}
+
+named_suite sdk-speed "the Python and Node.js packages beside grpcio and grpc-js"
+sdk_speed() {
+    tests/install parity javascript
+    cargo build --release --workspace --locked --lib --bins
+    cargo build --release --manifest-path tests/bench/Cargo.toml --locked
+    "$CMTP_PYTHON" -B tests/bench/sdk.py "$CARGO_TARGET_DIR/release" ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
 }
 
 named_suite environment "installs the tests' Python packages"

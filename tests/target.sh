@@ -29,7 +29,7 @@ claim_target() {
         "${clean[@]}" --package cmtp-fuzz
         "${clean[@]}" --package cmtp-fuzz --release
         "${clean[@]}" --workspace --manifest-path tests/bench/Cargo.toml
-        "${clean[@]}" --workspace --manifest-path tests/bench/Cargo.toml --profile dist
+        "${clean[@]}" --workspace --manifest-path tests/bench/Cargo.toml --release
     fi
     mkdir -p "$CARGO_TARGET_DIR"
     echo "$checkout" >"$owner"
@@ -40,6 +40,7 @@ claim_target
 export CMTP_BIN="$CARGO_TARGET_DIR/debug"
 export CMTP_VENV="$CARGO_TARGET_DIR/venv"
 export CMTP_PARITY_VENV="$CARGO_TARGET_DIR/parity-venv"
+export CMTP_PYTHON="$CMTP_PARITY_VENV/bin/python"
 export CMTP_CONTRACTS="$CARGO_TARGET_DIR/contracts"
 export CMTP_GO_AUDIT="$CARGO_TARGET_DIR/go-audit"
 export CMTP_IRMA="$CARGO_TARGET_DIR/irma"

@@ -58,6 +58,7 @@ mod retry;
 mod revocation;
 mod rules;
 mod scripts;
+mod sdk;
 mod service;
 mod service_accounts;
 mod session;
