@@ -1,0 +1,4 @@
+export * from "./errors.js";
+export { proofOf } from "./fetch.js";
+export { connect } from "./node.js";
+export { verify } from "./verify.js";
