@@ -84,7 +84,8 @@ export async function identity(home = "home") {
 
 /** Starts an HTTP server, and returns its URL. */
 export async function serve(handler) {
-  const server = http.createServer(handler).listen(0, "127.0.0.1");
+  // Without a timeout for idle connections, no request can coincide with a close.
+  const server = http.createServer({ keepAliveTimeout: 0 }, handler).listen(0, "127.0.0.1");
   await once(server, "listening");
   cleanups.push(() => server.close().closeAllConnections());
   return `http://127.0.0.1:${server.address().port}`;
