@@ -1,4 +1,5 @@
-//! The page of `cmtp door --open`: its verifier, and its behaviour in a browser.
+//! The pages of `cmtp door --open` and `cmtp audit replay --html`: their verifier, and their
+//! behaviour in a browser.
 
 mod offline;
 
@@ -10,8 +11,11 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use cmtp_client::{SavedFile, page};
 use cmtp_codec::{Digest, ProcessVerdict, PublicKey, Unverified};
+use cmtp_tests::cluster::Cluster;
+use cmtp_tests::door::ApiDoor;
+use cmtp_tests::http::Service;
 use cmtp_tests::witness::{Site, Witness};
-use cmtp_tests::{Home, Node, Running, copy, root, until};
+use cmtp_tests::{Home, Node, Running, copy, root, stdout_of, until};
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
@@ -90,18 +94,57 @@ fn in_node(verifier: &Path, cases: &Value) -> Vec<Value> {
 fn browser_shows_each_call_and_flags_tampering() {
     let (node, home) = (Node::start(""), Home::new());
     log_in(&node, &home);
-    Browsing::begin("browse.mjs", &home, &node, &[]).end();
+    Browsing::begin("browse.mjs", &home, &node.url(""), &[]).end();
 }
 
 #[test]
-fn a_browser_shows_the_log_with_its_witness_and_names_and_channels() {
+fn browser_shows_the_log_state_names_and_channels() {
     let site = Site::new();
     let witness = Witness::start(&site.logs());
     let (node, home) = (site.start(&[&witness], &[]), Home::new());
     let all = "--scope 0xS:** --scope 0xR:** --scope 0xE:alarms:** --write 0xS:** --write 0xR:** --write 0xE:**";
     let token = node.grant(&home.did, &all.split(' ').collect::<Vec<_>>());
     let writes = ["--write", "0xS:**", "--write", "0xR:**", "--write", "0xE:**", "--token", &token];
-    Browsing::begin("views.mjs", &home, &node, &writes).end();
+    Browsing::begin("views.mjs", &home, &node.url(""), &writes).end();
+}
+
+#[test]
+fn browser_filters_the_calls_of_an_api_and_survives_a_reload() {
+    let (api, home) = (orders_api(), Home::new());
+    let node = Node::start(&orders_route(&api));
+    let token = node.grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+    let options = ["--for", "orders", "--write", "0xS:orders:**", "--token", &token];
+    Browsing::begin("calls.mjs", &home, &node.url(""), &options).end();
+}
+
+#[test]
+fn browser_shows_which_members_of_a_cluster_cosigned() {
+    let (mut cluster, home) = (Cluster::start("[log]\ninterval-ms = 100\n", 3), Home::new());
+    let token = cluster.any().grant(&home.did, &["--scope", "0xS:**", "--scope", "0xC:witnesses"]);
+    let mut browsing =
+        Browsing::begin("cluster.mjs", &home, &cluster.url(""), &["--token", &token]);
+    browsing.wait_for("complete");
+    cluster.stop(3);
+    browsing.go_on();
+    browsing.end();
+}
+
+#[test]
+fn html_report_embeds_its_proof_and_claims_no_verdict() {
+    let (api, home) = (orders_api(), Home::new());
+    let node = Node::start(&orders_route(&api));
+    let (door, report) = (ApiDoor::start(&node, &home, "orders", &[]), home.file("order.html"));
+    let body = concat!(
+        r#"{"eur":1,"eur":9007199254740993,"tags":[{ },[],null],"note":"<img src=x>\"{,}"#,
+        "\u{202e}\"}"
+    );
+    let mut curl = Command::new("curl");
+    curl.args(["-sS", "--noproxy", "*", "-o", "/dev/null", "-D", "-", "-X", "PATCH"]);
+    let head = stdout_of(curl.args(["--data-binary", body, &door.url("/v1/orders/8")]));
+    let proof =
+        door.proof(head.lines().find_map(|it| it.strip_prefix("cmtp-message-id: ")).unwrap());
+    stdout_of(home.command().args(["audit", "replay"]).arg(&proof).arg("--html").arg(&report));
+    stdout_of(Command::new("node").arg(script("report.mjs")).arg(&report).arg(&proof));
 }
 
 #[test]
@@ -112,7 +155,7 @@ fn a_log_that_lost_entries_raises_an_alarm_on_every_view() {
     node.kill();
     copy(data.path(), backup.path());
     node.restart();
-    let mut browsing = Browsing::begin("alarm.mjs", &home, &node, &[]);
+    let mut browsing = Browsing::begin("alarm.mjs", &home, &node.url(""), &[]);
     browsing.wait_for("grown");
     node.kill();
     fs::remove_dir_all(data.path()).unwrap();
@@ -142,6 +185,14 @@ async fn the_browser_gets_the_link_from_a_private_file() {
     assert!(door.interrupt().success() && !file.exists());
 }
 
+fn orders_api() -> Service {
+    Service::start(Command::new("node").arg(script("orders_api.mjs")))
+}
+
+fn orders_route(api: &Service) -> String {
+    format!("[[route]]\napi = \"orders\"\nto = \"http://127.0.0.1:{}\"\n", api.port())
+}
+
 fn log_in(node: &Node, home: &Home) {
     let login = home.cmtp(["login", &node.url(""), "--yes"]);
     assert!(login.status.success(), "{login:?}");
@@ -156,11 +207,11 @@ struct Browsing {
 
 impl Browsing {
     /// Starts the door, then the script with the page's link and the door's socket.
-    fn begin(name: &str, home: &Home, node: &Node, arguments: &[&str]) -> Self {
+    fn begin(name: &str, home: &Home, url: &str, arguments: &[&str]) -> Self {
         let socket = home.file("door/socket");
         let mut door = home
             .command()
-            .args(["door", &node.url(""), "--open", "--socket"])
+            .args(["door", url, "--open", "--socket"])
             .arg(&socket)
             .args(arguments)
             // Keep the door from opening a browser of its own.

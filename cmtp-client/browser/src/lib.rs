@@ -5,13 +5,14 @@
 //! [`verify`], and reads JSON from [`output`]. The text comes from `cmtp-view`, as in the terminal.
 //! [`report()`] also checks a peer, and returns data instead of HTML.
 
+mod proof;
 mod report;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cmtp_codec::{Digest, Layer, Link, ProcessVerdict, PublicKey, Unverified, Verdict};
 use cmtp_spec::{FieldIndex, Step};
-use cmtp_view::{HttpRequest, SavedFile, StatusText, article, target_text, value};
+use cmtp_view::{SavedFile, Summary, article, target_text, value};
 use serde_json::{Value, json};
 
 use crate::report::Report;
@@ -78,7 +79,8 @@ fn verify_exchange(did: &[u8], file: &[u8]) -> Result<Value, String> {
     let id = id.map(value::message_id);
     let name = format!("{}.cmtp", id.as_deref().unwrap_or("answer"));
     let saved = SavedFile { name, digest: Digest::of(file) };
-    let status = replay.message.status();
+    let (status, summary) = (replay.message.status(), Summary::of(&replay));
+    let state_field = |name: &'static str| Some((name, origin?.literal(name)?));
     // [MSH-19] The body of a check layer is an unusable response.
     let response = replay.message.answer().filter(|link| link.step() != Step::CHECK);
     let response = response.and_then(Link::layer);
@@ -89,8 +91,12 @@ fn verify_exchange(did: &[u8], file: &[u8]) -> Result<Value, String> {
         },
         "target": target_text(&replay),
         "status": status.0,
-        "status_text": StatusText::of(&replay.message).to_string(),
-        "request": HttpRequest::of(&replay.message).map(|request| request.to_string()),
+        "status_text": summary.status.to_string(),
+        "method": summary.method,
+        "path": summary.path,
+        "duration": summary.duration,
+        "duration_text": summary.duration_text(),
+        "fields": Value::from_iter(STATE_FIELDS.into_iter().filter_map(state_field)),
         "time": replay.message.links.first().map(Link::time),
         "id": id,
         "body": response.and_then(Layer::data).and_then(|body| str::from_utf8(body).ok()),
@@ -102,6 +108,9 @@ fn verify_exchange(did: &[u8], file: &[u8]) -> Result<Value, String> {
 fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
+
+/// The fields of a read of State. The page checks that a response is for those that it sent.
+const STATE_FIELDS: [&str; 3] = ["verb", "after", "version"];
 
 static INPUT: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 static OUTPUT: Mutex<Vec<u8>> = Mutex::new(Vec::new());

@@ -5,7 +5,7 @@ use cmtp_codec::{
     Replay, Unverified, Verdict, Verified,
 };
 use cmtp_spec::{LayerFlags, Step, binding};
-use cmtp_view::{Attestation, HttpRequest, PeerEvidence, SecretNames, StatusText, value};
+use cmtp_view::{Attestation, HttpRequest, SecretNames, StatusText, value};
 use serde_json::{Value, json};
 
 /// The verdict on a file, and its content if it is valid. Text is not escaped.
@@ -45,7 +45,8 @@ fn check(node: &[u8], peer: &[u8], file: Vec<u8>, bodies: &mut Vec<u8>) -> Resul
     let peer = (!peer.is_empty()).then(|| did(peer, "peer-did")).transpose()?;
     let replay = replay(file, &node)?;
     let mut view = content(&replay, bodies);
-    view["peer_missing"] = json!(peer.and_then(|peer| peer_missing(&replay, peer)));
+    let missing = |peer| Attestation::missing_peer(Attestation::of(&replay).as_ref(), peer);
+    view["peer_missing"] = json!(peer.and_then(missing));
     Ok(view)
 }
 
@@ -64,23 +65,6 @@ fn replay(file: Vec<u8>, node: &PublicKey) -> Result<Verified<Replay>, Failure> 
         return Err(Failure::new("process", format!("process violation: {deviation}")));
     }
     Ok(replay)
-}
-
-/// Returns the reason that a message does not prove a response of `expected`.
-fn peer_missing(replay: &Replay, expected: PublicKey) -> Option<String> {
-    let Some(attestation) = Attestation::of(replay) else {
-        return Some("the request was not forwarded".to_owned());
-    };
-    let sealer = replay.message.seal.keys.as_ref().map(|keys| keys.root);
-    match (attestation.forwarding().server, attestation.evidence()) {
-        (Some(server), _) if server != expected => {
-            Some(format!("the request was for the peer {server}, not {expected}"))
-        }
-        (_, PeerEvidence::Sealed) => None,
-        (_, PeerEvidence::Served) if sealer == Some(expected) => None,
-        (_, PeerEvidence::Served) => Some(format!("{expected} did not seal this copy")),
-        _ => Some(attestation.peer_text()),
-    }
 }
 
 fn content(replay: &Replay, bodies: &mut Vec<u8>) -> Value {

@@ -6,17 +6,17 @@ use cmtp_view::{SavedFile, Style, fit, page, tree, untrusted_tree, walk};
 use crate::testing::{NODE, Sample, signing_key};
 
 #[test]
-fn page_starts_with_summary_and_verdict() {
+fn page_starts_with_notice_and_headline() {
     let replay = Sample::answer().replay();
     let file = SavedFile { name: "a<b.cmtp".to_owned(), digest: Digest([7; 32]) };
     let page = page(&replay, Some(&file));
     let parts = [
-        "Authentic",
-        "a request for",
-        "Caller",
-        "What this proves",
-        "Check it yourself",
-        "Step by step",
+        "not evidence",
+        "<bdi>0xS:echo</bdi>",
+        "<h2>Timeline",
+        "<dt>Caller",
+        "What the file proves",
+        "<h2>Verify the file",
         "0707",
         "a&lt;b.cmtp",
     ];
@@ -30,7 +30,7 @@ fn page_escapes_peer_markup() {
     let page = page(&Sample { body, ..Sample::answer() }.replay(), None);
     assert!(!page.contains("<script") && page.contains("&lt;script&gt;"), "{page}");
     assert!(!page.contains("src=") && !page.contains("http://"), "{page}");
-    assert_eq!(page.matches("<section>").count(), 5);
+    assert_eq!(page.matches("<details").count(), 4);
     tidy(&page).unwrap();
 }
 

@@ -97,11 +97,6 @@ pub fn time(at: u64) -> String {
     calendar(at, |at| format!("{at:.6}"))
 }
 
-/// Like [`time`], in a long form for use in a sentence.
-pub(crate) fn day(at: u64) -> String {
-    calendar(at, |at| at.strftime("%-d %B %Y at %H:%M:%S UTC").to_string())
-}
-
 /// Formats microseconds since 1970 with `text`, or as a number if they are out of its range.
 pub fn calendar(at: u64, text: impl FnOnce(Timestamp) -> String) -> String {
     let time = i64::try_from(at).ok().and_then(|at| Timestamp::from_microsecond(at).ok());

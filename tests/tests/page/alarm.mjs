@@ -8,7 +8,7 @@ const call = caller(socket);
 const page = await open(link);
 try {
   for (let number = 0; number < 20; number++) await call("POST", "/0xS:echo", "hi");
-  await page.shows("200 ok, authentic", "#calls");
+  await page.shows("200 ok", "#calls");
   await page.run("document.querySelector('#calls ol a').click()");
   await page.shows("under a checkpoint of", "#call");
   await page.run("location.hash = '#/node'");
@@ -22,7 +22,7 @@ try {
   await page.shows("it was truncated or restored from a backup", "#alarm");
   const refused = await call("POST", "/0xS:echo", "hi").then(() => "it was answered", error => error.message);
   if (!refused.includes("do not rely on this node")) throw Error(refused);
-  for (const view of ["calls", "targets", "names", "channels", "node"]) {
+  for (const view of ["calls", "targets", "state", "channels", "names", "node", "cluster"]) {
     await page.run(`location.hash = "#/${view}"`);
     await page.shows("it was truncated or restored from a backup", "#alarm");
     const { top, bottom } = await page.run("document.querySelector('#alarm').getBoundingClientRect().toJSON()");

@@ -15,11 +15,11 @@ try {
 
   const asked = Date.now();
   await call("<b>hello</b>");
-  await page.shows("200 ok, authentic", "#calls");
+  await page.shows("200 ok", "#calls");
   console.error(`the call appeared within ${Date.now() - asked} ms`);
   await page.run("document.querySelector('#calls ol a').focus()");
   await page.press("Enter");
-  const told = await page.shows("a request for 0xS:echo succeeded", "#call");
+  const told = await page.shows("READ 0xS:echo → 200 ok", "#call");
   for (const part of ["Authentic", "<b>hello</b>", "The caller sent the request", "signed by caller"]) {
     if (!told.includes(part)) throw Error(`"${part}" is missing: ${told}`);
   }
@@ -43,7 +43,7 @@ try {
   await page.run("location.hash = '#/targets'");
   await page.shows("gives back the body", "#view");
   await page.run("location.hash = '#/node'");
-  await page.shows("This door's node", "#view");
+  await page.shows("Your identity", "#view");
 
   // A link lets one browser in, once.
   await page.send("Page.navigate", { url: "about:blank" });

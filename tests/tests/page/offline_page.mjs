@@ -1,10 +1,13 @@
 // Opens verify.html from file:// with the network off, and operates its form.
 import assert from "node:assert/strict";
+import { accessSync } from "node:fs";
 import { pathToFileURL } from "node:url";
 
 import { open } from "./chromium.mjs";
 
 export async function openVerifier(path) {
+  // Chromium would show an error page, whose load is never awaited.
+  accessSync(path);
   const page = await open("about:blank"), url = pathToFileURL(path).href;
   // Requests, violations of the policy, exceptions and dialogs.
   const incidents = [];

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ColorChoice};
 use cmtp_client::audit::open_journal;
-use cmtp_client::{Existing, SavedFile, page, walk, write_whole};
-use cmtp_codec::{Digest, PublicKey, Verdict};
+use cmtp_client::{Existing, walk, write_whole};
+use cmtp_codec::{PublicKey, Verdict};
 use cmtp_spec::limits;
+use cmtp_view::page_with_download;
 
 use crate::commands::audit::execute::execute;
 use crate::commands::contract::with_stack;
@@ -20,8 +21,9 @@ use crate::terminal;
 /// Step through a saved exchange: its layers, hashes, signatures, seal and receipts.
 ///
 /// On a terminal, press Enter for the next step or q to quit. Otherwise, or with --all, every step
-/// is printed. --html writes a self-contained page for readers who do not know CMTP. It opens with
-/// the caller, the request, the response and what they prove.
+/// is printed. --html writes a self-contained page for readers who do not know CMTP. It shows a
+/// timeline, the request, the response and what they prove. It also embeds the whole file as a
+/// download, up to 16 MiB; use `cmtp disclose` first to withhold parts.
 ///
 ///   cmtp audit replay response.cmtp
 ///   cmtp audit replay response.cmtp --all | less
@@ -82,8 +84,7 @@ impl Replay {
         if let Some(path) = &self.html {
             terminal::check_parent_dir("--html", path)?;
             let name = Path::new(&self.file).file_name().unwrap_or_default();
-            let name = name.to_string_lossy().into_owned();
-            let page = page(&replay, Some(&SavedFile { name, digest: Digest::of(&bytes) }));
+            let page = page_with_download(&replay, &name.to_string_lossy(), &bytes);
             let written = write_whole(path, page.as_bytes(), Existing::Replace);
             written.map_err(|error| anyhow::anyhow!("{}: {error}", path.display()))?;
         } else if self.format.json {

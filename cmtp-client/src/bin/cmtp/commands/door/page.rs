@@ -1,11 +1,13 @@
 //! The browser page of `cmtp door --open`, which shows the door's calls and the node's contents.
 
 mod access;
+mod cluster;
 mod events;
 mod files;
 mod launcher;
 mod log;
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,9 +22,9 @@ use axum::routing::{get, post};
 use bytes::Bytes;
 use cmtp_client::door::{Gateway, guard, http_status};
 use cmtp_client::{Answer, Channel, Request};
-use cmtp_codec::Fqmn;
 use cmtp_codec::session::SessionTarget;
-use cmtp_spec::limits;
+use cmtp_codec::{Field, Fqmn};
+use cmtp_spec::{binding, limits};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
@@ -83,15 +85,17 @@ impl Page {
             .route("/calls/{id}", get(call))
             .route("/calls/{id}/proved", get(proved))
             .route("/answers/{target}", get(response))
+            .route("/state/{target}/{fields}", get(state))
             .route("/log", get(checkpoint))
+            .route("/cluster", get(members))
             .route("/events/{channel}/{from}", get(events::follow))
             .layer(from_fn(guard))
             .with_state(self)
     }
 
     /// Sends a read to the node, and returns the verified response.
-    async fn request(&self, target: Fqmn) -> Result<Answer, PageError> {
-        let result = timeout(TIMEOUT, self.channel.call(Request::new(target))).await;
+    async fn request(&self, request: Request) -> Result<Answer, PageError> {
+        let result = timeout(TIMEOUT, self.channel.call(request)).await;
         let late =
             "The node has not finished its response. Try again, or stream it with cmtp call.";
         let result = result.map_err(|_elapsed| (StatusCode::GATEWAY_TIMEOUT, late.to_owned()))?;
@@ -101,7 +105,7 @@ impl Page {
 
 async fn access(State(page): State<Arc<Page>>, code: String) -> Result<String, StatusCode> {
     let secret = page.access.redeem(&code).ok_or(StatusCode::FORBIDDEN)?;
-    // A reloaded page has lost its secret, and needs a new link.
+    // The secret stays in one tab. Another tab needs a new link.
     page.link().map_err(|_closed| StatusCode::INTERNAL_SERVER_ERROR)?;
     Ok(secret)
 }
@@ -153,19 +157,30 @@ async fn response(
     headers: HeaderMap,
 ) -> Result<Response, PageError> {
     page.access.check(&headers)?;
-    let read = Fqmn::parse_target(&target);
-    let read = read.map_err(|error| (StatusCode::BAD_REQUEST, format!("{target}: {error}")))?;
-    if read.is_write() || SessionTarget::of(read.target()).is_some() {
-        return Err((StatusCode::FORBIDDEN, "This page only reads.".to_owned()));
+    page.read(&target, Vec::new()).await
+}
+
+/// Forwards a read that only State may serve. `fields` is a JSON object of [`STATE_FIELDS`].
+async fn state(
+    State(page): State<Arc<Page>>,
+    Path((target, fields)): Path<(String, String)>,
+    headers: HeaderMap,
+) -> Result<Response, PageError> {
+    page.access.check(&headers)?;
+    let mut fields: BTreeMap<String, String> =
+        serde_json::from_str(&fields).map_err(bad_request)?;
+    if let Some(name) = fields.keys().find(|name| !STATE_FIELDS.contains(&name.as_str())) {
+        return Err(bad_request(format!("{name} is not a field of a read of State")));
     }
-    let response = page.request(read.clone()).await?;
-    match Rejection::of(&response) {
-        Some(rejection) => {
-            let status = http_status(response.status(), false);
-            Err((status, rejection.page_text(&page.caller, &read)))
-        }
-        None => Ok(response.to_saved().to_stored().into_response()),
-    }
+    // [STT-11]
+    fields.insert(binding::EXPECTED_SERVICE.to_owned(), "state".to_owned());
+    let fields = fields.into_iter().map(|(name, value)| Field::new(&name, value));
+    page.read(&target, fields.collect::<Result<_, _>>().map_err(bad_request)?).await
+}
+
+async fn members(State(page): State<Arc<Page>>, headers: HeaderMap) -> Result<Response, PageError> {
+    page.access.check(&headers)?;
+    Ok(as_json(&page.cluster().await?))
 }
 
 async fn checkpoint(
@@ -177,6 +192,24 @@ async fn checkpoint(
 }
 
 impl Page {
+    /// Sends a read to the node, and returns the exchange in the format of a saved file.
+    async fn read(&self, target: &str, fields: Vec<Field>) -> Result<Response, PageError> {
+        let read = Fqmn::parse_target(target);
+        let read = read.map_err(|error| bad_request(format!("{target}: {error}")))?;
+        if read.is_write() || SessionTarget::of(read.target()).is_some() {
+            return Err((StatusCode::FORBIDDEN, "This page only reads.".to_owned()));
+        }
+        let request = fields.into_iter().fold(Request::new(read.clone()), Request::field);
+        let response = self.request(request).await?;
+        match Rejection::of(&response) {
+            Some(rejection) => {
+                let status = http_status(response.status(), false);
+                Err((status, rejection.page_text(&self.caller, &read)))
+            }
+            None => Ok(response.to_saved().to_stored().into_response()),
+        }
+    }
+
     fn stored(&self, id: &str) -> Result<Bytes, PageError> {
         let exchange = Uuid::try_parse(id).ok().and_then(|id| self.gateway.recent().find(id));
         let stored = exchange.and_then(|it| it.stored.clone());
@@ -190,6 +223,10 @@ fn as_json(value: &Value) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], value.to_string()).into_response()
 }
 
+fn bad_request(error: impl std::fmt::Display) -> PageError {
+    (StatusCode::BAD_REQUEST, error.to_string())
+}
+
 fn bad_gateway(error: impl std::fmt::Display) -> PageError {
     (StatusCode::BAD_GATEWAY, format!("No response from the node: {error}"))
 }
@@ -197,5 +234,7 @@ fn bad_gateway(error: impl std::fmt::Display) -> PageError {
 /// An HTTP status, and a message to display.
 type PageError = (StatusCode, String);
 
+/// The fields that the page may add to a read of State.
+const STATE_FIELDS: [&str; 4] = ["verb", "after", "limit", "version"];
 /// The deadline that a node gives a service.
 const TIMEOUT: Duration = Duration::from_secs(limits::SERVICE_DEADLINE);

@@ -1,93 +1,117 @@
-// The calls through this door, and one of them as a tree.
+// The list of calls through this door, with its filters.
 
-import { load } from "./door.js";
-import { make, markup, one, save } from "./elements.js";
+import { DoorError, load } from "./door.js";
+import { make, moment, one, pill, place } from "./elements.js";
 
-const calls = new Map();
+/** @import { Exchange, Invalid } from "./door.js" */
+/** @import { Tone } from "./elements.js" */
 
-// Takes what the door lists, the newest first.
-export async function take(listed) {
-  for (const id of calls.keys()) {
-    if (listed.some(call => call.id === id)) continue;
+/** @typedef {{ id: string, time: number, method: string, target: string, status: number, kept: boolean }} Listed */
+
+/**
+ * @typedef {object} Call
+ * @property {Listed} listed The door's own, unverified summary.
+ * @property {Exchange | Invalid | null} result Null if the door does not hold the exchange.
+ * @property {boolean} isProved Whether `result` has the log's proof.
+ * @property {string} method
+ * @property {number} status
+ * @property {number} duration
+ * @property {string} text What a search looks at, in lower case.
+ * @property {HTMLElement} row
+ */
+
+/** The oldest comes first. @type {Map<string, Call>} */
+export const calls = new Map();
+let hasDropped = false;
+
+/** @param {string} id */
+const filter = id => /** @type {HTMLInputElement | HTMLSelectElement} */ (one(`#${id}`));
+one("#filters").addEventListener("input", arrange);
+
+/** Updates the list. @param {Listed[]} latest The door's calls, newest first. */
+export async function update(latest) {
+  const ids = new Set(latest.map(it => it.id)), dropped = [...calls.keys()].filter(id => !ids.has(id));
+  const added = latest.filter(it => !calls.has(it.id)).reverse();
+  for (let start = 0; start < added.length; start += VERIFIED_AT_ONCE) {
+    const batch = added.slice(start, start + VERIFIED_AT_ONCE);
+    const results = await Promise.all(batch.map(verified));
+    batch.forEach((listed, index) => add(listed, results[index]));
+    arrange();
+  }
+  for (const id of dropped) {
+    calls.get(id)?.row.remove();
     calls.delete(id);
-    one(`#calls [href="#/calls/${id}"]`).parentElement.remove();
-    one("#calls > p").textContent = "Older calls were dropped.";
-    one("#calls > p").hidden = false;
+    hasDropped = true;
   }
-  for (const call of listed.reverse()) {
-    if (calls.has(call.id)) continue;
-    const exchange = await judged(call);
-    calls.set(call.id, exchange);
-    if (calls.size === 1) one("#calls > p").hidden = true;
-    one("#calls ol").prepend(row(call.id, exchange));
-  }
+  if (dropped.length > 0) arrange();
 }
 
-// An authentic exchange that is another than the one listed is as wrong as a changed one.
-async function judged(call) {
-  if (!call.kept) return call;
-  const exchange = await load(`calls/${call.id}`).catch(error => {
-    // It made room for others since it was listed.
-    if (error.status === 410) return null;
+/**
+ * @param {Listed} listed
+ * @returns {Promise<Call["result"]>}
+ */
+async function verified({ id, kept }) {
+  const result = !kept ? null : await load(`calls/${id}`).catch(error => {
+    // The door has dropped it since it was listed.
+    if (error instanceof DoorError && error.status === 410) return null;
     throw error;
   });
-  if (!exchange) return call;
-  if (exchange.verdict === "invalid") return { ...call, ...exchange };
-  return exchange.id === call.id ? exchange : { ...call, verdict: "invalid", fault: "This is not the exchange that was listed." };
+  // Another authentic exchange is as wrong as a changed one.
+  return !result || result.verdict === "invalid" || result.id === id ? result : { verdict: "invalid", fault: "This is not the exchange that was listed." };
 }
 
-const marks = { authentic: ["✓", "authentic"], consistent: ["?", "not proved"], invalid: ["✗", "not authentic"] };
-
-function row(id, call) {
-  const [mark, word] = marks[call.verdict] ?? ["–", "too large to store, not verified"];
-  const time = make("time", {}, new Date(call.time / 1000).toLocaleTimeString());
-  const status = call.html ? `${call.status_text}, ${word}` : word;
-  return make("li", {}, make("a", { href: `#/calls/${id}` },
-    make("span", { className: call.verdict ?? "quiet", ariaHidden: "true" }, mark),
-    make("span", {}, call.request ?? call.target), time, make("small", {}, status)));
-}
-
-// Shows a call; whether there is one with this id.
-export function open(id) {
-  const call = calls.get(id);
-  if (!call) return false;
-  one("#call article").replaceChildren(...told(call));
-  one("#call").focus();
-  scrollTo(0, 0);
-  if (call.verdict === "authentic" && !call.isProved) prove(id, call);
-  return true;
-}
-
-function told(call) {
-  if (call.html) {
-    const tree = markup(call.html);
-    tree.querySelector("dl").after(make("p", {}, save(call), make("small", { id: "proof", role: "status" })));
-    return [tree];
-  }
-  if (call.fault) {
-    return [
-      make("header", {}, make("p", { className: "bad" }, "Not authentic: do not rely on this response.")),
-      make("h1", {}, `The response for ${call.target} is not what the node sealed.`),
-      make("p", {}, call.fault),
-    ];
-  }
-  return [make("h1", {}, `${call.method} ${call.target}`), make("p", {}, "This exchange was too large to store, so there is nothing to verify.")];
-}
-
-// The node proves that its log has the exchange: the tree says so then, and the saved file, too.
-async function prove(id, call) {
-  const note = one("#proof");
-  note.textContent = "Requesting the inclusion proof from the node …";
-  try {
-    const proved = await load(`calls/${id}/proved`);
-    if (proved.verdict !== "authentic" || proved.id !== id) throw Error(`The node's proof is invalid: ${proved.fault ?? "it belongs to another exchange"}`);
-    calls.set(id, { ...proved, isProved: true });
-    // Somebody may read another one by now.
-    if (!note.isConnected) return;
-    const unfolded = [...document.querySelectorAll("#call details")].map(it => it.open);
-    one("#call article").replaceChildren(...told(calls.get(id)));
-    document.querySelectorAll("#call details").forEach((it, at) => { it.open = unfolded[at]; });
-  } catch (error) {
-    note.textContent = error.message;
+/**
+ * @param {Listed} listed
+ * @param {Call["result"]} result
+ */
+function add(listed, result) {
+  if (calls.has(listed.id)) return;
+  const exchange = result?.verdict === "invalid" ? null : result;
+  const method = exchange?.method ?? listed.method, path = exchange?.path ?? listed.target;
+  const status = exchange?.status ?? listed.status, statusText = exchange?.status_text ?? String(status);
+  const time = moment((exchange?.time ?? listed.time) / 1000), mark = MARKS[result?.verdict ?? "unverified"];
+  const row = make("li", {}, make("a", { href: place("calls", listed.id) },
+    make("time", { title: time }, time.slice("0000-00-00 ".length, -" UTC".length)),
+    make("code", { className: "method" }, method),
+    make("code", { className: "path", title: path }, path),
+    make("span", { className: "result" }, pill(exchange ? TONES[Math.floor(status / 100)] ?? "plain" : "plain", statusText)),
+    make("span", { className: "took" }, make("i", {}), exchange?.duration_text ?? ""),
+    make("span", { className: `proof ${mark.tone}`, title: mark.text }, mark.sign, make("span", {}, ` ${mark.text}`))));
+  const text = [method, path, listed.target, statusText, listed.id, exchange?.body ?? ""].join("\n").toLowerCase();
+  calls.set(listed.id, { listed, result, isProved: false, method, status, duration: exchange?.duration ?? 0, text, row });
+  if (![...filter("method").querySelectorAll("option")].some(it => it.value === method)) {
+    filter("method").append(make("option", { value: method }, method));
   }
 }
+
+/** Applies the filters and the order, and scales the bars. */
+function arrange() {
+  const words = filter("search").value.toLowerCase().split(/\s+/), method = filter("method").value, status = filter("status").value;
+  /** @param {Call} call */
+  const matches = call => words.every(word => call.text.includes(word)) && ["", call.method].includes(method)
+    && (status === "unverified" ? call.result?.verdict !== "authentic" : String(call.status).startsWith(status));
+  const shown = new Set([...calls.values()].reverse().filter(matches)), ordered = [...shown];
+  if (filter("order").value === "slowest") ordered.sort((a, b) => b.duration - a.duration);
+  for (const call of calls.values()) if (!shown.has(call)) call.row.remove();
+  const list = one("#calls ol"), longest = Math.max(1, ...ordered.map(it => it.duration));
+  ordered.forEach(({ row, duration }, index) => {
+    // A row that is moved loses the focus.
+    if (list.children[index] !== row) list.insertBefore(row, list.children[index] ?? null);
+    row.style.setProperty("--share", String(duration / longest));
+  });
+  const total = `${calls.size} ${calls.size === 1 ? "call" : "calls"}`;
+  one("#count").textContent = calls.size === 0 ? "Calls through this door appear here as they complete."
+    : `${shown.size < calls.size ? `${shown.size} of ` : ""}${total}.${hasDropped ? " Older calls were dropped." : ""}`;
+}
+
+/** @type {Record<string, { sign: string, text: string, tone: Tone }>} */
+const MARKS = {
+  authentic: { sign: "✓", text: "authentic", tone: "plain" },
+  consistent: { sign: "?", text: "not proved", tone: "open" },
+  invalid: { sign: "✗", text: "not authentic", tone: "bad" },
+  unverified: { sign: "–", text: "not verified", tone: "open" },
+};
+/** By the first digit of a status. @type {Record<number, Tone | undefined>} */
+const TONES = { 2: "good", 4: "open", 5: "bad" };
+/** A browser opens six connections to a host, and the other views need some. */
+const VERIFIED_AT_ONCE = 4;

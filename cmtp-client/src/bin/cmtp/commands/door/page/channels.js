@@ -1,77 +1,96 @@
-// Channels, and one of them live.
+// The channels, and the events of one as they are published.
 
-import { ask, list, node } from "./door.js";
-import { make, moment, part, question, quiet, table } from "./elements.js";
-import { lead } from "./names.js";
+import { ask, callables, DoorError } from "./door.js";
+import { button, card, heading, id, make, markup, message, moment, part, place, question, quiet, table } from "./elements.js";
+import { targetLink } from "./targets.js";
 
-export async function channels(channel, signal) {
-  if (channel) return followed(channel, signal);
-  const open = await part(list("0xI:session:targets"), ({ targets }) => {
-    const listed = targets.filter(it => it.target.startsWith("0xE:"));
-    return [listed.length ? table(["Channel", "Description"], listed.map(it => [lead(it.target), it.about])) : make("p", {}, "None. Ask the node's operator for access.")];
+/** @typedef {{ sequence: number, time: string, from: string | null, html?: string, text?: string }} ChannelEvent */
+
+/**
+ * @typedef {object} Follower
+ * @property {(text: string, isError?: boolean) => void} say
+ * @property {(event: ChannelEvent) => void} show
+ * @property {AbortSignal} signal
+ */
+
+/**
+ * @param {string[]} parts
+ * @param {AbortSignal} signal
+ */
+export async function channels([channel = ""], signal) {
+  const field = { label: "Channel", placeholder: "Channel, such as alarms:kitchen", action: "Follow", value: channel };
+  const form = question(field, name => place("channels", name.replace(/^0xE:/, "")));
+  const start = [heading("Channels", "A channel opens with its last 20 events."), form];
+  if (channel) return [...start, followed(channel, signal)];
+  const listed = await part(callables(), targets => {
+    const rows = targets.filter(it => it.target.startsWith("0xE:")).map(it => [targetLink(it.target, form), it.about]);
+    return [rows.length > 0 ? table(["Channel", "Description"], rows) : quiet("None. Ask the node's operator for access.")];
   });
-  return [
-    make("h1", {}, "Channels"),
-    quiet("A channel carries events. Each appears here as it is published."),
-    question("Follow a channel", "alarms:kitchen", "Follow", "", name => { location.hash = `#/channels/${encodeURIComponent(name.replace(/^0xE:/, ""))}`; }),
-    make("h2", {}, "Channels you may follow"),
-    ...open,
-    quiet("A node lists patterns, not single channels: ** matches every name with that prefix."),
-  ];
+  return [...start, card("Channels you may follow", ...listed, quiet("A node lists patterns, not single channels. Click a pattern to complete it."))];
 }
 
-function followed(channel, signal) {
-  const state = make("p", { role: "status" });
-  const say = (text, className = "") => {
-    if (state.textContent !== text) Object.assign(state, { textContent: text, className });
-  };
-  const events = make("ol", { className: "events" });
+/**
+ * @param {string} channel
+ * @param {AbortSignal} left
+ */
+function followed(channel, left) {
+  const status = make("p", { role: "status" }), events = make("ol", { className: "events" });
+  const earlier = button("Show earlier events", () => begin(1));
   let stop = new AbortController();
-  const begin = from => {
+  /** @type {Follower["say"]} */
+  const say = (text, isError) => {
+    if (status.textContent !== text) Object.assign(status, { textContent: text, className: isError ? "note open" : "live" });
+  };
+  /** @param {number} from */
+  function begin(from) {
     stop.abort();
     stop = new AbortController();
     events.replaceChildren();
-    say(LIVE);
-    follow(channel, from, AbortSignal.any([signal, stop.signal]), say, event => {
+    earlier.hidden = true;
+    say("Subscribing …");
+    const signal = AbortSignal.any([left, stop.signal]);
+    /** @type {Follower["show"]} */
+    const show = event => {
+      if (from === 0 && !events.firstChild) earlier.hidden = event.sequence === 1;
       events.prepend(row(event));
-      if (events.children.length <= SHOWN) return;
-      events.lastChild.remove();
-      say(`${LIVE} The newest ${SHOWN} are shown.`);
-    }).catch(error => {
-      if (error.name === "AbortError") return;
-      earlier.remove();
-      say(error.message, "open");
-    });
-  };
-  const earlier = make("button", { onclick: () => { earlier.remove(); begin(1); } }, "Show earlier events, too");
+      if (events.children.length <= SHOWN_MAX) return;
+      events.lastChild?.remove();
+      earlier.hidden = true;
+      say(`${LIVE} The newest ${SHOWN_MAX} are shown.`);
+    };
+    follow(channel, from, { say, show, signal }).catch(error => signal.aborted || say(message(error), true));
+  }
   begin(0);
-  return [make("p", {}, make("a", { href: "#/channels" }, "‹ All channels")), make("h1", {}, channel), state, make("p", {}, earlier), events];
+  return card(channel, status, events, earlier);
 }
 
-function row({ sequence, time, from, text, rest }) {
-  const whole = rest ? `${text} … (${rest} bytes more)` : text;
-  const by = from ? `, by ${from === node.you ? "you" : from}` : "";
-  return make("li", {}, make("div", {}, whole), make("small", {}, `${sequence}, ${moment(time)}${by}`));
+/** @param {ChannelEvent} event */
+function row({ sequence, time, from, html, text = "" }) {
+  const about = make("div", {}, make("b", {}, `#${sequence}`), quiet(moment(time)), ...(from ? [id(from)] : []));
+  return make("li", {}, about, html ? markup(html) : make("p", {}, text));
 }
 
-// Follows until `signal` says stop, and again from behind the last event where the stream was cut.
-async function follow(channel, from, signal, say, show) {
-  for (let next = from; !signal.aborted; await new Promise(resolve => setTimeout(resolve, 500))) {
-    const answer = await ask(`events/${encodeURIComponent(channel)}/${next}`, signal).catch(error => {
+/**
+ * Follows a channel until the signal. A stream that is cut resumes after its last event.
+ * @param {string} channel
+ * @param {number} from The first number, or 0 for the latest events.
+ * @param {Follower} follower
+ */
+async function follow(channel, from, { say, show, signal }) {
+  for (let next = from; !signal.aborted; await new Promise(resolve => setTimeout(resolve, RETRY_AFTER))) {
+    const response = await ask(`events/${encodeURIComponent(channel)}/${next}`, signal).catch(error => {
       // The node may be back soon.
-      if (!(error.status >= 500)) throw error;
-      say(error.message, "open");
+      if (!(error instanceof DoorError && error.status >= 500)) throw error;
+      say(error.message, true);
     });
-    if (!answer) continue;
+    if (!response?.body) continue;
     say(LIVE);
-    const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
-    let begun = "";
-    for (;;) {
-      // A connection that was lost is a stream that was cut.
-      const { value, done } = await reader.read().catch(() => ({ done: true }));
-      if (done) break;
-      const lines = (begun + value).split("\n");
-      begun = lines.pop();
+    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+    for (let partial = ""; ;) {
+      const chunk = await reader.read().catch(() => null);
+      if (!chunk || chunk.done) break;
+      const lines = (partial + chunk.value).split("\n");
+      partial = lines.pop() ?? "";
       for (const event of lines.map(line => JSON.parse(line))) {
         if (event.refused) throw Error(event.refused);
         show(event);
@@ -82,5 +101,5 @@ async function follow(channel, from, signal, say, show) {
 }
 
 const LIVE = "Events appear here as they are published.";
-// Events that are kept in view.
-const SHOWN = 200;
+const SHOWN_MAX = 200;
+const RETRY_AFTER = 500;

@@ -24,12 +24,18 @@ const PAGE: &str = include_str!("page.html");
 const POLICY: &str = "default-src 'none'; script-src 'self' 'wasm-unsafe-eval'; style-src 'self'; img-src data:; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 /// Path, media type and bytes.
-const FILES: [(&str, &str, &[u8]); 9] = [
-    ("/style.css", "text/css; charset=utf-8", include_bytes!("style.css")),
+const FILES: [(&str, &str, &[u8]); 15] = [
+    ("/article.css", STYLE, cmtp_view::ARTICLE_STYLE.as_bytes()),
+    ("/style.css", STYLE, include_bytes!("style.css")),
     ("/page.js", SCRIPT, include_bytes!("page.js")),
     ("/door.js", SCRIPT, include_bytes!("door.js")),
     ("/elements.js", SCRIPT, include_bytes!("elements.js")),
     ("/calls.js", SCRIPT, include_bytes!("calls.js")),
+    ("/call.js", SCRIPT, include_bytes!("call.js")),
+    ("/exchange.js", SCRIPT, include_bytes!("exchange.js")),
+    ("/targets.js", SCRIPT, include_bytes!("targets.js")),
+    ("/state.js", SCRIPT, include_bytes!("state.js")),
+    ("/cluster.js", SCRIPT, include_bytes!("cluster.js")),
     ("/node.js", SCRIPT, include_bytes!("node.js")),
     ("/names.js", SCRIPT, include_bytes!("names.js")),
     ("/channels.js", SCRIPT, include_bytes!("channels.js")),
@@ -37,3 +43,4 @@ const FILES: [(&str, &str, &[u8]); 9] = [
     ("/verifier.wasm", "application/wasm", include_bytes!("verifier.wasm")),
 ];
 const SCRIPT: &str = "text/javascript; charset=utf-8";
+const STYLE: &str = "text/css; charset=utf-8";

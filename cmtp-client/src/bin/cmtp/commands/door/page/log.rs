@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use bytes::Bytes;
-use cmtp_client::LogSeen;
+use cmtp_client::{LogSeen, Request};
 use cmtp_codec::log::{Checkpoint, Growth, NoteKind, SignedCheckpoint, VerifierKey};
 use cmtp_codec::{Fqmn, LogInclusion, PublicKey};
 use cmtp_spec::{Status, binding};
@@ -75,10 +75,10 @@ impl Page {
 
     /// Fetches the newest checkpoint with a consistency proof, or `None` if `from` exceeds its
     /// size.
-    async fn growth(&self, from: u64) -> Result<Option<Growth>, PageError> {
+    pub(super) async fn growth(&self, from: u64) -> Result<Option<Growth>, PageError> {
         let target = Fqmn::parse(&format!("{}:[{from}]", binding::LOG_CHECKPOINT));
         let target = target.map_err(bad_gateway)?;
-        let response = self.request(target.clone()).await?;
+        let response = self.request(Request::new(target.clone())).await?;
         match (Rejection::of(&response), response.status()) {
             (None, _) => {
                 let body = response.body().unwrap_or_default();
@@ -115,16 +115,20 @@ fn restored(before: &Checkpoint) -> String {
 
 /// Lists a checkpoint's cosigners, with the time and validity of each signature.
 fn witnesses(checkpoint: &SignedCheckpoint) -> Vec<Value> {
-    let log = &checkpoint.untrusted().origin;
-    let lines =
-        checkpoint.note().lines().filter_map(|line| line.strip_prefix("— ")?.split(' ').next());
-    let names: BTreeSet<&str> = lines.filter(|name| name != log).collect();
     let witness = |name: &str| match key_of(name).map(|key| checkpoint.signed_by(&key)) {
         Some(Ok(Some(time))) => json!({ "name": name, "state": "good", "time": time }),
         Some(_) => json!({ "name": name, "state": "bad" }),
         None => json!({ "name": name, "state": "open" }),
     };
-    names.into_iter().map(witness).collect()
+    cosigners(checkpoint).into_iter().map(witness).collect()
+}
+
+/// Returns the names in a checkpoint's signature lines, except for the log's own.
+pub(super) fn cosigners(checkpoint: &SignedCheckpoint) -> BTreeSet<&str> {
+    let log = &checkpoint.untrusted().origin;
+    let lines =
+        checkpoint.note().lines().filter_map(|line| line.strip_prefix("— ")?.split(' ').next());
+    lines.filter(|name| name != log).collect()
 }
 
 /// Returns the key embedded in a default `cmtpd witness` name. Other witnesses' keys are unknown
@@ -136,7 +140,8 @@ fn key_of(name: &str) -> Option<VerifierKey> {
 
 const NO_LOG: &str =
     "This node has no public log. Its signatures are the only evidence of its responses.";
-const NO_CHECKPOINT: &str = "The node has not signed a checkpoint yet. Try again in a moment.";
+pub(super) const NO_CHECKPOINT: &str =
+    "The node has not signed a checkpoint yet. Try again in a moment.";
 const FIRST: &str =
     "This is the first time that you see this log. Later checkpoints are compared with this one.";
 

@@ -1,84 +1,53 @@
-// What there is to call at the node, its names, and the answer of one that is read.
+// The node's names.
 
-import { list, node, read } from "./door.js";
-import { facts, make, markup, moment, part, question, quiet, save, table } from "./elements.js";
+import { callables, DoorError, node, readJson } from "./door.js";
+import { card, code, facts, heading, id, make, moment, part, place, question, quiet, table } from "./elements.js";
+import { targetLink } from "./targets.js";
 
-export async function targets() {
-  const listed = (await list("0xI:session:targets")).targets;
-  return [
-    make("h1", {}, "Targets you may call"),
-    quiet("A * matches one element, and ** all remaining ones. You can open reads here; writes are for programs."),
-    listed.length
-      ? table(["Target", "Does", "Description"], listed.map(it => [lead(it.target), it.does ?? "", it.about ?? ""]), 1_000)
-      : make("p", {}, "Nothing. Ask the node's operator for access."),
-  ];
-}
+/** @import { Callable } from "./door.js" */
+/** @typedef {{ name: string, target: string, owner: string, until: string }} Name */
 
-// Where a target leads on this page: a channel is followed, all else is read.
-export function lead(target) {
-  const name = make("code", {}, target);
-  const [opcode] = target.split(":", 1);
-  if (target.includes("*") || opcode.endsWith("W")) return name;
-  const place = opcode === "0xE" ? `channels/${encodeURIComponent(target.slice(4))}` : `answers/${encodeURIComponent(target)}`;
-  return make("a", { href: `#/${place}` }, name);
-}
-
-export async function answer(target) {
-  const exchange = await read(target);
-  const tree = markup(exchange.html);
-  tree.querySelector("dl").after(make("p", {}, save(exchange)));
-  return [make("article", {}, tree)];
-}
-
-export async function names(wanted) {
+/** @param {string[]} parts */
+export async function names([wanted = ""]) {
   const [found, own, given] = await Promise.all([
-    wanted ? part(owned(wanted), whois) : [],
-    part(list("0xR:list"), it => registered(it.names)),
-    part(list("0xI:session:targets"), it => configured(it.targets)),
+    wanted ? part(lookUp(wanted), it => [it]) : [],
+    part(readJson("0xR:list"), it => [registered(it.names)]),
+    part(callables(), it => [configured(it)]),
   ]);
   return [
-    make("h1", {}, "Names"),
-    quiet("A name maps to a target for as long as its owner renews it."),
-    question("Look up a name", "hello.mcom", "Look it up", wanted, name => { location.hash = `#/names/${encodeURIComponent(name)}`; }),
+    heading("Names", "A name maps to a target for as long as its owner renews it."),
+    question({ label: "Name", placeholder: "Name, such as hello.mcom", action: "Look up", value: wanted }, name => place("names", name)),
     ...found,
-    make("h2", {}, "Yours"), ...own,
-    make("h2", {}, "Configured by the node's operator"), ...given,
+    card("Yours", ...own),
+    card("Configured by the node's operator", ...given),
   ];
 }
 
-// As it is in the DNS: small letters, and xn--… for others.
-function ascii(name) {
-  const host = URL.canParse(`http://${name}`) ? new URL(`http://${name}`).hostname : "";
-  if (!/^[a-z0-9-]+(\.[a-z0-9-]+)+$/.test(host)) throw Error(`${name} is not a valid name: expected dot-separated words, such as hello.mcom.`);
-  return host;
-}
-
-async function owned(wanted) {
-  const name = ascii(wanted);
-  return list(`0xR:whois:${name}`).catch(error => {
-    if (error.status === 404) return { name };
+/** @param {string} wanted */
+async function lookUp(wanted) {
+  // As in the DNS: lower case, and Punycode for other letters.
+  const name = URL.canParse(`http://${wanted}`) ? new URL(`http://${wanted}`).hostname : "";
+  if (!/^[a-z0-9-]+(\.[a-z0-9-]+)+$/.test(name)) throw Error(`${wanted} is not a valid name: expected dot-separated words, such as hello.mcom.`);
+  /** @type {Name | null} */
+  const found = await readJson(`0xR:whois:${name}`).catch(error => {
+    if (error instanceof DoorError && error.status === 404) return null;
     throw error;
   });
+  const content = found?.target
+    ? facts({ Target: targetLink(found.target), Owner: id(found.owner), Expires: moment(found.until) })
+    : make("p", {}, `${name} is free. To register it: `, code(`cmtp name register cmtp://${node.address}/${name} TARGET`));
+  return Object.assign(card(name, content), { id: "found" });
 }
 
-function whois(it) {
-  if (!it.target) {
-    return [make("p", { id: "found" }, `${it.name} is free. To register it: `, make("code", {}, `cmtp name register cmtp://${node.address}/${it.name} TARGET`))];
-  }
-  const owner = it.owner === node.you ? `${it.owner} (you)` : it.owner;
-  const rows = facts([["Name", it.name], ["Stands for", lead(it.target)], ["Owner", owner], ["Until", moment(it.until)]]);
-  rows.id = "found";
-  return [rows];
+/** @param {Name[]} own */
+function registered(own) {
+  return own.length > 0
+    ? table(["Name", "Target", "Expires"], own.map(it => [it.name, targetLink(it.target), moment(it.until)]), 10_000)
+    : quiet("None. To register one: ", code(`cmtp name register cmtp://${node.address}/hello.mcom 0xS:echo`));
 }
 
-function registered(names) {
-  if (names.length) {
-    return [table(["Name", "Stands for", "Until"], names.map(it => [it.name, lead(it.target), moment(it.until)]), 10_000)];
-  }
-  return [make("p", {}, "None. To register one: ", make("code", {}, `cmtp name register cmtp://${node.address}/hello.mcom 0xS:echo`))];
-}
-
+/** @param {Callable[]} targets */
 function configured(targets) {
-  const names = targets.filter(it => it.target.startsWith("0xR:") && it.about.startsWith("stands for "));
-  return [names.length ? table(["Name", "Description"], names.map(it => [lead(it.target), it.about])) : make("p", {}, "None that you may call.")];
+  const given = targets.filter(it => it.target.startsWith("0xR:") && it.about.startsWith("stands for "));
+  return given.length > 0 ? table(["Name", "Description"], given.map(it => [targetLink(it.target), it.about])) : quiet("None that you may call.");
 }

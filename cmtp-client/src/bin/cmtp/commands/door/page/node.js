@@ -1,83 +1,73 @@
-// The node, its log, who watches the log, and one's sessions.
+// The node, its log, the log's witnesses, and the sessions of the door's identity.
 
-import { ask, list, node } from "./door.js";
-import { facts, make, moment, one, part, quiet, table } from "./elements.js";
+import { ask, node, readJson } from "./door.js";
+import { card, code, facts, heading, id, make, moment, one, part, pill, quiet, table } from "./elements.js";
 
-const healths = { good: "✓ Log intact", open: "? Log not compared", bad: "✗ Log broken" };
+/** @typedef {"good" | "open" | "bad"} State */
+/** @typedef {{ name: string, state: State, time?: number }} Witness */
+/** @typedef {{ state: State, text: string, name?: string, size: number, witnesses: Witness[] }} Log */
+/** @typedef {{ grant: string, begun: number, ends: number }} Session */
 
-// Has the log compared, and says on every view how it is.
-export async function look() {
+/** Has the door check the log, and shows the result on every view. */
+export async function checkLog() {
+  /** @type {Log} */
   const log = await (await ask("log")).json();
-  one("#health").textContent = healths[log.state];
-  one("#health").className = log.state;
+  showHealth(log.state);
   if (log.state === "bad") alarm(log.text);
   return log;
 }
 
+/** @param {string | null} text */
 export function alarm(text) {
   if (!text) return;
   one("#alarm span").textContent = `${text[0].toUpperCase()}${text.slice(1)}`;
   one("#alarm").hidden = false;
-  one("#health").textContent = healths.bad;
-  one("#health").className = "bad";
+  showHealth("bad");
   document.title = "✗ Do not rely on this node";
 }
 
+/** @param {State} state */
+function showHealth(state) {
+  const textContent = { good: "✓ Log intact", open: "? Log not compared", bad: "✗ Log broken" }[state];
+  Object.assign(one("#health"), { textContent, className: `status ${state}` });
+}
+
 export async function about() {
-  const [log, sessions] = await Promise.all([
-    part(look(), shown),
-    part(list("0xI:session:list"), ({ grants }) => [grants.length
-      ? table(["Session", "From", "Until"], grants.map(it => [make("code", {}, it.grant), moment(it.begun * 1000), moment(it.ends * 1000)]))
-      : make("p", {}, "None.")]),
-  ]);
+  const [log, sessions] = await Promise.all([part(checkLog(), logView), part(readJson("0xI:session:list"), it => [sessionsView(it.grants)])]);
   return [
-    make("h1", {}, "This door's node"),
-    facts([["Address", node.address], ["Its key", node.did], ["You", node.you]]),
-    make("h2", {}, "Its log"),
-    quiet("The node records its responses in a public, append-only log, so it can't retract them."),
+    heading("Node", "The node records its responses in a public, append-only log, so it can't retract them."),
+    card("Connection", facts({ "Address": code(node.address), "Node": id(node.did), "Your identity": id(node.you) })),
     ...log,
-    make("h2", {}, "Your sessions"), ...sessions,
+    card("Your sessions", ...sessions),
   ];
 }
 
-function shown({ state, text, name, size, witnesses }) {
-  const verdict = make("p", { className: state }, text);
-  if (!name) return [verdict];
-  const times = witnesses.filter(it => it.time).map(it => it.time * 1000);
-  const age = times.length
-    ? `Signed ${ago(Math.min(...times))}, by the first witness's clock.`
-    : "The node's newest checkpoint. It has no timestamp, because only witnesses add one.";
+/** @param {Session[]} sessions */
+function sessionsView(sessions) {
+  if (sessions.length === 0) return quiet("None.");
+  return table(["Session", "Started", "Expires"], sessions.map(it => [id(it.grant), moment(it.begun * 1000), moment(it.ends * 1000)]));
+}
+
+/** @param {Log} log */
+function logView({ state, text, name, size, witnesses }) {
+  const verdict = make("p", { className: `note ${state}` }, text);
+  if (!name) return [card("Log", verdict)];
+  // The members of a cluster cosign too, but they are not independent.
+  const memberPrefix = `cmtp/${node.did.replace("did:key:", "")}/member/`;
   return [
-    verdict,
-    facts([
-      ["Name", name],
-      ["Checkpoint", `${size.toLocaleString()} entries in the log, as last signed by the node.`],
-      ["Age", age],
-    ]),
-    quiet("This was compared by cmtp, not by this page."),
-    make("h2", {}, "Witnesses"),
-    ...watched(witnesses),
+    card("Log", verdict, facts({ "Name": id(name), "Checkpoint": `${size.toLocaleString("en")} entries` }), quiet("The door checked the log, not this browser.")),
+    card("Witnesses", ...witnessesView(witnesses.filter(it => !it.name.startsWith(memberPrefix)))),
   ];
 }
 
-function watched(witnesses) {
-  if (!witnesses.length) {
-    return [make("p", { className: "open" }, "None. You have only the node's word that others see the same log. Its operator can add witnesses.")];
+/** @param {Witness[]} witnesses */
+function witnessesView(witnesses) {
+  if (witnesses.length === 0) {
+    return [make("p", { className: "note open" }, "None. You have only the node's word that others see the same log. Its operator can add witnesses.")];
   }
-  const means = {
-    good: it => `Signed the same checkpoint, ${moment(it.time * 1000)}`,
-    bad: () => "Invalid signature",
-    open: () => "Not checked: its key is not known here",
-  };
+  const texts = { good: "Signed the same checkpoint", bad: "Invalid signature", open: "Not checked: unknown key" };
   return [
+    table(["Witness", "Status", "Signed"], witnesses.map(it => [code(it.name), pill(it.state, texts[it.state]), it.time ? moment(it.time * 1000) : ""])),
     quiet("A witness signs a checkpoint only if the log has only grown. A witness that you trust ensures that everyone sees the same log."),
-    table(["Witness", "Status"], witnesses.map(it => [make("code", {}, it.name), make("span", { className: it.state }, means[it.state](it))])),
   ];
-}
-
-function ago(time) {
-  const seconds = Math.max(0, Math.round((Date.now() - time) / 1000));
-  const [count, unit] = [[86400, "day"], [3600, "hour"], [60, "minute"], [1, "second"]]
-    .map(([length, unit]) => [Math.floor(seconds / length), unit]).find(([count]) => count) ?? [0, "second"];
-  return `${count} ${unit}${count === 1 ? "" : "s"} ago`;
 }

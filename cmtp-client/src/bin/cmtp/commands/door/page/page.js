@@ -1,81 +1,111 @@
-// Lets the browser in, follows what happens at the door, and shows the view that the address names.
+// Logs in, polls the door, and shows the view that the address names.
 
-import * as calls from "./calls.js";
+import { showCall } from "./call.js";
+import { calls, update } from "./calls.js";
 import { channels } from "./channels.js";
+import { cluster } from "./cluster.js";
 import { ask, enter } from "./door.js";
-import { one, part, quiet } from "./elements.js";
-import { answer, names, targets } from "./names.js";
-import { about, alarm, look } from "./node.js";
+import { message, one, part, quiet } from "./elements.js";
+import { names } from "./names.js";
+import { about, alarm, checkLog } from "./node.js";
+import { state } from "./state.js";
+import { answer, targets } from "./targets.js";
 
-// What stands behind the second slash, and a signal that the view was left.
-const views = { targets, names, answers: answer, channels, node: about };
+/**
+ * A view gets the rest of its address, and a signal that it was left.
+ * @typedef {(parts: string[], signal: AbortSignal) => Promise<(Node | string)[]>} View
+ */
+
+/** @type {Map<string, View>} */
+const views = new Map(Object.entries({ targets, answers: answer, state, channels, names, node: about, cluster }));
 let left = new AbortController();
+/** The first list of calls. @type {Promise<void> | undefined} */
+let listed;
 
-start().catch(error => notice(error.message));
+// A link that is pasted into this tab changes only the fragment.
+addEventListener("hashchange", () => linkCode() && location.reload());
+start().catch(error => Object.assign(one("#notice"), { textContent: message(error), hidden: false }));
 
 async function start() {
-  const code = location.hash.slice(1);
-  // The code is worth nothing after its first use.
-  history.replaceState(null, "", "#/calls");
+  const code = linkCode();
+  if (code) history.replaceState(null, "", "#/calls");
   await enter(code);
-  addEventListener("hashchange", show);
+  addEventListener("hashchange", () => linkCode() || show());
   addEventListener("keydown", move);
+  listed = poll();
   show();
   health();
-  setInterval(() => document.hidden || health(), LOOK_EVERY);
+  setInterval(() => document.hidden || health(), CHECK_LOG_EVERY);
+  await listed;
   for (;;) {
-    const { alarm: fault, calls: listed } = await (await ask("calls")).json();
-    alarm(fault);
-    await calls.take(listed);
-    await new Promise(resolve => setTimeout(resolve, LIST_EVERY));
+    await new Promise(resolve => setTimeout(resolve, POLL_EVERY));
+    await poll();
   }
 }
 
-// The view of the node says why there is none.
+function linkCode() {
+  return /^#([0-9a-f]+)$/.exec(location.hash)?.[1] ?? null;
+}
+
+async function poll() {
+  const latest = await (await ask("calls")).json();
+  alarm(latest.alarm);
+  await update(latest.calls);
+}
+
+// The view of the node shows the error.
 function health() {
-  look().catch(() => { one("#health").textContent = "? Log not shown"; });
+  checkLog().catch(() => Object.assign(one("#health"), { textContent: "? Log not shown", className: "status plain" }));
 }
 
 async function show() {
   left.abort();
   left = new AbortController();
   const { signal } = left;
-  const [name, rest = ""] = location.hash.slice(2).split("/", 2);
-  const before = one("#calls ol [aria-current]");
-  for (const link of document.querySelectorAll("nav a, #calls a")) {
-    link.ariaCurrent = [location.hash, `#/${name}`].includes(link.hash) ? "page" : null;
-  }
-  const view = views[name];
+  const [name, ...parts] = location.hash.slice(2).split("/");
+  const view = views.get(name), id = view ? "" : parts[0];
+  const tab = view ? name.replace("answers", "targets") : "calls";
+  for (const link of document.querySelectorAll("nav a")) link.ariaCurrent = link.getAttribute("href") === `#/${tab}` ? "page" : null;
   one("#view").hidden = !view;
-  one("#calls").hidden = one("#call").hidden = Boolean(view);
-  const isReading = !view && calls.open(rest);
-  one("main").classList.toggle("reading", isReading);
-  if (!view) {
-    if (!isReading) before?.focus();
-    return;
-  }
+  one("#calls").hidden = Boolean(view);
+  one("#call").hidden = !id;
+  one("main").classList.toggle("split", Boolean(id));
+  if (!view) return select(id, signal);
   one("#view").replaceChildren(quiet("Loading …"));
-  const shown = await part((async () => view(decodeURIComponent(rest), signal))(), it => it);
+  const content = await part((async () => view(parts.map(decodeURIComponent), signal))(), it => it);
   if (signal.aborted) return;
-  one("#view").replaceChildren(...shown);
-  if (rest) one("#view").focus();
+  one("#view").replaceChildren(...content);
+  if (parts.length > 0) one("#view").focus({ preventScroll: true });
+  scrollTo(0, 0);
 }
 
+/**
+ * Opens a call, or returns to the list if there is no id.
+ * @param {string | undefined} id
+ * @param {AbortSignal} signal
+ */
+async function select(id, signal) {
+  await listed;
+  if (signal.aborted) return;
+  for (const [key, { row }] of calls) {
+    if (!id && row.ariaCurrent) row.querySelector("a")?.focus();
+    row.ariaCurrent = key === id ? "true" : null;
+  }
+  if (id) showCall(calls.get(id));
+}
+
+/** @param {KeyboardEvent} event */
 function move(event) {
-  const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
-  if (event.key === "Escape" && !document.activeElement.matches("input")) location.hash = "#/calls";
-  if (!step || !document.activeElement.closest("#calls")) return;
-  const links = [...document.querySelectorAll("#calls ol a")];
-  links[links.indexOf(document.activeElement) + step]?.focus();
+  const focused = document.activeElement;
+  if (!focused || focused.matches("input, select") || one("#calls").hidden) return;
+  if (event.key === "Escape") location.hash = "#/calls";
+  if (!["ArrowDown", "ArrowUp"].includes(event.key) || !focused.closest("#calls")) return;
+  const links = [...one("#calls ol").querySelectorAll("a")];
+  links[links.findIndex(it => it === focused) + (event.key === "ArrowDown" ? 1 : -1)]?.focus();
   event.preventDefault();
 }
 
-function notice(text) {
-  one("#notice").textContent = text;
-  one("#notice").hidden = false;
-}
-
-// Each look is an entry in the node's log.
-const LOOK_EVERY = 5 * 60 * 1000;
-// Only the door is asked for its calls; one shows well within a second.
-const LIST_EVERY = 250;
+/** Each check adds an entry to the node's log. */
+const CHECK_LOG_EVERY = 5 * 60 * 1000;
+/** A poll reaches only the door. */
+const POLL_EVERY = 250;

@@ -1,0 +1,215 @@
+//! The parties of an exchange, what its file proves, and how to verify that.
+
+use cmtp_codec::{Grade, Link, LogInclusion, ProcessVerdict, PublicKey, Replay, Verdict};
+use cmtp_spec::Step;
+use maud::{Markup, html};
+
+use crate::attestation::{Attestation, PeerEvidence};
+use crate::http::SecretNames;
+use crate::page::text::id;
+use crate::page::{SavedFile, target_text};
+use crate::value;
+
+/// Renders the parties, the target and the state of the evidence.
+pub(super) fn facts(replay: &Replay) -> Markup {
+    let verdict = match (&replay.process, replay.verdict) {
+        (ProcessVerdict::Breaks(_), _) => "Invalid",
+        (_, Verdict::Authentic) => "Authentic",
+        (_, Verdict::Consistent) => "Consistent, but not authentic",
+    };
+    html! {
+        section.card {
+            h2 { "Details" }
+            dl.facts {
+                div {
+                    dt { "Caller" }
+                    dd {
+                        @if let Some(door) = replay.door() {
+                            (value::printable(&door.to_string()))
+                        } @else if let Some(origin) = replay.message.links.first() {
+                            (id(&origin.actor().to_string()))
+                        }
+                    }
+                }
+                div {
+                    dt { "Node" }
+                    dd { @if let Some(node) = node(replay) { (id(&node)) } @else { "Not in this file" } }
+                }
+                @if let Some(attestation) = Attestation::of(replay) {
+                    div { dt { "Forwarder" } dd { (attestation.forwarder_text()) } }
+                    div { dt { "Peer" } dd { (attestation.peer_text()) } }
+                }
+                div { dt { "Target" } dd { code { (target_text(replay)) } } }
+                div { dt { "In the node's log" } dd { (log_status(&replay.standing)) } }
+                div { dt { "Verdict of cmtp" } dd { (verdict) } }
+            }
+        }
+    }
+}
+
+pub(super) fn proved(replay: &Replay) -> Markup {
+    html! {
+        section.card {
+            h2 { "What the file proves" }
+            ul { @for claim in proved_claims(replay) { li { (claim) } } }
+        }
+    }
+}
+
+pub(super) fn not_proved(replay: &Replay) -> Markup {
+    html! {
+        section.card {
+            h2 { "What it does not prove" }
+            ul { @for claim in open_claims(replay) { li { (claim) } } }
+        }
+    }
+}
+
+/// Renders the instructions for independent verification.
+pub(super) fn instructions(replay: &Replay, file: Option<&SavedFile>) -> Markup {
+    let name = value::printable(file.map_or("FILE", |file| &file.name));
+    html! {
+        section.card id="check" {
+            h2 { "Verify the file" }
+            p {
+                "Open it in " code { "verify.html" } " from a source that you trust ("
+                code { "cmtp verify --page" } " writes that page), or run:"
+            }
+            pre.command {
+                "cmtp verify " (name) " --pin " (node(replay).as_deref().unwrap_or("DID"))
+                @if let Some(peer) = sealing_peer(replay) { " --peer " (peer.to_string()) }
+            }
+            p {
+                "Get the node's DID from its operator, not from this page."
+                @if let Some(file) = file { " The file's SHA-256 is " (id(&file.digest.to_string())) "." }
+            }
+        }
+    }
+}
+
+/// Describes whether a checkpoint of the node's log covers the exchange.
+fn log_status(inclusion: &LogInclusion) -> String {
+    match inclusion {
+        LogInclusion::Unlogged => "No: the node did not log it.".to_owned(),
+        LogInclusion::Promised => {
+            "The node committed to logging it; this file has no proof.".to_owned()
+        }
+        LogInclusion::Logged { index, size } => {
+            let entries = value::count(*size, "entry", "entries");
+            format!("Yes: entry {index}, under a checkpoint of {entries}.")
+        }
+        LogInclusion::Witnessed { index, size, witnesses } => {
+            let entries = value::count(*size, "entry", "entries");
+            let witnesses = value::count(witnesses.len() as u64, "witness", "witnesses");
+            format!("Yes: entry {index}, under a checkpoint of {entries}, with {witnesses}.")
+        }
+        _ => "The file has a proof, but no key to verify it.".to_owned(),
+    }
+}
+
+fn proved_claims(replay: &Replay) -> Vec<Markup> {
+    let mut proved =
+        vec![html! { "Nothing in this exchange was changed since the node sealed it." }];
+    if replay.verdict == Verdict::Authentic {
+        proved.push(html! { "The node signed this response." });
+    }
+    // A service may sign every segment of a stream.
+    let links = replay.message.links.iter().enumerate();
+    for (number, link) in links.filter(|(_, link)| link.step() != Step::SEGMENT) {
+        let key = || id(&link.actor().to_string());
+        match replay.grade(number) {
+            Grade::SignedByCaller if replay.door().is_some() => {
+                proved.push(
+                    html! { "The door with the key " (key()) " signed exactly this request." },
+                );
+            }
+            Grade::SignedByCaller => {
+                proved.push(
+                    html! { "The holder of the key " (key()) " signed exactly this request." },
+                );
+            }
+            Grade::SignedByService if link.step() == Step::FORWARD => {
+                proved.push(html! { "The forwarder's key " (key()) " signed step " (number) "." });
+            }
+            Grade::SignedByService => {
+                proved.push(
+                    html! { "The service with the key " (key()) " signed step " (number) "." },
+                );
+            }
+            Grade::VouchedByNode | Grade::Unproved => {}
+        }
+    }
+    if let Some(peer) = sealing_peer(replay) {
+        proved.push(
+            html! { "The peer " (id(&peer.to_string())) " signed its part of the response." },
+        );
+    }
+    match &replay.standing {
+        LogInclusion::Logged { index, .. } => {
+            proved.push(html! { "It is entry " (index) " of the node's public log." });
+        }
+        LogInclusion::Witnessed { index, witnesses, .. } => {
+            let names: Vec<_> = witnesses.iter().map(|(name, _)| value::printable(name)).collect();
+            let names = names.join(", ");
+            proved.push(html! { "It is entry " (index) " of the node's public log, witnessed by " (names) "." });
+        }
+        // There is no inclusion proof.
+        _ => {}
+    }
+    proved
+}
+
+fn open_claims(replay: &Replay) -> Vec<String> {
+    let mut open = Vec::new();
+    if replay.verdict == Verdict::Consistent {
+        open.push(
+            "That this is the node you expect: compare its DID with the one from its operator.",
+        );
+    }
+    let grades = || (0..replay.message.links.len()).map(|number| replay.grade(number));
+    if grades().next() != Some(Grade::SignedByCaller) {
+        open.push(
+            "That the caller sent this request: it is unsigned, so only the node attests it.",
+        );
+    }
+    if replay.door().is_some() {
+        open.push("That the user sent this request: the user signed nothing, so only the door attests it.");
+    }
+    let is_dispatched = replay.message.links.iter().any(|link| link.step() == Step::DISPATCH);
+    let is_by_service = |(link, grade): (&Link, Grade)| {
+        grade == Grade::SignedByService && link.step() != Step::FORWARD
+    };
+    if is_dispatched && !replay.message.links.iter().zip(grades()).any(is_by_service) {
+        open.push(
+            "That the service sent this response: it is unsigned, so only the node attests it.",
+        );
+    }
+    match Attestation::of(replay).map(|it| it.evidence()) {
+        None | Some(PeerEvidence::Served) => {}
+        Some(PeerEvidence::Sealed) => open.push(
+            "That this is the peer you expect: compare its DID with the one from its operator.",
+        ),
+        Some(_) => open.push(
+            "That the peer received the request or responded: this is only the forwarder's claim.",
+        ),
+    }
+    if replay.standing == LogInclusion::Promised {
+        open.push("That it is in the node's public log: this file has a receipt, but no proof.");
+    }
+    open.push("That the clocks were right: the caller and the node reported the times.");
+    open.push("That the content is true, or which person holds a key.");
+    let secrets = SecretNames::of(&replay.message).text().map(|names| {
+        format!("The values of the secret headers, which were sent but not stored: {names}.")
+    });
+    open.into_iter().map(str::to_owned).chain(secrets).collect()
+}
+
+/// Returns the node's DID, if the file includes its key list.
+fn node(replay: &Replay) -> Option<String> {
+    replay.message.seal.keys.as_ref().map(|keys| keys.root.to_string())
+}
+
+/// Returns the peer's DID, if the check layer has its valid seal.
+fn sealing_peer(replay: &Replay) -> Option<PublicKey> {
+    Attestation::of(replay).filter(|it| it.evidence() == PeerEvidence::Sealed)?.forwarding().server
+}

@@ -1,0 +1,62 @@
+// Finds and reads the calls of a door for orders_api.mjs: calls.mjs LINK SOCKET
+import assert from "node:assert/strict";
+
+import { caller } from "./http.mjs";
+import { assertHas, MARKUP, visit } from "./user.mjs";
+
+const [link, socket] = process.argv.slice(2);
+const call = caller(socket);
+await call("POST", "/v1/orders", JSON.stringify({ note: MARKUP }));
+await assert.rejects(call("GET", "/v1/orders/9?status=404"));
+await assert.rejects(call("GET", "/v1/report?status=500"));
+await call("DELETE", "/v1/orders/8");
+
+const page = await visit(link);
+const methods = async () => (await page.texts("#calls li .method")).join(" ");
+try {
+  await page.shows("4 calls", "#count");
+  assert.equal(await methods(), "DELETE GET GET POST");
+  const statuses = await Promise.all(["good", "open", "bad"].map(tone => page.texts(`#calls .status.${tone}`)));
+  assert.deepEqual(statuses, [["204 No Content", "200 OK"], ["404 Not Found"], ["500 Internal Server Error"]]);
+  for (const duration of await page.texts(".took")) assert.match(duration, /^[\d.]+ (µs|ms|s)$/);
+  for (const [filter, value, expected] of [
+    ["#method", "GET", "GET GET"],
+    ["#status", "2", "DELETE POST"],
+    ["#status", "unverified", ""],
+    ["#search", "Orders 404", "GET"],
+    ["#search", "onerror", "POST"],
+  ]) {
+    await page.set(filter, value);
+    assert.equal(await methods(), expected, value);
+    await page.set(filter, "");
+  }
+  await page.assertSound();
+
+  await page.click("#calls li:last-child a");
+  assertHas(await page.shows("under a checkpoint of", "#call"), `{\n  "note": "${MARKUP}"\n}`, "This browser verified");
+  await page.assertSound();
+
+  // A reload returns to the same call.
+  await page.click("#calls li:first-child a");
+  await page.shows("DELETE /v1/orders/8 → 204", "#call h1");
+  await page.reload();
+  assertHas(await page.shows("under a checkpoint of", "#call"), "DELETE /v1/orders/8 → 204", "No body");
+  const steps = await page.texts(".step small");
+  assert.deepEqual(steps.map(it => it.split(" · ")[0]), ["0 origin", "1 admit", "2 dispatch", "3 serve", "4 commit", "seal"]);
+
+  const id = await page.run("location.hash.split('/')[2]");
+  await page.send("Emulation.setFocusEmulationEnabled", { enabled: true });
+  await page.send("Browser.grantPermissions", { permissions: ["clipboardReadWrite", "clipboardSanitizedWrite"] });
+  await page.click("#call .meta .copy");
+  assert.equal(await page.run("navigator.clipboard.readText()"), id);
+  assert.ok((await page.download(".verdict button")).includes("/v1/orders/8"));
+  await page.assertSound();
+
+  // A navigation from elsewhere can't use the tab's login, not even to prepare a reload.
+  await page.navigate("about:blank");
+  await page.navigate(`${new URL(link).origin}/#/answers/0xS:echo`);
+  await page.shows("This tab is not logged in", "#notice");
+  assert.equal(await page.run("location.hash"), "#/calls");
+} finally {
+  await page.close();
+}
