@@ -99,4 +99,6 @@ export async function putIfChanged(drive, path, content) {
   if (!(await drive.get(path))?.equals(content)) await drive.put(path, content);
 }
 
+/** Maximum bytes of a value or an event. Hypercore rejects a block above 15 MiB, and a Hyperbee adds its index. */
+export const BLOCK_MAX = 14 << 20;
 const PATH = "/cores.json";

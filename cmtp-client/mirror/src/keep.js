@@ -99,14 +99,17 @@ class Replica {
 
   async #openCores() {
     const catalog = await this.#at(this.#complete, readCatalog);
+    // Readers get all cores at once. With only the first ones, they would read an earlier log's.
+    const cores = new Map(this.#cores);
     for (const { key, ...name } of catalog?.cores ?? []) {
-      if (this.#cores.has(key)) continue;
+      if (cores.has(key)) continue;
       const core = this.#store.get({ key: Buffer.from(key, "hex") });
       await core.ready();
       core.download(EVERYTHING);
       const tree = name.type === "state" ? new Hyperbee(core, { keyEncoding: "utf-8" }) : undefined;
-      this.#cores.set(key, { ...name, core, tree });
+      cores.set(key, { ...name, core, tree });
     }
+    this.#cores = cores;
   }
 
   /**

@@ -23,7 +23,8 @@ import { followState } from "./state.js";
  */
 export async function serve(store, options, announce) {
   const { data, url, did, http } = options;
-  const scratch = path.join(data, "scratch");
+  // --data may be a directory with other files, none of which has this name.
+  const scratch = path.join(data, "cmtp-mirror.tmp");
   await fs.rm(scratch, { recursive: true, force: true });
   await fs.mkdir(scratch);
   const drive = new Hyperdrive(store.namespace("log"));

@@ -2,7 +2,9 @@
 
 import Hyperbee from "hyperbee";
 
+import { BLOCK_MAX } from "./catalog.js";
 import { Cmtp } from "./cmtp.js";
+import { report } from "./failure.js";
 import { Reader } from "./reader.js";
 
 /** @import Hypercore from "hypercore" */
@@ -76,6 +78,10 @@ class Values {
   async copy(target) {
     const value = await this.#reader.read(target);
     if (!value) return this.remove(target);
+    if (value.saved.length > BLOCK_MAX) {
+      report(`${target} is not mirrored, because its response has more than ${BLOCK_MAX} bytes`);
+      return this.remove(target);
+    }
     await this.#tree.put(target, value.saved);
     await this.#tree.core.setUserData(target, Buffer.from(String(value.version)));
   }

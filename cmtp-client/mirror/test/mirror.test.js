@@ -160,6 +160,24 @@ test("deletions reach the mirror, and a quiet channel continues", async (t) => {
   assert.equal(mirror.stderr, "");
 });
 
+test("a value or an event that is too large for a block stops nothing", async (t) => {
+  const world = await World.create(t, SCOPES);
+  await world.cmtp("put", "0x001:large", "still small");
+  const mirror = await world.serve(PUBLISHED);
+  const peer = await Peer.open(world, mirror);
+  const [events, values] = [await peer.channel("notices"), await peer.state("0x001")];
+  await world.until(() => values.get("0xS:0x001:large"));
+  fs.writeFileSync(world.path("large"), "a".repeat(16_000_000));
+  for (const target of ["0xSW:0x001:large", "0xEW:notices"]) await world.cmtp("call", target, "--data", "@large");
+  await world.cmtp("put", "0x001:later", "1");
+  await world.cmtp("pub", "notices", "later");
+  await world.until(async () => events.length === 2 && (await values.get("0xS:0x001:later")));
+  assert(!(await values.get("0xS:0x001:large")), "the replaced value is still published");
+  assert.deepEqual(JSON.parse(await events.get(0)), { sequence: 1, omitted: true });
+  await mirror.says(/0x001:large is not mirrored/);
+  await mirror.says(/event 1 is omitted/);
+});
+
 // Two copies of a node get different numbers of events. The mirror follows the first, then sees the second.
 for (const { name, first, second } of [
   { name: "a smaller tree", first: 100, second: 1 },

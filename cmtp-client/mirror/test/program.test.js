@@ -12,7 +12,11 @@ test("invalid command lines exit 2 and name the fix", async (t) => {
   const world = await World.create(t);
   const listen = ["--listen", "127.0.0.1:0"];
   const serve = ["serve", "--http", `http://${world.addresses.http}`, "--data", "other", ...listen];
+  const notes = world.path("mirror/scratch/notes");
+  fs.mkdirSync(world.path("mirror/scratch"), { recursive: true });
+  fs.writeFileSync(notes, "");
   const running = await world.serve();
+  assert(fs.existsSync(notes), "a file of the user was removed from --data");
   const rejects = async (args, pattern, env) => {
     const mirror = world.start(process.execPath, [MIRROR, ...args], { ...world.mirrorUser, ...env });
     assert.equal(await mirror.exitCode(), 2, mirror.stderr);
@@ -73,6 +77,22 @@ test("expired events get placeholders, and a killed mirror leaves no process", a
   assert(alive().length >= 3, "sub, watch and door should run");
   await mirror.kill();
   await world.until(() => alive().length === 0);
+});
+
+test("a node cannot fill the disk by skipping event numbers", async (t) => {
+  const world = await World.create(t);
+  const script = `#!/bin/sh
+    PATH=\${PATH#*:}
+    [ "$1" = sub ] || exec cmtp "$@"
+    printf '%s\\n' '{"sequence":1}' '{"sequence":1000000000000}'`;
+  fs.mkdirSync(world.path("bin"));
+  fs.writeFileSync(world.path("bin/cmtp"), script, { mode: 0o755 });
+  world.mirrorUser.PATH = `${world.path("bin")}:${process.env.PATH}`;
+  const mirror = await world.serve(["--channel", "notices", "--public-for-ever"]);
+  await mirror.says(/more than 10000000 events before 1000000000000 expired/);
+  const events = await (await Peer.open(world, mirror)).channel("notices");
+  assert.deepEqual(JSON.parse(await events.get(0)), { sequence: 1 });
+  assert.equal(events.length, 1);
 });
 
 test("tiles are named as in C2SP tlog-tiles", () => {
