@@ -152,8 +152,7 @@ impl Verify {
                     let attestation = expected_peer::attestation(replay, peer_keys.as_ref());
                     let mut view = expected_peer::json(replay, attestation.as_ref());
                     if self.peer.peer.is_some() {
-                        view["peer_missing"] =
-                            json!(self.peer.missing(replay, attestation.as_ref()));
+                        view["peer_missing"] = json!(self.peer.missing(attestation.as_ref()));
                     }
                     if let Some(matched) = &matched {
                         view["answers"] = json!(matched.is_ok());
@@ -175,7 +174,7 @@ impl Verify {
             return Err(Failure::invalid(other));
         }
         let attestation = expected_peer::attestation(&replay, peer_keys.as_ref());
-        let peer_missing = self.peer.missing(&replay, attestation.as_ref());
+        let peer_missing = self.peer.missing(attestation.as_ref());
         let style = terminal::style(&io::stdout(), color);
         let (exit, text) = match missing(&replay, self.pin.as_ref(), latest.as_deref()) {
             None if peer_missing.is_some() => {

@@ -39,25 +39,8 @@ impl ExpectedPeer {
     }
 
     /// Returns the reason that an authentic message does not prove a response of `--peer`.
-    pub(super) fn missing(
-        &self,
-        replay: &Replay,
-        attestation: Option<&Attestation<'_>>,
-    ) -> Option<String> {
-        let expected = self.peer?;
-        let Some(attestation) = attestation else {
-            return Some("the request was not forwarded".to_owned());
-        };
-        let sealer = replay.message.seal.keys.as_ref().map(|keys| keys.root);
-        match (attestation.forwarding().server, attestation.evidence()) {
-            (Some(server), _) if server != expected => {
-                Some(format!("the request was for the peer {server}, not {expected}"))
-            }
-            (_, PeerEvidence::Sealed) => None,
-            (_, PeerEvidence::Served) if sealer == Some(expected) => None,
-            (_, PeerEvidence::Served) => Some(format!("{expected} did not seal this copy")),
-            _ => Some(attestation.peer_text()),
-        }
+    pub(super) fn missing(&self, attestation: Option<&Attestation<'_>>) -> Option<String> {
+        Attestation::missing_peer(attestation, self.peer?)
     }
 }
 
