@@ -20,7 +20,9 @@ pub use crate::attestation::{Attestation, PeerEvidence};
 pub use crate::expected::{Asked, BadAsked, ExpectedHeader, ExpectedRequest, Mismatch};
 pub use crate::fit::fit;
 pub use crate::http::{HttpRequest, SecretNames, is_http_dispatch};
-pub use crate::page::*;
+pub use crate::page::{
+    ARTICLE_STYLE, SavedFile, Summary, article, body_html, page, page_with_download, target_text,
+};
 pub use crate::proof::{
     ProofError, ProofFault, ProofOptions, ProofSummary, response_body, verify_proof,
 };
