@@ -21,7 +21,8 @@ export async function cluster() {
     title,
     verdict(view),
     card(view.refused ? "Members that cosigned" : "Voters", table(["Member", "Newest checkpoint", "Signed", "Key"], rows),
-      quiet("The door checked this, not this browser. Only the operator can see roles and reachability, with ", code("cmtpd cluster status"), ".")),
+      quiet(view.refused ? "" : "The door checked the signatures, not this browser. ",
+        "Only the operator can see roles and reachability, with ", code("cmtpd cluster status"), ".")),
     card("Connection", facts({ "Node": id(node.did), "Addresses": code(node.address.replaceAll(",", ", ")), "Connected to": code(view.connected) })),
   ];
 }
