@@ -238,7 +238,7 @@ fn exchange_is_shown_step_by_step() {
     let output = home.cmtp(["audit", "replay", arg(&saved[0]), "--html", arg(&page)]);
     assert_eq!(code(&output), Some(0), "{}", text(&output.stderr));
     let page = fs::read_to_string(&page).expect("a page");
-    assert!(page.starts_with("<!doctype html>") && page.contains("2 serve"), "{page}");
+    assert!(page.starts_with("<!DOCTYPE html>") && page.contains("2 serve"), "{page}");
 }
 
 /// Returns the index and kind of each finding in a data directory that `make` fills.
