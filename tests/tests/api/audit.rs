@@ -101,3 +101,35 @@ fn two_commands_say_who_changed_order_7_in_march_and_to_what() {
         run(&format!("audit grep archive --keys keys --target 0xSW:shop:orders:7 {march}"));
     assert_eq!(entries.lines().count(), 4, "{entries}");
 }
+
+#[test]
+fn no_spelling_or_method_field_hides_a_request_from_a_search() {
+    let scene = Scene::new(SHOP);
+    let (node, home) = (&scene.node, &scene.home);
+    let token = node.grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+    for (line, exit) in [
+        // [HTP-3] These have no `http-path`.
+        ("0xSW:shop:Orders:7 -X PATCH -d x", 0),
+        ("0xSW:shop:orders:7;x -X PUT -d x", 0),
+        ("0xSW:shop:ORDERS:Ord-8 -X DELETE -H http-path:/ORDERS/Ord-8", 0),
+        ("0xSW:0x001:Color -d blue", 0),
+        // No HTTP service gets these.
+        ("0xS:0x001:missing -H http-method:DELETE", 1),
+        ("0xEW:denied -d x -H http-method:GET", 1),
+    ] {
+        let line = format!("call {}{line} --token {token}", node.url(""));
+        let output = home.command().args(line.split(' ')).output().unwrap();
+        assert_eq!(output.status.code(), Some(exit), "{line}: {output:?}");
+    }
+    let methods = |target: &str| -> Vec<Value> {
+        let mut search = home.command();
+        search.args(["audit", "search", "--json", "--target", target]).arg(node.data());
+        let method = |line: &str| serde_json::from_str::<Value>(line).unwrap()["method"].take();
+        stdout_of(&mut search).lines().map(method).collect()
+    };
+    assert_eq!(methods("shop:orders:7"), ["PATCH", "PUT"]);
+    assert_eq!(methods("shop:orders:Ord-8"), ["DELETE"]);
+    assert_eq!(methods("0x001:color"), [""; 0]);
+    assert_eq!(methods("0x001:missing"), ["GET"]);
+    assert_eq!(methods("0xE:denied"), ["POST"]);
+}

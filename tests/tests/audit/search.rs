@@ -147,6 +147,7 @@ fn mistakes_and_damage_are_explained() {
         ("search a --target orders:**:7", "last element"),
         ("search a --since 03/01/2026", "2026-12-24"),
         ("search a --since 2026-03-01 --until 2026-03-01", "pass the next day"),
+        ("search a --status 599-400", "pass 400-599"),
         ("show a 3", "pass --keys FILE"),
         ("show a --keys a/record-keys 1", "of type keys, not a message"),
         ("show a --keys a/record-keys 999", "there is no entry 999"),

@@ -165,14 +165,21 @@ impl Request {
             let has_body = origin.body != Body::Absent || origin.has(LayerFlags::BODY_UNREAD);
             return Some(if has_body { "PUT" } else { "DELETE" });
         }
-        // Other services ignore the field, so a caller could disguise a write with it.
-        let is_served = (1..Status::BAD_REQUEST.0).contains(&self.entry.status.0);
-        let counts = !is_served || self.links.iter().any(is_http_dispatch);
+        // Other services ignore the field, so a caller could disguise a request with it.
+        let counts = self.links.iter().any(is_http_dispatch) || !self.has_reached_service();
         let is_method = |text: &&str| {
             (1..=METHOD_MAX).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_uppercase())
         };
         let stated = origin.literal(binding::HTTP_METHOD).filter(|_| counts).filter(is_method);
+        // [HTP-2] A write is never a `GET` or a `HEAD`.
+        let stated = stated.filter(|it| !self.is_write() || !["GET", "HEAD"].contains(it));
         Some(stated.unwrap_or(if self.is_write() { "POST" } else { "GET" }))
+    }
+
+    /// Whether the request has an HTTP path, or was passed to an HTTP service.
+    pub(super) fn is_http(&self) -> bool {
+        self.origin().is_some_and(|origin| origin.literal(binding::HTTP_PATH).is_some())
+            || self.links.iter().any(is_http_dispatch)
     }
 
     /// Returns the writes of a batch, or none for any other request.
@@ -232,6 +239,13 @@ impl Request {
 
     fn layers(&self, step: Step) -> impl Iterator<Item = &Layer> {
         self.links.iter().filter_map(Link::layer).filter(move |layer| layer.step == step)
+    }
+
+    /// Whether a service got the request. Even one that failed may have had an effect.
+    fn has_reached_service(&self) -> bool {
+        (1..Status::BAD_REQUEST.0).contains(&self.entry.status.0)
+            || self.layers(Step::DISPATCH).any(|dispatch| !dispatch.refuses())
+            || self.layers(Step::SERVE).next().is_some()
     }
 
     /// Whether this is a write to a `0xS` target that the node passed to no service.

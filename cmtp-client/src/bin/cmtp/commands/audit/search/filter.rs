@@ -57,6 +57,9 @@ impl Filter {
                 value::calendar(until, |at| format!("{at:.0}"))
             );
         }
+        if let Some((low, high)) = self.status {
+            ensure!(low <= high, "--status {low}-{high} is an empty range; pass {high}-{low}");
+        }
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use cmtp_codec::http::{ApiName, ApiPath};
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Fqmn, Pattern, PublicKey};
 use cmtp_spec::{Opcode, binding};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::commands::audit::request::Request;
 
@@ -13,6 +14,7 @@ use crate::commands::audit::request::Request;
 #[derive(Clone)]
 pub(super) struct TargetPattern {
     pattern: Pattern,
+    elements: Vec<String>,
     is_for_writes: bool,
 }
 
@@ -29,11 +31,15 @@ impl TargetPattern {
         };
         let full = format!("{}:{resource}", opcode.trim_end_matches('W'));
         let pattern = Pattern::parse(&full).map_err(|error| anyhow::anyhow!("{full}: {error}"))?;
-        Ok(Self { pattern, is_for_writes: opcode.ends_with('W') })
+        let elements = full.split(':').map(str::to_owned).collect();
+        Ok(Self { pattern, elements, is_for_writes: opcode.ends_with('W') })
     }
 
     pub(super) fn covers(&self, request: &Request, target: &Fqmn) -> bool {
-        (!self.is_for_writes || request.is_write()) && self.pattern.covers(target)
+        let covers = |target: &Fqmn| self.pattern.covers(target);
+        (!self.is_for_writes || request.is_write())
+            && (covers(target)
+                || request.is_http() && self.in_own_case(target).is_some_and(|it| covers(&it)))
     }
 
     /// Whether the pattern could cover a request of which only the opcode is known.
@@ -43,6 +49,20 @@ impl TargetPattern {
         let is_possible = Opcode::from_name(family)
             .is_some_and(|it| [self.pattern.opcode(), Opcode::R, Opcode::P].contains(&it));
         is_possible && (!self.is_for_writes || request.is_write())
+    }
+
+    /// Returns `target` with the pattern's spelling of each element that differs only in case, or
+    /// `None` if there is no such element. Many HTTP services ignore case.
+    fn in_own_case(&self, target: &Fqmn) -> Option<Fqmn> {
+        let mut elements: Vec<_> = target.target().split(':').collect();
+        let mut is_changed = false;
+        for (element, own) in elements.iter_mut().zip(&self.elements) {
+            if *element != own.as_str() && is_same_but_for_case(element, own) {
+                *element = own.as_str();
+                is_changed = true;
+            }
+        }
+        is_changed.then(|| Fqmn::parse_target(&elements.join(":")).ok()).flatten()
     }
 }
 
@@ -61,8 +81,25 @@ pub(super) fn forwarded(peer: PublicKey, inner: &Fqmn) -> Option<Fqmn> {
 
 /// [HTP-17] A service may take `/orders/7;x` or `/ORDERS/7` for `/orders/7`.
 fn readings(request: &Request) -> Option<Vec<Fqmn>> {
-    let path = ApiPath::parse(request.origin()?.literal(binding::HTTP_PATH)?).ok()?;
+    let stated = request.origin()?.literal(binding::HTTP_PATH).map(str::to_owned);
+    let path = stated.or_else(|| derived_path(request))?;
+    let path = ApiPath::parse(&path).ok()?;
     let api: ApiName = request.final_target()?.split(':').nth(1)?.parse().ok()?;
     let is_write = request.is_write();
     Some([path.readings(&api, is_write), path.folded_readings(&api, is_write)].concat())
+}
+
+/// [HTP-3] Without `http-path`, each element after the API's name becomes a segment of the path.
+fn derived_path(request: &Request) -> Option<String> {
+    let target = Fqmn::parse_target(request.final_target().filter(|_| request.is_http())?).ok()?;
+    let segments = target.elements().skip(2).map(|it| it.decoded());
+    Some(segments.map(|it| format!("/{}", utf8_percent_encode(&it, NON_ALPHANUMERIC))).collect())
+}
+
+/// Compares as [`ApiPath::folded_readings`] does.
+fn is_same_but_for_case(left: &str, right: &str) -> bool {
+    if left.is_ascii() && right.is_ascii() {
+        return left.eq_ignore_ascii_case(right);
+    }
+    left.to_lowercase() == right.to_lowercase() || left.to_uppercase() == right.to_uppercase()
 }
