@@ -79,6 +79,9 @@ class _Request(Request):
         if not uri:
             detail = "the WSGI server sets neither RAW_URI nor REQUEST_URI; use a server such as gunicorn or waitress"
             raise Rejection(detail, HTTPStatus.INTERNAL_SERVER_ERROR)
+        # The node has checked its policies for the whole path, and gunicorn would strip this prefix from it.
+        if "HTTP_SCRIPT_NAME" in environ:
+            raise Rejection("the header script_name would change the signed path; remove it")
         headers = {
             key.removeprefix("HTTP_").lower().replace("_", "-"): [value]
             for key, value in environ.items()

@@ -161,6 +161,15 @@ def test_a_changed_request_is_rejected(service):
         assert cause in rejected(service.direct, **original | change), change
 
 
+def test_a_header_cannot_select_another_route(site):
+    service = site.services["flask-gunicorn"]
+    headers = signed_headers(accepted(service.door, "GET", "/public/a")) | {"script_name": "/public"}
+    assert "script_name" in rejected(service.direct, "GET", "/public/a", headers=headers.items())
+    # /events takes only JSON, and responds with a stream.
+    headers = [("script_name", "/public"), ("content-type", "application/json")]
+    assert send(service.door, "POST", "/public/events", b'["a"]', headers) != (200, b"data: a\n\n")
+
+
 def test_a_request_for_another_service_is_rejected(site):
     headers = signed_headers(accepted(site.services["django-gunicorn"].door, "GET", "/a"))
     detail = rejected(site.services["flask-waitress"].direct, "GET", "/a", headers=headers.items())
