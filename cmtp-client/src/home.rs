@@ -11,6 +11,10 @@ use cmtp_base::text::{self, BadPath};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Home(PathBuf);
 
+/// The lock on a [`Home`], which is released when this is dropped.
+#[derive(Debug)]
+pub(crate) struct HomeLock(File);
+
 impl Home {
     /// Uses `path` as the home directory. It does not have to exist yet.
     pub fn new(path: impl Into<PathBuf>) -> Self {
@@ -54,13 +58,13 @@ impl Home {
         builder.create(&self.0)
     }
 
-    /// Locks the directory against writes by other processes until the returned file is dropped.
-    pub(crate) fn lock(&self) -> io::Result<File> {
+    /// Locks the directory against writes by other processes until the result is dropped.
+    pub(crate) fn lock(&self) -> io::Result<HomeLock> {
         self.create()?;
         let lock = File::create(self.file("lock"))?;
         match lock.try_lock() {
-            Ok(()) => Ok(lock),
-            Err(TryLockError::WouldBlock) => lock.lock().map(|()| lock),
+            Ok(()) => Ok(HomeLock(lock)),
+            Err(TryLockError::WouldBlock) => lock.lock().map(|()| HomeLock(lock)),
             Err(TryLockError::Error(error)) => Err(error),
         }
     }
@@ -82,6 +86,13 @@ impl Home {
             }
         }
         Ok(())
+    }
+}
+
+impl Drop for HomeLock {
+    fn drop(&mut self) {
+        // Closing is not enough: a child that was forked meanwhile would hold the lock for its life.
+        let _closing_follows = self.0.unlock();
     }
 }
 

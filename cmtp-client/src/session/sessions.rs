@@ -14,7 +14,7 @@ use cmtp_spec::{Status, limits};
 use serde::{Deserialize, Serialize};
 
 use crate::clock;
-use crate::home::Home;
+use crate::home::{Home, HomeLock};
 use crate::identity::Identity;
 use crate::identity::token::Token;
 use crate::session::LoginError;
@@ -269,7 +269,7 @@ impl Sessions {
     }
 
     /// Locks the files against other processes.
-    fn lock(&self) -> Result<Option<fs::File>, SessionsError> {
+    fn lock(&self) -> Result<Option<HomeLock>, SessionsError> {
         let Some(store) = &self.store else { return Ok(None) };
         let lock = store.home.lock();
         lock.map(Some).map_err(|source| SessionsError::Io { path: store.directory(), source })

@@ -271,7 +271,7 @@ fn create_waits_for_the_home_lock() {
     Keyring::create(&home, None, Existing::Keep).unwrap();
     let before = fs::read(home.file(FILE)).unwrap();
     let lock = home.lock().unwrap();
-    let inode = format!(":{} ", lock.metadata().unwrap().ino());
+    let inode = format!(":{} ", fs::metadata(home.file("lock")).unwrap().ino());
     let new = home.clone();
     let new = std::thread::spawn(move || Keyring::create(&new, None, Existing::Replace).is_ok());
     // `/proc/locks` lists the processes that wait for a lock.
