@@ -45,6 +45,7 @@ use crate::url::{NodeUrl, UrlError};
 pub struct Caller {
     home: Home,
     client: Arc<Client>,
+    logs: Arc<KnownLogs>,
     /// One channel per node, keyed by the URL's DID and address.
     channels: Mutex<HashMap<(Option<PublicKey>, String), Channel>>,
 }
@@ -94,7 +95,8 @@ impl Client {
             login: Some(login),
             ..ClientConfig::new(identity)
         };
-        Ok(Caller { home, client: Arc::new(Self::new(config)?), channels: Mutex::default() })
+        let logs = Arc::clone(&config.logs);
+        Ok(Caller { home, client: Arc::new(Self::new(config)?), logs, channels: Mutex::default() })
     }
 }
 
@@ -128,16 +130,22 @@ impl Caller {
             idle_timeout: idle_timeout.unwrap_or(defaults.idle_timeout),
             ..defaults
         };
+        let logs = Arc::clone(&config.logs);
         let mut client = Client::new(config)?;
         if let Some(path) = token.as_deref().and_then(|token| token.strip_prefix('@')) {
             client = client.with_token_file(Path::new(path));
         }
-        Ok(Self { home, client: Arc::new(client), channels: Mutex::default() })
+        Ok(Self { home, client: Arc::new(client), logs, channels: Mutex::default() })
     }
 
     /// Returns the home directory.
     pub const fn home(&self) -> &Home {
         &self.home
+    }
+
+    /// Returns the checkpoints with which the nodes' logs are compared.
+    pub fn logs(&self) -> &KnownLogs {
+        &self.logs
     }
 
     /// Returns the caller's identity.

@@ -12,6 +12,7 @@ use cmtp_codec::log::{
 };
 use cmtp_codec::{KeyList, PublicKey, Verified};
 use cmtp_spec::limits;
+use tokio::sync::watch;
 
 use crate::home::Home;
 use crate::identity::Identity;
@@ -27,6 +28,7 @@ use crate::identity::Identity;
 pub struct KnownLogs {
     store: Option<CheckpointStore>,
     seen: Mutex<HashMap<PublicKey, SignedCheckpoint>>,
+    inconsistency: watch::Sender<Option<Arc<LogBroken>>>,
 }
 
 /// The on-disk store for one persona's checkpoints.
@@ -82,10 +84,14 @@ fn evidence_suffix(evidence: Option<&PathBuf>) -> String {
 impl KnownLogs {
     /// Opens the checkpoints of `persona` in `home`.
     pub fn in_home(home: &Home, persona: Arc<Identity>) -> Self {
-        Self {
-            store: Some(CheckpointStore { home: home.clone(), persona }),
-            seen: Mutex::default(),
-        }
+        Self { store: Some(CheckpointStore { home: home.clone(), persona }), ..Self::default() }
+    }
+
+    /// Returns a receiver of the latest inconsistency that [`KnownLogs::take`] has found.
+    ///
+    /// That closes only the connection on which it was found, and a channel would connect again.
+    pub fn inconsistency(&self) -> watch::Receiver<Option<Arc<LogBroken>>> {
+        self.inconsistency.subscribe()
     }
 
     /// Returns every persona's last checkpoint of `node`. Use them only for checks that send
@@ -233,7 +239,9 @@ impl KnownLogs {
                 .map_err(|source| KnownLogsError::Io { path: path.clone(), source })?;
             evidence = Some(path);
         }
-        Ok(LogSeen::Broken(Arc::new(LogBroken { fault, evidence })))
+        let broken = Arc::new(LogBroken { fault, evidence });
+        self.inconsistency.send_replace(Some(Arc::clone(&broken)));
+        Ok(LogSeen::Broken(broken))
     }
 }
 

@@ -15,8 +15,10 @@ use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use crate::connections::Connections;
 use crate::error::{Error, ErrorKind};
 use crate::feed::Feed;
+use crate::log::LogGuard;
 use crate::node::Node;
 use crate::stored_proof::{Progress, StoredProof};
 
@@ -32,6 +34,8 @@ struct Door {
     /// Created by the first request, because opening the store blocks.
     gateway: OnceCell<Arc<Gateway>>,
     closed: CancellationToken,
+    log: LogGuard,
+    connections: Connections,
 }
 
 /// A request to an [`Api`].
@@ -88,7 +92,9 @@ impl Node {
         let proofs = std::path::absolute(proofs.unwrap_or_else(default)).map_err(Error::usage)?;
         let key = (name.to_owned(), proofs.clone());
         let (channel, closed) = (self.channel.clone(), self.shared.closed.clone());
-        let door = Door { channel, name: parsed, proofs, gateway: OnceCell::new(), closed };
+        let (log, connections) = (self.shared.log.clone(), self.shared.connections.clone());
+        let gateway = OnceCell::new();
+        let door = Door { channel, name: parsed, proofs, gateway, closed, log, connections };
         Ok(self.shared.apis().entry(key).or_insert_with(|| Api(Arc::new(door))).clone())
     }
 }
@@ -99,6 +105,7 @@ impl Api {
     /// # Errors
     /// [`ErrorKind::Usage`] if the request is not valid HTTP, or the proofs can't be stored.
     pub async fn send(&self, request: HttpRequest) -> Result<HttpResponse, Error> {
+        self.0.log.check()?;
         if self.0.closed.is_cancelled() {
             return Err(Error::closed());
         }
@@ -119,10 +126,8 @@ impl Api {
         Ok(HttpResponse { status: head.status.as_u16(), headers, body: HttpBody { feed }, proof })
     }
 
-    pub(crate) async fn close(&self) {
-        if let Some(gateway) = self.0.gateway.get() {
-            gateway.close().await;
-        }
+    pub(crate) fn gateway(&self) -> Option<Arc<Gateway>> {
+        self.0.gateway.get().cloned()
     }
 }
 
@@ -139,7 +144,9 @@ impl Door {
         })?;
         config.scope.write.push(self.name.below().clone());
         config.api = Some(ApiConfig::new(self.name.clone(), store));
-        Ok(Gateway::new(self.channel.clone(), config))
+        let gateway = Gateway::new(self.channel.clone(), config);
+        self.connections.gateways.add(&gateway);
+        Ok(gateway)
     }
 }
 

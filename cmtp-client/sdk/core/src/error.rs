@@ -34,7 +34,7 @@ pub enum ErrorKind {
     Usage,
     /// The connection failed. A write had no effect.
     Unreachable,
-    /// The node is not the expected one.
+    /// The node is not the expected one, or its log is inconsistent.
     Untrusted,
     /// No response arrived in time. A write had no effect.
     Timeout,

@@ -99,7 +99,7 @@ impl Subscription {
             let Some(events) = turn.reader() else { return Ok(None) };
             events.next().await.map_err(Error::from)
         });
-        event.await.map_err(|error| self.node.explained(error))
+        self.node.checked_end(event.await.map_err(|error| self.node.explained(error))?)
     }
 
     /// Ends the subscription. In a group, its unacknowledged events go to other members.

@@ -6,10 +6,12 @@
 
 mod api;
 mod call;
+mod connections;
 mod contracts;
 mod error;
 mod events;
 mod feed;
+mod log;
 mod names;
 mod node;
 mod response;
@@ -24,6 +26,7 @@ pub use cmtp_client::{
 
 pub use crate::api::{Api, HttpBody, HttpRequest, HttpResponse};
 pub use crate::call::Call;
+pub use crate::connections::Connections;
 pub use crate::error::{Error, ErrorKind};
 pub use crate::events::{Group, Subscription};
 pub use crate::node::{ConnectOptions, Node};

@@ -14,11 +14,12 @@ use cmtp_codec::{Fqmn, PublicKey};
 use cmtp_spec::Status;
 use cmtp_view::printable;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Api;
+use crate::connections::{Connections, drain};
 use crate::error::{Error, ErrorKind};
+use crate::log::LogGuard;
 use crate::response::Response;
 
 /// A connection to a node or a cluster, which reconnects by itself. Clones share it.
@@ -41,6 +42,8 @@ pub struct ConnectOptions {
     pub token: Option<String>,
     /// Whether to open a session if the node requires one. `CMTP_IDENTITY` implies it.
     pub login: bool,
+    /// The set that the connection joins.
+    pub connections: Connections,
 }
 
 #[derive(Debug)]
@@ -51,6 +54,8 @@ pub(crate) struct Shared {
     /// By name and directory of proofs.
     apis: Mutex<HashMap<(String, PathBuf), Api>>,
     pub(crate) closed: CancellationToken,
+    pub(crate) log: LogGuard,
+    pub(crate) connections: Connections,
 }
 
 impl Node {
@@ -72,9 +77,14 @@ impl Node {
         let caller = caller.await.map_err(Error::usage)??;
         let channel = caller.channel(&url).await?;
         let did = channel.node().await.ok_or_else(Error::closed)?;
+        let log = LogGuard::start(&channel, caller.logs(), did).await?;
         let (peers, apis, closed) =
             (KnownPeers::in_home(caller.home()), Mutex::default(), CancellationToken::new());
-        Ok(Self { channel, shared: Arc::new(Shared { caller, did, peers, apis, closed }) })
+        let connections = options.connections;
+        let shared = Arc::new(Shared { caller, did, peers, apis, closed, log, connections });
+        shared.connections.nodes.add(&shared);
+        shared.close_if_log_breaks();
+        Ok(Self { channel, shared })
     }
 
     /// Returns the DID of the node that is connected. It signs the proofs, also those of a peer.
@@ -98,14 +108,11 @@ impl Node {
     /// Ends subscriptions, stores the proofs of responses in flight, and disconnects.
     pub async fn close(&self) {
         self.shared.closed.cancel();
+        // They stay listed meanwhile, so that a second `close` waits too.
+        let gateways = self.shared.apis().values().filter_map(Api::gateway).collect();
+        drain(gateways).await;
         let apis = mem::take(&mut *self.shared.apis());
-        let closing = async {
-            for api in apis.values() {
-                api.close().await;
-            }
-        };
-        // A proof that is not complete by then stays a `.part` file.
-        let _elapsed = timeout(DRAIN_TIMEOUT, closing).await;
+        drop(apis);
         self.channel.close().await;
     }
 
@@ -144,8 +151,12 @@ impl Node {
         }))
     }
 
-    /// Adds the cause that only the connection knows: a failed login, or that it was closed.
+    /// Adds the cause that only the connection knows: an inconsistent log, a failed login, or that it
+    /// was closed.
     pub(crate) fn explained(&self, mut error: Error) -> Error {
+        if let (Err(untrusted), None) = (self.shared.log.check(), error.status) {
+            return untrusted.with_unknown_outcome(error.kind == ErrorKind::OutcomeUnknown);
+        }
         if error.kind == ErrorKind::Unreachable && self.shared.closed.is_cancelled() {
             return Error::closed();
         }
@@ -159,12 +170,34 @@ impl Node {
         error
     }
 
+    /// Returns the next item of a stream. An end that an inconsistent log has caused is an error.
+    pub(crate) fn checked_end<T>(&self, item: Option<T>) -> Result<Option<T>, Error> {
+        if item.is_none() {
+            self.shared.log.check()?;
+        }
+        Ok(item)
+    }
+
     pub(crate) fn check_open(&self) -> Result<(), Error> {
+        self.shared.log.check()?;
         if self.shared.closed.is_cancelled() { Err(Error::closed()) } else { Ok(()) }
     }
 }
 
 impl Shared {
+    /// [QUI-28] Otherwise calls and subscriptions would continue on a new connection.
+    fn close_if_log_breaks(self: &Arc<Self>) {
+        let (log, shared) = (self.log.clone(), Arc::downgrade(self));
+        tokio::spawn(async move {
+            if log.is_ever_broken().await
+                && let Some(shared) = shared.upgrade()
+            {
+                shared.closed.cancel();
+                shared.caller.close().await;
+            }
+        });
+    }
+
     pub(crate) fn apis(&self) -> MutexGuard<'_, HashMap<(String, PathBuf), Api>> {
         self.apis.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -196,5 +229,3 @@ fn or_variable(value: Option<String>, name: &'static str) -> Result<Option<Strin
 /// A killed node sends nothing. After this silence, two thirds of a request's 30 seconds are left
 /// to reach another member.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for the API calls in flight to finish when the node is closed.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);

@@ -90,7 +90,7 @@ impl Watch {
             let update = self.started(watch).await?.next_update().await;
             update.map_err(|error| self.node.explained(error.into()))
         });
-        update.await
+        self.node.checked_end(update.await?)
     }
 
     /// Ends the watch.

@@ -29,7 +29,10 @@ export function library() {
     throw Object.assign(new CmtpError(message), { cause: error });
   }
   keepAlive = setInterval(() => {}, 2 ** 31 - 1).unref();
-  return (loaded = { native, bridge: new native.Bridge(deliver) });
+  const bridge = new native.Bridge(deliver);
+  // Completes the proofs of streams, and frees the events that group members hold.
+  process.once("exit", () => bridge.close());
+  return (loaded = { native, bridge });
 }
 
 /**

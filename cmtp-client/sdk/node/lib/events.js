@@ -73,7 +73,7 @@ export class Group {
  * @param {import("./native.js").Event} event
  * @returns {import("./index.js").Event}
  */
-function eventOf({ sequence, time, data, json, tries, isErased }) {
+function eventOf({ sequence, time, data, json, missed, tries, isErased }) {
   const details = JSON.parse(json);
   return {
     sequence,
@@ -85,6 +85,7 @@ function eventOf({ sequence, time, data, json, tries, isErased }) {
     key: details.key,
     contentType: details.content_type,
     isErased,
+    missed,
     tries: Number(tries),
     reason: details.reason,
     details,

@@ -251,6 +251,8 @@ export interface Event {
   key: string | undefined;
   contentType: string | undefined;
   isErased: boolean;
+  /** The number of events just before this one that retention had removed. */
+  missed: bigint;
   /** In a group: 1 plus the number of times that the event was handed back. */
   tries: number;
   /** Why the event is a dead letter. */
@@ -365,7 +367,7 @@ export class CmtpError extends Error {
 export class UsageError extends CmtpError {}
 /** The node can't be reached. A write had no effect. */
 export class Unreachable extends CmtpError {}
-/** The node is not the expected one, or is unknown. */
+/** The node is unknown or not the expected one, or its log is inconsistent. */
 export class Untrusted extends CmtpError {}
 /** No response arrived in time. A write had no effect. */
 export class Timeout extends CmtpError {}

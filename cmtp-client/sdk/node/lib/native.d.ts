@@ -21,6 +21,7 @@ export class Bridge {
   constructor(wake: () => void);
   drain(): unknown[];
   cancel(operation: number): void;
+  close(): void;
 }
 
 export function connect(bridge: Bridge, options: { url?: string; home?: string; persona?: string; token?: string; login: boolean }): Operation<Node>;
@@ -64,6 +65,7 @@ export interface Event {
   sequence: bigint;
   time?: bigint;
   data: Buffer;
+  missed: bigint;
   tries: bigint;
   isErased: boolean;
   json: string;

@@ -1,10 +1,10 @@
 //! Runs operations on a network thread, and returns their results to JavaScript in batches.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
 use std::{future, io, mem, thread};
 
-use cmtp_sdk::Error;
+use cmtp_sdk::{Connections, Error};
 use napi::bindgen_prelude::Unknown;
 use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
 use napi::{Env, Status};
@@ -18,6 +18,7 @@ use crate::value::Js;
 #[napi]
 pub struct Bridge {
     pub(crate) operations: Operations,
+    pub(crate) connections: Connections,
 }
 
 #[napi]
@@ -32,7 +33,7 @@ impl Bridge {
         // The garbage collector drops handles on this thread, and some of them spawn a task then.
         mem::forget(runtime.enter());
         let shared = Shared { runtime, wake, queue: Mutex::default() };
-        Ok(Self { operations: Operations(Arc::new(shared)) })
+        Ok(Self { operations: Operations(Arc::new(shared)), connections: Connections::default() })
     }
 
     /// Returns three elements for each finished operation: its number, whether it succeeded, and
@@ -50,6 +51,19 @@ impl Bridge {
         if let Some(task) = task {
             task.abort();
         }
+    }
+
+    /// Stops all operations, and blocks until the connections of this thread are closed.
+    #[napi]
+    pub fn close(&self) {
+        let running = mem::take(&mut self.operations.queue().running);
+        running.values().for_each(AbortHandle::abort);
+        let (connections, (sender, closed)) = (self.connections.clone(), mpsc::channel::<()>());
+        self.operations.0.runtime.spawn(async move {
+            connections.close().await;
+            drop(sender);
+        });
+        let _disconnected = closed.recv();
     }
 }
 

@@ -98,7 +98,9 @@ impl Group {
 
 impl From<Event> for Js {
     fn from(event: Event) -> Self {
+        let missed = event.expired_before().map_or(0, |gap| gap.end() - gap.start() + 1);
         Self::object([
+            ("missed", missed.into()),
             ("sequence", event.sequence().into()),
             ("time", event.time().into()),
             ("data", Bytes::from(event.data()).into()),

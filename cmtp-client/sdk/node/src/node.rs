@@ -41,7 +41,8 @@ pub struct Field {
 #[napi]
 pub fn connect(bridge: &Bridge, settings: Settings) -> u32 {
     let Settings { url, home, persona, token, login } = settings;
-    let options = ConnectOptions { url, home: home.map(Into::into), persona, token, login };
+    let (home, connections) = (home.map(Into::into), bridge.connections.clone());
+    let options = ConnectOptions { url, home, persona, token, login, connections };
     let operations = bridge.operations.clone();
     bridge.operations.start(async move {
         let node = cmtp_sdk::Node::connect(options).await?;

@@ -135,3 +135,16 @@ test("a second process can use the same API, and an unread stream lets it end", 
     console.log((await (await connect()).fetchFor("llm")("http://llm/events")).status);`;
   assert.equal(await script(code, { CMTP_URL: server.url }), "200");
 });
+
+test("the exit completes the proof of an open stream", async () => {
+  for (const end of ["await reader.cancel()", "process.exit()"]) {
+    const code = `import { connect, proofOf } from "cmtp";
+      const response = await (await connect(undefined, { login: true })).fetchFor("llm")("http://llm/events");
+      const reader = response.body.getReader();
+      await reader.read();
+      console.log(proofOf(response).id);
+      ${end};`;
+    const id = await script(code, { CMTP_URL: server.url });
+    assert.equal(String(verify(local(`home/proofs/llm/${id}.cmtp`), { node: node.did }).body), "one");
+  }
+});

@@ -62,7 +62,7 @@ test("a subscription starts where it is told to", async () => {
   await node.publish("orders", "c");
   assert.deepEqual(texts((await Promise.all([live.next(), live.next()])).map((it) => it.value)), ["b", "c"]);
   const [first] = await take(node.subscribe("orders", { start: "first" }), 1);
-  assert.deepEqual([first.sequence, first.key, first.publisher, first.time instanceof Date], [1n, "k", me, true]);
+  assert.deepEqual([first.sequence, first.key, first.publisher, first.time instanceof Date, first.missed], [1n, "k", me, true, 0n]);
   for (const [options, expected] of [[{ after: first.position }, "b"], [{ start: 3n }, "c"], [{ start: first.time }, "a"]]) {
     assert.deepEqual(texts(await take(node.subscribe("orders", options), 1)), [expected]);
   }

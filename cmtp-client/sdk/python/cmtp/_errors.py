@@ -28,7 +28,7 @@ class Unreachable(CmtpError, ConnectionError):
 
 
 class Untrusted(CmtpError):
-    """The node is not the expected one."""
+    """The node is not the expected one, or its log is inconsistent."""
 
 
 class Timeout(CmtpError, TimeoutError):

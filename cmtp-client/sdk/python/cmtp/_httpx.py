@@ -15,7 +15,7 @@ from . import _native
 from ._api import ApiProof
 from ._errors import Timeout, Unreachable
 from ._streams import AsyncStream, Stream
-from ._wait import Connection, run, run_async
+from ._wait import run, run_async
 
 if TYPE_CHECKING:
     from typing import Self
@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 
 
 class _Base:
-    def __init__(self, api: _native.Api, connection: Connection) -> None:
-        self._api, self._connection = api, connection
+    def __init__(self, api: _native.Api) -> None:
+        self._api = api
 
     def _send(self, request: Any, body: bytes) -> _native.Operation[Head]:
         headers = [(name.decode("latin-1"), value) for name, value in request.headers.raw]
@@ -34,7 +34,7 @@ class _Base:
     def _response(self, request: Any, head: Head, body_class: Any) -> Any:
         status, headers, stream, proof = head
         library = _library(request)
-        body = _derived(body_class, library)(request, stream, self._connection)
+        body = _derived(body_class, library)(request, stream)
         extensions = {"cmtp": proof and ApiProof(proof)}
         return library.Response(status, headers=headers, stream=body, extensions=extensions)
 
@@ -78,8 +78,8 @@ class AsyncTransport(_Base):
 class _SyncBody:
     base = "SyncByteStream"
 
-    def __init__(self, request: Any, stream: _native.Stream, connection: Connection) -> None:
-        self._request, self._chunks = request, Stream[bytes](stream, bytes, connection)
+    def __init__(self, request: Any, stream: _native.Stream) -> None:
+        self._request, self._chunks = request, Stream[bytes](stream, bytes)
 
     def __iter__(self) -> Iterator[bytes]:
         with _library_errors(self._request):
@@ -93,8 +93,8 @@ class _SyncBody:
 class _AsyncBody:
     base = "AsyncByteStream"
 
-    def __init__(self, request: Any, stream: _native.Stream, connection: Connection) -> None:
-        self._request, self._chunks = request, AsyncStream[bytes](stream, bytes, connection)
+    def __init__(self, request: Any, stream: _native.Stream) -> None:
+        self._request, self._chunks = request, AsyncStream[bytes](stream, bytes)
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
         with _library_errors(self._request):

@@ -28,7 +28,7 @@ from ._values import (
     to_change,
     to_json,
 )
-from ._wait import Connection, run
+from ._wait import run
 
 if TYPE_CHECKING:
     from typing import Self
@@ -53,16 +53,15 @@ def connect(
         persona: The persona to act as. The default is `CMTP_PERSONA`, or else the default persona.
         token: A token to send instead of the session's, or `@FILE`. The default is `CMTP_TOKEN`.
     """
-    native = run(_native.connect(url, home, persona, token, login))
-    return Node(native, Connection(native))
+    return Node(run(_native.connect(url, home, persona, token, login)))
 
 
 class Node:
     """A connection that reconnects by itself. Threads may share it, but processes may not."""
 
-    def __init__(self, native: _native.Node, connection: Connection) -> None:
-        self._native, self._connection = native, connection
-        self.state = State(native, connection)
+    def __init__(self, native: _native.Node) -> None:
+        self._native = native
+        self.state = State(native)
         self.names = Names(native)
         self.contracts = Contracts(native)
 
@@ -115,15 +114,15 @@ class Node:
                 that you have processed.
         """
         native = _values.open_subscription(self._native, channel, start)
-        return Stream(native, _values.event_of, self._connection)._started()
+        return Stream(native, _values.event_of)._started()
 
     def group(self, channel: str, name: str) -> Group:
         """Returns a consumer group, whose members share the events of a channel."""
-        return Group(self._native.group(channel, name), self._connection)
+        return Group(self._native.group(channel, name))
 
     def at_peer(self, peer: str) -> Node:
         """Returns a handle on this connection whose requests go to a peer, given by name or DID."""
-        return Node(run(self._native.at_peer(peer)), self._connection)
+        return Node(run(self._native.at_peer(peer)))
 
     def transport(self, api: str, *, proofs: FilePath | None = None) -> Any:
         """Returns a transport to an API, for the `Client` of httpx or httpx2.
@@ -133,13 +132,13 @@ class Node:
         Args:
             proofs: The directory for the proofs. The default is `proofs/API` in the home directory.
         """
-        return Transport(self._native.api(api, proofs), self._connection)
+        return Transport(self._native.api(api, proofs))
 
     def adapter(self, api: str, *, proofs: FilePath | None = None) -> Adapter:
         """Like `transport`, for `requests.Session.mount`. A response has the attribute `cmtp`."""
         from ._requests import Adapter
 
-        return Adapter(self._native.api(api, proofs), self._connection)
+        return Adapter(self._native.api(api, proofs))
 
     def close(self) -> None:
         """Ends all streams, completes their proofs, and disconnects."""
@@ -159,8 +158,8 @@ class Node:
 class State:
     """The node's key-value store. A key is an address and segments, such as `0x001:color`."""
 
-    def __init__(self, native: _native.Node, connection: Connection) -> None:
-        self._native, self._connection = native, connection
+    def __init__(self, native: _native.Node) -> None:
+        self._native = native
 
     def get(self, key: str, *, version: int | None = None) -> Value | None:
         """Returns the value, or `None` if there is none."""
@@ -204,23 +203,23 @@ class State:
 
     def watch(self, prefix: str) -> Stream[Update]:
         """Yields the existing keys with their values, then `caught-up`, then each change."""
-        return Stream(self._native.watch(prefix), _values.update_of, self._connection)._started()
+        return Stream(self._native.watch(prefix), _values.update_of)._started()
 
 
 class Group:
     """A consumer group. Each event goes to one member, and comes again until it is acknowledged."""
 
-    def __init__(self, native: _native.Group, connection: Connection) -> None:
-        self._native, self._connection = native, connection
+    def __init__(self, native: _native.Group) -> None:
+        self._native = native
 
     def subscribe(self, *, concurrency: int = 1) -> Stream[Event]:
         """Joins as a member that holds up to `concurrency` unacknowledged events."""
         native = self._native.subscribe(concurrency)
-        return Stream(native, _values.event_of, self._connection)._started()
+        return Stream(native, _values.event_of)._started()
 
     def dead_letters(self) -> Stream[Event]:
         """Yields the current dead letters, and then ends."""
-        return Stream(self._native.dead_letters(), _values.event_of, self._connection)._started()
+        return Stream(self._native.dead_letters(), _values.event_of)._started()
 
     def ack(self, *events: Event | int) -> None:
         """Marks events as processed, or discards dead letters."""

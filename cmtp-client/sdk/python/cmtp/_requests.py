@@ -15,15 +15,15 @@ from ._api import ApiProof
 from ._errors import Timeout
 from ._streams import Stream
 from ._values import to_bytes
-from ._wait import Connection, run
+from ._wait import run
 
 
 class Adapter(requests.adapters.HTTPAdapter):
     """Sends the requests of a `Session` to one API. Closing it leaves the node open."""
 
-    def __init__(self, api: _native.Api, connection: Connection) -> None:
+    def __init__(self, api: _native.Api) -> None:
         super().__init__()
-        self._api, self._connection = api, connection
+        self._api = api
 
     def send(
         self,
@@ -41,7 +41,7 @@ class Adapter(requests.adapters.HTTPAdapter):
             status, headers, chunks, proof = run(sending, seconds)
         except Timeout as error:
             raise requests.ReadTimeout(error, request=request) from error
-        body = _Body(Stream[bytes](chunks, bytes, self._connection), seconds)
+        body = _Body(Stream[bytes](chunks, bytes), seconds)
         for name, value in headers:
             body.msg[name] = value.decode("latin-1")
         raw = _RawResponse(

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections import deque
+import asyncio
+import threading
+import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from . import _native
-from ._wait import Connection, run, run_async, timed_out, wait_async
+from ._wait import run, run_async, timed_out, wait_async
 
 if TYPE_CHECKING:
     from typing import Self
@@ -16,18 +18,28 @@ T = TypeVar("T")
 
 
 class _Reader(Generic[T]):
-    def __init__(
-        self, native: _native.Stream, convert: Callable[[Any], T], connection: Connection
-    ) -> None:
-        self._native, self._convert, self._connection = native, convert, connection
-        # Reads whose wait was interrupted. Cancelling one could lose the item that it has taken.
-        self._pending: deque[_native.Operation[Any]] = deque()
+    """Has at most one native read, which all readers wait for.
+
+    It continues when a wait is interrupted, because cancelling it could lose the item that it has taken.
+    """
+
+    def __init__(self, native: _native.Stream, convert: Callable[[Any], T]) -> None:
+        self._native, self._convert = native, convert
+        self._lock = threading.Lock()
+        self._pending: _native.Operation[Any] | None = None
 
     def _read(self) -> _native.Operation[Any]:
-        try:
-            return self._pending.popleft()
-        except IndexError:
-            return self._native.next()
+        with self._lock:
+            self._pending = self._pending or self._native.next()
+            return self._pending
+
+    def _claim(self, read: _native.Operation[Any]) -> bool:
+        """Returns whether this reader is the first to see that `read` has ended."""
+        with self._lock:
+            is_first = self._pending is read
+            if is_first:
+                self._pending = None
+            return is_first
 
     def _item(self, read: _native.Operation[Any]) -> T | None:
         item = read.result()
@@ -35,7 +47,7 @@ class _Reader(Generic[T]):
 
     def _close(self) -> None:
         self._native.close()
-        self._pending.clear()
+        self._pending = None
 
 
 class Stream(_Reader[T]):
@@ -43,14 +55,11 @@ class Stream(_Reader[T]):
 
     def get(self, timeout: float | None = None) -> T | None:
         """Returns the next item, or `None` at the end. `Timeout` and Ctrl-C lose no item."""
-        read = self._read()
-        try:
-            if not read.wait(timeout):
-                raise timed_out(timeout)
-        except BaseException:
-            self._pending.append(read)
-            raise
-        return self._item(read)
+        start = time.monotonic()
+        while (read := self._read()).wait(_left(timeout, start)):
+            if self._claim(read):
+                return self._item(read)
+        raise timed_out(timeout)
 
     def close(self) -> None:
         """Ends the stream, also for a thread that waits for an item."""
@@ -79,16 +88,24 @@ class Stream(_Reader[T]):
 class AsyncStream(_Reader[T]):
     """An asynchronous iterator. It starts with `async with`, or else with the first read."""
 
+    # Ends with the wait of the task that is reading. A native read can wake only one task.
+    _turn: asyncio.Future[None] | None = None
+
     async def get(self, timeout: float | None = None) -> T | None:
         """Returns the next item, or `None` at the end. `Timeout` and cancellation lose no item."""
-        read = self._read()
-        try:
-            if not await wait_async(read, timeout):
+        start = time.monotonic()
+        while self._turn and not self._turn.done():
+            done, _ = await asyncio.wait([self._turn], timeout=_left(timeout, start))
+            if not done:
                 raise timed_out(timeout)
-        except BaseException:
-            self._pending.append(read)
-            raise
-        return self._item(read)
+        self._turn = turn = asyncio.get_running_loop().create_future()
+        try:
+            while await wait_async(read := self._read(), _left(timeout, start)):
+                if self._claim(read):
+                    return self._item(read)
+            raise timed_out(timeout)
+        finally:
+            turn.set_result(None)
 
     async def aclose(self) -> None:
         """Ends the stream, also for a task that waits for an item."""
@@ -109,3 +126,7 @@ class AsyncStream(_Reader[T]):
 
     async def __aexit__(self, *exception: object) -> None:
         self._close()
+
+
+def _left(timeout: float | None, start: float) -> float | None:
+    return None if timeout is None else max(0, start + timeout - time.monotonic())

@@ -11,7 +11,7 @@ import atexit
 import itertools
 import os
 from typing import TypeVar
-from weakref import WeakKeyDictionary, WeakSet
+from weakref import WeakKeyDictionary
 
 from . import _native
 from ._errors import Timeout
@@ -62,14 +62,6 @@ def timed_out(timeout: float | None) -> Timeout:
     return Timeout(f"nothing arrived within {timeout} s")
 
 
-class Connection:
-    """Keeps a node open for its handles, and closes it when the interpreter exits."""
-
-    def __init__(self, node: _native.Node) -> None:
-        self.node = node
-        _connections.add(self)
-
-
 class _Waiters:
     """The operations that one event loop waits for. It must not refer to the loop while idle."""
 
@@ -92,12 +84,10 @@ class _Waiters:
 @atexit.register
 def _close_all() -> None:
     """Completes the proofs of streams, and frees the events that group members hold."""
-    for operation in [connection.node.close() for connection in list(_connections)]:
-        if operation is not None:
-            run(operation)
+    if closing := _native.close_all():
+        run(closing)
 
 
-_connections: WeakSet[Connection] = WeakSet()
 _waiters: WeakKeyDictionary[asyncio.AbstractEventLoop, _Waiters] = WeakKeyDictionary()
 # A child that reuses its parent's loop would share the queue's socket.
 os.register_at_fork(after_in_child=_waiters.clear)

@@ -31,7 +31,7 @@ from ._values import (
     to_change,
     to_json,
 )
-from ._wait import Connection, run_async
+from ._wait import run_async
 
 if TYPE_CHECKING:
     from typing import Self
@@ -56,16 +56,15 @@ async def connect(
         persona: The persona to act as. The default is `CMTP_PERSONA`, or else the default persona.
         token: A token to send instead of the session's, or `@FILE`. The default is `CMTP_TOKEN`.
     """
-    native = await run_async(_native.connect(url, home, persona, token, login))
-    return Node(native, Connection(native))
+    return Node(await run_async(_native.connect(url, home, persona, token, login)))
 
 
 class Node:
     """A connection that reconnects by itself. Tasks and loops may share it, but processes may not."""
 
-    def __init__(self, native: _native.Node, connection: Connection) -> None:
-        self._native, self._connection = native, connection
-        self.state = State(native, connection)
+    def __init__(self, native: _native.Node) -> None:
+        self._native = native
+        self.state = State(native)
         self.names = Names(native)
         self.contracts = Contracts(native)
 
@@ -120,15 +119,15 @@ class Node:
                 that you have processed.
         """
         native = _values.open_subscription(self._native, channel, start)
-        return AsyncStream(native, _values.event_of, self._connection)
+        return AsyncStream(native, _values.event_of)
 
     def group(self, channel: str, name: str) -> Group:
         """Returns a consumer group, whose members share the events of a channel."""
-        return Group(self._native.group(channel, name), self._connection)
+        return Group(self._native.group(channel, name))
 
     async def at_peer(self, peer: str) -> Node:
         """Returns a handle on this connection whose requests go to a peer, given by name or DID."""
-        return Node(await run_async(self._native.at_peer(peer)), self._connection)
+        return Node(await run_async(self._native.at_peer(peer)))
 
     def transport(self, api: str, *, proofs: FilePath | None = None) -> Any:
         """Returns a transport to an API, for the `AsyncClient` of httpx or httpx2.
@@ -138,7 +137,7 @@ class Node:
         Args:
             proofs: The directory for the proofs. The default is `proofs/API` in the home directory.
         """
-        return AsyncTransport(self._native.api(api, proofs), self._connection)
+        return AsyncTransport(self._native.api(api, proofs))
 
     async def close(self) -> None:
         """Ends all streams, completes their proofs, and disconnects."""
@@ -158,8 +157,8 @@ class Node:
 class State:
     """The node's key-value store. A key is an address and segments, such as `0x001:color`."""
 
-    def __init__(self, native: _native.Node, connection: Connection) -> None:
-        self._native, self._connection = native, connection
+    def __init__(self, native: _native.Node) -> None:
+        self._native = native
 
     async def get(self, key: str, *, version: int | None = None) -> Value | None:
         """Returns the value, or `None` if there is none."""
@@ -205,23 +204,23 @@ class State:
 
     def watch(self, prefix: str) -> AsyncStream[Update]:
         """Yields the existing keys with their values, then `caught-up`, then each change."""
-        return AsyncStream(self._native.watch(prefix), _values.update_of, self._connection)
+        return AsyncStream(self._native.watch(prefix), _values.update_of)
 
 
 class Group:
     """A consumer group. Each event goes to one member, and comes again until it is acknowledged."""
 
-    def __init__(self, native: _native.Group, connection: Connection) -> None:
-        self._native, self._connection = native, connection
+    def __init__(self, native: _native.Group) -> None:
+        self._native = native
 
     def subscribe(self, *, concurrency: int = 1) -> AsyncStream[Event]:
         """Joins as a member that holds up to `concurrency` unacknowledged events."""
         native = self._native.subscribe(concurrency)
-        return AsyncStream(native, _values.event_of, self._connection)
+        return AsyncStream(native, _values.event_of)
 
     def dead_letters(self) -> AsyncStream[Event]:
         """Yields the current dead letters, and then ends."""
-        return AsyncStream(self._native.dead_letters(), _values.event_of, self._connection)
+        return AsyncStream(self._native.dead_letters(), _values.event_of)
 
     async def ack(self, *events: Event | int) -> None:
         """Marks events as processed, or discards dead letters."""

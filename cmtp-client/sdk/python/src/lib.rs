@@ -27,6 +27,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<queue::Queue>()?;
     module.add_class::<response::Response>()?;
     module.add_class::<stream::Stream>()?;
+    module.add_function(wrap_pyfunction!(node::close_all, module)?)?;
     module.add_function(wrap_pyfunction!(node::connect, module)?)?;
     module.add_function(wrap_pyfunction!(response::save, module)?)?;
     module.add_function(wrap_pyfunction!(verify::verify_ed25519, module)?)?;

@@ -55,9 +55,20 @@ pub(crate) fn connect(
     login: bool,
 ) -> PyResult<Operation> {
     let runtime = Runtime::current(py)?;
-    let options = ConnectOptions { url, home, persona, token, login };
+    let connections = runtime.connections.clone();
+    let options = ConnectOptions { url, home, persona, token, login, connections };
     Ok(Operation::start(runtime, async move {
         Ok(Node::wrap(cmtp_sdk::Node::connect(options).await?, runtime))
+    }))
+}
+
+/// Starts to close all connections of this process. Returns `None` if it never had one.
+#[pyfunction]
+pub(crate) fn close_all(py: Python<'_>) -> Option<Operation> {
+    let runtime = Runtime::started(py)?;
+    Some(Operation::start(runtime, async move {
+        runtime.connections.close().await;
+        Ok(())
     }))
 }
 

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::{mem, process, thread};
 
-use cmtp_sdk::{Error, ErrorKind};
+use cmtp_sdk::{Connections, Error, ErrorKind};
 use pyo3::prelude::*;
 use tokio::runtime::Builder;
 
@@ -16,6 +16,7 @@ use crate::operation::Operation;
 /// thread has buffered, and repeat its parent's salts and message ids.
 pub(crate) struct Runtime {
     pub(crate) tokio: tokio::runtime::Runtime,
+    pub(crate) connections: Connections,
     process: u32,
 }
 
@@ -29,8 +30,6 @@ pub(crate) struct Local<T> {
 impl Runtime {
     /// Returns the runtime, and starts it if this process has none.
     pub(crate) fn current(_gil: Python<'_>) -> PyResult<&'static Self> {
-        // Locked only with the GIL, so never while another thread forks.
-        static CURRENT: Mutex<Option<&'static Runtime>> = Mutex::new(None);
         let mut current = CURRENT.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(runtime) = current.filter(|runtime| !runtime.is_inherited()) {
             return Ok(runtime);
@@ -38,11 +37,18 @@ impl Runtime {
         let cores = thread::available_parallelism().map_or(1, usize::from);
         let mut builder = Builder::new_multi_thread();
         builder.worker_threads((cores / 2).clamp(1, WORKERS_MAX)).thread_name("cmtp").enable_all();
+        let (tokio, connections) = (builder.build()?, Connections::default());
         // Never dropped: that would wait for threads which a child does not have.
         let runtime: &'static Self =
-            Box::leak(Box::new(Self { tokio: builder.build()?, process: process::id() }));
+            Box::leak(Box::new(Self { tokio, connections, process: process::id() }));
         *current = Some(runtime);
         Ok(runtime)
+    }
+
+    /// Returns the runtime if this process has one.
+    pub(crate) fn started(_gil: Python<'_>) -> Option<&'static Self> {
+        let current = CURRENT.lock().unwrap_or_else(PoisonError::into_inner);
+        current.filter(|runtime| !runtime.is_inherited())
     }
 
     fn is_inherited(&self) -> bool {
@@ -98,6 +104,9 @@ impl<T> Drop for Local<T> {
         drop(value);
     }
 }
+
+/// Locked only with the GIL, so never while another thread forks.
+static CURRENT: Mutex<Option<&'static Runtime>> = Mutex::new(None);
 
 /// The GIL limits a process to fewer calls than this many threads can sign and verify.
 const WORKERS_MAX: usize = 4;

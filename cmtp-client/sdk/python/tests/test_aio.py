@@ -6,6 +6,7 @@ import os
 
 import cmtp
 import pytest
+from world import PATIENCE
 
 
 @pytest.fixture(scope="module")
@@ -70,6 +71,21 @@ def test_cancelled_read_loses_no_event(aio, node):
             read = asyncio.create_task(events.get())
             await asyncio.sleep(0)
         assert await read is None
+
+    asyncio.run(main())
+
+
+def test_event_for_a_cancelled_reader_goes_to_another(aio):
+    async def main():
+        async with aio.subscribe("readers") as events:
+            first, *others = (asyncio.create_task(events.get(PATIENCE)) for _ in range(3))
+            await asyncio.sleep(0)
+            with pytest.raises(cmtp.Timeout):
+                await events.get(timeout=0.01)
+            first.cancel()
+            for _ in others:
+                await aio.publish("readers", "x")
+            assert sorted(event.sequence for event in await asyncio.gather(*others)) == [1, 2]
 
     asyncio.run(main())
 

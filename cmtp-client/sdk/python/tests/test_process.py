@@ -45,6 +45,30 @@ print(next(events).data, node.call("0xS:echo", "still").text)
     assert world.script(code, CMTP_URL=server.url) == "b'hi' still"
 
 
+def test_child_does_not_inherit_the_lock_on_the_home(world, server):
+    code = """
+import fcntl, os, threading, time, warnings, cmtp
+from pathlib import Path
+warnings.simplefilter("ignore", DeprecationWarning)
+lock = Path(os.environ["CMTP_HOME"], "lock").resolve().open("w")
+fcntl.flock(lock, fcntl.LOCK_EX)
+connecting = threading.Thread(target=cmtp.connect)
+connecting.start()
+# The fork must come while the client has the file open.
+while [os.path.realpath(it) for it in Path("/proc/self/fd").iterdir()].count(lock.name) < 2:
+    time.sleep(0.01)
+parent_has_ended, parent_end = os.pipe()
+if os.fork() == 0:
+    os.close(parent_end)
+    os._exit(len(os.read(parent_has_ended, 1)))
+fcntl.flock(lock, fcntl.LOCK_UN)
+connecting.join()
+fcntl.flock(lock, fcntl.LOCK_EX)
+"""
+    world.identity("forked-home")
+    world.script(code, CMTP_URL=server.url, CMTP_HOME=str(world.folder / "forked-home"))
+
+
 @pytest.mark.parametrize(
     "wait",
     [
@@ -86,6 +110,20 @@ response = client.send(client.build_request("GET", "http://orders/stream/{gate.n
 lines = response.iter_lines()
 next(lines)
 print(response.extensions["cmtp"].path)
+"""
+    assert cmtp.verify(world.script(code, CMTP_URL=server.url), node=server.did).body == b"one\n"
+
+
+def test_exit_completes_a_proof_after_the_node_was_collected(world, server, gate):
+    code = f"""
+import gc, cmtp, httpx
+def main():
+    client = httpx.Client(transport=cmtp.connect(login=True).transport("orders"), timeout=None)
+    with client.stream("POST", "http://orders/stream/{gate.name}") as response:
+        next(response.iter_lines())
+    print(response.extensions["cmtp"].path)
+main()
+gc.collect()
 """
     assert cmtp.verify(world.script(code, CMTP_URL=server.url), node=server.did).body == b"one\n"
 
