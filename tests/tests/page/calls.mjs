@@ -57,6 +57,11 @@ try {
   await page.navigate(`${new URL(link).origin}/#/answers/0xS:echo`);
   await page.shows("This tab is not logged in", "#notice");
   assert.equal(await page.run("location.hash"), "#/calls");
+  await page.go("answers/0xS:echo");
+  await page.reload();
+  await page.shows("This tab is not logged in", "#notice");
+  // Another site's window loses its handle on the tab.
+  assert.equal((await fetch(new URL("/", link))).headers.get("cross-origin-opener-policy"), "same-origin");
 } finally {
   await page.close();
 }

@@ -72,7 +72,8 @@ function resume() {
   const [navigation] = /** @type {PerformanceNavigationTiming[]} */ (performance.getEntriesByType("navigation"));
   const stored = ["reload", "back_forward"].includes(navigation?.type) && sessionStorage.getItem(SECRET);
   if (stored) return stored;
-  // Otherwise a reload of that address would log in.
+  // Otherwise a reload of that address, or a return to it, would log in.
+  sessionStorage.removeItem(SECRET);
   history.replaceState(null, "", "#/calls");
   throw Error("This tab is not logged in. Open the link that the terminal of cmtp door shows.");
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::http::header;
+use axum::http::{HeaderName, header};
 use axum::response::{Html, IntoResponse};
 use axum::routing::get;
 
@@ -11,9 +11,16 @@ use crate::commands::door::page::Page;
 
 /// Returns a route for each file.
 pub(super) fn routes() -> Router<Arc<Page>> {
-    // Only these scripts may run, whatever a message contains. The guard's policy covers services.
-    let page =
-        || async { ([(header::CONTENT_SECURITY_POLICY, POLICY)], Html(PAGE)).into_response() };
+    let page = || async {
+        let headers = [
+            // Only these scripts may run, whatever a message contains. The guard's policy covers
+            // services.
+            (header::CONTENT_SECURITY_POLICY, POLICY),
+            // Another site must not keep a handle on the tab, because its address starts reads.
+            (HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
+        ];
+        (headers, Html(PAGE)).into_response()
+    };
     FILES.iter().fold(Router::new().route("/", get(page)), |router, &(path, media_type, file)| {
         let file = move || async move { ([(header::CONTENT_TYPE, media_type)], file) };
         router.route(path, get(file))
