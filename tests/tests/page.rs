@@ -145,6 +145,12 @@ fn html_report_embeds_its_proof_and_claims_no_verdict() {
         door.proof(head.lines().find_map(|it| it.strip_prefix("cmtp-message-id: ")).unwrap());
     stdout_of(home.command().args(["audit", "replay"]).arg(&proof).arg("--html").arg(&report));
     stdout_of(Command::new("node").arg(script("report.mjs")).arg(&report).arg(&proof));
+
+    // A reader may paste the page's command into a shell.
+    let named = home.file("a;touch b;.cmtp");
+    fs::copy(&proof, &named).unwrap();
+    stdout_of(home.command().args(["audit", "replay"]).arg(&named).arg("--html").arg(&report));
+    assert!(fs::read_to_string(&report).unwrap().contains("cmtp verify proof.cmtp --pin"));
 }
 
 #[test]

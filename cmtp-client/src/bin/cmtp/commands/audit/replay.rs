@@ -83,8 +83,7 @@ impl Replay {
         }
         if let Some(path) = &self.html {
             terminal::check_parent_dir("--html", path)?;
-            let name = Path::new(&self.file).file_name().unwrap_or_default();
-            let page = page_with_download(&replay, &name.to_string_lossy(), &bytes);
+            let page = page_with_download(&replay, &download_name(&self.file), &bytes);
             let written = write_whole(path, page.as_bytes(), Existing::Replace);
             written.map_err(|error| anyhow::anyhow!("{}: {error}", path.display()))?;
         } else if self.format.json {
@@ -101,6 +100,14 @@ impl Replay {
         verify::check_process(&replay).map_err(Failure::invalid)?;
         Ok(Exit::Success)
     }
+}
+
+/// Returns the file's name, unless a shell would interpret it. The page has it in a command, and
+/// the file's sender chose it.
+fn download_name(file: &str) -> String {
+    let name = Path::new(file).file_name().unwrap_or_default().to_string_lossy();
+    let is_plain = name.chars().all(|it| it.is_alphanumeric() || "._-".contains(it));
+    if is_plain && !name.starts_with('-') { name.into_owned() } else { "proof.cmtp".to_owned() }
 }
 
 /// Waits for Enter. Returns `false` if the user quits.
