@@ -151,7 +151,15 @@ def mesh() -> Iterator[Seed]:
                 yield f"{name}-{kind}", bytes([kind]) + hashlib.sha256(data).digest()[kind:][:5] + data
 
 
-TARGETS = {target.__name__: target for target in (message, round_trip, chain, answer, fqmn, stored, audit, envelope, api, mesh)}
+def signature() -> Iterator[Seed]:
+    for name, _, case in cases("signature"):
+        yield name, bytes.fromhex(case["key"] + case["signature"] + case["payload"])
+    # The 65th byte selects the small-order component of the key.
+    for number in range(32):
+        yield f"torsion-{number}", hashlib.sha512(bytes([number])).digest() + bytes([number]) + hashlib.sha512(bytes([number, 1])).digest()
+
+
+TARGETS = {target.__name__: target for target in (message, round_trip, chain, answer, fqmn, stored, audit, envelope, api, mesh, signature)}
 
 
 def main() -> int:

@@ -6,7 +6,7 @@ mod native;
 pub(crate) mod portable;
 
 #[cfg(not(target_arch = "wasm32"))]
-pub(crate) use crate::crypto::native::{KeyPair, Sha256, sha256, verify};
+pub(crate) use crate::crypto::native::{KeyPair, Sha256, sha256, sha512, verify};
 #[cfg(target_arch = "wasm32")]
 pub(crate) use crate::crypto::portable::{KeyPair, Sha256, sha256, verify};
 

@@ -1,15 +1,22 @@
 //! Ed25519 keys and signatures, verified strictly (`cmtp-spec/spec/05-signatures.md`).
 
+#[cfg(not(target_arch = "wasm32"))]
+mod cache;
+#[cfg(not(target_arch = "wasm32"))]
+mod precomputed;
+
 use std::fmt;
 use std::str::FromStr;
 use std::sync::LazyLock;
 
 use curve25519_dalek::constants::EIGHT_TORSION;
-use curve25519_dalek::edwards::CompressedEdwardsY;
+use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsPoint};
 
 use cmtp_spec::binding;
 
 use crate::crypto;
+#[cfg(not(target_arch = "wasm32"))]
+pub use crate::key::precomputed::PrecomputedKey;
 
 /// An Ed25519 public key, which serves as an identity. Displayed as `did:key:z…`.
 ///
@@ -44,11 +51,31 @@ impl PublicKey {
         }
         // [SIG-1] [SIG-4] The library rejects S ≥ L and an A that is not on the curve. It
         // recomputes R without the cofactor and compares encodings. The test vectors enforce this.
-        if crypto::verify(&self.0, bytes, &signature.0) {
+        if self.accepts(bytes, signature) {
             return Ok(());
         }
         // The library does not say whether the key was at fault.
         Err(self.check().err().unwrap_or(SignatureError::Mismatch))
+    }
+
+    /// Evaluates the verification equation, with a table if the key signs often.
+    #[cfg(not(target_arch = "wasm32"))]
+    fn accepts(&self, bytes: &[u8], signature: &Signature) -> bool {
+        static CACHE: cache::KeyCache = cache::KeyCache::new();
+        if let Some(table) = CACHE.table(self) {
+            return table.verify_bytes(bytes, signature).is_ok();
+        }
+        let is_valid = crypto::verify(&self.0, bytes, &signature.0);
+        if is_valid {
+            CACHE.count(self);
+        }
+        is_valid
+    }
+
+    /// A browser verifies too few signatures for a table to pay.
+    #[cfg(target_arch = "wasm32")]
+    fn accepts(&self, bytes: &[u8], signature: &Signature) -> bool {
+        crypto::verify(&self.0, bytes, &signature.0)
     }
 
     /// Returns whether the key may be of small order or non-canonical.
@@ -68,6 +95,11 @@ impl PublicKey {
     /// Returns [`SignatureError::SmallOrder`], [`SignatureError::NonCanonicalKey`] or
     /// [`SignatureError::NoPoint`].
     pub fn check(&self) -> Result<(), SignatureError> {
+        self.point().map(drop)
+    }
+
+    /// Decodes the key, if it is acceptable for verification.
+    fn point(&self) -> Result<EdwardsPoint, SignatureError> {
         // [SIG-2] A verifier MUST reject an A that is not on the curve.
         let point = CompressedEdwardsY(self.0).decompress().ok_or(SignatureError::NoPoint)?;
         // [SIG-3] A verifier MUST reject an A of small order.
@@ -75,7 +107,7 @@ impl PublicKey {
             return Err(SignatureError::SmallOrder);
         }
         // [SIG-2] A verifier MUST reject a non-canonical encoding of A.
-        if point.compress().0 == self.0 { Ok(()) } else { Err(SignatureError::NonCanonicalKey) }
+        if point.compress().0 == self.0 { Ok(point) } else { Err(SignatureError::NonCanonicalKey) }
     }
 
     /// Returns the multibase form: `z`, then the multicodec prefix and key in base58btc.

@@ -98,6 +98,8 @@ pub use crate::field::{Field, Name, Private};
 pub use crate::fqmn::{Element, Fqmn, FqmnError, FqmnErrorKind, encode_segment};
 pub use crate::frame::{Auth, Frame, FrameReader};
 pub use crate::hash::{Digest, Salt};
+#[cfg(not(target_arch = "wasm32"))]
+pub use crate::key::PrecomputedKey;
 pub use crate::key::{DidError, PublicKey, Signature, SignatureError, SigningKey};
 pub use crate::keylist::{KeyList, ListedKey, Mark};
 pub use crate::layer::Layer;

@@ -9,13 +9,13 @@ use cmtp_codec::{
     End, Entry, Envelope, EnvelopeError, Expected, Fault, Field, Fqmn, FqmnError, FqmnErrorKind,
     Frame, FrameReader, Grade, Invalid, Judgement, KeyId, KeyList, KeysError, KnownStatements,
     Layer, Link, LinkError, ListedKey, LogInclusion, MacKey, Mark, Message, Name, NotCovered, Part,
-    Pattern, PatternError, Place, PolicyFiles, PolicyFilesError, PolicyName, Private, ProcessError,
-    ProcessVerdict, Proof, PublicKey, Receipt, ReceiptError, RecoveryCommitment, RedactedLayer,
-    Replay, Revocation, RevocationError, Root, Salt, Scope, Seal, SealedKeys, Signature,
-    SignatureError, SigningKey, Source, Standing, Statement, StepTaken, StoredError, SubjectError,
-    SubjectTooLong, Tag, TooManyPatterns, Unverified, VARINT_MAX, Verdict, Verified, Verifier,
-    Withheld, WordsError, check_process, check_resolved, check_subject, encode_segment,
-    message_status, refusal_fields, subject,
+    Pattern, PatternError, Place, PolicyFiles, PolicyFilesError, PolicyName, PrecomputedKey,
+    Private, ProcessError, ProcessVerdict, Proof, PublicKey, Receipt, ReceiptError,
+    RecoveryCommitment, RedactedLayer, Replay, Revocation, RevocationError, Root, Salt, Scope,
+    Seal, SealedKeys, Signature, SignatureError, SigningKey, Source, Standing, Statement,
+    StepTaken, StoredError, SubjectError, SubjectTooLong, Tag, TooManyPatterns, Unverified,
+    VARINT_MAX, Verdict, Verified, Verifier, Withheld, WordsError, check_process, check_resolved,
+    check_subject, encode_segment, message_status, refusal_fields, subject,
 };
 
 mod audit {

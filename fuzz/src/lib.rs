@@ -20,6 +20,7 @@ mod message;
 mod node;
 mod round_trip;
 mod routers;
+mod signature;
 mod stored;
 
 pub use crate::answer::answer;
@@ -31,4 +32,5 @@ pub use crate::fqmn::fqmn;
 pub use crate::mesh::mesh;
 pub use crate::message::message;
 pub use crate::round_trip::round_trip;
+pub use crate::signature::signature;
 pub use crate::stored::stored;

@@ -57,6 +57,11 @@ fn mesh() {
 }
 
 #[test]
+fn signature() {
+    replay("signature", cmtp_fuzz::signature, 80);
+}
+
+#[test]
 fn api_with_generated_paths() {
     // [HTP-15] [HTP-17] Servers disagree on these pieces, and most of all on their combinations.
     let pieces =

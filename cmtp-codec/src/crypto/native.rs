@@ -1,6 +1,6 @@
 //! The AWS-LC backend, chosen for its fast assembly routines.
 
-use aws_lc_rs::digest::{self, Context, SHA256};
+use aws_lc_rs::digest::{self, Context, SHA256, SHA512};
 use aws_lc_rs::signature::{self, Ed25519KeyPair, KeyPair as _};
 
 /// An incremental SHA-256 hasher.
@@ -30,9 +30,16 @@ pub(crate) fn sha256(bytes: &[u8]) -> [u8; 32] {
     from_library(digest::digest(&SHA256, bytes))
 }
 
+/// Returns the SHA-512 hash of the concatenation of `parts`.
+pub(crate) fn sha512(parts: &[&[u8]]) -> [u8; 64] {
+    let mut hash = Context::new(&SHA512);
+    parts.iter().for_each(|part| hash.update(part));
+    from_library(hash.finish())
+}
+
 #[inline]
-fn from_library(digest: digest::Digest) -> [u8; 32] {
-    let mut bytes = [0; 32];
+fn from_library<const N: usize>(digest: digest::Digest) -> [u8; N] {
+    let mut bytes = [0; N];
     bytes.copy_from_slice(digest.as_ref());
     bytes
 }

@@ -6,7 +6,7 @@ use cmtp_spec::{EntryFlags, EntryType, JournalMode, KeyUse, Opcode, Status};
 
 use super::{Case, Outcome, Stop, hex, number, to_array, to_number};
 use crate::hash::Digest;
-use crate::key::{PublicKey, Signature, SigningKey};
+use crate::key::{PrecomputedKey, PublicKey, Signature, SigningKey};
 use crate::keylist::{KeyList, ListedKey};
 use crate::merkle::Tree;
 use crate::receipt::{Entry, Receipt, ReceiptError, Statement};
@@ -14,7 +14,11 @@ use crate::receipt::{Entry, Receipt, ReceiptError, Statement};
 pub(super) fn verify(case: &Case) -> Outcome {
     let (key, usage) = (case.key("key"), case.text("use"));
     let (payload, signature) = (case.bytes("payload"), Signature(case.array("signature")));
-    key.verify(usage, &payload, &signature)?;
+    let verified = key.verify(usage, &payload, &signature);
+    let with_table =
+        PrecomputedKey::new(key).and_then(|key| key.verify(usage, &payload, &signature));
+    assert_eq!(with_table, verified);
+    verified?;
     Ok(json!({}))
 }
 
