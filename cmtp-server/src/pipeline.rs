@@ -24,6 +24,7 @@ pub(crate) mod receipt;
 pub(crate) mod resolve;
 pub(crate) mod response;
 mod served;
+mod signatures;
 pub(crate) mod stops;
 pub(crate) mod stream;
 pub(crate) mod traffic;
@@ -48,6 +49,7 @@ use crate::pipeline::live::LiveConfig;
 use crate::pipeline::metrics::RequestMetrics;
 use crate::pipeline::outlet::Outlet;
 use crate::pipeline::response::ResponseBuilder;
+use crate::pipeline::signatures::SignatureCheck;
 use crate::pipeline::traffic::Traffic;
 use crate::pipeline::unauthenticated::Unauthenticated;
 use crate::refusal::Refusal;
@@ -196,7 +198,9 @@ impl Pipeline {
                 let checked = checked.and(too_long.map_or(Ok(()), Err));
                 let is_rate_limited =
                     checked.as_ref().is_err_and(HandshakeRejection::is_rate_limited);
-                exchange.response.begin(!is_rate_limited).await?;
+                let check =
+                    if is_rate_limited { SignatureCheck::Skip } else { SignatureCheck::InPlace };
+                exchange.response.begin(check).await?;
                 // Boxed, so that this rare path does not enlarge every request's future.
                 Box::pin(handshake::respond(&mut exchange, target, checked)).await
             }
@@ -204,7 +208,11 @@ impl Pipeline {
                 if let Some(refusal) = late_refusal {
                     admission.reject(refusal);
                 }
-                let was_offloaded = exchange.response.begin(true).await?;
+                let check = match (&admission.outcome, &over_quota) {
+                    (Ok(_), None) => SignatureCheck::Queued,
+                    _ => SignatureCheck::InPlace,
+                };
+                let was_offloaded = exchange.response.begin(check).await?;
                 if has_waited || was_offloaded {
                     // Time has passed since the head was evaluated, so the result may have changed.
                     admission.reevaluate(

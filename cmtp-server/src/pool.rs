@@ -1,7 +1,8 @@
 //! Thread pools for blocking work that would stall the threads that serve connections.
 
 use std::io;
-use std::sync::OnceLock;
+use std::num::NonZeroUsize;
+use std::sync::{LazyLock, OnceLock};
 
 use tokio::runtime::{Builder, Runtime};
 
@@ -29,3 +30,10 @@ impl Pool {
         }
     }
 }
+
+/// Number of cores that the process may use.
+pub(crate) static CORES: LazyLock<usize> =
+    LazyLock::new(|| std::thread::available_parallelism().map_or(1, NonZeroUsize::get));
+
+/// Number of workers for CPU-bound jobs. One core is left for connections and the journal.
+pub(crate) static SPARE_CORES: LazyLock<usize> = LazyLock::new(|| (*CORES - 1).max(1));

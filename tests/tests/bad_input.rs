@@ -29,7 +29,7 @@ async fn frames() {
 async fn layers() {
     let mut cases = Cases::default();
     layers::run(&mut cases).await;
-    cases.report(64);
+    cases.report(65);
 }
 
 #[tokio::test]

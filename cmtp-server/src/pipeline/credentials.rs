@@ -10,6 +10,7 @@ use cmtp_spec::uses;
 use tokio::sync::watch;
 
 use crate::pipeline::admitted::Admitted;
+use crate::pipeline::signatures::SignatureQueue;
 use crate::pipeline::unauthenticated::Unauthenticated;
 use crate::pipeline::unauthenticated::refusals::Reason;
 use crate::services::iam::Iam;
@@ -41,6 +42,7 @@ pub(crate) struct Credentials {
     bad_max: u64,
     bad: AtomicU64,
     pub(crate) tokens: PresentedTokens,
+    pub(super) signatures: SignatureQueue,
     /// The last admission, cached because most callers request the same target again.
     admitted: Mutex<Option<Arc<Admitted>>>,
     /// The shared door that has called on this connection, and the policies that enrol it.
@@ -67,6 +69,7 @@ impl Credentials {
             bad_max,
             bad: AtomicU64::new(0),
             tokens: PresentedTokens::default(),
+            signatures: SignatureQueue::default(),
             admitted: Mutex::default(),
             door: OnceLock::new(),
         }

@@ -24,6 +24,7 @@ use crate::pipeline::live::LiveConfig;
 use crate::pipeline::outlet::Outlet;
 use crate::pipeline::receipt::UnrecordedEntry;
 use crate::pipeline::response::buffer::MessageBuffer;
+use crate::pipeline::signatures::{SignatureCheck, SignatureQueue};
 use crate::refusal::{Refusal, mark_dispatched};
 use crate::services::order::BatchSlot;
 use crate::services::service::{Dispatched, Reply};
@@ -54,6 +55,7 @@ pub(crate) struct ResponseBuilder<'a> {
     /// The account that journal entries are charged to.
     payer: &'a Payer,
     offload: &'a Offload,
+    signatures: &'a SignatureQueue,
     mode: JournalMode,
     is_urgent: bool,
     /// The actor of the node's layers: the layer key at the start of the exchange, or of the last
@@ -101,6 +103,7 @@ impl<'a> ResponseBuilder<'a> {
             has_sent: false,
             payer: &credentials.payer,
             offload: &credentials.account.offload,
+            signatures: &credentials.signatures,
             mode: live.journal_mode.max(requested_mode(origin)),
             is_urgent: false,
             actor: live.keys.layer_key().public(),
@@ -112,21 +115,24 @@ impl<'a> ResponseBuilder<'a> {
         }
     }
 
-    /// Adds the origin as layer 0, and returns whether that was offloaded to another thread.
-    ///
-    /// `is_verified` is false for a rate-limited request, whose signature is not checked.
-    pub(crate) async fn begin(&mut self, is_verified: bool) -> Result<bool, Fault> {
+    /// Adds the origin as layer 0 and verifies its signature. Returns whether that may have waited
+    /// for another thread.
+    pub(super) async fn begin(&mut self, check: SignatureCheck) -> Result<bool, Fault> {
         let bytes = self.origin.data().map_or(0, Bytes::len);
-        let is_large = Offload::is_for(bytes);
-        self.origin_hash = if is_large {
+        let is_verified = check != SignatureCheck::Skip;
+        if Offload::is_for(bytes) {
             let origin = self.origin.clone();
-            self.message
-                .offload(self.offload, bytes, move |message| message.begin(&origin, is_verified))
-                .await?
-        } else {
-            self.message.begin(self.origin, is_verified)?
-        };
-        Ok(is_large)
+            let begin = move |message: &mut MessageBuffer| message.begin(&origin, is_verified);
+            self.origin_hash = self.message.offload(self.offload, bytes, begin).await?;
+            return Ok(true);
+        }
+        let is_queued = check == SignatureCheck::Queued && self.origin.has(LayerFlags::SIGNED);
+        self.origin_hash = self.message.begin(self.origin, is_verified && !is_queued)?;
+        if is_queued {
+            // [ADM-9] Nothing acts on the request until this returns.
+            self.signatures.verify(self.origin, self.origin_hash).await?;
+        }
+        Ok(is_queued)
     }
 
     /// Adds the admit and forward layers of a peer after [`ResponseBuilder::begin`].

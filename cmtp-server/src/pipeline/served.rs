@@ -20,6 +20,7 @@ use crate::pipeline::fault::Fault;
 use crate::pipeline::live::LiveConfig;
 use crate::pipeline::outlet::Outlet;
 use crate::pipeline::response::ResponseBuilder;
+use crate::pipeline::signatures::SignatureCheck;
 use crate::refusal::Refusal;
 use crate::services::routes::Route;
 
@@ -37,7 +38,7 @@ impl Pipeline {
         let target = target.ok_or(DecodeErrorKind::Unexpected)?;
         let [origin, admit, forward] = layers;
         let mut response = ResponseBuilder::new(&self.ledger, live, outlet, credentials, origin);
-        response.begin(true).await?;
+        response.begin(SignatureCheck::Queued).await?;
         response.begin_served([admit, forward], target.opcode())?;
         let (secrets, started) = (&Secrets::default(), Instant::now());
         let mut exchange =

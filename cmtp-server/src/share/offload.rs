@@ -1,12 +1,10 @@
 //! Worker threads that hash and encrypt large bodies, so that connections are not stalled.
 
 use std::io;
-use std::num::NonZeroUsize;
-use std::sync::LazyLock;
 
 use tokio::sync::Semaphore;
 
-use crate::pool::Pool;
+use crate::pool::{Pool, SPARE_CORES};
 
 /// One address's access to the workers.
 ///
@@ -37,18 +35,12 @@ impl Offload {
 
 impl Default for Offload {
     fn default() -> Self {
-        Self { window: Semaphore::new(*THREADS * WINDOW as usize) }
+        Self { window: Semaphore::new(*SPARE_CORES * WINDOW as usize) }
     }
 }
 
-/// Number of workers. One core is left for connections and the journal.
-static THREADS: LazyLock<usize> = LazyLock::new(|| {
-    let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    (cores - 1).max(1)
-});
-
 /// Shared by the whole process, like the cores.
-static WORKERS: Pool = Pool::new(|it| it.max_blocking_threads(*THREADS).thread_name("bodies"));
+static WORKERS: Pool = Pool::new(|it| it.max_blocking_threads(*SPARE_CORES).thread_name("bodies"));
 
 /// Hashing this many bytes takes 20 to 100 µs, depending on hardware support.
 const LARGE: usize = 32 << 10;
@@ -69,7 +61,7 @@ mod tests {
     #[tokio::test]
     async fn a_busy_address_does_not_delay_a_light_one() {
         let (busy, light) = (Offload::default(), Offload::default());
-        let (done, many) = (Arc::new(Mutex::new(0)), 20 * *THREADS);
+        let (done, many) = (Arc::new(Mutex::new(0)), 20 * *SPARE_CORES);
         let count = || {
             let done = Arc::clone(&done);
             move || *done.lock().unwrap() += 1
@@ -82,7 +74,7 @@ mod tests {
         }
         let worker = light.run(LARGE, || thread::current().id()).await.unwrap();
         assert_ne!(worker, thread::current().id());
-        assert!(*done.lock().unwrap() <= *THREADS);
+        assert!(*done.lock().unwrap() <= *SPARE_CORES);
         assert!(all.await.iter().all(Result::is_ok));
         assert_eq!(*done.lock().unwrap(), many);
     }

@@ -1,7 +1,8 @@
 //! Origins that break a rule of layers and fields.
 
 use cmtp_spec::{CloseCode, FieldIndex, Status};
-use cmtp_tests::wire::{badly_signed, signed};
+use cmtp_tests::wire::{badly_signed, salt, signed};
+use futures::{StreamExt, stream};
 
 use super::raw::{self, Raw, end, field, frame, literal, long, numbered};
 use super::scene::{Cases, End, Scene, layer};
@@ -187,6 +188,9 @@ pub async fn run(cases: &mut Cases) {
         cases.case(&scene, name, End::Reset(code), scene.behind_auth(&bytes)).await;
     }
     signatures(cases, &scene).await;
+    cases
+        .case(&scene, "forged writes on a busy connection", End::AsSaid, forged_among_many(&scene))
+        .await;
     // [LAY-6] Unusual but valid: an unknown literal name, an empty value, a 128-byte name.
     let odd = good().with(literal(b"x-odd", b"")).with(literal(&[b'n'; 128], &[0xff; 16_384]));
     let run = async {
@@ -225,6 +229,27 @@ async fn signatures(cases: &mut Cases, scene: &Scene) {
     for (name, origin, wanted) in table {
         cases.case(scene, name, wanted, scene.answered(&layer(&origin), &origin)).await;
     }
+}
+
+/// [LAY-9] [ADM-9] The node verifies these in batches, and most of them with a table for the key.
+async fn forged_among_many(scene: &Scene) -> End {
+    let wire = scene.wire().await;
+    let exchange = async |origin| End::from(wire.exchange(&[scene.auth(&wire)], &origin).await);
+    let write_and_read = async |number: u32| {
+        let write = wire.origin(&scene.key, &format!("0xSW:0x001:{number}")).with_body(salt(), "x");
+        let (write, wanted) = match number % 7 {
+            0 => {
+                let mut forged = signed(write, &scene.key);
+                forged.time += 1;
+                (forged, [End::Reset(CloseCode::BAD_CHAIN), End::Status(Status::NOT_FOUND)])
+            }
+            _ => (signed(write, &scene.key), [Status::CREATED, Status::OK].map(End::Status)),
+        };
+        let read = wire.origin(&scene.key, &format!("0xS:0x001:{number}"));
+        assert_eq!([exchange(write).await, exchange(read).await], wanted, "{number}");
+    };
+    stream::iter(0..700).for_each_concurrent(48, &write_and_read).await;
+    End::AsSaid
 }
 
 /// A private field whose form byte is `form`, and its leaf hash.

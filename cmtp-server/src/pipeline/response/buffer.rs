@@ -72,7 +72,7 @@ impl MessageBuffer {
         let hash = match is_verified {
             // [LAY-9] A bad signature gets no response: the stream is reset with `bad-chain`.
             true => self.chain.push_layer(origin).map_err(Fault::BadChain)?,
-            // [SES-4] A rate-limited request is not verified.
+            // [SES-4] A rate-limited request is not verified. Others are verified by the caller.
             false => self.chain.append(origin)?,
         };
         self.store_origin(origin);
