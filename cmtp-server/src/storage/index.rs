@@ -189,7 +189,10 @@ impl Index {
             });
             (fresh.collect::<Vec<_>>(), Arc::clone(&view.frozen), view.file.clone())
         };
-        let file = file.as_ref().map(|file| file.range(&keys)).transpose()?;
+        let file = match &file {
+            Some(file) if file.may_have(&keys)? => Some(file.range(&keys)?),
+            _ => None,
+        };
         let rows = layered(changes(&frozen, &keys), file.into_iter().flatten());
         let rows = layered(fresh.into_iter(), rows);
         let present = rows.filter_map(|row| match row {

@@ -165,6 +165,10 @@ impl Writes {
         origin: Digest,
         has_capacity: bool,
     ) -> io::Result<Claim> {
+        // Nearly every id is new, which one lookup shows.
+        if !rows::is_known(&self.index, &message_id)? {
+            return Ok(if has_capacity { Claim::Fresh(claimed) } else { Claim::Full });
+        }
         // [ERA-5] A write that was erased MUST NOT be executed again.
         let erased = rows::erased(&self.index, &message_id)?;
         if !erased.is_empty() {

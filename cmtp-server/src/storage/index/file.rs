@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Instant;
 
 use cmtp_codec::Digest;
@@ -32,7 +33,11 @@ pub(super) struct RowsFile {
 }
 
 /// A consistent read-only view of the file's rows.
-pub(super) struct Snapshot(ReadOnlyTable<&'static [u8], (u64, &'static [u8])>);
+pub(super) struct Snapshot {
+    rows: ReadOnlyTable<&'static [u8], (u64, &'static [u8])>,
+    /// For each first byte of a key, whether any row has it. Filled in on demand.
+    kinds: [OnceLock<bool>; 256],
+}
 
 /// The journal position up to which the file is current.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -209,19 +214,40 @@ impl RowsFile {
     }
 
     pub(super) fn snapshot(&self) -> io::Result<Snapshot> {
-        catch_panic(|| Ok(Snapshot(self.database()?.begin_read()?.open_table(ROWS)?)))
+        let rows = catch_panic(|| Ok(self.database()?.begin_read()?.open_table(ROWS)?))?;
+        Ok(Snapshot { rows, kinds: [const { OnceLock::new() }; 256] })
     }
 }
 
 impl Snapshot {
     pub(super) fn get(&self, key: &[u8]) -> io::Result<Option<StoredRow>> {
-        catch_panic(|| Ok(self.0.get(key)?.map(|row| stored(&row))))
+        catch_panic(|| Ok(self.rows.get(key)?.map(|row| stored(&row))))
+    }
+
+    /// Returns `false` if `keys` lie within one kind of rows, and the file has none of that kind.
+    ///
+    /// Each State access looks for tombstones, which most nodes never have.
+    pub(super) fn may_have(&self, keys: &Range<&[u8]>) -> io::Result<bool> {
+        let Some(&kind) = keys.start.first().filter(|kind| **kind < u8::MAX) else {
+            return Ok(true);
+        };
+        let (start, end) = ([kind], [kind + 1]);
+        let all = &start[..]..&end[..];
+        if keys.end > all.end {
+            return Ok(true);
+        }
+        let known = &self.kinds[usize::from(kind)];
+        if let Some(has_rows) = known.get() {
+            return Ok(*has_rows);
+        }
+        let has_rows = self.last(&all)?.is_some();
+        Ok(*known.get_or_init(|| has_rows))
     }
 
     /// Returns the greatest key in `keys` that has a row.
     pub(super) fn last(&self, keys: &Range<&[u8]>) -> io::Result<Option<Vec<u8>>> {
         catch_panic(|| {
-            let row = self.0.range(keys.clone())?.next_back().transpose()?;
+            let row = self.rows.range(keys.clone())?.next_back().transpose()?;
             Ok(row.map(|(key, _)| key.value().to_vec()))
         })
     }
@@ -231,7 +257,7 @@ impl Snapshot {
         &self,
         keys: &Range<&[u8]>,
     ) -> io::Result<impl Iterator<Item = io::Result<Change>> + use<'_>> {
-        let mut rows = catch_panic(|| Ok(self.0.range(keys.clone())?))?;
+        let mut rows = catch_panic(|| Ok(self.rows.range(keys.clone())?))?;
         Ok(std::iter::from_fn(move || {
             let row = catch_panic(|| {
                 let row = rows.next().transpose()?;

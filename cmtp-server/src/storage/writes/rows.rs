@@ -128,6 +128,12 @@ pub(super) fn erased_row(message_id: &[u8; 16], write: &Digest, bytes: &Digest) 
     Row { key, value: Some(bytes.0.to_vec()) }
 }
 
+/// Returns whether any caller's write with this id has a row, erased or not.
+pub(super) fn is_known(index: &Index, message_id: &[u8; 16]) -> io::Result<bool> {
+    let from = id_prefix(message_id);
+    Ok(!index.range(&from[..]..&[&from[..], &[ERASED + 1]].concat(), 1)?.is_empty())
+}
+
 /// Returns the two hashes of each erased write with this id, as passed to [`erased_row`].
 pub(super) fn erased(index: &Index, message_id: &[u8; 16]) -> io::Result<Vec<(Digest, Digest)>> {
     let id_prefix = id_prefix(message_id);
