@@ -91,6 +91,10 @@ impl Evaluator {
         self.inner.resources.iter().map(String::as_str)
     }
 
+    pub(crate) fn is_named(&self, resource: &str) -> bool {
+        self.inner.resources.contains(resource)
+    }
+
     pub(crate) fn groups(&self) -> impl Iterator<Item = &str> {
         self.inner.groups.iter().map(String::as_str)
     }

@@ -27,6 +27,10 @@ impl Evaluator {
         std::iter::empty()
     }
 
+    pub(crate) fn is_named(&self, _resource: &str) -> bool {
+        match *self {}
+    }
+
     pub(crate) fn groups(&self) -> impl Iterator<Item = &str> {
         std::iter::empty()
     }

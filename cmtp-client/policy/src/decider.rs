@@ -27,8 +27,7 @@ impl Decider {
 
     /// Creates a decider that caches at most `capacity` decisions.
     pub(crate) fn with_capacity(policies: Policies, capacity: u64) -> Self {
-        // The cache must be bounded, because any token holder can request unlimited distinct
-        // targets.
+        // The cache must be bounded, because anyone can make unlimited identities.
         let cache = Cache::with_weighter(capacity as usize, capacity, ByPolicies);
         Self { policies, cache }
     }
@@ -44,13 +43,13 @@ impl Decider {
             return Arc::new(self.policies.decide(question));
         }
         let Question { principal, subject, granted, target } = *question;
-        let key = key(granted as u8, &principal.0, subject, target);
+        let key = self.key(granted as u8, &principal.0, subject, target);
         self.cached_or(key, || self.policies.decide(question))
     }
 
     /// Returns the decision for the user of a shared door, from the cache if possible.
     pub fn decide_user(&self, user: &User, target: &Fqmn) -> Arc<Decision> {
-        let key = key(u8::MAX, user.id().as_bytes(), user.subject(), target);
+        let key = self.key(u8::MAX, user.id().as_bytes(), user.subject(), target);
         self.cached_or(key, || self.policies.decide_user(user, target))
     }
 
@@ -68,6 +67,18 @@ impl Decider {
             return Arc::new(Decision { is_allowed: false, policies: Vec::new() });
         }
         peer.decide(&question)
+    }
+
+    /// Hashes every input of a decision except the policies. Targets that the policies cannot tell
+    /// apart share a key, so the first write to a new State key needs no evaluation.
+    fn key(&self, kind: u8, principal: &[u8], subject: &Subject, target: &Fqmn) -> Digest {
+        let mut text = Vec::with_capacity(128);
+        text.push(kind);
+        text.extend((principal.len() as u64).to_be_bytes());
+        text.extend(principal);
+        self.policies.encode_class(target, &mut text);
+        subject.encode(&mut text);
+        Digest::of(&text)
     }
 
     fn cached_or(&self, key: Digest, decide: impl FnOnce() -> Decision) -> Arc<Decision> {
@@ -94,18 +105,4 @@ impl Weighter<Digest, Arc<Decision>> for ByPolicies {
     fn weight(&self, _key: &Digest, decision: &Arc<Decision>) -> u64 {
         1 + decision.policies.len() as u64 / 16
     }
-}
-
-/// Hashes every input of a decision except the policies. The key's size is independent of the
-/// target's length.
-fn key(kind: u8, principal: &[u8], subject: &Subject, target: &Fqmn) -> Digest {
-    let target = target.target().as_bytes();
-    let mut text = Vec::with_capacity(64 + target.len());
-    text.push(kind);
-    for part in [principal, target] {
-        text.extend((part.len() as u64).to_be_bytes());
-        text.extend(part);
-    }
-    subject.encode(&mut text);
-    Digest::of(&text)
 }

@@ -1,12 +1,29 @@
-//! Evaluation of policies for a whole pattern.
+//! Classes of targets that the policies cannot tell apart.
 
 use std::collections::{BTreeSet, HashSet};
+use std::iter;
 
-use cmtp_codec::{Fqmn, Pattern};
+use cmtp_codec::{Fqmn, Pattern, PolicyName};
 
 use crate::Policies;
 
 impl Policies {
+    /// Appends bytes that are equal for two targets only if these policies decide alike on them.
+    ///
+    /// A policy sees the opcode, and whether the target equals or is below a resource that it names.
+    pub(crate) fn encode_class(&self, target: &Fqmn, out: &mut Vec<u8>) {
+        let name = PolicyName::of(target);
+        // `resources` lacks the misspelled names that an older set may have.
+        let evaluator = self.evaluator.as_ref().filter(|it| it.misspelled().is_empty());
+        let is_named = |resource: &&str| evaluator.is_none_or(|it| it.is_named(resource));
+        let nearest = iter::once(name.as_str()).chain(name.beginnings()).find(is_named);
+        let nearest = nearest.unwrap_or_default();
+        out.extend(target.opcode().0.to_be_bytes());
+        out.push(u8::from(nearest == name.as_str()));
+        out.extend((nearest.len() as u64).to_be_bytes());
+        out.extend(nearest.as_bytes());
+    }
+
     /// Returns a few targets under `pattern`. These policies allow all of the pattern if they allow
     /// each of them.
     ///

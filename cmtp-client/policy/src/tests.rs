@@ -273,13 +273,38 @@ fn the_cache_is_bounded_and_keyed_by_every_input() {
         }
     }
     assert_eq!(decider.cached(), 6);
-    for number in 0..2_000 {
-        let target = Fqmn::parse(&format!("0xS:{number}")).unwrap();
-        let subject = &non_member;
-        let granted = GrantedBy::Session;
-        decider.decide(&Question { principal: persona(1), subject, granted, target: &target });
+    for number in 0..2_000_u32 {
+        let principal = PublicKey(Digest::of(&number.to_be_bytes()).0);
+        let (subject, granted) = (&non_member, GrantedBy::Session);
+        decider.decide(&Question { principal, subject, granted, target: &target });
     }
     assert!(decider.cached() <= 512, "{}", decider.cached());
+}
+
+#[test]
+fn targets_share_a_cached_decision_only_if_no_policy_can_tell_them_apart() {
+    // [POL-1]
+    let policies = set(r#"
+        permit (principal, action, resource in Fqmn::"0xS:a");
+        forbid (principal, action, resource == Fqmn::"0xS:a:b");
+        forbid (principal, action == Action::"write", resource) when { resource in [Fqmn::"0xS:a:a:b"] };
+        permit (principal, action, resource) when { resource.opcode == "0xE" } unless { [Fqmn::"0xE:b"].contains(resource) };
+        permit (principal, action, resource) when { Fqmn::"0xS:b:b" in Fqmn::"0xS:b" };
+    "#);
+    let decider = Decider::new(policies.clone());
+    let mut targets = ["0xS", "0xSW", "0xE", "0xEW"].map(str::to_owned).to_vec();
+    for _ in 0..4 {
+        let below = |parent: &String| ["a", "b", "ab"].map(|segment| format!("{parent}:{segment}"));
+        targets = targets.iter().flat_map(below).collect();
+        for text in &targets {
+            let (subject, target) = (&Subject::default(), &Fqmn::parse(text).unwrap());
+            let question =
+                Question { principal: persona(1), subject, granted: GrantedBy::Session, target };
+            assert_eq!(*decider.decide(&question), policies.decide(&question), "{text}");
+        }
+    }
+    // At each of 6 named resources, below it, and below none: each to read and to write.
+    assert_eq!(decider.cached(), 2 * (2 * 6 + 2));
 }
 
 #[test]
