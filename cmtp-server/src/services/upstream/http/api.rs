@@ -193,7 +193,8 @@ fn idempotency_key(owner: &[u8], key: &[u8]) -> String {
 
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const FORM: &[u8] = b"application/x-www-form-urlencoded";
-const PATH_OVERRIDES: [&str; 2] = ["x-original-url", "x-rewrite-url"];
+/// gunicorn accepts the last two, with underscores, from a client on its own machine.
+const PATH_OVERRIDES: [&str; 4] = ["x-original-url", "x-rewrite-url", "script-name", "path-info"];
 const METHOD_OVERRIDES: [&str; 3] =
     ["x-http-method", "x-http-method-override", "x-method-override"];
 
