@@ -126,7 +126,9 @@ impl Problem {
     pub(super) fn from_response(answer: &Answer, is_write: bool) -> Self {
         if answer.is_success() {
             let cause = answer.cut_because().unwrap_or_default();
-            return Self::bad_gateway(format!("the response ended early: {cause}"));
+            // The service has accepted a write, which a 502 would deny.
+            return Self::bad_gateway(format!("the response ended early: {cause}"))
+                .with_unknown_outcome(is_write);
         }
         let status = answer.status();
         let is_outcome_unknown = is_write && answer.is_outcome_unknown();

@@ -101,6 +101,25 @@ async fn a_stream_that_ends_early_still_has_a_proof() {
 }
 
 #[test]
+fn a_write_that_breaks_right_after_its_head_does_not_invite_a_retry() {
+    // [HTP-23]
+    let scene = Scene::new(SHOP);
+    let door = scene.door(&[]);
+    let sent = Call::new("POST /chat").header(HOLD, "1").send(&door.address).unwrap();
+    scene.upstream.held().begin_events(&[]);
+    let response = sent.response().unwrap();
+    // The door may learn of the end before or after it forwards the head.
+    if response.head.status() == 200 {
+        return response.assert_broken();
+    }
+    let response = response.finish().unwrap();
+    assert!(
+        response.status() == 500 && response.problem()["outcome-unknown"] == true,
+        "{response}"
+    );
+}
+
+#[test]
 fn a_write_is_not_repeated_after_the_node_is_killed() {
     // [HTP-23] [IDM-11]
     let mut scene = Scene::new(SHOP);
