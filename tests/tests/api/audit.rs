@@ -128,6 +128,10 @@ fn no_spelling_or_method_field_hides_a_request_from_a_search() {
         stdout_of(&mut search).lines().map(method).collect()
     };
     assert_eq!(methods("shop:orders:7"), ["PATCH", "PUT"]);
+    for path in ["shop/orders/7", "shop/*/7"] {
+        assert_eq!(methods(path), ["PATCH", "PUT"], "{path}");
+    }
+    assert_eq!(methods("shop/orders/**"), ["PATCH", "PUT", "DELETE"]);
     assert_eq!(methods("shop:orders:Ord-8"), ["DELETE"]);
     assert_eq!(methods("0x001:color"), [""; 0]);
     assert_eq!(methods("0x001:missing"), ["GET"]);

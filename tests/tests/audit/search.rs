@@ -70,6 +70,20 @@ fn state_writes_have_methods_and_erased_ones_are_not_overlooked() {
     assert_eq!(found("--target 0x001:7 --writes", "method"), ["PUT", "BATCH"]);
     assert_eq!(found("--target 0x001:7 --method DELETE", "method"), ["BATCH"]);
     assert_eq!(found("--target 0x001:8 --method DELETE", "method"), ["DELETE"]);
+    assert_eq!(found("--member ada --status 4xx", "status"), [403]);
+    let id = found("--method BATCH", "message_id")[0].as_str().unwrap().to_owned();
+    for id in [&id[..], &id[24..]] {
+        assert_eq!(found(&format!("--id {id}"), "method"), ["BATCH"]);
+    }
+    for (filters, hint) in [
+        ("--member Ada", "pass --member ada"),
+        ("--member ada --member grace", "no member was named grace"),
+        ("--target 7", "the journal has 0xS:0x001:7"),
+        ("--target 0x001 --writes", "left out 2 requests below"),
+    ] {
+        says(&home, &format!("{search} {filters}"), 0, hint);
+    }
+    assert_eq!(text(&cmtp(&home, &format!("{search} --member ada --target 0x001:7")).stderr), "");
     let [put, get, _, del, denied]: [Value; 5] = found("--member ada", "index").try_into().unwrap();
     // [STT-9] [QUI-17]
     says(&home, &format!("{show} {get} --body response"), 1, "recorded only its hash");
@@ -125,6 +139,20 @@ fn a_callers_text_is_no_formula_and_no_escape_sequence() {
 }
 
 #[test]
+fn a_compressed_body_comes_with_the_way_to_read_it() {
+    let home = Home::empty();
+    let mut maker = Maker::new(&home.file("data"), DATA);
+    let field = Field::new("content-encoding", "gzip").unwrap();
+    let origin = maker.origin("0xSW:orders").with_private(Salt([1; 16]), field);
+    let origin = origin.with_body(Salt([2; 16]), vec![0x1f_u8, 0x8b]);
+    let serve = maker.layer(Step::SERVE).with_status(Status::OK);
+    maker.outcome(origin, vec![maker.layer(Step::ADMIT), serve], None);
+    maker.finish();
+    let shown = passes(&home, "audit show data 3");
+    assert!(shown.contains("gzip-encoded; read it with --body request | gunzip"), "{shown}");
+}
+
+#[test]
 fn mistakes_and_damage_are_explained() {
     let home = Home::empty();
     let archive = Archive::make(&home.file("a"), Plan { entries: 60, is_archive: true, ..DATA });
@@ -148,6 +176,9 @@ fn mistakes_and_damage_are_explained() {
         ("search a --since 03/01/2026", "2026-12-24"),
         ("search a --since 2026-03-01 --until 2026-03-01", "pass the next day"),
         ("search a --status 599-400", "pass 400-599"),
+        ("search a --target shop/orders?page=2", "can't filter by the query"),
+        ("search a/record-keys", "unpack it first"),
+        ("verify a/record-keys", "unpack it first"),
         ("show a 3", "pass --keys FILE"),
         ("show a --keys a/record-keys 1", "of type keys, not a message"),
         ("show a --keys a/record-keys 999", "there is no entry 999"),
@@ -157,6 +188,10 @@ fn mistakes_and_damage_are_explained() {
     }
 
     let mut bytes = fs::read(&archive.keys).unwrap();
+    fs::write(home.file("old.keys"), &bytes[..KEYS_HEADER + 9 * 64]).unwrap();
+    for command in ["search", "verify"] {
+        says(&home, &format!("audit {command} a --keys old.keys"), 4, "from an earlier export");
+    }
     bytes[KEYS_HEADER + 3 * 64 + 20] ^= 1;
     fs::write(&archive.keys, bytes).unwrap();
     says(&home, &format!("audit search {keys} --target echo"), 4, "entry 3 can't be decrypted");

@@ -185,7 +185,7 @@ fn table(proofs: &[Proof]) -> String {
 }
 
 /// Parses all or part of a message id, and returns its digits in lower case.
-fn id_digits(typed: &str) -> anyhow::Result<String> {
+pub(crate) fn id_digits(typed: &str) -> anyhow::Result<String> {
     let digits = text::value(typed).replace('-', "").to_ascii_lowercase();
     ensure!(
         (1..=32).contains(&digits.len()) && digits.bytes().all(|it| it.is_ascii_hexdigit()),
@@ -195,7 +195,7 @@ fn id_digits(typed: &str) -> anyhow::Result<String> {
 }
 
 /// Parses a status or a class of statuses.
-fn statuses(typed: &str) -> anyhow::Result<RangeInclusive<u16>> {
+pub(crate) fn statuses(typed: &str) -> anyhow::Result<RangeInclusive<u16>> {
     let range = match typed.to_ascii_lowercase().strip_suffix("xx") {
         Some(class) => class.parse::<u8>().map(u16::from).map(|it| it * 100..=it * 100 + 99),
         None => typed.parse().map(|status| status..=status),

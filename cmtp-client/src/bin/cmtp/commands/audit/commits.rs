@@ -1,7 +1,8 @@
 //! One pass over the commits of a journal, with a progress bar.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use anyhow::anyhow;
 use clap::Args;
 use cmtp_client::audit::{AuditError, Journal, Next, open_journal};
 use cmtp_client::program::Progress;
@@ -28,18 +29,21 @@ pub(super) struct Commits {
     /// The journal before its first commit.
     start: Journal,
     expired: Option<Expired>,
+    /// The value of `--keys`.
+    keys: Option<PathBuf>,
 }
 
 impl Commits {
     pub(super) fn open(source: &Source) -> Outcome<Self> {
+        check_unpacked(&source.path)?;
         let journal = open_journal(&source.path, source.keys.clone()).map_err(Failure::usage)?;
         let (start, progress) = (journal.clone(), progress::bar(&source.path));
-        Ok(Self { journal, progress, start, expired: None })
+        Ok(Self { journal, progress, start, expired: None, keys: source.keys.clone() })
     }
 
     /// Returns the next commit, or `None` at the end of the journal.
     pub(super) fn read(&mut self) -> Outcome<Option<Box<Commit>>> {
-        read(&mut self.journal, &self.progress)
+        read(&mut self.journal, &self.progress).map_err(|it| explain_keys(it, self.keys.as_deref()))
     }
 
     /// Returns whether retention removed the entry at `index`.
@@ -58,6 +62,28 @@ impl Commits {
             expired
         });
         expired.is_noted(index)
+    }
+}
+
+/// Rejects a file in place of a directory.
+pub(super) fn check_unpacked(source: &Path) -> Outcome<()> {
+    if source.is_file() {
+        return Err(Failure::usage(anyhow!(
+            "{} is a file, but an archive is a directory; unpack it first, as with `tar -xf`, and pass the directory",
+            source.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Adds advice if the cause is a file of `keys` that is shorter than its archive.
+pub(super) fn explain_keys(failure: Failure, keys: Option<&Path>) -> Failure {
+    match keys.filter(|_| failure.to_string().contains("the keys end before the records")) {
+        Some(keys) => failure.with_advice(&format!(
+            "{} may be from an earlier export; pass the key file that was exported with this archive",
+            keys.display()
+        )),
+        None => failure,
     }
 }
 

@@ -2,16 +2,19 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal};
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
-use anyhow::anyhow;
+use anyhow::{Context, anyhow};
 use clap::Args;
 use cmtp_client::audit::{Filter, Row, open_journal, rows};
 use cmtp_client::program::Progress;
 use cmtp_spec::{EntryType, Opcode};
 
+use crate::commands::audit::commits::{check_unpacked, explain_keys};
 use crate::commands::audit::progress::ticking;
+use crate::commands::proofs;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::terminal;
 
@@ -72,7 +75,7 @@ pub(crate) struct Selection {
     /// Only entries before this time.
     #[arg(long, value_name = "TIME", value_parser = time)]
     until: Option<u64>,
-    /// Only this status, or a range such as 400-599.
+    /// Only this status, a class such as 5xx, or a range such as 400-599.
     #[arg(long, value_name = "STATUS", value_parser = statuses)]
     status: Option<(u16, u16)>,
     /// Only this opcode, such as 0xSW.
@@ -149,6 +152,7 @@ impl Selection {
         filter.user.clone_from(&self.user);
         filter.peer.clone_from(&self.peer);
         filter.text = text;
+        check_unpacked(&self.source)?;
         let journal = open_journal(&self.source, self.keys.clone()).map_err(Failure::usage)?;
         if filter.needs_records() && !journal.has_keys() {
             let source = self.source.display();
@@ -173,7 +177,7 @@ impl Selection {
                 "cmtp: nothing matches a member named {name}; names are case-sensitive, and may have been erased"
             );
         }
-        searched.map_err(Failure::usage)
+        searched.map_err(|error| explain_keys(Failure::usage(error), self.keys.as_deref()))
     }
 
     fn print(&self, row: &Row) -> anyhow::Result<()> {
@@ -193,7 +197,9 @@ pub(super) fn statuses(text: &str) -> anyhow::Result<(u16, u16)> {
     let (low, high) = text.split_once('-').unwrap_or((text, text));
     match (low.parse(), high.parse()) {
         (Ok(low), Ok(high)) => Ok((low, high)),
-        _ => Err(anyhow!("expected a status such as 404, or a range such as 400-599")),
+        _ => proofs::statuses(text).ok().map(RangeInclusive::into_inner).context(
+            "expected a status such as 404, a class such as 5xx, or a range such as 400-599",
+        ),
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod csv;
 mod filter;
+mod hints;
 mod printer;
 mod target;
 
@@ -14,6 +15,7 @@ use cmtp_codec::journal::Commit;
 use crate::commands::audit::commits::{Commits, Source};
 use crate::commands::audit::request::{Content, Names, Request};
 use crate::commands::audit::search::filter::Filter;
+use crate::commands::audit::search::hints::Hints;
 use crate::commands::audit::search::printer::{Layout, Printer};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::terminal::{count, say};
@@ -24,14 +26,14 @@ use crate::terminal::{count, say};
 /// and target. Pass the entry to `cmtp audit show` to read the message. A search does not check the
 /// journal for tampering, so run `cmtp audit verify` first.
 ///
-///   cmtp audit search archive --keys archive.keys --target orders:7 --writes
+///   cmtp audit search archive --keys archive.keys --target shop/v1/orders/7 --writes
 ///   cmtp audit search archive --keys archive.keys --since 2026-03-01 --until 2026-04-01
 ///   cmtp audit search archive --keys archive.keys --member ada --method DELETE --csv > ada.csv
-///   cmtp audit search ~/.local/share/cmtpd --target 'shop:v1:orders:**' --status 400-599 --json
+///   cmtp audit search ~/.local/share/cmtpd --target 'shop:v1:orders:**' --status 5xx --json
 ///
 /// A write to the key-value store has the method PUT, DELETE or BATCH. Other requests without an
 /// HTTP method are GET or POST. A warning counts the requests that might match, but were erased or
-/// have expired.
+/// have expired. Another counts those that were left out because they are below a --target.
 ///
 /// Exit codes: 0 success, even if nothing matches, 2 usage error, 4 the journal is damaged.
 #[derive(Args)]
@@ -55,6 +57,7 @@ struct Scan<'a> {
     commits: Commits,
     printer: Printer,
     names: Names,
+    hints: Hints<'a>,
     /// The requests in the period that have not ended, by their first entry.
     open: BTreeMap<u64, Request>,
     found: usize,
@@ -83,6 +86,7 @@ impl Search {
             commits,
             printer: Printer::new(layout),
             names: Names::default(),
+            hints: Hints::new(&self.filter),
             open: BTreeMap::new(),
             found: 0,
             undecided: 0,
@@ -90,10 +94,10 @@ impl Search {
         };
         let scanned = scan.run();
         // The requests before any damage are still printed.
-        let Scan { commits, mut printer, found, undecided, first_damaged, .. } = scan;
+        let Scan { commits, mut printer, hints, found, undecided, first_damaged, .. } = scan;
         drop(commits);
         printer.flush()?;
-        scanned?;
+        let is_complete = scanned?;
         if undecided > 0 {
             let requests = count(undecided, "more request");
             say!(
@@ -101,6 +105,9 @@ impl Search {
             );
         } else if found == 0 {
             say!("cmtp: no request matches");
+        }
+        if is_complete {
+            hints.print(found > 0);
         }
         match first_damaged {
             Some(index) => Err(Failure::invalid(anyhow!(
@@ -112,7 +119,8 @@ impl Search {
 }
 
 impl Scan<'_> {
-    fn run(&mut self) -> Outcome<()> {
+    /// Returns `false` if it stopped early, because standard output was closed.
+    fn run(&mut self) -> Outcome<bool> {
         while let Some(commit) = self.commits.read()? {
             // [JRN-8] Entry times do not decrease.
             if self.open.is_empty() && self.filter.ends_before(commit.time) {
@@ -120,18 +128,19 @@ impl Scan<'_> {
             }
             self.read(&commit);
             if self.printer.is_due() && !self.commits.progress.suspend(|| self.printer.flush())? {
-                return Ok(());
+                return Ok(false);
             }
         }
         for request in std::mem::take(&mut self.open).into_values() {
             self.finish(&request);
         }
-        Ok(())
+        Ok(true)
     }
 
     fn read(&mut self, commit: &Commit) {
         for (index, record) in (commit.first..).zip(&commit.pieces) {
             self.names.learn(index, record);
+            self.hints.learn(index, record);
             if !record.entry.is_of_message() {
                 continue;
             }
@@ -161,7 +170,7 @@ impl Scan<'_> {
                 self.found += 1;
                 self.printer.add(request);
             }
-            Some(false) => {}
+            Some(false) => self.hints.add(request),
             None => self.undecided += 1,
         }
     }

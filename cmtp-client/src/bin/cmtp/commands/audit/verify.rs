@@ -22,6 +22,7 @@ use cmtp_spec::limits;
 use serde_json::json;
 
 use crate::caller::PersonaArgs;
+use crate::commands::audit::commits::{check_unpacked, explain_keys};
 use crate::commands::audit::executor::Executor;
 use crate::commands::audit::skipped::Skipped;
 use crate::commands::contract::with_stack;
@@ -192,7 +193,8 @@ impl Verify {
         }
         if let Some(first) = result.found.first() {
             let source = if self.is_url() { without_password(&self.source) } else { self.source };
-            return Err(Failure::invalid(anyhow!("{source}: {first}")));
+            let failure = Failure::invalid(anyhow!("{source}: {first}"));
+            return Err(explain_keys(failure, self.keys.as_deref()));
         }
         // Keys don't help with messages that were erased completely.
         let unread = result.summary.not_checked.saturating_sub(result.summary.forgotten);
@@ -253,6 +255,7 @@ impl Verify {
         let audit = if self.is_url() {
             Audit::open_url(&self.source, options)
         } else {
+            check_unpacked(Path::new(&self.source))?;
             Audit::open(Path::new(&self.source), options)
         };
         audit.map_err(failure)

@@ -1,18 +1,20 @@
 //! The filters of `cmtp audit search`.
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use clap::Args;
 use cmtp_client::text;
 use cmtp_codec::{Fqmn, PublicKey};
 use cmtp_view::value;
+use uuid::Uuid;
 
 use crate::commands::audit::entries::{statuses, time};
 use crate::commands::audit::request::{Content, Direction, Request};
 use crate::commands::audit::search::target::{TargetPattern, forwarded, spellings};
+use crate::commands::proofs::id_digits;
 use crate::http;
 
 /// The filters. A request must match each option, and any one value of a repeated option.
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub(super) struct Filter {
     /// Only requests from this time on: 2026-03-01 (UTC), 2026-03-01T18:00+01:00, or 2h (ago).
     #[arg(long, value_name = "TIME", value_parser = time)]
@@ -20,22 +22,22 @@ pub(super) struct Filter {
     /// Only requests before this time. To include all of March, pass 2026-04-01.
     #[arg(long, value_name = "TIME", value_parser = time)]
     until: Option<u64>,
-    /// Only this target, such as orders:7 or '0xE:news:*'. * is one element, and ** one or more at
-    /// the end. The default opcode is 0xS. Can be repeated.
+    /// Only this target, such as shop:orders:7 or '0xE:news:*', or an API with its path, such as
+    /// shop/orders/7. * is one element, and ** one or more at the end. The default opcode is 0xS. Can be repeated.
     #[arg(long, value_name = "PATTERN", value_parser = TargetPattern::parse)]
-    target: Vec<TargetPattern>,
+    pub(super) target: Vec<TargetPattern>,
     /// Only these methods, such as DELETE or PUT,PATCH.
     #[arg(long, value_delimiter = ',', value_parser = http::method)]
     method: Vec<String>,
     /// Only writes, including rejected ones.
     #[arg(long)]
     writes: bool,
-    /// Only this status, or a range such as 400-599.
+    /// Only this status, a class such as 5xx, or a range such as 400-599.
     #[arg(long, value_name = "STATUS", value_parser = statuses)]
     status: Option<(u16, u16)>,
     /// Only requests from the team member who had this name at the time. Can be repeated.
     #[arg(long, value_name = "NAME", value_parser = name)]
-    member: Vec<String>,
+    pub(super) member: Vec<String>,
     /// Only requests from this caller: a whole DID, or the part that a line shows.
     #[arg(long, value_name = "DID")]
     caller: Option<String>,
@@ -45,6 +47,9 @@ pub(super) struct Filter {
     /// Only requests forwarded to or from this peer. --target then also matches the peer's targets.
     #[arg(long, value_name = "NAME|DID")]
     peer: Option<String>,
+    /// Only the message with this ID, or with an ID that starts or ends with these digits.
+    #[arg(long, value_name = "ID", value_parser = message_id)]
+    id: Option<String>,
 }
 
 impl Filter {
@@ -74,6 +79,12 @@ impl Filter {
             ("--peer", self.peer.is_some()),
         ];
         options.into_iter().find_map(|(option, is_set)| is_set.then_some(option))
+    }
+
+    /// Returns these filters for the targets below those of `--target`, if there are any.
+    pub(super) fn below(&self) -> Option<Self> {
+        let target: Vec<_> = self.target.iter().filter_map(TargetPattern::below).collect();
+        (!target.is_empty()).then(|| Self { target, ..self.clone() })
     }
 
     pub(super) fn is_in_period(&self, time: u64) -> bool {
@@ -108,7 +119,11 @@ impl Filter {
     fn matches_entry(&self, request: &Request) -> Option<bool> {
         let status = request.entry.status.0;
         let has_status = self.status.is_none_or(|(low, high)| (low..=high).contains(&status));
-        Some(has_status && (!self.writes || request.is_write()))
+        let has_id = self.id.as_ref().is_none_or(|digits| {
+            let id = Uuid::from_bytes(request.entry.message_id).simple().to_string();
+            id.starts_with(digits) || id.ends_with(digits)
+        });
+        Some(has_status && has_id && (!self.writes || request.is_write()))
     }
 
     fn matches_caller(&self, request: &Request) -> Option<bool> {
@@ -175,6 +190,10 @@ impl Filter {
             None => covers(target),
         }
     }
+}
+
+fn message_id(typed: &str) -> anyhow::Result<String> {
+    id_digits(typed).ok().context("expected a message ID, or its first or last digits")
 }
 
 fn name(typed: &str) -> anyhow::Result<String> {

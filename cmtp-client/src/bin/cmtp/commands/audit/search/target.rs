@@ -1,6 +1,6 @@
 //! Target patterns, and the targets of a request that they are compared with.
 
-use anyhow::ensure;
+use anyhow::{anyhow, ensure};
 use cmtp_client::text;
 use cmtp_codec::http::{ApiName, ApiPath};
 use cmtp_codec::mesh::ForwardedTarget;
@@ -10,7 +10,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::commands::audit::request::Request;
 
-/// A pattern as in a scope. It may also omit `0xS`, or have a write form to match only writes.
+/// A pattern as in a scope. It may also omit `0xS`, have a write form to match only writes, or be an
+/// API's name with a path.
 #[derive(Clone)]
 pub(super) struct TargetPattern {
     pattern: Pattern,
@@ -23,16 +24,32 @@ impl TargetPattern {
         let typed = text::value(typed);
         ensure!(
             !typed.starts_with('/'),
-            "expected a target, not a path; for /v1/orders/7 of the API shop, pass shop:v1:orders:7"
+            "a path needs its API's name; for /v1/orders/7 of the API shop, pass shop/v1/orders/7 or shop:v1:orders:7"
         );
+        let of_path = target_of_path(typed)?;
+        let typed = of_path.as_deref().unwrap_or(typed);
         let (opcode, resource) = match typed.split_once(':') {
             Some((opcode, resource)) if Opcode::from_name(opcode).is_some() => (opcode, resource),
             _ => ("0xS", typed),
         };
         let full = format!("{}:{resource}", opcode.trim_end_matches('W'));
-        let pattern = Pattern::parse(&full).map_err(|error| anyhow::anyhow!("{full}: {error}"))?;
+        let pattern = Pattern::parse(&full).map_err(|error| anyhow!("{full}: {error}"))?;
         let elements = full.split(':').map(str::to_owned).collect();
         Ok(Self { pattern, elements, is_for_writes: opcode.ends_with('W') })
+    }
+
+    /// Returns the pattern for the targets below this one, unless it includes them.
+    pub(super) fn below(&self) -> Option<Self> {
+        let elements = [self.elements.as_slice(), &["**".to_owned()]].concat();
+        let pattern = Pattern::parse(&elements.join(":")).ok()?;
+        Some(Self { pattern, elements, is_for_writes: self.is_for_writes })
+    }
+
+    /// Whether `target` ends with the pattern's elements, and has others before them.
+    pub(super) fn is_end_of(&self, target: &str) -> bool {
+        let mut elements = target.rsplit(':');
+        self.elements.iter().skip(1).rev().all(|own| elements.next() == Some(own.as_str()))
+            && elements.count() > 1
     }
 
     pub(super) fn covers(&self, request: &Request, target: &Fqmn) -> bool {
@@ -77,6 +94,21 @@ pub(super) fn spellings(request: &Request) -> Vec<Fqmn> {
 /// Returns the target with which a caller reaches `inner` at `peer`.
 pub(super) fn forwarded(peer: PublicKey, inner: &Fqmn) -> Option<Fqmn> {
     ForwardedTarget { peer, inner: inner.clone() }.to_fqmn().ok()
+}
+
+/// Converts `shop/v1/orders/7` to its target. Returns `None` for text in any other form.
+fn target_of_path(typed: &str) -> anyhow::Result<Option<String>> {
+    let (api, path) = typed.split_at(typed.find('/').unwrap_or(0));
+    let Ok(api) = api.parse::<ApiName>() else { return Ok(None) };
+    ensure!(!path.contains('?'), "a search can't filter by the query; remove it");
+    let target = ApiPath::parse(path)?.target(&api, false);
+    // The target of a path has its asterisks escaped.
+    let elements = target.target().split(':').map(|element| match element {
+        "%2A" => "*",
+        "%2A%2A" => "**",
+        other => other,
+    });
+    Ok(Some(elements.collect::<Vec<_>>().join(":")))
 }
 
 /// [HTP-17] A service may take `/orders/7;x` or `/ORDERS/7` for `/orders/7`.

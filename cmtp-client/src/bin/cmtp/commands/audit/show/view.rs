@@ -177,10 +177,18 @@ impl<'a> Part<'a> {
                 format!("{}\n{lines}", count(length, "byte"))
             }
             Some((length, Err(_binary))) => {
-                format!(
-                    "{} of binary data; write it out with --body {side}\n",
-                    count(length, "byte")
-                )
+                let size = count(length, "byte");
+                let encoding = self.fields().find(|it| it.name.as_str() == "content-encoding");
+                match encoding.map(value::json).as_ref().and_then(Value::as_str) {
+                    Some("gzip") => {
+                        format!("{size}, gzip-encoded; read it with --body {side} | gunzip\n")
+                    }
+                    Some(other) => format!(
+                        "{size}, encoded as {}; write it out with --body {side}\n",
+                        printable(other)
+                    ),
+                    None => format!("{size} of binary data; write it out with --body {side}\n"),
+                }
             }
         };
         format!("\n{fields}{side} body: {body}")
