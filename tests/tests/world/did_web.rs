@@ -30,18 +30,24 @@ fn key_is_fetched_once_and_a_later_change_is_an_error() {
     site.serve("200 OK", &site.document(&second, ""));
     let error = call(&second, "second.cmtp", 3);
     assert!(error.contains(&first.did) && error.contains(&second.did), "{error}");
+    let pin = home.file(&format!("known_domains/{did}"));
+    let names_the_pin = |error: String| {
+        let (domain, file) = (format!("{did} is pinned as"), format!("remove {}", pin.display()));
+        assert!(error.contains(&domain) && error.contains(&file), "{error}");
+    };
+    names_the_pin(error);
     let respelled = did.replace("localhost%3A", "LocalHost%3a");
     for command in ["verify", "inspect", "audit replay", "disclose -o part.cmtp"] {
         site.cmtp(&home, &format!("{command} first.cmtp --pin {respelled}"), 0);
     }
     assert_eq!(site.requests(), ["GET /.well-known/did.json HTTP/1.1"]);
 
-    let pin = home.file(&format!("known_domains/{did}"));
+    // A damaged pin is not fetched again.
     fs::write(&pin, "").unwrap();
     assert!(call(&second, "second.cmtp", 3).contains("correct the file, or remove it"));
     fs::remove_file(&pin).unwrap();
     call(&second, "second.cmtp", 0);
-    site.cmtp(&home, &format!("verify first.cmtp --pin {did}"), 4);
+    names_the_pin(site.cmtp(&home, &format!("verify first.cmtp --pin {did}"), 4));
 
     site.serve("200 OK", &site.document(&first, "/nodes/eu"));
     site.cmtp(&home, &format!("verify first.cmtp --pin {did}:nodes:eu"), 0);
@@ -71,9 +77,11 @@ fn bad_domain_or_document_pins_nothing() {
     }
     site.serve("200 OK", &good);
     let untrusted = text(home.cmtp(["verify", "a.cmtp", "--pin", &did]), 3);
-    assert!(untrusted.contains("certificate"), "{untrusted}");
+    assert!(untrusted.contains("set SSL_CERT_FILE"), "{untrusted}");
 
     let port = site.port;
+    let error = site.cmtp(&home, &format!("verify a.cmtp --pin localhost:{port}"), 2);
+    assert!(error.contains(&format!("pass {did}")), "{error}");
     for id in [format!("127.0.0.1%3A{port}"), format!("localhost%3A{port}:.."), String::new()] {
         let error = site.cmtp(&home, &format!("verify a.cmtp --pin did:web:{id}"), 2);
         assert!(error.contains("expected a domain name"), "{error}");

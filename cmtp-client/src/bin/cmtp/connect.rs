@@ -14,7 +14,7 @@ use cmtp_spec::binding;
 use crate::caller::Caller;
 use crate::endpoint::Endpoint;
 use crate::exit::{Failure, Outcome};
-use crate::terminal;
+use crate::{did_web, terminal};
 
 /// Starts a runtime, connects to the node, runs `work` and closes the connection.
 pub(crate) fn with_channel(
@@ -135,6 +135,14 @@ fn explain(
     before: Option<KnownNode>,
 ) -> anyhow::Error {
     let address = url.authority();
+    if let ChannelError::Connect {
+        source: ConnectError::Untrusted(Untrusted::OtherNode { expected, shown }),
+        ..
+    } = &error
+        && let Some(pinned) = did_web::explain_pin(expected)
+    {
+        return anyhow!("{address} is {shown}, but {pinned}");
+    }
     match &error {
         ChannelError::Connect {
             source: ConnectError::Untrusted(Untrusted::OtherNode { expected, shown }),

@@ -6,14 +6,16 @@
 use std::fs::DirBuilder;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use cmtp_client::text::{self, WebDid};
 use cmtp_client::{Existing, Home, printable, system_tls, write_whole};
 use cmtp_codec::PublicKey;
+use rustls::CertificateError;
 use serde_json::Value;
 use ureq::Agent;
 
@@ -24,7 +26,10 @@ use crate::exit::{Exit, Failure};
 /// Exits the process if the lookup fails, because clap would report that as a usage error.
 pub(crate) fn parse_pin(typed: &str) -> anyhow::Result<PublicKey> {
     if !text::value(typed).starts_with(WebDid::PREFIX) {
-        return Ok(text::did(typed)?);
+        return text::did(typed).map_err(|error| match of_address(text::value(typed)) {
+            Some(did) => anyhow!("{error}; to trust a node by its domain name, pass {did}"),
+            None => error.into(),
+        });
     }
     let did = WebDid::parse(text::value(typed)).context(
         "expected a domain name in ASCII, as in did:web:example.com; a port follows %3A, and the \
@@ -36,18 +41,48 @@ pub(crate) fn parse_pin(typed: &str) -> anyhow::Result<PublicKey> {
     }))
 }
 
+/// Returns the domain that stood for `key` on this command line, and the way to change its key.
+pub(crate) fn explain_pin(key: &PublicKey) -> Option<String> {
+    let used = USED.lock().unwrap_or_else(PoisonError::into_inner);
+    let Pin { did, path, .. } = used.iter().find(|pin| pin.key == *key)?;
+    Some(format!(
+        "{did} is pinned as {key}. If its operator confirms a new key, note the old one for earlier \
+         proofs, and remove {}",
+        path.display()
+    ))
+}
+
+/// A `did:web` argument, with its key and the file that holds the key.
+struct Pin {
+    did: String,
+    key: PublicKey,
+    path: PathBuf,
+}
+
+/// Returns the `did:web` for an address such as `example.com:8443`.
+fn of_address(typed: &str) -> Option<WebDid> {
+    // A key without its prefix is a valid host name too.
+    WebDid::from_domain(typed).filter(|did| did.host().contains('.') || did.host() == "localhost")
+}
+
 /// Returns the pinned key. The first call fetches and pins it.
 fn pinned_key(did: &WebDid) -> anyhow::Result<PublicKey> {
     let folder = Home::from_env()?.file(FOLDER);
     let path = folder.join(did.to_string());
-    if let Some(key) = read_pin(&path)? {
-        return Ok(key);
-    }
+    let key = match read_pin(&path)? {
+        Some(key) => key,
+        None => fetch_and_pin(did, &folder, &path)?,
+    };
+    let pin = Pin { did: did.to_string(), key, path };
+    USED.lock().unwrap_or_else(PoisonError::into_inner).push(pin);
+    Ok(key)
+}
+
+fn fetch_and_pin(did: &WebDid, folder: &Path, path: &Path) -> anyhow::Result<PublicKey> {
     let document = fetch(did).map_err(|error| {
-        anyhow!(
-            "can't fetch {}: {error}; check the domain, or pass the node's did:key instead",
-            did.url()
-        )
+        let cause = certificate_error(&error).map(explain_certificate);
+        let cause = cause.unwrap_or_else(|| format!("{error}; check the domain"));
+        anyhow!("can't fetch {}: {cause}, or pass the node's did:key instead", did.url())
     })?;
     let key = key_in(did, &document).map_err(|error| {
         anyhow!(
@@ -55,14 +90,14 @@ fn pinned_key(did: &WebDid) -> anyhow::Result<PublicKey> {
             did.url()
         )
     })?;
-    match write_pin(&folder, &path, &key) {
+    match write_pin(folder, path, &key) {
         Ok(()) => {
             eprintln!("cmtp: pinned {did} as {key}");
             Ok(key)
         }
         // Another command was first.
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            read_pin(&path)?.with_context(|| format!("can't write {}: {error}", path.display()))
+            read_pin(path)?.with_context(|| format!("can't write {}: {error}", path.display()))
         }
         Err(error) => {
             bail!("can't write {}: {error}; pass its key instead: {key}", path.display())
@@ -86,6 +121,56 @@ fn fetch(did: &WebDid) -> anyhow::Result<Vec<u8>> {
     ensure!(!status.is_redirection(), "it responded with a redirect, which is not followed");
     ensure!(status.as_u16() == 200, "it responded with {status}");
     Ok(response.body_mut().with_config().limit(DOCUMENT_MAX).read_to_vec()?)
+}
+
+fn certificate_error(error: &anyhow::Error) -> Option<&CertificateError> {
+    let tls = match error.downcast_ref::<ureq::Error>()? {
+        ureq::Error::Io(error) => error.get_ref()?.downcast_ref::<rustls::Error>()?,
+        ureq::Error::Rustls(error) => error,
+        _ => return None,
+    };
+    match tls {
+        rustls::Error::InvalidCertificate(error) => Some(error),
+        _ => None,
+    }
+}
+
+/// Returns the cause and the fix. rustls displays most of these errors in their debug format.
+fn explain_certificate(error: &CertificateError) -> String {
+    match error {
+        // The last two result from a trusted certificate with the issuer's name and another key.
+        CertificateError::UnknownIssuer
+        | CertificateError::BadSignature
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "no trusted authority signed the server's certificate; for a private authority, set \
+             SSL_CERT_FILE to a PEM file with its certificate"
+                .to_owned()
+        }
+        // The error's type belongs to webpki, which is not a direct dependency.
+        CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => {
+            "the server's certificate is that of an authority (CA:TRUE), which is rejected even in \
+             SSL_CERT_FILE; ask its operator for one with basicConstraints=CA:FALSE"
+                .to_owned()
+        }
+        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
+            "the server's certificate does not have this domain in its subjectAltName; check the \
+             domain"
+                .to_owned()
+        }
+        CertificateError::ExpiredContext { .. } | CertificateError::NotValidYetContext { .. } => {
+            "the server's certificate has expired or is not valid yet; check your clock, ask its \
+             operator to renew it"
+                .to_owned()
+        }
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. } => {
+            "the server's certificate has an unsupported signature algorithm; ask its operator for \
+             a new one"
+                .to_owned()
+        }
+        other => {
+            format!("the server's certificate is invalid ({other}); ask its operator for a new one")
+        }
+    }
 }
 
 /// Returns the key of the verification method `#cmtp-node`. A document may have others.
@@ -124,6 +209,9 @@ fn write_pin(folder: &Path, path: &Path, key: &PublicKey) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     write_whole(path, format!("{key}\n").as_bytes(), Existing::Keep)
 }
+
+/// The `did:web` arguments of this process. A command gets only their keys from clap.
+static USED: Mutex<Vec<Pin>> = Mutex::new(Vec::new());
 
 const METHOD: &str = WebDid::NODE_METHOD;
 const FOLDER: &str = "known_domains";

@@ -17,7 +17,7 @@ use cmtp_client::{Home, HomeError, KnownKeys, KnownNodes, Paint};
 use cmtp_codec::log::Policy;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{
-    KeyList, LogInclusion, Message, ProcessVerdict, PublicKey, Replay, Unverified, Verdict,
+    Fault, KeyList, LogInclusion, Message, ProcessVerdict, PublicKey, Replay, Unverified, Verdict,
     Verified,
 };
 use cmtp_spec::{FieldIndex, LayerFlags, Step, binding, limits};
@@ -311,8 +311,15 @@ pub(crate) fn replay_by(
     };
     let latest = latest.or_else(|| known_keys(root.as_ref()?));
     let forwarder = root.and_then(|root| forwarder_to(message.untrusted(), &root));
-    let verified =
-        message.verify_knowing(root.as_ref(), policy, latest).map_err(anyhow::Error::from);
+    let verified = message.verify_knowing(root.as_ref(), policy, latest).map_err(|error| {
+        let is_other_node = error.fault == Fault::OtherNode && forwarder.is_none();
+        match pin.filter(|_| is_other_node).as_ref().and_then(did_web::explain_pin) {
+            Some(pinned) => anyhow!(
+                "{error}; a proof from before a change of key needs the old did:key as --pin. {pinned}"
+            ),
+            None => anyhow::Error::from(error),
+        }
+    });
     match forwarder {
 Some(forwarder) => verified.map_err(|error| error.context(format!("the pinned node is this file's peer; pass it as --peer, and the forwarder as --pin (the file names {forwarder})"))),
 None => verified,
