@@ -114,7 +114,10 @@ fn browser_filters_the_calls_of_an_api_and_survives_a_reload() {
     let node = Node::start(&orders_route(&api));
     let token = node.grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
     let options = ["--for", "orders", "--write", "0xS:orders:**", "--token", &token];
-    Browsing::begin("calls.mjs", &home, &node.url(""), &options).end();
+    let mut browsing = Browsing::begin("calls.mjs", &home, &node.url(""), &options);
+    browsing.wait_for("read");
+    node.signal("TERM");
+    browsing.end();
 }
 
 #[test]

@@ -1,4 +1,4 @@
-// Finds and reads the calls of a door for orders_api.mjs: calls.mjs LINK SOCKET
+// Finds and reads the calls of a door for orders_api.mjs: calls.mjs LINK SOCKET. Says "read" when the node may stop.
 import assert from "node:assert/strict";
 
 import { caller } from "./http.mjs";
@@ -6,7 +6,7 @@ import { assertHas, MARKUP, visit } from "./user.mjs";
 
 const [link, socket] = process.argv.slice(2);
 const call = caller(socket);
-await call("POST", "/v1/orders", JSON.stringify({ note: MARKUP }));
+await call("POST", "/v1/orders?gzip", JSON.stringify({ note: MARKUP }));
 await assert.rejects(call("GET", "/v1/orders/9?status=404"));
 await assert.rejects(call("GET", "/v1/report?status=500"));
 await call("DELETE", "/v1/orders/8");
@@ -33,13 +33,19 @@ try {
   await page.assertSound();
 
   await page.click("#calls li:last-child a");
-  assertHas(await page.shows("under a checkpoint of", "#call"), `{\n  "note": "${MARKUP}"\n}`, "This browser verified");
+  const json = `{\n  "note": "${MARKUP}"\n}`;
+  assertHas(await page.shows("under a checkpoint of", "#call"), json, "This browser verified");
+  assertHas(await page.shows("bytes of gzip", "#call .response"), json);
   await page.assertSound();
 
-  // A reload returns to the same call.
+  // A reload returns to the same call, with the same filters.
   await page.click("#calls li:first-child a");
   await page.shows("DELETE /v1/orders/8 → 204", "#call h1");
+  await page.set("#method", "DELETE");
+  await page.set("#search", "orders");
   await page.reload();
+  await page.shows("1 of 4 calls", "#count");
+  assert.equal(await page.run("document.querySelector('#search').value"), "orders");
   assertHas(await page.shows("under a checkpoint of", "#call"), "DELETE /v1/orders/8 → 204", "No body");
   const steps = await page.texts(".step small");
   assert.deepEqual(steps.map(it => it.split(" · ")[0]), ["0 origin", "1 admit", "2 dispatch", "3 serve", "4 commit", "seal"]);
@@ -51,6 +57,10 @@ try {
   assert.equal(await page.run("navigator.clipboard.readText()"), id);
   assert.ok((await page.download(".verdict button")).includes("/v1/orders/8"));
   await page.assertSound();
+
+  await page.shows("Log intact", "#health");
+  console.log("read");
+  await page.shows("Node unreachable", "#health");
 
   // A navigation from elsewhere can't use the tab's login, not even to prepare a reload.
   await page.navigate("about:blank");

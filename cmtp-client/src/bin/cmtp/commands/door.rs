@@ -85,7 +85,8 @@ pub(crate) struct Door {
     /// CMTP_HOME]
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
-    /// Open a browser page that lists and verifies each call through this door.
+    /// Open a browser page that lists and verifies the calls that the node answered. Calls that the
+    /// door rejects or cannot deliver are only in its log.
     #[arg(long)]
     open: bool,
     /// Limit reads to this pattern, such as '0xS:**'; may be repeated. A name needs one pattern for

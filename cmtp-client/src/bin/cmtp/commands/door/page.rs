@@ -81,6 +81,7 @@ impl Page {
         files::routes()
             .route("/access", post(access))
             .route("/node", get(node))
+            .route("/reachable", get(reachable))
             .route("/calls", get(calls))
             .route("/calls/{id}", get(call))
             .route("/calls/{id}/proved", get(proved))
@@ -116,6 +117,16 @@ async fn node(State(page): State<Arc<Page>>, headers: HeaderMap) -> Result<Respo
     Ok(as_json(
         &json!({ "did": did, "address": page.address, "you": page.caller.identity.did().to_string() }),
     ))
+}
+
+/// Returns whether the door has a connection to the node, or can open one. It sends no request.
+async fn reachable(
+    State(page): State<Arc<Page>>,
+    headers: HeaderMap,
+) -> Result<Response, PageError> {
+    page.access.check(&headers)?;
+    let connected = timeout(CONNECT_TIMEOUT, page.channel.connect()).await;
+    Ok(as_json(&json!(connected.is_ok_and(|it| it.is_ok()))))
 }
 
 /// Returns the recent calls and any log alarm. Every view of the page polls this.
@@ -236,5 +247,7 @@ type PageError = (StatusCode, String);
 
 /// The fields that the page may add to a read of State.
 const STATE_FIELDS: [&str; 4] = ["verb", "after", "limit", "version"];
+/// Short, because calls through the door wait for the attempt.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The deadline that a node gives a service.
 const TIMEOUT: Duration = Duration::from_secs(limits::SERVICE_DEADLINE);

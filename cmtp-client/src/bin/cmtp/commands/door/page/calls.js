@@ -26,7 +26,16 @@ let hasDropped = false;
 
 /** @param {string} id */
 const filter = id => /** @type {HTMLInputElement | HTMLSelectElement} */ (one(`#${id}`));
-one("#filters").addEventListener("input", arrange);
+const FILTERS = ["search", "method", "status", "order"];
+one("#filters").addEventListener("input", () => {
+  for (const id of FILTERS) sessionStorage.setItem(`filter-${id}`, filter(id).value);
+  arrange();
+});
+for (const id of FILTERS) {
+  const stored = sessionStorage.getItem(`filter-${id}`);
+  if (stored && id === "method") offerMethod(stored);
+  if (stored) filter(id).value = stored;
+}
 
 /** Updates the list. @param {Listed[]} latest The door's calls, newest first. */
 export async function update(latest) {
@@ -77,8 +86,13 @@ function add(listed, result) {
     make("span", { className: "result" }, pill(exchange ? TONES[Math.floor(status / 100)] ?? "plain" : "plain", statusText)),
     make("span", { className: "took" }, make("i", {}), exchange?.duration_text ?? ""),
     make("span", { className: `proof ${mark.tone}`, title: mark.text }, mark.sign, make("span", {}, ` ${mark.text}`))));
-  const text = [method, path, listed.target, statusText, listed.id, exchange?.body ?? ""].join("\n").toLowerCase();
+  const text = [method, path, listed.target, statusText, listed.id, exchange?.compressed.response?.text ?? exchange?.body ?? ""].join("\n").toLowerCase();
   calls.set(listed.id, { listed, result, isProved: false, method, status, duration: exchange?.duration ?? 0, text, row });
+  offerMethod(method);
+}
+
+/** @param {string} method */
+function offerMethod(method) {
   if (![...filter("method").querySelectorAll("option")].some(it => it.value === method)) {
     filter("method").append(make("option", { value: method }, method));
   }

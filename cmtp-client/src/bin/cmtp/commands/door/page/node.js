@@ -32,6 +32,12 @@ function showHealth(state) {
   Object.assign(one("#health"), { textContent, className: `status ${state}` });
 }
 
+export function showUnreachable() {
+  const textContent = "✗ Node unreachable";
+  // A screen reader announces every change.
+  if (one("#health").textContent !== textContent) Object.assign(one("#health"), { textContent, className: "status bad" });
+}
+
 export async function about() {
   const [log, sessions] = await Promise.all([part(checkLog(), logView), part(readJson("0xI:session:list"), it => [sessionsView(it.grants)])]);
   return [

@@ -7,7 +7,7 @@ import { cluster } from "./cluster.js";
 import { ask, enter } from "./door.js";
 import { message, one, part, quiet } from "./elements.js";
 import { names } from "./names.js";
-import { about, alarm, checkLog } from "./node.js";
+import { about, alarm, checkLog, showUnreachable } from "./node.js";
 import { state } from "./state.js";
 import { answer, targets } from "./targets.js";
 
@@ -21,6 +21,7 @@ const views = new Map(Object.entries({ targets, answers: answer, state, channels
 let left = new AbortController();
 /** The first list of calls. @type {Promise<void> | undefined} */
 let listed;
+let wasReachable = true;
 
 // A link that is pasted into this tab changes only the fragment.
 addEventListener("hashchange", () => linkCode() && location.reload());
@@ -37,10 +38,28 @@ async function start() {
   health();
   setInterval(() => document.hidden || health(), CHECK_LOG_EVERY);
   await listed;
+  await Promise.all([repeat(poll, POLL_EVERY), repeat(checkConnection, CHECK_CONNECTION_EVERY)]);
+}
+
+/**
+ * Runs a task until it fails.
+ * @param {() => Promise<void>} task
+ * @param {number} pause Milliseconds before each run.
+ */
+async function repeat(task, pause) {
   for (;;) {
-    await new Promise(resolve => setTimeout(resolve, POLL_EVERY));
-    await poll();
+    await new Promise(resolve => setTimeout(resolve, pause));
+    await task();
   }
+}
+
+async function checkConnection() {
+  // An alarm stays in place of any other status.
+  if (document.hidden || !one("#alarm").hidden) return;
+  const isReachable = await (await ask("reachable")).json();
+  if (!isReachable) showUnreachable();
+  else if (!wasReachable) health();
+  wasReachable = isReachable;
 }
 
 function linkCode() {
@@ -107,5 +126,7 @@ function move(event) {
 
 /** Each check adds an entry to the node's log. */
 const CHECK_LOG_EVERY = 5 * 60 * 1000;
+/** This costs the node nothing while the door is connected. */
+const CHECK_CONNECTION_EVERY = 2000;
 /** A poll reaches only the door. */
 const POLL_EVERY = 250;

@@ -40,7 +40,7 @@ export async function bodyView(parts, { name, encoding }) {
  * @param {Blob} body
  * @param {string | undefined} encoding
  */
-async function decompress(body, encoding) {
+export async function decompress(body, encoding) {
   if (encoding !== "gzip" && encoding !== "deflate") return null;
   try {
     return await readStart(body.stream().pipeThrough(new DecompressionStream(encoding)));
