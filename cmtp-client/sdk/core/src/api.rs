@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
 use axum::http::{self, HeaderMap, HeaderName, HeaderValue, Uri, header};
@@ -100,15 +101,23 @@ impl Node {
 }
 
 impl Api {
+    /// Waits for a connection to the node. An HTTP client that times out here has sent nothing.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Unreachable`], [`ErrorKind::Untrusted`] or [`ErrorKind::Closed`].
+    pub async fn connect(&self) -> Result<(), Error> {
+        self.0.check_open()?;
+        let connected = self.0.channel.connect_within(CONNECT_TIMEOUT).await;
+        self.0.check_open()?;
+        connected.map(drop).map_err(|error| Error::of_channel(&error, false))
+    }
+
     /// Sends a request. A rejection or a failed connection is a response with an error status.
     ///
     /// # Errors
     /// [`ErrorKind::Usage`] if the request is not valid HTTP, or the proofs can't be stored.
     pub async fn send(&self, request: HttpRequest) -> Result<HttpResponse, Error> {
-        self.0.log.check()?;
-        if self.0.closed.is_cancelled() {
-            return Err(Error::closed());
-        }
+        self.0.check_open()?;
         let request =
             request.into_http().map_err(|it| Error::usage(format!("the request: {it}")))?;
         let gateway = self.0.gateway.get_or_try_init(|| self.0.open()).await?;
@@ -132,6 +141,11 @@ impl Api {
 }
 
 impl Door {
+    fn check_open(&self) -> Result<(), Error> {
+        self.log.check()?;
+        if self.closed.is_cancelled() { Err(Error::closed()) } else { Ok(()) }
+    }
+
     async fn open(&self) -> Result<Arc<Gateway>, Error> {
         let mut config = GatewayConfig::default();
         let (path, warn) = (self.proofs.clone(), config.warn);
@@ -207,3 +221,6 @@ fn proof_id(headers: &HeaderMap) -> Option<Uuid> {
     let is_lost = headers.get("cmtp-proof").is_some_and(|value| value == "lost");
     headers.get("cmtp-message-id").filter(|_| !is_lost)?.to_str().ok()?.parse().ok()
 }
+
+/// As long as a call tries to connect.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);

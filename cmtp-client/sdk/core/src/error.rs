@@ -86,9 +86,8 @@ impl Error {
             Some(step) => {
                 let status = StatusText::of(&answer.replay().message);
                 let source = if answer.is_from_peer() { " (from the peer)" } else { "" };
-                let advice = advice(answer.status(), step, answer.is_from_peer());
-                let detail = answer.detail().map(|it| format!(": {it}")).unwrap_or_default();
-                Self::new(ErrorKind::Rejected, format!("{status}{source}{detail}{advice}"))
+                let cause = cause(answer.status(), step, answer.is_from_peer(), answer.detail());
+                Self::new(ErrorKind::Rejected, format!("{status}{source}{cause}"))
             }
             None => {
                 let cause = answer.cut_because().unwrap_or("the stream was cut");
@@ -134,13 +133,12 @@ impl Error {
     fn of_ending(ending: &Ending) -> Self {
         let status = StatusText::cmtp(ending.status(), ending.remedy());
         let step = ending.refused_at().unwrap_or(Step::SERVE);
-        let advice = advice(ending.status(), step, ending.is_from_peer());
-        let detail = ending.detail().map(|it| format!(": {it}")).unwrap_or_default();
+        let cause = cause(ending.status(), step, ending.is_from_peer(), ending.detail());
         Self {
             status: Some(ending.status().0),
             remedy: ending.remedy().map(str::to_owned),
             retry_after: ending.retry_after(),
-            ..Self::new(ErrorKind::Rejected, format!("{status}{detail}{advice}"))
+            ..Self::new(ErrorKind::Rejected, format!("{status}{cause}"))
         }
     }
 }
@@ -193,12 +191,16 @@ impl ErrorKind {
     }
 }
 
-/// Returns the end of the message, if the caller can fix the rejection with a session.
-fn advice(status: Status, step: Step, is_from_peer: bool) -> &'static str {
+/// Returns the end of a rejection's message, with the fix if that is a session.
+fn cause(status: Status, step: Step, is_from_peer: bool, detail: Option<&str>) -> String {
+    let detail = detail.map(|it| format!(": {it}")).unwrap_or_default();
     match (status, step, is_from_peer) {
-        (Status::IDENTITY_REQUIRED | Status::TOKEN_INVALID, Step::ADMIT, false) => {
-            "; to open a session, run `cmtp login URL` or connect with the option `login`"
-        }
-        _ => "",
+        // The node's text has the same advice, but only for the command.
+        (Status::IDENTITY_REQUIRED, Step::ADMIT, false) => format!(": no session; {LOGIN_ADVICE}"),
+        (Status::TOKEN_INVALID, Step::ADMIT, false) => format!("{detail}; {LOGIN_ADVICE}"),
+        _ => detail,
     }
 }
+
+const LOGIN_ADVICE: &str =
+    "to open a session, run `cmtp login URL` or connect with the option `login`";

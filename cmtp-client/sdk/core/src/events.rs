@@ -10,12 +10,19 @@ use cmtp_spec::FieldIndex;
 use crate::error::Error;
 use crate::feed::Feed;
 use crate::node::{Node, target};
+use crate::outage::should_retry;
 
-/// The events of a channel. It starts on first use, and resumes if its stream breaks.
+/// The events of a channel. It starts on first use, and then resumes after any outage.
 #[derive(Clone, Debug)]
 pub struct Subscription {
     node: Node,
-    feed: Feed<Events>,
+    feed: Feed<Reader>,
+}
+
+#[derive(Debug)]
+struct Reader {
+    events: Events,
+    has_started: bool,
 }
 
 /// A consumer group, whose members share the events of a channel.
@@ -72,7 +79,8 @@ impl Node {
     }
 
     fn subscription(&self, events: Events) -> Subscription {
-        Subscription { node: self.clone(), feed: Feed::new(events, &self.shared.closed) }
+        let reader = Reader { events, has_started: false };
+        Subscription { node: self.clone(), feed: Feed::new(reader, &self.shared.closed) }
     }
 }
 
@@ -84,8 +92,8 @@ impl Subscription {
     pub async fn ready(&self) -> Result<(), Error> {
         self.node.check_open()?;
         let confirmed = self.feed.read(|mut turn| async move {
-            let Some(events) = turn.reader() else { return Ok(None) };
-            events.subscribe().await.map(Some).map_err(Error::from)
+            let Some(reader) = turn.reader() else { return Ok(None) };
+            reader.start().await.map(Some)
         });
         confirmed.await.map(drop).map_err(|error| self.node.explained(error))
     }
@@ -96,8 +104,8 @@ impl Subscription {
     /// Those of a read. An error closes the subscription.
     pub async fn next(&self) -> Result<Option<Event>, Error> {
         let event = self.feed.read(|mut turn| async move {
-            let Some(events) = turn.reader() else { return Ok(None) };
-            events.next().await.map_err(Error::from)
+            let Some(reader) = turn.reader() else { return Ok(None) };
+            reader.next().await
         });
         self.node.checked_end(event.await.map_err(|error| self.node.explained(error))?)
     }
@@ -105,6 +113,29 @@ impl Subscription {
     /// Ends the subscription. In a group, its unacknowledged events go to other members.
     pub fn close(&self) {
         self.feed.close();
+    }
+}
+
+impl Reader {
+    async fn start(&mut self) -> Result<(), Error> {
+        if !self.has_started {
+            self.events.subscribe().await?;
+            self.has_started = true;
+        }
+        Ok(())
+    }
+
+    async fn next(&mut self) -> Result<Option<Event>, Error> {
+        self.start().await?;
+        loop {
+            let error = match self.events.next().await {
+                Ok(event) => return Ok(event),
+                Err(error) => error,
+            };
+            if !should_retry(&error).await {
+                return Err(error.into());
+            }
+        }
     }
 }
 

@@ -14,6 +14,7 @@ mod feed;
 mod log;
 mod names;
 mod node;
+mod outage;
 mod response;
 mod state;
 mod stored_proof;

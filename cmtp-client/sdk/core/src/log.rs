@@ -47,7 +47,7 @@ impl LogGuard {
     }
 
     /// Waits for an inconsistency. Returns `false` if the client is dropped first.
-    pub(crate) async fn is_ever_broken(mut self) -> bool {
+    pub(crate) async fn wait_until_broken(mut self) -> bool {
         self.inconsistency.wait_for(Option::is_some).await.is_ok()
     }
 }

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cmtp_client::{
-    Answer, Caller, CallerOptions, Channel, ChannelError, Home, KnownPeers, NodeUrl, PeerRef,
-    Request, text,
+    Answer, Caller, CallerOptions, Channel, ChannelError, FromHomeError, Home, KnownPeers, NodeUrl,
+    PeerRef, Request, text,
 };
 use cmtp_codec::{Fqmn, PublicKey};
 use cmtp_spec::Status;
@@ -69,11 +69,19 @@ impl Node {
         let mut settings = CallerOptions::default();
         settings.home = options.home.map(Home::new);
         settings.persona = or_variable(options.persona, "CMTP_PERSONA")?;
+        let has_token = options.token.is_some();
         settings.token = options.token;
         settings.login = options.login;
         settings.idle_timeout = Some(IDLE_TIMEOUT);
         // A passphrase takes about a second.
-        let caller = spawn_blocking(|| Caller::new(settings).map_err(Error::usage));
+        let caller = spawn_blocking(move || {
+            Caller::new(settings).map_err(|error| match error {
+                // Their own messages name `CMTP_TOKEN`.
+                FromHomeError::TokenFile(it) if has_token => Error::usage(format!("token: {it}")),
+                FromHomeError::Token(it) if has_token => Error::usage(format!("token: {it}")),
+                error => Error::usage(error),
+            })
+        });
         let caller = caller.await.map_err(Error::usage)??;
         let channel = caller.channel(&url).await?;
         let did = channel.node().await.ok_or_else(Error::closed)?;
@@ -189,7 +197,7 @@ impl Shared {
     fn close_if_log_breaks(self: &Arc<Self>) {
         let (log, shared) = (self.log.clone(), Arc::downgrade(self));
         tokio::spawn(async move {
-            if log.is_ever_broken().await
+            if log.wait_until_broken().await
                 && let Some(shared) = shared.upgrade()
             {
                 shared.closed.cancel();

@@ -5,6 +5,7 @@ use cmtp_client::{Change, Kept, KeptRow, State, StateError, Update};
 use crate::error::Error;
 use crate::feed::Feed;
 use crate::node::Node;
+use crate::outage::should_retry;
 
 /// The existing keys under a prefix with their values, and then each change.
 #[derive(Clone, Debug)]
@@ -38,6 +39,13 @@ impl Node {
         prefix: &str,
         changes: Vec<(String, Change)>,
     ) -> Result<Vec<u64>, Error> {
+        let start = format!("{prefix}:");
+        if let Some(rest) = changes.iter().find_map(|(key, _)| key.strip_prefix(&start)) {
+            return Err(Error::usage(format!(
+                "the key {start}{rest} repeats the prefix; keys in a batch are relative to it, so \
+                 pass {rest:?}"
+            )));
+        }
         self.state_result(self.state()?.write_all(prefix, changes).await, true)
     }
 
@@ -51,7 +59,8 @@ impl Node {
         self.state_result(self.state()?.history(key).await, false)
     }
 
-    /// Creates a watch on `key` and the keys under it. It starts on first use.
+    /// Creates a watch on `key` and the keys under it. It starts on first use, and then resumes
+    /// after any outage.
     pub fn watch(&self, key: &str) -> Watch {
         let feed = Feed::new(None, &self.shared.closed);
         Watch { node: self.clone(), key: key.to_owned(), feed }
@@ -87,8 +96,16 @@ impl Watch {
     pub async fn next(&self) -> Result<Option<Update>, Error> {
         let update = self.feed.read(|mut turn| async move {
             let Some(watch) = turn.reader() else { return Ok(None) };
-            let update = self.started(watch).await?.next_update().await;
-            update.map_err(|error| self.node.explained(error.into()))
+            let watch = self.started(watch).await?;
+            loop {
+                let error = match watch.next_update().await {
+                    Ok(update) => return Ok(update),
+                    Err(error) => error,
+                };
+                if !should_retry(&error).await {
+                    return Err(self.node.explained(error.into()));
+                }
+            }
         });
         self.node.checked_end(update.await?)
     }

@@ -1,6 +1,7 @@
 // Checks and conversions of the arguments that users pass.
 
 import { inspect } from "node:util";
+import { isAnyArrayBuffer } from "node:util/types";
 
 import { UsageError } from "./errors.js";
 
@@ -38,14 +39,16 @@ export function text(name, value) {
 /**
  * @param {string} name
  * @param {unknown} value
+ * @param {string} expected
  * @returns {Buffer}
  */
-export function bytes(name, value) {
+export function bytes(name, value, expected = "a string or a Uint8Array, such as JSON.stringify(value)") {
   if (Buffer.isBuffer(value)) return value;
   if (typeof value === "string") return Buffer.from(value);
   if (ArrayBuffer.isView(value)) return Buffer.from(value.buffer, value.byteOffset, value.byteLength);
+  if (isAnyArrayBuffer(value)) return Buffer.from(value);
   // The value is not shown, because it is often confidential.
-  throw new UsageError(`invalid ${name} of type ${typeof value}; expected a string or a Uint8Array, such as JSON.stringify(value)`);
+  throw new UsageError(`invalid ${name} of type ${typeof value}; expected ${expected}`);
 }
 
 /**

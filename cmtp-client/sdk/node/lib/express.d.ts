@@ -1,5 +1,4 @@
 /// <reference types="node" />
-import type { JsonWebKey } from "node:crypto";
 import type { IncomingMessage, ServerResponse } from "node:http";
 
 /**
@@ -15,11 +14,16 @@ export interface RequireCallerOptions {
   /** The route's pattern with the read opcode, such as `0xS:orders:**`. */
   service: string;
   /** For a route with `sign = true`: the node's JWK Set, or its file or URL. A file or URL is read again every minute. */
-  jwks?: string | URL | { keys: JsonWebKey[] };
+  jwks?: string | URL | KeySet;
   /** For a route with `secret`: the content of the secret's file. */
   secret?: string | Uint8Array;
   /** The largest request body in bytes. Default: 16 MiB. */
   maxBody?: number;
+}
+
+/** A JWK Set, as `cmtpd keys jwks` prints it. */
+export interface KeySet {
+  keys: { kty?: string; crv?: string; x?: string; kid?: string; use?: string; alg?: string }[];
 }
 
 export type Middleware = (

@@ -38,7 +38,7 @@ export function fetchFrom(api) {
       const next = redirect === "manual" ? undefined : nextHop(hop, response);
       // Another origin is not behind the node, so a redirect there is returned.
       if (!next || (redirect === "follow" && next.url.origin !== hop.url.origin)) {
-        return Object.defineProperties(response, { url: { value: hop.url.href }, redirected: { value: redirects > 0 } });
+        return decorated(response, hop.url.href, redirects > 0);
       }
       await response.body?.cancel();
       if (redirect === "error") throw new TypeError(`unexpected redirect to ${next.url}`);
@@ -68,6 +68,22 @@ async function send(api, { method, url, headers: sent, body: data }, signal) {
     proofs.set(response, { id: proof.id(), read, save: async (file) => saveProof(file, await read()) });
   }
   return response;
+}
+
+/**
+ * Sets the properties that the constructor of `Response` can't. A clone has them too, and the proof.
+ * @param {Response} response
+ * @param {string} url
+ * @param {boolean} redirected
+ * @returns {Response}
+ */
+function decorated(response, url, redirected) {
+  const clone = () => {
+    const [copy, proof] = [Response.prototype.clone.call(response), proofs.get(response)];
+    if (proof) proofs.set(copy, proof);
+    return decorated(copy, url, redirected);
+  };
+  return Object.defineProperties(response, { url: { value: url }, redirected: { value: redirected }, clone: { value: clone } });
 }
 
 /**

@@ -6,6 +6,8 @@
  * It uses the identity and the session that the `cmtp` command has stored, or the service account in `CMTP_IDENTITY`.
  */
 export function connect(url?: string, options?: ConnectOptions): Promise<Node>;
+/** Connects to the node in `CMTP_URL`. */
+export function connect(options: ConnectOptions): Promise<Node>;
 
 /**
  * Verifies a proof offline. `proof` is its bytes or the path of its file.
@@ -15,14 +17,14 @@ export function connect(url?: string, options?: ConnectOptions): Promise<Node>;
 export function verify(proof: Uint8Array | string | URL, options: VerifyOptions): Verified;
 
 /**
- * Returns the proof of a response from {@link Node.fetchFor}.
+ * Returns the proof of a response from {@link Node.fetchFor}, or of its clone.
  *
- * @throws {UsageError} if it has none, such as a 502 for a node that can't be reached.
+ * @throws {UsageError} if it has none, such as a 503 for a node that can't be reached.
  */
 export function proofOf(response: Response): StoredProof;
 
 /** A string is sent as UTF-8. */
-export type Data = string | Uint8Array;
+export type Data = string | Uint8Array | ArrayBuffer;
 /** A version or a sequence number. Results are always `bigint`. */
 export type Unsigned = bigint | number;
 export type Fields = Record<string, string> | Iterable<readonly [string, string]>;
@@ -39,7 +41,7 @@ export interface ConnectOptions extends Abortable {
   home?: string;
   /** The persona to call as. */
   persona?: string;
-  /** A token to send instead of a session's. Default: `CMTP_TOKEN`. */
+  /** A token to send instead of a session's, or `@FILE`. Default: `CMTP_TOKEN`. */
   token?: string;
 }
 
@@ -60,7 +62,7 @@ export interface Node extends AsyncDisposable {
   call(target: string, data?: Data, options?: CallOptions): Promise<Answer>;
   /** Publishes an event. Returns its sequence number, unless a service handles the channel. */
   publish(channel: string, data: Data, options?: PublishOptions): Promise<bigint | undefined>;
-  /** Follows a channel. After a lost connection, it resumes where it stopped. */
+  /** Follows a channel. Once it has started, it resumes after any outage. */
   subscribe(channel: string, options?: SubscribeOptions): Feed<Event>;
   /** Returns a consumer group, whose members share the events of a channel. */
   group(channel: string, name: string): Group;

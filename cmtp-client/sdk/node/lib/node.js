@@ -10,8 +10,14 @@ import { State } from "./state.js";
 
 /** @typedef {import("./index.js").Node} Declared */
 
-/** @type {typeof import("./index.js").connect} */
-export async function connect(url, options = {}) {
+/**
+ * @param {string | import("./index.js").ConnectOptions} [first]
+ * @param {import("./index.js").ConnectOptions} [second]
+ * @returns {Promise<Declared>}
+ */
+export async function connect(first, second) {
+  const isOptions = typeof first === "object" && !(first instanceof URL) && second === undefined;
+  const [url, options = {}] = isOptions ? [undefined, first] : [first, second];
   const { home, persona, token, login = false, signal } = only(options, ["home", "persona", "token", "login", "signal"]);
   if (typeof login !== "boolean") throw invalid("login", login, "true or false");
   const settings = {

@@ -27,9 +27,8 @@ export function verify(proof, options) {
     data: data?.length,
     keyList: keyList?.length,
   };
-  const { result, bodies } = check(Buffer.from(JSON.stringify(expected)), [data, keyList, contentOf("proof", proof)]);
-  if (result.reason === "usage") throw new UsageError(result.message);
-  if (result.reason) throw Object.assign(new VerificationError(result.message), { reason: result.reason });
+  const { result, bodies } = check(Buffer.from(JSON.stringify(expected)), [data, keyList, contentOf("proof", proof, PROOF)]);
+  if (result.reason) throw errorOf(result, options.asked);
   const { lengths: [request, body], is_cut: isCut, time, ...rest } = result;
   return {
     ...rest,
@@ -38,6 +37,16 @@ export function verify(proof, options) {
     request: request === undefined ? undefined : Buffer.from(bodies.subarray(0, request)),
     body: body === undefined ? undefined : Buffer.from(bodies.subarray(request, (request ?? 0) + body)),
   };
+}
+
+/**
+ * @param {{ reason: string, message: string }} failure
+ * @param {string | undefined} asked
+ */
+function errorOf({ reason, message }, asked = "") {
+  const lacksApi = /^(invalid asked|not the response)/.test(message) && /^(\/|https?:\/\/)/.test(asked);
+  const explained = lacksApi ? `${message}; start asked with the API's name, as in orders/v1/orders/7` : message;
+  return reason === "usage" ? new UsageError(explained) : Object.assign(new VerificationError(explained), { reason });
 }
 
 /**
@@ -62,11 +71,13 @@ function check(options, parts) {
 /**
  * @param {string} name
  * @param {unknown} value Bytes, or the path of a file.
+ * @param {string} expected
  */
-function contentOf(name, value) {
-  return typeof value === "string" || value instanceof URL ? readFileSync(value) : bytes(name, value);
+function contentOf(name, value, expected = "bytes or a path") {
+  return typeof value === "string" || value instanceof URL ? readFileSync(value) : bytes(name, value, expected);
 }
 
+const PROOF = "bytes or a path, such as answer.proof or await proofOf(response).read()";
 const TEXTS = /** @type {const} */ (["node", "peer", "asked", "method", "id", "by"]);
 /** The module has 4 GiB of memory, and holds the bodies several times. */
 const INPUT_MAX = 512 * 1024 * 1024;

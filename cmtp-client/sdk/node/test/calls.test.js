@@ -133,6 +133,9 @@ test("workers can connect, and can be terminated while they wait", async () => {
 test("invalid arguments and setups name their cause", async () => {
   for (const [failing, name, message] of [
     [() => connect(), "UsageError", /CMTP_URL/],
+    [() => connect({ login: true }), "UsageError", /CMTP_URL/],
+    [() => connect(server.url, { token: "@absent" }), "UsageError", /^token: .*absent/],
+    [() => node.state.batch("0x001", [{ key: "0x001:a", data: "" }]), "UsageError", /repeats the prefix/],
     [() => connect("http://127.0.0.1"), "UsageError", /invalid URL/],
     [() => connect(server.url, { home: local("nobody") }), "UsageError", /cmtp id new/],
     [() => connect(`cmtp://${me}@${server.address}`), "Untrusted", /did:key/],

@@ -148,3 +148,13 @@ test("the exit completes the proof of an open stream", async () => {
     assert.equal(String(verify(local(`home/proofs/llm/${id}.cmtp`), { node: node.did }).body), "one");
   }
 });
+
+test("a clone has the proof, and mistakes with it are explained", async () => {
+  const data = new Uint8Array([1, 2]).buffer;
+  const response = (await fetch("http://llm/v1/a", { method: "POST", body: data })).clone();
+  await response.arrayBuffer();
+  assert.equal(response.url, "http://llm/v1/a");
+  assert.equal((await proven(response, { asked: "llm/v1/a", method: "POST", data })).status, 200);
+  for (const asked of ["/v1/a", response.url]) await assert.rejects(proven(response, { asked, method: "POST", data }), /API's name/);
+  assert.throws(() => verify(proofOf(response), { node: node.did }), /proofOf\(response\)\.read/);
+});

@@ -7,7 +7,7 @@ import importlib
 from types import ModuleType
 from typing import TYPE_CHECKING
 
-from ._api import ApiProof
+from ._api import ApiProof, proof_of
 from ._caller import Caller
 from ._errors import (
     Closed,
@@ -57,6 +57,7 @@ __all__ = [
     "aio",
     "asgi",
     "connect",
+    "proof_of",
     "verify",
     "wsgi",
 ]

@@ -4,8 +4,12 @@ import asyncio
 from pathlib import Path
 
 from . import _native
+from ._arguments import wrong_type
+from ._errors import UsageError
 from ._values import FilePath
 from ._wait import run, run_async
+
+NOT_CONNECTED = "timed out connecting to the node; the request was not sent"
 
 
 class ApiProof:
@@ -42,3 +46,20 @@ class ApiProof:
 
     def __repr__(self) -> str:
         return f"<cmtp.ApiProof {self.id}>"
+
+
+def proof_of(response: object) -> ApiProof:
+    """Returns the proof of a response of httpx or requests, sent through `transport` or `adapter`.
+
+    Raises `UsageError` if it has none, as when the request was rejected before it was sent.
+    """
+    status = getattr(response, "status_code", None)
+    if status is None:
+        raise wrong_type("response", response, "one from httpx or requests")
+    proof = getattr(response, "extensions", {}).get("cmtp") or getattr(response, "cmtp", None)
+    if not isinstance(proof, ApiProof):
+        raise UsageError(
+            f"this response (status {status}) has no proof; "
+            "it did not pass through a node's transport or adapter, or the node did not sign it"
+        )
+    return proof

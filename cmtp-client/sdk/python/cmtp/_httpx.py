@@ -12,8 +12,8 @@ from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from . import _native
-from ._api import ApiProof
-from ._errors import Timeout, Unreachable
+from ._api import NOT_CONNECTED, ApiProof
+from ._errors import Timeout, Unreachable, UsageError
 from ._streams import AsyncStream, Stream
 from ._wait import run, run_async
 
@@ -26,6 +26,12 @@ if TYPE_CHECKING:
 class _Base:
     def __init__(self, api: _native.Api) -> None:
         self._api = api
+
+    def close(self) -> None:
+        pass
+
+    async def aclose(self) -> None:
+        pass
 
     def _send(self, request: Any, body: bytes) -> _native.Operation[Head]:
         headers = [(name.decode("latin-1"), value) for name, value in request.headers.raw]
@@ -43,12 +49,18 @@ class Transport(_Base):
     """Sends the requests of a `Client` to one API. Closing it leaves the node open."""
 
     def handle_request(self, request: Any) -> Any:
+        body = request.read()
+        with _library_errors(request, "Connect"):
+            run(self._api.connect(), _timeout(request, "connect"))
         with _library_errors(request):
-            head = run(self._send(request, request.read()), _timeout(request))
+            head = run(self._send(request, body), _timeout(request))
         return self._response(request, head, _SyncBody)
 
-    def close(self) -> None:
-        pass
+    async def handle_async_request(self, request: Any) -> Any:
+        raise UsageError(_NOT_ASYNC)
+
+    async def __aenter__(self) -> Self:
+        raise UsageError(_NOT_ASYNC)
 
     def __enter__(self) -> Self:
         return self
@@ -61,12 +73,18 @@ class AsyncTransport(_Base):
     """Sends the requests of an `AsyncClient` to one API. Closing it leaves the node open."""
 
     async def handle_async_request(self, request: Any) -> Any:
+        body = await request.aread()
+        with _library_errors(request, "Connect"):
+            await run_async(self._api.connect(), _timeout(request, "connect"))
         with _library_errors(request):
-            head = await run_async(self._send(request, await request.aread()), _timeout(request))
+            head = await run_async(self._send(request, body), _timeout(request))
         return self._response(request, head, _AsyncBody)
 
-    async def aclose(self) -> None:
-        pass
+    def handle_request(self, request: Any) -> Any:
+        raise UsageError(_NOT_BLOCKING)
+
+    def __enter__(self) -> Self:
+        raise UsageError(_NOT_BLOCKING)
 
     async def __aenter__(self) -> Self:
         return self
@@ -106,17 +124,19 @@ class _AsyncBody:
 
 
 @contextmanager
-def _library_errors(request: Any) -> Iterator[None]:
+def _library_errors(request: Any, phase: str = "Read") -> Iterator[None]:
+    """Raises the library's classes, of which `ConnectTimeout` and `ConnectError` mean that nothing was sent."""
     try:
         yield
     except Timeout as error:
-        raise _library(request).ReadTimeout(str(error), request=request) from error
+        message = NOT_CONNECTED if phase == "Connect" else str(error)
+        raise getattr(_library(request), f"{phase}Timeout")(message, request=request) from error
     except Unreachable as error:
-        raise _library(request).ReadError(str(error), request=request) from error
+        raise getattr(_library(request), f"{phase}Error")(str(error), request=request) from error
 
 
-def _timeout(request: Any) -> float | None:
-    seconds: float | None = request.extensions.get("timeout", {}).get("read")
+def _timeout(request: Any, phase: str = "read") -> float | None:
+    seconds: float | None = request.extensions.get("timeout", {}).get(phase)
     return seconds
 
 
@@ -130,3 +150,7 @@ def _library(request: Any) -> Any:
 def _derived(body_class: Any, library: Any) -> Any:
     """Adds the base class that the library requires of a body."""
     return type(body_class.__name__, (body_class, getattr(library, body_class.base)), {})
+
+
+_NOT_ASYNC = "this transport is for a Client; for an AsyncClient, connect with cmtp.aio.connect"
+_NOT_BLOCKING = "this transport is for an AsyncClient; for a Client, connect with cmtp.connect"

@@ -6,12 +6,21 @@ import builtins
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from . import _native, _values
+from . import _arguments, _native, _values
+from ._arguments import (
+    optional_path,
+    optional_text,
+    text,
+    to_bytes,
+    to_change,
+    to_json,
+)
 from ._httpx import Transport
 from ._streams import Stream
 from ._values import (
     Data,
     Delete,
+    Duration,
     Event,
     Fields,
     FilePath,
@@ -24,9 +33,6 @@ from ._values import (
     Update,
     Value,
     record_of,
-    to_bytes,
-    to_change,
-    to_json,
 )
 from ._wait import run
 
@@ -53,7 +59,7 @@ def connect(
         persona: The persona to act as. The default is `CMTP_PERSONA`, or else the default persona.
         token: A token to send instead of the session's, or `@FILE`. The default is `CMTP_TOKEN`.
     """
-    return Node(run(_native.connect(url, home, persona, token, login)))
+    return Node(run(_arguments.open_connection(url, login, home, persona, token)))
 
 
 class Node:
@@ -83,7 +89,7 @@ class Node:
         args: list[Any] | tuple[Any, ...] | None = None,
         method: str | None = None,
         fields: Fields | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Response:
         """Calls a target or a name, and retries while that is safe. Raises `Rejected` from 400 on.
 
@@ -96,49 +102,50 @@ class Node:
             timeout: In seconds. By default a request expires after 30.
         """
         body = None if data is None else to_bytes(data)
-        arguments, named = _values.to_list("args", args), _values.to_fields(fields)
-        return Response(run(self._native.call(target, body, arguments, method, named, timeout)))
+        method, seconds = optional_text("method", method), _arguments.to_timeout(timeout)
+        arguments, named = _arguments.to_args(args), _arguments.to_fields(fields)
+        return Response(run(self._native.call(text("target", target), body, arguments, method, named, seconds)))
 
     def publish(self, channel: str, data: Data, *, key: str | None = None) -> int | None:
         """Publishes an event. A group delivers events with the same `key` in order.
 
         Returns the event's number, or `None` if the node routes the channel to a service.
         """
-        return run(self._native.publish(channel, to_bytes(data), key))
+        return run(self._native.publish(text("channel", channel), to_bytes(data), optional_text("key", key)))
 
-    def subscribe(self, channel: str, *, start: Start | Position = "now") -> Stream[Event]:
-        """Follows a channel, and resumes without a gap if the connection breaks.
+    def subscribe(self, channel: str, *, start: Start | Position | str = "now") -> Stream[Event]:
+        """Follows a channel, and resumes without a gap after any outage.
 
         Args:
             start: `now`, `first`, an event's number, a time, or the `position` of the last event
-                that you have processed.
+                that you have processed, also as a string.
         """
-        native = _values.open_subscription(self._native, channel, start)
+        native = _arguments.open_subscription(self._native, channel, start)
         return Stream(native, _values.event_of)._started()
 
     def group(self, channel: str, name: str) -> Group:
         """Returns a consumer group, whose members share the events of a channel."""
-        return Group(self._native.group(channel, name))
+        return Group(self._native.group(text("channel", channel), text("name", name)))
 
     def at_peer(self, peer: str) -> Node:
         """Returns a handle on this connection whose requests go to a peer, given by name or DID."""
-        return Node(run(self._native.at_peer(peer)))
+        return Node(run(self._native.at_peer(text("peer", peer))))
 
     def transport(self, api: str, *, proofs: FilePath | None = None) -> Any:
         """Returns a transport to an API, for the `Client` of httpx or httpx2.
 
-        A response has its `ApiProof` in `extensions["cmtp"]`, or `None` if it has no proof.
+        `cmtp.proof_of` returns the proof of a response.
 
         Args:
             proofs: The directory for the proofs. The default is `proofs/API` in the home directory.
         """
-        return Transport(self._native.api(api, proofs))
+        return Transport(self._native.api(text("api", api), optional_path("proofs", proofs)))
 
     def adapter(self, api: str, *, proofs: FilePath | None = None) -> Adapter:
-        """Like `transport`, for `requests.Session.mount`. A response has the attribute `cmtp`."""
+        """Like `transport`, for `requests.Session.mount`."""
         from ._requests import Adapter
 
-        return Adapter(self._native.api(api, proofs))
+        return Adapter(self._native.api(text("api", api), optional_path("proofs", proofs)))
 
     def close(self) -> None:
         """Ends all streams, completes their proofs, and disconnects."""
@@ -163,7 +170,7 @@ class State:
 
     def get(self, key: str, *, version: int | None = None) -> Value | None:
         """Returns the value, or `None` if there is none."""
-        found = run(self._native.get(key, version))
+        found = run(self._native.get(text("key", key), _arguments.optional_unsigned("version", version)))
         return None if found is None else Value(*found)
 
     def put(
@@ -172,7 +179,7 @@ class State:
         data: Data,
         *,
         if_version: int | None = None,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         content_type: str | None = None,
     ) -> int:
         """Stores a value, and returns its version.
@@ -182,28 +189,28 @@ class State:
             ttl: The seconds after which the value expires.
         """
         change = to_change(Put(data, if_version, ttl, content_type))
-        return run(self._native.write(key, change))
+        return run(self._native.write(text("key", key), change))
 
     def delete(self, key: str, *, if_version: int | None = None) -> int:
         """Removes the value, and returns the new version. Earlier versions stay readable."""
-        return run(self._native.write(key, to_change(Delete(if_version))))
+        return run(self._native.write(text("key", key), to_change(Delete(if_version))))
 
     def batch(self, prefix: str, changes: Mapping[str, Put | Delete]) -> dict[str, int]:
         """Applies all changes or none. Their keys are relative to `prefix`. Returns the versions."""
-        items = [(key, to_change(change)) for key, change in changes.items()]
-        return dict(zip(changes, run(self._native.write_all(prefix, items)), strict=True))
+        items = _arguments.to_changes(changes)
+        return dict(zip(changes, run(self._native.write_all(text("prefix", prefix), items)), strict=True))
 
     def list(self, prefix: str) -> builtins.list[KeyInfo]:
         """Lists the keys under an address or a key."""
-        return [_values.key_info_of(row) for row in run(self._native.list(prefix))]
+        return [_values.key_info_of(row) for row in run(self._native.list(text("prefix", prefix)))]
 
     def history(self, key: str) -> builtins.list[KeyInfo]:
         """Lists the versions of a key, newest first."""
-        return [_values.key_info_of(row) for row in run(self._native.history(key))]
+        return [_values.key_info_of(row) for row in run(self._native.history(text("key", key)))]
 
     def watch(self, prefix: str) -> Stream[Update]:
         """Yields the existing keys with their values, then `caught-up`, then each change."""
-        return Stream(self._native.watch(prefix), _values.update_of)._started()
+        return Stream(self._native.watch(text("prefix", prefix)), _values.update_of)._started()
 
 
 class Group:
@@ -214,7 +221,7 @@ class Group:
 
     def subscribe(self, *, concurrency: int = 1) -> Stream[Event]:
         """Joins as a member that holds up to `concurrency` unacknowledged events."""
-        native = self._native.subscribe(concurrency)
+        native = self._native.subscribe(_arguments.to_concurrency(concurrency))
         return Stream(native, _values.event_of)._started()
 
     def dead_letters(self) -> Stream[Event]:
@@ -223,20 +230,20 @@ class Group:
 
     def ack(self, *events: Event | int) -> None:
         """Marks events as processed, or discards dead letters."""
-        run(self._native.ack(_values.to_sequences(events)))
+        run(self._native.ack(_arguments.to_sequences(events)))
 
-    def nack(self, *events: Event | int, delay: float = 0) -> None:
+    def nack(self, *events: Event | int, delay: Duration = 0) -> None:
         """Has events or dead letters delivered again, no sooner than after `delay` seconds."""
-        seconds = _values.to_seconds("delay", delay)
-        run(self._native.nack(_values.to_sequences(events), seconds))
+        seconds = _arguments.to_seconds("delay", delay)
+        run(self._native.nack(_arguments.to_sequences(events), seconds))
 
     def bury(self, *events: Event | int, reason: str) -> None:
         """Turns events into dead letters."""
-        run(self._native.bury(_values.to_sequences(events), reason))
+        run(self._native.bury(_arguments.to_sequences(events), text("reason", reason)))
 
     def seek(self, to: Start) -> None:
         """Moves the group to `now`, `first`, an event's number or a time."""
-        run(self._native.seek(*_values.to_start(to)))
+        run(self._native.seek(*_arguments.to_start(to)))
 
     def remove(self) -> None:
         """Deletes the progress and the dead letters of a group that has no members."""
@@ -251,27 +258,27 @@ class Names:
 
     def register(self, name: str, target: str) -> Record:
         """Maps a name to a target for a year. For your own name, this changes and renews it."""
-        return record_of(run(self._native.name(name, "register", target)))
+        return record_of(run(self._native.name(text("name", name), "register", text("target", target))))
 
     def whois(self, name: str) -> Record:
         """Returns a name's `owner`, `target` and `until`."""
-        return record_of(run(self._native.name(name, "whois", "")))
+        return record_of(run(self._native.name(text("name", name), "whois", "")))
 
     def transfer(self, name: str, owner: str) -> Record:
         """Transfers a name to the owner with this DID."""
-        return record_of(run(self._native.name(name, "transfer", owner)))
+        return record_of(run(self._native.name(text("name", name), "transfer", text("owner", owner))))
 
     def renew(self, name: str) -> Record:
         """Renews a name for a year from now."""
-        return record_of(run(self._native.name(name, "renew", "")))
+        return record_of(run(self._native.name(text("name", name), "renew", "")))
 
     def release(self, name: str) -> Record:
         """Releases a name, so that anyone can register it."""
-        return record_of(run(self._native.name(name, "release", "")))
+        return record_of(run(self._native.name(text("name", name), "release", "")))
 
     def list(self) -> builtins.list[Record]:
         """Lists your names."""
-        return [record_of(text) for text in run(self._native.names())]
+        return [record_of(it) for it in run(self._native.names())]
 
 
 class Contracts:
@@ -282,11 +289,11 @@ class Contracts:
 
     def call(self, name: str, message: object) -> Response:
         """Sends a message that may change the storage, such as `{"greet": ["Ada"]}`."""
-        return Response(run(self._native.call_contract(name, to_json(message))))
+        return Response(run(self._native.call_contract(text("name", name), to_json(message))))
 
     def query(self, name: str, message: object) -> Response:
         """Sends a message that changes nothing."""
-        return Response(run(self._native.query_contract(name, to_json(message))))
+        return Response(run(self._native.query_contract(text("name", name), to_json(message))))
 
     def deploy(
         self,
@@ -308,8 +315,8 @@ class Contracts:
             upgrade: The permanent rule: `immutable`, `owner` or `owner after N days`.
         """
         settings = {"version": version, "message": message, "reads": reads, "upgrade": upgrade}
-        text = to_json({**settings, "rows": max_rows, "bytes": max_bytes})
-        return record_of(run(self._native.deploy(name, module, text)))
+        encoded = to_json({**settings, "rows": max_rows, "bytes": max_bytes})
+        return record_of(run(self._native.deploy(text("name", name), _arguments.to_module(module), encoded)))
 
     def upgrade(
         self,
@@ -328,19 +335,19 @@ class Contracts:
             announce: Only announce the upgrade, as `owner after N days` requires.
         """
         settings = {"version": version, "message": message, "reads": reads, "announce": announce}
-        return record_of(run(self._native.upgrade(name, module, to_json(settings))))
+        return record_of(run(self._native.upgrade(text("name", name), _arguments.to_module(module), to_json(settings))))
 
     def info(self, name: str) -> Record:
         """Returns the record that `cmtp contract info --json` prints."""
-        return record_of(run(self._native.manage_contract(name, "info")))
+        return record_of(run(self._native.manage_contract(text("name", name), "info")))
 
     def pause(self, name: str) -> Record:
         """Pauses a contract that you own. It still serves queries."""
-        return record_of(run(self._native.manage_contract(name, "pause")))
+        return record_of(run(self._native.manage_contract(text("name", name), "pause")))
 
     def resume(self, name: str) -> Record:
         """Resumes a paused contract."""
-        return record_of(run(self._native.manage_contract(name, "resume")))
+        return record_of(run(self._native.manage_contract(text("name", name), "resume")))
 
     def list(self) -> builtins.list[str]:
         """Lists the names of all contracts."""

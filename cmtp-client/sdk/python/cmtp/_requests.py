@@ -11,10 +11,10 @@ import requests
 import urllib3
 
 from . import _native
-from ._api import ApiProof
-from ._errors import Timeout
+from ._api import NOT_CONNECTED, ApiProof
+from ._arguments import to_bytes
+from ._errors import Timeout, Unreachable
 from ._streams import Stream
-from ._values import to_bytes
 from ._wait import run
 
 
@@ -34,7 +34,13 @@ class Adapter(requests.adapters.HTTPAdapter):
         **kwargs: Any,
     ) -> requests.Response:
         """Ignores the options for TLS and proxies, because the connection is the node's."""
-        seconds = _read_timeout(timeout)
+        connect_seconds, seconds = _timeouts(timeout)
+        try:
+            run(self._api.connect(), connect_seconds)
+        except Timeout as error:
+            raise requests.ConnectTimeout(NOT_CONNECTED, request=request) from error
+        except Unreachable as error:
+            raise requests.ConnectionError(error, request=request) from error
         sent = [(_text(name), _latin1(value)) for name, value in request.headers.items()]
         sending = self._api.send(request.method or "", request.url or "", sent, _read(request.body))
         try:
@@ -93,11 +99,12 @@ class _RawResponse(urllib3.HTTPResponse):
             yield data
 
 
-def _read_timeout(timeout: Any) -> float | None:
+def _timeouts(timeout: Any) -> tuple[float | None, float | None]:
+    """Returns the seconds to connect and to read."""
     if isinstance(timeout, urllib3.Timeout):
-        return timeout.clone().read_timeout
-    seconds: float | None = timeout[1] if isinstance(timeout, tuple) else timeout
-    return seconds
+        timeout = timeout.resolve_default_timeout(timeout.connect_timeout), timeout.clone().read_timeout
+    connect, read = timeout if isinstance(timeout, tuple) else (timeout, timeout)
+    return connect, read
 
 
 def _read(body: Any) -> bytes:

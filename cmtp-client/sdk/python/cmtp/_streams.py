@@ -9,6 +9,9 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from . import _native
+from ._arguments import to_timeout
+from ._errors import CmtpError
+from ._values import Duration
 from ._wait import run, run_async, timed_out, wait_async
 
 if TYPE_CHECKING:
@@ -27,23 +30,28 @@ class _Reader(Generic[T]):
         self._native, self._convert = native, convert
         self._lock = threading.Lock()
         self._pending: _native.Operation[Any] | None = None
+        # The native stream only ends after an error, which would look like a normal end.
+        self._error: CmtpError | None = None
 
     def _read(self) -> _native.Operation[Any]:
         with self._lock:
+            if self._error:
+                raise self._error.with_traceback(None)
             self._pending = self._pending or self._native.next()
             return self._pending
 
-    def _claim(self, read: _native.Operation[Any]) -> bool:
-        """Returns whether this reader is the first to see that `read` has ended."""
+    def _claim(self, read: _native.Operation[Any]) -> tuple[bool, T | None]:
+        """Returns whether this reader is the first to see that `read` has ended, and if so its item."""
         with self._lock:
-            is_first = self._pending is read
-            if is_first:
-                self._pending = None
-            return is_first
-
-    def _item(self, read: _native.Operation[Any]) -> T | None:
-        item = read.result()
-        return None if item is None else self._convert(item)
+            if self._pending is not read:
+                return False, None
+            self._pending = None
+            try:
+                item = read.result()
+            except CmtpError as error:
+                self._error = error
+                raise
+        return True, None if item is None else self._convert(item)
 
     def _close(self) -> None:
         self._native.close()
@@ -51,14 +59,18 @@ class _Reader(Generic[T]):
 
 
 class Stream(_Reader[T]):
-    """An iterator and a context manager. It ends when it or its node is closed."""
+    """An iterator and a context manager. It ends when it or its node is closed.
 
-    def get(self, timeout: float | None = None) -> T | None:
+    Once it has failed, each read raises that error.
+    """
+
+    def get(self, timeout: Duration | None = None) -> T | None:
         """Returns the next item, or `None` at the end. `Timeout` and Ctrl-C lose no item."""
-        start = time.monotonic()
+        timeout, start = to_timeout(timeout), time.monotonic()
         while (read := self._read()).wait(_left(timeout, start)):
-            if self._claim(read):
-                return self._item(read)
+            is_first, item = self._claim(read)
+            if is_first:
+                return item
         raise timed_out(timeout)
 
     def close(self) -> None:
@@ -91,9 +103,9 @@ class AsyncStream(_Reader[T]):
     # Ends with the wait of the task that is reading. A native read can wake only one task.
     _turn: asyncio.Future[None] | None = None
 
-    async def get(self, timeout: float | None = None) -> T | None:
+    async def get(self, timeout: Duration | None = None) -> T | None:
         """Returns the next item, or `None` at the end. `Timeout` and cancellation lose no item."""
-        start = time.monotonic()
+        timeout, start = to_timeout(timeout), time.monotonic()
         while self._turn and not self._turn.done():
             done, _ = await asyncio.wait([self._turn], timeout=_left(timeout, start))
             if not done:
@@ -101,8 +113,9 @@ class AsyncStream(_Reader[T]):
         self._turn = turn = asyncio.get_running_loop().create_future()
         try:
             while await wait_async(read := self._read(), _left(timeout, start)):
-                if self._claim(read):
-                    return self._item(read)
+                is_first, item = self._claim(read)
+                if is_first:
+                    return item
             raise timed_out(timeout)
         finally:
             turn.set_result(None)

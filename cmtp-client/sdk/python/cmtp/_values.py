@@ -1,7 +1,6 @@
-"""The values that both interfaces take and return, and their conversion for the native module."""
+"""The values that both interfaces take and return, and their creation from native results."""
 
 import json
-import math
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -10,11 +9,11 @@ from os import PathLike
 from typing import Any, Literal, NamedTuple, TypeAlias
 
 from . import _native
-from ._errors import UsageError
 
 Data: TypeAlias = bytes | bytearray | memoryview | str
 FilePath: TypeAlias = str | PathLike[str]
 Fields: TypeAlias = Mapping[str, str | int]
+Duration: TypeAlias = float | timedelta
 Record: TypeAlias = dict[str, Any]
 Start: TypeAlias = Literal["now", "first"] | int | datetime
 
@@ -96,7 +95,7 @@ class Put:
 
     data: Data
     if_version: int | None = None
-    ttl: float | None = None
+    ttl: Duration | None = None
     content_type: str | None = None
 
 
@@ -120,10 +119,16 @@ class Update:
 
 
 class Position(NamedTuple):
-    """An event's number and time. A node that was restored from a backup reuses numbers."""
+    """An event's number and time. A node that was restored from a backup reuses numbers.
+
+    Store it as `str(position)`, which `subscribe` accepts as `start`.
+    """
 
     sequence: int
     time: datetime | None
+
+    def __str__(self) -> str:
+        return f"{self.sequence}@{to_micros(self.time) if self.time else ''}"
 
 
 @dataclass(frozen=True)
@@ -133,6 +138,10 @@ class Event:
     sequence: int
     time: datetime | None
     data: bytes
+    publisher: str | None
+    """The publisher's DID."""
+    key: str | None
+    content_type: str | None
     tries: int
     """In a group, 1 plus the number of times that the event was handed back."""
     is_erased: bool
@@ -147,69 +156,9 @@ class Event:
         return Position(self.sequence, self.time)
 
 
-def to_bytes(data: Data) -> bytes:
-    if isinstance(data, str):
-        return data.encode()
-    if isinstance(data, bytes | bytearray | memoryview):
-        return bytes(data)
-    raise TypeError(f"expected bytes or str, not {type(data).__name__}; encode the value first")
-
-
-def to_fields(fields: Fields | None) -> list[tuple[str, str]]:
-    return [(name, str(value)) for name, value in fields.items()] if fields else []
-
-
-def to_json(value: object) -> str:
-    return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
-
-
-def to_list(option: str, values: list[Any] | tuple[Any, ...] | None) -> str | None:
-    if values is not None and not isinstance(values, list | tuple):
-        raise TypeError(f"{option} must be a list, not {type(values).__name__}")
-    return None if values is None else to_json(values)
-
-
-def to_change(change: Put | Delete) -> Record:
-    put = change if isinstance(change, Put) else None
-    return {
-        "data": put and to_bytes(put.data),
-        "if_version": change.if_version,
-        "content_type": put and put.content_type,
-        "ttl": None if put is None or put.ttl is None else to_seconds("ttl", put.ttl),
-    }
-
-
-def to_seconds(option: str, seconds: float) -> int:
-    """Rounds up, because the node counts whole seconds."""
-    if not 0 <= seconds < 2**63:
-        raise UsageError(f"invalid {option} {seconds!r}; expected seconds, 0 or more")
-    return math.ceil(seconds)
-
-
-def to_start(start: Start) -> tuple[int | None, int | None]:
-    """Returns an event's number or a time in microseconds, or neither for now."""
-    if isinstance(start, datetime):
-        return None, to_micros(start)
-    if start in ("now", "first"):
-        return (1 if start == "first" else None), None
-    if isinstance(start, int) and start >= 0:
-        return start, None
-    raise UsageError(f"invalid position {start!r}; expected 'now', 'first', a number or a datetime")
-
-
 def to_micros(time: datetime) -> int:
     """A time without a zone is local, as in the standard library."""
     return max(0, (time.astimezone(timezone.utc) - _EPOCH) // timedelta(microseconds=1))
-
-
-def to_sequences(events: tuple[Event | int, ...]) -> list[int]:
-    return [event.sequence if isinstance(event, Event) else event for event in events]
-
-
-def open_subscription(node: _native.Node, channel: str, start: Start | Position) -> _native.Stream:
-    if isinstance(start, Position):
-        return node.resume(channel, start.sequence, to_micros(start.time) if start.time else None)
-    return node.subscribe(channel, *to_start(start))
 
 
 def event_of(item: Record) -> Event:

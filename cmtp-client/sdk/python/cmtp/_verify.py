@@ -3,11 +3,14 @@
 import json
 from dataclasses import dataclass, field
 from datetime import datetime
+from os import PathLike
 from pathlib import Path
 from typing import Any
 
 from . import _native
-from ._values import Data, Fields, FilePath, time_of, to_bytes, to_fields
+from ._arguments import optional_text, to_bytes, to_fields, wrong_type
+from ._errors import CmtpError
+from ._values import Data, Fields, FilePath, time_of
 
 
 @dataclass(frozen=True)
@@ -46,7 +49,7 @@ def verify(
     id: str | None = None,
     by: str | None = None,
     peer: str | None = None,
-    key_list: bytes | None = None,
+    key_list: bytes | FilePath | None = None,
 ) -> Exchange:
     """Verifies a proof or the file with one, and raises `VerificationError` unless it is authentic.
 
@@ -61,14 +64,34 @@ def verify(
         id: The request's message id.
         by: The caller's DID.
         peer: The DID of the peer that must have served `asked`.
-        key_list: The node's latest key list, which reveals a compromised signing key.
+        key_list: The node's latest key list or its file, which reveals a compromised signing key.
     """
-    file = proof if isinstance(proof, bytes) else Path(proof).read_bytes()
-    options = {"node": node, "asked": asked, "method": method, "id": id, "by": by, "peer": peer}
-    body = None if data is None else to_bytes(data)
-    parts = {"data": body, "fields": to_fields(fields), "key_list": key_list}
-    text, request, response = _native.verify_proof(file, {**options, **parts})
+    file = _content("proof", proof, "bytes or a path, such as response.proof or proof_of(response).read()")
+    if not isinstance(node, str):
+        raise wrong_type("node", node, "the DID that you trust, such as node.did")
+    texts = {"node": node, "asked": asked, "method": method, "id": id, "by": by, "peer": peer}
+    options = {
+        **{name: optional_text(name, value) for name, value in texts.items()},
+        "data": None if data is None else to_bytes(data),
+        "fields": to_fields(fields),
+        "key_list": None if key_list is None else _content("key_list", key_list, "bytes or a path"),
+    }
+    try:
+        text, request, response = _native.verify_proof(file, options)
+    except CmtpError as error:
+        is_about_asked = str(error).startswith(("invalid asked", "not the response"))
+        if is_about_asked and asked and asked.startswith(("/", "http://", "https://")):
+            error.args = (f"{error}; start asked with the API's name, as in orders/v1/orders/7",)
+        raise
     summary = json.loads(text)
     summary["args"] = summary["args"] and json.loads(summary["args"])
     summary["time"] = time_of(summary["time"])
     return Exchange(**summary, request=request, body=response)
+
+
+def _content(option: str, value: bytes | FilePath, expected: str) -> bytes:
+    if isinstance(value, str | PathLike):
+        return Path(value).read_bytes()
+    if isinstance(value, bytes | bytearray | memoryview):
+        return bytes(value)
+    raise wrong_type(option, value, expected)

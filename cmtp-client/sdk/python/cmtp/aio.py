@@ -9,12 +9,22 @@ import builtins
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from . import _native, _values
+from . import _arguments, _native, _values
+from ._arguments import (
+    optional_path,
+    optional_text,
+    text,
+    to_bytes,
+    to_change,
+    to_json,
+)
 from ._httpx import AsyncTransport
+from ._opening import Opening
 from ._streams import AsyncStream
 from ._values import (
     Data,
     Delete,
+    Duration,
     Event,
     Fields,
     FilePath,
@@ -27,9 +37,6 @@ from ._values import (
     Update,
     Value,
     record_of,
-    to_bytes,
-    to_change,
-    to_json,
 )
 from ._wait import run_async
 
@@ -39,15 +46,17 @@ if TYPE_CHECKING:
 __all__ = ["AsyncStream", "Contracts", "Group", "Names", "Node", "State", "connect"]
 
 
-async def connect(
+def connect(
     url: str | None = None,
     *,
     login: bool = False,
     home: FilePath | None = None,
     persona: str | None = None,
     token: str | None = None,
-) -> Node:
+) -> Opening[Node]:
     """Connects to a node or a cluster, as the identity in `CMTP_IDENTITY` or else in `home`.
+
+    Use the result with `await` or with `async with`.
 
     Args:
         url: `cmtp://[DID@]HOST[:PORT]`. The default is `CMTP_URL`.
@@ -56,7 +65,11 @@ async def connect(
         persona: The persona to act as. The default is `CMTP_PERSONA`, or else the default persona.
         token: A token to send instead of the session's, or `@FILE`. The default is `CMTP_TOKEN`.
     """
-    return Node(await run_async(_native.connect(url, home, persona, token, login)))
+
+    async def connecting() -> Node:
+        return Node(await run_async(_arguments.open_connection(url, login, home, persona, token)))
+
+    return Opening(connecting())
 
 
 class Node:
@@ -86,7 +99,7 @@ class Node:
         args: list[Any] | tuple[Any, ...] | None = None,
         method: str | None = None,
         fields: Fields | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Response:
         """Calls a target or a name, and retries while that is safe. Raises `Rejected` from 400 on.
 
@@ -99,9 +112,10 @@ class Node:
             timeout: In seconds. By default a request expires after 30.
         """
         body = None if data is None else to_bytes(data)
-        arguments, named = _values.to_list("args", args), _values.to_fields(fields)
+        method, seconds = optional_text("method", method), _arguments.to_timeout(timeout)
+        arguments, named = _arguments.to_args(args), _arguments.to_fields(fields)
         return Response(
-            await run_async(self._native.call(target, body, arguments, method, named, timeout))
+            await run_async(self._native.call(text("target", target), body, arguments, method, named, seconds))
         )
 
     async def publish(self, channel: str, data: Data, *, key: str | None = None) -> int | None:
@@ -109,35 +123,35 @@ class Node:
 
         Returns the event's number, or `None` if the node routes the channel to a service.
         """
-        return await run_async(self._native.publish(channel, to_bytes(data), key))
+        return await run_async(self._native.publish(text("channel", channel), to_bytes(data), optional_text("key", key)))
 
-    def subscribe(self, channel: str, *, start: Start | Position = "now") -> AsyncStream[Event]:
-        """Follows a channel, and resumes without a gap if the connection breaks.
+    def subscribe(self, channel: str, *, start: Start | Position | str = "now") -> AsyncStream[Event]:
+        """Follows a channel, and resumes without a gap after any outage.
 
         Args:
             start: `now`, `first`, an event's number, a time, or the `position` of the last event
-                that you have processed.
+                that you have processed, also as a string.
         """
-        native = _values.open_subscription(self._native, channel, start)
+        native = _arguments.open_subscription(self._native, channel, start)
         return AsyncStream(native, _values.event_of)
 
     def group(self, channel: str, name: str) -> Group:
         """Returns a consumer group, whose members share the events of a channel."""
-        return Group(self._native.group(channel, name))
+        return Group(self._native.group(text("channel", channel), text("name", name)))
 
     async def at_peer(self, peer: str) -> Node:
         """Returns a handle on this connection whose requests go to a peer, given by name or DID."""
-        return Node(await run_async(self._native.at_peer(peer)))
+        return Node(await run_async(self._native.at_peer(text("peer", peer))))
 
     def transport(self, api: str, *, proofs: FilePath | None = None) -> Any:
         """Returns a transport to an API, for the `AsyncClient` of httpx or httpx2.
 
-        A response has its `ApiProof` in `extensions["cmtp"]`, or `None` if it has no proof.
+        `cmtp.proof_of` returns the proof of a response.
 
         Args:
             proofs: The directory for the proofs. The default is `proofs/API` in the home directory.
         """
-        return AsyncTransport(self._native.api(api, proofs))
+        return AsyncTransport(self._native.api(text("api", api), optional_path("proofs", proofs)))
 
     async def close(self) -> None:
         """Ends all streams, completes their proofs, and disconnects."""
@@ -162,7 +176,7 @@ class State:
 
     async def get(self, key: str, *, version: int | None = None) -> Value | None:
         """Returns the value, or `None` if there is none."""
-        found = await run_async(self._native.get(key, version))
+        found = await run_async(self._native.get(text("key", key), _arguments.optional_unsigned("version", version)))
         return None if found is None else Value(*found)
 
     async def put(
@@ -171,7 +185,7 @@ class State:
         data: Data,
         *,
         if_version: int | None = None,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         content_type: str | None = None,
     ) -> int:
         """Stores a value, and returns its version.
@@ -181,30 +195,30 @@ class State:
             ttl: The seconds after which the value expires.
         """
         change = to_change(Put(data, if_version, ttl, content_type))
-        return await run_async(self._native.write(key, change))
+        return await run_async(self._native.write(text("key", key), change))
 
     async def delete(self, key: str, *, if_version: int | None = None) -> int:
         """Removes the value, and returns the new version. Earlier versions stay readable."""
-        return await run_async(self._native.write(key, to_change(Delete(if_version))))
+        return await run_async(self._native.write(text("key", key), to_change(Delete(if_version))))
 
     async def batch(self, prefix: str, changes: Mapping[str, Put | Delete]) -> dict[str, int]:
         """Applies all changes or none. Their keys are relative to `prefix`. Returns the versions."""
-        items = [(key, to_change(change)) for key, change in changes.items()]
+        items = _arguments.to_changes(changes)
         return dict(
-            zip(changes, await run_async(self._native.write_all(prefix, items)), strict=True)
+            zip(changes, await run_async(self._native.write_all(text("prefix", prefix), items)), strict=True)
         )
 
     async def list(self, prefix: str) -> builtins.list[KeyInfo]:
         """Lists the keys under an address or a key."""
-        return [_values.key_info_of(row) for row in await run_async(self._native.list(prefix))]
+        return [_values.key_info_of(row) for row in await run_async(self._native.list(text("prefix", prefix)))]
 
     async def history(self, key: str) -> builtins.list[KeyInfo]:
         """Lists the versions of a key, newest first."""
-        return [_values.key_info_of(row) for row in await run_async(self._native.history(key))]
+        return [_values.key_info_of(row) for row in await run_async(self._native.history(text("key", key)))]
 
     def watch(self, prefix: str) -> AsyncStream[Update]:
         """Yields the existing keys with their values, then `caught-up`, then each change."""
-        return AsyncStream(self._native.watch(prefix), _values.update_of)
+        return AsyncStream(self._native.watch(text("prefix", prefix)), _values.update_of)
 
 
 class Group:
@@ -215,7 +229,7 @@ class Group:
 
     def subscribe(self, *, concurrency: int = 1) -> AsyncStream[Event]:
         """Joins as a member that holds up to `concurrency` unacknowledged events."""
-        native = self._native.subscribe(concurrency)
+        native = self._native.subscribe(_arguments.to_concurrency(concurrency))
         return AsyncStream(native, _values.event_of)
 
     def dead_letters(self) -> AsyncStream[Event]:
@@ -224,20 +238,20 @@ class Group:
 
     async def ack(self, *events: Event | int) -> None:
         """Marks events as processed, or discards dead letters."""
-        await run_async(self._native.ack(_values.to_sequences(events)))
+        await run_async(self._native.ack(_arguments.to_sequences(events)))
 
-    async def nack(self, *events: Event | int, delay: float = 0) -> None:
+    async def nack(self, *events: Event | int, delay: Duration = 0) -> None:
         """Has events or dead letters delivered again, no sooner than after `delay` seconds."""
-        seconds = _values.to_seconds("delay", delay)
-        await run_async(self._native.nack(_values.to_sequences(events), seconds))
+        seconds = _arguments.to_seconds("delay", delay)
+        await run_async(self._native.nack(_arguments.to_sequences(events), seconds))
 
     async def bury(self, *events: Event | int, reason: str) -> None:
         """Turns events into dead letters."""
-        await run_async(self._native.bury(_values.to_sequences(events), reason))
+        await run_async(self._native.bury(_arguments.to_sequences(events), text("reason", reason)))
 
     async def seek(self, to: Start) -> None:
         """Moves the group to `now`, `first`, an event's number or a time."""
-        await run_async(self._native.seek(*_values.to_start(to)))
+        await run_async(self._native.seek(*_arguments.to_start(to)))
 
     async def remove(self) -> None:
         """Deletes the progress and the dead letters of a group that has no members."""
@@ -252,27 +266,27 @@ class Names:
 
     async def register(self, name: str, target: str) -> Record:
         """Maps a name to a target for a year. For your own name, this changes and renews it."""
-        return record_of(await run_async(self._native.name(name, "register", target)))
+        return record_of(await run_async(self._native.name(text("name", name), "register", text("target", target))))
 
     async def whois(self, name: str) -> Record:
         """Returns a name's `owner`, `target` and `until`."""
-        return record_of(await run_async(self._native.name(name, "whois", "")))
+        return record_of(await run_async(self._native.name(text("name", name), "whois", "")))
 
     async def transfer(self, name: str, owner: str) -> Record:
         """Transfers a name to the owner with this DID."""
-        return record_of(await run_async(self._native.name(name, "transfer", owner)))
+        return record_of(await run_async(self._native.name(text("name", name), "transfer", text("owner", owner))))
 
     async def renew(self, name: str) -> Record:
         """Renews a name for a year from now."""
-        return record_of(await run_async(self._native.name(name, "renew", "")))
+        return record_of(await run_async(self._native.name(text("name", name), "renew", "")))
 
     async def release(self, name: str) -> Record:
         """Releases a name, so that anyone can register it."""
-        return record_of(await run_async(self._native.name(name, "release", "")))
+        return record_of(await run_async(self._native.name(text("name", name), "release", "")))
 
     async def list(self) -> builtins.list[Record]:
         """Lists your names."""
-        return [record_of(text) for text in await run_async(self._native.names())]
+        return [record_of(it) for it in await run_async(self._native.names())]
 
 
 class Contracts:
@@ -283,11 +297,11 @@ class Contracts:
 
     async def call(self, name: str, message: object) -> Response:
         """Sends a message that may change the storage, such as `{"greet": ["Ada"]}`."""
-        return Response(await run_async(self._native.call_contract(name, to_json(message))))
+        return Response(await run_async(self._native.call_contract(text("name", name), to_json(message))))
 
     async def query(self, name: str, message: object) -> Response:
         """Sends a message that changes nothing."""
-        return Response(await run_async(self._native.query_contract(name, to_json(message))))
+        return Response(await run_async(self._native.query_contract(text("name", name), to_json(message))))
 
     async def deploy(
         self,
@@ -309,8 +323,8 @@ class Contracts:
             upgrade: The permanent rule: `immutable`, `owner` or `owner after N days`.
         """
         settings = {"version": version, "message": message, "reads": reads, "upgrade": upgrade}
-        text = to_json({**settings, "rows": max_rows, "bytes": max_bytes})
-        return record_of(await run_async(self._native.deploy(name, module, text)))
+        encoded = to_json({**settings, "rows": max_rows, "bytes": max_bytes})
+        return record_of(await run_async(self._native.deploy(text("name", name), _arguments.to_module(module), encoded)))
 
     async def upgrade(
         self,
@@ -329,19 +343,19 @@ class Contracts:
             announce: Only announce the upgrade, as `owner after N days` requires.
         """
         settings = {"version": version, "message": message, "reads": reads, "announce": announce}
-        return record_of(await run_async(self._native.upgrade(name, module, to_json(settings))))
+        return record_of(await run_async(self._native.upgrade(text("name", name), _arguments.to_module(module), to_json(settings))))
 
     async def info(self, name: str) -> Record:
         """Returns the record that `cmtp contract info --json` prints."""
-        return record_of(await run_async(self._native.manage_contract(name, "info")))
+        return record_of(await run_async(self._native.manage_contract(text("name", name), "info")))
 
     async def pause(self, name: str) -> Record:
         """Pauses a contract that you own. It still serves queries."""
-        return record_of(await run_async(self._native.manage_contract(name, "pause")))
+        return record_of(await run_async(self._native.manage_contract(text("name", name), "pause")))
 
     async def resume(self, name: str) -> Record:
         """Resumes a paused contract."""
-        return record_of(await run_async(self._native.manage_contract(name, "resume")))
+        return record_of(await run_async(self._native.manage_contract(text("name", name), "resume")))
 
     async def list(self) -> builtins.list[str]:
         """Lists the names of all contracts."""

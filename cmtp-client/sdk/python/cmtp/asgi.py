@@ -23,6 +23,8 @@ class RequireCaller:
     `scope["cmtp"]` is a `cmtp.Caller`, with the other signed headers. A request without a valid
     signature gets 403 and never reaches `app`. So does a WebSocket, which no node passes on.
 
+    An invalid option or an unreadable `jwks` file stops the server at startup.
+
     Args:
         service: The route's pattern with the read opcode, as in the header `cmtp-service`.
         jwks: For a route with `sign = true`, the node's keys: a file from `cmtpd keys jwks`, the URL
@@ -42,9 +44,22 @@ class RequireCaller:
         max_body: int = MAX_BODY,
     ) -> None:
         self.app = app
-        self._verifier = Verifier(service=service, jwks=jwks, secret=secret, max_body=max_body)
+        self._error: Exception | None = None
+        try:
+            self._verifier = Verifier(service=service, jwks=jwks, secret=secret, max_body=max_body)
+        except (OSError, TypeError, ValueError) as error:
+            # Starlette creates middleware in the lifespan call. A server takes an exception there for
+            # an application without lifespan support, and starts anyway.
+            if not _is_in_event_loop():
+                raise
+            self._error = error
 
     async def __call__(self, scope: _Message, receive: _Receive, send: _Send) -> None:
+        if self._error:
+            if scope["type"] == "lifespan":
+                await receive()
+                await send({"type": "lifespan.startup.failed", "message": f"cmtp.asgi.RequireCaller: {self._error}"})
+            raise self._error.with_traceback(None)
         if scope["type"] == "lifespan":
             return await self.app(scope, receive, send)
         if scope["type"] == "websocket":
@@ -73,6 +88,14 @@ class RequireCaller:
             if not message.get("more_body"):
                 return bytes(body)
         return None
+
+
+def _is_in_event_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
 
 
 def _request(scope: _Message) -> Request:

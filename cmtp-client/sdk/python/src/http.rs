@@ -25,6 +25,10 @@ pub(crate) struct StoredProof {
 
 #[pymethods]
 impl Api {
+    fn connect(&self) -> PyResult<Operation> {
+        self.0.start(|api| async move { api.connect().await })
+    }
+
     /// Yields the status, the headers, the body and the proof.
     fn send(
         &self,

@@ -33,6 +33,9 @@ struct EventItem {
     /// In microseconds since 1970.
     time: Option<u64>,
     data: Vec<u8>,
+    publisher: Option<String>,
+    key: Option<String>,
+    content_type: Option<String>,
     tries: u64,
     is_erased: bool,
     missed: Option<(u64, u64)>,
@@ -89,14 +92,18 @@ impl Stream {
 
 fn event(event: &Event) -> EventItem {
     let since_epoch = event.time().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let text = |name: &str| event.json()[name].as_str().map(str::to_owned);
     EventItem {
         sequence: event.sequence(),
         time: since_epoch.and_then(|time| time.as_micros().try_into().ok()),
         data: event.data(),
+        publisher: text("from"),
+        key: text("key"),
+        content_type: text("content_type"),
         tries: event.tries(),
         is_erased: event.is_erased(),
         missed: event.expired_before().map(|range| range.into_inner()),
-        reason: event.json()["reason"].as_str().map(str::to_owned),
+        reason: text("reason"),
     }
 }
 

@@ -100,3 +100,26 @@ def test_finished_loops_leave_no_descriptors(aio):
         asyncio.run(aio.call("0xS:echo"))
     # The last task may still hold its queue.
     assert descriptors() <= before + 2
+
+
+def test_connect_is_a_context_manager_and_a_coroutine(world, server):
+    async def main():
+        async with cmtp.aio.connect(server.url, home=world.home, login=True) as node:
+            await node.call("0xS:echo")
+        with pytest.raises(cmtp.Closed):
+            await node.call("0xS:echo")
+
+    asyncio.run(main())
+    assert asyncio.run(cmtp.aio.connect(server.url, home=world.home)).did == server.did
+
+
+def test_failed_stream_fails_again(world, server):
+    async def main():
+        async with cmtp.aio.connect(server.url, home=world.home, login=True) as node:
+            await node.publish("diverged", "a")
+            events = node.subscribe("diverged", start="1@1")
+            for _ in range(2):
+                with pytest.raises(cmtp.Rejected, match="412"):
+                    await anext(events)
+
+    asyncio.run(main())

@@ -61,8 +61,8 @@ def test_timeout_of_a_write_is_an_unknown_outcome(node, gate):
         (cmtp.UsageError, "would be stored", "0xS:echo", {"fields": {"Authorization": "secret"}}),
         (cmtp.UsageError, "invalid timeout", "0xS:echo", {"timeout": float("nan")}),
         (cmtp.UsageError, "no peer", "@nobody/0xS:echo", {}),
-        (TypeError, "not int", "0xS:echo", {"data": 3}),
-        (TypeError, "must be a list", "0xS:echo", {"args": "Ada"}),
+        (cmtp.UsageError, "data of type int", "0xS:echo", {"data": 3}),
+        (cmtp.UsageError, "expected a list", "0xS:echo", {"args": "Ada"}),
     ],
 )
 def test_bad_arguments_are_explained(node, error, message, target, options):
@@ -75,7 +75,7 @@ def test_no_session_is_opened_without_login(world, server):
     did, home = world.identity("careful"), world.folder / "careful"
     with cmtp.connect(server.url, home=home) as node, pytest.raises(cmtp.Rejected, match="login") as caught:
         node.call("0xS:echo")
-    assert caught.value.status == 511
+    assert (caught.value.status, str(caught.value).count("cmtp login")) == (511, 1)
     assert did not in server.cmtpd("sessions", "--json")
     for login in [True, False]:
         with cmtp.connect(server.url, home=home, login=login) as node:
@@ -90,6 +90,8 @@ def test_token_and_persona_select_the_credentials(world, server):
     token = server.cmtpd("grant", "--to", did, "--scope", "0xS:echo")
     with cmtp.connect(server.url, home=home, persona="work", token=token) as node:
         assert cmtp.verify(node.call("0xS:echo").proof, node=server.did).caller == did
+    with pytest.raises(cmtp.UsageError, match=r"^token: .*absent"):
+        cmtp.connect(server.url, home=home, token="@absent")
 
 
 def test_identity_comes_from_one_variable(world, server, monkeypatch, tmp_path):

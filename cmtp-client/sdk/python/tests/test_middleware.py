@@ -189,6 +189,15 @@ def test_a_new_key_replaces_the_old_one_without_a_restart(site):
         assert "key is unknown" in rejected(service.direct, "GET", "/a", headers=headers.items())
 
 
+def test_a_missing_key_file_stops_the_server(tmp_path):
+    code = """import cmtp, fastapi, uvicorn
+app = fastapi.FastAPI()
+app.add_middleware(cmtp.asgi.RequireCaller, service="0xS:orders:**", jwks="absent.jwks")
+uvicorn.run(app, port=0)"""
+    result = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, timeout=150, check=False)
+    assert result.returncode != 0 and "absent.jwks" in result.stderr, result.stderr
+
+
 def send(port, method, path, body=b"", headers=()):
     """Returns the status and body of a response. A list is sent in chunks."""
     is_chunked = isinstance(body, list)

@@ -20,4 +20,4 @@ def test_asyncio_has_the_same_methods(name):
         return {key: str(inspect.signature(it)).replace("AsyncStream", "Stream") for key, it in public}
 
     assert methods(cmtp.aio) == methods(cmtp)
-    assert inspect.signature(cmtp.aio.connect) == inspect.signature(cmtp.connect)
+    assert inspect.signature(cmtp.aio.connect).parameters == inspect.signature(cmtp.connect).parameters

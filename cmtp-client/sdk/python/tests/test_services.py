@@ -46,13 +46,15 @@ def test_subscription_starts_where_it_is_told(node):
     assert [node.publish("starts", data) for data in [b"\x00\xff", "b", "c"]] == [1, 2, 3]
     first, second = islice(node.subscribe("starts", start="first"), 2)
     assert (first.sequence, first.data, first.missed) == (1, b"\x00\xff", range(0))
-    for start, expected in [(3, 3), (second.time, 2), (second.position, 3)]:
+    for start, expected in [(3, 3), (second.time, 2), (second.position, 3), (str(second.position), 3), ("2@", 3)]:
         assert next(node.subscribe("starts", start=start)).sequence == expected
     with node.subscribe("starts") as events:
         with pytest.raises(cmtp.Timeout):
             events.get(timeout=0.01)
         node.publish("starts", "d")
         assert events.get().data == b"d"
+        node.call("0xEW:starts", "e", fields={"content-type": "a/b"})
+        assert events.get().content_type == "a/b"
     with pytest.raises(cmtp.Rejected, match="412"):
         node.subscribe("starts", start=cmtp.Position(2, first.time))
     with pytest.raises(cmtp.UsageError, match="'first'"):
@@ -67,7 +69,7 @@ def test_group_redelivers_until_an_outcome_is_reported(node):
         group.ack(next(jobs))
         group.nack(next(jobs))
         again = next(jobs)
-        assert (again.data, again.tries) == (b"b", 2)
+        assert (again.data, again.tries, again.key, again.publisher) == (b"b", 2, "one", node.caller)
         group.bury(again.sequence, reason="bad")
         assert next(jobs).data == b"c"
     assert [(it.data, it.reason) for it in group.dead_letters()] == [(b"b", "bad")]

@@ -97,8 +97,10 @@ def test_key_list_reveals_a_compromised_key(world):
 
     until(has_new_keys)
     server.process.stop()
-    key_list = bytes.fromhex((home / "known_keys").read_text())
+    key_list = home / "key-list"
+    key_list.write_bytes(bytes.fromhex((home / "known_keys").read_text()))
     assert cmtp.verify(proof, node=server.did).status == 200
-    with pytest.raises(cmtp.VerificationError) as caught:
-        cmtp.verify(proof, node=server.did, key_list=key_list)
-    assert caught.value.reason == "not-authentic"
+    for given in [str(key_list), key_list.read_bytes()]:
+        with pytest.raises(cmtp.VerificationError) as caught:
+            cmtp.verify(proof, node=server.did, key_list=given)
+        assert caught.value.reason == "not-authentic"

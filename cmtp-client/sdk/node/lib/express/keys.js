@@ -88,7 +88,7 @@ export class NodeKeys {
 
 /**
  * Returns the Ed25519 keys of a set by their thumbprints (RFC 7638).
- * @param {{ keys: import("node:crypto").JsonWebKey[] }} set
+ * @param {import("../express.js").KeySet} set
  */
 function keysOf(set) {
   const usable = Array.isArray(set?.keys) ? set.keys.filter((key) => key?.kty === "OKP" && key.crv === "Ed25519") : [];
