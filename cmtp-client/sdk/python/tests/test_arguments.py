@@ -11,13 +11,13 @@ import pytest
 def test_wrong_arguments_are_usage_errors(node):
     state, group, response = node.state, node.group("wrong", "group"), node.call("0xS:echo")
     for message, use in [
-        ("invalid if_version '1'", lambda: state.put("0x004:a", "x", if_version="1")),
-        ("invalid if_version -1", lambda: state.delete("0x004:a", if_version=-1)),
-        ("invalid version", lambda: state.get("0x004:a", version=2**64)),
-        ("invalid ttl", lambda: state.put("0x004:a", "x", ttl="9")),
-        ("cmtp.Put", lambda: state.batch("0x004", {"a": "x"})),
-        ("expected a dict", lambda: state.batch("0x004", [cmtp.Put("x")])),
-        ('repeats the prefix.*"a"', lambda: state.batch("0x004", {"0x004:a": cmtp.Put("x")})),
+        ("invalid if_version '1'", lambda: state.put("0x0a4:a", "x", if_version="1")),
+        ("invalid if_version -1", lambda: state.delete("0x0a4:a", if_version=-1)),
+        ("invalid version", lambda: state.get("0x0a4:a", version=2**64)),
+        ("invalid ttl", lambda: state.put("0x0a4:a", "x", ttl="9")),
+        ("cmtp.Put", lambda: state.batch("0x0a4", {"a": "x"})),
+        ("expected a dict", lambda: state.batch("0x0a4", [cmtp.Put("x")])),
+        ('repeats the prefix.*"a"', lambda: state.batch("0x0a4", {"0x0a4:a": cmtp.Put("x")})),
         ("target of type bytes", lambda: node.call(b"0xS:echo")),
         ("as JSON", lambda: node.contracts.call("greeter", {1})),
         ("separate arguments", lambda: group.ack([1, 2])),
@@ -30,7 +30,7 @@ def test_wrong_arguments_are_usage_errors(node):
     ]:
         with pytest.raises(cmtp.UsageError, match=message):
             use()
-    assert state.list("0x004") == []
+    assert state.list("0x0a4") == []
 
 
 def test_durations_may_be_timedeltas(node):
