@@ -66,16 +66,16 @@ fn links(server: &Server, more: &str) -> Vec<String> {
         trace("second", &second, "main"),
         trace("first", &first, "fresh"),
     );
-    let is_shared = |with: &[u8]| {
+    let is_shared = |with: &[u8], size: usize| {
         let (windows, mut shared) =
-            (HashSet::<_>::from_iter(with.windows(WINDOW)), vec![false; one.len()]);
-        for (at, _) in one.windows(WINDOW).enumerate().filter(|(_, it)| windows.contains(it)) {
-            shared[at..at + WINDOW].fill(true);
+            (HashSet::<_>::from_iter(with.windows(size)), vec![false; one.len()]);
+        for (at, _) in one.windows(size).enumerate().filter(|(_, it)| windows.contains(it)) {
+            shared[at..at + size].fill(true);
         }
         shared
     };
-    let marked =
-        is_shared(&two).into_iter().zip(is_shared(&other)).map(|(two, other)| two && !other);
+    let (with_two, with_other) = (is_shared(&two, WINDOW), is_shared(&other, BOILERPLATE));
+    let marked = with_two.into_iter().zip(with_other).map(|(two, other)| two && !other);
     let marked: Vec<_> = marked.enumerate().collect();
     let runs = marked.split(|(_, is_link)| !is_link).filter(|run| run.len() >= WINDOW);
     let context = |run: &[(usize, bool)]| {
@@ -110,3 +110,7 @@ fn traces(node: &Node) -> Vec<Vec<u8>> {
 
 /// The shortest shared value that counts, in bytes. Shorter ones match by chance.
 const WINDOW: usize = 8;
+
+/// The shortest text that is ignored because the other holder has it too. It is less than [`WINDOW`],
+/// or else seven fixed bytes and one random byte would often pass for a shared value.
+const BOILERPLATE: usize = 5;
