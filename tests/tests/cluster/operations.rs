@@ -1,13 +1,16 @@
 //! Settings, full disks, backups and the loss of a majority.
 
 use std::fs;
+use std::time::Duration;
 
 use cmtp_client::Status;
 use cmtp_tests::cluster::{Cluster, fails, succeeds, write_policies};
 use cmtp_tests::notes::notes;
 use cmtp_tests::witness::until;
 use cmtp_tests::{Node, Volume, http, reserve_port};
+use serde_json::Value;
 use tokio::task::block_in_place;
+use tokio::time::timeout;
 
 use crate::cluster::{CONFIG, User, on_volumes, send, text};
 
@@ -66,13 +69,14 @@ async fn a_revocation_commits_while_two_disks_are_full() {
     let (volumes, cluster) = block_in_place(on_volumes);
     let (caller, revoked) = (cluster.caller(), cluster.caller());
     let ballast = volumes.each_ref().map(Volume::fill);
-    let body = "x".repeat(20_000);
-    for attempt in 0.. {
-        assert!(attempt < 1_000, "the disks are never full");
-        if send(&caller, "0xSW:0x001:big", &body).await.status() == Status::STORAGE_FULL {
-            break;
-        }
-    }
+    // Until then the leader would accept a write, which could block the revocation.
+    cmtp_tests::until("the leader knows that two disks are full", async || {
+        let status = cluster.status();
+        let is_full = |member: &&Value| member["room"].as_u64().is_some_and(|room| room < 1 << 20);
+        status["members"].as_array().unwrap().iter().filter(is_full).count() == 2
+    })
+    .await;
+    assert_eq!(send(&caller, "0xSW:0x001:big", "x").await.status(), Status::STORAGE_FULL);
     cluster.command(&["revoke", &revoked.did().to_string(), "--root", &cluster.root()]);
     drop(ballast);
     cmtp_tests::until("writes resume", async || {
@@ -80,6 +84,23 @@ async fn a_revocation_commits_while_two_disks_are_full() {
     })
     .await;
     assert_eq!(send(&revoked, "0xS:echo", "").await.status(), Status::TOKEN_INVALID);
+    cluster.command(&["cluster", "check"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_resume_after_their_disks_fill_between_two_writes() {
+    // [CLU-21]
+    let (volumes, cluster) = block_in_place(on_volumes);
+    let caller = cluster.caller();
+    let ballast = volumes.each_ref().map(Volume::fill);
+    // Too large for the current Raft file. It is rejected or it waits, depending on what the leader knows.
+    let body = "x".repeat(200_000);
+    let _either = timeout(Duration::from_secs(3), send(&caller, "0xSW:0x001:big", &body)).await;
+    drop(ballast);
+    cmtp_tests::until("writes resume", async || {
+        send(&caller, "0xSW:0x001:big", "y").await.is_success()
+    })
+    .await;
     cluster.command(&["cluster", "check"]);
 }
 

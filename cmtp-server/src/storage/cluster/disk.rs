@@ -27,6 +27,9 @@ pub(crate) trait Disk: Send + Sync {
 }
 
 /// A file of a [`Disk`]. A power cut may lose any part of the writes since the last sync.
+///
+/// A failed write or sync leaves the file's content unknown, so its error never has the kind of a
+/// full disk, which callers retry.
 pub(crate) trait DiskFile: Send + Sync {
     fn size(&self) -> io::Result<u64>;
     fn read(&self, bytes: Range<u64>) -> io::Result<Vec<u8>>;
@@ -88,11 +91,11 @@ impl DiskFile for File {
     }
 
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.write_all_at(bytes, offset)
+        self.write_all_at(bytes, offset).map_err(io::Error::other)
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.sync_data()
+        self.sync_data().map_err(io::Error::other)
     }
 }
 

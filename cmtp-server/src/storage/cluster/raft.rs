@@ -299,8 +299,8 @@ impl Raft {
         })
     }
 
-    /// Whether the member can take `bytes` more. For openraft a full disk is fatal, and it loads all
-    /// committed entries that are not applied into memory.
+    /// Whether the member can take `bytes` more. openraft does not even vote while it waits for
+    /// disk space, and it loads all committed entries that are not applied into memory.
     fn accepts(&self, append: &Append, bytes: u64) -> bool {
         let RaftStorage { log, platform, .. } = &*self.storage;
         let next = |position: Option<LogPosition>| position.map_or(0, |it| it.index + 1);

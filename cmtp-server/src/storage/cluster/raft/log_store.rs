@@ -4,15 +4,17 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{Entry, LogId, LogState, RaftLogReader, StorageError, StorageIOError};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::storage::cluster::entry::LogPosition;
 use crate::storage::cluster::raft::RaftStorage;
 use crate::storage::cluster::raft::convert::{self, Types};
 use crate::storage::cluster::roster::MemberId;
+use crate::storage::journal::is_full;
 use crate::storage::lock;
 
 pub(super) type Stored<T> = Result<T, StorageError<MemberId>>;
@@ -34,12 +36,22 @@ impl LogStore {
         entries.map_err(|error: io::Error| StorageIOError::read_logs(&error).into())
     }
 
+    /// [CLU-21] Runs `job`, and repeats it for as long as the disk has no space for a new file.
+    ///
+    /// Any error would stop openraft, and another program can fill the disk after it was measured.
     async fn write(
         &self,
-        job: impl FnOnce(&RaftStorage) -> io::Result<()> + Send + 'static,
+        job: impl FnOnce(&RaftStorage) -> io::Result<()> + Clone + Send + 'static,
     ) -> Stored<()> {
         *lock(&self.storage.appending) = Some(Instant::now());
-        let written = self.storage.blocking(job).await;
+        let mut written = self.storage.blocking(job.clone()).await;
+        if written.as_ref().is_err_and(is_full) {
+            tracing::warn!("the disk is full; this member waits for space to extend its Raft log");
+        }
+        while written.as_ref().is_err_and(is_full) {
+            sleep(SPACE_POLL).await;
+            written = self.storage.blocking(job.clone()).await;
+        }
         *lock(&self.storage.appending) = None;
         written.map_err(|error| StorageIOError::write_logs(&error).into())
     }
@@ -125,3 +137,4 @@ impl RaftLogStorage<Types> for LogStore {
 
 /// Size at which an append request takes no further entry, in bytes.
 const APPEND_BYTES: u64 = 1 << 20;
+const SPACE_POLL: Duration = Duration::from_millis(200);

@@ -323,6 +323,28 @@ fn full_disks_of_a_majority_leave_room_for_urgent_entries() {
 }
 
 #[test]
+fn a_disk_that_fills_before_it_is_measured_stops_no_member() {
+    // [CLU-21]
+    for includes_leader in [false, true] {
+        simulate(async {
+            let cluster = Cluster::new(0, 3).await;
+            let epoch = cluster.leader().await;
+            let full = if includes_leader { cluster.voters() } else { cluster.followers(&epoch) };
+            full.iter().for_each(|id| cluster.machines[id].disk.set_full(true));
+            assert!(epoch.has_room(5_000));
+            let (write, result) = cluster.write(&epoch, 5_000);
+            tokio::spawn(result);
+            cluster.pass(20 * SECOND).await;
+            assert!(!cluster.has(write));
+            full.iter().for_each(|id| cluster.machines[id].disk.set_full(false));
+            cluster.pass(10 * SECOND).await;
+            cluster.commit(&cluster.leader().await).await;
+            cluster.converge().await;
+        });
+    }
+}
+
+#[test]
 fn a_member_that_was_rolled_back_is_rejected() {
     // [CLU-16]
     simulate(async {

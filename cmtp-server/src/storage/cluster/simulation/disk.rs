@@ -20,6 +20,7 @@ struct DiskState {
     /// The number of changes after which the power fails, if any.
     fuse: Option<u64>,
     latency: Duration,
+    is_full: bool,
 }
 
 #[derive(Clone, Default)]
@@ -49,6 +50,11 @@ impl SimulatedDisk {
 
     pub(crate) fn set_latency(&self, latency: Duration) {
         lock(&self.0).latency = latency;
+    }
+
+    /// Stops or resumes the allocation of files.
+    pub(crate) fn set_full(&self, is_full: bool) {
+        lock(&self.0).is_full = is_full;
     }
 
     /// Cuts the power, and returns the disk as the next process finds it. Each write since the last
@@ -113,9 +119,13 @@ impl Disk for SimulatedDisk {
 
     fn open(&self, name: &str, size: u64) -> io::Result<Arc<dyn DiskFile>> {
         let mut state = self.change()?;
+        let is_full = state.is_full;
         let file = state.files.entry(name.to_owned()).or_default();
         if file.is_removed {
             *file = FileState::default();
+        }
+        if is_full && (file.data.len() as u64) < size {
+            return Err(io::ErrorKind::StorageFull.into());
         }
         file.data.resize(file.data.len().max(usize::try_from(size).unwrap()), 0);
         file.undo.clear();
