@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Instant;
 
+use cmtp_client::door::{Gateway, GatewayConfig};
 use cmtp_client::{LogSeen, Request};
 use cmtp_codec::log::{
     Growth, GrowthError, LogProof, NoteKind, NoteSigner, SignedCheckpoint, VerifierKey,
@@ -352,6 +353,41 @@ fn a_rolled_back_node_is_rejected_by_a_client_with_a_newer_checkpoint() {
     assert!(said.contains("log is inconsistent") && said.contains("evidence"), "{said}");
     let evidence = std::fs::read_dir(home.file("evidence")).unwrap().count();
     assert_eq!(evidence, 1, "both checkpoints are kept");
+}
+
+#[tokio::test]
+async fn a_channel_and_its_gateway_remember_a_broken_log_after_reconnecting() {
+    // [QUI-28]
+    let config = "[log]\ninterval-ms = 20";
+    let mut node = Node::start(config);
+    let caller = LibraryCaller(load::Caller::new(&node));
+    node.signal("TERM");
+    node.wait();
+    let backup = copied(node.data());
+    node.restart();
+    caller.call(&node, 10).await;
+    assert!(matches!(caller.look(&node).await, LogSeen::Grew(_)));
+    let restored = Node::start_in(backup.path(), config, &[]);
+    caller.0.set_addresses(&restored.address);
+    let echo = || Request::new(Fqmn::parse("0xS:echo").unwrap());
+
+    let channel = caller.0.channel();
+    let gateway = Gateway::new(channel.clone(), GatewayConfig::default());
+    let connection = channel.connect().await.unwrap();
+    // The response may arrive before the checkpoint is checked.
+    let _either = connection.call(echo()).await;
+    connection.going_away().await;
+    // The door's page reconnects like this. Without a request, the node sends no checkpoint.
+    assert!(channel.connect().await.unwrap().is_open());
+    assert_eq!(channel.reconnects(), 1);
+    assert!(gateway.broken_log().is_some() && channel.broken_log().is_some());
+    assert!(matches!(channel.log_seen().await, Some(LogSeen::Broken(_))));
+
+    // A new channel checks the log again.
+    caller.0.set_addresses(&node.address);
+    let channel = caller.0.channel();
+    assert!(channel.call(echo()).await.unwrap().is_success());
+    assert!(matches!(channel.log_seen().await, Some(LogSeen::Grew(_))));
 }
 
 #[tokio::test]

@@ -3,9 +3,9 @@
 
 use std::error::Error;
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use cmtp_codec::PublicKey;
 use cmtp_spec::limits;
@@ -20,7 +20,7 @@ use crate::message::error::CallError;
 use crate::message::request::{PrepareError, PreparedRequest, Request};
 use crate::message::response::Answer;
 use crate::quic::error::ConnectError;
-use crate::trust::known_logs::LogSeen;
+use crate::trust::known_logs::{LogBroken, LogSeen};
 use crate::trust::{Trust, TrustedBy, Untrusted};
 
 /// A connection to one node that reconnects and retries automatically.
@@ -31,6 +31,9 @@ use crate::trust::{Trust, TrustedBy, Untrusted};
 /// A call is retried only when that is safe, and never after the request's deadline (`not-after`).
 /// A retry sends identical bytes, so a write is not executed twice. The first connection pins the
 /// node, and any other node is rejected afterwards.
+///
+/// An inconsistent log closes the connection, but the channel connects again. Check
+/// [`Channel::broken_log`] before you rely on the node.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -57,6 +60,9 @@ struct ChannelInner {
     client: Arc<Client>,
     host: String,
     port: u16,
+    /// The pinned node, or the first one that the channel connected to.
+    node: OnceLock<PublicKey>,
+    created: Instant,
     /// Locked while connecting, so that concurrent callers share the new connection.
     state: Mutex<ChannelState>,
     connections: AtomicU64,
@@ -66,8 +72,6 @@ struct ChannelInner {
 #[derive(Debug)]
 struct ChannelState {
     trust: Trust,
-    /// The pinned node, or the first one that the channel connected to.
-    node: Option<PublicKey>,
     connection: Option<Connection>,
 }
 
@@ -80,13 +84,14 @@ impl Channel {
         port: u16,
         trust: Trust,
     ) -> Self {
-        let node = trust.root();
         Self {
             inner: Arc::new(ChannelInner {
                 client: client.into(),
                 host: host.into(),
                 port,
-                state: Mutex::new(ChannelState { trust, node, connection: None }),
+                node: trust.root().map_or_else(OnceLock::new, OnceLock::from),
+                created: Instant::now(),
+                state: Mutex::new(ChannelState { trust, connection: None }),
                 connections: AtomicU64::new(0),
                 resent: AtomicU64::new(0),
             }),
@@ -127,7 +132,7 @@ impl Channel {
     /// # Errors
     /// [`ConnectError`].
     pub async fn connect(&self) -> Result<Connection, ConnectError> {
-        let ChannelInner { client, host, port, state, connections, .. } = &*self.inner;
+        let ChannelInner { client, host, port, node, state, connections, .. } = &*self.inner;
         let mut state = state.lock().await;
         if let Some(connection) = state.open() {
             return Ok(connection);
@@ -137,7 +142,7 @@ impl Channel {
         state.connection = None;
         // Boxed, because every call contains this future and few calls connect.
         let connection = Box::pin(client.connect_to(host, *port, state.trust)).await?;
-        state.pin_node(&connection)?;
+        state.pin_node(node, &connection)?;
         state.connection = Some(connection.clone());
         connections.fetch_add(1, Ordering::Relaxed);
         Ok(connection)
@@ -146,13 +151,25 @@ impl Channel {
     /// Returns the node's root key, or `None` if it is not pinned and the channel has not connected
     /// yet.
     pub async fn node(&self) -> Option<PublicKey> {
-        self.inner.state.lock().await.node
+        // Wait for a connection attempt that is in progress.
+        let _state = self.inner.state.lock().await;
+        self.inner.node.get().copied()
+    }
+
+    /// Returns the inconsistency of the node's log, if the client has found one since this channel
+    /// was created. Unlike [`Channel::log_seen`], this does not wait for a checkpoint.
+    pub fn broken_log(&self) -> Option<Arc<LogBroken>> {
+        let ChannelInner { client, node, created, .. } = &*self.inner;
+        client.logs().broken_since(node.get()?, *created)
     }
 
     /// Calls [`Connection::log_seen`] on the current connection. Returns `None` if there is no
-    /// connection.
+    /// connection. An inconsistency that an earlier connection found takes precedence.
     pub async fn log_seen(&self) -> Option<LogSeen> {
         let connection = self.inner.state.lock().await.connection.clone();
+        if let Some(broken) = self.broken_log() {
+            return Some(LogSeen::Broken(broken));
+        }
         connection?.log_seen().await
     }
 
@@ -180,9 +197,8 @@ impl Channel {
     /// [`ChannelError`]. The request was not sent.
     pub async fn prepare(&self, request: Request) -> Result<PreparedRequest, ChannelError> {
         let request = self.address(request)?;
-        let known = self.inner.state.lock().await.node;
-        let node = match known {
-            Some(node) => node,
+        let node = match self.inner.node.get() {
+            Some(&node) => node,
             None => Box::pin(self.connect_by(deadline(&request))).await?.node(),
         };
         let (client, now) = (&self.inner.client, clock::now());
@@ -335,13 +351,15 @@ impl ChannelState {
     }
 
     /// Pins the node of `connection`, or fails if another node is pinned.
-    fn pin_node(&mut self, connection: &Connection) -> Result<(), ConnectError> {
+    fn pin_node(
+        &mut self,
+        node: &OnceLock<PublicKey>,
+        connection: &Connection,
+    ) -> Result<(), ConnectError> {
         let shown = connection.node();
-        match self.node {
-            Some(expected) if expected != shown => {
-                return Err(Untrusted::OtherNode { expected, shown }.into());
-            }
-            _ => self.node = Some(shown),
+        let expected = *node.get_or_init(|| shown);
+        if expected != shown {
+            return Err(Untrusted::OtherNode { expected, shown }.into());
         }
         // A CA check must run on every connection, because the certificate's key need not be in the
         // node's key list.

@@ -244,6 +244,10 @@ impl Client {
         &self.identity
     }
 
+    pub(crate) fn logs(&self) -> &KnownLogs {
+        &self.logs
+    }
+
     pub(crate) fn sessions(&self) -> &Sessions {
         &self.sessions
     }

@@ -7,7 +7,6 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use futures::FutureExt;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -24,7 +23,7 @@ use crate::door::scope::Scope;
 use crate::door::user::User;
 use crate::door::warnings::Warnings;
 use crate::door::{grpc, reflection};
-use crate::trust::known_logs::{LogBroken, LogSeen};
+use crate::trust::known_logs::LogBroken;
 use crate::trust::known_peers::KnownPeers;
 
 /// An HTTP gateway to one node.
@@ -66,8 +65,7 @@ pub struct Gateway {
     /// The exchanges that continue after their HTTP client has left.
     pub(super) tasks: TaskTracker,
     pub(super) closing: CancellationToken,
-    /// The first inconsistency seen in the node's log. It is stored here because a new connection
-    /// would not know of it.
+    /// The first inconsistency seen in the node's log.
     broken: OnceLock<Arc<LogBroken>>,
 }
 
@@ -230,7 +228,7 @@ impl Gateway {
     /// with 502.
     pub fn broken_log(&self) -> Option<&LogBroken> {
         // The log is checked concurrently with responses. Do not wait for the result.
-        if let Some(LogSeen::Broken(broken)) = self.channel.log_seen().now_or_never().flatten() {
+        if let Some(broken) = self.channel.broken_log() {
             self.mark_log_broken(broken);
         }
         self.broken.get().map(|broken| &**broken)

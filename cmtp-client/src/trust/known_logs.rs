@@ -5,6 +5,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
 
 use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::log::{
@@ -28,6 +29,8 @@ use crate::identity::Identity;
 pub struct KnownLogs {
     store: Option<CheckpointStore>,
     seen: Mutex<HashMap<PublicKey, SignedCheckpoint>>,
+    /// The latest inconsistency of each node's log, and when it was found.
+    broken: Mutex<HashMap<PublicKey, (Instant, Arc<LogBroken>)>>,
     inconsistency: watch::Sender<Option<Arc<LogBroken>>>,
 }
 
@@ -87,11 +90,16 @@ impl KnownLogs {
         Self { store: Some(CheckpointStore { home: home.clone(), persona }), ..Self::default() }
     }
 
-    /// Returns a receiver of the latest inconsistency that [`KnownLogs::take`] has found.
-    ///
-    /// That closes only the connection on which it was found, and a channel would connect again.
+    /// Returns a receiver of the latest inconsistency that [`KnownLogs::take`] has found, in
+    /// the log of any node.
     pub fn inconsistency(&self) -> watch::Receiver<Option<Arc<LogBroken>>> {
         self.inconsistency.subscribe()
+    }
+
+    /// Returns the latest inconsistency of `node`'s log, unless it was found before `since`.
+    pub(crate) fn broken_since(&self, node: &PublicKey, since: Instant) -> Option<Arc<LogBroken>> {
+        let broken = self.broken.lock().unwrap_or_else(PoisonError::into_inner);
+        broken.get(node).filter(|(found, _)| *found >= since).map(|(_, it)| Arc::clone(it))
     }
 
     /// Returns every persona's last checkpoint of `node`. Use them only for checks that send
@@ -240,6 +248,8 @@ impl KnownLogs {
             evidence = Some(path);
         }
         let broken = Arc::new(LogBroken { fault, evidence });
+        let found = (Instant::now(), Arc::clone(&broken));
+        self.broken.lock().unwrap_or_else(PoisonError::into_inner).insert(*node, found);
         self.inconsistency.send_replace(Some(Arc::clone(&broken)));
         Ok(LogSeen::Broken(broken))
     }
