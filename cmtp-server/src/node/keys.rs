@@ -43,15 +43,15 @@ pub fn rotate(
     rotation: &Rotation,
     now: u64,
 ) -> Result<Verified<KeyList>, RotateError> {
-    let started = Instant::now();
-    let log = if rotation.at_once && NodeKeys::is_in(data) {
-        newest_mark(&data.join(LOG), &NodeKeys::load(data)?)
-            .map_err(|error| RotateError::Marked(error.into()))?
+    let (log, now) = if rotation.at_once && NodeKeys::is_in(data) {
+        let started = Instant::now();
+        let log = newest_mark(&data.join(LOG), &NodeKeys::load(data)?)
+            .map_err(|error| RotateError::Marked(error.into()))?;
+        // Add the time spent waiting, so that the node gets its full time to switch keys.
+        (log, now.saturating_add(started.elapsed().as_micros().try_into().unwrap_or(u64::MAX)))
     } else {
-        EMPTY_MARK
+        (EMPTY_MARK, now)
     };
-    // Add the time spent waiting for the log, so that the node gets its full time to switch keys.
-    let now = now.saturating_add(started.elapsed().as_micros().try_into().unwrap_or(u64::MAX));
     node_keys::rotate(data, root, rotation, log, moment(data, &root.public(), now))
 }
 
