@@ -69,7 +69,7 @@ async fn a_revocation_commits_while_two_disks_are_full() {
     let (volumes, cluster) = block_in_place(on_volumes);
     let (caller, revoked) = (cluster.caller(), cluster.caller());
     let ballast = volumes.each_ref().map(Volume::fill);
-    // Until then the leader would accept a write, which could block the revocation.
+    // A leader that does not know of the full disks accepts writes, which could block the revocation.
     cmtp_tests::until("the leader knows that two disks are full", async || {
         let status = cluster.status();
         let is_full = |member: &&Value| member["room"].as_u64().is_some_and(|room| room < 1 << 20);

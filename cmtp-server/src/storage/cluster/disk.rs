@@ -28,8 +28,8 @@ pub(crate) trait Disk: Send + Sync {
 
 /// A file of a [`Disk`]. A power cut may lose any part of the writes since the last sync.
 ///
-/// A failed write or sync leaves the file's content unknown, so its error never has the kind of a
-/// full disk, which callers retry.
+/// A failed write or sync leaves the file's content unknown, so it must not be retried. Its error
+/// is therefore never `ErrorKind::StorageFull`, which callers retry.
 pub(crate) trait DiskFile: Send + Sync {
     fn size(&self) -> io::Result<u64>;
     fn read(&self, bytes: Range<u64>) -> io::Result<Vec<u8>>;

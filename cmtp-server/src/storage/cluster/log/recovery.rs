@@ -92,14 +92,16 @@ fn find_files(disk: &dyn Disk) -> io::Result<Vec<FoundFile>> {
     numbers.sort_unstable();
     let mut found = Vec::new();
     for &number in &numbers {
-        let handle = disk.open(&name(number), HEADER)?;
+        // A full disk can leave the last file without a header, and would fail to extend it now.
+        let handle = disk.open(&name(number), 0)?;
         let size = handle.size()?;
-        match frame::first_index(&handle.read(0..HEADER)?) {
+        let header_end = HEADER.min(size);
+        match frame::first_index(&handle.read(0..header_end)?) {
             Some(first) => {
                 found.push(FoundFile { file: Arc::new(LogFile { number, size, handle }), first });
             }
             None if numbers.last() == Some(&number)
-                && is_unwritten(&handle.read(HEADER..size)?) =>
+                && is_unwritten(&handle.read(header_end..size)?) =>
             {
                 disk.remove(&name(number))?;
             }

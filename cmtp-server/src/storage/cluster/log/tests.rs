@@ -150,3 +150,24 @@ fn a_flipped_bit_is_reported_unless_it_looks_like_a_torn_append() {
     // Two headers, and all frames but the last.
     assert_eq!(reported, 2 * 24 + 7 * 80);
 }
+
+#[test]
+fn a_log_that_ran_out_of_space_opens_on_the_full_disk() {
+    let disk = SimulatedDisk::default();
+    let log = open(&disk).unwrap();
+    let record = |index| LogRecord {
+        position: LogPosition { term: 1, leader: 1, index },
+        data: vec![7; 300].into(),
+    };
+    log.append(vec![record(0)]).unwrap();
+    disk.set_full(true);
+    let error = log.append(vec![record(1)]).unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+    drop(log);
+
+    let log = open(&disk).unwrap();
+    assert_eq!(content(&log).records, [record(0)]);
+    disk.set_full(false);
+    log.append(vec![record(1)]).unwrap();
+    assert_eq!(content(&open(&disk).unwrap()).records, [record(0), record(1)]);
+}
