@@ -26,7 +26,16 @@ interval-ms = 50"
     // The duration outlasts the audit. The process is killed on drop.
     let load = home.bench(&node, ["--seconds", "600", "--in-flight", "256", "--verify", "64"]);
     let until = until.to_string();
-    let output = audit.run(&["--until", &until, "--inclusions", "1000", "--sizes", "20"]);
+    let output = audit.run(&[
+        "--until",
+        &until,
+        "--patience",
+        "10m",
+        "--inclusions",
+        "1000",
+        "--sizes",
+        "20",
+    ]);
     drop(load);
     let said = String::from_utf8(output.stdout).unwrap();
     let fault = String::from_utf8(output.stderr).unwrap();
