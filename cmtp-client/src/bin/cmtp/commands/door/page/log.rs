@@ -47,10 +47,9 @@ impl Page {
         let checkpoint = shown.checkpoint.clone();
         let seen = spawn_blocking(move || logs.take(&keys, last.as_ref(), &shown)).await;
         let (state, text) = match seen.map_err(bad_gateway)? {
-            LogSeen::Broken(broken) => {
+            LogSeen::Broken(_) => {
                 // [QUI-28] Same handling as for a checkpoint that the node sends unprompted.
                 connection.close();
-                self.gateway.mark_log_broken(broken);
                 return Ok(json!({ "state": "bad", "text": self.alarm().await }));
             }
             LogSeen::Followed { before, .. } => ("open", restored(&before)),
