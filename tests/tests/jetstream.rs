@@ -86,7 +86,11 @@ fn restore(node: &mut Node, from: &Path) {
 
 /// Makes the commands forget the node's checkpoints, like a new container. Otherwise the client itself may notice a restore.
 fn forget_checkpoints(shop: &Shop) {
-    fs::remove_dir_all(shop.home.file("logs")).unwrap();
+    let checkpoints = shop.home.file("logs");
+    // A command that ran only briefly has not stored one.
+    if checkpoints.exists() {
+        fs::remove_dir_all(checkpoints).unwrap();
+    }
 }
 
 fn write(target: &str, body: impl Into<bytes::Bytes>) -> Request {
