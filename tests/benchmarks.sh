@@ -53,7 +53,7 @@ stalled() {
 named_suite unrest "an hour of failures of NATS, clock, disk, log and identity provider"
 unrest() {
     tests/install python system
-    build_tool unrest dev
+    build_tool unrest test
     "$CMTP_BIN/unrest" ${seconds:+--seconds "$seconds"}
 }
 
@@ -68,21 +68,21 @@ engines() {
 named_suite cosmwasm "cw721-base and the Rust template on cosmwasm-std 3, in both engines"
 cosmwasm() {
     tests/install cosmwasm
-    cargo build --workspace --locked --bins --test all
+    cargo build --profile test --workspace --locked --bins --test all
     RUST_LOG=warn cargo test --workspace --test all --locked -- contracts::cosmwasm:: --ignored
 }
 
 named_suite shared-door "h2spec, all parity scripts through a shared door, and a full-duplex gRPC call"
 shared_door() {
     tests/install python javascript parity h2spec
-    cargo build --workspace --locked --bins --test all
+    cargo build --profile test --workspace --locked --bins --test all
     RUST_LOG=warn cargo test --workspace --test all --locked -- shared_door:: grpc:: --ignored --show-output
 }
 
 named_suite fuel "10,000 calls use the same fuel with the previous wasmtime release"
 fuel() {
     tests/install contracts
-    build_tool engines dev
+    build_tool engines test
     local before="$CARGO_TARGET_DIR/before" ours
     ours=$(sed -n 's/^wasmtime = { version = "\([0-9]*\).*/\1/p' Cargo.toml)
     rm -rf "$before" && mkdir "$before"
@@ -96,7 +96,7 @@ fuel() {
 named_suite jetstream-loss "the acknowledged messages that JetStream loses in a power cut"
 jetstream_loss() {
     tests/install python system
-    build_tool jetstream_loss dev
+    build_tool jetstream_loss test
     "$CMTP_BIN/jetstream_loss"
 }
 
@@ -123,7 +123,7 @@ door_speed() {
 
 named_suite mesh-soak "10,000 forwarded writes, while each node is killed 20 times and the link is cut 20 times"
 mesh_soak() {
-    cargo build --workspace --locked --bins --test all
+    cargo build --profile test --workspace --locked --bins --test all
     RUST_LOG=error cargo test --workspace --test all --locked -- mesh::soak:: --ignored --nocapture
 }
 
@@ -133,7 +133,7 @@ mesh_release() {
     rm -rf "$before" && mkdir "$before"
     git archive f2803731 | tar --extract --touch --directory "$before"
     cargo build --manifest-path "$before/Cargo.toml" --target-dir "$before-target" --locked --package cmtp-client --bin cmtp
-    cargo build --workspace --locked --bins --test all
+    cargo build --profile test --workspace --locked --bins --test all
     CMTP_EARLIER="$before-target/debug/cmtp" cargo test --workspace --test all --locked -- mesh::calls:: --ignored
 }
 
@@ -146,7 +146,7 @@ mesh_speed() {
 named_suite mirror "cmtp-mirror with a real node and Hypercore peers, under kills, forked logs and a restore"
 mirror() {
     tests/install mirror
-    cargo build --workspace --locked --bins --test all
+    cargo build --profile test --workspace --locked --bins --test all
     # Node.js looks for a module's packages in the directories above it.
     local folder="$CARGO_TARGET_DIR/mirror"
     rm -rf "$folder/src" "$folder/test"
@@ -157,7 +157,7 @@ mirror() {
 named_suite packages "the wheel, a Git URL and the npm package, installed in empty environments, with a node and a cluster"
 packages() {
     tests/install javascript
-    cargo build --workspace --locked --lib --bins --test all
+    cargo build --profile test --workspace --locked --lib --bins --test all
     CMTP_INSTALLED=$(mktemp -d) && export CMTP_INSTALLED
     trap 'rm -rf "$CMTP_INSTALLED"' EXIT
     # pip builds a clone with other features, so it gets a build directory of its own.
@@ -192,5 +192,5 @@ build_tool() {
     local profile=${2:-release}
     cargo build --profile "$profile" --workspace --locked --features cmtp-tests/tools \
         --bin cmtp --bin cmtpd --bin "$1" --test layout
-    CMTP_BIN="$CARGO_TARGET_DIR/${profile/dev/debug}"
+    CMTP_BIN="$CARGO_TARGET_DIR/${profile/test/debug}"
 }

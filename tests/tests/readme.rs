@@ -200,7 +200,7 @@ ln -s $ROOT/* .
 cargo() (
     cd $ROOT
     # It reuses what the tests have compiled, and puts its programs elsewhere: other tests are running those in $BIN.
-    CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR CARGO_TARGET_DIR=$CARGO_TARGET_DIR/readme command cargo "$@"
+    CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR CARGO_TARGET_DIR=$CARGO_TARGET_DIR/readme command cargo "$1" --profile test "${@:2}"
 )
 python3() {
     if [ "$1 $2" = '-m venv' ]; then ln -s "$CMTP_VENV" "$3"; else command python3 "$@"; fi
