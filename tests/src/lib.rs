@@ -577,10 +577,19 @@ pub fn signal(id: u32, name: &str) {
 /// On timeout.
 pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let begun = Instant::now();
+    let mut checking = begun;
     while !holds().await {
         assert!(begun.elapsed() < PATIENCE, "{what}");
-        sleep(PACE).await;
+        sleep(pause_after(checking.elapsed())).await;
+        checking = Instant::now();
     }
+}
+
+/// Returns the pause after a check that took this long.
+///
+/// Many checks start a process. At a fixed interval they would take the CPU from the awaited work.
+fn pause_after(check: Duration) -> Duration {
+    (2 * check).clamp(PACE, 10 * PACE)
 }
 
 /// Copies a directory recursively. The destination may already exist.
@@ -650,6 +659,6 @@ fn stop(child: &mut Child) {
 
 /// A timeout longer than anything that a test waits for.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Polling interval.
-const PACE: Duration = Duration::from_millis(20);
+/// The shortest polling interval.
+pub const PACE: Duration = Duration::from_millis(20);
 const RUN: &str = "run tests/run, which builds and installs what this test needs";

@@ -306,7 +306,7 @@ impl Load {
             let mut progress = pin!(self.progress.notified());
             // Register first, so that no progress is missed between the check and the wait.
             progress.as_mut().enable();
-            if self.received().len() >= count {
+            if self.receipts.lock().expect("no slot panicked").len() >= count {
                 return;
             }
             progress.await;

@@ -221,11 +221,12 @@ impl Site {
 pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {
+        let checking = Instant::now();
         if let Some(found) = look() {
             return found;
         }
         assert!(Instant::now() < deadline, "never: {what}");
-        thread::sleep(Duration::from_millis(20));
+        thread::sleep(crate::pause_after(checking.elapsed()));
     }
 }
 

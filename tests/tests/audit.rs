@@ -10,7 +10,7 @@ use cmtp_codec::log::{NoteKind, SignedCheckpoint, VerifierKey};
 use cmtp_codec::{Digest, Entry};
 use cmtp_spec::{EntryType, Opcode, Status};
 use cmtp_tests::archive::{Archive, Maker, Plan};
-use cmtp_tests::{Home, Node, reserve_port};
+use cmtp_tests::{Home, Node, PACE, reserve_port};
 use serde_json::Value;
 
 /// Small log files, so that they get moved, and frequent checkpoints.
@@ -67,7 +67,7 @@ fn logged(node: &Node, size: u64) -> SignedCheckpoint {
             Ok(checkpoint) if checkpoint.untrusted().size >= size => return checkpoint,
             _ => assert!(std::time::Instant::now() < deadline, "no checkpoint over {size} entries"),
         }
-        std::thread::yield_now();
+        std::thread::sleep(PACE);
     }
 }
 

@@ -3,7 +3,6 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use cmtp_client::{Connection, Request, Streaming};
 use cmtp_codec::{Entry, Fqmn};
 use cmtp_spec::{Status, binding, limits};
 use cmtp_tests::load::{self, Caller, Load, Receipt};
-use cmtp_tests::{NatsServer, Node, copy, reserve_port};
+use cmtp_tests::{NatsServer, Node, PACE, copy, reserve_port, until};
 use data_encoding::{BASE64, HEXLOWER};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -72,7 +71,7 @@ async fn stream_of(node: &Node, context: &Context) -> Stream {
     loop {
         match context.get_stream(stream_name(node)).await {
             Ok(stream) => return stream,
-            Err(_not_yet) => tokio::task::yield_now().await,
+            Err(_not_yet) => tokio::time::sleep(PACE).await,
         }
     }
 }
@@ -84,7 +83,7 @@ async fn read(stream: Stream, log_origin: String, so_far: watch::Sender<Vec<[u8;
         let message = loop {
             match timeout(PATIENCE, stream.get_raw_message(sequence)).await {
                 Ok(Ok(message)) => break message,
-                _ => tokio::task::yield_now().await,
+                _ => tokio::time::sleep(PACE).await,
             }
         };
         let header = |name: &str| message.headers.get(name).map(|it| it.as_str().to_owned());
@@ -183,7 +182,7 @@ async fn reader_sees_every_index_once_across_kills() {
     assert!(!reader.is_finished(), "it reads for ever, unless it found something wrong");
     reached.wait_for(|read| read.len() >= entries).await.unwrap();
     // An entry reaches the stream before the node learns that it has.
-    while counter(metrics, "cmtpd_audit_stream_lag") != 0 {}
+    until("the stream has no lag", async || counter(metrics, "cmtpd_audit_stream_lag") == 0).await;
     assert!(counter(metrics, "cmtpd_audit_stream_entries_total") > 0);
     // JetStream's replies go to the publisher, not to requests that await a service.
     assert_eq!(counter(metrics, "cmtpd_bus_late_replies_total"), 0);
@@ -247,7 +246,10 @@ async fn a_wait_for_the_duplicate_window_is_logged() {
     let log = folder.path().join("stderr");
     let keep_log = ["sh", "-c", "exec 2>\"$0\"; exec \"$@\"", log.to_str().unwrap()];
     let node = Node::start_in(folder.path(), &server.config(), &keep_log);
-    until(|| std::fs::read_to_string(&log).unwrap().contains("entry 0 as a duplicate")).await;
+    until("the node logs it", async || {
+        std::fs::read_to_string(&log).unwrap().contains("entry 0 as a duplicate")
+    })
+    .await;
     let duplicate_window = Duration::from_millis(100);
     let config = Config { duplicate_window, ..stream.cached_info().config.clone() };
     context.update_stream(config).await.unwrap();
@@ -302,7 +304,7 @@ async fn a_node_on_a_restored_backup_publishes_nothing() {
     copy(&backup, &data);
     node.restart();
     let says = |what: &str| std::fs::read_to_string(&log).unwrap().contains(what);
-    until(|| says("restored backup") && says(&stream_name(&node))).await;
+    until("the node logs it", async || says("restored backup") && says(&stream_name(&node))).await;
     // The node still publishes nothing once the journal has as many, but different, entries. Use a
     // new caller: the first knows the lost entries, and would close the connection on a checkpoint
     // without them.
@@ -311,7 +313,7 @@ async fn a_node_on_a_restored_backup_publishes_nothing() {
     for number in 0..20 {
         write(&caller, &connection, &number.to_string()).await;
     }
-    until(|| says("does not match this journal")).await;
+    until("the node logs it", async || says("does not match this journal")).await;
     assert_eq!(stream.info().await.unwrap().state.last_sequence, before);
 }
 
@@ -464,17 +466,8 @@ async fn published(stream: &Stream, node: &Node) {
                 return;
             }
         }
-        tokio::task::yield_now().await;
+        tokio::time::sleep(PACE).await;
     }
-}
-
-async fn until(holds: impl Fn() -> bool) {
-    let mut holding = pin!(async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    });
-    timeout(Duration::from_secs(60), &mut holding).await.expect("it holds within a minute");
 }
 
 /// Returns the value of one of the node's metrics.

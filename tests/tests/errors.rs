@@ -8,7 +8,7 @@ use std::process::{Command, Output, Stdio};
 
 use cmtp_client::{Existing, write_whole};
 use cmtp_tests::wire::{Forge, now};
-use cmtp_tests::{Home, Node, binary};
+use cmtp_tests::{Home, Node, binary, witness};
 use serde_json::json;
 
 /// Description, arguments, exit code, and the texts expected on standard error: cause, then fix.
@@ -742,7 +742,7 @@ fn invalid_policies() {
     let here = format!("cmtp://{}", node.address);
     assert!(home.cmtp(["login", &here, "--yes"]).status.success());
     let call = ["call", &url, "--token", &token];
-    while home.cmtp(call).status.success() {}
+    witness::until("the policy applies", || (!home.cmtp(call).status.success()).then_some(()));
     let explain = format!("cmtpd policy explain --as {} --target '0xS:echo'", home.did);
     let [with_token, in_a_session] =
         ["operator", "session"].map(|it| format!("{explain} --granted {it}"));

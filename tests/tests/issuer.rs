@@ -10,7 +10,7 @@ use std::thread;
 
 use cmtp_client::outside_nonce;
 use cmtp_tests::issuer::{KeyServer, issuer, keys_of, token_of};
-use cmtp_tests::{Home, Node, binary};
+use cmtp_tests::{Home, Node, binary, witness};
 use data_encoding::BASE64;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::PrivatePkcs8KeyDer;
@@ -201,7 +201,9 @@ fn a_reload_adds_an_issuer_and_fetches_its_keys_in_the_background() {
     // The node releases the connection once it has read the response, and then closes it.
     drop(listener);
     let stderr = node.data().join("stderr");
-    while !fs::read_to_string(&stderr).unwrap().contains("fetched issuer keys") {}
+    witness::until("the keys are fetched", || {
+        fs::read_to_string(&stderr).unwrap().find("fetched issuer keys")
+    });
     node.signal("TERM");
     assert_eq!(node.wait().code(), Some(0));
 }

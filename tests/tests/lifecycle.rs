@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use cmtp_codec::SigningKey;
 use cmtp_spec::{CloseCode, Status};
 use cmtp_tests::wire::{Ending, Forge, Wire, salt, signed};
-use cmtp_tests::{Home, NatsServer, Node, binary, root, round_trip};
+use cmtp_tests::{Home, NatsServer, Node, binary, root, round_trip, until};
 use futures::StreamExt;
 
 fn key() -> SigningKey {
@@ -187,10 +187,10 @@ async fn a_reload_keeps_connections_and_a_bad_file_changes_nothing() {
     };
     write("[names]\nname = \"0xS:echo\"\n");
     // Signals are asynchronous. The old configuration applies until the node handles this one.
-    while call("0xR:name").await != Status::OK {}
+    until("the route is loaded", async || call("0xR:name").await == Status::OK).await;
     write("[names]\nname = 7\n");
     write("[names]\nother = \"0xS:echo\"\n");
-    while call("0xR:other").await != Status::OK {}
+    until("the route is loaded", async || call("0xR:other").await == Status::OK).await;
     assert_eq!(call("0xR:name").await, Status::NOT_FOUND);
     // A reload without changes adds no journal entry.
     let configs = || {
@@ -201,7 +201,7 @@ async fn a_reload_keeps_connections_and_a_bad_file_changes_nothing() {
     node.signal("HUP");
     node.signal("HUP");
     write("[names]\nthird = \"0xS:echo\"\n");
-    while call("0xR:third").await != Status::OK {}
+    until("the route is loaded", async || call("0xR:third").await == Status::OK).await;
     assert_eq!(configs(), 4);
 }
 

@@ -11,7 +11,7 @@ use cmtp_spec::{FieldIndex, LayerFlags, Status, Step};
 use cmtp_tests::archive::{Judged, Maker, Plan};
 use cmtp_tests::http::get;
 use cmtp_tests::wire::{Answer, Forge, Wire, salt, signed};
-use cmtp_tests::{Home, Node, reserve_port};
+use cmtp_tests::{Home, Node, reserve_port, until};
 use serde_json::Value;
 
 fn key() -> SigningKey {
@@ -61,7 +61,7 @@ impl Scene {
 
     /// Calls until the response has this status. Policy changes take effect asynchronously.
     async fn call_until(&self, target: &str, status: Status) {
-        while self.call(target).await.status() != status {}
+        until("the policy applies", async || self.call(target).await.status() == status).await;
     }
 
     /// `cmtpd policy explain`, with its exit code.
@@ -290,7 +290,7 @@ async fn valid_policy_change_applies_and_invalid_one_does_not() {
         Some(second)
     );
     scene.write("a.cedar", "permit (principal);");
-    while scene.reloads("invalid") == 0 {}
+    until("the reload fails", async || scene.reloads("invalid") > 0).await;
     let answer = scene.call("0xS:echo").await;
     assert_eq!(admit(&answer).digest(FieldIndex::POLICY_DIGEST), Some(second));
     assert_eq!(scene.reloads("invalid"), 1);

@@ -12,7 +12,7 @@ use cmtp_client::Identity;
 use cmtp_client::service::{Call, DrainError, Refusal, Rejection, Reply, Running, Service};
 use cmtp_codec::{Envelope, KeyId, Layer, MacKey, PublicKey};
 use cmtp_spec::{BusAuth, BusKind, FieldIndex, LayerFlags, Status};
-use cmtp_tests::{Home, NatsServer};
+use cmtp_tests::{Home, NatsServer, PACE};
 use futures::StreamExt;
 use node::{Node, ROUTE, SUBJECT, Wanted, error_of};
 use tokio::sync::{Notify, mpsc};
@@ -436,7 +436,7 @@ async fn service_reconnects_to_the_server() {
         let sent = node.request(wanted);
         match node.client.request(SUBJECT, sent.envelope.to_bytes()).await {
             Ok(reply) => break node.answer(&sent, &reply, actor),
-            Err(_not_yet) => tokio::task::yield_now().await,
+            Err(_not_yet) => tokio::time::sleep(PACE).await,
         }
     };
     assert_eq!(reply.status, Status::OK);

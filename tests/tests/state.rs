@@ -9,7 +9,7 @@ use cmtp_client::{Answer, Request, Status};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::FieldIndex;
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Home, Node};
+use cmtp_tests::{Home, Node, witness};
 use futures::future::join_all;
 use serde_json::Value;
 
@@ -88,7 +88,9 @@ fn values_have_versions_conditions_and_expiry() {
         listed.as_array().unwrap().iter().map(|it| it.get("expires").is_some()).collect();
     assert_eq!(ends, [false, true, false], "{listed}");
     scene.says("put", "0x001:lock", &["me", "--ttl", "1"]);
-    while scene.run(ALL, "get", "0x001:lock", &[]).status.success() {}
+    witness::until("the lock expires", || {
+        (!scene.run(ALL, "get", "0x001:lock", &[]).status.success()).then_some(())
+    });
     assert_eq!(scene.says("put", "0x001:lock", &["you", "--if-absent"]), "version 2");
 }
 

@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use cmtp_codec::SigningKey;
 use cmtp_spec::{Status, Step, binding};
 use cmtp_tests::wire::{Forge, Wire, now, salt, signed};
-use cmtp_tests::{NatsServer, Node, round_trip};
+use cmtp_tests::{NatsServer, Node, round_trip, until};
 use futures::StreamExt;
 use serde_json::json;
 
@@ -105,7 +105,10 @@ async fn a_slow_body_buys_no_time_under_older_policies() {
     send.write_all(&bytes[..shown + head.len()]).await.unwrap();
     fs::write(&file, r#"permit (principal, action == Action::"read", resource);"#).unwrap();
     let auth = || wire.auth(&token, &key());
-    while wire.exchange(&[auth()], &write()).await.answer().status() != Status::FORBIDDEN {}
+    until("the policy applies", async || {
+        wire.exchange(&[auth()], &write()).await.answer().status() == Status::FORBIDDEN
+    })
+    .await;
     send.write_all(&bytes[shown + head.len()..]).await.unwrap();
     send.finish().unwrap();
     let answer = wire.read_answer(recv, &origin).await.answer();

@@ -10,7 +10,7 @@ use async_nats::{Client, HeaderMap};
 use cmtp_spec::{EntryType, limits};
 use cmtp_tests::load::entries;
 use cmtp_tests::notes::{notes, refusals};
-use cmtp_tests::{Home, NatsServer, Node, binary, round_trip};
+use cmtp_tests::{Home, NatsServer, Node, PACE, binary, round_trip};
 use data_encoding::HEXLOWER;
 use futures::StreamExt;
 use serde_json::Value;
@@ -289,7 +289,7 @@ async fn a_jetstream_error_cannot_inject_log_lines() {
         if text.contains("all is lost") && text.ends_with('\n') {
             break text;
         }
-        tokio::task::yield_now().await;
+        tokio::time::sleep(PACE).await;
     };
     let lines = text.lines().filter(|line| line.starts_with("2026-01-01"));
     assert_eq!(lines.count(), 0, "{text}");

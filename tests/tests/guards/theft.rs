@@ -14,7 +14,7 @@ use cmtp_codec::{
 use cmtp_spec::Status;
 use cmtp_tests::session::{Heard, Persona};
 use cmtp_tests::wire::{Wire, now, online_seed};
-use cmtp_tests::{Home, Node, binary, copy};
+use cmtp_tests::{Home, Node, binary, copy, until, witness};
 
 fn said(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
@@ -93,8 +93,7 @@ async fn the_nodes_own_persona_is_replaced_with_its_secret() {
     assert_eq!(hello().await, Status::OK);
     rotate(&node);
     assert_ne!(online_seed(&node, "secret"), secret);
-    let refused = async { while hello().await != Status::TOKEN_INVALID {} };
-    tokio::time::timeout(Duration::from_secs(30), refused).await.expect("it is refused");
+    until("it is rejected", async || hello().await == Status::TOKEN_INVALID).await;
     // Keys derived from the old secret still identify erased data after the rotation.
     let text = fs::read_to_string(node.data().join("online.keys")).unwrap();
     assert!(text.contains("erased State") && text.contains("erased writes"), "{text}");
@@ -111,7 +110,7 @@ async fn a_scope_that_is_no_longer_offered_is_not_granted() {
     fs::write(node.data().join("cmtpd.toml"), narrow).unwrap();
     node.signal("HUP");
     let is_narrow = |heard: &Heard| !String::from_utf8_lossy(&heard.body).contains("0xI:**");
-    while !is_narrow(&persona.confirmed().await) {}
+    until("the scope is narrowed", async || is_narrow(&persona.confirmed().await)).await;
     let consent = persona.consent(&confirm);
     assert_eq!(persona.send(&consent).await.answer().status(), Status::TOKEN_INVALID);
 }
@@ -193,7 +192,9 @@ fn a_stolen_layer_key_cannot_forge_evidence_after_rotation() {
         let saved = Unverified::from_stored(fs::read(file).unwrap()).unwrap();
         saved.untrusted().seal.key
     };
-    while sealer(&call("later.cmtp")) == stolen.public() {}
+    witness::until("a new key seals", || {
+        (sealer(&call("later.cmtp")) != stolen.public()).then_some(())
+    });
     assert_eq!(verify(&home.file("later.cmtp")).0, 0);
     for file in [&saved, &forged] {
         let (code, said) = verify(file);
@@ -244,7 +245,7 @@ fn keys_that_reach_the_node_late_leave_its_log_in_order() {
     std::thread::sleep(Duration::from_millis(2_100));
     assert_eq!(call().unwrap(), replaced);
     fs::rename(elsewhere.join("online.keys"), node.data().join("online.keys")).unwrap();
-    while call().is_none_or(|sealer| sealer == replaced) {}
+    witness::until("a new key seals", || call().filter(|sealer| *sealer != replaced));
 
     let archive = home.file("archive");
     let archive = archive.to_str().unwrap();

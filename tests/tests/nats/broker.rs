@@ -1,7 +1,7 @@
 //! Outage and recovery of the NATS server.
 
 use cmtp_spec::{EntryFlags, FieldIndex, Status};
-use cmtp_tests::round_trip;
+use cmtp_tests::{round_trip, until};
 use futures::StreamExt;
 
 use super::scene::{Scene, has, listen, route};
@@ -58,7 +58,10 @@ async fn every_request_gets_a_response_when_the_server_dies() {
     assert_eq!(scene.call("0xS:echo", "x").await.status(), Status::OK);
     scene.server.restart();
     for target in ["0xS:there", "0xSW:there"] {
-        while scene.call(target, "x").await.status() == Status::UNAVAILABLE {}
+        until("the service is back", async || {
+            scene.call(target, "x").await.status() != Status::UNAVAILABLE
+        })
+        .await;
         assert_eq!(scene.call(target, "again").await.body().unwrap(), "again");
     }
     let entries = cmtp_tests::load::check(&scene.node, &[], 0);

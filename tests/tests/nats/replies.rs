@@ -5,6 +5,7 @@ use std::time::Duration;
 use cmtp_client::{CallError, Request};
 use cmtp_codec::{Fqmn, Link};
 use cmtp_spec::{FieldIndex, Status};
+use cmtp_tests::until;
 
 use super::scene::{Scene, has, listen, plain_route};
 
@@ -79,7 +80,10 @@ async fn late_and_duplicate_replies_are_dropped_and_counted() {
         assert_eq!(answer.body().unwrap(), body);
     }
     // The last duplicate may still be in flight.
-    while scene.counter("cmtpd_bus_double_replies_total") < 100 {}
+    until("the replies are counted", async || {
+        scene.counter("cmtpd_bus_double_replies_total") >= 100
+    })
+    .await;
     assert_eq!(scene.counter("cmtpd_bus_double_replies_total"), 100);
     assert_eq!(scene.counter("cmtpd_bus_late_replies_total"), 0);
     let (sender, mut inboxes) = tokio::sync::mpsc::unbounded_channel();
@@ -98,7 +102,8 @@ async fn late_and_duplicate_replies_are_dropped_and_counted() {
     client.publish(format!("{prefix}.x"), "?".into()).await.unwrap();
     let answer = scene.call("0xS:twice", "after").await;
     assert_eq!(answer.body().unwrap(), "after");
-    while scene.counter("cmtpd_bus_late_replies_total") < 3 {}
+    until("the replies are counted", async || scene.counter("cmtpd_bus_late_replies_total") >= 3)
+        .await;
     assert_eq!(scene.counter("cmtpd_bus_late_replies_total"), 3);
 }
 
