@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import hashlib
+from functools import lru_cache
 
 from base import BINDING, Malformed, require
 
@@ -20,6 +21,7 @@ def add(p: Point, q: Point) -> Point:
     return e * f % P, g * h % P, f * g % P, e * h % P
 
 
+@lru_cache(maxsize=8192)    # The vectors repeat the same keys and signatures.
 def multiply(scalar: int, point: Point) -> Point:
     result = NEUTRAL
     while scalar:
