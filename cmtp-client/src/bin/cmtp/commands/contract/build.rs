@@ -99,6 +99,10 @@ fn build(directory: &Path) -> Outcome<Vec<u8>> {
 
 fn assembly_script(directory: &Path, purpose: Purpose, out: PathBuf) -> Outcome<PathBuf> {
     const COMPILER: &str = "node_modules/assemblyscript/bin/asc.js";
+    // The compiler's optimizer is WebAssembly, which V8 takes longer to optimize than to run. The
+    // flags are set at run time, because Node.js exits if its command line has an unknown one.
+    const BASELINE_ONLY: &str = "--import=data:text/javascript,import v8 from 'node:v8';\
+        v8.setFlagsFromString('--no-wasm-tier-up --no-wasm-dynamic-tiering')";
     if !directory.join(COMPILER).exists() {
         let quietly = ["--include=dev", "--ignore-scripts", "--no-audit", "--loglevel=error"];
         output(
@@ -108,7 +112,9 @@ fn assembly_script(directory: &Path, purpose: Purpose, out: PathBuf) -> Outcome<
     }
     let target = if purpose == Purpose::Debug { "debug" } else { "release" };
     let arguments = [COMPILER, "contract.ts", "--target", target, "--outFile"];
-    output(Command::new("node").args(arguments).arg(&out), directory)?;
+    // Without source maps, the compiler starts a second process to enable them.
+    let options = ["--enable-source-maps", BASELINE_ONLY];
+    output(Command::new("node").args(options).args(arguments).arg(&out), directory)?;
     Ok(out)
 }
 
