@@ -50,4 +50,13 @@ export CMTP_VERIFIER="$CARGO_TARGET_DIR/wasm32-unknown-unknown/browser/cmtp_brow
 export CMTP_LINTERS="$CARGO_TARGET_DIR/linters"
 export NODE_PATH="$CARGO_TARGET_DIR/npm/node_modules"
 export GOCACHE="$CARGO_TARGET_DIR/go-cache"
-export PATH="$CARGO_TARGET_DIR/nextest/bin:$PATH"
+# Only once, though these scripts call each other: Cargo rebuilds PyO3 whenever PATH changes.
+[[ :$PATH: = *":$CARGO_TARGET_DIR/nextest/bin:"* ]] || export PATH="$CARGO_TARGET_DIR/nextest/bin:$PATH"
+
+# Packages are installed without bytecode. Python must cache it, or each process compiles all its imports.
+unset PYTHONDONTWRITEBYTECODE
+
+# Runs `go` for programs that take longer to optimize than to run. With equal flags, they share one standard library.
+quick_go() {
+    CGO_ENABLED=0 GOGC=400 GOFLAGS="${GOFLAGS:-} '-gcflags=all=-N -l -dwarf=false' -ldflags=-s" go "$@"
+}
