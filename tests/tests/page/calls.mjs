@@ -51,6 +51,10 @@ try {
   assert.deepEqual(steps.map(it => it.split(" · ")[0]), ["0 origin", "1 admit", "2 dispatch", "3 serve", "4 commit", "seal"]);
 
   const id = await page.run("location.hash.split('/')[2]");
+  for (const [part, expected] of [[id.slice(0, 5), ""], [id.slice(0, 6), "DELETE"], [id.toUpperCase(), "DELETE"]]) {
+    await page.set("#search", part);
+    assert.equal(await methods(), expected, part);
+  }
   await page.send("Emulation.setFocusEmulationEnabled", { enabled: true });
   await page.send("Browser.grantPermissions", { permissions: ["clipboardReadWrite", "clipboardSanitizedWrite"] });
   await page.click("#call .meta .copy");

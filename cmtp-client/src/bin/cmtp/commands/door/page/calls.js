@@ -16,7 +16,7 @@ import { make, moment, one, pill, place } from "./elements.js";
  * @property {string} method
  * @property {number} status
  * @property {number} duration
- * @property {string} text What a search looks at, in lower case.
+ * @property {string} text What a search looks at besides the ID, in lower case.
  * @property {HTMLElement} row
  */
 
@@ -86,7 +86,7 @@ function add(listed, result) {
     make("span", { className: "result" }, pill(exchange ? TONES[Math.floor(status / 100)] ?? "plain" : "plain", statusText)),
     make("span", { className: "took" }, make("i", {}), exchange?.duration_text ?? ""),
     make("span", { className: `proof ${mark.tone}`, title: mark.text }, mark.sign, make("span", {}, ` ${mark.text}`))));
-  const text = [method, path, listed.target, statusText, listed.id, exchange?.compressed.response?.text ?? exchange?.body ?? ""].join("\n").toLowerCase();
+  const text = [method, path, listed.target, statusText, exchange?.compressed.response?.text ?? exchange?.body ?? ""].join("\n").toLowerCase();
   calls.set(listed.id, { listed, result, isProved: false, method, status, duration: exchange?.duration ?? 0, text, row });
   offerMethod(method);
 }
@@ -98,11 +98,19 @@ function offerMethod(method) {
   }
 }
 
+/**
+ * @param {Call} call
+ * @param {string} word In lower case.
+ */
+function hasWord(call, word) {
+  return call.text.includes(word) || (word.length >= ID_SEARCH_MIN && call.listed.id.includes(word));
+}
+
 /** Applies the filters and the order, and scales the bars. */
 function arrange() {
   const words = filter("search").value.toLowerCase().split(/\s+/), method = filter("method").value, status = filter("status").value;
   /** @param {Call} call */
-  const matches = call => words.every(word => call.text.includes(word)) && ["", call.method].includes(method)
+  const matches = call => words.every(word => hasWord(call, word)) && ["", call.method].includes(method)
     && (status === "unverified" ? call.result?.verdict !== "authentic" : String(call.status).startsWith(status));
   const shown = new Set([...calls.values()].reverse().filter(matches)), ordered = [...shown];
   if (filter("order").value === "slowest") ordered.sort((a, b) => b.duration - a.duration);
@@ -129,3 +137,5 @@ const MARKS = {
 const TONES = { 2: "good", 4: "open", 5: "bad" };
 /** A browser opens six connections to a host, and the other views need some. */
 const VERIFIED_AT_ONCE = 4;
+/** A shorter word, such as a status, would match random IDs by chance. */
+const ID_SEARCH_MIN = 6;
