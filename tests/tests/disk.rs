@@ -212,7 +212,8 @@ async fn a_stalled_disk_is_reported_and_waited_for() {
     assert!(!answer.is_finished(), "nothing is answered that is not on the disk");
     drop(frozen);
     assert_eq!(answer.await.unwrap().unwrap().status(), Status::CREATED);
-    assert_eq!(health(port), "ok\n");
+    // The writer responds before it marks itself idle.
+    until("the node reports no stall", async || health(port) == "ok\n").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
