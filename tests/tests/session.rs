@@ -1,5 +1,6 @@
 //! The session lifecycle, from the command line and from the library.
 
+use std::cell::Cell;
 use std::fs;
 use std::process::Output;
 use std::sync::Arc;
@@ -9,10 +10,12 @@ use cmtp_client::session::{Login, Sessions};
 use cmtp_client::{Client, ClientConfig, Connection, Identity, Request, Trust, outside_nonce};
 use cmtp_codec::{Fqmn, PublicKey, SigningKey};
 use cmtp_spec::Status;
+use cmtp_tests::cluster::write_policies;
 use cmtp_tests::load::entries;
 use cmtp_tests::wire::now;
 use cmtp_tests::{Home, Node, until};
 use data_encoding::BASE64URL_NOPAD;
+use futures::future::join_all;
 use serde_json::{Value, json};
 
 fn out(output: &Output) -> String {
@@ -164,7 +167,7 @@ async fn library_opens_a_session_if_allowed() {
     let (client, connection) = connect(&node, config).await;
     // Sixteen concurrent calls share one session.
     let calls = (0..16).map(|_| connection.call(call("0xS:echo")));
-    for answer in futures::future::join_all(calls).await {
+    for answer in join_all(calls).await {
         assert_eq!(answer.unwrap().status(), Status::OK);
     }
     let did: PublicKey = node.did.parse().unwrap();
@@ -190,6 +193,45 @@ async fn library_opens_a_session_if_allowed() {
     })
     .await;
     assert_eq!(session().grant, first.grant);
+}
+
+#[tokio::test]
+async fn a_write_whose_session_ends_in_the_queue_is_sent_again() {
+    // [STT-3] [QUI-11] [IDM-5]
+    const WRITERS: usize = 32;
+    let mut node = Node::start("");
+    node.kill();
+    write_policies(&node, "permit (principal, action, resource);");
+    node.restart();
+    let config = ClientConfig { login: Some(Login::default()), ..ClientConfig::new(persona(1)) };
+    let (_client, connection) = connect(&node, config).await;
+    for (opcode, target) in [("0xSW", "0xSW:0x001:color"), ("0xEW", "0xEW:jobs")] {
+        let written = Cell::new(0);
+        let count = |is_wanted: fn(u64) -> bool| {
+            let of_opcode = entries(&node).into_iter().filter(|it| it["opcode"] == opcode);
+            of_opcode.filter(|it| is_wanted(it["status"].as_u64().unwrap())).count()
+        };
+        // A rejection at admission has no journal entry, so a 401 there is from the queue.
+        until("a session ends while a write is queued", async || {
+            let (before, has_ended) = (written.get(), Cell::new(false));
+            let write = async |_| {
+                while !has_ended.get() {
+                    let answer = connection.call(call(target)).await.unwrap();
+                    assert!(answer.is_success(), "{:?}", answer.detail());
+                    written.set(written.get() + 1);
+                }
+            };
+            let end_session = async {
+                until("the writers are busy", async || written.get() > before + 2 * WRITERS).await;
+                assert!(connection.hang_up(None).await.unwrap().is_success());
+                has_ended.set(true);
+            };
+            tokio::join!(join_all((0..WRITERS).map(write)), end_session);
+            count(|status| status == 401) > 0
+        })
+        .await;
+        assert_eq!(count(|status| status < 400), written.get(), "{target}");
+    }
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cmtp_codec::session::SessionTarget;
 use cmtp_codec::{Digest, Layer};
-use cmtp_spec::{binding, remedies};
+use cmtp_spec::{Opcode, Status, binding, remedies};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio_util::task::AbortOnDropHandle;
@@ -267,15 +267,26 @@ impl Streaming {
         // [QUI-11] The client then resends the same origin bytes with AUTH form 1, exactly once.
         let wants_whole_token =
             ending.is_token_rejection() && ending.remedy() == Some(remedies::RESEND_TOKEN.0);
+        let wants_new_token = ending.is_token_rejection() || self.has_lapsed_in_queue(&ending);
         match self.token {
             TokenForm::ByDigest if wants_whole_token => self.token = TokenForm::WholeRequested,
-            TokenForm::ByDigest | TokenForm::Whole
-                if ending.is_token_rejection() && !self.is_revocation() =>
-            {
+            TokenForm::ByDigest | TokenForm::Whole if wants_new_token && !self.is_revocation() => {
                 self.rejection = Some(ending);
             }
             _ => self.ending = Some(ending),
         }
+    }
+
+    /// [STT-3] Returns whether the token expired or was revoked between the admission of a write
+    /// and its turn.
+    fn has_lapsed_in_queue(&self, ending: &Ending) -> bool {
+        let is_queued = [Opcode::SW, Opcode::EW, Opcode::AW, Opcode::RW]
+            .contains(&Opcode::of_target(self.request().target()));
+        // [QUI-11] A 401 after a dispatch layer is a service's.
+        is_queued
+            && !self.is_dispatched()
+            && ending.status() == Status::TOKEN_INVALID
+            && ending.remedy() == Some(remedies::RENEW_TOKEN.0)
     }
 
     async fn resend_whole_token(&mut self) -> Result<(), CallError> {

@@ -85,9 +85,9 @@ impl Ending {
         self.status_details().is_from_peer()
     }
 
-    /// Returns whether the node rejected the token or requires one.
+    /// Returns whether the node rejected the token at admission, or requires one.
     pub(crate) fn is_token_rejection(&self) -> bool {
-        // [QUI-11] Only the node's own admit layer, which is layer 1, can reject a token.
+        // [QUI-11] The node's own admit layer is layer 1.
         self.refused_at() == Some(Step::ADMIT)
             && self.layers() == 2
             && [Status::IDENTITY_REQUIRED, Status::TOKEN_INVALID].contains(&self.status())

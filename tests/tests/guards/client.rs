@@ -134,8 +134,9 @@ async fn a_token_error_from_a_service_is_not_attributed_to_the_node() {
     fs::create_dir(data.path().join("policies")).unwrap();
     let all = "permit (principal, action, resource);";
     fs::write(data.path().join("policies/all.cedar"), all).unwrap();
-    let route = |(_, name)| format!("[[route]]\ntarget = \"0xS:{name}\"\nto = \"nats:{name}\"\n");
-    let routes = refusals.map(route).concat();
+    let route =
+        |opcode, name| format!("[[route]]\ntarget = \"{opcode}:{name}\"\nto = \"nats:{name}\"\n");
+    let routes = refusals.map(|(_, name)| route("0xS", name) + &route("0xSW", name)).concat();
     let node =
         Node::start_in(data.path(), &format!("bus = \"nats={}\"\n{routes}", server.url), &[]);
     let (home, url) = (Home::new(), format!("cmtp://{}", node.address));
@@ -154,6 +155,10 @@ async fn a_token_error_from_a_service_is_not_attributed_to_the_node() {
         for of_node in ["cmtpd grant", "cmtpd policy", "cmtp login", "cmtp id new"] {
             assert!(!said.contains(of_node), "{said}");
         }
+        // [STT-3] The node's own 401 for a write looks the same, but has no dispatch layer.
+        let output = run(&["call", &node.url(&format!("0xSW:{name}"))]);
+        assert!(output.stderr.starts_with(code.as_bytes()), "{output:?}");
+        assert_eq!(asked.load(Ordering::SeqCst), 2, "{code}: the write was sent again");
     }
     assert_eq!(good(&run(&["sessions", &url, "--json"])), open, "another session was opened");
     assert_eq!(good(&run(&["sessions", "--json"])), kept);

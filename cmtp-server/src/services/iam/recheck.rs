@@ -149,7 +149,8 @@ impl CallerRights {
                 let detail = "the peer's or the caller's rights have just changed";
                 return Refusal::new(Status::UNAVAILABLE, detail).after(1);
             }
-            let detail = "the token does not hold any more; get a new one";
+            let detail =
+                "the token expired or was revoked while the write was queued; get a new one";
             Refusal::new(Status::TOKEN_INVALID, detail)
         })?;
         self.under_new_policies()
