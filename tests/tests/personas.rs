@@ -18,7 +18,7 @@ use cmtp_codec::{
 };
 use cmtp_spec::{FieldIndex, KeyUse, SettingId, Status, binding};
 use cmtp_tests::wire::{self, AnyCertificate, Forge, Wire, root_seed};
-use cmtp_tests::{Home, Node};
+use cmtp_tests::{Home, Node, until};
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{
     Endpoint, ServerConfig, TokenLog, TokenReuseError, TransportConfig, ValidationTokenConfig,
@@ -344,15 +344,20 @@ async fn node_records_are_stored_per_persona() {
         let before = logs();
         let (name, file) = (persona.name().as_str(), home.file(persona.name().as_str()));
         let token = node.grant(&persona.did().to_string(), &["--scope", "0xS:**"]);
-        let output = home
-            .command()
-            .env("CMTP_PASSPHRASE", "open sesame")
-            .args(["call", &node.url("0xS:echo"), "--as", name, "--token", &token, "--save"])
-            .arg(&file)
-            .args(["--data", "hi"])
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        // A call waits only briefly for its first checkpoint.
+        until("a checkpoint is stored", async || {
+            let output = home
+                .command()
+                .env("CMTP_PASSPHRASE", "open sesame")
+                .args(["call", &node.url("0xS:echo"), "--as", name, "--token", &token, "--save"])
+                .arg(&file)
+                .args(["--data", "hi"])
+                .output()
+                .unwrap();
+            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+            logs() != before
+        })
+        .await;
         let message = Unverified::<Message>::from_stored(fs::read(&file).unwrap()).unwrap();
         saved.push(message.into_untrusted());
         fs::remove_file(&file).unwrap();

@@ -41,8 +41,11 @@ impl Scene {
         Self { node, wire, token, port, folder }
     }
 
+    /// Replaces a file atomically, because the node would load an empty file as a set of its own.
     fn write(&self, name: &str, text: &str) {
-        fs::write(self.policies().join(name), text).expect("a file");
+        let new = self.policies().join(".new");
+        fs::write(&new, text).expect("a file");
+        fs::rename(new, self.policies().join(name)).expect("a file");
     }
 
     fn policies(&self) -> PathBuf {

@@ -13,7 +13,7 @@ use cmtp_spec::{EntryType, FieldIndex, LayerFlags, Status, limits};
 use cmtp_tests::notes::notes;
 use cmtp_tests::session::{Persona, fresh_address};
 use cmtp_tests::wire::{Ending, Wire, root_seed, salt, signed};
-use cmtp_tests::{KillPoint, Node};
+use cmtp_tests::{KillPoint, Node, until};
 use quinn::RecvStream;
 use tokio::task::spawn_blocking;
 
@@ -51,7 +51,7 @@ async fn revocation_takes_effect_within_a_second() {
                 assert_eq!(answer.status(), Status::OK, "{:?}", answer.last());
                 let answered = Instant::now();
                 // Other connections that use the token are rejected at their next request.
-                while held.status().await == Status::OK {}
+                until("the token is rejected", async || held.status().await != Status::OK).await;
                 (answered, Instant::now())
             };
             let stream = held.stream().await;

@@ -12,7 +12,7 @@ use cmtp_client::Identity;
 use cmtp_client::service::{Call, DrainError, Refusal, Rejection, Reply, Running, Service};
 use cmtp_codec::{Envelope, KeyId, Layer, MacKey, PublicKey};
 use cmtp_spec::{BusAuth, BusKind, FieldIndex, LayerFlags, Status};
-use cmtp_tests::{Home, NatsServer, PACE};
+use cmtp_tests::{Home, NatsServer, PACE, until};
 use futures::StreamExt;
 use node::{Node, ROUTE, SUBJECT, Wanted, error_of};
 use tokio::sync::{Notify, mpsc};
@@ -311,9 +311,23 @@ async fn a_deadline_stops_the_handler() {
     let (events, mut happened) = mpsc::unbounded_channel();
     let running = scene.start(scene.service().endpoint(SUBJECT, stuck(events))).await;
     let wanted = Wanted { time_left: Duration::from_secs(3), ..scene.node.wanted() };
-    let sent = scene.node.request(wanted).envelope.to_bytes();
-    scene.node.client.publish_with_reply(SUBJECT, "answers", sent).await.unwrap();
-    assert_eq!(happened.recv().await, Some("began"));
+    let mut inbox = scene.node.client.subscribe("answers").await.unwrap();
+    // On a busy machine the deadline can pass before the handler starts.
+    until("the handler starts", async || {
+        let sent = scene.node.request(wanted).envelope.to_bytes();
+        scene.node.client.publish_with_reply(SUBJECT, "answers", sent).await.unwrap();
+        tokio::select! {
+            event = happened.recv() => {
+                assert_eq!(event, Some("began"));
+                true
+            }
+            reply = inbox.next() => {
+                assert_eq!(error_of(&reply.unwrap()).unwrap().1, Rejection::Late.to_string());
+                false
+            }
+        }
+    })
+    .await;
     let mut ended = [happened.recv().await.unwrap(), happened.recv().await.unwrap()];
     ended.sort_unstable();
     assert_eq!(ended, ["cancelled", "dropped"]);
@@ -376,7 +390,10 @@ async fn draining_service_finishes_accepted_requests() {
         let let_go = async {
             // The endpoint is removed while the handler still runs.
             let probe = Wanted { args: "[]", ..scene.node.wanted() };
-            while scene.node.is_served(&scene.node.request(probe).envelope).await {}
+            until("the endpoint is removed", async || {
+                !scene.node.is_served(&scene.node.request(probe).envelope).await
+            })
+            .await;
             gate.notify_one();
         };
         futures::join!(drained, let_go).0
@@ -451,9 +468,15 @@ async fn nats_tools_discover_the_service() {
     let home = Home::new();
     let bus = format!("nats={}", scene.server.url);
     let run = |arguments: &[&str]| tokio::task::block_in_place(|| home.cmtp(arguments));
-    let out = run(&["services", "--bus", &bus, "--json"]);
-    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
-    let found: serde_json::Value = serde_json::from_slice(&out.stdout).unwrap();
+    // The command leaves out responses that take longer than half a second.
+    let mut found = serde_json::Value::Null;
+    until("all responses arrive in time", async || {
+        let out = run(&["services", "--bus", &bus, "--json"]);
+        assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+        found = serde_json::from_slice(&out.stdout).unwrap();
+        found[0]["health"] == "ok"
+    })
+    .await;
     let service = &found[0];
     assert_eq!(service["name"], "hello");
     assert_eq!(service["version"], "0.1.0");
@@ -464,9 +487,11 @@ async fn nats_tools_discover_the_service() {
     assert_eq!(service["endpoints"][0]["queue_group"], "hello");
     assert_eq!(service["endpoints"][0]["requests"], 1);
     assert_eq!(service["endpoints"][0]["errors"], 0);
-    let text = run(&["services", "--bus", &bus]);
-    let text = String::from_utf8(text.stdout).unwrap();
-    assert!(text.contains("hello") && text.contains(&scene.actor.to_string()), "{text}");
+    until("the table has the service and its actor", async || {
+        let text = String::from_utf8(run(&["services", "--bus", &bus]).stdout).unwrap();
+        text.contains("hello") && text.contains(&scene.actor.to_string())
+    })
+    .await;
     running.drain().await.unwrap();
     let out = run(&["services", "--bus", &bus, "--json", "--wait", "100"]);
     assert_eq!((out.status.code(), out.stdout.as_slice()), (Some(0), &b"[]\n"[..]));

@@ -7,6 +7,7 @@ use cmtp_spec::{
     CloseCode, EntryType, FieldIndex, JournalMode, KeyUse, LayerFlags, SettingId, Status, Step,
 };
 use cmtp_tests::Node;
+use cmtp_tests::clock::Clock;
 use cmtp_tests::wire::{Forge, Wire, dial, now, salt, signed};
 use serde_json::json;
 
@@ -119,23 +120,20 @@ async fn token_is_sent_once_and_then_referenced_by_digest() {
 
 #[tokio::test]
 async fn a_token_expires_in_the_middle_of_a_connection() {
-    let mut scene = Scene::new().await;
-    let mut forge = Forge::new(&scene.node, scene.key.public());
-    let now = now() / 1_000_000;
-    forge.claims["exp"] = json!(now + 2);
-    scene.token = forge.token();
+    let (clock, folder) = (Clock::new(), tempfile::tempdir().unwrap());
+    let node = clock.start(folder.path(), CONFIG).unwrap();
+    let wire = Wire::connect(&node).await;
+    let key = SigningKey::from_seed(&[42; 32]).unwrap();
+    let mut forge = Forge::new(&node, key.public());
+    let expiry = now() / 1_000_000 + 120;
+    forge.claims["exp"] = json!(expiry);
+    let scene = Scene { node, wire, key, token: forge.token() };
     assert_eq!(scene.status(scene.origin("0xS:echo")).await, Status::OK);
     // [QUI-13] [ADM-4] Even a known and proved token is checked on each request, and is rejected
     // from the second in `exp` onwards.
-    let answer = loop {
-        let known = Frame::Auth(Auth::Known(Digest::of(scene.token.as_bytes())));
-        let before = cmtp_tests::wire::now();
-        let answer = scene.wire.exchange(&[known], &scene.origin("0xS:time")).await.answer();
-        if answer.status() != Status::OK {
-            break answer;
-        }
-        assert!(before < (now + 2) * 1_000_000, "an expired token was accepted");
-    };
+    clock.set(&format!("+{}", expiry.saturating_sub(now() / 1_000_000)));
+    let known = Frame::Auth(Auth::Known(Digest::of(scene.token.as_bytes())));
+    let answer = scene.wire.exchange(&[known], &scene.origin("0xS:time")).await.answer();
     assert_eq!((answer.status(), answer.remedy()), (Status::TOKEN_INVALID, "renew-token"));
 }
 

@@ -9,7 +9,7 @@ use std::process::{Child, Command, Output, Stdio};
 use async_nats::{HeaderMap, Message, Subscriber};
 use cmtp_spec::limits;
 use cmtp_tests::wire::now;
-use cmtp_tests::{Home, NatsServer, Node, python, root, round_trip};
+use cmtp_tests::{Home, NatsServer, Node, python, root, round_trip, until};
 use data_encoding::HEXLOWER;
 use futures::StreamExt;
 use serde_json::{Value, json};
@@ -247,12 +247,12 @@ async fn service_follows_node_key_rotation() {
     let before = asked(&scene.call("0xS:orders:list", &[]).await);
     let output = scene.node.cmtpd(&["keys", "rotate"]);
     assert!(output.status.success(), "{output:?}");
-    let after = loop {
-        let after = asked(&scene.call("0xS:orders:list", &[]).await);
-        if after["headers"]["cmtp-keys"] != before["headers"]["cmtp-keys"] {
-            break after;
-        }
-    };
+    let mut after = Value::Null;
+    until("the node has new keys", async || {
+        after = asked(&scene.call("0xS:orders:list", &[]).await);
+        after["headers"]["cmtp-keys"] != before["headers"]["cmtp-keys"]
+    })
+    .await;
     // The old key soon expires for a service that has seen the new list.
     let in_a_while = |request: &Value| {
         let mut request = request.clone();

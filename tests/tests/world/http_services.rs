@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Output};
+use std::sync::Barrier;
 use std::time::Duration;
 
 use cmtp_client::{Answer, Connection, Request};
@@ -188,6 +189,9 @@ fn service_with_an_api_key_is_called_with_every_method() {
     assert!(!config.unwrap_or_default().contains("shop-secret-key"));
 }
 
+/// Holds back the end of `unending`. A body that breaks before the node streams it is a 502.
+static STREAMING: Barrier = Barrier::new(2);
+
 /// Writes the raw response that the request's path selects.
 fn misbehave(mut stream: TcpStream) {
     let mut head = Vec::new();
@@ -237,7 +241,7 @@ fn misbehave(mut stream: TcpStream) {
             stream
                 .write_all(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n3\r\none\r\n")
                 .unwrap();
-            std::thread::sleep(Duration::from_millis(1300));
+            STREAMING.wait();
             "3\r\ntwo\r\n"
         }
         _ => "HTTP/1.1 204 No Content\r\n\r\n",
@@ -318,7 +322,11 @@ async fn each_failure_reports_its_cause_and_write_outcome() {
     assert_eq!(answer.body().as_deref(), Some(&b"data: 0\n\ndata: 1\n\ndata: 2\n\n"[..]));
     let segments = answer.replay().message.links.iter().filter(|link| link.step() == Step::SEGMENT);
     assert!(segments.count() > 1 && !answer.is_cut());
-    let answer = ask(&connection, "GET", "0xS:sure:unending").await;
+    let request = Request::new(Fqmn::parse("0xS:sure:unending").unwrap());
+    let mut stream = connection.open(request).await.unwrap().keeping();
+    assert!(stream.next().await.unwrap().is_some());
+    STREAMING.wait();
+    let answer = stream.finish().await.unwrap().into_answer().unwrap();
     assert!(answer.is_cut() && answer.body().as_deref() == Some(&b"onetwo"[..]), "{answer:?}");
 }
 

@@ -339,10 +339,7 @@ fn keys_that_are_not_yet_valid_are_reported() {
     let rotated = node.cmtpd(&["keys", "rotate"]);
     assert!(rotated.status.success(), "{}", said(&rotated));
     let home = Home::new();
-    let begun = Instant::now();
-    while !call(&home).status.success() {
-        assert!(begun.elapsed() < PATIENCE, "{}", said(&call(&home)));
-    }
+    cmtp_tests::witness::until("a call succeeds", || call(&home).status.success().then_some(()));
 }
 
 /// A data directory owned by a dedicated user, and a node that runs as that user.

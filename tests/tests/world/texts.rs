@@ -9,6 +9,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
+use cmtp_tests::witness::until;
 use cmtp_tests::{Home, Node, binary};
 
 fn said(output: &Output) -> String {
@@ -286,10 +287,10 @@ fn node_warns_about_ineffective_configuration() {
     let logging = ["sh", "-c", "exec 2>\"$0\"; exec \"$@\"", path(&log)];
     let configuration = "body-max = 100000000\n[names]\n\"hello:world\" = \"0xS:echo\"\n";
     let _node = Node::start_in(folder.path(), configuration, &logging);
-    let logged = fs::read_to_string(&log).unwrap();
+    // The log has its own thread, so it can lag behind the line that says that the node listens.
     for part in ["deny.CEDAR", "capped at 16777216", "\"hello:world\": this name cannot be called"]
     {
-        assert!(logged.contains(part), "{part}: {logged}");
+        until(part, || fs::read_to_string(&log).unwrap().contains(part).then_some(()));
     }
 }
 

@@ -25,7 +25,7 @@ def test_node_with_a_shrunk_log_is_untrusted(world, upstream):
 
     until(lambda: known_size() >= 10)
     node = cmtp.connect(server.url, home=home, login=True)
-    events, api = node.subscribe("quiet"), httpx.Client(transport=node.transport("orders"))
+    events, api = node.subscribe("quiet"), httpx.Client(transport=node.transport("orders"), timeout=None)
     server.process.drain()
     shutil.rmtree(data)
     copy.rename(data)
