@@ -94,10 +94,10 @@ fn only_a_real_health_check_is_a_read() {
         [("", &[0; 5][..], true), ("?do=delete", &[0; 5], false), ("", b"{\"a\":1}", false)]
     {
         fs::write(scene.home.file("body"), body).unwrap();
-        let mut curl = curl();
-        curl.arg("--data-binary").arg(format!("@{}", scene.home.file("body").display()));
-        let headers =
-            stdout_of(curl.arg(door.url(&format!("/grpc.health.v1.Health/Check{query}"))));
+        // If a rejection overtakes the body, curl 7 can wait for the door's idle timeout.
+        let url = door.url(&format!("/grpc.health.v1.Health/Check{query}"));
+        let headers = stdout_of(script("post.mjs").arg(url).arg(scene.home.file("body")));
+        assert_ne!(value(&headers, "grpc-status"), "", "{headers}");
         assert_eq!(value(&headers, "grpc-status") == "0", is_read, "{headers}");
     }
 }
