@@ -207,11 +207,15 @@ async fn erased_while_it_runs_and_while_it_does_not(mode: &str) {
     assert_eq!((&result["erased"], &result["again"]), (&"redacted".into(), &false.into()));
     is_gone(&node, &written, "redacted");
     // [ERA-6] The value that the request wrote is gone too.
-    is_erased(&read(&caller, &mut connection, "0xS:0x001:secret").await);
+    let gone = read(&caller, &mut connection, "0xS:0x001:secret").await;
+    is_erased(&gone);
+    // In mode async, the entry of that read may be written at any later time.
+    let gone = seal(&gone);
+    let others = |node: &Node| entries(node).iter().filter(|it| it["seal"] != *gone).count();
     // [ERA-5] A retry is neither executed nor journalled.
-    let before = entries(&node).len();
+    let before = others(&node);
     is_erased(&caller.insist(&mut connection, &write).await);
-    assert_eq!(entries(&node).len(), before);
+    assert_eq!(others(&node), before);
     erase(&node, "--forget", &other_written.seal);
     is_gone(&node, &other_written, "forgotten");
     is_erased(&caller.insist(&mut connection, &other).await);
@@ -547,6 +551,8 @@ fn all_messages_about_a_user_or_a_key_are_erased() {
         node.restart();
     }
     assert_eq!(events(&node, "4"), "(erased)\n(erased)\n(erased)\nagain\n");
+    // Otherwise the node could journal the end of that stream between the two readers.
+    node.kill();
     holds(&node);
 }
 

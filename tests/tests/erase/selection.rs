@@ -72,7 +72,7 @@ fn targets(list: &Value) -> Vec<&str> {
 #[test]
 fn targets_with_the_same_words_are_kept() {
     // [ERA-10]
-    let scene = Scene::new();
+    let mut scene = Scene::new();
     let kept =
         ["0x002:terms", "0x003:orders:17", "orders:17", "0x001:josé", "0x001:jos@example.com"];
     for key in kept.iter().chain(&["0x001:jos", "0x001:jos:age"]) {
@@ -95,6 +95,8 @@ fn targets_with_the_same_words_are_kept() {
     ] {
         assert_eq!(scene.run(line), expected, "{line}");
     }
+    // Otherwise the node could journal the end of a stream between the two readers.
+    scene.node.kill();
     holds(&scene.node);
 }
 
