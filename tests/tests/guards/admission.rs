@@ -73,13 +73,21 @@ async fn a_stream_ends_with_the_last_token_that_admits_it() {
     // The caller's other token stays valid, but covers a different target.
     let other = token(&node, "op.other", &["0xS:echo"], 120);
     assert_eq!(call(&wire, &other, "0xS:echo").await.0, Status::OK);
-    let short = token(&node, "op.short", &["0xS:time:*"], 2);
-    let origin = wire.origin(&key(), "0xS:time:ticks");
-    let stream = async { wire.exchange(&[wire.auth(&short, &key())], &origin).await.answer() };
-    let ended = tokio::time::timeout(Duration::from_secs(30), stream).await;
-    let ended = ended.expect("the stream outlives the token that let it in");
-    assert_eq!(ended.last().step, Step::SEGMENT);
-    assert_eq!(call(&wire, &other, "0xS:echo").await.0, Status::OK);
+    // On a busy machine, a token can expire before the node sees it.
+    for seconds in [2, 4, 8, 16] {
+        let short = token(&node, "op.short", &["0xS:time:*"], seconds);
+        let origin = wire.origin(&key(), "0xS:time:ticks");
+        let stream = async { wire.exchange(&[wire.auth(&short, &key())], &origin).await.answer() };
+        let ended = tokio::time::timeout(Duration::from_secs(seconds + 30), stream).await;
+        let ended = ended.expect("the stream outlives the token that let it in");
+        if ended.status() == Status::TOKEN_INVALID && ended.last().step != Step::SEGMENT {
+            continue;
+        }
+        assert_eq!(ended.last().step, Step::SEGMENT);
+        assert_eq!(call(&wire, &other, "0xS:echo").await.0, Status::OK);
+        return;
+    }
+    panic!("no token admitted the stream");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -149,14 +149,14 @@ fn a_stolen_layer_key_cannot_forge_evidence_after_rotation() {
     let call = |file: &str| {
         let (url, file) = (node.url("0xS:echo"), home.file(file));
         // A running node loads new keys shortly after they are created.
-        let is_answered = |_| {
+        let is_answered = || {
             let token = token();
             let arguments =
                 ["call", &url, "--token", &token, "--pin", &node.did, "--data", "hello"];
             let save = ["--save", file.to_str().unwrap()];
             home.cmtp(arguments.into_iter().chain(save)).status.success()
         };
-        assert!((0..100).any(is_answered));
+        witness::until("the call succeeds", || is_answered().then_some(()));
         file
     };
     let verify = |file: &Path| {
@@ -180,9 +180,12 @@ fn a_stolen_layer_key_cannot_forge_evidence_after_rotation() {
         (output.status.code().unwrap(), said(&output))
     };
     // Retry until a checkpoint covers the entry, because an archive ends at a checkpoint.
-    let until = |expected| {
-        let mut codes = std::iter::repeat_with(audit).take(50);
-        assert!(codes.any(|(code, _)| code == expected), "{expected}: {}", audit().1);
+    let until = |expected: i32| {
+        witness::until(&format!("the audit exits with {expected}"), || {
+            let (code, said) = audit();
+            println!("{code}: {said}");
+            (code == expected).then_some(())
+        });
     };
     until(4);
 
