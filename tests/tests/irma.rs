@@ -18,7 +18,7 @@ use cmtp_tests::cluster::write_policies;
 use cmtp_tests::login::Login;
 use cmtp_tests::session::{Persona, Said, fresh_address};
 use cmtp_tests::wire::{Wire, now};
-use cmtp_tests::{Home, Node, python, root, stdout_of};
+use cmtp_tests::{Home, Node, python, root, stdout_of, witness};
 use serde_json::{Value, json};
 
 use self::server::{CARD, Server, program, qr_content, start_node};
@@ -100,10 +100,11 @@ fn ctrl_c_cancels_the_session() {
     let mut login = Login::start(&home, &node, &["--show", "yivi", "--qr-text"]);
     qr_content(&mut login);
     assert_eq!(login.interrupt(), Some(130));
-    assert_eq!(
-        server.get(&format!("/session/{}/status", server.last_token())).trim(),
-        "\"CANCELLED\""
-    );
+    // The client waits only briefly for the server to confirm.
+    let status = format!("/session/{}/status", server.last_token());
+    witness::until("the session is cancelled", || {
+        (server.get(&status).trim() == "\"CANCELLED\"").then_some(())
+    });
 }
 
 #[tokio::test]

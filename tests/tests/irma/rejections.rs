@@ -9,6 +9,7 @@ use aws_lc_rs::hmac;
 use aws_lc_rs::rsa::{KeyPair, KeySize};
 use cmtp_tests::login::Login;
 use cmtp_tests::network::Network;
+use cmtp_tests::witness::until;
 use cmtp_tests::{Home, Node, binary, stdout_of};
 use data_encoding::BASE64URL_NOPAD;
 use serde_json::{Value, json};
@@ -114,11 +115,11 @@ fn each_bad_result_is_rejected_by_name() {
     fs::write(&file, &result).unwrap();
     let replayed = Login::start(&home, &node, &["--outside", file.to_str().unwrap()]).finish();
     assert!(replayed.code == Some(1) && replayed.stderr.contains("401"), "{replayed:?}");
-    assert!(
-        fs::read_to_string(node.data().join("stderr"))
-            .unwrap()
-            .contains("signed for another connection")
-    );
+    // A background thread writes the log.
+    until("the node logs the reason", || {
+        let log = fs::read_to_string(node.data().join("stderr")).unwrap();
+        log.contains("signed for another connection").then_some(())
+    });
 }
 
 #[test]
