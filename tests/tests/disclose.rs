@@ -15,7 +15,7 @@ struct Scene {
 }
 
 /// Fields with few possible values, which are easy to guess.
-const HIDDEN: [(&str, &str); 2] = [("x-consent", "yes"), ("x-age", "41")];
+const HIDDEN: [(&str, &str); 2] = [("x-consent", "agreed"), ("x-age", "41")];
 const SHOWN: (&str, &str) = ("x-city", "Linz");
 const BODY: &str = "hi, auditor";
 
@@ -130,7 +130,7 @@ fn a_guess_at_a_hidden_value_cant_be_confirmed() {
     salts.extend(copy.windows(16).map(|window| Salt(window.try_into().unwrap())));
     let original = message(&fs::read(&scene.saved).unwrap());
     let known = layers(&original).next().unwrap();
-    for (name, value) in [("x-consent", "yes"), ("x-consent", "no"), ("x-age", "41")] {
+    for (name, value) in [("x-consent", "agreed"), ("x-consent", "no"), ("x-age", "41")] {
         let field = Field::new(name, value.to_owned()).unwrap();
         for salt in &salts {
             let guess = hash::private_leaf(salt, &field);

@@ -8,7 +8,7 @@ use std::process::{Command, Output, Stdio};
 
 use cmtp_client::{Existing, write_whole};
 use cmtp_tests::wire::{Forge, now};
-use cmtp_tests::{Home, Node, binary, witness};
+use cmtp_tests::{Home, Node, binary, reserve_port, witness};
 use serde_json::json;
 
 /// Description, arguments, exit code, and the texts expected on standard error: cause, then fix.
@@ -769,9 +769,7 @@ fn invalid_policies() {
 fn audit_of_missing_input() {
     let folder = tempfile::tempdir().unwrap();
     let empty = folder.path().to_str().unwrap();
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let nobody = format!("http://{}/log/0", listener.local_addr().unwrap());
-    drop(listener);
+    let nobody = format!("http://127.0.0.1:{}/log/0", reserve_port());
     let vkey = "w+00000000+x";
     let rows: Vec<Row<'_>> = vec![
         (
