@@ -40,19 +40,32 @@ fn cluster_format_1_opens() {
     let get = ["call", &members[0].url("0xS:0x001:color"), "--token", &token, "--retry", "2m"];
     assert_eq!(stdout_of(home.command().args(get)).trim_end(), "green");
     let first = start("1");
-    until("the members agree", || {
-        first.cmtpd(&["cluster", "check"]).status.success().then_some(())
-    });
+    // An election can interrupt any command.
+    let passes = |arguments: &[&str]| {
+        until(&arguments.join(" "), || {
+            let output = first.cmtpd(arguments);
+            eprint!("{}", String::from_utf8_lossy(&output.stderr));
+            output.status.success().then_some(())
+        });
+    };
+    let needs_upgrade = |arguments: &[&str]| {
+        until("the command asks for an upgrade", || {
+            let error = fails(&first, arguments);
+            eprint!("{error}");
+            error.contains("cmtpd cluster upgrade").then_some(())
+        });
+    };
+    passes(&["cluster", "check"]);
     // [TEM-8] A team needs format level 2.
     let add = ["member", "add", "ada", &home.did];
-    assert!(fails(&first, &add).contains("cmtpd cluster upgrade"));
+    needs_upgrade(&add);
     // [CLU-31] Peers need level 3.
     write_peer(first.data(), "bank", &home.did, "", "");
     let apply = ["cluster", "apply", "--yes"];
-    assert!(fails(&first, &apply).contains("cmtpd cluster upgrade"));
-    until("the upgrade", || first.cmtpd(&["cluster", "upgrade"]).status.success().then_some(()));
-    succeeds(&first, &add);
-    succeeds(&first, &apply);
+    needs_upgrade(&apply);
+    passes(&["cluster", "upgrade"]);
+    passes(&add);
+    passes(&apply);
 }
 
 #[test]

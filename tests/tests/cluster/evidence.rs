@@ -104,8 +104,12 @@ async fn erasures_and_rotations_reach_a_member_that_was_away() {
         fs::write(files.last().unwrap(), answer.to_saved().to_stored()).unwrap();
     }
     let erase = ["erase", "--forget", &secret.seal, "--yes", "--root", &root];
-    let error = fails(cluster.any(), &erase);
-    assert!(error.contains(&format!("not confirmed by member {away};")), "{error}");
+    // A paused member causes an election, or is reported as unconfirmed too.
+    until("only the absent member has not confirmed", || {
+        let error = fails(cluster.any(), &erase);
+        eprint!("{error}");
+        error.contains(&format!("not confirmed by member {away};")).then_some(())
+    });
 
     // The member that returns gets the keys with the journal. The new one never gets the erased key.
     // A crash interrupts the first attempt.
