@@ -8,7 +8,7 @@ use std::thread;
 
 use cmtp_tests::help::{Help, all_help, section};
 use cmtp_tests::modules::module;
-use cmtp_tests::{Home, Node};
+use cmtp_tests::{CONTRACT_PRIORITY, Home, Node};
 use serde_json::{Value, json};
 
 /// Commands without `--json`, and why.
@@ -33,7 +33,11 @@ impl User {
     }
 
     fn with_config(config: &str) -> Self {
-        let (node, home) = (Node::start(config), Home::new());
+        Self::on(Node::start(config))
+    }
+
+    fn on(node: Node) -> Self {
+        let home = Home::new();
         let patterns = ["0xS:**", "0xE:**", "0xR:**", "0xA:**", "0xA:code:**"];
         let scope = patterns.map(|pattern| ["--scope", pattern, "--write", pattern]);
         let token = node.grant(&home.did, scope.as_flattened());
@@ -285,7 +289,7 @@ fn identity_commands_print_json() {
 
 #[test]
 fn contract_commands_print_json() {
-    let user = User::new();
+    let user = User::on(Node::start_wrapped("", &CONTRACT_PRIORITY));
     assert_eq!(user.json("contract new greeter")["source"], "greeter/contract.ts");
 
     fs::write(user.home.file("empty.wasm"), module("", "")).unwrap();
