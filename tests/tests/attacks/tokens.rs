@@ -6,6 +6,7 @@ use aws_lc_rs::signature::Ed25519KeyPair;
 use cmtp_codec::{Auth, Digest, Frame, KeyList, PublicKey, SigningKey};
 use cmtp_spec::{KeyUse, Status, limits, uses};
 use cmtp_tests::session::{Persona, forge};
+use cmtp_tests::until;
 use cmtp_tests::wire::{Forge, now, online_seed, root_seed};
 use data_encoding::{BASE64, BASE64URL_NOPAD};
 use serde_json::{Value, json};
@@ -64,12 +65,8 @@ async fn retired(attacks: &mut Attacks) {
     let rotated = scene.node.cmtpd(&["keys", "rotate", "--use", "token", "--now"]);
     assert!(rotated.status.success(), "{rotated:?}");
     let before = open.keys.number;
-    let wire = loop {
-        let wire = scene.wire().await;
-        if wire.keys.number > before {
-            break wire;
-        }
-    };
+    until("the node has the new keys", async || scene.wire().await.keys.number > before).await;
+    let wire = scene.wire().await;
     // The bystander uses a token from the new key.
     scene.issued.token = scene.node.grant(&key.public().to_string(), &["--scope", "0xS:**"]);
     // The key is no longer listed, so it counts as unknown.
