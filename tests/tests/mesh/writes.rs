@@ -8,6 +8,7 @@ use cmtp_spec::{FieldIndex, Status};
 use cmtp_tests::clock::Clock;
 use cmtp_tests::mesh::{Counter, FORWARDABLE, Flow, Mesh, PERMIT_ALL, channel, shape};
 use cmtp_tests::{Node, until};
+use data_encoding::HEXLOWER;
 
 const PAID: &str = "origin admit forward admit dispatch serve:200 commit check";
 
@@ -211,8 +212,12 @@ async fn kill_shop_while_the_bank_commits(
     }
     mesh.shop.kill();
     counter.hold(false);
+    // The journal also has the outcome of the bank's own session.
+    let id = HEXLOWER.encode(&request.message_id());
     until("the bank commits", async || {
-        String::from_utf8_lossy(&mesh.bank.cmtpd(&["journal", "list"]).stdout).contains("outcome")
+        let entries = mesh.bank.cmtpd(&["journal", "list"]).stdout;
+        let entries = String::from_utf8_lossy(&entries);
+        entries.lines().any(|line| line.contains("outcome") && line.contains(&id))
     })
     .await;
 }
