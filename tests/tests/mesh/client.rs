@@ -207,9 +207,10 @@ async fn typed_clients_follow_a_peer_through_its_restart() {
 async fn pending_write_fetches_its_outcome_after_the_deadline() {
     // [MSH-25]
     let (mesh, counter) = with_payments().await;
-    let pay = "call @bank/0xSW:pay --data order-7 --pending order.pending --timeout 3";
+    let pay = "call @bank/0xSW:pay --data order-7 --pending order.pending";
     mesh.relay.set(Flow::ToServer);
-    assert_has(&ada(&mesh, pay, 3), &["may or may not have taken effect", "run the same command"]);
+    let late = ada(&mesh, &format!("{pay} --timeout 3"), 3);
+    assert_has(&late, &["may or may not have taken effect", "run the same command"]);
     assert_has(&ada(&mesh, pay, 1), &["409", "may or may not", "still waits for the peer"]);
 
     mesh.relay.set(Flow::Open);
