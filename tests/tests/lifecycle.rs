@@ -4,8 +4,9 @@ use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
 use bytes::BytesMut;
-use cmtp_codec::SigningKey;
+use cmtp_codec::{Frame, FrameReader, SigningKey};
 use cmtp_spec::{CloseCode, Status};
+use cmtp_tests::clock::Clock;
 use cmtp_tests::wire::{Ending, Forge, Wire, salt, signed};
 use cmtp_tests::{Home, NatsServer, Node, binary, root, round_trip, until};
 use futures::StreamExt;
@@ -232,15 +233,32 @@ async fn strangers_are_counted_but_get_no_journal_entry() {
 #[tokio::test]
 async fn a_stream_is_sealed_incrementally_and_ends_with_its_token() {
     // [QUI-25] [QUI-26]
-    let node = Node::start("");
+    let (clock, data) = (Clock::new(), tempfile::tempdir().unwrap());
+    let node = clock.start(data.path(), "").unwrap();
     let wire = Wire::connect(&node).await;
     let mut short = Forge::new(&node, key().public());
     let now = cmtp_tests::wire::now() / 1_000_000;
-    short.claims["exp"] = (now + 2).into();
+    short.claims["exp"] = (now + 120).into();
     let origin = wire.origin(&key(), "0xS:time:ticks");
     let args = cmtp_codec::Field::bytes(cmtp_spec::FieldIndex::ARGS, "[1000000, 20]");
     let origin = signed(origin.with_private(salt(), args), &key());
-    let answer = wire.exchange(&[wire.auth(&short.token(), &key())], &origin).await.answer();
+    let (mut send, mut recv) = wire.open().await;
+    let mut bytes = BytesMut::new();
+    wire.auth(&short.token(), &key()).encode(&mut bytes);
+    origin.encode(&mut bytes);
+    send.write_all(&bytes).await.unwrap();
+    send.finish().unwrap();
+    let (mut reader, mut begun, mut seals) = (FrameReader::new(0), BytesMut::new(), 0);
+    while seals < 5 {
+        let chunk = recv.read_chunk(usize::MAX, true).await.unwrap().expect("the stream goes on");
+        begun.extend_from_slice(&chunk.bytes);
+        reader.push_bytes(chunk.bytes);
+        while let Some(frame) = reader.next_frame().unwrap() {
+            seals += usize::from(matches!(frame, Frame::Interim(_)));
+        }
+    }
+    clock.set("+3m");
+    let answer = wire.read_answer_from(begun.freeze(), recv, &origin).await.answer();
     assert!(answer.last().has(cmtp_spec::LayerFlags::CUT));
     let message = &answer.replay.message;
     let segments = message.links.len() - 3;
