@@ -210,10 +210,14 @@ async fn a_token_of_a_replaced_key_is_valid_until_expiry_unless_the_key_was_stol
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stolen_layer_key_is_retired_and_its_earlier_seals_stay_valid() {
     // [NKY-3] [NKY-6]
-    let node = Node::start("");
+    let node = Node::start("[log]\ninterval-ms = 50");
     let did: PublicKey = node.did.parse().unwrap();
     let connection = Caller::new(&node).connect().await;
     let before = connection.call(request("0xS:echo")).await.unwrap();
+    // A rotation waits only briefly for a checkpoint, and then marks the last one.
+    let proof = format!("0xI:log:proof:[\"{}\"]", before.replay().message.seal.hash);
+    let proof = connection.call(Request::new(Fqmn::parse(&proof).unwrap())).await.unwrap();
+    assert_eq!(proof.status(), Status::OK);
     keys(&node, &["rotate", "--now"]);
     shown(&connection, 2).await;
     let sealer = in_use(&connection).await;
