@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Output, Stdio};
 
+use cmtp_tests::witness::until;
 use cmtp_tests::{Home, NatsServer, Node, python, root};
 
 /// A running `tests/peer/plain_service.py`, ready once constructed.
@@ -49,6 +50,11 @@ fn ping(server: &NatsServer) -> BTreeSet<(String, String)> {
     let pairs = out(&output);
     let pairs = pairs.lines().map(|line| line.split_once(' ').unwrap());
     pairs.map(|(name, id)| (name.to_owned(), id.to_owned())).collect()
+}
+
+/// Pings until `count` services respond. A single ping misses a service that is slow.
+fn ping_for(server: &NatsServer, count: usize) -> BTreeSet<(String, String)> {
+    until("the services respond", || Some(ping(server)).filter(|found| found.len() >= count))
 }
 
 fn out(output: &Output) -> String {
@@ -128,11 +134,11 @@ fn nats_discovery_finds_running_services() {
     let names = ["greeter", "greeter", "other"].into_iter().zip(&services);
     let expected: BTreeSet<_> =
         names.map(|(name, service)| (name.to_owned(), service.id.clone())).collect();
-    assert_eq!(ping(&server), expected);
+    assert_eq!(ping_for(&server, 3), expected);
     let [first, _, _] = services;
     let gone = ("greeter".to_owned(), first.id.clone());
     first.stop();
-    assert_eq!(ping(&server), expected.into_iter().filter(|found| *found != gone).collect());
+    assert_eq!(ping_for(&server, 2), expected.into_iter().filter(|found| *found != gone).collect());
 }
 
 #[test]
@@ -140,13 +146,16 @@ fn cmtp_services_lists_what_nats_discovery_finds() {
     let server = NatsServer::start();
     let _services = ["greeter", "greeter", "other"].map(|name| PlainService::start(&server, name));
     let bus = format!("nats={}", server.url);
-    let output = Home::empty().cmtp(["services", "--bus", &bus, "--json"]);
-    assert!(output.status.success(), "{}", err(&output));
-    let listed: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    // The command waits only briefly for responses.
+    let listed = until("the services are listed", || {
+        let output = Home::empty().cmtp(["services", "--bus", &bus, "--json"]);
+        assert!(output.status.success(), "{}", err(&output));
+        let listed: Vec<serde_json::Value> = serde_json::from_slice(&output.stdout).unwrap();
+        (listed.len() >= 3).then_some(listed)
+    });
     let text = |service: &serde_json::Value, key: &str| service[key].as_str().unwrap().to_owned();
-    let listed = listed.as_array().unwrap().iter();
     let listed: BTreeSet<_> =
-        listed.map(|service| (text(service, "name"), text(service, "id"))).collect();
+        listed.iter().map(|service| (text(service, "name"), text(service, "id"))).collect();
     assert_eq!(listed.len(), 3);
-    assert_eq!(listed, ping(&server));
+    assert_eq!(listed, ping_for(&server, 3));
 }

@@ -160,6 +160,11 @@ async fn each_server_event_and_error_is_reported() {
         let site = Site::new(&fake.url, &config).await;
         if matches!(act, Act::Unheard(_)) {
             site.logged(log).await;
+            // That line may be about the main connection. A read ends only once the route's
+            // connection was denied too.
+            if status == UNSENT.0 {
+                assert_eq!(site.call("0xS:svc", "x").await.status(), status, "{name}");
+            }
         }
         let answer = site.call("0xSW:svc", "x").await;
         let detail = answer.detail().unwrap_or_default();

@@ -14,8 +14,8 @@ use cmtp_codec::{
     BusRequest, Chain, Digest, Envelope, Field, KeyId, Layer, MacKey, PublicKey, SigningKey,
 };
 use cmtp_spec::{BusAuth, BusKind, FieldIndex, Status, Step};
-use cmtp_tests::round_trip;
 use cmtp_tests::wire::{now, salt};
+use cmtp_tests::{round_trip, until};
 use futures::{StreamExt, stream};
 use tokio::sync::Notify;
 
@@ -145,6 +145,8 @@ async fn no_forged_response_reaches_a_caller() {
     let served = told.iter().filter(|served| **served).count();
     println!("{served} true answers, {} refused", TRIES - served);
     assert!(served > 0 && served < TRIES, "both were first at times");
+    // A forged response ends a call before the service has responded.
+    until("the service has responded", async || service.counts().answered > TRIES as u64).await;
     assert_eq!(service.counts().answered, 1 + TRIES as u64);
     cmtp_tests::load::check(&scene.node, &[], 0);
 }
@@ -194,9 +196,7 @@ async fn no_effect_outcome_cannot_be_forged() {
     assert!(has(&forged, FieldIndex::OUTCOME_UNKNOWN));
     // The same bytes are not executed again.
     assert!(scene.connection.send(&request).await.unwrap().is_recorded());
-    while done.load(Ordering::SeqCst) == 0 {
-        tokio::task::yield_now().await;
-    }
+    until("the handler runs", async || done.load(Ordering::SeqCst) > 0).await;
     gate.open(b"answer");
     assert_eq!(done.load(Ordering::SeqCst), 1);
     cmtp_tests::load::check(&scene.node, &[], 0);

@@ -1,7 +1,7 @@
 //! Services whose replies the NATS client can't read.
 
 use cmtp_spec::Status;
-use cmtp_tests::{Home, NatsServer};
+use cmtp_tests::{Home, NatsServer, witness};
 
 use super::raw::Raw;
 use super::scene::listen;
@@ -52,8 +52,11 @@ async fn tools_report_an_unreadable_reply() {
     let server = NatsServer::start();
     let _odd = Raw::start(&server.url, "$SRV.*", ODD);
     let home = Home::empty();
-    let run = || home.cmtp(["services", "--bus", &server.url]);
-    let output = tokio::task::block_in_place(run);
+    // The command succeeds if no reply arrives within its short wait.
+    let run = || Some(home.cmtp(["services", "--bus", &server.url]));
+    let output = tokio::task::block_in_place(|| {
+        witness::until("the reply arrives in time", || run().filter(|it| !it.status.success()))
+    });
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(3), "{said}");
     assert!(said.contains("a connection closed") && !said.contains("panicked"), "{said}");

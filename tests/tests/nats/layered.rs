@@ -8,7 +8,7 @@ use cmtp_client::{Answer, Identity};
 use cmtp_codec::{BusRequest, Envelope, Field, KeyId, Layer};
 use cmtp_spec::{BusAuth, BusKind, EntryFlags, FieldIndex, Status, Step};
 use cmtp_tests::wire::{now, salt};
-use cmtp_tests::{Home, NatsServer};
+use cmtp_tests::{Home, NatsServer, until};
 use tokio::sync::mpsc;
 
 use super::scene::{Scene, actor, has, listen, route};
@@ -141,9 +141,7 @@ async fn caller_cancellation_reaches_the_handler() {
     seen.sort_unstable();
     assert_eq!(seen, ["cancelled", "dropped"]);
     // The count rises just after the handler is dropped.
-    while service.counts().cancelled == 0 {
-        tokio::task::yield_now().await;
-    }
+    until("the cancellation is counted", async || service.counts().cancelled > 0).await;
     // [NAT-6] The deadline also cancels the handler.
     let answer = scene.call("0xS:late", "x").await;
     assert_eq!(answer.status(), Status::DEADLINE_EXCEEDED);

@@ -74,6 +74,11 @@ async fn a_node_needs_its_subjects_and_inbox_and_no_more() {
     // The node detects that it cannot receive replies without its inbox.
     tokio::task::block_in_place(|| server.again(&users("svc, other", "nothing")));
     site.healthy("subscribe to _INBOX.> (permissions violation)").await;
+    // The route's connection may come back later, and sends requests until it is denied too.
+    until("the route has no inbox", async || {
+        site.call("0xS:svc", "x").await.detail().is_some_and(|detail| detail.contains("inbox"))
+    })
+    .await;
     // The node reconnects to see if its permissions have changed, and reports no connection then.
     until("the error names the inbox", async || {
         let answer = site.call("0xSW:svc", "x").await;
@@ -111,8 +116,9 @@ async fn node_needs_only_one_server_connection() {
     let service = async_nats::connect(&server.nats.url).await.unwrap();
     echo(&service, "svc").await;
     let site = Site::new(&server.nats.url, &plain("svc")).await;
-    assert_eq!(site.call("0xSW:svc", "x").await.body().unwrap(), "x");
+    // The route uses the main connection only once its own was rejected.
     site.logged("NATS connection limit reached").await;
+    assert_eq!(site.call("0xSW:svc", "x").await.body().unwrap(), "x");
 }
 
 #[tokio::test(flavor = "multi_thread")]

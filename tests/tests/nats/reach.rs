@@ -55,13 +55,14 @@ fn with_user(url: &str) -> String {
 }
 
 /// Checks for "no responders", which only a connected server can report.
-async fn is_connected(site: &Site) {
+async fn finds_nobody(site: &Site) -> bool {
     let nobody = "no service answers this target; its subject is ";
-    let is_nobody = async || {
-        let answer = site.call("0xSW:svc", "x").await;
-        answer.detail().is_some_and(|detail| detail.starts_with(nobody))
-    };
-    until("the bus is connected", is_nobody).await;
+    let answer = site.call("0xSW:svc", "x").await;
+    answer.detail().is_some_and(|detail| detail.starts_with(nobody))
+}
+
+async fn is_connected(site: &Site) {
+    until("the bus is connected", async || finds_nobody(site).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -229,9 +230,18 @@ async fn expired_credentials_file_is_replaced_without_a_restart() {
         );
         std::fs::write(&file, text).unwrap();
     };
-    write(now() + 4);
+    let mut expiry = now() + 4;
+    write(expiry);
     let site = Site::new(&format!("{}?creds={}", server.url, file.display()), &plain("svc")).await;
-    is_connected(&site).await;
+    until("the bus is connected", async || {
+        // On a busy machine, the credentials can expire before the node has used them.
+        if now() >= expiry {
+            expiry = now() + 4;
+            write(expiry);
+        }
+        finds_nobody(&site).await
+    })
+    .await;
     site.logged("User Authentication Expired").await;
     site.healthy("authorization violation").await;
     write(now() + 3600);
