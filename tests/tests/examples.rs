@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Output, Stdio};
 
-use cmtp_tests::{Home, NatsServer, Node, binary, witness};
+use cmtp_tests::{Home, NatsServer, Node, binary};
 
 fn example(name: &str) -> Command {
     Command::new(binary(&format!("examples/{name}")))
@@ -148,11 +148,7 @@ fn nats_services_respond_through_a_node() {
     assert!(layered.0.wait().unwrap().success());
     assert!(err(&call("0xS:layered")).contains("503 unavailable"));
     let _plain = serve(example("plain_service").arg(&server.url));
-    // The service reports that it is ready before NATS has confirmed its subscription.
-    let greeted = witness::until("the service has subscribed", || {
-        Some(call("0xS:plain")).filter(|output| !err(output).contains("503 unavailable"))
-    });
-    assert_eq!(out(&greeted), "Hello, Dexter!");
+    assert_eq!(out(&call("0xS:plain")), "Hello, Dexter!");
     // The response is rejected if the route pins another signer.
     assert!(err(&call("0xS:layered")).contains("502 bad-service-answer"));
 }
