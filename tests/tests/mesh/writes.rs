@@ -154,9 +154,7 @@ async fn a_restored_shop_does_not_send_an_open_write_again() {
     let (mut mesh, counter) = bank().await;
     let (request, backup) = (prepare(&mesh, "1").await, mesh.ada.file("backup"));
     mesh.relay.set(Flow::Cut);
-    let has_intent = async || {
-        String::from_utf8_lossy(&mesh.shop.cmtpd(&["journal", "list"]).stdout).contains("intent")
-    };
+    let has_intent = async || has_entry(&mesh.shop, "intent", &request);
     tokio::select! {
     answer = mesh.channel.send_once(&request) => panic!("the link is cut: {answer:?}"),
     () = until("the write is open", has_intent) => {}
@@ -166,14 +164,17 @@ async fn a_restored_shop_does_not_send_an_open_write_again() {
     mesh.shop.kill();
     mesh.relay.set(Flow::Open);
     mesh.shop = Node::start_in(&backup, "", &[]);
-    let entries = mesh.shop.cmtpd(&["journal", "list"]);
-    assert!(
-        String::from_utf8_lossy(&entries.stdout).contains("outcome"),
-        "it is closed at the start"
-    );
+    assert!(has_entry(&mesh.shop, "outcome", &request), "it is closed at the start");
     mesh.channel = channel(&mesh.shop, &mesh.identity);
     mesh.until_status("0xS:echo", Status::OK).await;
     assert_eq!(counter.count("1"), 0);
+}
+
+/// Whether the node's journal has an entry of this type for the request.
+fn has_entry(node: &Node, kind: &str, request: &PreparedRequest) -> bool {
+    let id = HEXLOWER.encode(&request.message_id());
+    let entries = node.cmtpd(&["journal", "list"]).stdout;
+    String::from_utf8_lossy(&entries).lines().any(|line| line.contains(kind) && line.contains(&id))
 }
 
 /// A lifetime that outlasts a test, and the two minutes by which a test moves the nodes' clock.
@@ -212,14 +213,7 @@ async fn kill_shop_while_the_bank_commits(
     }
     mesh.shop.kill();
     counter.hold(false);
-    // The journal also has the outcome of the bank's own session.
-    let id = HEXLOWER.encode(&request.message_id());
-    until("the bank commits", async || {
-        let entries = mesh.bank.cmtpd(&["journal", "list"]).stdout;
-        let entries = String::from_utf8_lossy(&entries);
-        entries.lines().any(|line| line.contains("outcome") && line.contains(&id))
-    })
-    .await;
+    until("the bank commits", async || has_entry(&mesh.bank, "outcome", request)).await;
 }
 
 /// Sends a write again until it is no longer open.
