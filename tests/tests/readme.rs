@@ -199,6 +199,8 @@ trap 'trap "" TERM; kill 0; wait' EXIT
 ln -s $ROOT/* .
 cargo() (
     cd $ROOT
+    # The alias has a profile of its own, which would compile every dependency again.
+    [ "$1" != demo ] || set -- run -- "$@"
     # It reuses what the tests have compiled, and puts its programs elsewhere: other tests are running those in $BIN.
     CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR CARGO_TARGET_DIR=$CARGO_TARGET_DIR/readme command cargo "$1" --profile test "${@:2}"
 )
