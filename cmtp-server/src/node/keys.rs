@@ -61,8 +61,8 @@ fn moment(data: &Path, node: &PublicKey, now: u64) -> RotationTime {
     RotationTime { now, last_entry }
 }
 
-/// Returns the log's next checkpoint, or its last if no new one appears. It covers all responses so
-/// far.
+/// Returns the log's next checkpoint, or its last if none appears within [`CHECKPOINT_WAIT`]. On a
+/// busy node, it can miss the newest responses.
 fn newest_mark(root: &Path, keys: &NodeKeys) -> Result<Mark, LogError> {
     let read_checkpoint =
         || Ok::<_, LogError>(newest_checkpoint(root, keys)?.map(|(_, tree)| tree));
