@@ -55,18 +55,20 @@ interval-ms = 50"
     assert_eq!(counts["levels"], levels, "{said}");
 
     // Control: the same verifier, with one byte of one file changed in transit.
+    // For some tree sizes, Go's library notices a changed tile only when it checks the proof.
+    let bad_tile = ["inconsistent tile", "invalid transparency proof"];
     for (file, says) in [
-        ("checkpoint", "go-audit: checkpoint: "),
-        ("tile/0/", "inconsistent tile"),
-        ("tile/1/", "inconsistent tile"),
-        ("tile/entries/", "go-audit: entry "),
+        ("checkpoint", &["go-audit: checkpoint: "][..]),
+        ("tile/0/", &bad_tile),
+        ("tile/1/", &bad_tile),
+        ("tile/entries/", &["go-audit: entry "]),
     ] {
         audit.refuses(&["--flip", file], says);
     }
-    audit.refuses(&["--flip", "tile/63/"], "nothing was changed");
+    audit.refuses(&["--flip", "tile/63/"], &["nothing was changed"]);
     let other = SigningKey::from_seed(&[9; 32]).unwrap().public();
     let key = VerifierKey::new(audit.key.name(), NoteKind::Ed25519, other).unwrap();
-    Audit { key, ..audit }.refuses(&[], "go-audit: checkpoint: ");
+    Audit { key, ..audit }.refuses(&[], &["go-audit: checkpoint: "]);
 }
 
 /// The Go verifier and its input.
@@ -84,10 +86,11 @@ impl Audit {
         Command::new(program).args(standing).args(arguments).output().unwrap()
     }
 
-    fn refuses(&self, arguments: &[&str], says: &str) {
+    /// Asserts that the audit fails with one of these messages.
+    fn refuses(&self, arguments: &[&str], says: &[&str]) {
         let output = self.run(&[&["--sizes", "1"], arguments].concat());
         let fault = String::from_utf8(output.stderr).unwrap();
         assert!(!output.status.success(), "{arguments:?} was taken");
-        assert!(fault.contains(says), "{arguments:?}: {fault}");
+        assert!(says.iter().any(|it| fault.contains(it)), "{arguments:?}: {fault}");
     }
 }
