@@ -211,10 +211,23 @@ impl Wire {
     /// # Panics
     /// If the response breaks a rule.
     pub async fn exchange(&self, frames: &[Frame], origin: &Layer) -> Ending {
+        self.read_answer(self.send(frames, origin).await, origin).await
+    }
+
+    /// Sends a request, and returns the stream of its response.
+    pub async fn send(&self, frames: &[Frame], origin: &Layer) -> RecvStream {
         let mut bytes = BytesMut::new();
         frames.iter().for_each(|frame| frame.encode(&mut bytes));
         origin.encode(&mut bytes);
-        self.exchange_bytes(&bytes, origin).await
+        self.send_bytes(&bytes).await
+    }
+
+    async fn send_bytes(&self, bytes: &[u8]) -> RecvStream {
+        let (mut send, recv) = self.open().await;
+        // The node may stop reading early. Its response still counts.
+        let _stopped = send.write_all(bytes).await;
+        let _stopped = send.finish();
+        recv
     }
 
     /// Like [`Wire::exchange`], with raw bytes. The response is verified against `origin`.
@@ -222,11 +235,7 @@ impl Wire {
     /// # Panics
     /// If the response breaks a rule.
     pub async fn exchange_bytes(&self, bytes: &[u8], origin: &Layer) -> Ending {
-        let (mut send, recv) = self.open().await;
-        // The node may stop reading early. Its response still counts.
-        let _stopped = send.write_all(bytes).await;
-        let _stopped = send.finish();
-        self.read_answer(recv, origin).await
+        self.read_answer(self.send_bytes(bytes).await, origin).await
     }
 
     /// Like [`Wire::exchange`], but reads only the status and verifies nothing, so the origin may
@@ -235,12 +244,7 @@ impl Wire {
     /// # Panics
     /// If the response does not consist of frames.
     pub async fn glance(&self, frames: &[Frame], origin: &Layer) -> Ending {
-        let mut bytes = BytesMut::new();
-        frames.iter().for_each(|frame| frame.encode(&mut bytes));
-        origin.encode(&mut bytes);
-        let (mut send, mut recv) = self.open().await;
-        let _stopped = send.write_all(&bytes).await;
-        let _stopped = send.finish();
+        let mut recv = self.send(frames, origin).await;
         let bytes = match recv.read_to_end(1_000_000).await {
             Ok(bytes) => bytes,
             Err(quinn::ReadToEndError::Read(quinn::ReadError::Reset(code))) => {

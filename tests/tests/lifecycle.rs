@@ -242,12 +242,7 @@ async fn a_stream_is_sealed_incrementally_and_ends_with_its_token() {
     let origin = wire.origin(&key(), "0xS:time:ticks");
     let args = cmtp_codec::Field::bytes(cmtp_spec::FieldIndex::ARGS, "[1000000, 20]");
     let origin = signed(origin.with_private(salt(), args), &key());
-    let (mut send, mut recv) = wire.open().await;
-    let mut bytes = BytesMut::new();
-    wire.auth(&short.token(), &key()).encode(&mut bytes);
-    origin.encode(&mut bytes);
-    send.write_all(&bytes).await.unwrap();
-    send.finish().unwrap();
+    let mut recv = wire.send(&[wire.auth(&short.token(), &key())], &origin).await;
     let (mut reader, mut begun, mut seals) = (FrameReader::new(0), BytesMut::new(), 0);
     while seals < 5 {
         let chunk = recv.read_chunk(usize::MAX, true).await.unwrap().expect("the stream goes on");

@@ -6,6 +6,7 @@ use std::time::Duration;
 use cmtp_client::{Answer, PreparedRequest};
 use cmtp_spec::{FieldIndex, Status};
 use cmtp_tests::clock::Clock;
+use cmtp_tests::load::entries;
 use cmtp_tests::mesh::{Counter, FORWARDABLE, Flow, Mesh, PERMIT_ALL, channel, shape};
 use cmtp_tests::{Node, until};
 use data_encoding::HEXLOWER;
@@ -173,8 +174,7 @@ async fn a_restored_shop_does_not_send_an_open_write_again() {
 /// Whether the node's journal has an entry of this type for the request.
 fn has_entry(node: &Node, kind: &str, request: &PreparedRequest) -> bool {
     let id = HEXLOWER.encode(&request.message_id());
-    let entries = node.cmtpd(&["journal", "list"]).stdout;
-    String::from_utf8_lossy(&entries).lines().any(|line| line.contains(kind) && line.contains(&id))
+    entries(node).iter().any(|entry| entry["type"] == kind && entry["message_id"] == id)
 }
 
 /// A lifetime that outlasts a test, and the two minutes by which a test moves the nodes' clock.
