@@ -211,7 +211,7 @@ async fn a_write_whose_session_ends_in_the_queue_is_sent_again() {
             let of_opcode = entries(&node).into_iter().filter(|it| it["opcode"] == opcode);
             of_opcode.filter(|it| is_wanted(it["status"].as_u64().unwrap())).count()
         };
-        // A rejection at admission has no journal entry, so a 401 there is from the queue.
+        // A 401 at admission is not journalled, so each 401 in the journal is from the queue.
         until("a session ends while a write is queued", async || {
             let (before, has_ended) = (written.get(), Cell::new(false));
             let write = async |_| {
