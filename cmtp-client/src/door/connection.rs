@@ -1,5 +1,6 @@
 //! One HTTP/1.1 or HTTP/2 connection of a door, with its limits.
 
+use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,9 +8,10 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::{Request, Version};
-use futures::TryFutureExt;
+use axum::response::Response;
+use bytes::Bytes;
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::server::conn::{http1, http2};
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -18,7 +20,7 @@ use tokio::io::{self, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::door::discard::DiscardOnDrop;
+use crate::door::discard::{DiscardOnDrop, Upload};
 use crate::door::gateway::Gateway;
 
 /// The server side of one HTTP connection. It limits the size of request heads and the idle time.
@@ -77,12 +79,10 @@ impl<'a> HttpConnection<'a> {
         http.max_pending_accept_reset_streams(STREAMS_MAX as usize);
         let (router, activity) = (TowerToHyperService::new(self.router), Arc::new(Activity::new()));
         let service = service_fn(|request: Request<Incoming>| {
-            let request = request.map(|body| DiscardOnDrop(Some(body)));
-            let active = Activity::begin(&activity);
-            // The body holds the reference until it is dropped.
-            router.call(request).map_ok(|response| {
-                response.map(|body| body.map_err(move |error| (error, &active).0))
-            })
+            let (head, body) = request.into_parts();
+            let (body, upload) = DiscardOnDrop::new(body);
+            let response = router.call(Request::from_parts(head, body));
+            respond(response, upload, Activity::begin(&activity))
         });
         {
             let mut connection = pin!(http.serve_connection(TokioIo::new(&mut stream), service));
@@ -145,6 +145,17 @@ impl<'a> HttpConnection<'a> {
         self.stop.run_until_cancelled(Self::linger(stream)).await;
         ConnectionEnd::Close
     }
+}
+
+/// Returns an HTTP/2 response once it may be sent. Its body holds `active` until it is dropped.
+async fn respond(
+    response: impl Future<Output = Result<Response, Infallible>>,
+    upload: Upload,
+    active: Arc<Activity>,
+) -> Result<Response<impl Body<Data = Bytes, Error = axum::Error> + Send>, Infallible> {
+    let response = response.await?;
+    upload.ready_for(response.status()).await;
+    Ok(response.map(|body| body.map_err(move |error| (error, &active).0)))
 }
 
 /// Reads until the bytes are HTTP/2's preface, or cannot become it.

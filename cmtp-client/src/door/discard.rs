@@ -4,17 +4,51 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use bytes::Bytes;
+use futures::FutureExt;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 /// A request body whose short rest is read and discarded when it is dropped.
 ///
 /// Otherwise a rejection is followed by a reset of the stream, and some clients, such as curl 7,
 /// report that instead of the response.
-pub(super) struct DiscardOnDrop(pub(super) Option<Incoming>);
+pub(super) struct DiscardOnDrop {
+    body: Option<Incoming>,
+    /// Hands the discarding task to the [`Upload`].
+    task: Option<oneshot::Sender<JoinHandle<()>>>,
+}
+
+/// A handle with which a response waits for the rest of its request.
+pub(super) struct Upload(Option<oneshot::Receiver<JoinHandle<()>>>);
+
+impl DiscardOnDrop {
+    pub(super) fn new(body: Incoming) -> (Self, Upload) {
+        // A streaming client declares no length, and may wait for the response before it sends more.
+        let is_short = body.size_hint().exact().is_some_and(|it| it <= BYTES_MAX as u64);
+        let (task, upload) = (is_short && !body.is_end_stream()).then(oneshot::channel).unzip();
+        (Self { body: Some(body), task }, Upload(upload))
+    }
+}
+
+impl Upload {
+    /// Waits until a response with this status may be sent, for at most [`TIMEOUT`].
+    ///
+    /// A gRPC error has status 200, so curl 7 continues its upload. It then hangs if the response
+    /// has already ended.
+    pub(super) async fn ready_for(self, status: StatusCode) {
+        if status.is_success()
+            && let Some(task) = self.0.and_then(|mut task| task.try_recv().ok())
+        {
+            let _cancelled = task.await;
+        }
+    }
+}
 
 impl Body for DiscardOnDrop {
     type Data = Bytes;
@@ -24,27 +58,30 @@ impl Body for DiscardOnDrop {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
-        self.get_mut().0.as_mut().map_or(Poll::Ready(None), |it| Pin::new(it).poll_frame(context))
+        let body = self.get_mut().body.as_mut();
+        body.map_or(Poll::Ready(None), |it| Pin::new(it).poll_frame(context))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.as_ref().is_none_or(Body::is_end_stream)
+        self.body.as_ref().is_none_or(Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.0.as_ref().map(Body::size_hint).unwrap_or_default()
+        self.body.as_ref().map(Body::size_hint).unwrap_or_default()
     }
 }
 
 impl Drop for DiscardOnDrop {
     fn drop(&mut self) {
-        if let Some(body) = self.0.take().filter(|body| !body.is_end_stream())
+        if let Some(body) = self.body.take().filter(|body| !body.is_end_stream())
             && let Ok(runtime) = Handle::try_current()
         {
             let mut rest = Limited::new(body, BYTES_MAX);
-            runtime.spawn(timeout(TIMEOUT, async move {
-                while let Some(Ok(_)) = rest.frame().await {}
-            }));
+            let discarding = async move { while let Some(Ok(_)) = rest.frame().await {} };
+            let task = runtime.spawn(timeout(TIMEOUT, discarding).map(drop));
+            if let Some(sender) = self.task.take() {
+                let _already_responded = sender.send(task);
+            }
         }
     }
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 use cmtp_spec::{FieldIndex, Step};
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::http::Service;
-use cmtp_tests::stdout_of;
+use cmtp_tests::{reserve_port, stdout_of};
 
 use super::{Scene, script};
 
@@ -76,6 +76,17 @@ fn a_secret_trailer_is_named_but_neither_passed_nor_stored() {
 }
 
 #[test]
+fn curl_gets_a_rejection_that_is_ready_before_its_body_arrives() {
+    let scene = Scene::new(reserve_port(), "");
+    let mut slow = Command::new("strace");
+    slow.args(["--output=/dev/null", "--inject=sendto:delay_exit=100ms", "curl"]);
+    // A hanging curl would succeed after the door's idle timeout of 75 seconds.
+    slow.args(curl().get_args()).args(["--max-time", "60", "--header", "grpc-timeout: soon"]);
+    let headers = stdout_of(slow.args(["--data", "hi", &scene.door.url("/test.Frames/Good")]));
+    assert_eq!(value(&headers, "grpc-status"), "3", "{headers}");
+}
+
+#[test]
 fn only_a_real_health_check_is_a_read() {
     // [HTP-25]
     let server = Service::start(&mut script("frames.mjs"));
@@ -94,9 +105,9 @@ fn only_a_real_health_check_is_a_read() {
         [("", &[0; 5][..], true), ("?do=delete", &[0; 5], false), ("", b"{\"a\":1}", false)]
     {
         fs::write(scene.home.file("body"), body).unwrap();
-        // If a rejection overtakes the body, curl 7 can wait for the door's idle timeout.
         let url = door.url(&format!("/grpc.health.v1.Health/Check{query}"));
-        let headers = stdout_of(script("post.mjs").arg(url).arg(scene.home.file("body")));
+        let file = format!("@{}", scene.home.file("body").display());
+        let headers = stdout_of(curl().args(["--data-binary", &file, &url]));
         assert_ne!(value(&headers, "grpc-status"), "", "{headers}");
         assert_eq!(value(&headers, "grpc-status") == "0", is_read, "{headers}");
     }
