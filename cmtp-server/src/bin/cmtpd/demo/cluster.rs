@@ -37,11 +37,14 @@ pub(super) async fn demo() -> anyhow::Result<()> {
         members.push(MemberProcess::start(data)?);
     }
     let started = Instant::now();
-    while admin.status().await?.voters().count() < members.len() {
-        ensure!(started.elapsed() < PATIENCE, "the new members did not catch up");
+    let leader = loop {
+        let status = admin.status().await?;
+        if let Some(leader) = status.leader.filter(|_| status.voters().count() == members.len()) {
+            break leader;
+        }
+        ensure!(started.elapsed() < PATIENCE, "the members did not catch up and elect a leader");
         tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    let leader = admin.status().await?.leader.context("the cluster has no leader")?;
+    };
     admin.close().await;
     print_line("2  cmtpd cluster invite | cmtpd cluster join -")?;
     print_line(format_args!(
