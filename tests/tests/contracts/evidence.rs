@@ -28,7 +28,8 @@ fn holds(bytes: &[u8], text: &str) -> bool {
     String::from_utf8_lossy(bytes).contains(text)
 }
 
-#[tokio::test]
+// The callers must run while `stop` blocks, or the node waits for them until its drain times out.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn storage_is_hidden_from_callers_and_an_audit_finds_forged_changes() {
     // [CON-13] [CON-17]
     let mut node = start("");
