@@ -15,7 +15,7 @@ use crate::storage::cluster::roster::{MemberId, Peer};
 
 /// The right to append to the journal. Clones share it.
 ///
-/// Raft's term is not a sufficient fence, because a leader that restarts continues in the same
+/// Raft's term is not a sufficient fence, because a leader that went silent may resume in the same
 /// term. An epoch ends when its member stops leading, or when the outcome of a proposal is unknown.
 #[derive(Clone)]
 pub(crate) struct Epoch {

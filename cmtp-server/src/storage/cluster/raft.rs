@@ -178,7 +178,7 @@ impl Raft {
         };
         let config = Arc::new(config.validate().map_err(io::Error::other)?);
         let network = Network(Arc::clone(&storage));
-        let log = LogStore { storage: Arc::clone(&storage), awaits_mark: true };
+        let log = LogStore { id, storage: Arc::clone(&storage), awaits_mark: true };
         let machine = StateMachine(Arc::clone(&storage));
         let raft = openraft::Raft::new(id, config, network, log, machine).await;
         let raft = raft.map_err(io::Error::other)?;

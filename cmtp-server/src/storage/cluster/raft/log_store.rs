@@ -10,7 +10,7 @@ use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{Entry, LogId, LogState, RaftLogReader, StorageError, StorageIOError};
 use tokio::time::{Instant, sleep};
 
-use crate::storage::cluster::entry::LogPosition;
+use crate::storage::cluster::entry::{LogPosition, Vote};
 use crate::storage::cluster::raft::RaftStorage;
 use crate::storage::cluster::raft::convert::{self, Types};
 use crate::storage::cluster::roster::MemberId;
@@ -21,6 +21,7 @@ pub(super) type Stored<T> = Result<T, StorageError<MemberId>>;
 
 #[derive(Clone)]
 pub(super) struct LogStore {
+    pub(super) id: MemberId,
     pub(super) storage: Arc<RaftStorage>,
     /// Whether a purge waits until the saved mark covers it. openraft's storage tests save none.
     pub(super) awaits_mark: bool,
@@ -104,7 +105,11 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Stored<Option<openraft::Vote<MemberId>>> {
-        Ok(self.storage.log.vote().map(Into::into))
+        // [CLU-32] openraft would resume as the leader, but this disk may be an older or a damaged
+        // copy. It would then reuse positions that the followers have for other entries.
+        let unelected =
+            |vote: Vote| Vote { is_granted: vote.is_granted && vote.member != self.id, ..vote };
+        Ok(self.storage.log.vote().map(unelected).map(Into::into))
     }
 
     async fn append<I>(&mut self, entries: I, flushed: LogFlushed<Types>) -> Stored<()>

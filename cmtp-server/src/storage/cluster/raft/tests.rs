@@ -26,7 +26,7 @@ impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for Files {
         let storage = Arc::new(RaftStorage::open(platform, 256, 1, Default::default()).unwrap());
         Ok((
             directory,
-            LogStore { storage: Arc::clone(&storage), awaits_mark: false },
+            LogStore { id: 1, storage: Arc::clone(&storage), awaits_mark: false },
             StateMachine(storage),
         ))
     }

@@ -44,8 +44,8 @@ fn term(epoch: &Epoch) -> u64 {
 }
 
 #[test]
-fn a_restarted_leader_serves_only_with_every_acknowledged_write() {
-    // [CLU-6] The invariants check each new epoch.
+fn a_restarted_leader_serves_only_in_a_new_term_and_with_every_acknowledged_write() {
+    // [CLU-6] [CLU-32] The invariants check each new epoch.
     (0..4).for_each(|seed| {
         simulate(async {
             let mut cluster = Cluster::new(seed, 3).await;
@@ -57,7 +57,7 @@ fn a_restarted_leader_serves_only_with_every_acknowledged_write() {
             cluster.cut_power(id(&old)).await;
             cluster.start(id(&old)).await;
             let new = cluster.successor(&old).await;
-            assert_eq!((id(&new), term(&new)), (id(&old), before));
+            assert!(term(&new) > before);
             assert_eq!(cluster.machines[&id(&new)].journal.health().entries, 10);
         })
     });
