@@ -129,6 +129,14 @@ groups:
           summary: One more failure stops the cluster that {{ $labels.instance }} leads
           description: "Run `cmtpd cluster status`. Start or replace the missing voters."
 
+      - alert: CmtpdClusterMemberProblem
+        expr: cmtpd_cluster_member_problem == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Member {{ $labels.member }} of the cluster that {{ $labels.instance }} leads has a problem
+          description: "`cmtpd cluster status` gives the cause. See docs/operations/cluster.md."
+
       - alert: CmtpdClusterMemberLags
         expr: cmtpd_cluster_lag > 10000
         for: 10m

@@ -11,12 +11,14 @@ mod admin;
 mod control;
 mod cosign;
 mod error;
+mod health;
 mod identity;
 mod invitation;
 mod leadership;
 mod member;
 mod recover;
 mod setup;
+mod upstreams;
 
 pub use crate::cluster::admin::{Admin, CheckedMember, Plan};
 pub use crate::cluster::error::ClusterError;
@@ -25,4 +27,6 @@ pub use crate::cluster::member::Member;
 pub use crate::cluster::recover::{Recovered, Survivor};
 pub use crate::cluster::setup::{Enrolled, init, join};
 pub use crate::doors::quic::client_port::ClientPort;
-pub use crate::storage::cluster::{ClusterStatus, MemberRole, MemberStatus};
+pub use crate::storage::cluster::{
+    ClusterStatus, MemberProblem, MemberRole, MemberStatus, ProblemKind,
+};

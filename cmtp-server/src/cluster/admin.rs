@@ -40,7 +40,7 @@ pub struct Plan {
     new: SharedSettings,
 }
 
-/// The result of comparing one member with the leader.
+/// The result of comparing one member with the others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct CheckedMember {
@@ -52,7 +52,7 @@ pub struct CheckedMember {
     pub root: Option<String>,
     /// The digest of its services' rows in hexadecimal, if it responded.
     pub rows: Option<String>,
-    /// The way in which it differs from the leader, or why it could not be compared.
+    /// The way in which it is damaged or differs from the others, or why it could not be compared.
     pub problem: Option<String>,
 }
 
@@ -153,14 +153,21 @@ impl Admin {
         if is_applied { Ok(unasked) } else { Err(ClusterError::Conflict("settings")) }
     }
 
-    /// Compares the journal and the services' rows of each member with the leader's, at one entry.
+    /// Has each member verify its records. Compares its journal and its services' rows with those that
+    /// most members have, at one entry.
     pub async fn check(&self) -> Result<Vec<CheckedMember>, ClusterError> {
         let entries: u64 = self.command(LeaderCommand::Snapshot).await?;
         let leader = self.own_status().await?.leader;
         let all = self.ask_all::<Digests>(&Control::Digests { entries }).await?;
-        let expected =
-            all.iter().find(|(id, _)| Some(*id) == leader).and_then(|(_, it)| it.as_ref().ok());
-        let expected = expected.ok_or(ClusterError::NoLeader)?.clone();
+        // The leader's copy may be the wrong one, so it only breaks a tie.
+        let current = || {
+            all.iter().filter_map(|(id, it)| {
+                Some((*id, it.as_ref().ok().filter(|it| it.entries >= entries)?))
+            })
+        };
+        let support = |digests: &Digests| current().filter(|(_, it)| *it == digests).count();
+        let expected = current().max_by_key(|(id, it)| (support(it), Some(*id) == leader));
+        let expected = expected.map(|(_, it)| it.clone()).unwrap_or_default();
         let checked = |(id, digests): (u64, io::Result<Digests>)| {
             let problem = match &digests {
                 Err(error) => Some(error.to_string()),

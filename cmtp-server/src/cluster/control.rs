@@ -40,6 +40,8 @@ pub(super) enum Control {
     CheckSettings(SharedSettings),
     /// Compute the digests as of the `members` entry that ends the first entries. `Digests`.
     Digests { entries: u64 },
+    /// Try to connect to each HTTP service. `BTreeSet<String>`: the routes for which that fails.
+    UnreachableRoutes,
     /// A command for the leader. `Option` of its response, or `None` from another member.
     Leader(LeaderCommand),
 }
@@ -99,8 +101,8 @@ impl MemberHandler for MemberState {
         let runtime = self.runtime.clone();
         // In a task, so that a command finishes even if its sender has gone.
         let command = match request {
-            MemberRequest::Consensus(request) => {
-                return async move { self.consensus.respond(request).await }.boxed();
+            MemberRequest::Consensus { from, message } => {
+                return async move { self.consensus.respond(from, message).await }.boxed();
             }
             MemberRequest::Control(request) => {
                 runtime.spawn(async move { self.control(decode(request)?.0).await })
@@ -110,6 +112,10 @@ impl MemberHandler for MemberState {
             }
         };
         async { encode_response(command.await.map_err(io::Error::other).flatten()) }.boxed()
+    }
+
+    fn reject_stranger(&self, request: Bytes) -> &'static str {
+        self.consensus.reject_stranger(request)
     }
 
     fn relay_hub(&self) -> &RelayHub {
@@ -134,6 +140,7 @@ impl MemberState {
                 .await;
                 json!(replica.blocking(Replica::digests).await?)
             }
+            Control::UnreachableRoutes => json!(self.unreachable_routes().await?),
             Control::Leader(command) => {
                 match self.leading().filter(|it| it.successor.borrow().is_none()) {
                     Some(leadership) => self.command(&leadership, command).await?,
@@ -158,7 +165,7 @@ impl MemberState {
             LeaderCommand::Transfer(id) if id == Some(self.own.id) => json!(self.own.id),
             LeaderCommand::Transfer(id) => {
                 let successor = match id {
-                    Some(id) => epoch.reachable_voter(id),
+                    Some(id) => epoch.possible_successor(id),
                     None => epoch.successor(self.standby.room()),
                 };
                 let successor = successor.ok_or_else(|| io::Error::other(NO_SUCCESSOR))?;
@@ -238,6 +245,5 @@ impl MemberState {
 
 const NOT_INVITED: &str = "the invitation is no longer valid: it was used or is older than ten minutes, or the \
                            leader or the members have changed; run `cmtpd cluster invite` again";
-const NO_SUCCESSOR: &str =
-    "no such voter is reachable and has free disk space; see `cmtpd cluster status`";
+const NO_SUCCESSOR: &str = "no such voter is reachable and fit to lead; see `cmtpd cluster status`";
 const APPLY_WAIT: Duration = Duration::from_secs(5);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_codec::log::{NoteSigner, SignedCheckpoint};
+use data_encoding::HEXLOWER;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::runtime::Handle;
@@ -14,8 +15,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::clock;
 use crate::cluster::control::Control;
 use crate::cluster::member::MemberState;
+use crate::config::LOG;
 use crate::doors::quic::member::MemberPort;
-use crate::storage::cluster::{Consensus, MemberId, Peer};
+use crate::storage::cluster::{Consensus, Differs, MemberId, Peer, REPLACE};
 use crate::storage::log::{LogError, MemberCosigners};
 
 /// The leader's client for the cosignatures of all members, including its own.
@@ -93,15 +95,28 @@ impl MemberState {
         match log.adopt(note).await {
             Ok(is_adopted) => Ok(is_adopted.then(|| cosign(&self.cosigner, &tree))),
             Err(LogError::Other { size }) => {
-                let reason = format!(
-                    "this member's first {size} entries differ from the leader's; remove it with \
-                     `cmtpd cluster remove`, and join again with an empty data directory"
-                );
-                self.failure.send_replace(Some(reason.clone()));
-                Err(io::Error::other(reason))
+                self.investigate(&tree).await?;
+                Err(io::Error::other(Differs { entries: size }))
             }
             Err(error) => Err(io::Error::other(error)),
         }
+    }
+
+    /// [CLU-14] Finds out why this member's log has another root than the leader's `tree`.
+    async fn investigate(&self, tree: &SignedCheckpoint) -> io::Result<()> {
+        if self.consensus.disputed().is_some() {
+            return Ok(());
+        }
+        let (size, root) = (tree.untrusted().size, HEXLOWER.encode(&tree.untrusted().root.0));
+        if self.consensus.root(size).await? == root {
+            let log = self.standby.local.data.join(LOG);
+            let reason =
+                format!("the files in {} do not match the journal; {REPLACE}", log.display());
+            self.failure.send_replace(Some(reason));
+        } else {
+            self.consensus.dispute(size);
+        }
+        Ok(())
     }
 }
 

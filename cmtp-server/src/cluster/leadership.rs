@@ -15,7 +15,7 @@ use crate::cluster::invitation::Invitations;
 use crate::cluster::member::MemberState;
 use crate::doors::quic::listener::Entrance;
 use crate::node::Node;
-use crate::storage::cluster::{Epoch, MemberRole, Peer, Replicated, Role};
+use crate::storage::cluster::{BetterLeader, Epoch, MemberRole, Peer, Role};
 use crate::storage::lock;
 
 /// The state that exists only on the leader, and only for one epoch.
@@ -32,6 +32,10 @@ impl MemberState {
     /// Serves each epoch of this member, until the member is asked to stop.
     pub(super) async fn keep_leading(&self) {
         while let Some(epoch) = self.stopping.run_until_cancelled(self.consensus.lead()).await {
+            if let Some(better) = epoch.required_successor() {
+                self.hand_over(&epoch, &announce(better)).await;
+                continue;
+            }
             let (successor, pause) = match self.open_epoch(&epoch).await {
                 Ok(leadership) => (self.serve(&leadership).await, Duration::ZERO),
                 Err(_interrupted) if epoch.has_ended() => continue,
@@ -70,7 +74,8 @@ impl MemberState {
             () = node.keep_leading() => None,
             _ended = epoch.keep_roster() => None,
             () = self.keep_roster_noted(node) => None,
-            successor = self.find_better_leader(epoch) => Some(successor),
+            better = find_better_leader(epoch) => Some(announce(better)),
+            better = self.find_better_connected(epoch, node) => Some(announce(better)),
             Ok(successor) = requested.wait_for(Option::is_some) => successor.clone(),
             () = self.stopping.cancelled() => epoch.successor(self.standby.room()).or_else(|| epoch.successor(0)),
         };
@@ -106,26 +111,6 @@ impl MemberState {
             timeout(ELECTION_WAIT, role.wait_for(|it| matches!(it, Role::Follower(_)))).await;
     }
 
-    /// Waits until another member should lead, because this one's clock is wrong or its disk is
-    /// nearly full.
-    async fn find_better_leader(&self, epoch: &Epoch) -> Peer {
-        loop {
-            sleep(CHECK_INTERVAL).await;
-            if let Some(successor) = epoch.better_clock() {
-                tracing::warn!("this member's clock differs from that of the majority");
-                return successor;
-            }
-            // Twice the limit, so that two members with similar disks do not take turns.
-            let room = self.standby.room();
-            if self.standby.replica.health().room < room
-                && let Some(successor) = epoch.successor(2 * room)
-            {
-                tracing::warn!("this member's disk is nearly full");
-                return successor;
-            }
-        }
-    }
-
     /// [CLU-29] Journals each new roster. Never returns.
     async fn keep_roster_noted(&self, node: &Node) {
         loop {
@@ -149,7 +134,22 @@ impl MemberState {
     }
 }
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+async fn find_better_leader(epoch: &Epoch) -> BetterLeader {
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        if let Some(better) = epoch.better_leader() {
+            return better;
+        }
+    }
+}
+
+/// Logs why this member hands over, and returns its successor.
+fn announce(BetterLeader { peer, reason }: BetterLeader) -> Peer {
+    tracing::warn!("this member stops leading, because it {reason}");
+    peer
+}
+
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const HAND_OVER_DRAIN: Duration = Duration::from_secs(2);
 const ELECTION_WAIT: Duration = Duration::from_secs(3);
 /// Delay before a member that could not serve tries again.

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -17,23 +16,22 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock;
 use crate::cluster::error::{ClusterError, at};
+use crate::cluster::health::LEADER_WAIT;
 use crate::cluster::identity::{MemberFile, raft_directory, started_flag};
 use crate::cluster::leadership::Leadership;
-use crate::config::{Config, LOG, shared_part};
+use crate::config::{Config, shared_part};
 use crate::doors::http::{Http, Pages};
 use crate::doors::quic::client_port::{ClientPort, Duty};
 use crate::doors::quic::member::{MemberPort, MemberTls};
 use crate::doors::quic::relay::RelayHub;
 use crate::node::backup::is_copy;
 use crate::node::epoch::Standby;
-use crate::node_keys::NodeKeys;
 use crate::services::Services;
 use crate::services::consensus::cosigner_name;
 use crate::storage::cluster::{
-    Consensus, Directory, LEVEL, LOST_FILES, MARK, Peer, Platform, Role, Settings,
+    BootClock, Consensus, Directory, LEVEL, MARK, Peer, Platform, Role, Settings, lost_files,
 };
 use crate::storage::journal::JournalReport;
-use crate::storage::lock;
 
 /// A running member of a cluster.
 ///
@@ -94,7 +92,7 @@ impl Member {
         let disk = Arc::new(Directory::create(directory.clone()).map_err(at(&directory))?);
         let started_flag = started_flag(data);
         if started_flag.exists() && !directory.join(MARK).exists() {
-            return Err(at(&directory)(io::Error::other(LOST_FILES)));
+            return Err(at(&directory)(lost_files()));
         }
         let mut builder = Builder::new_multi_thread();
         let built = builder.worker_threads(1).thread_name("cmtpd-raft").enable_all().build();
@@ -107,11 +105,22 @@ impl Member {
             MemberPort::bind(&tls, listen)
                 .map_err(|source| ClusterError::Bind { listen, source })?
         };
-        let platform =
-            Platform { disk, transport: Arc::new(port.clone()), journal: standby.replica.clone() };
+        let platform = Platform {
+            disk,
+            transport: Arc::new(port.clone()),
+            journal: standby.replica.clone(),
+            clock: Arc::new(BootClock),
+        };
         let file_bytes = config.journal.segment_bytes / 8;
         let (origin, seed) = (file.origin, clock::now() ^ file.id);
-        let settings = Settings { own: own.clone(), origin, level: LEVEL, file_bytes, seed };
+        let settings = Settings {
+            own: own.clone(),
+            origin,
+            level: LEVEL,
+            file_bytes,
+            reserve: standby.room(),
+            seed,
+        };
         let started = raft_runtime.spawn(Consensus::start(settings, platform)).await;
         let consensus = started.map_err(io::Error::other).flatten().map_err(at(&directory))?;
         if !started_flag.exists() {
@@ -193,6 +202,7 @@ impl Member {
         let failed = tokio::select! {
             () = self.state.keep_leading() => None,
             () = self.state.keep_duty() => None,
+            () = self.state.keep_logging_problems() => None,
             () = standby.replica.keep_clean(consensus) => None,
             reason = consensus.failed() => Some(reason),
             reason = standby.replica.journal().failed() => Some(reason),
@@ -255,7 +265,8 @@ impl MemberState {
                         tracing::info!(leader = leader.id, "following the leader")
                     }
                     (_, Duty::Refuse) => {
-                        tracing::warn!("rejecting clients: {NO_LEADER}")
+                        let reason = self.leaderless_trouble().unwrap_or_default();
+                        tracing::warn!("rejecting clients: {reason}")
                     }
                     _ => tracing::info!("waiting for a leader"),
                 }
@@ -269,48 +280,6 @@ impl MemberState {
             }
         }
     }
-
-    /// Returns the reason why a member that does not serve cannot relay either, if any.
-    fn leaderless_trouble(&self) -> Option<String> {
-        match &*self.consensus.role().borrow() {
-            Role::Leader => lock(&self.lead_error).clone(),
-            Role::Leaderless(since) if since.elapsed() >= LEADER_WAIT => Some(NO_LEADER.to_owned()),
-            _ => None,
-        }
-    }
 }
 
-impl Pages for MemberState {
-    fn trouble(&self) -> Option<String> {
-        match self.leading() {
-            _ if self.stopping.is_cancelled() => Some("the member is shutting down".to_owned()),
-            Some(leading) => leading.node.monitor().trouble(),
-            None => self.leaderless_trouble(),
-        }
-    }
-
-    fn warnings(&self) -> Vec<String> {
-        self.leading().map_or_else(|| self.standby.warnings(), |leading| leading.node.warnings())
-    }
-
-    fn metrics_text(&self) -> String {
-        match self.leading() {
-            Some(leading) => leading.node.monitor().metrics_text(),
-            None => self.standby.metrics_text(&self.consensus, self.trouble().is_none()),
-        }
-    }
-
-    fn keys(&self) -> Arc<NodeKeys> {
-        self.standby.replica.journal().signing()
-    }
-
-    fn log_root(&self) -> PathBuf {
-        self.standby.local.data.join(LOG)
-    }
-}
-
-const NO_LEADER: &str = "this member knows no leader: a majority of the voters is down, the others \
-                         cannot reach its address, or it was removed";
-/// Time without a leader after which a member rejects clients. An election takes under two seconds.
-const LEADER_WAIT: Duration = Duration::from_secs(5);
 const RELAY_FLUSH: Duration = Duration::from_millis(50);

@@ -235,7 +235,8 @@ impl Node {
             self.keep_summaries(),
             self.keep_outcomes(),
             self.keep_retention(),
-            self.keep_links()
+            self.keep_links(),
+            self.keep_clock_checked()
         );
     }
 

@@ -23,7 +23,7 @@ pub enum NodeError {
     /// The data directory belongs to a cluster member.
     #[error(
         "{} belongs to a cluster member, and cannot run as a single node; to restore a member's backup, run \
-         `cmtpd cluster recover`; if only its directory `cluster` is lost, remove the member and join again with an empty data directory", data.display()
+         `cmtpd cluster recover`; if only its directory `cluster` is lost and the other members have a leader, replace the member", data.display()
     )]
     Member {
         /// The data directory.

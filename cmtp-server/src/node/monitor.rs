@@ -15,6 +15,7 @@ use prometheus_client::registry::{Registry, Unit};
 use crate::clock::now;
 use crate::config::Config;
 use crate::node::epoch::Standby;
+use crate::node::reload::clock_warning;
 use crate::node::warnings::Warnings;
 use crate::pipeline::Pipeline;
 use crate::pipeline::metrics;
@@ -113,7 +114,10 @@ impl Monitor {
     /// Returns the reason why the node cannot serve requests, if any.
     pub(crate) fn trouble(&self) -> Option<String> {
         let is_draining = || self.pipeline.traffic.is_draining();
-        journal_trouble(&self.pipeline.ledger.journal)
+        // Commits that wait for other members look like a stall of this member's disk.
+        let outage = self.cluster.as_ref().and_then(|cluster| cluster.status().outage());
+        outage
+            .or_else(|| journal_trouble(&self.pipeline.ledger.journal))
             .or_else(|| is_draining().then(|| "the node is shutting down".to_owned()))
     }
 
@@ -207,7 +211,7 @@ impl Standby {
     pub(crate) fn metrics_text(&self, cluster: &Consensus, is_healthy: bool) -> String {
         metrics::text(|registry| {
             let journal = self.replica.journal();
-            let health = HealthReport { is_healthy, warnings: self.warnings().len() };
+            let health = HealthReport { is_healthy, warnings: self.warnings(cluster).len() };
             self.counters.register_health(registry, journal, health);
             cluster.status().register(registry);
             self.counters.journal.register(registry);
@@ -217,9 +221,11 @@ impl Standby {
     }
 
     /// Returns the warnings of a member that does not lead, one sentence each.
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self, cluster: &Consensus) -> Vec<String> {
         let mut all = self.counters.bus.troubles.lines();
         all.extend(journal_trouble(self.replica.journal()));
+        all.extend(clock_warning(self.replica.journal()));
+        all.extend(cluster.status().warnings());
         all
     }
 }

@@ -18,7 +18,7 @@ use crate::services::iam::issuers::Issuers;
 use crate::services::registrar::Names;
 use crate::services::routes::Routes;
 use crate::services::upstream::nats::Bus;
-use crate::storage::journal::Draft;
+use crate::storage::journal::{Draft, Journal};
 use crate::storage::ledger::RebuildError;
 
 /// The services and the NATS connection that routes lead to. They outlive reloads.
@@ -147,10 +147,25 @@ impl Node {
 
     /// Warns if the clock is earlier than the journal's last entry.
     fn check_clock(&self) {
-        let (now, last) = (now(), self.pipeline.ledger.journal.last_time());
-        let is_behind = last > now.saturating_add(limits::CLOCK_SKEW_MAX * 1_000_000);
-        self.set_warning(WarningSubject::Clock, is_behind.then(|| clock_behind(now, last)));
+        self.set_warning(WarningSubject::Clock, clock_warning(&self.pipeline.ledger.journal));
     }
+
+    /// Keeps the warning about the clock current, on a node that does not watch its keys. Never
+    /// returns.
+    pub(super) async fn keep_clock_checked(&self) {
+        let mut every = tokio::time::interval(POLL_INTERVAL);
+        loop {
+            every.tick().await;
+            self.check_clock();
+        }
+    }
+}
+
+/// Returns a warning if the clock is earlier than the last entry of `journal`.
+pub(super) fn clock_warning(journal: &Journal) -> Option<String> {
+    let (now, last) = (now(), journal.last_time());
+    let is_behind = last > now.saturating_add(limits::CLOCK_SKEW_MAX * 1_000_000);
+    is_behind.then(|| clock_behind(now, last))
 }
 
 /// Builds the runtime state for `config`. Existing identity providers keep their cached keys.

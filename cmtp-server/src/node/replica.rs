@@ -6,6 +6,7 @@
 
 mod check;
 mod cleanup;
+mod damage;
 mod import;
 
 use std::path::PathBuf;
@@ -29,7 +30,7 @@ pub(crate) use crate::node::replica::check::Digests;
 pub(crate) use crate::node::replica::import::is_importing;
 use crate::node_keys::NodeKeys;
 use crate::services::state;
-use crate::storage::cluster::{Export, Health, Proposal, Replicated};
+use crate::storage::cluster::{Differs, Export, Health, Proposal, Replicated};
 use crate::storage::index::Index;
 use crate::storage::journal::{
     Appender, History, Journal, JournalConfig, JournalMetrics, JournalReport, Proposed,
@@ -54,6 +55,8 @@ pub(crate) struct Replica {
     /// Held while keys are destroyed or the index is rebuilt.
     maintenance: Mutex<()>,
     snapshot: Mutex<Option<check::Snapshot>>,
+    /// The damage that was found in the journal, now or before a restart.
+    damage: Mutex<Option<String>>,
     /// Free disk space in bytes, as last measured.
     room: AtomicU64,
 }
@@ -95,6 +98,7 @@ impl Replica {
             needs_cleanup: Notify::new(),
             maintenance: Mutex::default(),
             snapshot: Mutex::default(),
+            damage: Mutex::new(damage::recorded(&config.data)),
             room: AtomicU64::new(0),
         };
         replica.measure_room();
@@ -167,11 +171,8 @@ impl Replica {
         if commit.pieces.iter().map(|piece| piece.entry.to_bytes()).eq(own) {
             return Ok(());
         }
-        Err(io::Error::other(format!(
-            "entry {} differs from the cluster's; remove this member with `cmtpd cluster remove`, \
-             and join again with an empty data directory",
-            commit.first
-        )))
+        let entries = appender.next().min(commit.first + commit.pieces.len() as u64);
+        Err(io::Error::other(Differs { entries }))
     }
 
     /// [CLU-7] Derives the rows of a commit, in the same way on every member.
@@ -224,6 +225,14 @@ impl Replicated for Replica {
             room: self.room.load(Ordering::Relaxed),
             time: clock::now(),
         }
+    }
+
+    fn damage(&self) -> Option<String> {
+        lock(&self.damage).clone().or_else(|| self.read_error())
+    }
+
+    fn root(&self, entries: u64) -> io::Result<String> {
+        self.compute_root(entries)
     }
 
     fn apply(&self, proposal: &Proposal) -> io::Result<()> {

@@ -220,6 +220,13 @@ impl Routes {
         patterns.filter(|(pattern, _)| pattern.opcode() != Opcode::I)
     }
 
+    /// Whether all upstreams of some HTTP route have failed recently.
+    pub(crate) fn has_failing_service(&self) -> bool {
+        self.0
+            .iter()
+            .any(|route| matches!(&route.service, Handler::Http(http) if http.is_failing()))
+    }
+
     /// Returns the route for a request. If `target` has none, a listing or batch uses the route of
     /// the keys below it.
     pub(crate) fn find_for(&self, target: &Fqmn, origin: &Layer) -> Option<&Route> {

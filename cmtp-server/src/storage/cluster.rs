@@ -9,16 +9,20 @@
 //! [`Consensus`].
 
 mod catch_up;
+mod clocks;
 mod consensus;
+mod contacts;
 mod disk;
 mod election;
 mod entry;
 mod epoch;
+mod history;
 mod log;
 mod mark;
 mod membership;
 pub(crate) mod message;
 mod platform;
+mod problem;
 mod raft;
 mod roster;
 mod salvage;
@@ -27,19 +31,24 @@ mod salvage;
 mod simulation;
 mod slots;
 mod status;
+mod succession;
 
-pub(crate) use crate::storage::cluster::consensus::{Consensus, LOST_FILES, Origin, Settings};
+pub(crate) use crate::storage::cluster::consensus::{Consensus, Origin, Settings, lost_files};
+pub(crate) use crate::storage::cluster::contacts::{NOT_A_MEMBER, REMOVED};
 pub(crate) use crate::storage::cluster::disk::Directory;
 pub(crate) use crate::storage::cluster::election::Role;
 pub(crate) use crate::storage::cluster::entry::Proposal;
 pub(crate) use crate::storage::cluster::epoch::{Epoch, ProposeError};
+pub(crate) use crate::storage::cluster::history::{Differs, REPLACE};
 pub(crate) use crate::storage::cluster::platform::{
-    Export, Health, Lane, Platform, Replicated, Transport,
+    BootClock, Export, Health, Lane, Platform, Replicated, Transport,
 };
+pub use crate::storage::cluster::problem::{MemberProblem, ProblemKind};
 pub(crate) use crate::storage::cluster::raft::MARK;
 pub(crate) use crate::storage::cluster::roster::{MemberId, Peer};
 pub(crate) use crate::storage::cluster::salvage::Salvage;
 pub use crate::storage::cluster::status::{ClusterStatus, MemberRole, MemberStatus};
+pub(crate) use crate::storage::cluster::succession::BetterLeader;
 
 /// The highest format level of Raft entries and member messages that this release can apply.
 pub(crate) const LEVEL: u32 = 3;

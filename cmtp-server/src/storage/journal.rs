@@ -77,7 +77,7 @@ use crate::storage::journal::reserve::Reserve;
 pub(crate) use crate::storage::journal::reserve::{Disk, is_full};
 pub use crate::storage::journal::scan::JournalReport;
 use crate::storage::journal::store::JournalStore;
-pub(crate) use crate::storage::journal::store::{EntryBytes, last_time};
+pub(crate) use crate::storage::journal::store::{EntryBytes, UnreadableEntry, last_time};
 pub(crate) use crate::storage::journal::wal::{allocate, private};
 
 /// A node's journal. Closing it makes every entry durable.
@@ -144,7 +144,8 @@ impl Follower {
 
     /// Reads the piece of entry `index`.
     pub(crate) fn piece(&self, index: u64) -> io::Result<Record> {
-        self.store.piece(index)
+        let piece = self.store.piece(index)?;
+        self.store.check_key(index, &piece).map(|()| piece)
     }
 
     /// Reads the piece of the entry `index` and decodes it on a reader thread.
@@ -154,8 +155,8 @@ impl Follower {
         reader: Option<&Arc<Account>>,
         decode: impl FnOnce(&Record) -> T + Send + 'static,
     ) -> io::Result<T> {
-        let store = Arc::clone(&self.store);
-        readers::run(reader, move || store.piece(index).map(|piece| decode(&piece))).await
+        let follower = self.clone();
+        readers::run(reader, move || follower.piece(index).map(|piece| decode(&piece))).await
     }
 
     /// Decodes the first of these ascending entries, and further ones until about `bytes` were
@@ -167,7 +168,11 @@ impl Follower {
         decode: impl Fn(&Record) -> T + Send + 'static,
     ) -> io::Result<Vec<T>> {
         let store = Arc::clone(&self.store);
-        let read = move || Ok(store.pieces(&entries, bytes)?.iter().map(decode).collect());
+        let read = move || {
+            let pieces = store.pieces(&entries, bytes)?;
+            let checked = |(index, piece)| store.check_key(index, piece).map(|()| decode(piece));
+            entries.into_iter().zip(&pieces).map(checked).collect()
+        };
         readers::run(None, read).await
     }
 

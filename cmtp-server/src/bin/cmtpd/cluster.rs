@@ -78,16 +78,18 @@ enum Command {
     },
     /// Show the leader, and each member's role, release, journal and disk.
     ///
-    /// Exits 1 if the cluster has no leader.
+    /// Warnings name each problem and its cause. Exits 1 if the cluster has no leader, or if too few
+    /// voters work to commit anything.
     ///
     ///   cmtpd cluster status
     ///   cmtpd cluster status --json | jq .leader
     #[command(verbatim_doc_comment)]
     Status(Common),
-    /// Compare the members' journals and indexes.
+    /// Verify and compare the members' journals and indexes.
     ///
-    /// Each member hashes its whole journal and the rows of its services, as of the same entry. The
-    /// cluster keeps serving. Exits 1 if a member differs from the leader or does not respond.
+    /// Each member reads and verifies all its records. It then hashes its journal and the rows of its
+    /// services, as of the same entry. The cluster keeps serving. Exits 1 if a member is damaged,
+    /// differs from the others or does not respond.
     ///
     ///   cmtpd cluster check
     #[command(verbatim_doc_comment)]

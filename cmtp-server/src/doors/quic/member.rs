@@ -19,6 +19,7 @@ use cmtp_spec::binding;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use quinn::{ClientConfig, Connection, Endpoint, RecvStream, SendStream, TokioRuntime};
+use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
@@ -117,6 +118,14 @@ impl MemberPort {
     }
 
     async fn connect(&self, to: &Peer, traffic: Traffic) -> io::Result<Connection> {
+        self.link(to, traffic).await.map_err(|cause| {
+            let text = format!("cannot reach the member at {}: {cause}", to.address);
+            io::Error::new(cause.kind(), text)
+        })
+    }
+
+    /// Like [`Self::connect`], for callers that name the member themselves.
+    async fn link(&self, to: &Peer, traffic: Traffic) -> io::Result<Connection> {
         let link = {
             let mut links = lock(&self.links);
             let is_open = |connection: &Connection| connection.close_reason().is_none();
@@ -149,7 +158,7 @@ impl MemberPort {
             }
         };
         let connected: io::Result<Connection> = connecting.await;
-        connected.map_err(|error| format!("cannot reach the member at {}: {error}", to.address))
+        connected.map_err(|error| error.to_string())
     }
 }
 
@@ -157,7 +166,7 @@ impl Transport for MemberPort {
     fn call(&self, to: &Peer, lane: Lane, request: Bytes) -> BoxFuture<'static, io::Result<Bytes>> {
         let (port, to) = (self.clone(), to.clone());
         let traffic = if lane == Lane::Control { Traffic::Votes } else { Traffic::Entries };
-        async move { exchange(&port.connect(&to, traffic).await?, StreamKind::Consensus, request).await }
+        async move { exchange(&port.link(&to, traffic).await?, StreamKind::Consensus, request).await }
             .boxed()
     }
 }
@@ -176,14 +185,19 @@ async fn write_message(send: &mut SendStream, prefix: &[u8], message: Bytes) -> 
     Ok(send.finish()?)
 }
 
-async fn read_message(recv: &mut RecvStream, max: u32) -> io::Result<Bytes> {
-    let mut length = [0; 4];
-    recv.read_exact(&mut length).await.map_err(io::Error::other)?;
-    let length = Some(u32::from_be_bytes(length)).filter(|length| *length <= max);
-    let mut message = vec![0; length.ok_or(io::ErrorKind::FileTooLarge)? as usize];
-    recv.read_exact(&mut message).await.map_err(io::Error::other)?;
-    // Without this, dropping the stream would send STOP_SENDING.
-    recv.read_to_end(0).await.map_err(io::Error::other)?;
+/// [CLU-12] Reads a message of at most `max` bytes. Memory grows with the bytes that arrive, not with
+/// the announced length.
+async fn read_message(recv: &mut (impl AsyncRead + Unpin), max: u32) -> io::Result<Bytes> {
+    let length = recv.read_u32().await?;
+    if length > max {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    // Reading one more byte finds the end. Otherwise, dropping the stream would send STOP_SENDING.
+    let mut message = Vec::with_capacity(length.min(PREALLOCATED_MAX) as usize + 1);
+    recv.take(u64::from(length) + 1).read_to_end(&mut message).await?;
+    if message.len() != length as usize {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "a message has the wrong length"));
+    }
     Ok(message.into())
 }
 
@@ -195,5 +209,44 @@ fn exporter(connection: &Connection) -> io::Result<[u8; 32]> {
 
 /// Maximum size of a message between members, in bytes: more than all bodies in a node's memory.
 const MESSAGE_MAX: u32 = 2 << 30;
+/// Enough for a usual batch of entries.
+const PREALLOCATED_MAX: u32 = 256 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use std::pin::Pin;
+    use std::task::{Context, Poll};
+
+    use tokio::io::ReadBuf;
+
+    use super::*;
+
+    /// An empty stream that records the largest buffer that it was given.
+    struct LargestBuffer(usize);
+
+    impl AsyncRead for LargestBuffer {
+        fn poll_read(
+            mut self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            buffer: &mut ReadBuf<'_>,
+        ) -> Poll<io::Result<()>> {
+            self.0 = self.0.max(buffer.remaining());
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    #[tokio::test]
+    async fn an_announced_length_allocates_little_and_must_be_exact() {
+        // [CLU-12]
+        let (length, mut rest) = (MESSAGE_MAX.to_be_bytes(), LargestBuffer(0));
+        read_message(&mut length.chain(&mut rest), MESSAGE_MAX).await.unwrap_err();
+        assert!((1..1 << 20).contains(&rest.0), "{}", rest.0);
+        assert_eq!(read_message(&mut &b"\0\0\0\x02ab"[..], 2).await.unwrap(), "ab");
+        for invalid in [&b"\0\0\0\x02a"[..], b"\0\0\0\x02abc", b"\0\0\0\x03abc"] {
+            read_message(&mut { invalid }, 2).await.unwrap_err();
+        }
+    }
+}

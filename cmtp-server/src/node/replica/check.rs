@@ -8,7 +8,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
-use crate::node::replica::Replica;
+use crate::node::replica::{Replica, is_importing};
 use crate::storage::index::Index;
 use crate::storage::lock;
 use crate::storage::log::edge::Edge;
@@ -21,7 +21,7 @@ pub(super) struct Snapshot {
 }
 
 /// The digests of a member's state, in hexadecimal.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Digests {
     /// The number of entries that they cover.
     pub(crate) entries: u64,
@@ -38,9 +38,12 @@ impl Snapshot {
 }
 
 impl Replica {
-    /// Computes the digests as of the last `members` entry, if that is recent. Blocks on the disk.
+    /// Computes the digests as of the last `members` entry, if that is recent. Fails if a record is
+    /// damaged. Blocks on the disk.
     pub(crate) fn digests(&self) -> io::Result<Digests> {
         let index = lock(&self.snapshot).as_ref().map(|snapshot| Arc::clone(&snapshot.index));
+        // During a copy, erased entries may still lack the notes that explain them.
+        let index = index.filter(|_| !is_importing(&self.data));
         let index = index.ok_or_else(|| io::Error::other("the member has not caught up"))?;
         let mut rows = Context::new(&SHA256);
         for row in SERVICE_ROWS.into_iter().flat_map(|kind| index.all(kind)) {
@@ -50,7 +53,16 @@ impl Replica {
                 rows.update(&part);
             }
         }
-        let (journal, entries, mut edge) = (self.journal().follow(), index.next(), Edge::default());
+        let entries = index.next();
+        drop(index);
+        self.verify_records()?;
+        let rows = HEXLOWER.encode(rows.finish().as_ref());
+        Ok(Digests { entries, root: self.compute_root(entries)?, rows })
+    }
+
+    /// Computes the Merkle root of the first `entries` entries, in hexadecimal. Blocks on the disk.
+    pub(super) fn compute_root(&self, entries: u64) -> io::Result<String> {
+        let (journal, mut edge) = (self.journal().follow(), Edge::default());
         while edge.size() < entries {
             let left = usize::try_from(entries - edge.size()).unwrap_or(usize::MAX);
             let read = journal.entries(edge.size(), left.min(ENTRIES_PER_READ))?;
@@ -59,9 +71,7 @@ impl Replica {
             }
             read.iter().for_each(|entry| edge.push(entry, &mut Vec::new()));
         }
-        let (root, rows) =
-            (HEXLOWER.encode(&edge.root().0), HEXLOWER.encode(rows.finish().as_ref()));
-        Ok(Digests { entries, root, rows })
+        Ok(HEXLOWER.encode(&edge.root().0))
     }
 
     /// Releases the snapshot, which keeps the index from reusing pages.

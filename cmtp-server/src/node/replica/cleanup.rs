@@ -122,6 +122,7 @@ impl Replica {
     fn keep_house(&self, leads: bool) -> io::Result<()> {
         self.measure_room();
         self.drop_old_snapshot();
+        self.confirm_read_error();
         if leads {
             return Ok(());
         }

@@ -129,6 +129,11 @@ impl HttpService {
         })
     }
 
+    /// Whether all upstreams have failed recently.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.connections.are_all_paused()
+    }
+
     pub(crate) const fn is_api(&self) -> bool {
         self.api.is_some()
     }

@@ -8,9 +8,11 @@ use bytes::Bytes;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use crate::storage::cluster::contacts::Contacts;
 use crate::storage::cluster::election::Election;
+use crate::storage::cluster::history::{Dispute, REPLACE};
 use crate::storage::cluster::mark::Mark;
-use crate::storage::cluster::message::{self, Request, encode_response};
+use crate::storage::cluster::message::{self, Append, Appended, Request, encode_response};
 use crate::storage::cluster::platform::Platform;
 use crate::storage::cluster::raft::{Raft, RaftStorage};
 use crate::storage::cluster::roster::{MemberId, Peer};
@@ -20,6 +22,8 @@ pub(crate) struct Consensus {
     pub(super) settings: Settings,
     pub(super) raft: Raft,
     pub(super) election: Election,
+    pub(super) contacts: Contacts,
+    pub(super) dispute: Dispute,
     /// Serializes changes of the roster.
     pub(super) changing: tokio::sync::Mutex<()>,
     pub(super) stopping: CancellationToken,
@@ -34,7 +38,9 @@ pub(crate) struct Settings {
     pub(crate) level: u32,
     /// Size of a file of the Raft log, in bytes. The log is purged when it fills eight.
     pub(crate) file_bytes: u64,
-    /// Seed of the election timeouts.
+    /// Free disk space in bytes below which the member counts as full.
+    pub(crate) reserve: u64,
+    /// Seed of the election timeouts. It must differ for each process.
     pub(crate) seed: u64,
 }
 
@@ -60,18 +66,27 @@ impl Consensus {
         let storage = Arc::new(storage.await?);
         let is_new = is_first && storage.log.last().is_none();
         if is_new && storage.applied(|mark| mark.applied.is_some()) {
-            return Err(io::Error::other(LOST_FILES));
+            return Err(lost_files());
         }
         let raft = Raft::start(settings.own.id, storage).await?;
         if is_new {
             raft.found(settings.own.clone()).await?;
         }
         let election = Election::new(settings.seed);
-        let (changing, stopping) = Default::default();
-        let consensus = Arc::new(Self { settings, raft, election, changing, stopping });
+        let contacts = Contacts::new(&settings);
+        let (dispute, changing, stopping) = Default::default();
+        let consensus =
+            Arc::new(Self { settings, raft, election, contacts, dispute, changing, stopping });
         let running = Arc::clone(&consensus);
         tokio::spawn(async move {
-            let work = async { tokio::join!(running.keep_role(), running.keep_log()) };
+            let work = async {
+                tokio::join!(
+                    running.keep_role(),
+                    running.keep_probing(),
+                    running.keep_settling(),
+                    running.keep_log()
+                )
+            };
             running.stopping.run_until_cancelled(work).await;
         });
         Ok(consensus)
@@ -85,55 +100,43 @@ impl Consensus {
         &self.raft.storage().platform
     }
 
-    /// Returns the current members.
-    ///
-    /// Until a new member's log has reached the entry that added it, these are the members that it
-    /// learned of when it joined.
-    pub(crate) fn members(&self) -> Vec<Peer> {
-        let view = self.raft.view();
-        match &self.settings.origin {
-            Origin::Joined { index, members } if view.roster_index < Some(*index) => {
-                members.clone()
-            }
-            _ if view.roster.members.is_empty() => vec![self.settings.own.clone()],
-            _ => view.roster.members,
-        }
-    }
-
-    /// Responds to a request that the transport has authenticated as that of a member.
-    pub(crate) async fn respond(&self, request: Bytes) -> Bytes {
+    /// Responds to a request that the transport has authenticated as that of the member `from`.
+    pub(crate) async fn respond(&self, from: MemberId, request: Bytes) -> Bytes {
         let (request, body) = match message::decode(request) {
             Ok(decoded) => decoded,
             Err(error) => return encode_response::<()>(Err(error)),
         };
+        if self.raft.storage().has_failed() {
+            return encode_response::<()>(Err("the member has failed; see its log"));
+        }
+        // [CLU-20] With an older copy of another member, it could form the majority of an old roster.
+        if self.contacts.is_removed() {
+            return encode_response::<()>(Err("the member no longer takes part"));
+        }
         match request {
-            Request::Append(append) => encode_response(self.raft.append(append, body).await),
+            Request::Append(append) => encode_response(self.on_append(append, body).await),
             Request::Vote { vote, last } => encode_response(self.on_vote(vote, last).await),
-            Request::PreVote { last, time } => ok(self.on_pre_vote(last, time)),
-            Request::Ping { vote, is_probe } => ok(self.on_ping(vote, is_probe)),
+            Request::PreVote(candidate) => ok(self.on_pre_vote(from, candidate)),
+            Request::Ping { vote, is_probe, sender } => {
+                encode_response(self.on_ping(vote, is_probe, sender))
+            }
             Request::TakeOver { vote, successor } => ok(self.on_take_over(vote, successor)),
-            Request::Import => encode_response(self.on_import(body).await),
+            Request::Import => encode_response(self.on_import(from, body).await),
             Request::Install { vote, mark } => {
-                let next = mark.next;
-                let finished = self.platform().with_journal(move |journal| {
-                    if journal.health().entries < next {
-                        return Err(io::Error::other("the journal does not reach the mark"));
-                    }
-                    journal.finish_import(body)
-                });
-                encode_response(match finished.await {
-                    Ok(()) => self.raft.install(vote, *mark).await,
-                    Err(error) => Err(error),
-                })
+                encode_response(self.on_install(from, vote, *mark, body).await)
+            }
+            Request::Compare { entries, root } => {
+                encode_response(self.on_compare(entries, &root).await)
             }
         }
     }
 
-    async fn on_import(&self, commits: Bytes) -> io::Result<u64> {
-        let import = move |journal: &dyn super::Replicated| {
-            journal.import(commits).map(|()| journal.health().entries)
-        };
-        self.platform().with_journal(import).await
+    async fn on_append(&self, append: Append, records: Bytes) -> io::Result<Appended> {
+        // Raft rejects an older vote itself, and tells the sender.
+        if append.vote >= self.raft.view().vote {
+            self.check_not_deposed(append.vote)?;
+        }
+        self.raft.append(append, records).await
     }
 
     /// [CLU-17] Overwrites the Raft entries that hold the first `entries` entries of the journal.
@@ -180,9 +183,12 @@ fn ok(head: impl serde::Serialize) -> Bytes {
     encode_response(Ok::<_, io::Error>(head))
 }
 
-/// [CLU-16] Such a member could vote twice, or found a second cluster under the same DID.
-pub(crate) const LOST_FILES: &str = "this member's Raft files are missing; remove it with `cmtpd cluster \
-                                     remove`, and join again with an empty data directory";
+/// [CLU-16] Returns the error for a member without its Raft files. It could vote twice, or found a
+/// second cluster under the same DID.
+pub(crate) fn lost_files() -> io::Error {
+    io::Error::other(format!("this member's Raft files are missing; {REPLACE}"))
+}
+
 /// Interval at which the journal is synced and the mark is saved.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 const CATCH_UP_POLL: Duration = Duration::from_millis(50);

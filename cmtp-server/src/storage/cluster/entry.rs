@@ -83,6 +83,13 @@ impl LogPosition {
     }
 }
 
+impl Vote {
+    /// Whether the leader with this vote made the entry at `position`.
+    pub(crate) const fn made(self, position: LogPosition) -> bool {
+        self.term == position.term && self.member == position.leader
+    }
+}
+
 impl LogRecord {
     /// Appends the record to the body of a message.
     pub(crate) fn put(&self, out: &mut Vec<u8>) {

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::storage::cluster::consensus::Consensus;
-use crate::storage::cluster::election::{CLOCK_SKEW_MAX, Contact, HAND_OVER_MAX, Role};
+use crate::storage::cluster::election::Role;
 use crate::storage::cluster::entry::{Command, Proposal};
-use crate::storage::cluster::roster::{MemberId, Peer};
 
 /// The right to append to the journal. Clones share it.
 ///
@@ -78,7 +77,7 @@ impl Epoch {
 
     /// [CLU-11] Whether no later epoch can have started, unless a clock has stood still.
     pub(crate) fn has_lease(&self) -> bool {
-        !self.has_ended() && self.consensus.election.has_lease()
+        !self.has_ended() && self.consensus.has_lease()
     }
 
     /// Commits `count` journal entries at index `first`, and waits until this member has applied
@@ -89,6 +88,10 @@ impl Epoch {
         count: u64,
         body: Bytes,
     ) -> Result<(), ProposeError> {
+        // [CLU-23] One entry with a time in the future would misdate all later ones.
+        if self.required_successor().is_some() {
+            self.end();
+        }
         let proposal = Proposal { epoch: self.number, first, count, body };
         let applied = self.commit(self.consensus.raft.commit(Command::Propose(proposal))).await?;
         if !applied.is_journalled {
@@ -116,69 +119,12 @@ impl Epoch {
 
     /// [CLU-21] Whether this member and a majority have `bytes` of free disk space.
     pub(crate) fn has_room(&self, bytes: u64) -> bool {
-        let (consensus, contacts) = (&self.consensus, self.consensus.election.contacts());
+        let (consensus, contacts) = (&self.consensus, self.consensus.contacts.all());
         // A member that has not reported yet gets the benefit of the doubt.
         let has_room = |id| contacts.get(&id).is_none_or(|it| it.report.health.room >= bytes);
         consensus.platform().journal.health().room >= bytes
             && consensus.raft.view().roster.has_majority(has_room)
     }
-
-    /// Returns the reachable voter that is best suited to lead next, among those with `room` bytes
-    /// of free disk space.
-    pub(crate) fn successor(&self, room: u64) -> Option<Peer> {
-        let voters = self.reachable_voters().into_iter();
-        let suitable = voters.filter(|(_, contact)| contact.report.health.room >= room);
-        let has_our_time = |it: &Contact| is_close(it.skew, 0);
-        let best = suitable.max_by_key(|(_, it)| (has_our_time(it), it.report.applied));
-        best.map(|(peer, _)| peer)
-    }
-
-    /// Returns the other voter `id`, if it responds to pings.
-    pub(crate) fn reachable_voter(&self, id: MemberId) -> Option<Peer> {
-        self.reachable_voters().into_iter().map(|(peer, _)| peer).find(|peer| peer.id == id)
-    }
-
-    /// [CLU-23] If a majority agrees on a time that differs from this member's, returns one of them.
-    pub(crate) fn better_clock(&self) -> Option<Peer> {
-        let (voters, roster) = (self.reachable_voters(), self.consensus.raft.view().roster);
-        let agrees = |id: MemberId, skew| match voters.iter().find(|(peer, _)| peer.id == id) {
-            Some((_, contact)) => is_close(contact.skew, skew),
-            None => id == self.consensus.id() && is_close(0, skew),
-        };
-        let is_common = |skew| roster.has_majority(|id| agrees(id, skew));
-        let is_better = |it: &Contact| !is_close(it.skew, 0) && is_common(it.skew);
-        let better = voters.iter().find(|(_, contact)| !is_common(0) && is_better(contact));
-        better.map(|(peer, _)| peer.clone())
-    }
-
-    /// Returns the other voters that respond to pings.
-    pub(super) fn reachable_voters(&self) -> Vec<(Peer, Contact)> {
-        let (roster, mut contacts) =
-            (self.consensus.raft.view().roster, self.consensus.election.contacts());
-        let is_usable = |peer: &&Peer| !self.consensus.raft.storage().is_rolled_back(peer.id);
-        let contact = |peer: &Peer| {
-            Some((peer.clone(), contacts.remove(&peer.id).filter(Contact::is_reachable)?))
-        };
-        roster.voting().filter(is_usable).filter_map(contact).collect()
-    }
-
-    /// Ends the epoch, and lets `successor` lead once it has all entries.
-    pub(crate) async fn hand_over(&self, successor: &Peer) -> io::Result<()> {
-        self.end();
-        let (storage, vote) = (self.consensus.raft.storage(), self.consensus.raft.view().vote);
-        let caught_up = async {
-            while storage.acknowledged(successor.id, vote) < storage.log.last() {
-                sleep(POLL_INTERVAL).await;
-            }
-        };
-        timeout(HAND_OVER_MAX, caught_up).await?;
-        self.consensus.yield_to(successor).await
-    }
-}
-
-/// Whether two clock offsets, in microseconds, count as the same time.
-fn is_close(one: i64, other: i64) -> bool {
-    Duration::from_micros(one.abs_diff(other)) <= CLOCK_SKEW_MAX
 }
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

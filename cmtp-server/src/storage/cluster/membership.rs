@@ -87,7 +87,7 @@ impl Epoch {
     /// [CLU-22] Raises the format level to the highest that all members support, and returns it.
     pub(crate) async fn upgrade(&self) -> Result<u32, MembershipError> {
         let (consensus, _changing) = (&self.consensus, self.consensus.changing.lock().await);
-        let (contacts, mut level) = (consensus.election.contacts(), consensus.settings.level);
+        let (contacts, mut level) = (consensus.contacts.all(), consensus.settings.level);
         for Peer { id, .. } in consensus.members().into_iter().filter(|it| it.id != consensus.id())
         {
             let contact = contacts.get(&id).filter(|contact| contact.is_reachable());
@@ -130,7 +130,7 @@ impl Epoch {
     /// [CLU-19] Returns the learners that have applied entry `applied`, if they make the number of
     /// voters odd and every voter knows their keys.
     fn promotable(&self, view: &RaftView, applied: Option<u64>) -> BTreeSet<MemberId> {
-        let (contacts, voters) = (self.consensus.election.contacts(), view.roster.voting().count());
+        let (contacts, voters) = (self.consensus.contacts.all(), view.roster.voting().count());
         let report = |id| contacts.get(&id).filter(|it| it.is_reachable()).map(|it| &it.report);
         let knows_all = |peer: &Peer| {
             peer.id == self.consensus.id()
@@ -150,7 +150,7 @@ impl Epoch {
 }
 
 /// More voters would only slow down commits.
-const VOTERS_MAX: usize = 7;
+pub(super) const VOTERS_MAX: usize = 7;
 const MEMBERS_MAX: usize = 16;
 /// A learner has caught up if it is at most this far behind.
 const PROMOTION_INTERVAL: Duration = Duration::from_millis(500);

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::storage::cluster::entry::{LogPosition, Vote};
 use crate::storage::cluster::mark::Mark;
 use crate::storage::cluster::platform::{Health, Lane, Transport};
+use crate::storage::cluster::problem::MemberProblem;
 use crate::storage::cluster::roster::{MemberId, Peer};
 
 /// The head of a consensus request.
@@ -20,16 +21,36 @@ pub(super) enum Request {
     /// Requests a vote. The response is a [`Ballot`].
     Vote { vote: Vote, last: Option<LogPosition> },
     /// Asks whether the member would grant a vote. The response is a boolean.
-    PreVote { last: Option<LogPosition>, time: u64 },
+    PreVote(Candidate),
     /// Tells the member that its leader is alive, unless this is only a probe. The response is a
     /// [`Report`].
-    Ping { vote: Vote, is_probe: bool },
+    Ping { vote: Vote, is_probe: bool, sender: Option<Sender> },
     /// Asks `successor` to start an election now, and any other member to wait for it.
     TakeOver { vote: Vote, successor: MemberId },
     /// Appends the signed commits in the body to the journal. The response is its length.
     Import,
     /// Ends an import, with the online keys in the body. The response is the member's [`Vote`].
     Install { vote: Vote, mark: Box<Mark> },
+    /// Compares the first `entries` entries of two journals. The response is the member's own root,
+    /// or `None` if its journal is shorter.
+    Compare { entries: u64, root: String },
+}
+
+/// A member that requests a pre-vote.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Candidate {
+    pub(super) last: Option<LogPosition>,
+    pub(super) time: u64,
+    pub(super) instance: Option<u64>,
+}
+
+/// The sender of a ping.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) struct Sender {
+    pub(super) id: MemberId,
+    /// Index of the newest roster that it knows.
+    pub(super) roster_index: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -60,7 +81,7 @@ pub(super) struct Ballot {
     pub(super) last: Option<LogPosition>,
 }
 
-/// A member's response to a ping.
+/// A member's response to a ping. Earlier releases omit the fields after `version`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct Report {
@@ -73,6 +94,39 @@ pub(super) struct Report {
     /// The highest format level that it supports.
     pub(super) level: u32,
     pub(super) version: String,
+    /// A number that identifies its process.
+    pub(super) instance: Option<u64>,
+    /// The end of its Raft log.
+    pub(super) last: Option<LogPosition>,
+    /// The position of the entry `applied`.
+    pub(super) committed: Option<LogPosition>,
+    /// Whether it has yet to catch up with a leader since its start.
+    #[serde(default)]
+    pub(super) is_catching_up: bool,
+    /// The slowest of its last writes to the Raft log, in microseconds.
+    pub(super) write_time: Option<u64>,
+    /// The time on which it has seen a majority of the voters agree.
+    pub(super) majority_time: Option<u64>,
+    pub(super) problem: Option<MemberProblem>,
+    /// The process that it last reached at the sender's address.
+    pub(super) sighting: Option<Sighting>,
+    /// Its committed roster, if that is newer than the sender's.
+    pub(super) roster: Option<KnownRoster>,
+}
+
+/// A process that responded at a member's address.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Sighting {
+    pub(super) instance: u64,
+    /// Microseconds since the request to it was sent.
+    pub(super) age: u64,
+}
+
+/// The members as of the Raft entry `index`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct KnownRoster {
+    pub(super) index: u64,
+    pub(super) members: Vec<Peer>,
 }
 
 impl Request {

@@ -2,9 +2,11 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
@@ -12,12 +14,13 @@ use crate::storage::cluster::disk::Disk;
 use crate::storage::cluster::entry::Proposal;
 use crate::storage::cluster::roster::Peer;
 
-/// A member's disk, network and journal.
+/// A member's disk, network, journal and clock.
 #[derive(Clone)]
 pub(crate) struct Platform {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) journal: Arc<dyn Replicated>,
+    pub(crate) clock: Arc<dyn Uptime>,
 }
 
 impl Platform {
@@ -38,6 +41,25 @@ impl Platform {
     ) -> io::Result<T> {
         let journal = Arc::clone(&self.journal);
         self.blocking(move || job(&*journal)).await
+    }
+}
+
+/// A monotonic clock that, unlike `Instant`, also counts the time in which the machine is suspended.
+pub(crate) trait Uptime: Send + Sync {
+    fn now(&self) -> Duration;
+}
+
+/// The system's time since boot.
+pub(crate) struct BootClock;
+
+impl Uptime for BootClock {
+    fn now(&self) -> Duration {
+        #[cfg(target_os = "linux")]
+        const CLOCK: ClockId = ClockId::Boottime;
+        // On macOS, this clock continues during sleep.
+        #[cfg(not(target_os = "linux"))]
+        const CLOCK: ClockId = ClockId::Monotonic;
+        clock_gettime(CLOCK).try_into().unwrap_or_default()
     }
 }
 
@@ -66,8 +88,14 @@ pub(crate) trait Replicated: Send + Sync {
     /// Returns the member's current state. Does not block.
     fn health(&self) -> Health;
 
-    /// Signs and appends a committed proposal. If the journal already has its entries, checks that
-    /// they are the same.
+    /// Returns the cause if a part of the journal is known to be unreadable. Does not block.
+    fn damage(&self) -> Option<String>;
+
+    /// Computes the Merkle root of the first `entries` entries, in hexadecimal.
+    fn root(&self, entries: u64) -> io::Result<String>;
+
+    /// Signs and appends a committed proposal. If the journal already has its entries, fails with
+    /// [`Differs`](super::Differs) unless they are the same.
     fn apply(&self, proposal: &Proposal) -> io::Result<()>;
 
     /// Makes all entries durable.
@@ -76,7 +104,8 @@ pub(crate) trait Replicated: Send + Sync {
     /// Reads about a megabyte of signed commits, starting at entry `from`, for another member.
     fn export(&self, from: u64) -> io::Result<Export>;
 
-    /// Appends commits that another member exported, skipping those that the journal has.
+    /// Appends commits that another member exported. Checks those that the journal has, as
+    /// [`Replicated::apply`] does.
     fn import(&self, commits: Bytes) -> io::Result<()>;
 
     /// Returns the keys that sign the next commit.

@@ -7,10 +7,12 @@
 mod convert;
 mod log_store;
 mod network;
+mod progress;
 mod state_machine;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests;
+mod timing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,9 +24,10 @@ use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::{ChangeMembers, Config, RaftMetrics, ServerState, SnapshotPolicy};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::storage::cluster::entry::{Command, LogPosition, LogRecord, Vote};
+use crate::storage::cluster::history::{REPLACE, check_not_diverged};
 use crate::storage::cluster::log::RaftLog;
 use crate::storage::cluster::mark::Mark;
 use crate::storage::cluster::message::{Append, Appended, Ballot};
@@ -32,7 +35,9 @@ use crate::storage::cluster::platform::Platform;
 use crate::storage::cluster::raft::convert::{Location, Types};
 use crate::storage::cluster::raft::log_store::LogStore;
 use crate::storage::cluster::raft::network::Network;
+use crate::storage::cluster::raft::progress::Progress;
 use crate::storage::cluster::raft::state_machine::StateMachine;
+use crate::storage::cluster::raft::timing::Timing;
 use crate::storage::cluster::roster::{MemberId, Peer, Roster};
 use crate::storage::cluster::slots::Slots;
 use crate::storage::lock;
@@ -53,14 +58,22 @@ pub(super) struct RaftStorage {
     mark_file: Mutex<Slots<Mark>>,
     applied: Mutex<Mark>,
     saved: watch::Sender<Mark>,
-    /// The start of the append, and of the journal update, in progress.
-    appending: Mutex<Option<Instant>>,
-    applying: Mutex<Option<Instant>>,
+    pub(super) timing: Timing,
+    pub(super) progress: Progress,
     is_silent: AtomicBool,
-    /// The last entry that each member acknowledged, and under which vote.
-    acknowledged: Mutex<BTreeMap<MemberId, (Vote, LogPosition)>>,
-    /// The members whose log has become shorter than they acknowledged.
-    rolled_back: Mutex<BTreeSet<MemberId>>,
+    catch_up: Mutex<CatchUp>,
+    /// The reason why the member must stop, apart from openraft's own errors.
+    failure: watch::Sender<Option<String>>,
+}
+
+/// [CLU-33] A member's way from its start to the point where its disk is known to be current.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CatchUp {
+    /// It has not heard from a leader that has committed an entry.
+    Started,
+    /// It may have acknowledged entries up to this one before its start.
+    Until(LogPosition),
+    Done,
 }
 
 /// The state of Raft at one moment.
@@ -97,6 +110,7 @@ impl RaftStorage {
         level: u32,
         initial: Mark,
     ) -> io::Result<Self> {
+        check_not_diverged(&*platform.disk)?;
         let log = RaftLog::open(Arc::clone(&platform.disk), file_bytes)?;
         let (mark_file, mark) = Slots::open(&*platform.disk, MARK)?;
         let mark = match mark {
@@ -107,8 +121,7 @@ impl RaftStorage {
         let entries = platform.journal.health().entries;
         if entries < mark.next {
             return Err(io::Error::other(format!(
-                "the journal has {entries} entries, but had {} earlier; remove this member with \
-                 `cmtpd cluster remove`, and join again with an empty data directory",
+                "the journal has {entries} entries, but had {} earlier; {REPLACE}",
                 mark.next
             )));
         }
@@ -119,11 +132,11 @@ impl RaftStorage {
             mark_file: Mutex::new(mark_file),
             applied: Mutex::new(mark.clone()),
             saved: watch::Sender::new(mark),
-            appending: Mutex::default(),
-            applying: Mutex::default(),
+            timing: Timing::default(),
+            progress: Progress::default(),
             is_silent: AtomicBool::new(false),
-            acknowledged: Mutex::default(),
-            rolled_back: Mutex::default(),
+            catch_up: Mutex::new(CatchUp::Started),
+            failure: watch::Sender::new(None),
         })
     }
 
@@ -132,25 +145,40 @@ impl RaftStorage {
         read(&lock(&self.applied))
     }
 
-    /// Returns how long the current append or journal update has been running.
-    pub(super) fn stall(&self) -> Duration {
-        let running = [&self.appending, &self.applying].map(|since| *lock(since));
-        running.into_iter().flatten().map(|since| since.elapsed()).max().unwrap_or_default()
-    }
-
     /// Stops or resumes sending entries and heartbeats.
     pub(super) fn set_silent(&self, is_silent: bool) {
         self.is_silent.store(is_silent, Ordering::Relaxed);
     }
 
-    /// Returns the last entry that `member` acknowledged to the leader with `vote`.
-    pub(super) fn acknowledged(&self, member: MemberId, vote: Vote) -> Option<LogPosition> {
-        let acknowledged = lock(&self.acknowledged).get(&member).copied();
-        acknowledged.filter(|(under, _)| *under == vote).map(|(_, position)| position)
+    /// Whether the member may still lack entries that it acknowledged before its start.
+    pub(super) fn is_catching_up(&self) -> bool {
+        *lock(&self.catch_up) != CatchUp::Done
     }
 
-    pub(super) fn is_rolled_back(&self, member: MemberId) -> bool {
-        lock(&self.rolled_back).contains(&member)
+    pub(super) fn set_caught_up(&self) {
+        *lock(&self.catch_up) = CatchUp::Done;
+    }
+
+    /// Records that the log equals that of the sender of `append` up to `through`.
+    fn advance(&self, append: &Append, through: Option<LogPosition>) {
+        let mut catch_up = lock(&self.catch_up);
+        // A new leader knows what is committed only once it has committed an entry itself.
+        let committed = append.committed.filter(|it| append.vote.made(*it));
+        if let (CatchUp::Started, Some(committed)) = (*catch_up, committed) {
+            *catch_up = CatchUp::Until(committed);
+        }
+        if matches!(*catch_up, CatchUp::Until(end) if through >= Some(end)) {
+            *catch_up = CatchUp::Done;
+        }
+    }
+
+    /// Stops the member. The first reason is the one that is reported.
+    pub(super) fn fail(&self, reason: String) {
+        self.failure.send_if_modified(|first| first.is_none() && first.replace(reason).is_none());
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.failure.borrow().is_some()
     }
 
     /// Runs `job`, which may block on the disk.
@@ -221,11 +249,12 @@ impl Raft {
         // Metrics change with every entry, so do not wake up for them.
         loop {
             let failure = metrics.borrow_and_update().running_state.clone().err();
-            match failure {
-                Some(failure) => return failure.to_string(),
+            match self.storage.failure.borrow().clone().or(failure.map(|it| it.to_string())) {
+                Some(failure) => return failure,
                 None if metrics.has_changed().is_err() => return "Raft has stopped".to_owned(),
-                None => sleep(FAILURE_POLL).await,
+                None => {}
             }
+            sleep(FAILURE_POLL).await;
         }
     }
 
@@ -279,6 +308,14 @@ impl Raft {
 
     pub(super) async fn append(&self, append: Append, body: Bytes) -> io::Result<Appended> {
         let mut records = LogRecord::split(body.clone())?;
+        // [CLU-35] openraft assumes that its committed entries are the leader's, and compares none.
+        let mut positions = append.previous.into_iter().chain(records.iter().map(|it| it.position));
+        if self.storage.applied(|mark| positions.any(|it| mark.excludes(it)))
+            && append.vote >= self.view().vote
+        {
+            let Append { vote, committed, .. } = append;
+            return self.storage.blocking(move |it| Err(it.reject_history(vote, committed))).await;
+        }
         if !records.is_empty() && !self.accepts(&append, body.len() as u64) {
             // The request still delivers the commit index. The delay slows the leader's retries.
             records.clear();
@@ -291,12 +328,16 @@ impl Raft {
             leader_commit: append.committed.map(Into::into),
             entries: records.into_iter().map(convert::decode).collect::<io::Result<_>>()?,
         };
-        Ok(match self.raft.append_entries(request).await.map_err(io::Error::other)? {
+        let appended = match self.raft.append_entries(request).await.map_err(io::Error::other)? {
             AppendEntriesResponse::Success => Appended::Through(last),
             AppendEntriesResponse::PartialSuccess(last) => Appended::Through(last.map(Into::into)),
             AppendEntriesResponse::Conflict => Appended::Conflict,
             AppendEntriesResponse::HigherVote(vote) => Appended::HigherVote(vote.into()),
-        })
+        };
+        if let Appended::Through(through) = appended {
+            self.storage.advance(&append, through);
+        }
+        Ok(appended)
     }
 
     /// Whether the member can take `bytes` more. openraft does not even vote while it waits for

@@ -2,24 +2,29 @@
 //! network, disk and journal. The invariants are checked whenever a journal grows, a write ends or
 //! time passes.
 
+mod bad_members;
 mod cases;
+mod clock;
 pub(super) mod disk;
 pub(super) mod journal;
+mod machine;
 mod network;
 mod random;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use tokio_util::task::AbortOnDropHandle;
 
+use crate::storage::cluster::simulation::clock::SimulatedClock;
 use crate::storage::cluster::simulation::disk::SimulatedDisk;
 use crate::storage::cluster::simulation::journal::{Item, SimulatedJournal, key_of};
-use crate::storage::cluster::simulation::network::{Endpoint, Network};
+use crate::storage::cluster::simulation::machine::Machine;
+use crate::storage::cluster::simulation::network::Network;
 use crate::storage::cluster::{
-    Consensus, Epoch, MemberId, Origin, Peer, Platform, ProposeError, Replicated, Settings,
+    Consensus, Epoch, MemberId, Origin, Peer, ProposeError, Replicated, Settings,
 };
 use crate::storage::lock;
 
@@ -55,21 +60,11 @@ pub(super) struct Truth {
     impossible: BTreeSet<u64>,
     last_write: u64,
     last_epoch: u64,
+    /// The process that acknowledged writes in each term.
+    leaders: BTreeMap<u64, u64>,
+    /// The member that may stop itself, because its disk is bad or it has a clone.
+    faulty: Option<MemberId>,
     violations: Vec<String>,
-}
-
-/// A machine, which outlives the processes that run on it.
-struct Machine {
-    settings: Settings,
-    disk: SimulatedDisk,
-    journal: SimulatedJournal,
-    process: Option<Process>,
-}
-
-struct Process {
-    consensus: Arc<Consensus>,
-    epoch: Arc<Mutex<Option<Epoch>>>,
-    _tasks: AbortOnDropHandle<()>,
 }
 
 struct Cluster {
@@ -77,6 +72,9 @@ struct Cluster {
     truth: Arc<Mutex<Truth>>,
     network: Arc<Network>,
     machines: BTreeMap<MemberId, Machine>,
+    /// A second machine with a member's key, which is not at that member's address.
+    clone: Option<Machine>,
+    origin: Instant,
 }
 
 fn simulate(test: impl Future<Output = ()>) {
@@ -89,7 +87,14 @@ impl Cluster {
     async fn new(seed: u64, size: usize) -> Self {
         let dice = Arc::new(Dice::new(seed));
         let network = Arc::new(Network::new(Arc::clone(&dice)));
-        let mut cluster = Self { dice, truth: Arc::default(), network, machines: BTreeMap::new() };
+        let mut cluster = Self {
+            dice,
+            truth: Arc::default(),
+            network,
+            machines: BTreeMap::new(),
+            clone: None,
+            origin: Instant::now(),
+        };
         cluster.install(1, Origin::First);
         let before = (0..5).map(|_| lock(&cluster.truth).new_write()).collect::<Vec<_>>();
         cluster.machines[&1].journal.append_durably(&before);
@@ -104,11 +109,12 @@ impl Cluster {
     }
 
     fn install(&mut self, id: MemberId, origin: Origin) {
-        let own =
-            Peer { id, address: format!("machine-{}", self.machines.len()), key: String::new() };
-        let settings = Settings { own, origin, level: 1, file_bytes: 2_048, seed: 0 };
-        let (disk, journal) =
-            (SimulatedDisk::default(), SimulatedJournal::new(Arc::clone(&self.truth)));
+        let own = Peer { id, address: format!("machine-{id}"), key: String::new() };
+        let settings = Settings { own, origin, level: 1, file_bytes: 2_048, reserve: 1, seed: 0 };
+        let (disk, journal) = (
+            SimulatedDisk::default(),
+            SimulatedJournal::new(Arc::clone(&self.truth), SimulatedClock::new(self.origin)),
+        );
         self.machines.insert(id, Machine { settings, disk, journal, process: None });
     }
 
@@ -122,51 +128,40 @@ impl Cluster {
     }
 
     async fn start(&mut self, id: MemberId) {
-        let machine = self.machines.get_mut(&id).unwrap();
-        let (disk, journal) = (machine.disk.clone(), machine.journal.clone());
-        let transport = Arc::new(Endpoint::new(&self.network, id));
-        let platform = Platform {
-            disk: Arc::new(disk.clone()),
-            transport,
-            journal: Arc::new(journal.clone()),
-        };
-        let settings = Settings { seed: self.dice.below(u64::MAX), ..machine.settings.clone() };
-        let consensus = Consensus::start(settings, platform).await.unwrap();
-        self.network.attach(id, Some(Arc::clone(&consensus)));
-        let epoch = Arc::<Mutex<Option<Epoch>>>::default();
-        let (member, current, truth) =
-            (Arc::clone(&consensus), Arc::clone(&epoch), Arc::clone(&self.truth));
-        let tasks = tokio::spawn(async move {
-            let leading = async {
-                loop {
-                    let epoch = member.lead().await;
-                    lock(&truth).begin(&epoch, &journal);
-                    *lock(&current) = Some(epoch.clone());
-                    let _ended = epoch.keep_roster().await;
-                    epoch.ended().await;
-                }
-            };
-            let failure = async {
-                let reason = member.failed().await;
-                if disk.has_power() {
-                    lock(&truth).violations.push(format!("member {id} stopped: {reason}"));
-                }
-            };
-            tokio::join!(leading, journal.keep_erasing(&member), failure);
-        });
-        machine.process = Some(Process { consensus, epoch, _tasks: AbortOnDropHandle::new(tasks) });
+        self.try_start(id).await.unwrap();
     }
 
-    /// Cuts a member's power. It loses a random part of whatever it has not synced.
-    async fn cut_power(&mut self, id: MemberId) {
+    async fn try_start(&mut self, id: MemberId) -> io::Result<()> {
         let machine = self.machines.get_mut(&id).unwrap();
+        let consensus = machine.start(id, &self.network, &self.dice, &self.truth).await?;
+        self.network.attach(id, Some(consensus));
+        Ok(())
+    }
+
+    async fn cut_power(&mut self, id: MemberId) {
         self.network.attach(id, None);
-        (machine.disk, machine.journal) =
-            (machine.disk.cut_power(&self.dice), machine.journal.cut_power(&self.dice));
-        let Some(Process { consensus, .. }) = machine.process.take() else { return };
-        consensus.stopping.cancel();
-        tokio::spawn(async move { consensus.stop().await });
-        tokio::task::yield_now().await;
+        self.machines.get_mut(&id).unwrap().cut_power(&self.dice).await;
+    }
+
+    /// Cuts a member's power, and replaces its disk with that of `copy`.
+    async fn restore(&mut self, id: MemberId, copy: &Machine) {
+        self.cut_power(id).await;
+        self.machines.insert(id, copy.copy());
+    }
+
+    /// Starts `copy` on another machine, beside the member that it is a copy of.
+    async fn start_clone(&mut self, mut copy: Machine) {
+        lock(&self.truth).faulty = Some(copy.settings.own.id);
+        copy.start(CLONE_SITE, &self.network, &self.dice, &self.truth).await.unwrap();
+        self.clone = Some(copy);
+    }
+
+    /// Makes the member's address lead to its clone, so that the original becomes the clone.
+    fn move_address_to_clone(&mut self) {
+        let clone = self.clone.take().unwrap();
+        let consensus = Arc::clone(&clone.process.as_ref().unwrap().consensus);
+        self.clone = self.machines.insert(consensus.id(), clone);
+        self.network.attach(consensus.id(), Some(consensus));
     }
 
     fn consensus(&self, id: MemberId) -> &Arc<Consensus> {
@@ -175,7 +170,11 @@ impl Cluster {
 
     /// Returns the epochs that have not ended, oldest first.
     fn epochs(&self) -> Vec<Epoch> {
-        let processes = self.machines.values().filter_map(|machine| machine.process.as_ref());
+        let processes = self
+            .machines
+            .values()
+            .chain(&self.clone)
+            .filter_map(|machine| machine.process.as_ref());
         let mut all: Vec<Epoch> =
             processes.filter_map(|process| lock(&process.epoch).clone()).collect();
         all.retain(|epoch| !epoch.has_ended());
@@ -280,6 +279,7 @@ async fn propose(
     padding: usize,
 ) -> Result<(), ProposeError> {
     let first = epoch.consensus.platform().journal.health().entries;
+    let term = epoch.consensus.raft.storage().applied(|mark| mark.applied.unwrap().term);
     let result = epoch.propose(first, 1, item.encode(padding)).await;
     let (mut truth, first) = (lock(&truth), usize::try_from(first).unwrap());
     match result {
@@ -287,7 +287,7 @@ async fn propose(
         Ok(()) if truth.history.get(first) != Some(&item) => {
             truth.violations.push(format!("{item:?} was acknowledged, but is not entry {first}"));
         }
-        Ok(()) => truth.acknowledged = truth.acknowledged.max(first + 1),
+        Ok(()) => truth.acknowledge(first, term, epoch.consensus.contacts.instance),
         // [CLU-13]
         Err(ProposeError::NotLeader) => truth.forbid(item.id),
         Err(ProposeError::Unknown) => {}
@@ -299,6 +299,14 @@ impl Truth {
     fn new_write(&mut self) -> Item {
         self.last_write += 1;
         Item { id: self.last_write, erases: None }
+    }
+
+    /// [CLU-32] [CLU-34] Only one process acknowledges writes in a term.
+    fn acknowledge(&mut self, entry: usize, term: u64, process: u64) {
+        self.acknowledged = self.acknowledged.max(entry + 1);
+        if *self.leaders.entry(term).or_insert(process) != process {
+            self.violations.push(format!("two leaders acknowledged writes in term {term}"));
+        }
     }
 
     fn forbid(&mut self, write: u64) {
@@ -332,6 +340,8 @@ impl Truth {
     }
 }
 
+/// The clone's end of each link. No member has this id.
+const CLONE_SITE: MemberId = 0;
 const STEP: Duration = Duration::from_millis(50);
 /// Simulated time within which everything that a test waits for must happen.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::storage::cluster::disk::{Disk, DiskFile};
+use crate::storage::cluster::history::REPLACE;
 
 /// A file with two checksummed copies of a value, which are written one after the other.
 ///
@@ -67,10 +68,7 @@ fn content(mut slot: &[u8]) -> Option<&[u8]> {
 
 /// Returns the error for a file whose durable data is corrupt.
 pub(crate) fn damaged(name: &str) -> io::Error {
-    let text = format!(
-        "the Raft file {name} is damaged; remove this member with `cmtpd cluster remove`, and join \
-         again with an empty data directory"
-    );
+    let text = format!("the Raft file {name} is damaged; {REPLACE}");
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 

@@ -1,20 +1,20 @@
 //! A report on a cluster and its members, for operators and as metrics.
 
-use std::time::Duration;
+mod collect;
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
 
 use crate::storage::cluster::PEERS_LEVEL;
-use crate::storage::cluster::consensus::Consensus;
-use crate::storage::cluster::election::{CLOCK_SKEW_MAX, Contact, Role};
-use crate::storage::cluster::roster::{MemberId, Peer};
+use crate::storage::cluster::clocks::CLOCK_SKEW_MAX;
+use crate::storage::cluster::membership::VOTERS_MAX;
+use crate::storage::cluster::problem::{MemberProblem, ProblemKind};
+use crate::storage::cluster::roster::MemberId;
 
-/// A cluster as one member sees it. Only the leader knows the state of the others.
+/// A cluster as one member sees it. Only the leader knows how replication is going.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ClusterStatus {
@@ -26,6 +26,9 @@ pub struct ClusterStatus {
     pub term: u64,
     /// The format level in use.
     pub level: u32,
+    /// Whether the reporter was removed from the cluster. `members` is then outdated.
+    #[serde(default)]
+    pub removed: bool,
     /// The members, ordered by id.
     pub members: Vec<MemberStatus>,
 }
@@ -44,7 +47,7 @@ pub struct MemberStatus {
     pub key: String,
     /// Whether the reporter has heard from it in the last two seconds.
     pub reachable: bool,
-    /// Whether it has lost entries that it acknowledged, and must be replaced.
+    /// Whether it has lost entries that it acknowledged, and does not have them again yet.
     pub rolled_back: bool,
     /// Its release.
     pub version: Option<String>,
@@ -60,6 +63,11 @@ pub struct MemberStatus {
     pub room: Option<u64>,
     /// Seconds by which its clock is ahead of the reporter's.
     pub clock_skew: Option<i64>,
+    /// Whether it has yet to catch up with a leader since its start.
+    #[serde(default)]
+    pub catching_up: bool,
+    /// Its worst problem. See also [`ClusterStatus::problem`].
+    pub problem: Option<MemberProblem>,
 }
 
 /// The role of a member.
@@ -81,69 +89,6 @@ struct MemberLabel {
     member: MemberId,
 }
 
-impl Consensus {
-    /// Returns the cluster as this member sees it.
-    pub(crate) fn status(&self) -> ClusterStatus {
-        let (view, contacts) = (self.raft.view(), self.election.contacts());
-        let leader = match &*self.role().borrow() {
-            Role::Leader => Some(self.id()),
-            Role::Follower(leader) => Some(leader.id),
-            Role::Leaderless(_) => None,
-        };
-        let own = self.report();
-        let member = |Peer { id, address, key }| {
-            let (contact, is_own) = (contacts.get(&id), id == self.id());
-            let report = if is_own { Some(&own) } else { contact.map(|it| &it.report) };
-            let role = match view.roster.is_voter(id) {
-                _ if leader == Some(id) => MemberRole::Leader,
-                true => MemberRole::Follower,
-                false => MemberRole::Learner,
-            };
-            MemberStatus {
-                id,
-                role,
-                address,
-                key,
-                reachable: is_own
-                    || leader == Some(id)
-                    || contact.is_some_and(Contact::is_reachable),
-                rolled_back: self.raft.storage().is_rolled_back(id),
-                version: report.map(|it| it.version.clone()),
-                level: report.map(|it| it.level),
-                entries: report.map(|it| it.health.entries),
-                erased: report.map(|it| it.health.erased),
-                erasing: report.is_some_and(|it| it.health.erasing),
-                room: report.map(|it| it.health.room),
-                clock_skew: report.map(|_| contact.map_or(0, |it| it.skew / 1_000_000)),
-            }
-        };
-        ClusterStatus {
-            reporter: self.id(),
-            leader,
-            term: view.vote.term,
-            level: self.raft.storage().applied(|mark| mark.level),
-            members: self.members().into_iter().map(member).collect(),
-        }
-    }
-}
-
-impl Consensus {
-    /// [CLU-17] Waits until all reachable members have completed the erasure that entry `note`
-    /// records. Returns the members that have not.
-    pub(crate) async fn unconfirmed(&self, note: u64) -> Vec<MemberId> {
-        let started = Instant::now();
-        loop {
-            let mut members = self.status().members;
-            members.retain(|member| member.erased <= Some(note));
-            if !members.iter().any(|member| member.reachable) || started.elapsed() > CONFIRM_TIMEOUT
-            {
-                return members.iter().map(|member| member.id).collect();
-            }
-            sleep(CONFIRM_POLL).await;
-        }
-    }
-}
-
 impl ClusterStatus {
     /// Returns the members that vote.
     pub fn voters(&self) -> impl Iterator<Item = &MemberStatus> {
@@ -157,22 +102,69 @@ impl ClusterStatus {
         self.level >= PEERS_LEVEL || is_sole_member
     }
 
-    /// Returns the problems that the leader sees, one sentence each.
-    pub fn warnings(&self) -> Vec<String> {
-        let warning = |member: &MemberStatus| {
-            let skew = member.clock_skew.unwrap_or(0).unsigned_abs();
-            let problem = if member.rolled_back {
-                "has lost entries that it acknowledged; remove it, and join again".to_owned()
-            } else if !member.reachable {
-                "is not reachable".to_owned()
-            } else if skew > CLOCK_SKEW_MAX.as_secs() {
-                format!("has a clock that differs from the leader's by {skew} s")
-            } else {
-                return None;
-            };
-            Some(format!("member {} at {} {problem}", member.id, member.address))
+    /// Returns the number of voters that respond and can store entries.
+    pub fn working_voters(&self) -> usize {
+        self.voters().filter(|it| it.is_working()).count()
+    }
+
+    /// Returns the reason why the leader cannot commit, if too few voters work. Only the
+    /// leader's own report has it.
+    pub fn outage(&self) -> Option<String> {
+        let (working, voters) = (self.working_voters(), self.voters().count());
+        let text =
+            || format!("nothing can be committed, because only {working} of {voters} voters work");
+        (self.is_from_leader() && 2 * working <= voters).then(text)
+    }
+
+    /// Returns a member's worst problem: its own field, or one that follows from the other fields.
+    pub fn problem(&self, member: &MemberStatus) -> Option<MemberProblem> {
+        if member.problem.is_some() || !self.is_from_leader() {
+            return member.problem.clone();
+        }
+        let skew = member.clock_skew.unwrap_or(0).unsigned_abs();
+        let (kind, detail) = if member.rolled_back {
+            (ProblemKind::RolledBack, "has lost entries that it acknowledged".to_owned())
+        } else if !member.reachable {
+            (ProblemKind::Unreachable, "is not reachable".to_owned())
+        } else if skew > CLOCK_SKEW_MAX.as_secs() {
+            (
+                ProblemKind::WrongClock,
+                format!("has a clock that differs from the leader's by {skew} s"),
+            )
+        } else {
+            let needs_voters = member.role == MemberRole::Learner && self.spare_reason().is_none();
+            let missing = self.voters().find(|it| needs_voters && !it.is_working())?;
+            let detail = format!(
+                "does not vote until member {} works again or is removed, because every voter must \
+                 know its key",
+                missing.id
+            );
+            (ProblemKind::NotPromoted, detail)
         };
-        self.members.iter().filter(|_| self.is_from_leader()).filter_map(warning).collect()
+        Some(MemberProblem::new(kind, detail))
+    }
+
+    /// Returns the reason why learners get no vote even if all members work, if there is one.
+    pub fn spare_reason(&self) -> Option<&'static str> {
+        let voters = self.voters().count();
+        let learners = self.members.iter().filter(|it| it.role == MemberRole::Learner);
+        let wanted = 1 + voters % 2;
+        match learners.filter(|it| it.reachable).count() {
+            0 => None,
+            _ if voters + wanted > VOTERS_MAX => Some("more voters would only slow down commits"),
+            ready if ready < wanted => {
+                Some("the number of voters must be odd, so it needs a second one")
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the problems that the reporter sees, one sentence each.
+    pub fn warnings(&self) -> Vec<String> {
+        self.members
+            .iter()
+            .filter_map(|member| Some(member.warning(&self.problem(member)?)))
+            .collect()
     }
 
     pub(crate) fn is_from_leader(&self) -> bool {
@@ -196,20 +188,32 @@ impl ClusterStatus {
         if !self.is_from_leader() {
             return;
         }
-        let reachable = self.voters().filter(|it| it.reachable && !it.rolled_back).count() as u64;
-        add("cluster_voters_reachable", "Number of voters that respond to the leader", reachable);
+        let help = "Number of voters that respond to the leader and store its entries";
+        add("cluster_voters_reachable", help, self.working_voters() as u64);
         let own = self.members.iter().find(|member| member.id == self.reporter);
         let entries = own.and_then(|own| own.entries).unwrap_or(0);
         let lag: Family<MemberLabel, Gauge> = Family::default();
+        let problems: Family<MemberLabel, Gauge> = Family::default();
         for member in &self.members {
-            let Some(theirs) = member.entries else { continue };
             let label = MemberLabel { member: member.id };
+            problems.get_or_create(&label).set(self.problem(member).is_some().into());
+            let Some(theirs) = member.entries else { continue };
             lag.get_or_create(&label).set(entries.saturating_sub(theirs).cast_signed());
         }
         registry.register("cluster_lag", "Number of the leader's entries that a member lacks", lag);
+        let help = "Whether a member has a problem, which cmtpd cluster status names";
+        registry.register("cluster_member_problem", help, problems);
     }
 }
 
-/// Enough to move a WAL file on a slow disk.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(20);
-const CONFIRM_POLL: Duration = Duration::from_millis(50);
+impl MemberStatus {
+    /// Returns `problem` as a sentence about this member.
+    pub(crate) fn warning(&self, problem: &MemberProblem) -> String {
+        format!("member {} at {} {}", self.id, self.address, problem.detail)
+    }
+
+    fn is_working(&self) -> bool {
+        let is_blocked = self.problem.as_ref().is_some_and(|it| it.kind.blocks_commits());
+        self.reachable && !self.rolled_back && !is_blocked
+    }
+}

@@ -20,7 +20,9 @@ use crate::storage::journal::proposer::Proposer;
 use crate::storage::journal::recovery::{History, RecoveredJournal};
 use crate::storage::journal::signer::CommitSigner;
 use crate::storage::journal::writer::Writer;
-use crate::storage::journal::{Journal, JournalConfig, JournalError, JournalOpenError};
+use crate::storage::journal::{
+    Journal, JournalConfig, JournalError, JournalOpenError, UnreadableEntry,
+};
 use crate::storage::lock;
 
 /// A journal that is appended to only with commits that the cluster has agreed on.
@@ -100,6 +102,16 @@ impl ReplicaJournal {
     /// Reads the commit that holds entry `index`.
     pub(crate) fn commit(&self, index: u64) -> io::Result<Commit> {
         self.journal.store.read(index)
+    }
+
+    /// Returns the last entry that could not be read. Does not block.
+    pub(crate) fn unreadable(&self) -> Option<UnreadableEntry> {
+        self.journal.store.unreadable()
+    }
+
+    /// Reads that entry again, and forgets it if the error has passed.
+    pub(crate) fn retry_unreadable(&self) {
+        self.journal.store.retry_unreadable();
     }
 
     /// Makes all entries durable, without holding up appends.

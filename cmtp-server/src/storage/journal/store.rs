@@ -10,10 +10,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Rw
 use cmtp_codec::journal::{Commit, Record, scan};
 use cmtp_codec::{Digest, Entry, PublicKey};
 
+use crate::descriptors;
 use crate::storage::journal::body::read_body;
 use crate::storage::journal::offsets::SegmentSummary;
 use crate::storage::journal::segment::{ENTRIES, Segment};
 use crate::storage::journal::wal;
+use crate::storage::lock;
 
 /// The table of journal files. The writer appends to it, and any thread can read it.
 #[derive(Debug, Default)]
@@ -30,6 +32,15 @@ pub(crate) struct JournalStore {
     erasures: AtomicU64,
     /// Write-locked while a segment's records and offsets files are replaced.
     replacing: RwLock<()>,
+    /// The last entry that could not be read.
+    unreadable: Mutex<Option<UnreadableEntry>>,
+}
+
+/// An entry that the journal has, but could not read.
+#[derive(Clone, Debug)]
+pub(crate) struct UnreadableEntry {
+    pub(crate) index: u64,
+    pub(crate) cause: String,
 }
 
 /// A cache of the newest entries for followers. Reading them from the WAL would mean reading their
@@ -258,18 +269,49 @@ impl JournalStore {
     pub(crate) fn read(&self, index: u64) -> io::Result<Commit> {
         let _guard = self.replacing.read().unwrap_or_else(PoisonError::into_inner);
         let commit = match self.find(index).ok_or_else(|| missing(index))? {
-            CommitLocation::Segment(segment) => segment.commit_of(index)?,
+            CommitLocation::Segment(segment) => segment.commit_of(index),
             CommitLocation::Wal(log, at) => {
                 read_wal(&log, at).or_else(|error| match self.find(index) {
                     // The WAL file was moved and overwritten for reuse between the lookup and the
                     // read.
                     Some(CommitLocation::Segment(segment)) => segment.commit_of(index),
                     _ => Err(error),
-                })?
+                })
             }
         };
+        let commit = commit.inspect_err(|error| self.set_unreadable(index, error))?;
         let is_there = index < commit.first + commit.pieces.len() as u64;
         if is_there { Ok(commit) } else { Err(missing(index)) }
+    }
+
+    /// Fails if the piece of entry `index` has a key that does not decrypt it. No checksum covers the
+    /// keys of a segment, and such a piece would otherwise be taken for an erased one.
+    pub(crate) fn check_key(&self, index: u64, piece: &Record) -> io::Result<()> {
+        if !piece.hidden.keys.has_content() || piece.hidden.content(&piece.entry.seal).is_some() {
+            return Ok(());
+        }
+        let error = io::Error::new(io::ErrorKind::InvalidData, "the key of a record is damaged");
+        self.set_unreadable(index, &error);
+        Err(error)
+    }
+
+    /// Returns the last entry that could not be read.
+    pub(crate) fn unreadable(&self) -> Option<UnreadableEntry> {
+        lock(&self.unreadable).clone()
+    }
+
+    /// Reads that entry again, and forgets it if the error has passed.
+    pub(crate) fn retry_unreadable(&self) {
+        let Some(UnreadableEntry { index, .. }) = self.unreadable() else { return };
+        if self.piece(index).and_then(|piece| self.check_key(index, &piece)).is_ok() {
+            lock(&self.unreadable).take_if(|entry| entry.index == index);
+        }
+    }
+
+    fn set_unreadable(&self, index: u64, error: &io::Error) {
+        if !descriptors::ran_out(error) {
+            *lock(&self.unreadable) = Some(UnreadableEntry { index, cause: error.to_string() });
+        }
     }
 
     /// Rewrites a segment's records without the ciphertexts whose keys were destroyed.

@@ -1,14 +1,20 @@
 //! The output of `cmtpd cluster status` and `cmtpd cluster check`.
 
-use anyhow::ensure;
+use anyhow::{anyhow, ensure};
 use bytesize::ByteSize;
-use cmtp_server::cluster::{Admin, CheckedMember, ClusterStatus, MemberRole, MemberStatus};
+use cmtp_server::cluster::{
+    Admin, CheckedMember, ClusterStatus, MemberRole, MemberStatus, ProblemKind,
+};
 
 use crate::output::Output;
 
 pub(super) async fn status(admin: &Admin, output: Output) -> anyhow::Result<()> {
     let status = admin.status().await?;
     output.print(&status, status_text(&status))?;
+    ensure!(
+        !status.removed,
+        "this member was removed from the cluster; run the command on another member"
+    );
     // A new member learns who votes from the leader's first message.
     ensure!(
         status.leader.is_some() || status.voters().next().is_some(),
@@ -18,7 +24,7 @@ pub(super) async fn status(admin: &Admin, output: Output) -> anyhow::Result<()> 
         status.leader.is_some(),
         "the cluster has no leader; a majority of its voters must be running"
     );
-    Ok(())
+    status.outage().map_or(Ok(()), |outage| Err(anyhow!(outage)))
 }
 
 pub(super) async fn check(admin: &Admin, output: Output) -> anyhow::Result<()> {
@@ -40,10 +46,13 @@ pub(super) async fn check(admin: &Admin, output: Output) -> anyhow::Result<()> {
 
 fn status_text(status: &ClusterStatus) -> String {
     let ClusterStatus { reporter, term, level, .. } = status;
+    if status.removed {
+        return format!("member {reporter} was removed");
+    }
     let voters = status.voters().count();
     let headline = match status.leader {
         Some(leader) => {
-            let reachable = status.voters().filter(|it| it.reachable && !it.rolled_back).count();
+            let reachable = status.working_voters();
             format!(
                 "member {leader} leads; {reachable} of {voters} voters are reachable, and {} must be",
                 voters / 2 + 1
@@ -68,6 +77,8 @@ fn status_text(status: &ClusterStatus) -> String {
     let mut lines = vec![format!("{headline} (term {term}, format level {level})")];
     lines.extend(rows.iter().map(line));
     lines.extend(status.warnings().iter().map(|warning| format!("warning: {warning}")));
+    let spare = status.spare_reason().filter(|_| status.leader == Some(*reporter));
+    lines.extend(spare.map(|reason| format!("note: the learner does not vote: {reason}")));
     lines.join("\n")
 }
 
@@ -77,14 +88,21 @@ fn row(status: &ClusterStatus, member: &MemberStatus) -> [String; 7] {
         MemberRole::Follower => "follower",
         _ => "learner",
     };
-    let state = match member {
-        MemberStatus { rolled_back: true, .. } => "rolled back",
-        MemberStatus { reachable: false, .. } if status.leader != Some(status.reporter) => {
-            "unknown"
-        }
-        MemberStatus { reachable: false, .. } => "unreachable",
-        MemberStatus { erasing: true, .. } => "erasing",
-        _ => "ok",
+    let state = match status.problem(member).map(|problem| problem.kind) {
+        Some(ProblemKind::Unreachable) => "unreachable",
+        Some(ProblemKind::RolledBack) => "rolled back",
+        Some(ProblemKind::Stalled) => "stalled",
+        Some(ProblemKind::Conflict) => "conflict",
+        Some(ProblemKind::Damaged) => "damaged",
+        Some(ProblemKind::WrongClock) => "wrong clock",
+        Some(ProblemKind::DiskFull) => "disk full",
+        Some(ProblemKind::NoRelay) => "cannot relay",
+        Some(ProblemKind::CopyFailed) => "copy failed",
+        None if !member.reachable => "unknown",
+        None | Some(ProblemKind::NotPromoted) if member.catching_up => "catching up",
+        None | Some(ProblemKind::NotPromoted) if member.erasing => "erasing",
+        None | Some(ProblemKind::NotPromoted) => "ok",
+        Some(_) => "see warning",
     };
     let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
     [

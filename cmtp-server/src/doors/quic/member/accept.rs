@@ -16,8 +16,8 @@ use crate::doors::quic::member::{
     MESSAGE_MAX, MemberPort, StreamKind, exporter, read_message, write_message,
 };
 use crate::doors::quic::relay::RelayHub;
-use crate::storage::cluster::MemberId;
 use crate::storage::cluster::message::encode_response;
+use crate::storage::cluster::{MemberId, NOT_A_MEMBER};
 
 /// The member behind a port.
 pub(crate) trait MemberHandler: Send + Sync {
@@ -26,12 +26,18 @@ pub(crate) trait MemberHandler: Send + Sync {
 
     fn respond(self: Arc<Self>, request: MemberRequest) -> BoxFuture<'static, Bytes>;
 
+    /// Returns the error for a consensus request from a key that is not a member's.
+    fn reject_stranger(&self, request: Bytes) -> &'static str;
+
     fn relay_hub(&self) -> &RelayHub;
 }
 
 /// A request on the member port.
 pub(crate) enum MemberRequest {
-    Consensus(Bytes),
+    Consensus {
+        from: MemberId,
+        message: Bytes,
+    },
     Control(Bytes),
     /// A request from a `key` that is not a member's, on a connection with this `exporter`.
     Join {
@@ -103,15 +109,19 @@ async fn serve_member(
     handler: Arc<dyn MemberHandler>,
 ) -> io::Result<()> {
     let request = match recv.read_u8().await? {
-        kind if kind == StreamKind::Consensus as u8 => MemberRequest::Consensus,
-        kind if kind == StreamKind::Control as u8 => MemberRequest::Control,
+        kind if kind == StreamKind::Consensus as u8 => MemberRequest::Consensus {
+            from: id,
+            message: read_message(&mut recv, MESSAGE_MAX).await?,
+        },
+        kind if kind == StreamKind::Control as u8 => {
+            MemberRequest::Control(read_message(&mut recv, MESSAGE_MAX).await?)
+        }
         kind if kind == StreamKind::Relay as u8 => {
             return handler.relay_hub().serve(id, send, recv).await;
         }
         _ => return Err(io::ErrorKind::Unsupported.into()),
     };
-    let response = handler.respond(request(read_message(&mut recv, MESSAGE_MAX).await?)).await;
-    write_message(&mut send, &[], response).await
+    write_message(&mut send, &[], handler.respond(request).await).await
 }
 
 /// [CLU-3] Serves one request from an unknown key, which can only ask to join.
@@ -125,7 +135,8 @@ async fn serve_stranger(
         let message = read_message(&mut recv, STRANGER_WINDOW).await?;
         handler.respond(MemberRequest::Join { key, exporter: exporter(connection)?, message }).await
     } else {
-        encode_response::<()>(Err(NOT_A_MEMBER))
+        let request = read_message(&mut recv, STRANGER_WINDOW).await.unwrap_or_default();
+        encode_response::<()>(Err(handler.reject_stranger(request)))
     };
     write_message(&mut send, &[], response).await?;
     // Closing the connection earlier could lose the response.
@@ -133,8 +144,6 @@ async fn serve_stranger(
     Ok(())
 }
 
-const NOT_A_MEMBER: &str =
-    "this key does not belong to a member of the cluster; it may have been removed";
 /// Time for the handshake, and again for a request to join, which waits for two commits.
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Enough for the pings and appends that pile up behind a slow disk.

@@ -127,6 +127,10 @@ impl Connections {
         Err(last)
     }
 
+    pub(super) fn are_all_paused(&self) -> bool {
+        self.upstreams.iter().all(|upstream| upstream.health().is_paused(Instant::now()))
+    }
+
     /// Returns the upstreams in the order in which to try them. Paused ones come last.
     fn in_order(&self) -> Vec<&Arc<Upstream>> {
         let (now, turn) = (Instant::now(), self.turn.fetch_add(1, Ordering::Relaxed));

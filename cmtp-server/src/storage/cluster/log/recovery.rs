@@ -68,6 +68,11 @@ impl RaftLog {
             files.push_back(FileUse { file: Arc::clone(file), used: start..end });
             next = Some(after);
         }
+        if is_torn {
+            tracing::warn!(
+                "the last entry of the Raft log is incomplete or damaged, and is discarded"
+            );
+        }
         // Their data would keep whole files in memory.
         (table.recent, table.recent_bytes) = Default::default();
         let (needs_file, next) = (is_torn || files.is_empty(), next.unwrap_or(0));

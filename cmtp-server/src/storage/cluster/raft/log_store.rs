@@ -44,7 +44,7 @@ impl LogStore {
         &self,
         job: impl FnOnce(&RaftStorage) -> io::Result<()> + Clone + Send + 'static,
     ) -> Stored<()> {
-        *lock(&self.storage.appending) = Some(Instant::now());
+        *lock(&self.storage.timing.writing) = Some(Instant::now());
         let mut written = self.storage.blocking(job.clone()).await;
         if written.as_ref().is_err_and(is_full) {
             tracing::warn!("the disk is full; this member waits for space to extend its Raft log");
@@ -53,7 +53,7 @@ impl LogStore {
             sleep(SPACE_POLL).await;
             written = self.storage.blocking(job.clone()).await;
         }
-        *lock(&self.storage.appending) = None;
+        *lock(&self.storage.timing.writing) = None;
         written.map_err(|error| StorageIOError::write_logs(&error).into())
     }
 }
@@ -117,10 +117,12 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = Entry<Types>> + Send,
     {
         let entries: Vec<_> = entries.into_iter().collect();
+        let started = Instant::now();
         self.write(|storage| {
             storage.log.append(entries.into_iter().map(convert::encode).collect())
         })
         .await?;
+        self.storage.timing.appended(started.elapsed());
         flushed.log_io_completed(Ok(()));
         Ok(())
     }
@@ -134,7 +136,15 @@ impl RaftLogStorage<Types> for LogStore {
         if self.awaits_mark {
             // After it has received a snapshot, openraft purges without waiting for the install.
             let mut saved = self.storage.saved.subscribe();
-            let _never_closed = saved.wait_for(|mark| mark.applied >= Some(through)).await;
+            let mut failure = self.storage.failure.subscribe();
+            tokio::select! {
+                _never_closed = saved.wait_for(|mark| mark.applied >= Some(through)) => {}
+                // openraft reads the error of the install only after this returns.
+                _never_closed = failure.wait_for(Option::is_some) => {
+                    let error = io::Error::other("the member has failed");
+                    return Err(StorageIOError::write_logs(&error).into());
+                }
+            }
         }
         self.write(move |storage| storage.log.purge(through)).await
     }

@@ -19,7 +19,6 @@ use crate::storage::cluster::message::{Append, Appended, Ballot, Request};
 use crate::storage::cluster::raft::RaftStorage;
 use crate::storage::cluster::raft::convert::{self, Location, Types};
 use crate::storage::cluster::roster::{MemberId, Peer};
-use crate::storage::lock;
 
 type Called<T> = Result<T, RPCError<MemberId, Location, RaftError<MemberId>>>;
 
@@ -78,34 +77,19 @@ impl PeerLink {
         });
         let response = (&mut transfer.response).await;
         self.transfer = None;
-        let appended = response.map_err(io::Error::other)??;
-        match appended {
-            Appended::Through(last) => self.acknowledge(vote, last),
-            Appended::Conflict => self.check_not_rolled_back(vote, previous)?,
-            Appended::HigherVote(_) => {}
+        let appended = response.map_err(io::Error::other).flatten();
+        let (progress, id) = (&self.storage.progress, self.peer.id);
+        match &appended {
+            Ok(Appended::Through(last)) => progress.acknowledge(id, vote, *last),
+            Ok(Appended::Conflict) => progress.miss(id, vote, previous),
+            // [CLU-32] openraft would become the leader of a term that this process has not won.
+            Ok(Appended::HigherVote(higher)) if higher.member == vote.member => {
+                return Err(io::Error::other("another copy of this member has been elected"));
+            }
+            Ok(Appended::HigherVote(_)) => {}
+            Err(error) => progress.set_error(id, vote, Some(error)),
         }
-        Ok(appended)
-    }
-
-    fn acknowledge(&self, vote: Vote, last: Option<LogPosition>) {
-        let Some(last) = last else { return };
-        let mut all = lock(&self.storage.acknowledged);
-        let known = all.entry(self.peer.id).or_insert((vote, last));
-        *known = (vote, last).max(*known);
-    }
-
-    /// [CLU-16] Rejects a member that lacks an entry which it has acknowledged. It may have voted
-    /// twice, and openraft checks for this only in debug builds.
-    fn check_not_rolled_back(&self, vote: Vote, missing: Option<LogPosition>) -> io::Result<()> {
-        if self.storage.acknowledged(self.peer.id, vote) < missing {
-            return Ok(());
-        }
-        let error = "the member has lost entries that it acknowledged; remove it, and join again \
-                     with an empty data directory";
-        if lock(&self.storage.rolled_back).insert(self.peer.id) {
-            tracing::error!(member = self.peer.id, "{error}");
-        }
-        Err(io::Error::other(error))
+        appended
     }
 }
 
@@ -150,11 +134,13 @@ impl RaftNetwork<Types> for PeerLink {
         let theirs = tokio::select! {
             biased;
             closed = cancelled => return Err(closed.into()),
-            sent = catch_up::send(&self.storage.platform, &self.peer, vote, *mark) => sent,
+            sent = catch_up::send(&self.storage, &self.peer, vote, *mark) => sent,
         };
+        let (progress, id) = (&self.storage.progress, self.peer.id);
+        let theirs = theirs.inspect_err(|error| progress.set_error(id, vote, Some(error)));
         let theirs = theirs.map_err(|error| Unreachable::new(&error))?;
         if theirs == vote {
-            self.acknowledge(vote, applied);
+            progress.acknowledge(id, vote, applied);
         }
         Ok(SnapshotResponse::new(theirs.into()))
     }

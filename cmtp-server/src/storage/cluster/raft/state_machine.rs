@@ -9,6 +9,7 @@ use openraft::{
 };
 use tokio::time::Instant;
 
+use crate::storage::cluster::history::Differs;
 use crate::storage::cluster::mark::Mark;
 use crate::storage::cluster::raft::RaftStorage;
 use crate::storage::cluster::raft::convert::{self, Location, Types};
@@ -27,10 +28,14 @@ impl RaftStorage {
         let proposal = mark.apply(position, payload);
         mark.check_level(self.level)?;
         if let Some(proposal) = &proposal {
-            *lock(&self.applying) = Some(Instant::now());
+            *lock(&self.timing.applying) = Some(Instant::now());
             let applied = self.platform.journal.apply(proposal);
-            *lock(&self.applying) = None;
-            applied?;
+            *lock(&self.timing.applying) = None;
+            // [CLU-2] A majority has committed the proposal, so the journal is the one that is wrong.
+            applied.map_err(|error| match Differs::of(&error) {
+                Some(differs) => self.diverge(&differs.with_majority()),
+                None => error,
+            })?;
         }
         *lock(&self.applied) = mark;
         Ok(proposal.is_some())
@@ -86,7 +91,10 @@ impl RaftStateMachine<Types> for StateMachine {
             *lock(&storage.applied) = *mark;
             Ok(())
         });
-        installing.await.map_err(|error| StorageIOError::write_state_machine(&error).into())
+        installing.await.map_err(|error| {
+            self.0.fail(format!("cannot install the leader's snapshot: {error}"));
+            StorageIOError::write_state_machine(&error).into()
+        })
     }
 
     async fn get_current_snapshot(&mut self) -> Stored<Option<Snapshot<Types>>> {

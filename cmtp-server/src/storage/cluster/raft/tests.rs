@@ -10,7 +10,7 @@ use crate::storage::cluster::raft::convert::Types;
 use crate::storage::cluster::raft::log_store::{LogStore, Stored};
 use crate::storage::cluster::raft::state_machine::StateMachine;
 use crate::storage::cluster::simulation::journal::SimulatedJournal;
-use crate::storage::cluster::{Directory, Lane, Peer, Platform, Transport};
+use crate::storage::cluster::{BootClock, Directory, Lane, Peer, Platform, Transport};
 
 struct Files;
 
@@ -22,6 +22,7 @@ impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for Files {
             disk,
             transport: Arc::new(Self),
             journal: Arc::new(SimulatedJournal::default()),
+            clock: Arc::new(BootClock),
         };
         let storage = Arc::new(RaftStorage::open(platform, 256, 1, Default::default()).unwrap());
         Ok((

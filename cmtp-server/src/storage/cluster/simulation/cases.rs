@@ -13,33 +13,33 @@ use crate::storage::cluster::{
 };
 use crate::storage::lock;
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    async fn commit(&self, epoch: &Epoch) -> u64 {
+    pub(super) async fn commit(&self, epoch: &Epoch) -> u64 {
         let (id, written) = self.write(epoch, 0);
         written.await.unwrap();
         id
     }
 
     /// Waits for an epoch after `old`.
-    async fn successor(&self, old: &Epoch) -> Epoch {
+    pub(super) async fn successor(&self, old: &Epoch) -> Epoch {
         let is_new = |it: &Epoch| it.number() > old.number() && it.has_lease();
         self.until("another epoch starts", |it| it.epochs().iter().any(is_new)).await;
         self.leader().await
     }
 
-    async fn erase(&self, epoch: &Epoch, write: u64) {
+    pub(super) async fn erase(&self, epoch: &Epoch, write: u64) {
         let note = Item { erases: Some(write), ..lock(&self.truth).new_write() };
         propose(self.truth.clone(), epoch.clone(), note, 0).await.unwrap();
     }
 }
 
-fn id(epoch: &Epoch) -> MemberId {
+pub(super) fn id(epoch: &Epoch) -> MemberId {
     epoch.consensus.id()
 }
 
-fn term(epoch: &Epoch) -> u64 {
+pub(super) fn term(epoch: &Epoch) -> u64 {
     epoch.consensus.status().term
 }
 
@@ -342,53 +342,6 @@ fn a_disk_that_fills_before_it_is_measured_stops_no_member() {
             cluster.converge().await;
         });
     }
-}
-
-#[test]
-fn a_member_that_was_rolled_back_is_rejected() {
-    // [CLU-16]
-    simulate(async {
-        let mut cluster = Cluster::new(0, 3).await;
-        let epoch = cluster.leader().await;
-        let member = cluster.followers(&epoch)[0];
-        let copy =
-            (cluster.machines[&member].disk.copy(), cluster.machines[&member].journal.copy());
-        cluster.commit(&epoch).await;
-        cluster.converge().await;
-        cluster.cut_power(member).await;
-        let machine = cluster.machines.get_mut(&member).unwrap();
-        (machine.disk, machine.journal) = copy;
-        cluster.start(member).await;
-        cluster.pass(2 * SECOND).await;
-        cluster.commit(&epoch).await;
-        let warnings = epoch.consensus.status().warnings();
-        assert!(
-            warnings.concat().contains("has lost entries that it acknowledged"),
-            "{warnings:?}"
-        );
-        assert_eq!(cluster.machines[&member].journal.health().entries, 5);
-    });
-}
-
-#[test]
-fn a_member_with_a_wrong_clock_does_not_lead() {
-    // [CLU-23]
-    (0..4).for_each(|seed| {
-        simulate(async {
-            let mut cluster = Cluster::new(seed, 5).await;
-            let old = cluster.leader().await;
-            let followers = cluster.followers(&old);
-            for (member, is_leader) in [(followers[0], false), (id(&old), true)] {
-                cluster.machines[&member]
-                    .journal
-                    .set_skew(60 * SECOND * (1 + u32::from(is_leader)));
-                cluster.pass(SECOND).await;
-                assert_eq!(old.better_clock().is_some_and(|it| it.id != followers[0]), is_leader);
-            }
-            cluster.cut_power(id(&old)).await;
-            assert_ne!(id(&cluster.successor(&old).await), followers[0]);
-        })
-    });
 }
 
 #[test]

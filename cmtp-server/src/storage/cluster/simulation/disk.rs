@@ -97,6 +97,21 @@ impl SimulatedDisk {
             .is_some()
     }
 
+    /// Flips a bit of the last byte that was written to the Raft log, or of any written byte.
+    pub(crate) fn damage(&self, dice: &Dice, is_last: bool) {
+        let state = lock(&self.0);
+        let files = state.files.iter().filter(|(_, file)| !file.is_removed);
+        let mut written: Vec<(&str, usize)> = files
+            .filter(|(name, _)| !is_last || name.ends_with(".log"))
+            .filter_map(|(name, file)| Some((&**name, file.data.iter().rposition(|it| *it != 0)?)))
+            .collect();
+        let (name, last) = if is_last { written.pop().unwrap() } else { dice.pick(&written) };
+        let offset = if is_last { last } else { usize::try_from(dice.below(last as u64)).unwrap() };
+        let name = name.to_owned();
+        drop(state);
+        self.flip(&name, offset);
+    }
+
     fn change(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         let mut state = lock(&self.0);
         if let Some(left) = &mut state.fuse {

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::storage::cluster::simulation::clock::SimulatedClock;
 use crate::storage::cluster::simulation::{Dice, Truth};
-use crate::storage::cluster::{Consensus, Export, Health, Proposal, Replicated};
+use crate::storage::cluster::{Consensus, Differs, Export, Health, Proposal, Replicated};
 use crate::storage::lock;
 
 /// An entry.
@@ -24,6 +25,7 @@ pub(crate) struct Item {
 pub(crate) struct SimulatedJournal {
     state: Arc<Mutex<JournalState>>,
     truth: Arc<Mutex<Truth>>,
+    pub(super) clock: Arc<SimulatedClock>,
 }
 
 #[derive(Clone, Default)]
@@ -34,8 +36,7 @@ struct JournalState {
     /// The part of `erased` that the test has checked.
     checked: usize,
     is_full: bool,
-    /// Microseconds by which the machine's clock is ahead.
-    skew: u64,
+    is_damaged: bool,
     is_dead: bool,
 }
 
@@ -52,8 +53,8 @@ impl Item {
 }
 
 impl SimulatedJournal {
-    pub(super) fn new(truth: Arc<Mutex<Truth>>) -> Self {
-        Self { state: Arc::default(), truth }
+    pub(super) fn new(truth: Arc<Mutex<Truth>>, clock: SimulatedClock) -> Self {
+        Self { state: Arc::default(), truth, clock: Arc::new(clock) }
     }
 
     pub(super) fn append_durably(&self, items: &[Item]) {
@@ -64,8 +65,18 @@ impl SimulatedJournal {
         lock(&self.state).is_full = is_full;
     }
 
-    pub(super) fn set_skew(&self, skew: Duration) {
-        lock(&self.state).skew = skew.as_secs() * 1_000_000;
+    /// Makes the stored entries unreadable.
+    pub(super) fn set_damaged(&self) {
+        lock(&self.state).is_damaged = true;
+    }
+
+    /// Replaces the last entry with one that the cluster never committed.
+    pub(super) fn falsify(&self) {
+        lock(&self.state).items.last_mut().unwrap().id = u64::MAX;
+    }
+
+    pub(super) fn has(&self, write: u64) -> bool {
+        lock(&self.state).items.iter().any(|item| item.id == write)
     }
 
     /// Cuts the power, and returns the journal as the next process finds it.
@@ -75,11 +86,12 @@ impl SimulatedJournal {
         let unsynced = (state.items.len() - state.synced) as u64;
         state.items.truncate(state.synced + usize::try_from(dice.below(unsynced + 1)).unwrap());
         let state = JournalState { synced: state.items.len(), erased: 0, checked: 0, ..state };
-        Self { state: Arc::new(Mutex::new(state)), truth: Arc::clone(&self.truth) }
+        Self { state: Arc::new(Mutex::new(state)), ..self.clone() }
     }
 
     pub(super) fn copy(&self) -> Self {
-        Self { state: Arc::new(Mutex::new(self.copy_state())), truth: Arc::clone(&self.truth) }
+        let state = JournalState { erased: 0, checked: 0, ..self.copy_state() };
+        Self { state: Arc::new(Mutex::new(state)), ..self.clone() }
     }
 
     fn copy_state(&self) -> JournalState {
@@ -119,6 +131,9 @@ impl SimulatedJournal {
             if at > length {
                 return Err(io::Error::other("the journal would have a gap"));
             }
+            if lock(&self.state).items.get(at).is_some_and(|own| own != item) {
+                return Err(io::Error::other(Differs { entries: at as u64 + 1 }));
+            }
             lock(&self.truth).appended(at, *item);
             lock(&self.state).items.extend((at == length).then_some(item));
         }
@@ -134,8 +149,16 @@ impl Replicated for SimulatedJournal {
             erased: state.erased as u64,
             erasing: false,
             room: if state.is_full { 0 } else { u64::MAX },
-            time: state.skew,
+            time: self.clock.wall(),
         }
+    }
+
+    fn damage(&self) -> Option<String> {
+        lock(&self.state).is_damaged.then(|| UNREADABLE.to_owned())
+    }
+
+    fn root(&self, entries: u64) -> io::Result<String> {
+        Ok(serde_json::to_string(&self.alive()?.items[..usize::try_from(entries).unwrap()])?)
     }
 
     fn apply(&self, proposal: &Proposal) -> io::Result<()> {
@@ -151,6 +174,9 @@ impl Replicated for SimulatedJournal {
 
     fn export(&self, from: u64) -> io::Result<Export> {
         let (state, from) = (self.alive()?, usize::try_from(from).unwrap());
+        if state.is_damaged {
+            return Err(io::Error::other(UNREADABLE));
+        }
         let items = &state.items[from..state.items.len().min(from + 16)];
         let is_erased =
             |item: &Item| state.items[..state.erased].iter().any(|it| it.erases == Some(item.id));
@@ -175,3 +201,5 @@ impl Replicated for SimulatedJournal {
         Ok(())
     }
 }
+
+const UNREADABLE: &str = "a record is unreadable";

@@ -8,7 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
+use crate::storage::cluster::message::encode_response;
 use crate::storage::cluster::simulation::Dice;
 use crate::storage::cluster::{Consensus, Lane, MemberId, Peer, Transport};
 use crate::storage::lock;
@@ -20,9 +22,8 @@ pub(super) struct Network {
 
 #[derive(Default)]
 pub(super) struct NetworkState {
+    /// The process at each member's address.
     members: BTreeMap<MemberId, Arc<Consensus>>,
-    /// The number of times that each member has been attached or detached.
-    boots: BTreeMap<MemberId, u64>,
     /// The directions in which nothing arrives.
     pub(super) broken: BTreeSet<(MemberId, MemberId)>,
     /// The directions in which votes and pings arrive, but no entries.
@@ -35,9 +36,12 @@ pub(super) struct NetworkState {
 
 /// The transport of one process.
 pub(super) struct Endpoint {
-    network: Weak<Network>,
-    id: MemberId,
-    boot: u64,
+    pub(super) network: Weak<Network>,
+    pub(super) id: MemberId,
+    /// The machine's end of each link: its member's id, unless it is a clone.
+    pub(super) site: MemberId,
+    /// Cancelled when the machine loses power.
+    pub(super) power: CancellationToken,
 }
 
 impl Network {
@@ -52,7 +56,6 @@ impl Network {
     /// Connects a member's process, or disconnects it for good.
     pub(super) fn attach(&self, id: MemberId, member: Option<Arc<Consensus>>) {
         let mut state = lock(&self.state);
-        *state.boots.entry(id).or_default() += u64::from(member.is_none());
         state.members.remove(&id);
         state.members.extend(member.map(|member| (id, member)));
     }
@@ -86,16 +89,10 @@ impl Network {
     }
 }
 
-impl Endpoint {
-    pub(super) fn new(network: &Arc<Network>, id: MemberId) -> Self {
-        let boot = network.change(|state| *state.boots.entry(id).or_default());
-        Self { network: Arc::downgrade(network), id, boot }
-    }
-}
-
 impl Transport for Endpoint {
     fn call(&self, to: &Peer, lane: Lane, request: Bytes) -> BoxFuture<'static, io::Result<Bytes>> {
-        let (network, from, boot, to) = (self.network.upgrade(), self.id, self.boot, to.id);
+        let (network, from, to) = (self.network.upgrade(), self.site, to.id);
+        let (id, power) = (self.id, self.power.clone());
         Box::pin(async move {
             let down = || io::Error::from(io::ErrorKind::NotConnected);
             let network = network.ok_or_else(down)?;
@@ -103,14 +100,16 @@ impl Transport for Endpoint {
                 state.data_bytes += if lane == Lane::Data { request.len() } else { 0 }
             });
             network.carry((from, to), lane, request.len()).await?;
-            let member = network
-                .change(|it| it.members.get(&to).filter(|_| it.boots[&from] == boot).cloned());
+            let member = network.change(|it| it.members.get(&to).cloned());
+            let is_up = |it: &Arc<Consensus>| !power.is_cancelled() && !it.stopping.is_cancelled();
+            let member = member.filter(is_up).ok_or_else(down)?;
             // [CLU-3]
-            let member = member
-                .filter(|it| it.members().iter().any(|peer| peer.id == from))
-                .ok_or_else(down)?;
-            let responding = Arc::clone(&member);
-            let response = tokio::spawn(async move { responding.respond(request).await }).await;
+            let response = if member.members().iter().any(|peer| peer.id == id) {
+                let responding = Arc::clone(&member);
+                tokio::spawn(async move { responding.respond(id, request).await }).await
+            } else {
+                Ok(encode_response::<()>(Err(member.reject_stranger(request))))
+            };
             if member.stopping.is_cancelled() {
                 return Err(down());
             }

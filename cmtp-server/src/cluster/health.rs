@@ -1,0 +1,101 @@
+//! A member's health, as `/healthz`, `/metrics` and its log report it.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::cluster::member::MemberState;
+use crate::config::LOG;
+use crate::doors::http::Pages;
+use crate::node_keys::NodeKeys;
+use crate::storage::cluster::{ProblemKind, REMOVED, Role};
+use crate::storage::lock;
+
+impl MemberState {
+    /// Returns the reason why a member that does not serve has no leader to relay to, if any.
+    pub(super) fn leaderless_trouble(&self) -> Option<String> {
+        let role = self.consensus.role().borrow().clone();
+        match role {
+            Role::Leader => lock(&self.lead_error).clone(),
+            Role::Leaderless(since) if since.elapsed() >= LEADER_WAIT => Some(NO_LEADER.to_owned()),
+            _ => None,
+        }
+    }
+
+    /// [CLU-38] Returns the reason why clients should use another member than this one, which does not
+    /// serve.
+    fn standby_trouble(&self) -> Option<String> {
+        if self.consensus.status().removed {
+            return Some(REMOVED.to_owned());
+        }
+        let is_serious = |kind| matches!(kind, ProblemKind::Stalled | ProblemKind::Conflict);
+        let problem = self.consensus.problem().filter(|it| is_serious(it.kind));
+        let problem = problem.or_else(|| self.consensus.relay_problem());
+        problem.map(|it| format!("this member {}", it.detail)).or_else(|| self.leaderless_trouble())
+    }
+
+    /// [CLU-38] Logs each problem of a member when it starts and when it ends. Never returns.
+    pub(super) async fn keep_logging_problems(&self) {
+        let mut logged = BTreeMap::new();
+        loop {
+            sleep(LOG_INTERVAL).await;
+            let status = self.consensus.status();
+            if status.removed {
+                tracing::error!("{REMOVED}; stop it, and destroy its data directory");
+                return std::future::pending().await;
+            }
+            for member in &status.members {
+                let problem = status.problem(member);
+                let kind = problem.as_ref().map(|it| it.kind);
+                if logged.insert(member.id, kind).flatten() == kind {
+                    continue;
+                }
+                match problem {
+                    Some(problem) => tracing::warn!("{}", member.warning(&problem)),
+                    None => tracing::info!(member = member.id, "the member's problem has ended"),
+                }
+            }
+        }
+    }
+}
+
+impl Pages for MemberState {
+    fn trouble(&self) -> Option<String> {
+        match self.leading() {
+            _ if self.stopping.is_cancelled() => Some("the member is shutting down".to_owned()),
+            Some(leading) => leading.node.monitor().trouble(),
+            None => self.standby_trouble(),
+        }
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        match self.leading() {
+            Some(leading) => leading.node.warnings(),
+            None => self.standby.warnings(&self.consensus),
+        }
+    }
+
+    fn metrics_text(&self) -> String {
+        match self.leading() {
+            Some(leading) => leading.node.monitor().metrics_text(),
+            None => self.standby.metrics_text(&self.consensus, self.trouble().is_none()),
+        }
+    }
+
+    fn keys(&self) -> Arc<NodeKeys> {
+        self.standby.replica.journal().signing()
+    }
+
+    fn log_root(&self) -> PathBuf {
+        self.standby.local.data.join(LOG)
+    }
+}
+
+const NO_LEADER: &str = "this member knows no leader: a majority of the voters is down, or the others \
+                         cannot reach its address";
+/// Time without a leader after which a member rejects clients. An election takes under two seconds.
+pub(super) const LEADER_WAIT: Duration = Duration::from_secs(5);
+const LOG_INTERVAL: Duration = Duration::from_millis(500);

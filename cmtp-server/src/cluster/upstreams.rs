@@ -1,0 +1,81 @@
+//! Hand-over from a leader that cannot reach an HTTP service which another voter can reach.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::net::{TcpStream, UnixStream};
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::control::Control;
+use crate::cluster::leadership::CHECK_INTERVAL;
+use crate::cluster::member::MemberState;
+use crate::config::{Destination, HttpServer, RouteConfig};
+use crate::node::Node;
+use crate::storage::cluster::{BetterLeader, Epoch};
+
+impl MemberState {
+    /// [CLU-37] Waits until another voter reaches every service that this member does, and more.
+    pub(super) async fn find_better_connected(&self, epoch: &Epoch, node: &Node) -> BetterLeader {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            // Nothing is probed until requests fail.
+            if !node.pipeline().live().routes.has_failing_service() {
+                continue;
+            }
+            if let Some(better) = self.better_connected(epoch).await {
+                return better;
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn better_connected(&self, epoch: &Epoch) -> Option<BetterLeader> {
+        self.unreachable_routes().await.ok().filter(|routes| !routes.is_empty())?;
+        let voters = self.consensus.members().into_iter();
+        let ask = async |peer| {
+            let routes =
+                Control::UnreachableRoutes.send::<BTreeSet<String>>(&self.port, &peer).await;
+            Some((peer, routes.ok()?))
+        };
+        let others =
+            join_all(voters.filter_map(|it| epoch.possible_successor(it.id)).map(ask)).await;
+        // Again, because the service may just have restarted.
+        let own = self.unreachable_routes().await.ok()?;
+        // A strict subset, so that two members do not take turns.
+        others.into_iter().flatten().find_map(|(peer, theirs)| {
+            let route = own.difference(&theirs).next().filter(|_| theirs.is_subset(&own))?;
+            let reason = format!("cannot reach the service of {route}, and member {} can", peer.id);
+            Some(BetterLeader { peer, reason })
+        })
+    }
+
+    /// Returns the HTTP routes of which no server accepts a connection from this machine.
+    pub(super) async fn unreachable_routes(&self) -> io::Result<BTreeSet<String>> {
+        let settings = self.standby.settings().map_err(io::Error::other)?;
+        let config = self.standby.local.with_shared(&settings.config).map_err(io::Error::other)?;
+        let unreachable = async |route: &RouteConfig| {
+            let Destination::Http(http) = route.service() else { return None };
+            let accepted = join_all(http.servers.iter().map(accepts_connection)).await;
+            (!accepted.contains(&true)).then(|| route.target.to_string())
+        };
+        Ok(join_all(config.routes.iter().map(&unreachable)).await.into_iter().flatten().collect())
+    }
+}
+
+async fn accepts_connection(server: &HttpServer) -> bool {
+    let connecting = async {
+        match server {
+            HttpServer::Tcp { host, port, .. } => {
+                TcpStream::connect((&**host, *port)).await.is_ok()
+            }
+            HttpServer::Unix(path) => UnixStream::connect(path).await.is_ok(),
+        }
+    };
+    timeout(CONNECT_TIMEOUT, connecting).await.unwrap_or(false)
+}
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay between two rounds of probes while no member does better.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
