@@ -2,19 +2,23 @@
 //!
 //! The schedules that need exact timing are in the simulation, in `cmtp-server/src/storage/cluster`.
 
+mod bad_members;
 mod clients;
 mod compose;
 mod evidence;
 mod faults;
+mod health;
 mod operations;
 
+use std::path::{Path, PathBuf};
 use std::process::Output;
 
 use cmtp_client::{Answer, Request};
 use cmtp_codec::Fqmn;
 use cmtp_tests::cluster::Cluster;
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Home, Node, Volume, binary, stdout_of};
+use cmtp_tests::witness::until;
+use cmtp_tests::{Home, Node, Volume, binary, http, reserve_port, stdout_of};
 use serde_json::Value;
 
 /// Small files, so that they get moved and purged, and frequent checkpoints.
@@ -69,6 +73,55 @@ fn on_volumes() -> ([Volume; 2], Cluster) {
     (volumes, cluster)
 }
 
+/// A member that was restarted with its HTTP endpoints, and with its log in a file.
+struct Watched {
+    port: u16,
+    log: PathBuf,
+}
+
+impl Watched {
+    /// Restarts member `id` with `wrapper` as a command prefix.
+    fn restart(cluster: &mut Cluster, id: u64, wrapper: &[&str]) -> Self {
+        let (port, log) = (reserve_port(), cluster.file(&format!("log-{id}")));
+        let logging = ["sh", "-c", "exec 2>>\"$0\"; exec \"$@\"", log.to_str().unwrap()];
+        let wrapper = logging.iter().chain(wrapper).map(|word| (*word).to_owned()).collect();
+        let config = format!("{CONFIG}[http]\nlisten = \"127.0.0.1:{port}\"\n");
+        cluster[id].kill();
+        cluster[id] = Node::start_at(cluster[id].data(), &config, &cluster[id].address, wrapper);
+        Self { port, log }
+    }
+
+    /// Waits until the page has `expected` in its status line or its body.
+    fn shows(&self, path: &str, expected: &[&str]) {
+        until(&format!("{path} has {expected:?}"), || {
+            let (head, body) = http::get(self.port, path).ok()?;
+            let page = head + &text(&body);
+            expected.iter().all(|part| page.contains(part)).then_some(())
+        });
+    }
+
+    fn logs(&self, expected: &str) {
+        until(&format!("the log has {expected:?}"), || {
+            std::fs::read_to_string(&self.log).ok()?.contains(expected).then_some(())
+        });
+    }
+}
+
+/// Waits until `cmtpd cluster status` on `member` prints `expected`, and returns its output.
+fn await_status(member: &Node, expected: &str) -> Output {
+    until(&format!("the status has {expected:?}"), || {
+        Some(member.cmtpd(&["cluster", "status"])).filter(|it| text(&it.stdout).contains(expected))
+    })
+}
+
+/// Makes a stopped member listen on another port than the one at which the others look for it.
+fn move_member_port(data: &Path) {
+    let path = data.join("cluster/member");
+    let mut member: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    member["address"]["listen"] = format!("127.0.0.1:{}", reserve_port()).into();
+    std::fs::write(path, member.to_string()).unwrap();
+}
+
 /// Sends a request until it gets a response.
 async fn send(caller: &Caller, target: &str, body: &str) -> Answer {
     let mut connection = caller.connect().await;
@@ -80,7 +133,7 @@ async fn send(caller: &Caller, target: &str, body: &str) -> Answer {
 }
 
 /// Asserts that the auditor finds each member's data directory sound, with these saved responses.
-fn assert_sound(cluster: &Cluster, receipts: &[std::path::PathBuf]) {
+fn assert_sound(cluster: &Cluster, receipts: &[PathBuf]) {
     for id in cluster.ids() {
         let mut audit = Home::empty().command();
         audit.args(["audit", "verify", "--json", "--pin", &cluster.did]).arg(cluster[id].data());
