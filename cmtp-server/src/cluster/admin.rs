@@ -22,7 +22,7 @@ use crate::doors::quic::member::MemberPort;
 use crate::node::epoch::SharedSettings;
 use crate::node::replica::Digests;
 use crate::node_keys::{NodeKeys, RootKey, Rotation, RotationTime, Succession};
-use crate::storage::cluster::{ClusterStatus, MemberStatus, Peer};
+use crate::storage::cluster::{ClusterStatus, MemberStatus, MembershipError, Peer};
 
 /// A client for the member ports, with the member key in a data directory.
 ///
@@ -91,13 +91,17 @@ impl Admin {
         self.command(LeaderCommand::Invite).await
     }
 
-    /// Removes a member. If it is the leader, it hands over first.
+    /// Removes a member. If it is the leader and may be removed, it hands over first.
     pub async fn remove(&self, id: u64) -> Result<(), ClusterError> {
-        let status = self.status().await?;
-        if status.leader == Some(id) && status.voters().count() > 1 {
-            self.transfer(None).await?;
+        let remove = async || self.command::<bool>(LeaderCommand::Remove(id)).await.map(drop);
+        match remove().await {
+            // A leader of any release gives this error only after all other checks have passed.
+            Err(error) if error.to_string() == MembershipError::Leader(id).to_string() => {
+                self.transfer(None).await?;
+                remove().await
+            }
+            result => result,
         }
-        self.command::<bool>(LeaderCommand::Remove(id)).await.map(drop)
     }
 
     /// Makes the voter `to`, or any other voter, the leader. Returns its id once it serves.
