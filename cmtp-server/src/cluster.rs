@@ -4,18 +4,23 @@
 //! clients to it. A cluster survives the loss of any minority of its voters. It does not protect
 //! against a member that lies, because every member has all online keys.
 //!
-//! [`init`] and [`join`] prepare a data directory, [`Member`] runs it, and [`Admin`] sends an
-//! operator's commands to the running cluster.
+//! A [`Joiner`], [`init`] or [`join`] prepares a data directory, [`Member`] runs it, and [`Admin`]
+//! sends an operator's commands to the running cluster.
 
+mod address_change;
 mod admin;
+mod admission;
 mod control;
 mod cosign;
 mod error;
 mod health;
 mod identity;
 mod invitation;
+mod join_secret;
+mod joining;
 mod leadership;
 mod member;
+mod member_config;
 mod recover;
 mod setup;
 mod upstreams;
@@ -23,7 +28,10 @@ mod upstreams;
 pub use crate::cluster::admin::{Admin, CheckedMember, Plan};
 pub use crate::cluster::error::ClusterError;
 pub use crate::cluster::identity::{MemberAddress, is_member};
+pub use crate::cluster::join_secret::JoinSecret;
+pub use crate::cluster::joining::{Joiner, is_joining};
 pub use crate::cluster::member::Member;
+pub use crate::cluster::member_config::MemberConfig;
 pub use crate::cluster::recover::{Recovered, Survivor};
 pub use crate::cluster::setup::{Enrolled, init, join};
 pub use crate::doors::quic::client_port::ClientPort;

@@ -8,6 +8,7 @@ mod compose;
 mod evidence;
 mod faults;
 mod health;
+mod joining;
 mod operations;
 
 use std::path::{Path, PathBuf};

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
+use crate::cluster::address_change::AddressChange;
 use crate::cluster::error::ClusterError;
 use crate::cluster::identity::MemberAddress;
 use crate::cluster::invitation::{Invitations, JoinRequest, Welcome};
@@ -42,6 +43,8 @@ pub(super) enum Control {
     Digests { entries: u64 },
     /// Try to connect to each HTTP service. `BTreeSet<String>`: the routes for which that fails.
     UnreachableRoutes,
+    /// `String`: the random text that identifies the member's process.
+    Instance,
     /// A command for the leader. `Option` of its response, or `None` from another member.
     Leader(LeaderCommand),
 }
@@ -54,6 +57,8 @@ pub(super) enum LeaderCommand {
     Invite,
     /// `bool`, which is always true.
     Remove(MemberId),
+    /// `bool`, which is always true.
+    ChangeAddress(AddressChange),
     /// Hand over to this voter, or to any. `MemberId`: the successor.
     Transfer(Option<MemberId>),
     /// `u32`: the new level.
@@ -108,7 +113,7 @@ impl MemberHandler for MemberState {
                 runtime.spawn(async move { self.control(decode(request)?.0).await })
             }
             MemberRequest::Join { key, exporter, message } => {
-                runtime.spawn(async move { self.welcome(key, &exporter, decode(message)?.0).await })
+                runtime.spawn(async move { self.on_join(key, &exporter, message).await })
             }
         };
         async { encode_response(command.await.map_err(io::Error::other).flatten()) }.boxed()
@@ -141,6 +146,7 @@ impl MemberState {
                 json!(replica.blocking(Replica::digests).await?)
             }
             Control::UnreachableRoutes => json!(self.unreachable_routes().await?),
+            Control::Instance => json!(self.instance),
             Control::Leader(command) => {
                 match self.leading().filter(|it| it.successor.borrow().is_none()) {
                     Some(leadership) => self.command(&leadership, command).await?,
@@ -160,6 +166,10 @@ impl MemberState {
                 *lock(invitations) = Invitations::default();
                 removed.map_err(io::Error::other)?;
                 tracing::info!(member = id, "removed a member");
+                json!(true)
+            }
+            LeaderCommand::ChangeAddress(change) => {
+                self.change_address(epoch, change).await?;
                 json!(true)
             }
             LeaderCommand::Transfer(id) if id == Some(self.own.id) => json!(self.own.id),
@@ -215,7 +225,7 @@ impl MemberState {
     }
 
     /// [CLU-19] Adds the holder of `key` as a learner, if it proves an invitation.
-    async fn welcome(
+    pub(super) async fn welcome(
         &self,
         key: String,
         exporter: &[u8],
@@ -226,16 +236,7 @@ impl MemberState {
             |it: &Arc<Leadership>| lock(&it.invitations).redeem(exporter, &request.proof);
         let leadership =
             self.leading().filter(is_invited).ok_or_else(|| io::Error::other(NOT_INVITED))?;
-        // [CLU-22] A cluster starts at the level of its first member's release.
-        if self.consensus.members().len() == 1 {
-            leadership.epoch.upgrade().await.map_err(io::Error::other)?;
-        }
-        // An older release would index the journal without the entries that it does not know.
-        if request.level.unwrap_or(1) < self.consensus.status().level {
-            return Err(io::Error::other(
-                "this release is too old for the cluster; install the one that the members run",
-            ));
-        }
+        self.check_joiner_level(&leadership.epoch, request.level.unwrap_or(1)).await?;
         let (id, origin) =
             leadership.epoch.add(address.clone(), key).await.map_err(io::Error::other)?;
         tracing::info!(member = id, address, "added a member");

@@ -4,9 +4,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use crate::cluster::join_secret::SECRET_MIN;
 use crate::doors::quic::listener::ListenError;
 use crate::node::NodeError;
 use crate::node_keys::{NodeKeysError, RotateError};
+use crate::storage::cluster::MEMBERS_MAX;
 
 /// An error in setting up, running or managing a cluster.
 #[derive(Debug, thiserror::Error)]
@@ -40,6 +42,29 @@ pub enum ClusterError {
         "expected the host name or IP address at which the other members reach this one, such as 10.0.0.1:4434"
     )]
     Address,
+    /// The list of members is too short or too long, or repeats an address.
+    #[error("--members needs 2 to {MEMBERS_MAX} different addresses")]
+    MemberList,
+    /// The list of members lacks the machine's own address.
+    #[error("--members lacks this machine's address {0}; spell it as in --member-address")]
+    NotListed(String),
+    /// The join secret has only this many characters.
+    #[error(
+        "the join secret has {0} characters, but needs at least {SECRET_MIN}; create one with `openssl rand -hex 32`"
+    )]
+    ShortSecret(usize),
+    /// The machine has an address as a member, but no means to become one.
+    #[error("{} is not a cluster member; to join a cluster, also pass --members and a join secret", .0.display())]
+    NoMemberList(PathBuf),
+    /// A single node is configured as a member other than the first.
+    #[error("{} has a single node, which cannot join a cluster; to build the cluster from it, list this machine first in --members, or else use an empty data directory", .0.display())]
+    NotFirst(PathBuf),
+    /// The data directory has a part of a node's or a member's files.
+    #[error("{} has data, but lacks the node's keys or the directory `cluster`; to join the cluster again, use an empty data directory", .0.display())]
+    Incomplete(PathBuf),
+    /// A process on the data directory is waiting to become a member.
+    #[error("the cmtpd on {} is still waiting to join its cluster; its log and /healthz give the reason", .0.display())]
+    Joining(PathBuf),
     /// The text is not an invitation.
     #[error("invalid invitation; pass the whole line that `cmtpd cluster invite` prints")]
     Invitation,

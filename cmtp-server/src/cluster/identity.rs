@@ -13,6 +13,7 @@ use cmtp_spec::binding;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::error::{ClusterError, at};
+use crate::cluster::setup::check_free;
 use crate::config::CLUSTER;
 use crate::doors::quic::member::MemberTls;
 use crate::storage::cluster::{MemberId, Origin, Peer};
@@ -103,6 +104,21 @@ impl MemberFile {
             sync_directory(data)
         };
         create().map_err(at(&path(data)))
+    }
+
+    /// Replaces the stored address with `address`, if that differs and can be bound.
+    pub(super) fn save_address(
+        &mut self,
+        data: &Path,
+        address: &MemberAddress,
+    ) -> Result<(), ClusterError> {
+        if self.address == *address {
+            return Ok(());
+        }
+        check_free(address)?;
+        self.address = address.clone();
+        let save = || write_whole(&path(data), &serde_json::to_vec(self)?, Existing::Replace);
+        save().map_err(at(&path(data)))
     }
 
     pub(super) fn peer(&self) -> io::Result<Peer> {

@@ -15,10 +15,12 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock;
+use crate::cluster::address_change::new_instance;
 use crate::cluster::error::{ClusterError, at};
 use crate::cluster::health::LEADER_WAIT;
 use crate::cluster::identity::{MemberFile, raft_directory, started_flag};
 use crate::cluster::leadership::Leadership;
+use crate::cluster::member_config::MemberConfig;
 use crate::config::{Config, shared_part};
 use crate::doors::http::{Http, Pages};
 use crate::doors::quic::client_port::{ClientPort, Duty};
@@ -46,6 +48,9 @@ pub struct Member {
 /// The parts of a member that its tasks share.
 pub(super) struct MemberState {
     pub(super) own: Peer,
+    pub(super) config: Option<MemberConfig>,
+    /// A random text that tells this process from one on a copy of its disk.
+    pub(super) instance: String,
     pub(super) standby: Standby,
     pub(super) consensus: Arc<Consensus>,
     pub(super) port: MemberPort,
@@ -73,7 +78,19 @@ impl Member {
     /// # Errors
     /// [`ClusterError`] names the cause.
     pub async fn open(config: &Config, services: Services) -> Result<Self, ClusterError> {
-        let (data, file) = (&config.data, MemberFile::load(&config.data)?);
+        Self::open_with(config, services, None).await
+    }
+
+    /// Like [`Member::open`], with an address and a join secret for this machine.
+    ///
+    /// # Errors
+    /// [`ClusterError`] names the cause.
+    pub async fn open_with(
+        config: &Config,
+        services: Services,
+        member: Option<MemberConfig>,
+    ) -> Result<Self, ClusterError> {
+        let (data, mut file) = (&config.data, MemberFile::load(&config.data)?);
         if is_copy(data) {
             return Err(ClusterError::Restored(data.clone()));
         }
@@ -83,6 +100,8 @@ impl Member {
             // `init` was interrupted.
             keys.save(data, true)?;
         }
+        // [CLU-43] The journal's lock is held, so no other process uses the stored address.
+        member.iter().try_for_each(|it| file.save_address(data, &it.address))?;
         let (own, tls) = (file.peer().map_err(at(data))?, file.key.tls().map_err(at(data))?);
         let (name, key) =
             (cosigner_name(&keys.public(), file.id), file.key.signing().map_err(at(data))?);
@@ -128,6 +147,8 @@ impl Member {
         }
         let state = Arc::new(MemberState {
             own,
+            config: member,
+            instance: new_instance().map_err(at(data))?,
             standby,
             consensus,
             port: port.clone(),
@@ -203,6 +224,7 @@ impl Member {
             () = self.state.keep_leading() => None,
             () = self.state.keep_duty() => None,
             () = self.state.keep_logging_problems() => None,
+            () = self.state.keep_address() => None,
             () = standby.replica.keep_clean(consensus) => None,
             reason = consensus.failed() => Some(reason),
             reason = standby.replica.journal().failed() => Some(reason),

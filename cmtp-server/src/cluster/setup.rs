@@ -99,12 +99,16 @@ async fn request_welcome(
     Ok((welcome, keys))
 }
 
-fn check_free(address: &MemberAddress) -> Result<(), ClusterError> {
+pub(super) fn check_free(address: &MemberAddress) -> Result<(), ClusterError> {
     let listen = address.listen;
     UdpSocket::bind(listen).map(drop).map_err(|source| ClusterError::Bind { listen, source })
 }
 
-fn enroll(data: &Path, file: MemberFile, keys: &NodeKeys) -> Result<Enrolled, ClusterError> {
+pub(super) fn enroll(
+    data: &Path,
+    file: MemberFile,
+    keys: &NodeKeys,
+) -> Result<Enrolled, ClusterError> {
     file.create(data)?;
     keys.save(data, true)?;
     Ok(Enrolled { node: keys.public(), id: file.id, address: file.address.public })

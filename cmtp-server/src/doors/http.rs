@@ -111,6 +111,22 @@ impl Http {
     }
 }
 
+/// Responds to every request with 503 and the current `text`, until the future is dropped.
+pub(crate) async fn serve_unavailable(
+    listener: TcpListener,
+    hosts: Arc<[String]>,
+    text: impl Fn() -> String + Clone + Send + Sync + 'static,
+) -> io::Result<Infallible> {
+    // An open connection would outlive this server, and never see the node become healthy.
+    let close = [(header::CONNECTION, "close")];
+    let respond = move || std::future::ready((StatusCode::SERVICE_UNAVAILABLE, close, text()));
+    let mut pages = Router::new().fallback(respond);
+    if listener.local_addr()?.ip().to_canonical().is_loopback() {
+        pages = pages.layer(from_fn_with_state(hosts, reject_foreign_host));
+    }
+    Ok(serve(listener, pages, Bounds::default()).await)
+}
+
 /// Rejects requests for an unknown host name, to prevent DNS rebinding.
 ///
 /// A web page can point its own name at a loopback address, and could then read these endpoints.

@@ -40,7 +40,7 @@ pub(crate) use crate::storage::cluster::election::Role;
 pub(crate) use crate::storage::cluster::entry::Proposal;
 pub(crate) use crate::storage::cluster::epoch::{Epoch, ProposeError};
 pub(crate) use crate::storage::cluster::history::{Differs, REPLACE};
-pub(crate) use crate::storage::cluster::membership::MembershipError;
+pub(crate) use crate::storage::cluster::membership::{MEMBERS_MAX, MembershipError};
 pub(crate) use crate::storage::cluster::platform::{
     BootClock, Export, Health, Lane, Platform, Replicated, Transport,
 };

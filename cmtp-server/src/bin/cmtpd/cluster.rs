@@ -22,6 +22,9 @@ use crate::terminal::{self, note};
 /// The members of a cluster replicate one journal with Raft, and share the node's DID and log. Any
 /// member accepts clients. Three members tolerate one failure, and five tolerate two.
 ///
+/// To set one up, run `cmtpd serve --members` on each machine (see `cmtpd serve --help`), or add
+/// the machines by hand:
+///
 ///   cmtpd cluster init --address 10.0.0.1            on the existing node; then restart it
 ///   cmtpd cluster invite                             on a member: prints an invitation
 ///   cmtpd cluster join INVITATION --address 10.0.0.2 on a new machine; then start it
@@ -96,9 +99,9 @@ enum Command {
     Check(Common),
     /// Remove a member for good.
     ///
-    /// To replace a failed machine, remove it first and then invite the new one. The removed
-    /// member's disk still has all data and keys, so destroy it. If others may have it, run
-    /// `cmtpd keys rotate --now` afterwards.
+    /// To replace a failed machine, remove it first and then add the new one. The removed
+    /// member's disk still has all data and keys, so destroy it. If others may have it, change the
+    /// join secret, and run `cmtpd keys rotate --now` afterwards.
     ///
     ///   cmtpd cluster remove 3
     #[command(verbatim_doc_comment)]

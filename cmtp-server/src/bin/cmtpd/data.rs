@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::ensure;
 use clap::Args;
+use cmtp_server::cluster::{ClusterError, is_joining};
 use cmtp_server::{Config, NodeKeys};
 
 use crate::owner;
@@ -84,6 +85,8 @@ impl Data {
             (None, Some(config)) => Config::from_file(config)?.data,
             (None, None) => Config::default().data,
         };
+        // A command that created keys now would keep the machine from joining.
+        ensure!(!is_joining(&directory), ClusterError::Joining(directory));
         owner::track(&directory);
         Ok(directory)
     }

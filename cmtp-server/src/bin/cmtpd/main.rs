@@ -126,13 +126,18 @@ enum Command {
 
 const AFTER_HELP: &str = "\
 Environment:
-  CMTPD_DATA        Data directory of the node [default: ~/.local/share/cmtpd]
-  CMTPD_BUS         NATS URL for `serve` and `bench` [default: local]
-  CMTPD_DOOR_STATE  Directory of the shared doors [default: ~/.local/share/cmtpd-door]
-  CMTPD_INTERPRET   If true, `serve` interprets contracts instead of compiling them
-  CMTP_PASSPHRASE   Passphrase of an exported root key, instead of a prompt
-  RUST_LOG          Log filter of `serve`, such as cmtp_server=debug [default: info]
-  NO_COLOR          If set and not empty, disables colors in the log
+  CMTPD_DATA              Data directory of the node [default: ~/.local/share/cmtpd]
+  CMTPD_BUS               NATS URL for `serve` and `bench` [default: local]
+  CMTPD_DOOR_STATE        Directory of the shared doors [default: ~/.local/share/cmtpd-door]
+  CMTPD_INTERPRET         If true, `serve` interprets contracts instead of compiling them
+  CMTPD_MEMBERS           Addresses of all members of the cluster, for `serve`
+  CMTPD_MEMBER_ADDRESS    Address at which the other members reach this one
+  CMTPD_MEMBER_LISTEN     Local address of the member port
+  CMTPD_JOIN_SECRET       The cluster's join secret, of at least 32 characters
+  CMTPD_JOIN_SECRET_FILE  File with the join secret
+  CMTP_PASSPHRASE         Passphrase of an exported root key, instead of a prompt
+  RUST_LOG                Log filter of `serve`, such as cmtp_server=debug [default: info]
+  NO_COLOR                If set and not empty, disables colors in the log
 
 Exit codes:
   0    Success

@@ -1,5 +1,6 @@
 //! `cmtpd serve`.
 
+mod joining;
 mod member;
 
 use std::env;
@@ -22,6 +23,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
+use crate::serve::joining::MemberFlags;
 use crate::terminal::{self, print_line};
 use crate::{address_file, owner, service_manager};
 
@@ -39,12 +41,14 @@ use crate::{address_file, owner, service_manager};
 /// file changes nothing.
 ///
 /// On the data directory of a cluster member, this starts that member: see `cmtpd cluster --help`.
+/// With --members, a machine that is not a member yet waits until it can join.
 ///
 ///   cmtpd serve
 ///   cmtpd serve --api orders=http://127.0.0.1:8080
 ///   cmtpd serve --config cmtpd.toml --http 127.0.0.1:9433
 ///   cmtpd serve --listen 0.0.0.0:4433 --data /var/lib/cmtpd --log json --access-log
 ///   cmtpd serve --bus nats://127.0.0.1:4222 --config cmtpd.toml
+///   cmtpd serve --members a,b,c --member-address a --join-secret-file /etc/cmtpd/join.secret
 ///
 /// Exit codes: 0 after a signal; 1 if the node can't start or its disk fails; 2 for a usage error.
 #[derive(Args)]
@@ -110,6 +114,8 @@ pub(crate) struct Serve {
     /// it no longer than you need it.
     #[arg(long)]
     access_log: bool,
+    #[command(flatten)]
+    member: MemberFlags,
 }
 
 /// Parses a listen address.
@@ -231,8 +237,9 @@ async fn serve(options: Serve) -> anyhow::Result<()> {
     let hangup = signal(SignalKind::hangup()).context("can't install signal handlers")?;
     let config = options.config()?;
     owner::track(&config.data);
-    if cmtp_server::cluster::is_member(&config.data) {
-        return member::serve(&options, &config, hangup).await;
+    let member = options.member.config()?;
+    if member.is_some() || cmtp_server::cluster::is_member(&config.data) {
+        return member::serve(&options, &config, member, hangup).await;
     }
     let node = Arc::new(Node::open(&config).await?);
     // Until here a stop signal kills the process. That is safe, and reading a long journal can
@@ -306,13 +313,16 @@ async fn serve(options: Serve) -> anyhow::Result<()> {
 
 /// Serves the HTTP endpoints, if their address could be bound.
 fn serve_http(bound: std::io::Result<Http>, config: &Config) -> anyhow::Result<()> {
-    let listen = config.http.map(|listen| listen.to_string()).unwrap_or_default();
-    let http = bound.with_context(|| {
-        format!("can't serve HTTP on {listen}; choose another address with --http or http.listen")
-    })?;
+    let http = bound.with_context(|| http_error(config))?;
     tracing::info!(address = %http.address()?, "/healthz and /metrics are served");
     tokio::spawn(http.with_hosts(&config.http_hosts).run());
     Ok(())
+}
+
+/// Returns the error for an HTTP address that cannot be bound.
+fn http_error(config: &Config) -> String {
+    let listen = config.http.map(|listen| listen.to_string()).unwrap_or_default();
+    format!("can't serve HTTP on {listen}; choose another address with --http or http.listen")
 }
 
 /// Tells the user and the service manager that the node listens.

@@ -7,6 +7,7 @@
 mod accept;
 mod strangers;
 mod tls;
+mod unknown;
 
 use std::collections::HashMap;
 use std::io;
@@ -142,16 +143,7 @@ impl MemberPort {
     /// [CLU-3] Connects, and checks the member's key before anything is sent.
     async fn dial(self, to: Peer) -> Result<Connection, String> {
         let connecting = async {
-            let is_v6 = self.endpoint.local_addr()?.is_ipv6();
-            let addresses = tokio::net::lookup_host(&to.address).await?;
-            // Members listen on IPv4 unless they are told otherwise.
-            let address =
-                addresses.filter(|it| is_v6 || it.is_ipv4()).min_by_key(SocketAddr::is_ipv6);
-            let address = address.ok_or_else(|| io::Error::other("it has no usable address"))?;
-            let connecting =
-                self.endpoint.connect_with(self.client.clone(), address, tls::SERVER_NAME);
-            let connection = timeout(CONNECT_TIMEOUT, connecting.map_err(io::Error::other)?).await;
-            let connection = connection.map_err(|_elapsed| io::Error::other("no response"))??;
+            let connection = self.handshake(&to.address).await?;
             match tls::peer_key(&connection) == Some(to.key) {
                 true => Ok(connection),
                 false => Err(io::Error::other("another member has that address")),
@@ -159,6 +151,18 @@ impl MemberPort {
         };
         let connected: io::Result<Connection> = connecting.await;
         connected.map_err(|error| error.to_string())
+    }
+
+    /// Connects to the process at `address`, whatever its key.
+    async fn handshake(&self, address: &str) -> io::Result<Connection> {
+        let is_v6 = self.endpoint.local_addr()?.is_ipv6();
+        let addresses = tokio::net::lookup_host(address).await?;
+        // Members listen on IPv4 unless they are told otherwise.
+        let address = addresses.filter(|it| is_v6 || it.is_ipv4()).min_by_key(SocketAddr::is_ipv6);
+        let address = address.ok_or_else(|| io::Error::other("it has no usable address"))?;
+        let connecting = self.endpoint.connect_with(self.client.clone(), address, tls::SERVER_NAME);
+        let connection = timeout(CONNECT_TIMEOUT, connecting.map_err(io::Error::other)?).await;
+        Ok(connection.map_err(|_elapsed| io::Error::other("no response"))??)
     }
 }
 

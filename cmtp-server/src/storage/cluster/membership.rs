@@ -24,6 +24,8 @@ pub(crate) enum MembershipError {
     Full,
     #[error("there is no member {0}")]
     Unknown(MemberId),
+    #[error("member {0} was removed or got another address in the meantime")]
+    Changed(MemberId),
     #[error("member {0} is the only voter, so it cannot be removed")]
     LastVoter(MemberId),
     /// `cluster remove` recognizes this text, also from other releases.
@@ -47,9 +49,7 @@ impl Epoch {
     ) -> Result<(MemberId, Origin), MembershipError> {
         let (raft, _changing) = (&self.consensus.raft, self.consensus.changing.lock().await);
         let members = self.finish_change().await?.roster.members;
-        if let Some(Peer { id, .. }) = members.iter().find(|peer| peer.address == address) {
-            return Err(MembershipError::AddressTaken { id: *id, address });
-        }
+        self.check_address_free(&address)?;
         if members.len() >= MEMBERS_MAX {
             return Err(MembershipError::Full);
         }
@@ -57,11 +57,46 @@ impl Epoch {
         self.commit(raft.purge()).await?;
         let id = raft.storage().applied(|mark| mark.last_member) + 1;
         self.commit(raft.change(RosterChange::AddLearner(Peer { id, address, key }))).await?;
-        let origin = raft.storage().applied(|mark| Origin::Joined {
+        Ok((id, self.origin()))
+    }
+
+    /// Returns the committed roster, as a member that it includes needs it for its first start.
+    pub(crate) fn origin(&self) -> Origin {
+        self.consensus.raft.storage().applied(|mark| Origin::Joined {
             index: mark.roster_at.map_or(0, |it| it.index),
             members: mark.roster.members.clone(),
+        })
+    }
+
+    /// Fails if a member of the committed roster has `address`.
+    pub(crate) fn check_address_free(&self, address: &str) -> Result<(), MembershipError> {
+        let holder = self.consensus.raft.storage().applied(|mark| {
+            mark.roster.members.iter().find(|peer| peer.address == address).map(|peer| peer.id)
         });
-        Ok((id, origin))
+        holder
+            .map_or(Ok(()), |id| Err(MembershipError::AddressTaken { id, address: address.into() }))
+    }
+
+    /// Whether member `id` is this one, or has responded to a recent ping.
+    pub(crate) fn responds(&self, id: MemberId) -> bool {
+        let contacts = self.consensus.contacts.all();
+        id == self.consensus.id() || contacts.get(&id).is_some_and(|it| it.is_reachable())
+    }
+
+    /// [CLU-44] Gives `member` another address, if the roster still has it unchanged.
+    pub(crate) async fn change_address(
+        &self,
+        member: &Peer,
+        address: String,
+    ) -> Result<(), MembershipError> {
+        let _changing = self.consensus.changing.lock().await;
+        // openraft would add a member that it does not have.
+        if self.finish_change().await?.roster.peer(member.id) != Some(member) {
+            return Err(MembershipError::Changed(member.id));
+        }
+        self.check_address_free(&address)?;
+        let change = RosterChange::SetAddress(Peer { address, ..member.clone() });
+        Ok(self.commit(self.consensus.raft.change(change)).await?)
     }
 
     /// [CLU-20] Removes another member, if a majority of the remaining voters responds.
@@ -152,6 +187,6 @@ impl Epoch {
 
 /// More voters would only slow down commits.
 pub(super) const VOTERS_MAX: usize = 7;
-const MEMBERS_MAX: usize = 16;
+pub(crate) const MEMBERS_MAX: usize = 16;
 /// A learner has caught up if it is at most this far behind.
 const PROMOTION_INTERVAL: Duration = Duration::from_millis(500);

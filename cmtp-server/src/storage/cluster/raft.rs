@@ -92,6 +92,8 @@ pub(super) enum RosterChange {
     Promote(BTreeSet<MemberId>),
     RemoveVoter(MemberId),
     RemoveLearner(MemberId),
+    /// Replaces a member's address. openraft then restarts the replication to every member.
+    SetAddress(Peer),
 }
 
 /// The result of a command that was committed and applied.
@@ -273,6 +275,7 @@ impl Raft {
             RosterChange::Promote(ids) => ChangeMembers::AddVoterIds(ids),
             RosterChange::RemoveVoter(id) => ChangeMembers::RemoveVoters([id].into()),
             RosterChange::RemoveLearner(id) => ChangeMembers::RemoveNodes([id].into()),
+            RosterChange::SetAddress(peer) => ChangeMembers::SetNodes([Location::of(peer)].into()),
         };
         self.raft.change_membership(change, false).await.map(drop).map_err(io::Error::other)
     }

@@ -1,22 +1,39 @@
-//! `cmtpd serve` on the data directory of a cluster member.
+//! `cmtpd serve` for a cluster member.
 
 use std::thread;
 
 use anyhow::{Context, anyhow, ensure};
-use cmtp_server::cluster::{ClientPort, Member};
+use cmtp_server::cluster::{ClientPort, Joiner, Member, MemberConfig};
 use cmtp_server::{Config, Services};
 use tokio::signal::unix::Signal;
 
-use crate::serve::{Command, Serve, Signals, announce, runtime, serve_http};
+use crate::serve::{Command, Serve, Signals, announce, joining, runtime, serve_http};
 use crate::{address_file, service_manager};
 
-pub(super) async fn serve(options: &Serve, config: &Config, hangup: Signal) -> anyhow::Result<()> {
+pub(super) async fn serve(
+    options: &Serve,
+    config: &Config,
+    own: Option<MemberConfig>,
+    hangup: Signal,
+) -> anyhow::Result<()> {
     ensure!(
         !config.follow_log,
         "--follow-log is for a single node; if the cluster has lost its majority, see `cmtpd cluster recover --help`"
     );
-    let member = Member::open(config, Services::default()).await?;
-    let mut signals = Signals::new(hangup).context("can't install signal handlers")?;
+    let listen = || Signals::new(hangup).context("can't install signal handlers");
+    let joiner = own.as_ref().map(|own| Joiner::open(&config.data, own)).transpose()?.flatten();
+    let open = Member::open_with(config, Services::default(), own);
+    let (member, mut signals) = match joiner {
+        // Until the journal is open, a stop signal kills the process.
+        None => (open.await?, listen()?),
+        Some(joiner) => {
+            let mut signals = listen()?;
+            if !joining::wait(joiner, config, &mut signals).await? {
+                return Ok(());
+            }
+            (open.await?, signals)
+        }
+    };
     let report = member.journal_report();
     tracing::info!(
         entries = report.entries,
