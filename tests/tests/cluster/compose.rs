@@ -1,8 +1,7 @@
 //! The command lines of `compose.yaml`, with a network namespace in place of each container.
 
-use std::collections::BTreeMap;
 use std::fs;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use cmtp_tests::network::Network;
 use cmtp_tests::witness::{get, until};
@@ -12,72 +11,45 @@ use cmtp_tests::{Running, binary, root, stdout_of};
 fn the_compose_file_sets_up_three_members() {
     let Some(mut network) = Network::enter() else { return };
     let compose = fs::read_to_string(root().join("compose.yaml")).unwrap();
-    let (volumes, machines) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| network.attach()));
-    let (config, hosts) = (volumes.path().join("cmtpd.toml"), volumes.path().join("hosts"));
-    fs::write(&config, "").unwrap();
-    fs::write(&hosts, machines.map(|it| format!("{} member{it}\n", Network::address(it))).concat())
-        .unwrap();
-    let cmtpd = |service: &str, arguments: &str| {
+    let values = |key| compose.lines().filter_map(move |line| line.trim().strip_prefix(key));
+    let volumes = tempfile::tempdir().unwrap();
+    let path = |name: &str| volumes.path().join(name).display().to_string();
+    let machines = [(); 3].map(|()| network.attach());
+    fs::write(path("cmtpd.toml"), "").unwrap();
+    let hosts = machines.map(|it| format!("{} member{it}\n", Network::address(it)));
+    fs::write(path("hosts"), hosts.concat()).unwrap();
+
+    let script = values("- umask").next().unwrap();
+    let script = script.replace("/var/lib/cmtpd/join.secret", &path("secret"));
+    stdout_of(Command::new("sh").arg("-c").arg(format!("umask{script}")));
+
+    let cmtpd = |machine: u64, arguments: &str| {
         let mut command = Command::new("env");
-        command.args(network.prefix(service.strip_prefix("member").unwrap().parse().unwrap()));
-        command.args([
-            "unshare",
-            "--mount",
-            "sh",
-            "-c",
-            "mount --bind \"$0\" /etc/hosts && exec \"$@\"",
-        ]);
-        command.arg(&hosts).arg(binary("cmtpd")).env("CMTPD_DATA", volumes.path().join(service));
-        command
-            .args(arguments.replace("/etc/cmtpd/cmtpd.toml", config.to_str().unwrap()).split(' '));
+        command.args(network.prefix(machine)).args(["unshare", "--mount", "sh", "-c"]);
+        command.arg("mount --bind \"$0\" /etc/hosts && exec \"$@\"").arg(path("hosts"));
+        command.arg(binary("cmtpd")).env("CMTPD_DATA", path(&format!("member{machine}")));
+        let arguments = arguments
+            .replace("/etc/cmtpd/cmtpd.toml", &path("cmtpd.toml"))
+            .replace("/run/cmtpd/join.secret", &path("secret"));
+        command.args(arguments.split(' '));
         command
     };
-    let serve = compose.lines().find_map(|line| line.trim().strip_prefix("command: ")).unwrap();
-    let mut containers = BTreeMap::new();
-    let mut run = |line: &str| {
-        let mut output = String::new();
-        for step in line.split(" | ") {
-            let words = step.strip_prefix("docker compose ").unwrap().split(' ');
-            let (verb, rest) =
-                step["docker compose ".len()..].split_once(' ').unwrap_or(("build", ""));
-            let service = words.clone().find(|word| word.starts_with("member"));
-            match (verb, service) {
-                ("build", None) => {}
-                ("up", _) => {
-                    for machine in machines
-                        .iter()
-                        .filter(|it| service.is_none_or(|one| one == format!("member{it}")))
-                    {
-                        let start =
-                            || Running::start(&mut cmtpd(&format!("member{machine}"), serve));
-                        containers.entry(*machine).or_insert_with(start);
-                        let address = format!("{}:9433", Network::address(*machine));
-                        until("the member is healthy", || {
-                            get(&address, "/healthz").filter(|it| it.0.contains(" 200 "))
-                        });
-                    }
-                }
-                ("run" | "exec", Some(service)) => {
-                    let arguments =
-                        rest.split_once(service).unwrap().1.trim().trim_start_matches("cmtpd ");
-                    let input = volumes.path().join("input");
-                    fs::write(&input, &output).unwrap();
-                    output = stdout_of(
-                        cmtpd(service, arguments)
-                            .stdin(Stdio::from(fs::File::open(input).unwrap())),
-                    );
-                }
-                _ => panic!("unknown step: {step}"),
-            }
-        }
-        output
+    let serve = values("command: ").next().unwrap();
+    let start = |(machine, variable): (u64, &str)| {
+        let (name, value) = variable.trim_end_matches(']').split_once('=').unwrap();
+        Running::start(cmtpd(machine, serve).env(name, value))
     };
-    let steps: Vec<_> = compose.lines().filter_map(|line| line.strip_prefix("#   ")).collect();
-    let (status, setup) = steps.split_last().unwrap();
-    assert!(status.ends_with("member1 cmtpd cluster status"), "{status}");
-    setup.iter().for_each(|step| drop(run(step)));
+    let _containers: Vec<_> =
+        machines.into_iter().zip(values("environment: [")).map(start).collect();
+    for machine in machines {
+        let address = format!("{}:9433", Network::address(machine));
+        until("the member is healthy", || {
+            get(&address, "/healthz").filter(|it| it.0.contains(" 200 "))
+        });
+    }
+    let status = values("#   docker compose exec member1 cmtpd ").next().unwrap();
     until("all three vote", || {
-        let output = cmtpd("member1", "cluster status").output().unwrap();
+        let output = cmtpd(1, status).output().unwrap();
         String::from_utf8_lossy(&output.stdout)
             .contains("3 of 3 voters are reachable")
             .then_some(())
