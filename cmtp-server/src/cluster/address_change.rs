@@ -3,8 +3,6 @@
 use std::io;
 use std::time::Duration;
 
-use cmtp_base::entropy;
-use data_encoding::HEXLOWER;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use serde::de::DeserializeOwned;
@@ -22,7 +20,7 @@ pub(super) struct AddressChange {
     id: MemberId,
     address: String,
     /// The instance of the process that asks.
-    instance: String,
+    instance: u64,
 }
 
 impl MemberState {
@@ -59,7 +57,7 @@ impl MemberState {
         let change = AddressChange {
             id: self.own.id,
             address: self.own.address.clone(),
-            instance: self.instance.clone(),
+            instance: self.consensus.instance(),
         };
         let leader = status.members.into_iter().find(|it| Some(it.id) == status.leader);
         let leader = leader.ok_or_else(|| io::Error::other(NO_LEADER))?;
@@ -104,13 +102,11 @@ impl MemberState {
         if old.address == address {
             return Ok(());
         }
-        let is_requester = async |peer: &Peer| {
-            let found = self.ask::<String>(peer, &Control::Instance, RESPONSE_TIMEOUT).await;
-            found.is_ok_and(|found| found == instance)
-        };
+        let is_requester =
+            async |peer: &Peer| self.consensus.instance_at(peer).await == Some(instance);
         let is_own = id == self.own.id;
         let is_running = match is_own {
-            true => instance != self.instance,
+            true => instance != self.consensus.instance(),
             false => epoch.responds(id),
         };
         let is_occupied =
@@ -143,13 +139,6 @@ impl MemberState {
     ) -> io::Result<T> {
         timeout(patience, request.send(&self.port, peer)).await?
     }
-}
-
-/// Returns a random text that identifies this process.
-pub(super) fn new_instance() -> io::Result<String> {
-    let mut bytes = [0; 16];
-    entropy::fill(&mut bytes).map_err(io::Error::other)?;
-    Ok(HEXLOWER.encode(&bytes))
 }
 
 const NO_LEADER: &str = "no leader is known; change one address at a time, while the other voters \

@@ -43,8 +43,6 @@ pub(super) enum Control {
     Digests { entries: u64 },
     /// Try to connect to each HTTP service. `BTreeSet<String>`: the routes for which that fails.
     UnreachableRoutes,
-    /// `String`: the random text that identifies the member's process.
-    Instance,
     /// A command for the leader. `Option` of its response, or `None` from another member.
     Leader(LeaderCommand),
 }
@@ -146,7 +144,6 @@ impl MemberState {
                 json!(replica.blocking(Replica::digests).await?)
             }
             Control::UnreachableRoutes => json!(self.unreachable_routes().await?),
-            Control::Instance => json!(self.instance),
             Control::Leader(command) => {
                 match self.leading().filter(|it| it.successor.borrow().is_none()) {
                     Some(leadership) => self.command(&leadership, command).await?,

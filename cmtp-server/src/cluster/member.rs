@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use cmtp_base::entropy;
 use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::PublicKey;
 use cmtp_codec::log::{NoteKind, NoteSigner};
@@ -14,8 +15,6 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::clock;
-use crate::cluster::address_change::new_instance;
 use crate::cluster::error::{ClusterError, at};
 use crate::cluster::health::LEADER_WAIT;
 use crate::cluster::identity::{MemberFile, raft_directory, started_flag};
@@ -49,8 +48,6 @@ pub struct Member {
 pub(super) struct MemberState {
     pub(super) own: Peer,
     pub(super) config: Option<MemberConfig>,
-    /// A random text that tells this process from one on a copy of its disk.
-    pub(super) instance: String,
     pub(super) standby: Standby,
     pub(super) consensus: Arc<Consensus>,
     pub(super) port: MemberPort,
@@ -131,7 +128,9 @@ impl Member {
             clock: Arc::new(BootClock),
         };
         let file_bytes = config.journal.segment_bytes / 8;
-        let (origin, seed) = (file.origin, clock::now() ^ file.id);
+        let mut seed = [0; 8];
+        entropy::fill(&mut seed).map_err(io::Error::other).map_err(at(data))?;
+        let (origin, seed) = (file.origin, u64::from_be_bytes(seed));
         let settings = Settings {
             own: own.clone(),
             origin,
@@ -148,7 +147,6 @@ impl Member {
         let state = Arc::new(MemberState {
             own,
             config: member,
-            instance: new_instance().map_err(at(data))?,
             standby,
             consensus,
             port: port.clone(),

@@ -40,7 +40,7 @@ pub(crate) struct Settings {
     pub(crate) file_bytes: u64,
     /// Free disk space in bytes below which the member counts as full.
     pub(crate) reserve: u64,
-    /// Seed of the election timeouts. It must differ for each process.
+    /// A random number, which identifies the process and seeds its election timeouts.
     pub(crate) seed: u64,
 }
 

@@ -20,8 +20,6 @@ use crate::storage::lock;
 
 /// The results of this process's pings.
 pub(super) struct Contacts {
-    /// A number that tells this process from others with the same member key.
-    pub(super) instance: u64,
     started: Instant,
     state: Mutex<ContactsState>,
 }
@@ -54,7 +52,7 @@ impl Contacts {
             Origin::Joined { index, members } => Some(KnownRoster { index, members }),
         };
         let state = Mutex::new(ContactsState { roster, ..ContactsState::default() });
-        Self { instance: settings.seed, started: Instant::now(), state }
+        Self { started: Instant::now(), state }
     }
 
     /// Returns the last response of each member, however old.
@@ -125,6 +123,18 @@ impl Consensus {
         }
     }
 
+    /// Returns the number that tells this process from others with the same member key.
+    pub(crate) const fn instance(&self) -> u64 {
+        self.settings.seed
+    }
+
+    /// Returns the instance that responds at the address of `peer`, which need not be the roster's.
+    pub(crate) async fn instance_at(&self, peer: &Peer) -> Option<u64> {
+        let probe = Request::Ping { vote: self.raft.view().vote, is_probe: true, sender: None };
+        let response = probe.send::<Report>(&*self.platform().transport, peer, &[]);
+        timeout(REACHABLE_FOR, response).await.ok()?.ok()?.instance
+    }
+
     pub(super) fn others(&self) -> impl Iterator<Item = Peer> {
         self.members().into_iter().filter(|peer| peer.id != self.id())
     }
@@ -165,10 +175,7 @@ impl Consensus {
         };
         // [CLU-34] An earlier process on this data directory cannot respond after this one's start.
         let uptime = micros(sent - self.contacts.started);
-        if report
-            .sighting
-            .is_some_and(|it| it.instance != self.contacts.instance && it.age < uptime)
-        {
+        if report.sighting.is_some_and(|it| it.instance != self.instance() && it.age < uptime) {
             self.raft.storage().fail(format!(
                 "another process runs as member {} at {}, so one data directory is a copy of the \
                  other; do not start both",
@@ -191,7 +198,7 @@ impl Consensus {
             roster_index: view.roster_index,
             level: self.settings.level,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            instance: Some(self.contacts.instance),
+            instance: Some(self.instance()),
             last: storage.log.last(),
             committed,
             is_catching_up: storage.is_catching_up(),

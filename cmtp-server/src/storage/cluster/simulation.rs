@@ -287,7 +287,7 @@ async fn propose(
         Ok(()) if truth.history.get(first) != Some(&item) => {
             truth.violations.push(format!("{item:?} was acknowledged, but is not entry {first}"));
         }
-        Ok(()) => truth.acknowledge(first, term, epoch.consensus.contacts.instance),
+        Ok(()) => truth.acknowledge(first, term, epoch.consensus.instance()),
         // [CLU-13]
         Err(ProposeError::NotLeader) => truth.forbid(item.id),
         Err(ProposeError::Unknown) => {}

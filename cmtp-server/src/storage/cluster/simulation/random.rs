@@ -75,7 +75,7 @@ impl Run {
     /// Gives each new epoch a load, and lets 400 ms pass.
     async fn pass(&mut self) {
         let Cluster { truth, dice, .. } = &self.cluster;
-        let name = |epoch: &Epoch| (epoch.consensus.contacts.instance, epoch.number());
+        let name = |epoch: &Epoch| (epoch.consensus.instance(), epoch.number());
         for epoch in self.cluster.epochs() {
             if self.loaded.iter().all(|loaded| name(loaded) != name(&epoch)) {
                 let late = self.loaded.last().cloned();
