@@ -249,9 +249,23 @@ impl Cluster {
     async fn until(&self, what: &str, is_done: impl Fn(&Self) -> bool) {
         let started = Instant::now();
         while !is_done(self) {
-            assert!(started.elapsed() < PATIENCE, "timed out waiting until {what}");
+            self.check_patience(what, started);
             self.pass(STEP).await;
         }
+    }
+
+    fn check_patience(&self, what: &str, started: Instant) {
+        let view = |machine: &Machine| {
+            let status = machine.process.as_ref()?.consensus.status();
+            Some(format!(
+                "{} follows {:?}: {:?}",
+                status.reporter,
+                status.leader,
+                status.warnings()
+            ))
+        };
+        let views = || self.machines.values().filter_map(view).collect::<Vec<_>>().join("\n");
+        assert!(started.elapsed() < PATIENCE, "timed out waiting until {what}\n{}", views());
     }
 
     /// Waits until all members have the whole history, and have completed its erasures.

@@ -13,7 +13,7 @@ use crate::storage::cluster::entry::Command;
 use crate::storage::cluster::membership::MembershipError;
 use crate::storage::cluster::simulation::journal::Item;
 use crate::storage::cluster::simulation::machine::Machine;
-use crate::storage::cluster::simulation::{Cluster, Dice, PATIENCE, Truth, propose, simulate};
+use crate::storage::cluster::simulation::{Cluster, Dice, Truth, propose, simulate};
 use crate::storage::cluster::{Epoch, MemberId, Proposal, Replicated};
 use crate::storage::lock;
 
@@ -96,7 +96,7 @@ impl Run {
     async fn until(&mut self, what: &str, is_done: impl Fn(&Cluster) -> bool) {
         let started = Instant::now();
         while !is_done(&self.cluster) {
-            assert!(started.elapsed() < PATIENCE, "timed out waiting until {what}");
+            self.cluster.check_patience(what, started);
             self.pass().await;
         }
     }
