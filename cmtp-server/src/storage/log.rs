@@ -36,7 +36,9 @@ use crate::storage::log::directory::LogDir;
 pub(crate) use crate::storage::log::directory::{CHECKPOINT, log_name};
 pub use crate::storage::log::marked::marked_proof;
 pub(crate) use crate::storage::log::marked::marked_tree;
-use crate::storage::log::sequencer::{RecentSeals, Sequencer, SequencerTask, restore};
+use crate::storage::log::sequencer::{
+    RecentSeals, Sequencer, SequencerTask, restore, without_repeats,
+};
 
 /// A handle to a node's transparency log. It serves checkpoints and proofs while the sequencer
 /// thread extends the tree.
@@ -108,12 +110,19 @@ impl TransparencyLog {
     ) -> Result<Self, LogError> {
         let (signs, mut cosigners) = (cosigners.is_some(), cosigners.unwrap_or_default());
         let dir = LogDir::new(config.folder);
-        let last = match dir.checkpoint()? {
-            Some(note) => read(&note, signer.public())?,
+        let stored = dir.checkpoint()?;
+        let last = match &stored {
+            Some(note) => read(note, signer.public())?,
             None => SignedTree::nothing(),
         };
         let edge = restore(&dir, &journal, &last)?;
         config.past.check(config.number, &journal, &dir, &last, &edge)?;
+        // The stored checkpoint is valid too, so a full disk does not keep the log from opening.
+        if stored.is_some_and(|note| note != *last.note)
+            && let Err(error) = dir.write_checkpoint(&last.note)
+        {
+            tracing::warn!(%error, "cannot remove repeated cosignatures from the last checkpoint");
+        }
         if last.size > 0 {
             let tree = SignedCheckpoint::parse(&last.note)?;
             cosigners.check(&tree, &|before| consistency(&dir, &last, before))?;
@@ -255,9 +264,11 @@ fn prove(dir: &LogDir, tree: &SignedTree, index: u64) -> Result<LogProof, LogErr
     Ok(LogProof { index, path, checkpoint })
 }
 
-/// Parses and verifies a checkpoint that this log signed.
+/// Parses and verifies a checkpoint that this log signed. Drops the repeated cosignatures that
+/// earlier releases add.
 pub(crate) fn read(note: &str, log: &VerifierKey) -> Result<SignedTree, LogError> {
-    let checkpoint = SignedCheckpoint::parse(note)?.verify(log)?;
+    let note = without_repeats(note);
+    let checkpoint = SignedCheckpoint::parse(&note)?.verify(log)?;
     let root = tlog::Hash(checkpoint.root.0);
     Ok(SignedTree { size: checkpoint.size, root, note: note.into() })
 }
@@ -288,6 +299,12 @@ pub enum LogError {
         "transparency log: the last checkpoint was not signed by this node: {0}; restore log/ from a backup"
     )]
     Checkpoint(#[from] CheckpointError),
+    /// The checkpoint would be invalid with its new cosignatures.
+    #[error(
+        "transparency log: the checkpoint is published without its new cosignatures, which are malformed or too many; \
+         check the number of witnesses"
+    )]
+    Cosignatures,
     /// The log's key is unavailable.
     #[error(transparent)]
     Key(#[from] NodeKeysError),

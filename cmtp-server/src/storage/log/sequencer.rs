@@ -1,7 +1,7 @@
 //! The sequencer thread: adds durable journal entries to the tree, writes tiles and signs
 //! checkpoints.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::io;
 use std::mem::discriminant;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use cmtp_codec::log::{Checkpoint, NoteSigner, SignedCheckpoint, Tile};
 use cmtp_codec::{Digest, Entry};
+use data_encoding::BASE64;
 use tlog_tiles::TileHashReader;
 use tlog_tiles::tlog::{self, check_tree, prove_tree};
 use tokio::sync::watch;
@@ -183,7 +184,7 @@ impl Sequencer {
         if self.edge.root() != tree.root {
             return Err(LogError::Other { size: tree.size });
         }
-        self.dir.write_checkpoint(note)?;
+        self.dir.write_checkpoint(&tree.note)?;
         self.last = tree;
         self.published.send_replace(self.last.clone());
         Ok(true)
@@ -197,10 +198,13 @@ impl Sequencer {
             .cosigners
             .request_cosignatures(checkpoint, &|before| consistency(dir, last, before));
         self.last_request = Some(Instant::now());
-        if lines.is_empty() {
+        // Each start and each epoch asks everyone again, also for a checkpoint that they have signed.
+        let note = without_repeats(&format!("{checkpoint}{lines}"));
+        if note == checkpoint.note() {
             return Ok(());
         }
-        let cosigned = checkpoint.with_signatures(&lines)?;
+        let cosigned =
+            SignedCheckpoint::parse(&note).map_err(|_malformed| LogError::Cosignatures)?;
         self.dir.write_checkpoint(cosigned.note())?;
         self.last.note = cosigned.note().into();
         Ok(())
@@ -248,6 +252,22 @@ impl Sequencer {
                 error: error.to_string(),
             })
     }
+}
+
+/// [LOG-25] Returns a note with only the first signature line of each key, which is the one that
+/// verifiers read (LOG-15). Malformed text is left for the parser to reject.
+pub(super) fn without_repeats(note: &str) -> String {
+    let Some((text, lines)) = note.split_once("\n\n") else { return note.to_owned() };
+    let mut keys = HashSet::new();
+    let is_first = |line: &&str| key_of(line).is_none_or(|key| keys.insert(key));
+    let lines: String = lines.split_inclusive('\n').filter(is_first).collect();
+    format!("{text}\n\n{lines}")
+}
+
+/// Returns the name and the key id of a signature line.
+fn key_of(line: &str) -> Option<(String, [u8; 4])> {
+    let (name, signature) = line.trim_end().rsplit_once(' ')?;
+    Some((name.to_owned(), *BASE64.decode(signature.as_bytes()).ok()?.first_chunk()?))
 }
 
 /// Restores the right edge of the last signed tree from the tiles, or from the journal if they are
