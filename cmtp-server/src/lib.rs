@@ -38,6 +38,7 @@ pub mod service {
 
 pub use cmtp_codec::journal::Degree;
 
+pub use crate::cluster::backup::back_up;
 pub use crate::config::{
     AuditSettings, Binding, Bus, Config, ConfigError, Destination, HttpRoute, HttpRouteError,
     IrmaId, IrmaSettings, IssuerAlgorithm, IssuerSettings, IssuerSettingsError, JOURNAL, KeySource,
@@ -47,9 +48,10 @@ pub use crate::config::{
 pub use crate::doors::http::Http;
 pub use crate::doors::quic::listener::{Bound, ListenError, Listener};
 pub use crate::limits::{LimitError, Limits};
-pub use crate::node::backup::{BackedUp, BackupError, back_up};
+pub use crate::node::backup::{BackedUp, BackupError};
 pub use crate::node::erase_closed::erase_closed;
 pub use crate::node::keys::rotate;
+pub use crate::node::lag::LagError;
 pub use crate::node::{Node, NodeError};
 pub use crate::node_keys::{
     HttpKey, NodeKeys, NodeKeysError, Passphrase, RootKey, RootKeyError, RotateError, Rotation,

@@ -5,6 +5,7 @@ pub(crate) mod epoch;
 pub(crate) mod erase_closed;
 mod error;
 pub(crate) mod keys;
+pub(crate) mod lag;
 pub(crate) mod monitor;
 mod open;
 mod peers;

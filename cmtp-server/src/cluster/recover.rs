@@ -14,6 +14,7 @@ use cmtp_spec::{EntryType, KeyUse};
 use crate::clock;
 use crate::cluster::error::{ClusterError, at};
 use crate::cluster::identity::{self, is_member, raft_directory};
+use crate::cluster::progress::lacks_first_copy;
 use crate::config::{CLUSTER, Config, PEERS, shared_part, write_peer};
 use crate::node::backup::{is_copy, mark_as_copy};
 use crate::node::keys::EMPTY_MARK;
@@ -53,10 +54,15 @@ impl Survivor {
         if !is_member(data) && !is_copy(data) {
             return Err(ClusterError::NotMember(data.to_owned()));
         }
-        if is_importing(data) {
+        // [CLU-47] A part of the journal would pass for the whole.
+        if is_importing(data) || lacks_first_copy(data) {
             return Err(ClusterError::CatchingUp);
         }
         let replica = Replica::open(&Config::new(data), JournalMetrics::default())?;
+        // Earlier releases back up a member that has copied nothing.
+        if replica.journal().entries() == 0 {
+            return Err(ClusterError::CatchingUp);
+        }
         let directory = raft_directory(data);
         let open = || Salvage::open(Arc::new(Directory::create(directory.clone())?));
         // The member file goes first in a recovery, so without it the log has already been applied.

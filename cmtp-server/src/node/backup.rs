@@ -30,6 +30,7 @@ use crate::node::backup::files::{
 use crate::node::backup::journal::JournalCopy;
 use crate::node::backup::tree::LogCopy;
 use crate::node::erase_closed::finish_in_copy;
+use crate::node::lag::LagError;
 use crate::node::replica::is_importing;
 use crate::node_keys::{NodeKeys, NodeKeysError};
 use crate::services::evidence::erase::EraseError;
@@ -44,25 +45,24 @@ pub struct BackedUp {
     pub node: PublicKey,
     /// Number of journal entries.
     pub entries: u64,
+    /// Time of the last entry, in microseconds since 1970, or 0 if there is none.
+    pub last_entry: u64,
     /// Number of entries that the log's checkpoint covers, or 0 if there is no checkpoint.
     pub logged: u64,
     /// Disk usage of the copy, in bytes.
     pub bytes: u64,
     /// Whether the node was running during the backup, and so may have newer data.
     pub is_running: bool,
+    /// Whether the node is a stopped cluster member, whose cluster may have later entries.
+    pub may_be_behind: bool,
     /// Files that are not the node's and could not be copied: sockets, dangling links, unreadable
     /// files.
     pub left_out: Vec<PathBuf>,
 }
 
-/// Copies the data directory `data` to `to`, which must be empty or not exist.
-///
-/// The copy is durable when this returns. It is built in a subdirectory of `to`, which is removed
-/// on failure. A node that starts from the backup of a running node starts a new log.
-///
-/// # Errors
-/// [`BackupError`] names the file. No partial copy is left.
-pub fn back_up(data: &Path, to: &Path) -> Result<BackedUp, BackupError> {
+/// Copies the data directory for [`crate::back_up`]. Fails if the copy would have fewer than
+/// `entries_min` entries.
+pub(crate) fn copy_data(data: &Path, to: &Path, entries_min: u64) -> Result<BackedUp, BackupError> {
     let keys = Arc::new(NodeKeys::load(data)?);
     if is_importing(data) {
         return Err(BackupError::CatchingUp);
@@ -72,6 +72,10 @@ pub fn back_up(data: &Path, to: &Path) -> Result<BackedUp, BackupError> {
     let staging = to.join(UNFINISHED);
     let copied = create_private_dir(&staging).and_then(|()| copy(data, &staging, &keys)).and_then(
         |copied| {
+            if copied.entries < entries_min {
+                let behind = LagError::Behind { entries: copied.entries, leader: entries_min };
+                return Err(BackupError::Lag(behind));
+            }
             if is_new {
                 chown_like_data(to, data)?;
             }
@@ -153,8 +157,10 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
     }
     let (from, journal) = (data.join(JOURNAL), to.join(JOURNAL));
     create_private_dir(&journal)?;
-    let mut copying = JournalCopy { from, to: journal.clone(), node, tree: &mut tree, erased: 0 };
+    let mut copying =
+        JournalCopy { from, to: journal.clone(), node, tree: &mut tree, erased: 0, last_entry: 0 };
     let entries = copying.all()?;
+    let last_entry = copying.last_entry;
     if copying.erased.saturating_add(ERASURE_TIME_MAX) >= started {
         // The copy may have both the record of an erasure and the keys that it should destroy.
         finish_in_copy(&journal, keys)?;
@@ -197,7 +203,16 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
     let dir = File::open(to).map_err(at(to))?;
     // There are many tiles. One `syncfs` takes a second, and one sync per file takes minutes.
     rustix::fs::syncfs(&dir).map_err(|error| at(to)(error.into()))?;
-    Ok(BackedUp { node, entries, logged, bytes, is_running, left_out })
+    Ok(BackedUp {
+        node,
+        entries,
+        last_entry,
+        logged,
+        bytes,
+        is_running,
+        may_be_behind: false,
+        left_out,
+    })
 }
 
 /// Moves the finished copy into place. The keys go last, because no node starts without them.
@@ -217,7 +232,7 @@ fn publish(staging: &Path, to: &Path) -> Result<(), BackupError> {
 }
 
 /// Whether a node is running on the data directory.
-fn is_node_running(data: &Path) -> Result<bool, BackupError> {
+pub(crate) fn is_node_running(data: &Path) -> Result<bool, BackupError> {
     let journal = data.join(JOURNAL);
     is_in_use(&journal).map_err(at(&journal))
 }
@@ -283,8 +298,13 @@ pub enum BackupError {
         path: PathBuf,
     },
     /// The data directory belongs to a cluster member that is still copying the journal.
-    #[error("this member is still catching up with its cluster; wait, or back up another member")]
+    #[error(
+        "this member has not finished copying its cluster's journal; let it catch up (see `cmtpd cluster status`), or back up another member"
+    )]
     CatchingUp,
+    /// The data directory belongs to a running cluster member that may lack entries.
+    #[error("{0}; back up another member, or stop this one to back up the entries that it has")]
+    Lag(LagError),
     /// The journal is incomplete or damaged.
     #[error(transparent)]
     Journal(#[from] JournalOpenError),

@@ -26,6 +26,7 @@ mod problem;
 mod raft;
 mod roster;
 mod salvage;
+pub(crate) mod saved_mark;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod simulation;

@@ -7,7 +7,9 @@ use cmtp_server::{BackedUp, back_up};
 use serde_json::json;
 
 use crate::data::Data;
+use crate::keys::time;
 use crate::output::Output;
+use crate::terminal::note;
 
 /// Back up the data directory of a running or stopped node.
 ///
@@ -20,6 +22,11 @@ use crate::output::Output;
 /// new log and rejects writes for an hour, so that no write is executed twice. To move a node, stop
 /// it before the backup. The copy then continues the same log and
 /// accepts writes at once.
+///
+/// On a running cluster member, the backup has every entry that the leader had when the command
+/// started. The command fails if the member reaches no leader, or does not catch up within ten
+/// seconds. A stopped member is backed up as it is, with a warning, unless it has never finished
+/// copying the journal.
 ///
 ///   cmtpd backup /mnt/backup/2026-12-18
 ///   cmtpd backup /mnt/backup/node --config /etc/cmtpd.toml
@@ -43,8 +50,24 @@ impl Backup {
         self.data.journal()?;
         let directory = self.data.directory()?;
         let policies = self.data.policies()?;
-        let BackedUp { node, entries, logged, bytes, is_running, left_out, .. } =
-            back_up(&directory, &self.to)?;
+        let BackedUp {
+            node,
+            entries,
+            last_entry,
+            logged,
+            bytes,
+            is_running,
+            may_be_behind,
+            left_out,
+            ..
+        } = back_up(&directory, &self.to)?;
+        if may_be_behind {
+            note(format_args!(
+                "warning: this member is stopped, so it may be behind its cluster; the backup has {entries} entries, \
+                 and nothing after {}",
+                time(last_entry)
+            ));
+        }
         let megabytes = bytes.div_ceil(1_000_000);
         let mut lines = vec![
             format!("{}: {node}", self.to.display()),
@@ -69,6 +92,7 @@ impl Backup {
         let json = json!({
             "directory": self.to.display().to_string(), "did": node.to_string(),
             "entries": entries, "logged": logged, "bytes": bytes, "running": is_running,
+            "last_entry": last_entry, "may_be_behind": may_be_behind,
             "not_copied": not_copied, "external_policies": external_policies,
         });
         self.output.print(&json, lines.join("\n"))

@@ -25,6 +25,8 @@ pub(super) struct JournalCopy<'a> {
     pub(super) tree: &'a mut LogCopy,
     /// The time of the latest erasure among the copied entries, in microseconds since 1970.
     pub(super) erased: u64,
+    /// The time of the latest copied entry, in the same unit.
+    pub(super) last_entry: u64,
 }
 
 impl JournalCopy<'_> {
@@ -99,6 +101,8 @@ impl JournalCopy<'_> {
         let entries_of = entries.iter().filter_map(Entry::from_bytes);
         let erased = entries_of.filter(|entry| Degree::of(entry.entry_type).is_some());
         self.erased = erased.map(|entry| entry.time).fold(self.erased, u64::max);
+        let last = entries.last().and_then(Entry::from_bytes);
+        self.last_entry = self.last_entry.max(last.map_or(0, |entry| entry.time));
         self.tree.take(first, entries)
     }
 
