@@ -15,7 +15,7 @@ use clap::Args;
 use cmtp_client::Request;
 use cmtp_codec::Fqmn;
 use cmtp_codec::mesh::PeerList;
-use cmtp_server::{Degree, Erased, erase_closed, read_peers};
+use cmtp_server::{Degree, Erased, cluster, erase_closed, is_in_use, read_peers};
 use cmtp_spec::limits;
 use serde::Deserialize;
 
@@ -73,9 +73,12 @@ use crate::terminal::{confirm, note, print_line};
 /// A running node performs the erasure itself and keeps serving. That needs the root key, so pass
 /// --root if it was exported.
 ///
+/// In a cluster, the command names the members that have not finished, and exits 1. Repeat it until
+/// it exits 0. If --of or --name matches nothing there, it confirms all earlier erasures.
+///
 /// --json prints one object per erased message, or one for the plan of --dry-run.
 ///
-/// Exit codes: 0 on success; 1 if a message was not erased; 2 for a usage error.
+/// Exit codes: 0 on success; 1 if a message was not erased, or a member has not confirmed; 2 for a usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Erase {
@@ -121,7 +124,16 @@ impl Erase {
         // Fails if there is no journal, instead of creating one.
         let (journal, keys) = self.data.journal()?;
         let plan = |of| Plan::read(of, &journal, &keys.public(), degree, self.mentions);
+        let directory = self.data.directory()?;
+        let is_member = cluster::is_member(&directory);
+        if is_member && self.of.is_some() && !self.dry_run && is_in_use(&journal)? {
+            // [CLU-48] The messages are selected from this member's journal.
+            cluster::wait_for_catch_up(&directory)
+                .map_err(|error| anyhow!("{error}; nothing was erased, so use another member"))?;
+        }
         let mut to_forget = None;
+        // An erased message no longer matches, so any earlier erasure may be this command's.
+        let mut earlier = None;
         let (description, mut messages) = match (&self.of, &self.message) {
             (Some(subject), _) => {
                 let plan = plan(subject)?;
@@ -133,11 +145,10 @@ impl Erase {
                 to_forget =
                     subject.persona().filter(|_| plan.asks_contracts).map(|it| (subject, it));
                 let messages = plan.seals(|_| true);
-                ensure!(
-                    !messages.is_empty() || to_forget.is_some(),
-                    "no message matches {}",
-                    subject.text
-                );
+                earlier = plan.last_erasure.filter(|_| is_member);
+                if messages.is_empty() && to_forget.is_none() {
+                    return confirm_earlier(&directory, subject, earlier);
+                }
                 (count(messages.len(), "message", "messages"), messages)
             }
             (None, message) => {
@@ -147,7 +158,6 @@ impl Erase {
         if !self.yes && !confirm(&format!("permanently {word} {description}"))? {
             bail!("nothing was erased");
         }
-        let directory = self.data.directory()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let mut failures = Vec::new();
         if let Some((subject, persona)) = to_forget {
@@ -175,21 +185,55 @@ impl Erase {
                 Ok(erased) => {
                     self.output
                         .print(&erased, describe(&erased) + &describe_copy(&erased, &peers))?;
-                    unconfirmed.extend(erased.unconfirmed.iter().map(u64::to_string));
+                    // A member completes erasures in their order.
+                    earlier = earlier.filter(|entry| *entry > erased.noted);
+                    unconfirmed.extend(erased.unconfirmed);
                 }
                 Err(error) if self.of.is_none() => return Err(error),
                 Err(error) => failures.push(format!("{message}: {error:#}")),
             }
         }
-        ensure!(failures.is_empty(), "{} not erased:\n{}", failures.len(), failures.join("\n"));
-        ensure!(
-            unconfirmed.is_empty(),
-            "not confirmed by member {}; a member erases when it returns, so run this again then, or remove it and \
-             destroy its disk",
-            Vec::from_iter(unconfirmed).join(", ")
-        );
-        Ok(())
+        let confirmed = ensure_confirmed(&directory, unconfirmed, earlier);
+        if failures.is_empty() {
+            return confirmed;
+        }
+        if let Err(error) = confirmed {
+            note(error);
+        }
+        bail!("{} not erased:\n{}", failures.len(), failures.join("\n"))
     }
+}
+
+/// [CLU-48] Handles a subject without messages. Succeeds only if a cluster has an `earlier` erasure,
+/// and every member has completed it.
+fn confirm_earlier(data: &Path, subject: &Subject, earlier: Option<u64>) -> anyhow::Result<()> {
+    ensure!(earlier.is_some(), "no message matches {}", subject.text);
+    note(format_args!(
+        "no message matches {}: its messages are already erased, or it never had any",
+        subject.text
+    ));
+    ensure_confirmed(data, BTreeSet::new(), earlier)?;
+    note("every member has completed the earlier erasures");
+    Ok(())
+}
+
+/// Fails if a member is `unconfirmed`, or has not completed the erasure in entry `earlier`.
+fn ensure_confirmed(
+    data: &Path,
+    mut unconfirmed: BTreeSet<u64>,
+    earlier: Option<u64>,
+) -> anyhow::Result<()> {
+    if let Some(entry) = earlier {
+        unconfirmed.extend(cluster::unconfirmed_members(data, entry)?);
+    }
+    let ids: Vec<_> = unconfirmed.iter().map(u64::to_string).collect();
+    ensure!(
+        ids.is_empty(),
+        "not confirmed by member {}; a member erases when it returns, so run this again then, or remove it and \
+         destroy its disk",
+        ids.join(", ")
+    );
+    Ok(())
 }
 
 fn describe(Erased { seal, erased, entries, noted, again, .. }: &Erased) -> String {

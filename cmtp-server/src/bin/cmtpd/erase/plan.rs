@@ -25,6 +25,8 @@ pub(super) struct Plan<'a> {
     events: BTreeMap<(String, Owner), usize>,
     /// Whether contracts will be asked to remove a person's rows.
     pub(super) asks_contracts: bool,
+    /// The entry of the newest erasure of any message, to at least the plan's degree.
+    pub(super) last_erasure: Option<u64>,
 }
 
 /// The owner of a value or an event.
@@ -52,11 +54,22 @@ impl<'a> Plan<'a> {
         with_mentions: bool,
     ) -> anyhow::Result<Self> {
         let (messages, mentions, values, events) = Default::default();
-        let mut plan = Self { subject, messages, mentions, values, events, asks_contracts: false };
+        let mut plan = Self {
+            subject,
+            messages,
+            mentions,
+            values,
+            events,
+            asks_contracts: false,
+            last_erasure: None,
+        };
         let (mut contracts, mut names) = (Contracts::default(), Names::default());
         check_journal(journal, node, |entry| {
             plan.asks_contracts |=
                 entry.entry.entry_type == EntryType::CHANGES && subject.persona().is_some();
+            if Degree::of(entry.entry.entry_type) >= Some(degree) {
+                plan.last_erasure = Some(entry.index);
+            }
             let is_left = entry.erased.is_none_or(|erased| erased < degree);
             let Some(message) = entry.message.as_ref().filter(|_| is_left) else { return };
             let exchange = RecordedExchange::new(message);
