@@ -8,6 +8,7 @@
 //! sends an operator's commands to the running cluster.
 
 mod address_change;
+mod access;
 mod admin;
 mod admission;
 pub(crate) mod backup;
@@ -27,6 +28,7 @@ mod recover;
 mod setup;
 mod upstreams;
 
+pub use crate::cluster::access::AccessSettings;
 pub use crate::cluster::admin::{Admin, CheckedMember, Plan};
 pub use crate::cluster::error::ClusterError;
 pub use crate::cluster::identity::{MemberAddress, is_member};

@@ -235,7 +235,7 @@ impl Admin {
     }
 
     /// Sends a command to the leader. Waits for an election, but never sends it to two leaders.
-    async fn command<T: DeserializeOwned>(
+    pub(super) async fn command<T: DeserializeOwned>(
         &self,
         command: LeaderCommand,
     ) -> Result<T, ClusterError> {

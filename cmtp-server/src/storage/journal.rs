@@ -76,6 +76,7 @@ pub(crate) use crate::storage::journal::replica::{Appender, ReplicaJournal};
 use crate::storage::journal::reserve::Reserve;
 pub(crate) use crate::storage::journal::reserve::{Disk, is_full};
 pub use crate::storage::journal::scan::JournalReport;
+pub(crate) use crate::storage::journal::scan::JournalWalk;
 use crate::storage::journal::store::JournalStore;
 pub(crate) use crate::storage::journal::store::{EntryBytes, UnreadableEntry, last_time};
 pub(crate) use crate::storage::journal::wal::{allocate, private};

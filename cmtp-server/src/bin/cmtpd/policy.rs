@@ -1,26 +1,26 @@
 //! `cmtpd policy`.
 
 mod doors;
+mod source;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use clap::{Args, Subcommand};
 use cmtp_client::policy::{
-    Action, Decider, Decision, GrantedBy, IS_BUILT_IN, Policies, Question, Subject, User,
-    is_judged, passed_over,
+    Action, Decider, Decision, GrantedBy, Policies, Question, Subject, User, is_judged,
 };
 use cmtp_codec::http::DoorUser;
+use cmtp_codec::mesh::PeerList;
 use cmtp_codec::team::{ListedMember, MemberState};
 use cmtp_codec::{Fqmn, PolicyName};
-use cmtp_server::{Config, read_peers};
+use cmtp_server::Config;
 use cmtp_spec::Opcode;
 use serde_json::json;
 
-use crate::data::Data;
 use crate::output::{Output, print_json};
 use crate::policy::doors::door_warnings;
+use crate::policy::source::{Loaded, PolicySource};
 use crate::team::{self, Who};
 use crate::terminal::{note, print_line};
 
@@ -32,6 +32,10 @@ use crate::terminal::{note, print_line};
 /// The node reads the .cedar files in DATA/policies, or in the directory set by `policy.folder`.
 /// Its first start creates the directory with a commented default file. Changes take effect within
 /// a second, without a signal.
+///
+/// A cluster uses the policies in its journal, which `cmtpd cluster apply` changes. On a member,
+/// these commands use those policies too, and warn if the machine's files differ. To examine the
+/// files, pass their directory.
 ///
 /// A policy can refer to:
 ///
@@ -129,16 +133,6 @@ struct Explain {
     output: Output,
 }
 
-/// The location of the policies.
-#[derive(Args)]
-struct PolicySource {
-    /// Directory of policies [default: the node's policy directory]
-    #[arg(value_name = "DIR")]
-    directory: Option<PathBuf>,
-    #[command(flatten)]
-    data: Data,
-}
-
 impl Policy {
     pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
         match self.command {
@@ -150,7 +144,10 @@ impl Policy {
 
 impl Check {
     fn run(self) -> anyhow::Result<ExitCode> {
-        let policies = self.source.load()?;
+        let Loaded { policies, file_error, .. } = self.source.load()?;
+        if let Some(error) = file_error {
+            return Err(error);
+        }
         let ids: Vec<&str> = policies.ids().collect();
         let digest = policies.digest().to_string();
         let data = &self.source.data;
@@ -186,7 +183,7 @@ impl Explain {
             attributes: self.attribute.iter().cloned().collect(),
         };
         subject.check()?;
-        let policies = self.source.load()?;
+        let Loaded { policies, peers, .. } = self.source.load()?;
         let Some(who) = &self.principal else {
             let mut user = DoorUser::with_id(self.user.clone().unwrap_or_default());
             (user.groups, user.attributes) = (subject.groups, subject.attributes);
@@ -216,7 +213,8 @@ impl Explain {
                 granted: self.granted,
                 target: &self.target,
             };
-            return self.explain_forwarded(name, policies, &question, is_team_known);
+            let peers = self.source.peers(peers)?;
+            return self.explain_forwarded(name, &peers, policies, &question, is_team_known);
         }
         subject.groups.extend(member.into_iter().flat_map(|it| it.groups.clone()));
         let question =
@@ -228,11 +226,11 @@ impl Explain {
     fn explain_forwarded(
         &self,
         name: &str,
+        peers: &PeerList,
         own: Policies,
         question: &Question<'_>,
         is_team_known: bool,
     ) -> anyhow::Result<ExitCode> {
-        let peers = read_peers(&self.source.data.directory()?)?;
         let peer = peers.peers().iter().find(|peer| peer.name == name);
         let peer =
             peer.with_context(|| format!("there is no peer {name}; see `cmtpd peer list`"))?;
@@ -286,30 +284,6 @@ impl Explain {
             }
         }
         Ok(if decision.is_allowed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-    }
-}
-
-impl PolicySource {
-    fn load(&self) -> anyhow::Result<Policies> {
-        ensure!(
-            IS_BUILT_IN,
-            "this cmtpd was built without policies; rebuild it with the feature `cedar`"
-        );
-        let directory = match &self.directory {
-            Some(directory) => directory.clone(),
-            None => self.data.policies()?,
-        };
-        ensure!(
-            directory.is_dir(),
-            "there is no directory {}; start the node once to create it, or pass one: cmtpd policy … DIR",
-            directory.display()
-        );
-        for file in passed_over(&directory)? {
-            note(format_args!("{file} is skipped: the name of a policy file must end in .cedar"));
-        }
-        let policies = Policies::load(&directory)?;
-        policies.check(&Policies::none()).map_err(|error| error.in_folder(&directory))?;
-        Ok(policies)
     }
 }
 
