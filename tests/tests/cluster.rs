@@ -4,6 +4,7 @@
 
 mod bad_members;
 mod clients;
+mod commands;
 mod compose;
 mod evidence;
 mod faults;

@@ -1,0 +1,246 @@
+//! Backups, erasures, policy commands and checkpoints on members that are not all up to date.
+
+use std::fs;
+use std::path::Path;
+use std::thread;
+
+use cmtp_spec::limits;
+use cmtp_tests::cluster::{Cluster, fails, succeeds, write_policies};
+use cmtp_tests::load::entries;
+use cmtp_tests::mesh::write_peer;
+use cmtp_tests::witness::until;
+use cmtp_tests::{Home, Node, Volume, reserve_port};
+use serde_json::Value;
+
+use crate::cluster::{CONFIG, User, text};
+
+const ALL: &str = "permit (principal, action, resource);";
+const NO_COLOR: &str = "forbid (principal, action, resource in Fqmn::\"0xS:0x001\");";
+
+/// Starts a cluster whose member 1 always leads, because member 2 stays a learner.
+fn with_learner() -> Cluster {
+    let mut cluster = Cluster::start(CONFIG, 1);
+    cluster.add(&cluster.file("learner"));
+    cluster.command(&["cluster", "check"]);
+    cluster
+}
+
+/// Asserts that a backup fails and leaves nothing, and returns its error.
+fn backup_fails(member: &Node, to: &Path) -> String {
+    let error = fails(member, &["backup", to.to_str().unwrap()]);
+    assert!(!to.exists(), "{error}");
+    error
+}
+
+#[test]
+fn a_member_without_its_first_copy_is_neither_backed_up_nor_recovered() {
+    // [CLU-47]
+    let cluster = Cluster::start(CONFIG, 1);
+    let (data, to) = (cluster.file("new"), cluster.file("backup"));
+    // The leader cannot reach it.
+    let [public, listen] = [(); 2].map(|()| format!("127.0.0.1:{}", reserve_port()));
+    let invitation = cluster.command(&["cluster", "invite"]);
+    let join = ["cluster", "join", invitation.trim(), "--address", &public, "--listen", &listen];
+    succeeds(&Node::stopped(&data), &join);
+    let mut member = Node::start_in(&data, CONFIG, &[]);
+    assert!(backup_fails(&member, &to).contains("not finished copying"));
+
+    // A copy that was interrupted has entries, but not the snapshot that follows them.
+    member.kill();
+    let part = cluster.file("part");
+    cluster.command(&["backup", part.to_str().unwrap()]);
+    fs::remove_dir_all(data.join("journal")).unwrap();
+    fs::rename(part.join("journal"), data.join("journal")).unwrap();
+    assert!(backup_fails(&member, &to).contains("not finished copying"));
+    for option in ["--dry-run", "--yes"] {
+        let error = fails(&member, &["cluster", "recover", option, "--root", &cluster.root()]);
+        assert!(error.contains("catching up"), "{error}");
+    }
+}
+
+#[test]
+fn a_stuck_member_is_backed_up_only_once_it_has_caught_up() {
+    // [CLU-47]
+    let volume = Volume::new(48);
+    let mut cluster = Cluster::start(CONFIG, 1);
+    cluster.add(&volume.path().join("data"));
+    cluster.command(&["cluster", "check"]);
+    let (user, to) = (User::new(&cluster[1]), cluster.file("backup"));
+    let frozen = volume.freeze();
+    user.body(&cluster[1].url("0xSW:0x001:color"), &["--data", "blue"]);
+    let error = backup_fails(&cluster[2], &to);
+    assert!(error.contains("back up another member"), "{error}");
+
+    drop(frozen);
+    let length = entries(&cluster[1]).len() as u64;
+    let output = cluster[2].cmtpd(&["backup", to.to_str().unwrap(), "--json"]);
+    assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+    let backup: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert!(backup["entries"].as_u64() >= Some(length), "{backup}");
+}
+
+#[test]
+fn a_member_without_a_leader_is_backed_up_only_when_stopped() {
+    // [CLU-47]
+    let mut cluster = Cluster::start(CONFIG, 3);
+    let removed = cluster.remove(3);
+    cluster.command(&["cluster", "check"]);
+    cluster[1].kill();
+    until("the survivor has no leader", || {
+        (!cluster[2].cmtpd(&["cluster", "status"]).status.success()).then_some(())
+    });
+    let to = cluster.file("backup");
+    let errors = thread::scope(|scope| {
+        let of_removed = scope.spawn(|| backup_fails(&removed, &cluster.file("removed")));
+        [backup_fails(&cluster[2], &to), of_removed.join().unwrap()]
+    });
+    for error in errors {
+        assert!(error.contains("reaches no leader") && error.contains("stop this one"), "{error}");
+    }
+
+    cluster[2].kill();
+    // A backup may be the only way to save the journal beside damaged Raft files.
+    fs::write(cluster[2].data().join("cluster/raft/applied"), "damaged").unwrap();
+    let output = cluster[2].cmtpd(&["backup", to.to_str().unwrap()]);
+    let reach = format!("has {} entries, and nothing after 2", entries(&cluster[2]).len());
+    assert!(output.status.success() && text(&output.stderr).contains(&reach), "{output:?}");
+    succeeds(&Node::stopped(&to), &["cluster", "recover", "--yes", "--root", &cluster.root()]);
+}
+
+#[test]
+fn a_repeated_erasure_names_the_members_that_have_not_finished() {
+    // [CLU-48]
+    let mut cluster = with_learner();
+    let (user, root) = (User::new(&cluster[1]), cluster.root());
+    let erase = |selector: [&'static str; 2]| {
+        [&["erase", "--forget", "--yes", "--root", &root][..], &selector].concat()
+    };
+    let selectors = [["--of", "0xS:0x001:secret"], ["--name", "ada"]];
+    user.body(&cluster.url("0xSW:0x001:secret"), &["--data", "blue"]);
+    cluster.command(&["member", "add", "ada", &Home::new().did, "--root", &root]);
+    let error = fails(&cluster[2], &erase(["--of", "0xS:0x001:misspelled"]));
+    assert!(error.contains("no message matches"), "{error}");
+
+    cluster[2].kill();
+    for selector in [selectors, selectors].concat() {
+        let error = fails(&cluster[1], &erase(selector));
+        assert!(error.contains("not confirmed by member 2;"), "{selector:?}: {error}");
+    }
+    cluster[2].restart();
+    cluster.command(&["cluster", "check"]);
+    for (id, selector) in [1, 2].into_iter().zip(selectors) {
+        let output = cluster[id].cmtpd(&erase(selector));
+        assert!(output.status.success(), "{output:?}");
+        assert!(text(&output.stderr).contains("every member has completed"), "{output:?}");
+    }
+
+    // A member that lacks a message must not confirm that none is left.
+    cluster[2].kill();
+    user.body(&cluster[1].url("0xSW:0x001:secret"), &["--data", "green"]);
+    cluster[2].restart();
+    let output = until("the member erases", || {
+        Some(cluster[2].cmtpd(&erase(selectors[0]))).filter(|it| it.status.success())
+    });
+    assert!(text(&output.stdout).contains("forgotten"), "{output:?}");
+}
+
+#[test]
+fn policy_commands_use_the_policies_in_force() {
+    // [CLU-49]
+    let mut cluster = with_learner();
+    let caller = Home::new().did;
+    let explain = ["policy", "explain", "--as", &caller, "--target", "0xS:0x001:color"];
+    let run = |member: &Node, arguments: &[&str]| {
+        let output = member.cmtpd(arguments);
+        (text(&output.stdout), text(&output.stderr))
+    };
+    write_policies(&cluster[1], ALL);
+    write_peer(cluster[1].data(), "shop", &Home::new().did, "read = [\"0xS:**\"]", ALL);
+    cluster.command(&["cluster", "apply", "--yes"]);
+    let check = succeeds(&cluster[1], &["policy", "check"]);
+    let forwarded = [&explain[..], &["--peer", "shop"]].concat();
+    for id in [1, 2] {
+        for arguments in [&explain[..], &forwarded] {
+            let (result, notes) = run(&cluster[id], arguments);
+            assert!(result.starts_with("allowed") && notes.is_empty(), "{id}: {result}{notes}");
+        }
+        assert_eq!(succeeds(&cluster[id], &["policy", "check"]), check);
+    }
+
+    write_policies(&cluster[1], &format!("{ALL}\n{NO_COLOR}"));
+    let (result, notes) = run(&cluster[1], &explain);
+    assert!(result.starts_with("allowed") && notes.contains("differ"), "{result}{notes}");
+    let (result, notes) = run(&cluster[1], &["policy", "check"]);
+    assert!(result == check && notes.contains("differ"), "{result}{notes}");
+    let files = cluster[1].data().join("policies");
+    let of_files = [&explain[..], &[files.to_str().unwrap()]].concat();
+    assert!(run(&cluster[1], &of_files).0.starts_with("denied"));
+
+    // Invalid files fail the check, and do not change what is in force.
+    cluster.command(&["cluster", "apply", "--yes"]);
+    write_policies(&cluster[1], "permit");
+    assert!(fails(&cluster[1], &["policy", "check"]).contains("a.cedar"));
+    assert!(run(&cluster[1], &explain).0.starts_with("denied"));
+
+    cluster.command(&["cluster", "check"]);
+    cluster[2].kill();
+    for arguments in [&explain[..], &forwarded] {
+        let (result, notes) = run(&cluster[2], arguments);
+        assert!(result.starts_with("denied") && notes.contains("may be behind"), "{result}{notes}");
+    }
+}
+
+fn checkpoint(member: &Node) -> String {
+    fs::read_to_string(member.data().join("log/0/checkpoint")).unwrap_or_default()
+}
+
+/// Returns the cosignature lines of member `id`.
+fn cosignatures(note: &str, id: u64) -> Vec<&str> {
+    note.split_inclusive('\n').filter(|line| line.contains(&format!("/member/{id} "))).collect()
+}
+
+/// Returns a killed cluster whose last checkpoint only member 1 has cosigned.
+fn with_one_cosignature() -> Cluster {
+    let mut cluster = with_learner();
+    cluster[2].kill();
+    User::new(&cluster[1]).body(&cluster[1].url("0xSW:0x001:color"), &["--data", "blue"]);
+    until("the leader has cosigned all entries", || {
+        let note = checkpoint(&cluster[1]);
+        let is_last = note.lines().nth(1)? == entries(&cluster[1]).len().to_string();
+        (is_last && cosignatures(&note, 1).len() == 1).then_some(())
+    });
+    cluster[1].kill();
+    cluster
+}
+
+/// Restarts both members, and asserts that the checkpoint gets one line of each.
+fn assert_cosigned_once(cluster: &mut Cluster) {
+    cluster[1].restart();
+    // A member opens its log before it serves.
+    cluster.command(&["cluster", "invite"]);
+    assert_eq!(cosignatures(&checkpoint(&cluster[1]), 1).len(), 1);
+    cluster[2].restart();
+    let note = until("member 2 has cosigned", || {
+        Some(checkpoint(&cluster[1])).filter(|note| !cosignatures(note, 2).is_empty())
+    });
+    assert_eq!([1, 2].map(|id| cosignatures(&note, id).len()), [1, 1], "{note}");
+}
+
+#[test]
+fn a_restart_repeats_no_cosignature() {
+    // [LOG-25]
+    assert_cosigned_once(&mut with_one_cosignature());
+}
+
+#[test]
+fn a_checkpoint_full_of_repeated_cosignatures_shrinks() {
+    // [LOG-25]
+    let mut cluster = with_one_cosignature();
+    let mut note = checkpoint(&cluster[1]);
+    let line = cosignatures(&note, 1)[0].to_owned();
+    while (note.len() + line.len()) as u64 <= limits::CHECKPOINT_MAX {
+        note += &line;
+    }
+    fs::write(cluster[1].data().join("log/0/checkpoint"), note).unwrap();
+    assert_cosigned_once(&mut cluster);
+}
