@@ -2,6 +2,8 @@
 
 pub(crate) mod channel;
 pub(crate) mod client;
+pub(crate) mod dial;
+pub(crate) mod failover;
 pub(crate) mod lines;
 pub(crate) mod link;
 pub(crate) mod retry;

@@ -4,16 +4,20 @@
 use std::error::Error;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use cmtp_codec::PublicKey;
 use cmtp_spec::limits;
+use quinn::ConnectionError;
 use tokio::sync::Mutex;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::clock;
 use crate::connection::Connection;
 use crate::connection::client::Client;
+use crate::connection::dial::{Address, Dialed, Dialer};
+use crate::connection::failover::Failover;
 use crate::connection::retry::RetryBackoff;
 use crate::connection::streaming::Streaming;
 use crate::message::error::CallError;
@@ -26,7 +30,9 @@ use crate::trust::{Trust, TrustedBy, Untrusted};
 /// A connection to one node that reconnects and retries automatically.
 ///
 /// All calls and all clones share one [`Connection`]. The channel replaces it when it is lost or
-/// when the node stops accepting requests on it.
+/// when the node stops accepting requests on it. If the node has several addresses, as a cluster
+/// does, the channel also replaces a connection that has been silent for over a second while
+/// another address works.
 ///
 /// A call is retried only when that is safe, and never after the request's deadline (`not-after`).
 /// A retry sends identical bytes, so a write is not executed twice. The first connection pins the
@@ -72,7 +78,18 @@ struct ChannelInner {
 #[derive(Debug)]
 struct ChannelState {
     trust: Trust,
-    connection: Option<Connection>,
+    current: Option<Current>,
+    /// The last address that stopped responding.
+    silent: Option<Address>,
+}
+
+/// A channel's connection.
+#[derive(Debug)]
+struct Current {
+    connection: Connection,
+    address: Address,
+    /// The task that replaces the connection if its address fails.
+    _failover: Option<AbortOnDropHandle<()>>,
 }
 
 impl Channel {
@@ -91,7 +108,7 @@ impl Channel {
                 port,
                 node: trust.root().map_or_else(OnceLock::new, OnceLock::from),
                 created: Instant::now(),
-                state: Mutex::new(ChannelState { trust, connection: None }),
+                state: Mutex::new(ChannelState { trust, current: None, silent: None }),
                 connections: AtomicU64::new(0),
                 resent: AtomicU64::new(0),
             }),
@@ -132,19 +149,20 @@ impl Channel {
     /// # Errors
     /// [`ConnectError`].
     pub async fn connect(&self) -> Result<Connection, ConnectError> {
-        let ChannelInner { client, host, port, node, state, connections, .. } = &*self.inner;
-        let mut state = state.lock().await;
+        let mut state = self.inner.state.lock().await;
         if let Some(connection) = state.open() {
             return Ok(connection);
         }
         // [QUI-22] Requests below the GOAWAY id MUST be able to finish. They hold the old
         // connection open.
-        state.connection = None;
+        if let Some(lost) = state.current.take().filter(Current::has_timed_out) {
+            state.silent = Some(lost.address);
+        }
+        let dialer = self.inner.dialer(&state);
         // Boxed, because every call contains this future and few calls connect.
-        let connection = Box::pin(client.connect_to(host, *port, state.trust)).await?;
-        state.pin_node(node, &connection)?;
-        state.connection = Some(connection.clone());
-        connections.fetch_add(1, Ordering::Relaxed);
+        let dialed = Box::pin(dialer.dial()).await?;
+        let connection = dialed.connection.clone();
+        self.inner.adopt(&mut state, dialed)?;
         Ok(connection)
     }
 
@@ -166,7 +184,7 @@ impl Channel {
     /// Calls [`Connection::log_seen`] on the current connection. Returns `None` if there is no
     /// connection. An inconsistency that an earlier connection found takes precedence.
     pub async fn log_seen(&self) -> Option<LogSeen> {
-        let connection = self.inner.state.lock().await.connection.clone();
+        let connection = self.inner.state.lock().await.connection().cloned();
         if let Some(broken) = self.broken_log() {
             return Some(LogSeen::Broken(broken));
         }
@@ -308,7 +326,7 @@ impl Channel {
     /// Closes all connections of the channel's [`Client`] and waits until the close frames are
     /// sent. Calls in flight fail.
     pub async fn close(&self) {
-        let connection = self.inner.state.lock().await.connection.take();
+        let connection = self.inner.state.lock().await.current.take();
         self.inner.client.close().await;
         drop(connection);
     }
@@ -345,9 +363,47 @@ impl Channel {
     }
 }
 
+impl ChannelInner {
+    fn dialer(&self, state: &ChannelState) -> Dialer {
+        Dialer {
+            client: Arc::clone(&self.client),
+            host: self.host.clone(),
+            port: self.port,
+            trust: state.trust,
+            silent: state.silent.clone(),
+        }
+    }
+
+    /// Makes `dialed` the channel's connection, and returns the previous one.
+    fn adopt(
+        self: &Arc<Self>,
+        state: &mut ChannelState,
+        dialed: Dialed,
+    ) -> Result<Option<Current>, ConnectError> {
+        state.pin_node(&self.node, &dialed.connection)?;
+        let failover = dialed.address.has_alternatives.then(|| {
+            let failover = Failover::new(&dialed, self.dialer(state));
+            AbortOnDropHandle::new(tokio::spawn(fail_over(Arc::downgrade(self), failover)))
+        });
+        self.connections.fetch_add(1, Ordering::Relaxed);
+        let Dialed { connection, address } = dialed;
+        Ok(state.current.replace(Current { connection, address, _failover: failover }))
+    }
+}
+
+impl Current {
+    fn has_timed_out(&self) -> bool {
+        matches!(self.connection.wire().quic.close_reason(), Some(ConnectionError::TimedOut))
+    }
+}
+
 impl ChannelState {
+    fn connection(&self) -> Option<&Connection> {
+        self.current.as_ref().map(|current| &current.connection)
+    }
+
     fn open(&self) -> Option<Connection> {
-        self.connection.as_ref().filter(|open| open.is_open()).cloned()
+        self.connection().filter(|open| open.is_open()).cloned()
     }
 
     /// Pins the node of `connection`, or fails if another node is pinned.
@@ -462,6 +518,26 @@ impl From<CallError> for ChannelError {
     fn from(source: CallError) -> Self {
         let outcome_unknown = source.is_outcome_unknown();
         Self::Call { source, outcome_unknown }
+    }
+}
+
+/// Replaces the connection that `failover` monitors, once its address has failed.
+async fn fail_over(channel: Weak<ChannelInner>, failover: Failover) {
+    while let Some(other) = failover.replacement().await {
+        let Some(channel) = channel.upgrade() else { return };
+        let mut state = channel.state.lock().await;
+        // This task may not have noticed yet that it was aborted.
+        if !state.connection().is_some_and(|it| failover.monitors(it)) {
+            return;
+        }
+        let to = other.address.socket;
+        // [CLU-46] The silent connection stays unless the other one leads to the same node.
+        let Ok(Some(old)) = channel.adopt(&mut state, other) else { continue };
+        tracing::info!(from = %old.address.socket, %to, "left an address that does not respond");
+        // Requests in flight fail as on any lost connection, and are resent if that is safe.
+        old.connection.close();
+        state.silent = Some(old.address);
+        return;
     }
 }
 

@@ -10,10 +10,9 @@ use bytes::Bytes;
 use cmtp_spec::{CloseCode, limits};
 use quinn::{ConnectionError, Endpoint, TransportConfig, TransportErrorCode, VarInt};
 use rustls::pki_types::CertificateDer;
-use tokio::task::JoinSet;
 
-use crate::clock;
 use crate::connection::Connection;
+use crate::connection::dial::Dialer;
 use crate::connection::tls_sessions::{CaCheck, TlsProfile, TlsSessions};
 use crate::identity::Identity;
 use crate::identity::token::{Token, TokenError};
@@ -25,7 +24,7 @@ use crate::quic::wire::{Established, Wire};
 use crate::session::{Authenticator, Login, Sessions};
 use crate::trust::known_logs::KnownLogs;
 use crate::trust::{KeyListNumbers, Trust, Untrusted};
-use crate::{quic, url};
+use crate::{clock, quic};
 
 /// Configuration for a [`Client`].
 #[derive(Clone)]
@@ -40,7 +39,8 @@ pub struct ClientConfig {
     /// is buffered in memory.
     pub answer_max: u64,
     /// Time without a packet after which a connection counts as lost. The default and maximum is 30
-    /// seconds. A node that disappears silently is detected no sooner.
+    /// seconds. A node that disappears silently is detected no sooner, unless a
+    /// [`Channel`](crate::Channel) reaches it at another address.
     pub idle_timeout: Duration,
     /// The last log checkpoint that this identity saw of each node. In memory by default.
     ///
@@ -188,7 +188,18 @@ impl Client {
         host: &str,
         trust: Trust,
     ) -> Result<Connection, ConnectError> {
-        let established = self.establish_with_fallback(address, host, trust);
+        self.connect_with(address, host, trust, None).await
+    }
+
+    /// Like [`Client::connect`]. `keep_alive` shortens the interval between keep-alives.
+    pub(super) async fn connect_with(
+        &self,
+        address: SocketAddr,
+        host: &str,
+        trust: Trust,
+        keep_alive: Option<Duration>,
+    ) -> Result<Connection, ConnectError> {
+        let established = self.establish_with_fallback(address, host, trust, keep_alive);
         let established = tokio::time::timeout(CONNECT_TIMEOUT, established).await;
         let established = established.map_err(|_elapsed| ConnectError::TimedOut { address })??;
         let (logs, numbers) = (Arc::clone(&self.logs), Arc::clone(&self.numbers));
@@ -211,32 +222,9 @@ impl Client {
         port: u16,
         trust: Trust,
     ) -> Result<Connection, ConnectError> {
-        let members = match url::addresses(host) {
-            Ok(members) if members.len() > 1 => members,
-            _ => return self.connect_to_host(host, port, trust).await,
-        };
-        let connect = |(host, port): (String, u16)| {
-            let client = Arc::clone(self);
-            async move { client.connect_to_host(&host, port, trust).await }
-        };
-        race(host, members.into_iter().map(connect)).await
-    }
-
-    async fn connect_to_host(
-        self: &Arc<Self>,
-        host: &str,
-        port: u16,
-        trust: Trust,
-    ) -> Result<Connection, ConnectError> {
-        let name = || host.to_owned();
-        let addresses = tokio::net::lookup_host((host, port)).await;
-        let addresses =
-            addresses.map_err(|source| ConnectError::Lookup { host: name(), source })?;
-        let connect = |address| {
-            let (client, host) = (Arc::clone(self), name());
-            async move { client.connect(address, &host, trust).await }
-        };
-        race(host, addresses.map(connect)).await
+        let client = Arc::clone(self);
+        let dialer = Dialer { client, host: host.to_owned(), port, trust, silent: None };
+        Ok(dialer.dial().await?.connection)
     }
 
     /// Returns the caller's identity.
@@ -299,10 +287,11 @@ impl Client {
         address: SocketAddr,
         host: &str,
         trust: Trust,
+        keep_alive: Option<Duration>,
     ) -> Result<Established, ConnectError> {
         let ca_check = ca_check(address, trust);
         let profile = self.tls.profile(ca_check)?;
-        let established = self.establish(address, host, trust, &profile).await;
+        let established = self.establish(address, host, trust, keep_alive, &profile).await;
         // [IDY-9] If the key list lacks the certificate's key, the client MUST discard the session
         // and connect once without it. The node may have a new key.
         match established {
@@ -310,7 +299,7 @@ impl Client {
                 Untrusted::ForeignCertificate { .. } | Untrusted::NotVouched,
             )) if self.tls.forget(&profile) => {
                 let profile = self.tls.profile(ca_check)?;
-                self.establish(address, host, trust, &profile).await
+                self.establish(address, host, trust, keep_alive, &profile).await
             }
             established => established,
         }
@@ -321,9 +310,14 @@ impl Client {
         address: SocketAddr,
         host: &str,
         trust: Trust,
+        keep_alive: Option<Duration>,
         profile: &TlsProfile,
     ) -> Result<Established, ConnectError> {
-        let config = profile.config(transport(self.idle_timeout));
+        let mut transport = transport(self.idle_timeout);
+        if let Some(interval) = keep_alive.filter(|it| *it < self.idle_timeout / KEEP_ALIVES) {
+            transport.keep_alive_interval(Some(interval));
+        }
+        let config = profile.config(transport);
         let connecting = self.endpoint(address)?.connect_with(config, address, host)?;
         let quic = connecting.await.map_err(|error| match error {
             ConnectionError::ConnectionClosed(close)
@@ -401,33 +395,6 @@ const fn ca_check(address: SocketAddr, trust: Trust) -> CaCheck {
     }
 }
 
-/// Starts the attempts to reach `host` one after another, and returns the first that succeeds.
-pub(super) async fn race<T: Send + 'static, F>(
-    host: &str,
-    attempts: impl Iterator<Item = F>,
-) -> Result<T, ConnectError>
-where
-    F: Future<Output = Result<T, ConnectError>> + Send + 'static,
-{
-    let mut running = JoinSet::new();
-    for (turn, attempt) in (0..).zip(attempts) {
-        running.spawn(async move {
-            tokio::time::sleep(HEAD_START * turn).await;
-            attempt.await
-        });
-    }
-    let mut failed: Option<ConnectError> = None;
-    while let Some(attempt) = running.join_next().await {
-        match attempt {
-            Ok(Ok(connection)) => return Ok(connection),
-            Ok(Err(error)) if failed.is_none() || !error.is_retryable() => failed = Some(error),
-            // An aborted task counts as a failed attempt.
-            Ok(Err(_)) | Err(_) => {}
-        }
-    }
-    Err(failed.unwrap_or_else(|| ConnectError::NoAddress { host: host.to_owned() }))
-}
-
 pub(super) fn transport(idle_timeout: Duration) -> TransportConfig {
     let mut transport = TransportConfig::default();
     // [QUI-4] A node MUST NOT open bidirectional streams.
@@ -435,9 +402,8 @@ pub(super) fn transport(idle_timeout: Duration) -> TransportConfig {
     transport.max_concurrent_uni_streams(VarInt::from_u32(NODE_STREAMS));
     let millis = u32::try_from(idle_timeout.as_millis()).unwrap_or(u32::MAX);
     transport.max_idle_timeout(Some(VarInt::from_u32(millis).into()));
-    // A slow service can leave the connection silent for up to `service-deadline` seconds. This
-    // interval leaves time for a third PING after two are lost.
-    transport.keep_alive_interval(Some(idle_timeout / 4));
+    // A slow service can leave the connection silent for up to `service-deadline` seconds.
+    transport.keep_alive_interval(Some(idle_timeout / KEEP_ALIVES));
     transport
 }
 
@@ -456,8 +422,8 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const NODE_STREAMS: u32 = 8;
 /// `idle-timeout` of chapter 15.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(limits::IDLE_TIMEOUT);
-/// RFC 8305 section 5 suggests 250 ms between attempts.
-const HEAD_START: Duration = Duration::from_millis(250);
+/// Keep-alive intervals in one idle timeout. This leaves time for a third PING after two are lost.
+const KEEP_ALIVES: u32 = 4;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]

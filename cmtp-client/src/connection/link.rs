@@ -15,7 +15,8 @@ use quinn::{ConnectionError, Endpoint, RecvStream};
 use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
 
-use crate::connection::client::{CONNECT_TIMEOUT, race, transport};
+use crate::connection::client::{CONNECT_TIMEOUT, transport};
+use crate::connection::dial::race;
 use crate::quic::control::{Control, Settings};
 use crate::quic::error::ConnectError;
 use crate::quic::exchange::ResponseLimits;
