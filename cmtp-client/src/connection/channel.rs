@@ -253,7 +253,9 @@ impl Channel {
         let sent = self.send_with_retries(request, until, |_, _| None);
         let sent = tokio::time::timeout(timeout.saturating_add(RESPONSE_GRACE), sent).await;
         // An attempt before the timeout may have taken effect.
-        sent.unwrap_or_else(|_elapsed| Err(ChannelError::from(CallError::TimedOut)))
+        sent.unwrap_or_else(|_elapsed| {
+            Err(ChannelError::from(CallError::TimedOut).of(request, false))
+        })
     }
 
     async fn send_with_retries(
@@ -267,7 +269,7 @@ impl Channel {
         loop {
             let tried = match self.connect_by(until).await {
                 Ok(connection) => connection.send(request).await,
-                Err(error) => return Err(error.after(unknown)),
+                Err(error) => return Err(error.of(request, unknown)),
             };
             let wait = match &tried {
                 Ok(response) => after_response(&mut backoff, response),
@@ -278,7 +280,7 @@ impl Channel {
             };
             let last = || match tried {
                 Ok(response) => Ok(response.with_unknown_attempt(unknown)),
-                Err(error) => Err(ChannelError::from(error).after(unknown)),
+                Err(error) => Err(ChannelError::from(error).of(request, unknown)),
             };
             // No node dispatches a request after its not-after, so stop retrying then.
             let Some(wait) = wait.filter(|&wait| fits(wait, until)) else {
@@ -297,9 +299,9 @@ impl Channel {
     pub async fn send_once(&self, request: &PreparedRequest) -> Result<Answer, ChannelError> {
         let sent_before = request.may_have_been_sent();
         let connection = self.connect().await.map_err(ChannelError::from);
-        let connection = connection.map_err(|error| error.after(sent_before))?;
+        let connection = connection.map_err(|error| error.of(request, sent_before))?;
         let sent = connection.send(request).await.map_err(ChannelError::from);
-        sent.map_err(|error| error.after(sent_before))
+        sent.map_err(|error| error.of(request, sent_before))
     }
 
     /// Sends a request and returns its response as a stream. A broken stream is not retried or
@@ -334,11 +336,11 @@ impl Channel {
     /// Connects, with retries until `deadline` (microseconds since 1970).
     async fn connect_by(&self, deadline: u64) -> Result<Connection, ChannelError> {
         let mut backoff = RetryBackoff::new();
-        let mut last = None;
+        let mut last: Option<ConnectError> = None;
         loop {
             let left = Duration::from_micros(deadline.saturating_sub(clock::now()));
             if left.is_zero() {
-                return Err(CallError::TooLate.into());
+                return Err(last.map_or_else(|| CallError::TooLate.into(), ChannelError::from));
             }
             if let Some(connection) =
                 self.inner.state.try_lock().ok().and_then(|state| state.open())
@@ -459,7 +461,8 @@ impl ChannelError {
         }
     }
 
-    /// Returns whether a write may have taken effect although no response arrived.
+    /// Returns whether a write may have taken effect although no response arrived. A read that the
+    /// channel sent has no effect, so this is `false` for it.
     pub const fn is_outcome_unknown(&self) -> bool {
         match self {
             Self::Prepare(_) => false,
@@ -478,6 +481,16 @@ impl ChannelError {
             }
         }
         self
+    }
+
+    /// Like [`ChannelError::after`], but leaves the outcome of a read known.
+    fn of(self, request: &PreparedRequest, unknown: bool) -> Self {
+        match self {
+            error if request.is_write() => error.after(unknown),
+            Self::Prepare(error) => Self::Prepare(error),
+            Self::Connect { source, .. } => Self::Connect { source, outcome_unknown: false },
+            Self::Call { source, .. } => Self::Call { source, outcome_unknown: false },
+        }
     }
 }
 
@@ -585,8 +598,12 @@ mod tests {
         FakeNode::listen(NODE, binding::ALPN)
     }
 
-    fn write() -> Request {
+    fn read() -> Request {
         Request::new(Fqmn::parse("0xS:echo").unwrap()).body("hello")
+    }
+
+    fn write() -> Request {
+        Request::new(Fqmn::parse("0xSW:echo").unwrap()).body("hello")
     }
 
     /// Resets the request's stream without a response.
@@ -609,8 +626,8 @@ mod tests {
             (peer, control)
         };
         let calls = async {
-            let (one, other) = tokio::join!(channel.call(write()), channel.call(write()));
-            (one.unwrap(), other.unwrap(), channel.call(write()).await.unwrap())
+            let (one, other) = tokio::join!(channel.call(read()), channel.call(read()));
+            (one.unwrap(), other.unwrap(), channel.call(read()).await.unwrap())
         };
         let (responses, _open) = tokio::join!(calls, script);
         assert!(responses.0.is_success() && responses.1.is_success() && responses.2.is_success());
@@ -644,9 +661,9 @@ mod tests {
             (new, new_control)
         };
         let calls = async {
-            let (below, above) = tokio::join!(channel.call(write()), channel.call(write()));
+            let (below, above) = tokio::join!(channel.call(read()), channel.call(read()));
             assert!(below.unwrap().is_success() && above.unwrap().is_success());
-            channel.call(write()).await.unwrap()
+            channel.call(read()).await.unwrap()
         };
         let (third, _open) = tokio::join!(calls, script);
         assert!(third.is_success());
@@ -670,7 +687,7 @@ mod tests {
             again.answer(&recorded).await;
             (new, control)
         };
-        let (response, _open) = tokio::join!(channel.call(write()), script);
+        let (response, _open) = tokio::join!(channel.call(read()), script);
         let response = response.unwrap();
         assert!(response.is_success() && response.is_recorded() && !response.is_outcome_unknown());
     }
@@ -705,12 +722,12 @@ mod tests {
         };
         let calls = async {
             for _ in again {
-                assert!(channel.call(write()).await.unwrap().is_success());
+                assert!(channel.call(read()).await.unwrap().is_success());
             }
             for status in final_statuses {
-                assert_eq!(channel.call(write()).await.unwrap().status(), status);
+                assert_eq!(channel.call(read()).await.unwrap().status(), status);
             }
-            let recorded = channel.call(write()).await.unwrap();
+            let recorded = channel.call(read()).await.unwrap();
             assert_eq!(recorded.status(), Status::INTERNAL_ERROR);
         };
         let ((), _open) = tokio::join!(calls, script);
@@ -775,6 +792,26 @@ mod tests {
         let (error, origins) = tokio::join!(call, script);
         assert!(error.is_outcome_unknown(), "{error:?}");
         assert!(origins.len() > 1 && origins.iter().all(|origin| *origin == origins[0]));
+    }
+
+    #[tokio::test]
+    async fn lost_read_has_no_unknown_outcome() {
+        let node = listen();
+        let channel = channel(&node);
+        let script = async {
+            let (peer, control) = node.greet().await;
+            lose(peer.request().await);
+            lose(peer.request().await);
+            let rejection = Sample { status: Status::FORBIDDEN, refused: true, ..peer.answer() };
+            peer.request().await.answer(&rejection).await;
+            (peer, control)
+        };
+        let calls = async {
+            let request = channel.prepare(read()).await.unwrap();
+            assert!(!channel.send_once(&request).await.unwrap_err().is_outcome_unknown());
+            assert!(!channel.send(&request).await.unwrap().is_outcome_unknown());
+        };
+        let ((), _open) = tokio::join!(calls, script);
     }
 
     #[tokio::test]

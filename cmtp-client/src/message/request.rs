@@ -262,6 +262,11 @@ impl PreparedRequest {
         clock::now() >= self.not_after
     }
 
+    /// Returns whether the target has a write opcode.
+    pub fn is_write(&self) -> bool {
+        Fqmn::parse_target(self.target()).is_ok_and(|target| target.is_write())
+    }
+
     /// Returns whether this is a write to a peer of the node.
     ///
     /// The node can learn its outcome long after the deadline. Send the request again to fetch the

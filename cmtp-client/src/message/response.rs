@@ -156,7 +156,9 @@ impl Answer {
     /// This happens if the node can't tell, if an earlier attempt ended without a response, or if
     /// the write [is still open](Answer::is_still_open).
     pub fn is_outcome_unknown(&self) -> bool {
-        self.follows_unknown() || self.is_still_open() || self.status_details().is_outcome_unknown()
+        self.follows_unknown() && self.is_write()
+            || self.is_still_open()
+            || self.status_details().is_outcome_unknown()
     }
 
     /// Returns the verdict. Every response is authentic, except a rejection before the node
@@ -184,11 +186,13 @@ impl Answer {
     /// Returns whether a resent write was rejected at admission, which says nothing about the
     /// earlier attempt.
     fn hides_earlier_attempt(&self) -> bool {
+        self.follows_unknown() && self.refused_at() == Some(Step::ADMIT) && self.is_write()
+    }
+
+    fn is_write(&self) -> bool {
         let origin = self.replay.message.links.first().and_then(Link::layer);
         let target = origin.and_then(|origin| origin.text(FieldIndex::TARGET));
-        self.follows_unknown()
-            && self.refused_at() == Some(Step::ADMIT)
-            && target.is_some_and(|it| Fqmn::parse_target(it).is_ok_and(|it| it.is_write()))
+        target.is_some_and(|it| Fqmn::parse_target(it).is_ok_and(|it| it.is_write()))
     }
 
     fn follows_unknown(&self) -> bool {

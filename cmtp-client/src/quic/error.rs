@@ -39,26 +39,26 @@ pub enum ConnectError {
     /// The QUIC handshake failed: the peer is unreachable or speaks another protocol.
     #[error("can't connect: {0}")]
     Connection(#[from] quinn::ConnectionError),
-    /// The node is at its connection limit, in total or for the caller's address.
+    /// The node rejected the connection. QUIC gives no reason: the node is a cluster without a
+    /// leader, is stopping, or is at its connection limit, in total or for the caller's address.
     #[error(
-        "the node is stopping, or accepts no more connections from this address for now: all callers at one \
-         address share a limit ({} by default, connections-per-address-max under [limits]), and \
-         many invalid tokens block an address for a while; close some connections and retry",
+        "the node rejected the connection. If it is a cluster, it may have no leader: check that a \
+         majority of its members is running (cmtpd cluster status). Otherwise it is stopping, or \
+         accepts no more connections from this address for now: all callers at one address share a \
+         limit ({} by default, connections-per-address-max under [limits]), and many invalid \
+         tokens block an address for a while; close some connections and retry",
         limits::CONNECTIONS_PER_ADDRESS_MAX
     )]
     Refused,
     /// The connection attempt timed out.
-    #[error(
-        "no response from {address}; check that the node is running and that firewalls allow UDP \
-         to that port"
-    )]
+    #[error("no response from {address}; {CHECK_NODE}")]
     TimedOut {
         /// The remote address.
         address: SocketAddr,
     },
     /// The caller's deadline passed without a response from the node.
     #[error(
-        "no response from {}; check that the node is running and that firewalls allow UDP to that port",
+        "no response from {}; {CHECK_NODE}",
         if host.contains(',') { host.clone() } else { format!("{host} port {port}") }
     )]
     Unanswered {
@@ -95,3 +95,7 @@ impl ConnectError {
         }
     }
 }
+
+/// A member is silent for its first seconds without a leader, and only then rejects connections.
+const CHECK_NODE: &str = "check that the node is running and that firewalls allow UDP to that port; a \
+                          cluster also needs a leader, and so a majority of its members";

@@ -347,11 +347,11 @@ impl Call {
         let Some(pending) = pending else { return Ok(None) };
         let saved = pending.request();
         if saved.is_over() && !saved.is_forwarded_write() {
-            bail!(
-                "the request in {} is too old to be sent, and may have taken effect; check that, \
-                 then remove the file",
-                named()
-            );
+            let advice = match saved.is_write() {
+                true => ", and may have taken effect; check that, then",
+                false => ";",
+            };
+            bail!("the request in {} is too old to be sent{advice} remove the file", named());
         }
         // The peer's key is compared once it is known.
         let is_same = match self.url.peer() {
