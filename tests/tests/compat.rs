@@ -25,6 +25,13 @@ fn format_2_opens() {
 }
 
 #[test]
+fn format_3_opens() {
+    // The archive's peers, doors and members have fixed addresses.
+    let Some(_network) = Network::enter() else { return };
+    assert!(checks_passed(3) >= 23);
+}
+
+#[test]
 fn cluster_format_1_opens() {
     // The members' addresses are fixed, so they need a network of their own.
     let Some(_network) = Network::enter() else { return };
@@ -130,7 +137,7 @@ fn every_archive_has_a_test() {
     let is_archive = |name: &String| {
         ["format-", "cluster-", "team-", "mesh-"].iter().any(|it| name.starts_with(it))
     };
-    assert_eq!(names.filter(is_archive).count(), 5);
+    assert_eq!(names.filter(is_archive).count(), 6);
 }
 
 fn checks_passed(format: u32) -> u32 {
