@@ -15,7 +15,7 @@ mod counter;
 mod relay;
 
 pub use counter::Counter;
-pub use relay::{Flow, Relay};
+pub use relay::{Arrivals, Flow, Relay};
 
 /// A shop that calls a bank, and Ada, who has a token of the shop.
 ///
