@@ -1,8 +1,9 @@
-"""Compares three members with a single node and with three etcd members, and times a catch-up."""
+"""Compares three members with a single node and with three etcd members, and times failovers and a catch-up."""
 
 import argparse
 import json
 import os
+import random
 import re
 import socket
 import statistics
@@ -58,12 +59,16 @@ class Servers:
 
     def pause(self, leader: int, write: Callable[[int], object]) -> float:
         """Kills the leader, and returns the seconds until a write through another member succeeds."""
-        self.processes[leader].kill()
+        return self.outage(leader, lambda: retry(lambda: write((leader + 1) % 3)))
+
+    def outage(self, member: int, resume: Callable[[], object]) -> float:
+        """Kills a member, and returns the seconds that `resume` takes. Then starts the member again."""
+        self.processes[member].kill()
         killed = time.monotonic()
-        retry(lambda: write((leader + 1) % 3))
+        resume()
         seconds = time.monotonic() - killed
-        self.processes[leader].wait()
-        self.processes[leader] = self.start(leader)
+        self.processes[member].wait()
+        self.processes[member] = self.start(member)
         time.sleep(3)
         return seconds
 
@@ -86,7 +91,11 @@ class Cmtp(Servers):
         if size > 1:
             retry(lambda: all(it["role"] != "learner" for it in self.status()["members"]))
         retry(lambda: self.admin("status"))
-        self.token = self.admin("grant", "--to", caller, "--scope", "0xS:**", "--write", "0xS:**").strip()
+        self.caller = caller
+        self.grant()
+
+    def grant(self) -> None:
+        self.token = self.admin("grant", "--to", self.caller, "--scope", "0xS:**", "--write", "0xS:**").strip()
 
     def admin(self, *arguments: str, member: int = 0) -> str:
         return run(self.cmtpd, *arguments, "--data", self.folder / str(member))
@@ -120,6 +129,23 @@ class Cmtp(Servers):
         url = f"cmtp://{self.addresses[member]}/0xSW:0x001:pause"
         command: list[str | Path] = [self.cmtp, "call", url, "--token", self.token, "--data", "x"]
         subprocess.run(command, check=True, capture_output=True, timeout=0.3)
+
+    def door_pause(self, member: int) -> float:
+        """Kills the member that a door uses, and returns the seconds that the door's next write takes."""
+        members = ",".join(self.addresses[member:] + self.addresses[:member])
+        address, did = free_address(), self.admin("did").strip()
+        door: list[str | Path] = [self.cmtp, "door", f"cmtp://{did}@{members}", "--listen", address]
+
+        def write() -> None:
+            request = urllib.request.Request(f"http://{address}/0xSW:0x001:pause", b"x", method="PUT")
+            urllib.request.urlopen(request, timeout=30).close()
+
+        with background([*door, "--token", self.token, "--write", "0xS:0x001:**"]):
+            retry(write)
+            # The kill must not always hit the same phase of the door's timers.
+            time.sleep(random.uniform(0, 0.25))
+            write()
+            return self.outage(member, write)
 
 
 class Etcd(Servers):
@@ -180,8 +206,17 @@ def compare(single: Cmtp, cluster: Cmtp, etcd: Etcd, rounds: int) -> None:
     etcd.rate("put", seconds="8")
     samples = [{name: measure() for name, measure in measures.items()} for _ in range(rounds)]
     for name in measures:
-        values = sorted(sample[name] for sample in samples)
-        print(f"{name}: median {statistics.median(values):.2f}, from {values[0]:.2f} to {values[-1]:.2f}", flush=True)
+        report(name, [sample[name] for sample in samples])
+
+
+def door_pauses(cluster: Cmtp, kills: int) -> None:
+    for role, offset in {"leader": 0, "follower": 1}.items():
+        pauses = [cluster.door_pause((cluster.leader() + offset) % 3) for _ in range(kills)]
+        report(f"pause in s, door on a killed {role}", pauses)
+
+
+def report(name: str, values: list[float]) -> None:
+    print(f"{name}: median {statistics.median(values):.2f}, from {min(values):.2f} to {max(values):.2f}", flush=True)
 
 
 def catch_up(cluster: Cmtp, entries: int) -> None:
@@ -205,8 +240,9 @@ def catch_up(cluster: Cmtp, entries: int) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binaries", type=Path, help="directory with cmtp, cmtpd and cmtp-bench")
-    parser.add_argument("etcd", type=Path, help="the etcd program")
+    parser.add_argument("etcd", type=Path, nargs="?", help="the etcd program; without it, only a door's pause is measured")
     parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--kills", type=int, default=9, help="kills of each role under a door")
     parser.add_argument("--entries", type=int, default=1_000_000)
     options = parser.parse_args()
     with ExitStack() as stack:
@@ -214,10 +250,15 @@ def main() -> None:
         os.environ["CMTP_HOME"] = str(folder / "home")
         run(options.binaries / "cmtp", "id", "new", "--no-passphrase")
         caller = run(options.binaries / "cmtp", "id", "show").strip()
-        single = Cmtp(options.binaries, folder / "single", 1, caller)
-        stack.callback(single.close)
         cluster = Cmtp(options.binaries, folder / "cluster", 3, caller)
         stack.callback(cluster.close)
+        door_pauses(cluster, options.kills)
+        if options.etcd is None:
+            return
+        # A token lasts only minutes.
+        cluster.grant()
+        single = Cmtp(options.binaries, folder / "single", 1, caller)
+        stack.callback(single.close)
         etcd = Etcd(options.etcd, options.binaries, folder / "etcd")
         stack.callback(etcd.close)
         compare(single, cluster, etcd, options.rounds)
