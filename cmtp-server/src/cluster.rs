@@ -7,8 +7,8 @@
 //! A [`Joiner`], [`init`] or [`join`] prepares a data directory, [`Member`] runs it, and [`Admin`]
 //! sends an operator's commands to the running cluster.
 
-mod address_change;
 mod access;
+mod address_change;
 mod admin;
 mod admission;
 pub(crate) mod backup;

@@ -12,7 +12,9 @@ use crate::cluster::admin::Admin;
 use crate::cluster::error::{ClusterError, at};
 use crate::cluster::identity::{MemberFile, raft_directory, started_flag};
 use crate::node::lag::LagError;
-use crate::storage::cluster::{ClusterStatus, MemberId, Origin, saved_mark};
+use crate::storage::cluster::{
+    ClusterStatus, MemberId, MemberProblem, Origin, ProblemKind, saved_mark,
+};
 
 /// Waits until the running member in `data` has every entry that its leader has now, and returns
 /// their number. Blocks for at most ten seconds.
@@ -108,7 +110,9 @@ fn compare(
     let member = |id| status.members.iter().find(|member| member.id == id);
     let leader = member(status.reporter).filter(|_| status.is_from_leader());
     let leader = *target.get_or_insert(leader.and_then(|it| it.entries).ok_or(LagError::NoLeader)?);
+    let is_disputed = |it: &MemberProblem| it.kind == ProblemKind::Conflict;
     let own = member(id).filter(|it| it.reachable && !it.rolled_back);
+    let own = own.filter(|it| !it.problem.as_ref().is_some_and(is_disputed));
     let entries = own.and_then(|it| it.entries).ok_or(LagError::Unconfirmed)?;
     if entries < leader { Err(LagError::Behind { entries, leader }) } else { Ok(leader) }
 }
@@ -172,5 +176,10 @@ mod tests {
         assert_eq!(check(|it| it.members.truncate(1)), Err(LagError::Unconfirmed));
         assert_eq!(check(|it| it.members[1].reachable = false), Err(LagError::Unconfirmed));
         assert_eq!(check(|it| it.members[1].rolled_back = true), Err(LagError::Unconfirmed));
+        let dispute = |it: &mut ClusterStatus| {
+            it.members[1].problem =
+                Some(MemberProblem { kind: ProblemKind::Conflict, detail: String::new() });
+        };
+        assert_eq!(check(dispute), Err(LagError::Unconfirmed));
     }
 }
