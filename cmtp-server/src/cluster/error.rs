@@ -32,7 +32,7 @@ pub enum ClusterError {
     #[error("{} already has a node; a new member needs an empty data directory", .0.display())]
     NotEmpty(PathBuf),
     /// The data directory was restored or recovered, and has not started its new log yet.
-    #[error("{} was restored or recovered; start it once as a single node, or finish `cmtpd cluster recover`", .0.display())]
+    #[error("{} was restored or recovered; if it is a member's backup, finish `cmtpd cluster recover` first; then start it once as a single node, without the flags and variables of a member", .0.display())]
     Restored(PathBuf),
     /// The member has not finished copying the journal.
     #[error("this member was still catching up with its cluster; use another member")]

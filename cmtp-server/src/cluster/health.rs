@@ -39,6 +39,7 @@ impl MemberState {
 
     /// [CLU-38] Logs each problem of a member when it starts and when it ends. Never returns.
     pub(super) async fn keep_logging_problems(&self) {
+        let mut seen = BTreeMap::new();
         let mut logged = BTreeMap::new();
         loop {
             sleep(LOG_INTERVAL).await;
@@ -50,7 +51,9 @@ impl MemberState {
             for member in &status.members {
                 let problem = status.problem(member);
                 let kind = problem.as_ref().map(|it| it.kind);
-                if logged.insert(member.id, kind).flatten() == kind {
+                // One failed ping, as during a member's start, is not worth a line.
+                let is_new = seen.insert(member.id, kind) != Some(kind);
+                if is_new || logged.insert(member.id, kind).flatten() == kind {
                     continue;
                 }
                 match problem {
@@ -98,4 +101,4 @@ const NO_LEADER: &str = "this member knows no leader: a majority of the voters i
                          cannot reach its address";
 /// Time without a leader after which a member rejects clients. An election takes under two seconds.
 pub(super) const LEADER_WAIT: Duration = Duration::from_secs(5);
-const LOG_INTERVAL: Duration = Duration::from_millis(500);
+const LOG_INTERVAL: Duration = Duration::from_secs(1);

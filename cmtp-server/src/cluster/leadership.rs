@@ -86,7 +86,10 @@ impl MemberState {
             Duration::from_secs(limits::DRAIN_TIMEOUT)
         };
         let finish = async {
-            node.pipeline().traffic.drain(patience).await;
+            let left = node.pipeline().traffic.drain(patience).await;
+            if left > 0 {
+                tracing::warn!(left, "some requests did not finish in time and were cancelled");
+            }
             node.summarize().await;
         };
         tokio::select! {

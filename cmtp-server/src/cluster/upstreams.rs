@@ -33,14 +33,12 @@ impl MemberState {
 
     async fn better_connected(&self, epoch: &Epoch) -> Option<BetterLeader> {
         self.unreachable_routes().await.ok().filter(|routes| !routes.is_empty())?;
-        let voters = self.consensus.members().into_iter();
         let ask = async |peer| {
             let routes =
                 Control::UnreachableRoutes.send::<BTreeSet<String>>(&self.port, &peer).await;
             Some((peer, routes.ok()?))
         };
-        let others =
-            join_all(voters.filter_map(|it| epoch.possible_successor(it.id)).map(ask)).await;
+        let others = join_all(epoch.lasting_successors().into_iter().map(ask)).await;
         // Again, because the service may just have restarted.
         let own = self.unreachable_routes().await.ok()?;
         // A strict subset, so that two members do not take turns.

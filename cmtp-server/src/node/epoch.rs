@@ -123,6 +123,7 @@ impl Standby {
         let config = self.local.with_shared(&settings.config)?;
         let policies = Policies::from_note(&settings.policy)?;
         let (keys, history) = (replica.journal().signing(), replica.storage.history());
+        replica.check_current(&keys).map_err(RebuildError::from)?;
         let RecoveredState { notes, grants, erased, unfinished } =
             RecoveredState::load(&history, replica.index(), now())?;
         let journal = replica.storage.lead(epoch.clone(), config.log.merge_delay, self.room());

@@ -115,6 +115,12 @@ pub(crate) fn replay(
     let (mut applied, mut was_far_behind) = (Ok(()), false);
     history.read(index.next(), |commit| {
         if applied.is_ok() {
+            for (entry, piece) in (commit.first..).zip(&commit.pieces) {
+                // [CLU-37] A member then reports the damage, and leaves the requests to another.
+                if let Err(error) = history.check_key(entry, piece) {
+                    tracing::error!(%error, entry, "the index lacks an entry; run `cmtpd journal check`");
+                }
+            }
             was_far_behind |= index.lacks(history.entries().saturating_sub(commit.first));
             applied = apply_commit(state_rows, commit, &mut erased, now, &more_rows);
         }

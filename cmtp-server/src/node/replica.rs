@@ -15,7 +15,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{io, thread};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
+use cmtp_codec::KeyList;
 use cmtp_codec::journal::Commit;
 use cmtp_spec::EntryType;
 use tokio::sync::Notify;
@@ -30,7 +31,7 @@ pub(crate) use crate::node::replica::check::Digests;
 pub(crate) use crate::node::replica::import::is_importing;
 use crate::node_keys::NodeKeys;
 use crate::services::state;
-use crate::storage::cluster::{Differs, Export, Health, Proposal, Replicated};
+use crate::storage::cluster::{Differs, Export, Health, KeyPrint, Proposal, Replicated};
 use crate::storage::index::Index;
 use crate::storage::journal::{
     Appender, History, Journal, JournalConfig, JournalMetrics, JournalReport, Proposed,
@@ -55,6 +56,8 @@ pub(crate) struct Replica {
     /// Held while keys are destroyed or the index is rebuilt.
     maintenance: Mutex<()>,
     snapshot: Mutex<Option<check::Snapshot>>,
+    /// The number of the journal's last key list.
+    noted_list: AtomicU64,
     /// The damage that was found in the journal, now or before a restart.
     damage: Mutex<Option<String>>,
     /// Free disk space in bytes, as last measured.
@@ -99,9 +102,11 @@ impl Replica {
             maintenance: Mutex::default(),
             snapshot: Mutex::default(),
             damage: Mutex::new(damage::recorded(&config.data)),
+            noted_list: AtomicU64::new(0),
             room: AtomicU64::new(0),
         };
         replica.measure_room();
+        replica.note_list(replica.note(EntryType::KEYS).map_err(RebuildError::from)?);
         Ok(replica)
     }
 
@@ -187,6 +192,9 @@ impl Replica {
         let replayed = replay_last(history, commit, &self.rows, clock::now(), more_rows);
         replayed.map_err(io::Error::other).inspect_err(|error| self.index().distrust(error))?;
         for piece in &commit.pieces {
+            if piece.entry.entry_type == EntryType::KEYS {
+                self.note_list(piece.hidden.content(&piece.entry.seal));
+            }
             if cleanup::is_needed(&piece.entry) {
                 self.needs_cleanup.notify_one();
             } else if piece.entry.entry_type == EntryType::MEMBERS {
@@ -194,6 +202,24 @@ impl Replica {
             }
         }
         Ok(())
+    }
+
+    fn note_list(&self, note: Option<Bytes>) {
+        if let Some(list) = note.and_then(|note| KeyList::from_bytes(note).ok()) {
+            self.noted_list.store(list.number, Ordering::Relaxed);
+        }
+    }
+
+    /// [CLU-39] Fails if the journal has a later key list than `keys`. They must then sign nothing.
+    pub(super) fn check_current(&self, keys: &NodeKeys) -> io::Result<()> {
+        let (own, noted) = (keys.list().number, self.noted_list.load(Ordering::Relaxed));
+        if own >= noted {
+            return Ok(());
+        }
+        Err(io::Error::other(format!(
+            "online.keys has key list {own}, but the cluster uses list {noted}; copy that file from \
+             another member"
+        )))
     }
 
     /// Parses keys from another member. Returns `None` unless they are newer than this member's.
@@ -231,6 +257,16 @@ impl Replicated for Replica {
         lock(&self.damage).clone().or_else(|| self.read_error())
     }
 
+    fn last_time(&self) -> u64 {
+        self.journal().last_time()
+    }
+
+    fn key_print(&self) -> KeyPrint {
+        let keys = self.journal().signing();
+        let secret = Bytes::copy_from_slice(&keys.derived("comparison between members")).get_u64();
+        KeyPrint { list: keys.list().number, secret }
+    }
+
     fn root(&self, entries: u64) -> io::Result<String> {
         self.compute_root(entries)
     }
@@ -240,7 +276,9 @@ impl Replicated for Replica {
         self.storage.appending(|appender| {
             let newer = if keys.is_empty() { None } else { self.newer_keys(&keys)? };
             if commit.first >= appender.next() {
-                appender.sign(&mut commit, newer.as_ref().unwrap_or(&self.journal().signing()));
+                let keys = newer.clone().unwrap_or_else(|| self.journal().signing());
+                self.check_current(&keys)?;
+                appender.sign(&mut commit, &keys);
             }
             self.append(appender, commit)?;
             newer.map_or(Ok(()), |keys| self.use_keys(appender, keys))

@@ -43,7 +43,7 @@ pub(crate) use crate::storage::cluster::epoch::{Epoch, ProposeError};
 pub(crate) use crate::storage::cluster::history::{Differs, REPLACE};
 pub(crate) use crate::storage::cluster::membership::{MEMBERS_MAX, MembershipError};
 pub(crate) use crate::storage::cluster::platform::{
-    BootClock, Export, Health, Lane, Platform, Replicated, Transport,
+    BootClock, Export, Health, KeyPrint, Lane, Platform, Replicated, Transport,
 };
 pub use crate::storage::cluster::problem::{MemberProblem, ProblemKind};
 pub(crate) use crate::storage::cluster::raft::MARK;

@@ -78,7 +78,9 @@ pub(crate) use crate::storage::journal::reserve::{Disk, is_full};
 pub use crate::storage::journal::scan::JournalReport;
 pub(crate) use crate::storage::journal::scan::JournalWalk;
 use crate::storage::journal::store::JournalStore;
-pub(crate) use crate::storage::journal::store::{EntryBytes, UnreadableEntry, last_time};
+pub(crate) use crate::storage::journal::store::{
+    EntryBytes, UnreadableEntry, has_damaged_key, last_time,
+};
 pub(crate) use crate::storage::journal::wal::{allocate, private};
 
 /// A node's journal. Closing it makes every entry durable.

@@ -9,6 +9,7 @@ mod cosigners;
 mod directory;
 pub(crate) mod edge;
 mod marked;
+mod repair;
 mod sequencer;
 
 use std::io;
@@ -24,7 +25,10 @@ use cmtp_codec::log::{
     CheckpointError, Growth, LogProof, NoteSigner, SignedCheckpoint, VerifierKey,
 };
 use tlog_tiles::TileHashReader;
-use tlog_tiles::tlog::{self, EMPTY_HASH, prove_record, prove_tree};
+use tlog_tiles::tlog::{
+    self, EMPTY_HASH, HashReader, check_record, check_tree, prove_record, prove_tree,
+    stored_hash_index, tree_hash,
+};
 use tokio::sync::{oneshot, watch};
 
 use crate::node_keys::NodeKeysError;
@@ -44,6 +48,8 @@ use crate::storage::log::sequencer::{
 /// thread extends the tree.
 pub(crate) struct TransparencyLog {
     dir: LogDir,
+    journal: Follower,
+    last_repair: repair::LastRepair,
     published: watch::Receiver<SignedTree>,
     recent: Arc<Mutex<RecentSeals>>,
     running: Mutex<Option<(Sender<SequencerTask>, JoinHandle<()>)>>,
@@ -131,7 +137,7 @@ impl TransparencyLog {
         let recent = Arc::new(Mutex::new(RecentSeals::default()));
         let sequencer = Sequencer {
             dir: dir.clone(),
-            journal,
+            journal: journal.clone(),
             signer,
             cosigners,
             last_request: Some(Instant::now()),
@@ -148,7 +154,15 @@ impl TransparencyLog {
         let running = Mutex::new(Some((stop, thread)));
         // If this log follows another, a caller may know the earlier one, which had more entries.
         let may_warn = AtomicBool::new(config.number == 0);
-        Ok(Self { dir, published, recent, running, may_warn })
+        Ok(Self {
+            dir,
+            journal,
+            last_repair: Mutex::default(),
+            published,
+            recent,
+            running,
+            may_warn,
+        })
     }
 
     /// Starts signing checkpoints, and returns once one covers all entries.
@@ -228,12 +242,12 @@ impl TransparencyLog {
 
     /// [LOG-9] Proves that entry `index` is in `tree`. Blocks on the disk.
     pub(crate) fn proof(&self, tree: &SignedTree, index: u64) -> Result<LogProof, LogError> {
-        prove(&self.dir, tree, index)
+        self.repairing(|| prove(&self.dir, tree, index))
     }
 
     /// [LOG-7] Proves that `tree` extends the earlier tree of `old` leaves. Blocks on the disk.
     pub(crate) fn growth(&self, tree: &SignedTree, old: u64) -> Result<Growth, LogError> {
-        let path = consistency(&self.dir, tree, old)?;
+        let path = self.repairing(|| consistency(&self.dir, tree, old))?;
         let checkpoint = SignedCheckpoint::parse(&tree.note)?;
         Ok(Growth { old, path, checkpoint })
     }
@@ -259,7 +273,12 @@ impl Drop for TransparencyLog {
 /// [LOG-9] Builds the inclusion proof for entry `index` in `tree` from the log's tiles.
 fn prove(dir: &LogDir, tree: &SignedTree, index: u64) -> Result<LogProof, LogError> {
     let reader = TileHashReader::new(tree.size, tree.root, dir);
-    let path = digests(prove_record(tree.size, index, &reader))?;
+    // The reader does not authenticate every tile, and a wrong proof would make its response invalid.
+    let checked = prove_record(tree.size, index, &reader).and_then(|path| {
+        let leaf = reader.read_hashes(&[stored_hash_index(0, index)])?.pop().unwrap_or(EMPTY_HASH);
+        check_record(&path, tree.size, tree.root, index, leaf).map(|()| path)
+    });
+    let path = digests(checked)?;
     let checkpoint = SignedCheckpoint::parse(&tree.note)?;
     Ok(LogProof { index, path, checkpoint })
 }
@@ -279,7 +298,10 @@ fn consistency(dir: &LogDir, tree: &SignedTree, old: u64) -> Result<Vec<Digest>,
     if old == 0 || old == tree.size {
         return Ok(Vec::new());
     }
-    digests(prove_tree(tree.size, old, &TileHashReader::new(tree.size, tree.root, dir)))
+    let reader = TileHashReader::new(tree.size, tree.root, dir);
+    digests(prove_tree(tree.size, old, &reader).and_then(|path| {
+        check_tree(&path, tree.size, tree.root, old, tree_hash(old, &reader)?).map(|()| path)
+    }))
 }
 
 fn digests(proof: Result<Vec<tlog::Hash>, tlog::Error>) -> Result<Vec<Digest>, LogError> {

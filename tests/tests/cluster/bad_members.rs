@@ -4,13 +4,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use cmtp_client::Request;
+use cmtp_codec::Fqmn;
 use cmtp_tests::clock::Clock;
-use cmtp_tests::cluster::{Cluster, fails};
+use cmtp_tests::cluster::{Cluster, fails, succeeds};
 use cmtp_tests::load::entries;
 use cmtp_tests::witness::until;
-use cmtp_tests::{Node, copy, files};
+use cmtp_tests::{Node, copy, files, stdout_of};
+use futures::future::try_join_all;
+use tokio::task::block_in_place;
 
 use crate::cluster::{CONFIG, User, Watched, assert_sound, await_status, move_member_port, text};
+use crate::erase::grep;
 
 const COLOR: &str = "0xS:0x001:color";
 
@@ -118,7 +123,7 @@ fn with_damage(extension: &str) -> (Cluster, User, String) {
     until("the first file is a segment", || segment.exists().then_some(()));
     cluster.command(&["cluster", "check"]);
     cluster.stop(2);
-    let is_write = |it: &serde_json::Value| it["executed_write"] == true && it["opcode"] == "write";
+    let is_write = |it: &serde_json::Value| it["executed_write"] == true && it["opcode"] == "0xSW";
     let entry = entries(&cluster[2]).iter().position(is_write).unwrap();
     let path = files(cluster[2].data(), &[extension]).into_iter().min().unwrap();
     let mut bytes = fs::read(&path).unwrap();
@@ -151,6 +156,80 @@ fn a_leader_that_cannot_decrypt_a_value_hands_over() {
     cluster.command(&["cluster", "transfer", "2"]);
     assert!(user.body(&cluster.url(COLOR), &[]) == value);
     assert_ne!(cluster.leader(), 2);
+}
+
+#[test]
+fn a_damaged_key_is_not_copied_to_a_new_member() {
+    // [CLU-37]
+    let (mut cluster, user, value) = with_damage("keys");
+    cluster.command(&["cluster", "transfer", "2"]);
+    cluster.remove(3);
+    let new = cluster.add(&cluster.file("new"));
+    cluster.command(&["cluster", "transfer", &new.to_string()]);
+    assert!(user.body(&cluster.url(COLOR), &[]) == value);
+    succeeds(&cluster[new], &["journal", "check"]);
+}
+
+#[test]
+fn a_member_with_older_or_damaged_online_keys_does_not_use_them() {
+    // [CLU-39]
+    let mut cluster = Cluster::start(CONFIG, 3);
+    let [file, other] = [2, 1].map(|id| cluster[id].data().join("online.keys"));
+    let older = fs::read(&file).unwrap();
+    cluster.command(&["keys", "rotate", "--root", &cluster.root()]);
+    cluster.command(&["cluster", "check"]);
+    // The Raft log has the new keys until it is purged.
+    until("the rotation is complete", || {
+        grep(&cluster[2].data().join("cluster"), b"online-keys-v0").is_empty().then_some(())
+    });
+    cluster.stop(2);
+    fs::write(&file, older).unwrap();
+    let member = Watched::restart(&mut cluster, 2, &[]);
+    write_color(&User::new(&cluster[1]), &cluster, "blue");
+    member.logs("online.keys has key list 1, but the cluster uses list 2");
+
+    // No signature covers the secret.
+    let current = fs::read_to_string(&other).unwrap();
+    let mut damaged = current.clone().into_bytes();
+    let digit = &mut damaged[current.find("\nsecret ").unwrap() + 20];
+    *digit = if *digit == b'2' { b'3' } else { b'2' };
+    cluster[2].kill();
+    fs::write(&file, damaged).unwrap();
+    cluster[2].restart();
+    await_status(&cluster[1], "has a damaged file online.keys");
+    assert!(fails(&cluster[1], &["cluster", "transfer", "2"]).contains("fit to lead"));
+
+    cluster.stop(2);
+    fs::write(&file, current).unwrap();
+    cluster[2].restart();
+    cluster.command(&["cluster", "check"]);
+    assert_sound(&cluster, &[]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damaged_tiles_are_rewritten_and_give_no_wrong_proof() {
+    // [CLU-37] Two tiles fill up, so that the first is not part of the tree's edge.
+    let cluster = block_in_place(|| Cluster::start(CONFIG, 1));
+    let (user, saved) = (User::new(cluster.any()), cluster.file("saved"));
+    user.body(&cluster.url("0xS:echo"), &["--save", saved.to_str().unwrap()]);
+    let connection = cluster.caller().connect().await;
+    let echo = || connection.call(Request::new(Fqmn::parse("0xS:0x001:color").unwrap()));
+    for _ in 0..20 {
+        try_join_all((0..30).map(|_| echo())).await.unwrap();
+    }
+    user.body(&cluster.url("0xS:echo"), &["--receipt", "proof"]);
+    let damage = |name: &str| {
+        let path = cluster[1].data().join("log/0/tile").join(name);
+        let intact = fs::read(&path).unwrap();
+        fs::write(&path, [&intact[..5_000], &[!intact[5_000]], &intact[5_001..]].concat()).unwrap();
+        move || fs::read(&path).unwrap() == intact
+    };
+    let is_intact = damage("0/000");
+    stdout_of(&mut user.command(&["prove", saved.to_str().unwrap(), &cluster.url("")]));
+    assert!(is_intact());
+    let is_intact = damage("entries/001");
+    cluster.command(&["cluster", "check"]);
+    assert!(is_intact());
 }
 
 #[test]

@@ -350,10 +350,8 @@ fn a_member_moves_to_another_address_but_its_copy_does_not() {
     copy(cluster[3].data(), clone.node.data());
     cluster[3].restart();
     clone.start();
-    until("the copy is rejected", || {
-        assert!(!clone.process.as_mut()?.has_exited(), "{}", clone.log());
-        clone.log().contains("member 3 still responds").then_some(())
-    });
+    clone.logs("another process runs as member 3");
+    assert_eq!(id_at(&cluster.status(), address_of(3)), Some(3));
     clone.process = None;
     cluster.stop(3);
 
@@ -364,7 +362,9 @@ fn a_member_moves_to_another_address_but_its_copy_does_not() {
     assert_eq!(id_at(&cluster.status(), address_of(3)), Some(3));
 
     moved.set("CMTPD_MEMBER_ADDRESS", &address).start();
-    assert_eq!(id_at(&moved.voters(3), &address), Some(3));
+    until("the address has changed", || {
+        (id_at(&cluster.status(), &address) == Some(3)).then_some(())
+    });
     // A commit now needs the member at its new address, under the same leader.
     let other = cluster.followers().into_iter().find(|id| *id != 3).unwrap();
     cluster.stop(other);

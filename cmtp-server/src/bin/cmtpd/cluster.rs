@@ -113,7 +113,8 @@ enum Command {
     },
     /// Make another member the leader.
     ///
-    /// Clients reconnect. A leader that gets SIGTERM does this by itself.
+    /// Requests in flight get two seconds to finish, and then clients reconnect. A leader that gets
+    /// SIGTERM does this by itself.
     ///
     ///   cmtpd cluster transfer
     ///   cmtpd cluster transfer 2

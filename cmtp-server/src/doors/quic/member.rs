@@ -146,7 +146,9 @@ impl MemberPort {
             let connection = self.handshake(&to.address).await?;
             match tls::peer_key(&connection) == Some(to.key) {
                 true => Ok(connection),
-                false => Err(io::Error::other("another member has that address")),
+                false => {
+                    Err(io::Error::other("another member, or an empty machine, has that address"))
+                }
             }
         };
         let connected: io::Result<Connection> = connecting.await;

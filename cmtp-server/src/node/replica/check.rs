@@ -56,6 +56,7 @@ impl Replica {
         let entries = index.next();
         drop(index);
         self.verify_records()?;
+        self.log().and_then(|log| log.repair()).map_err(io::Error::other)?;
         let rows = HEXLOWER.encode(rows.finish().as_ref());
         Ok(Digests { entries, root: self.compute_root(entries)?, rows })
     }

@@ -14,15 +14,20 @@ use crate::node::recovery::replay;
 use crate::node::replica::{Replica, cleanup};
 use crate::storage::cluster::Export;
 use crate::storage::index::Index;
-use crate::storage::journal::take_commit;
+use crate::storage::journal::{has_damaged_key, take_commit};
 use crate::storage::lock;
 
 impl Replica {
     pub(super) fn export_commits(&self, from: u64) -> io::Result<Export> {
         let (mut commits, mut encoded) = (Vec::new(), Vec::new());
         let (mut next, mut lacks_keys, end) = (from, false, self.journal().entries());
+        let history = self.storage.history();
         while next < end && commits.len() < EXPORT_BYTES {
             let commit = self.storage.commit(next)?;
+            // [CLU-37] The other member would derive no rows from such an entry.
+            (commit.first..)
+                .zip(&commit.pieces)
+                .try_for_each(|(at, it)| history.check_key(at, it))?;
             commit.encode(&mut encoded);
             commits.extend_from_slice(&encoded);
             next = commit.first + commit.pieces.len() as u64;
@@ -35,6 +40,13 @@ impl Replica {
         self.storage.appending(|appender| {
             while !commits.is_empty() {
                 let commit = take_commit(&mut commits)?;
+                // An earlier release does not check this before it sends them.
+                if commit.pieces.iter().any(has_damaged_key) {
+                    return Err(io::Error::other(format!(
+                        "the leader's commit at entry {} has a damaged key",
+                        commit.first
+                    )));
+                }
                 if has_erased(&commit)
                     && commit.first >= appender.next()
                     && !is_importing(&self.data)

@@ -10,7 +10,7 @@ use crate::storage::cluster::history::Differs;
 use crate::storage::cluster::mark::Mark;
 use crate::storage::cluster::message::Request;
 use crate::storage::cluster::platform::{Export, Replicated};
-use crate::storage::cluster::raft::RaftStorage;
+use crate::storage::cluster::raft::{RaftStorage, TransferKind};
 use crate::storage::cluster::roster::{MemberId, Peer};
 
 /// [CLU-15] Sends the commits that `peer` lacks, and then `mark`. Returns the peer's vote.
@@ -42,7 +42,7 @@ pub(super) async fn send(
                 return Err(io::Error::other("the member did not append the commits"));
             }
             if next > length {
-                storage.progress.set_error(peer.id, vote, None);
+                storage.progress.set_error(peer.id, vote, TransferKind::Copy, None);
             }
         }
     }
@@ -79,7 +79,7 @@ impl Consensus {
             return Err(io::Error::other("the vote is not the sender's"));
         }
         if storage.applied(|applied| applied.conflicts_with(&mark)) {
-            return storage.blocking(move |it| Err(it.reject_history(vote, mark.applied))).await;
+            return Err(self.reject_history(vote, mark.applied).await);
         }
         let next = mark.next;
         let finish = move |journal: &dyn Replicated| {

@@ -18,6 +18,9 @@ pub(super) struct Clocks {
     roster: Roster,
     /// The time on which another member has seen a majority agree.
     reported: Option<u64>,
+    /// The earliest time of a running voter that is not before the journal's last entry. It is the
+    /// safest guess: an entry that is dated ahead misdates all later ones too.
+    earliest: Option<u64>,
 }
 
 impl Consensus {
@@ -31,7 +34,15 @@ impl Consensus {
         times.insert(self.id(), own);
         let mut reachable = contacts.values().filter(|it| it.is_reachable());
         let reported = reachable.find_map(|it| Some(now(it, it.report.majority_time?)));
-        Clocks { own, times, roster: self.raft.view().roster, reported }
+        let (roster, last) = (self.raft.view().roster, self.platform().journal.last_time());
+        let is_running =
+            |id| id == self.id() || contacts.get(&id).is_some_and(Contact::is_reachable);
+        let running = roster
+            .voting()
+            .filter(|it| is_running(it.id))
+            .filter_map(|it| times.get(&it.id).copied());
+        let earliest = running.filter(|time| *time >= last || is_close(*time, last)).min();
+        Clocks { own, times, roster, reported, earliest }
     }
 }
 
@@ -46,19 +57,18 @@ impl Clocks {
         self.times.values().copied().find(|time| self.is_common(*time))
     }
 
-    /// [CLU-23] If a majority agrees on another time than `time`, returns the difference.
+    /// [CLU-23] Returns the difference between `time` and the cluster's, if that is too large.
     pub(super) fn error(&self, time: u64) -> Option<Duration> {
         if self.is_common(time) {
             return None;
         }
-        let right = self.majority_time().or(self.reported).filter(|right| !is_close(*right, time));
-        right.map(|right| Duration::from_micros(right.abs_diff(time)))
+        let right = self.majority_time().or(self.reported).or(self.earliest)?;
+        (!is_close(right, time)).then(|| Duration::from_micros(right.abs_diff(time)))
     }
 
-    /// Whether a majority agrees with `time`, or, if the majority's time is unknown, this member does.
-    pub(super) fn is_plausible(&self, time: u64) -> bool {
-        let reference = self.majority_time().or(self.reported).unwrap_or(self.own);
-        self.is_common(time) || is_close(reference, time)
+    /// Whether a majority is known to agree on the time.
+    pub(super) fn is_decided(&self) -> bool {
+        self.majority_time().or(self.reported).is_some()
     }
 
     fn is_common(&self, time: u64) -> bool {

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::storage::cluster::contacts::Contacts;
 use crate::storage::cluster::election::Election;
+use crate::storage::cluster::entry::LogRecord;
 use crate::storage::cluster::history::{Dispute, REPLACE};
 use crate::storage::cluster::mark::Mark;
 use crate::storage::cluster::message::{self, Append, Appended, Request, encode_response};
@@ -131,12 +132,22 @@ impl Consensus {
         }
     }
 
-    async fn on_append(&self, append: Append, records: Bytes) -> io::Result<Appended> {
+    async fn on_append(&self, append: Append, body: Bytes) -> io::Result<Appended> {
+        let records = LogRecord::split(body.clone())?;
         // Raft rejects an older vote itself, and tells the sender.
         if append.vote >= self.raft.view().vote {
+            // [CLU-35] openraft assumes that its committed entries are the leader's, and compares none.
+            let mut positions =
+                append.previous.into_iter().chain(records.iter().map(|it| it.position));
+            if self.raft.storage().applied(|mark| positions.any(|it| mark.excludes(it))) {
+                return Err(self.reject_history(append.vote, append.committed).await);
+            }
+            if self.is_outdated_leader(append.vote) {
+                return Err(io::Error::other("the leader lacks a committed change of the members"));
+            }
             self.check_not_deposed(append.vote)?;
         }
-        self.raft.append(append, records).await
+        self.raft.append(append, records, body.len() as u64).await
     }
 
     /// [CLU-17] Overwrites the Raft entries that hold the first `entries` entries of the journal.

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::clock::micros;
 use crate::storage::cluster::consensus::{Consensus, Origin, Settings};
 use crate::storage::cluster::entry::Vote;
-use crate::storage::cluster::message::{self, KnownRoster, Report, Request, Sender, Sighting};
+use crate::storage::cluster::message::{self, KnownRoster, Report, Request, Sender};
 use crate::storage::cluster::roster::{MemberId, Peer};
 use crate::storage::lock;
 
@@ -29,6 +29,8 @@ struct ContactsState {
     contacts: BTreeMap<MemberId, Contact>,
     /// The error of the last ping to each member, if it failed.
     errors: BTreeMap<MemberId, String>,
+    /// For each member, an instance that sent a ping but was not the one at its address, and when.
+    suspects: BTreeMap<MemberId, (u64, Instant)>,
     /// The newest roster that this member has learned of outside its Raft log.
     roster: Option<KnownRoster>,
     is_removed: bool,
@@ -60,6 +62,15 @@ impl Contacts {
         lock(&self.state).contacts.clone()
     }
 
+    pub(super) fn of(&self, id: MemberId) -> Option<Contact> {
+        lock(&self.state).contacts.get(&id).cloned()
+    }
+
+    /// Returns the index of the newest roster that this member has learned of outside its Raft log.
+    pub(super) fn roster_index(&self) -> Option<u64> {
+        lock(&self.state).roster.as_ref().map(|it| it.index)
+    }
+
     /// Returns the recent responses.
     pub(super) fn reachable(&self) -> BTreeMap<MemberId, Contact> {
         let mut contacts = self.all();
@@ -77,6 +88,21 @@ impl Contacts {
     /// Whether another member has reported that this one was removed.
     pub(super) fn is_removed(&self) -> bool {
         lock(&self.state).is_removed
+    }
+
+    /// [CLU-34] Whether another instance has responded at the sender's address since the sender first
+    /// sent a ping. An earlier process on the same data directory cannot have done that.
+    fn is_clone(&self, sender: Sender) -> bool {
+        let ContactsState { contacts, suspects, .. } = &mut *lock(&self.state);
+        let is_other = |it: &&Contact| it.report.instance != Some(sender.instance);
+        let Some(other) = contacts.get(&sender.id).filter(is_other) else { return false };
+        match suspects.get(&sender.id) {
+            Some((instance, since)) if *instance == sender.instance => return other.sent > *since,
+            // Several clones are found one after the other.
+            Some((_, since)) if since.elapsed() < REACHABLE_FOR => {}
+            _ => drop(suspects.insert(sender.id, (sender.instance, Instant::now()))),
+        }
+        false
     }
 
     fn record(&self, id: MemberId, report: Arc<Report>, sent: Instant) {
@@ -155,9 +181,8 @@ impl Consensus {
 
     /// Pings a member, and records the result.
     pub(super) async fn ping(&self, to: &Peer, vote: Vote, is_probe: bool) -> Option<Arc<Report>> {
-        let known = lock(&self.contacts.state).roster.as_ref().map(|it| it.index);
-        let sender =
-            Sender { id: self.id(), roster_index: known.max(self.raft.view().roster_index) };
+        let roster_index = self.contacts.roster_index().max(self.raft.view().roster_index);
+        let sender = Sender { id: self.id(), instance: self.instance(), roster_index };
         let request = Request::Ping { vote, is_probe, sender: Some(sender) };
         let sent = Instant::now();
         let response = request.send::<Report>(&*self.platform().transport, to, &[]);
@@ -173,14 +198,13 @@ impl Consensus {
                 return None;
             }
         };
-        // [CLU-34] An earlier process on this data directory cannot respond after this one's start.
-        let uptime = micros(sent - self.contacts.started);
-        if report.sighting.is_some_and(|it| it.instance != self.instance() && it.age < uptime) {
+        if report.is_sender_a_clone {
+            let own = self.members().into_iter().find(|peer| peer.id == self.id());
             self.raft.storage().fail(format!(
                 "another process runs as member {} at {}, so one data directory is a copy of the \
                  other; do not start both",
                 self.id(),
-                self.settings.own.address
+                own.as_ref().unwrap_or(&self.settings.own).address
             ));
         }
         self.contacts.record(to.id, Arc::clone(&report), sent);
@@ -189,8 +213,10 @@ impl Consensus {
 
     /// Returns this member's own report.
     pub(super) fn report(&self) -> Report {
-        let (view, storage) = (self.raft.view(), self.raft.storage());
+        let storage = self.raft.storage();
+        // First, so that the roster is at least as new.
         let committed = storage.applied(|mark| mark.applied);
+        let view = self.raft.view();
         Report {
             vote: view.vote,
             health: self.platform().journal.health(),
@@ -204,23 +230,21 @@ impl Consensus {
             is_catching_up: storage.is_catching_up(),
             write_time: storage.timing.slowest_write().map(micros),
             majority_time: self.clocks().majority_time(),
+            keys: Some(self.platform().journal.key_print()),
             problem: self.problem(),
-            sighting: None,
+            is_sender_a_clone: false,
             roster: None,
         }
     }
 
     /// Returns this member's report, with what it knows about `sender`.
     pub(super) fn report_to(&self, sender: Sender) -> Report {
-        let sighting = lock(&self.contacts.state).contacts.get(&sender.id).and_then(|it| {
-            Some(Sighting { instance: it.report.instance?, age: micros(it.sent.elapsed()) })
-        });
         let roster = self.raft.storage().applied(|mark| {
             let index =
                 mark.roster_at.map(|it| it.index).filter(|it| Some(*it) > sender.roster_index);
             Some(KnownRoster { index: index?, members: mark.roster.members.clone() })
         });
-        Report { sighting, roster, ..self.report() }
+        Report { is_sender_a_clone: self.contacts.is_clone(sender), roster, ..self.report() }
     }
 
     /// [CLU-20] Returns the error for a consensus request from a key that is not a member's.
@@ -236,9 +260,10 @@ impl Consensus {
         if is_removed { REMOVED } else { NOT_A_MEMBER }
     }
 
-    /// [CLU-33] Whether the others have had their chance to report what this member's disk may lack.
-    pub(super) fn has_asked_all(&self) -> bool {
-        self.contacts.started.elapsed() >= FIRST_PROBE_WAIT || {
+    /// [CLU-33] Whether all others have reported what this member's disk may lack, or `patience` has
+    /// passed since its start.
+    pub(super) fn has_asked_all(&self, patience: Duration) -> bool {
+        self.contacts.started.elapsed() >= patience || {
             let contacts = self.contacts.all();
             self.others().all(|peer| contacts.contains_key(&peer.id))
         }
@@ -250,10 +275,12 @@ impl Consensus {
         if !self.raft.storage().is_catching_up() {
             return Ok(());
         }
-        if !self.has_asked_all() {
+        if !self.has_asked_all(FIRST_PROBE_WAIT) {
             return Err(io::Error::other("the member is starting"));
         }
-        let is_newer = |it: &Contact| it.report.vote.is_granted && it.report.vote > vote;
+        let is_newer = |it: &Contact| {
+            it.report.vote.is_granted && it.report.vote > vote && !self.is_outdated(&it.report)
+        };
         if self.contacts.reachable().values().any(is_newer) {
             return Err(io::Error::other("another member has been elected"));
         }
@@ -269,4 +296,4 @@ pub(crate) const REMOVED: &str = "this member was removed from the cluster";
 pub(super) const REACHABLE_FOR: Duration = Duration::from_secs(2);
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// Time for which a member that starts waits for the others' first responses.
-const FIRST_PROBE_WAIT: Duration = Duration::from_secs(1);
+pub(super) const FIRST_PROBE_WAIT: Duration = Duration::from_secs(1);

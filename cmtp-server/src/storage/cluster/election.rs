@@ -136,6 +136,8 @@ impl Consensus {
         let vote = view.is_leader.then_some(view.vote);
         if state.elected.map(|(vote, _)| vote) != vote {
             state.tenure.take().inspect(|tenure| tenure.cancel());
+            // A hand-over silences only the term that it ends.
+            state.silent_until = now;
             (state.elected, state.accepted) = (vote.map(|vote| (vote, now)), BTreeMap::new());
         }
         let is_own = |id| id == self.id();
@@ -151,6 +153,8 @@ impl Consensus {
                 && now >= state.silent_until
                 && storage.timing.stall() < STALL_MAX
                 && !storage.has_failed()
+                // [CLU-35] Another member has committed a roster that this leader lacks.
+                && self.contacts.roster_index() <= view.roster_index
         });
         storage.set_silent(view.is_leader && !leads);
         state.lease_end = accepted.filter(|_| leads).map_or(Duration::ZERO, |it| it + LEADER_LEASE);
@@ -201,6 +205,8 @@ impl Consensus {
         is_probe: bool,
         sender: Option<Sender>,
     ) -> io::Result<Report> {
+        // An outdated leader still gets the report, from which it learns the roster.
+        let is_probe = is_probe || self.is_outdated_leader(vote);
         if !is_probe && vote >= self.raft.view().vote {
             self.check_not_deposed(vote)?;
         }

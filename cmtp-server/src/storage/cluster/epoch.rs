@@ -2,12 +2,14 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use crate::clock::micros;
 use crate::storage::cluster::consensus::Consensus;
 use crate::storage::cluster::election::Role;
 use crate::storage::cluster::entry::{Command, Proposal};
@@ -21,6 +23,8 @@ pub(crate) struct Epoch {
     pub(super) consensus: Arc<Consensus>,
     number: u64,
     ended: CancellationToken,
+    /// The wall clock minus the uptime when the clock was last found right, in microseconds.
+    clock_offset: Arc<AtomicU64>,
 }
 
 /// The reason why a proposal is not known to be in the journal.
@@ -46,10 +50,20 @@ impl Consensus {
                     tenure.run_until_cancelled(self.raft.commit(Command::Begin)).await
             {
                 let ended = tenure.child_token();
-                return Epoch { consensus: Arc::clone(self), number: begin.index, ended };
+                let clock_offset = Arc::new(self.clock_offset().into());
+                return Epoch {
+                    consensus: Arc::clone(self),
+                    number: begin.index,
+                    ended,
+                    clock_offset,
+                };
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    fn clock_offset(&self) -> u64 {
+        self.platform().journal.health().time.wrapping_sub(micros(self.platform().clock.now()))
     }
 }
 
@@ -75,9 +89,24 @@ impl Epoch {
         self.ended.cancelled().await;
     }
 
-    /// [CLU-11] Whether no later epoch can have started, unless a clock has stood still.
+    /// [CLU-11] Whether this member may send to clients: no later epoch can have started, and its clock
+    /// has not jumped to a wrong time.
     pub(crate) fn has_lease(&self) -> bool {
-        !self.has_ended() && self.consensus.has_lease()
+        !self.has_ended() && self.consensus.has_lease() && !self.has_clock_failed()
+    }
+
+    /// [CLU-23] The rejection of a token waits for no commit. This runs for each datagram, so it
+    /// compares the members' clocks only after a jump.
+    fn has_clock_failed(&self) -> bool {
+        let offset = self.consensus.clock_offset();
+        if offset.abs_diff(self.clock_offset.load(Ordering::Relaxed)) < micros(CLOCK_JUMP) {
+            return false;
+        }
+        let has_failed = self.required_successor().is_some();
+        if !has_failed {
+            self.clock_offset.store(offset, Ordering::Relaxed);
+        }
+        has_failed
     }
 
     /// Commits `count` journal entries at index `first`, and waits until this member has applied
@@ -127,4 +156,5 @@ impl Epoch {
     }
 }
 
+const CLOCK_JUMP: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

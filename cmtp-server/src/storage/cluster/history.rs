@@ -16,7 +16,7 @@ use crate::storage::cluster::consensus::Consensus;
 use crate::storage::cluster::disk::Disk;
 use crate::storage::cluster::entry::{LogPosition, Vote};
 use crate::storage::cluster::mark::Mark;
-use crate::storage::cluster::message::Request;
+use crate::storage::cluster::message::{Report, Request};
 use crate::storage::cluster::raft::RaftStorage;
 use crate::storage::cluster::roster::Peer;
 use crate::storage::cluster::slots::Slots;
@@ -65,19 +65,6 @@ impl Mark {
 }
 
 impl RaftStorage {
-    /// [CLU-35] Returns the error for a leader whose log conflicts with the applied entries. Stops the
-    /// member if `committed` shows that a majority follows that leader. Blocks on the disk.
-    pub(super) fn reject_history(&self, leader: Vote, committed: Option<LogPosition>) -> io::Error {
-        let is_later = committed > self.applied(|mark| mark.applied);
-        if is_later && committed.is_some_and(|it| leader.made(it)) {
-            return self.diverge(LOST_BY_MAJORITY);
-        }
-        io::Error::other(
-            "the member has committed entries that the leader lacks; keep all data directories, and \
-             start the other voters",
-        )
-    }
-
     /// [CLU-35] Stops the member, and keeps it from starting again. Blocks on the disk.
     pub(super) fn diverge(&self, cause: &str) -> io::Error {
         let reason = format!(
@@ -103,6 +90,43 @@ pub(super) fn check_not_diverged(disk: &dyn Disk) -> io::Result<()> {
 }
 
 impl Consensus {
+    /// [CLU-35] Returns the error for a leader whose log conflicts with the applied entries, and which
+    /// has committed up to `committed`. Stops the member if a majority follows that leader.
+    pub(super) async fn reject_history(
+        &self,
+        leader: Vote,
+        committed: Option<LogPosition>,
+    ) -> io::Error {
+        let storage = self.raft.storage();
+        let (Mark { applied, roster, .. }, contacts) =
+            (storage.applied(Mark::clone), self.contacts.reachable());
+        let follows = |id| {
+            id == leader.member || contacts.get(&id).is_some_and(|it| it.report.vote == leader)
+        };
+        // The leader's own majority may be that of an old roster. So is this member's, if it has none
+        // but itself and yet another one leads.
+        let is_outvoted = roster.has_majority(follows) || roster.has_majority(|id| id == self.id());
+        if !is_outvoted || committed <= applied || !committed.is_some_and(|it| leader.made(it)) {
+            return io::Error::other(UNDECIDED);
+        }
+        let stopped = storage.blocking(|storage| Ok(storage.diverge(LOST_BY_MAJORITY))).await;
+        stopped.unwrap_or_else(|error| error)
+    }
+
+    /// [CLU-35] Whether a member has committed later entries than this one without its last change of
+    /// the roster. It then runs on an older copy of its disk, with the voters of that time.
+    pub(super) fn is_outdated(&self, report: &Report) -> bool {
+        self.raft.storage().applied(|mark| {
+            report.committed > mark.applied
+                && report.roster_index < mark.roster_at.map(|it| it.index)
+        })
+    }
+
+    pub(super) fn is_outdated_leader(&self, leader: Vote) -> bool {
+        let contact = self.contacts.of(leader.member);
+        contact.is_some_and(|it| it.report.vote == leader && self.is_outdated(&it.report))
+    }
+
     /// [CLU-36] Asks the voters which side is right, because another member's first `entries` entries
     /// differ from this one's.
     pub(crate) fn dispute(&self, entries: u64) {
@@ -182,6 +206,8 @@ impl Consensus {
 /// The advice for a member whose own files are unusable. They may still have the only copy of a write.
 pub(crate) const REPLACE: &str = "if `cmtpd cluster status` on another member shows a leader, replace \
                                   this member; until then, keep its data directory";
+const UNDECIDED: &str = "the member has committed entries that the leader lacks; keep all data \
+                         directories, and start the other voters";
 const LOST_BY_MAJORITY: &str = "this member has committed entries that the majority lacks, probably \
                                 because another member was started from an older copy of its disk";
 /// Name of the file with the reason why the member must not start.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::storage::cluster::entry::{LogPosition, Vote};
 use crate::storage::cluster::mark::Mark;
-use crate::storage::cluster::platform::{Health, Lane, Transport};
+use crate::storage::cluster::platform::{Health, KeyPrint, Lane, Transport};
 use crate::storage::cluster::problem::MemberProblem;
 use crate::storage::cluster::roster::{MemberId, Peer};
 
@@ -49,6 +49,7 @@ pub(super) struct Candidate {
 #[serde(rename_all = "kebab-case")]
 pub(super) struct Sender {
     pub(super) id: MemberId,
+    pub(super) instance: u64,
     /// Index of the newest roster that it knows.
     pub(super) roster_index: Option<u64>,
 }
@@ -107,19 +108,13 @@ pub(super) struct Report {
     pub(super) write_time: Option<u64>,
     /// The time on which it has seen a majority of the voters agree.
     pub(super) majority_time: Option<u64>,
+    pub(super) keys: Option<KeyPrint>,
     pub(super) problem: Option<MemberProblem>,
-    /// The process that it last reached at the sender's address.
-    pub(super) sighting: Option<Sighting>,
+    /// Whether another process runs at the sender's address, with the same member key.
+    #[serde(default)]
+    pub(super) is_sender_a_clone: bool,
     /// Its committed roster, if that is newer than the sender's.
     pub(super) roster: Option<KnownRoster>,
-}
-
-/// A process that responded at a member's address.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Sighting {
-    pub(super) instance: u64,
-    /// Microseconds since the request to it was sent.
-    pub(super) age: u64,
 }
 
 /// The members as of the Raft entry `index`.

@@ -91,6 +91,12 @@ pub(crate) trait Replicated: Send + Sync {
     /// Returns the cause if a part of the journal is known to be unreadable. Does not block.
     fn damage(&self) -> Option<String>;
 
+    /// Returns the time of the last entry, in microseconds since 1970. Does not block.
+    fn last_time(&self) -> u64;
+
+    /// Returns a value by which members compare their online keys. Does not block.
+    fn key_print(&self) -> KeyPrint;
+
     /// Computes the Merkle root of the first `entries` entries, in hexadecimal.
     fn root(&self, entries: u64) -> io::Result<String>;
 
@@ -128,6 +134,15 @@ pub(crate) struct Health {
     pub(crate) room: u64,
     /// The member's clock, in microseconds since 1970.
     pub(crate) time: u64,
+}
+
+/// The fingerprint of a member's online keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeyPrint {
+    /// The number of the key list.
+    pub(crate) list: u64,
+    /// A value derived from the node's secret, which the list does not cover.
+    pub(crate) secret: u64,
 }
 
 /// A part of a journal.

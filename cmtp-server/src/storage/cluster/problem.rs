@@ -30,7 +30,7 @@ pub enum ProblemKind {
     Stalled,
     /// Its journal differs from another member's, and no majority has decided between them.
     Conflict,
-    /// A part of its journal is unreadable.
+    /// A part of its journal is unreadable, or its online keys differ from the majority's.
     Damaged,
     /// Its clock is wrong.
     WrongClock,
@@ -93,10 +93,30 @@ impl Consensus {
             let detail = format!("has a damaged journal, and must be replaced: {cause}");
             return Some(MemberProblem::new(ProblemKind::Damaged, detail));
         }
+        if self.has_other_keys() {
+            let detail = "has a damaged file online.keys, which differs from the majority's; copy it from another member";
+            return Some(MemberProblem::new(ProblemKind::Damaged, detail));
+        }
         let clocks = self.clocks();
         let seconds = clocks.error(clocks.own)?.as_secs();
-        let detail = format!("has a clock that differs from the majority's by {seconds} s");
+        let detail = match clocks.is_decided() {
+            true => format!("has a clock that differs from the majority's by {seconds} s"),
+            false => {
+                format!("has a clock that differs from another member's by {seconds} s; check both")
+            }
+        };
         Some(MemberProblem::new(ProblemKind::WrongClock, detail))
+    }
+
+    /// [CLU-39] Whether a majority has this member's key list with another secret.
+    fn has_other_keys(&self) -> bool {
+        let (own, contacts) = (self.platform().journal.key_print(), self.contacts.all());
+        let print = |id| contacts.get(&id).and_then(|it| it.report.keys);
+        let mut others = contacts
+            .keys()
+            .filter_map(|id| print(*id))
+            .filter(|it| it.list == own.list && *it != own);
+        others.any(|other| self.raft.view().roster.has_majority(|id| print(id) == Some(other)))
     }
 
     /// Returns the reason why this follower cannot relay its clients, if any.

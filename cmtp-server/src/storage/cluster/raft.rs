@@ -20,7 +20,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::{ChangeMembers, Config, RaftMetrics, ServerState, SnapshotPolicy};
 use tokio::sync::watch;
@@ -36,6 +35,7 @@ use crate::storage::cluster::raft::convert::{Location, Types};
 use crate::storage::cluster::raft::log_store::LogStore;
 use crate::storage::cluster::raft::network::Network;
 use crate::storage::cluster::raft::progress::Progress;
+pub(super) use crate::storage::cluster::raft::progress::TransferKind;
 use crate::storage::cluster::raft::state_machine::StateMachine;
 use crate::storage::cluster::raft::timing::Timing;
 use crate::storage::cluster::roster::{MemberId, Peer, Roster};
@@ -309,17 +309,14 @@ impl Raft {
         self.storage.blocking(|storage| storage.log.scrub()).await
     }
 
-    pub(super) async fn append(&self, append: Append, body: Bytes) -> io::Result<Appended> {
-        let mut records = LogRecord::split(body.clone())?;
-        // [CLU-35] openraft assumes that its committed entries are the leader's, and compares none.
-        let mut positions = append.previous.into_iter().chain(records.iter().map(|it| it.position));
-        if self.storage.applied(|mark| positions.any(|it| mark.excludes(it)))
-            && append.vote >= self.view().vote
-        {
-            let Append { vote, committed, .. } = append;
-            return self.storage.blocking(move |it| Err(it.reject_history(vote, committed))).await;
-        }
-        if !records.is_empty() && !self.accepts(&append, body.len() as u64) {
+    /// Appends `records`, which came in a message of `bytes` bytes.
+    pub(super) async fn append(
+        &self,
+        append: Append,
+        mut records: Vec<LogRecord>,
+        bytes: u64,
+    ) -> io::Result<Appended> {
+        if !records.is_empty() && !self.accepts(&append, bytes) {
             // The request still delivers the commit index. The delay slows the leader's retries.
             records.clear();
             sleep(Duration::from_millis(HEARTBEAT_MS)).await;

@@ -257,10 +257,12 @@ impl Cluster {
     fn check_patience(&self, what: &str, started: Instant) {
         let view = |machine: &Machine| {
             let status = machine.process.as_ref()?.consensus.status();
+            let voters: Vec<_> = status.voters().map(|it| it.id).collect();
             Some(format!(
-                "{} follows {:?}: {:?}",
+                "{} follows {:?} in term {}, with the voters {voters:?}: {:?}",
                 status.reporter,
                 status.leader,
+                status.term,
                 status.warnings()
             ))
         };

@@ -24,12 +24,21 @@ impl Epoch {
     /// Returns the voter that is best suited to lead next, among those with `room` bytes of free
     /// disk space.
     pub(crate) fn successor(&self, room: u64) -> Option<Peer> {
-        best(self.successors().into_iter().filter(|(_, it)| it.report.health.room >= room))
+        self.best(self.successors().into_iter().filter(|(_, it)| it.report.health.room >= room))
     }
 
     /// Returns the other voter `id`, if it could lead.
     pub(crate) fn possible_successor(&self, id: MemberId) -> Option<Peer> {
-        best(self.successors().into_iter().filter(|(peer, _)| peer.id == id))
+        self.successors().into_iter().map(|(peer, _)| peer).find(|peer| peer.id == id)
+    }
+
+    /// Returns the voters that could lead, and would not hand over again because of their disks.
+    pub(crate) fn lasting_successors(&self) -> Vec<Peer> {
+        let is_lasting = |(_, it): &(Peer, Contact)| {
+            it.report.health.room >= 2 * self.consensus.settings.reserve
+                && it.report.write_time < Some(micros(SLOW_WRITE))
+        };
+        self.successors().into_iter().filter(is_lasting).map(|(peer, _)| peer).collect()
     }
 
     /// [CLU-23] [CLU-37] Returns a successor if this member must not serve, because its clock is wrong
@@ -68,9 +77,22 @@ impl Epoch {
             return None;
         }
         let reserve = self.consensus.settings.reserve;
-        let peer = best(fast.into_iter().filter(|(_, it)| it.report.health.room >= 2 * reserve))?;
+        let peer =
+            self.best(fast.into_iter().filter(|(_, it)| it.report.health.room >= 2 * reserve))?;
         let reason = format!("has a slow disk: each write takes {} ms or more", own.as_millis());
         Some(BetterLeader { peer, reason })
+    }
+
+    /// Returns the member that has the most of this leader's entries. One that has none may have just
+    /// failed, or need a long time to catch up.
+    fn best(&self, members: impl Iterator<Item = (Peer, Contact)>) -> Option<Peer> {
+        let (progress, vote) =
+            (&self.consensus.raft.storage().progress, self.consensus.raft.view().vote);
+        let ranked = members.filter_map(|(peer, contact)| {
+            let acknowledged = progress.acknowledged(peer.id, vote).filter(|it| vote.made(*it))?;
+            Some(((acknowledged, contact.sent), peer))
+        });
+        ranked.max_by_key(|(rank, _)| *rank).map(|(_, peer)| peer)
     }
 
     /// Returns the other voters that help to commit entries.
@@ -110,11 +132,6 @@ impl Epoch {
         timeout(HAND_OVER_MAX, caught_up).await?;
         self.consensus.yield_to(successor).await
     }
-}
-
-/// Returns the member that has applied the most.
-fn best(members: impl Iterator<Item = (Peer, Contact)>) -> Option<Peer> {
-    members.max_by_key(|(_, contact)| contact.report.applied).map(|(peer, _)| peer)
 }
 
 /// Time for a write below which a slower disk is not worth the interruption of a hand-over.

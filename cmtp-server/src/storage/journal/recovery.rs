@@ -163,6 +163,11 @@ impl History {
         self.store.piece(index)
     }
 
+    /// Fails if the piece of entry `index` has a damaged key, and records that entry as unreadable.
+    pub(crate) fn check_key(&self, index: u64, piece: &Record) -> io::Result<()> {
+        self.store.check_key(index, piece)
+    }
+
     /// Calls `visit` for each commit, oldest first, starting with the one that holds entry `from`.
     /// Earlier commits are not read.
     pub(crate) fn read(

@@ -287,7 +287,7 @@ impl JournalStore {
     /// Fails if the piece of entry `index` has a key that does not decrypt it. No checksum covers the
     /// keys of a segment, and such a piece would otherwise be taken for an erased one.
     pub(crate) fn check_key(&self, index: u64, piece: &Record) -> io::Result<()> {
-        if !piece.hidden.keys.has_content() || piece.hidden.content(&piece.entry.seal).is_some() {
+        if !has_damaged_key(piece) {
             return Ok(());
         }
         let error = io::Error::new(io::ErrorKind::InvalidData, "the key of a record is damaged");
@@ -391,6 +391,11 @@ impl RecentEntries {
         let entries: Vec<_> = self.entries.iter().skip(skip).take(max).copied().collect();
         (!entries.is_empty()).then_some(entries)
     }
+}
+
+/// Whether a piece has a content key that does not decrypt it.
+pub(crate) fn has_damaged_key(piece: &Record) -> bool {
+    piece.hidden.keys.has_content() && piece.hidden.content(&piece.entry.seal).is_none()
 }
 
 fn missing(index: u64) -> io::Error {

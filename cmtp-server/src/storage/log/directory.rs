@@ -43,6 +43,11 @@ impl LogDir {
         })
     }
 
+    /// Whether `file` is stored with exactly its data.
+    pub(crate) fn has(&self, file: &TileFile) -> bool {
+        fs::read(self.0.join(file.name.path())).is_ok_and(|data| data == file.data)
+    }
+
     /// Reads the last checkpoint, if any.
     pub(crate) fn checkpoint(&self) -> io::Result<Option<String>> {
         match fs::read_to_string(self.0.join(CHECKPOINT)) {

@@ -104,7 +104,9 @@ fn row(status: &ClusterStatus, member: &MemberStatus) -> [String; 7] {
         None | Some(ProblemKind::NotPromoted) => "ok",
         Some(_) => "see warning",
     };
-    let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
+    // The last report of a member that does not respond may be from a disk that it no longer has.
+    let or_dash =
+        |cell: Option<String>| cell.filter(|_| member.reachable).unwrap_or_else(|| "-".to_owned());
     [
         member.id.to_string(),
         role.to_owned(),

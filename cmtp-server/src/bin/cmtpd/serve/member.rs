@@ -3,8 +3,8 @@
 use std::thread;
 
 use anyhow::{Context, anyhow, ensure};
-use cmtp_server::cluster::{ClientPort, Joiner, Member, MemberConfig};
-use cmtp_server::{Config, Services};
+use cmtp_server::cluster::{ClientPort, ClusterError, Joiner, Member, MemberConfig};
+use cmtp_server::{Config, JournalOpenError, NodeError, Services};
 use tokio::signal::unix::Signal;
 
 use crate::serve::{Command, Serve, Signals, announce, joining, runtime, serve_http};
@@ -22,7 +22,7 @@ pub(super) async fn serve(
     );
     let listen = || Signals::new(hangup).context("can't install signal handlers");
     let joiner = own.as_ref().map(|own| Joiner::open(&config.data, own)).transpose()?.flatten();
-    let open = Member::open_with(config, Services::default(), own);
+    let open = async { Member::open_with(config, Services::default(), own).await.map_err(advise) };
     let (member, mut signals) = match joiner {
         // Until the journal is open, a stop signal kills the process.
         None => (open.await?, listen()?),
@@ -78,6 +78,23 @@ pub(super) async fn serve(
         thread.join().unwrap_or(Ok(()))?;
     }
     failure.map_or(Ok(()), |reason| Err(anyhow!("the member failed: {reason}")))
+}
+
+/// Corrects the advice of errors that a single node has too, which is to restore a backup.
+fn advise(error: ClusterError) -> anyhow::Error {
+    let advice = match &error {
+        ClusterError::Node(NodeError::Journal(JournalOpenError::InUse { .. })) => {
+            return error.into();
+        }
+        ClusterError::Node(NodeError::Key(_)) => "copy online.keys from another member",
+        ClusterError::Node(NodeError::Journal(_) | NodeError::Log(_) | NodeError::Rebuild(_)) => {
+            "keep the data directory until the other members have a leader, and then replace this member"
+        }
+        _ => return error.into(),
+    };
+    anyhow!(
+        "{error}\nThis is a cluster member, so do not restore a backup. If its files are damaged, {advice}."
+    )
 }
 
 /// Stops the member at the first stop signal, and returns at the second.

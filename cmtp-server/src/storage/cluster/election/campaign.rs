@@ -10,6 +10,7 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::storage::cluster::consensus::Consensus;
+use crate::storage::cluster::contacts::{Contact, FIRST_PROBE_WAIT};
 use crate::storage::cluster::election::{
     ELECTION_JITTER, ELECTION_TIMEOUT, HAND_OVER_MAX, LEASE, PING_INTERVAL,
 };
@@ -55,10 +56,13 @@ impl Poll<'_> {
 impl Consensus {
     /// [CLU-10] Starts an election if one is due and a majority would vote for this member.
     pub(super) async fn campaign(&self, view: &RaftView) -> io::Result<()> {
-        if !view.roster.is_voter(self.id()) || !self.may_lead() {
+        let is_alone = view.roster.has_majority(|id| id == self.id());
+        // [CLU-33] A sole voter's learners may have become voters since its disk was copied.
+        let has_asked_all =
+            self.has_asked_all(if is_alone { VOTER_WAIT } else { FIRST_PROBE_WAIT });
+        if !view.roster.is_voter(self.id()) || !has_asked_all || !self.may_lead() {
             return Ok(());
         }
-        let is_alone = view.roster.has_majority(|id| id == self.id());
         let is_successor = {
             let mut state = lock(&self.election.state);
             // A sole voter need not wait for anybody, but must let its own election finish.
@@ -90,10 +94,10 @@ impl Consensus {
     fn may_lead(&self) -> bool {
         let storage = self.raft.storage();
         let last = storage.log.last();
-        self.has_asked_all()
-            && !self.contacts.is_removed()
+        let is_ahead = |it: &Contact| it.report.committed > last && !self.is_outdated(&it.report);
+        !self.contacts.is_removed()
             && !storage.has_failed()
-            && self.contacts.reachable().values().all(|it| it.report.committed <= last)
+            && self.contacts.reachable().values().all(|it| !is_ahead(it))
     }
 
     async fn wins_pre_vote(&self, view: &RaftView) -> bool {
@@ -104,7 +108,7 @@ impl Consensus {
             let pre_vote = request.send::<bool>(&*self.platform().transport, peer, &[]);
             let both = async { tokio::join!(pre_vote, self.ping(peer, view.vote, true)) };
             let (is_granted, report) = timeout(PRE_VOTE_TIMEOUT, both).await.ok()?;
-            Some((peer.id, is_granted.ok()?, report?))
+            Some((peer.id, is_granted.ok()?, report.filter(|it| !self.is_outdated(it))?))
         };
         let others = view.roster.voting().filter(|peer| peer.id != self.id());
         let mut responses: FuturesUnordered<_> = others.map(&ask).collect();
@@ -143,9 +147,7 @@ impl Consensus {
         }
         // [CLU-23] A candidate with a longer log may be the only one that can win. If its clock is
         // wrong, it hands over before it serves.
-        let clocks = self.clocks();
-        let is_on_time =
-            clocks.is_plausible(time) || last > own_last && clocks.error(time).is_some();
+        let is_on_time = last > own_last || self.clocks().error(time).is_none();
         let state = lock(&self.election.state);
         let quiet = state.heard.elapsed();
         let is_acceptable = contact.is_some() && is_on_time || quiet >= ANY_CANDIDATE_AFTER;

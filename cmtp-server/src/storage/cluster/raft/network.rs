@@ -16,8 +16,8 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::storage::cluster::catch_up;
 use crate::storage::cluster::entry::{LogPosition, Vote};
 use crate::storage::cluster::message::{Append, Appended, Ballot, Request};
-use crate::storage::cluster::raft::RaftStorage;
 use crate::storage::cluster::raft::convert::{self, Location, Types};
+use crate::storage::cluster::raft::{RaftStorage, TransferKind};
 use crate::storage::cluster::roster::{MemberId, Peer};
 
 type Called<T> = Result<T, RPCError<MemberId, Location, RaftError<MemberId>>>;
@@ -79,18 +79,24 @@ impl PeerLink {
         self.transfer = None;
         let appended = response.map_err(io::Error::other).flatten();
         let (progress, id) = (&self.storage.progress, self.peer.id);
-        match &appended {
-            Ok(Appended::Through(last)) => progress.acknowledge(id, vote, *last),
+        progress.set_error(id, vote, TransferKind::Append, appended.as_ref().err());
+        match appended {
+            Ok(Appended::Through(last)) => progress.acknowledge(id, vote, last),
             Ok(Appended::Conflict) => progress.miss(id, vote, previous),
-            // [CLU-32] openraft would become the leader of a term that this process has not won.
-            Ok(Appended::HigherVote(higher)) if higher.member == vote.member => {
-                return Err(io::Error::other("another copy of this member has been elected"));
-            }
-            Ok(Appended::HigherVote(_)) => {}
-            Err(error) => progress.set_error(id, vote, Some(error)),
+            Ok(Appended::HigherVote(higher)) => check_not_own(vote, higher)?,
+            Err(_) => {}
         }
         appended
     }
+}
+
+/// [CLU-32] Fails if a member has a later vote for this one. openraft would adopt it, and lead a term
+/// that this process has not won.
+fn check_not_own(own: Vote, theirs: Vote) -> io::Result<()> {
+    if theirs > own && theirs.member == own.member {
+        return Err(io::Error::other("another copy of this member has been elected"));
+    }
+    Ok(())
 }
 
 impl RaftNetwork<Types> for PeerLink {
@@ -137,7 +143,8 @@ impl RaftNetwork<Types> for PeerLink {
             sent = catch_up::send(&self.storage, &self.peer, vote, *mark) => sent,
         };
         let (progress, id) = (&self.storage.progress, self.peer.id);
-        let theirs = theirs.inspect_err(|error| progress.set_error(id, vote, Some(error)));
+        progress.set_error(id, vote, TransferKind::Copy, theirs.as_ref().err());
+        let theirs = theirs.and_then(|theirs| check_not_own(vote, theirs).map(|()| theirs));
         let theirs = theirs.map_err(|error| Unreachable::new(&error))?;
         if theirs == vote {
             progress.acknowledge(id, vote, applied);

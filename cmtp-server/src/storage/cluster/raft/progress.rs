@@ -23,8 +23,17 @@ struct MemberProgress {
     acknowledged: Option<LogPosition>,
     /// The last entry that it acknowledged before it lost some.
     lost: Option<LogPosition>,
-    /// The last error, and the time of the first one since a request succeeded.
-    error: Option<(String, Instant)>,
+    /// The last error of each kind of transfer, and the time of the first one since it made progress.
+    /// Heartbeats succeed while a copy fails, so they must not clear its error.
+    errors: BTreeMap<TransferKind, (String, Instant)>,
+}
+
+/// A way in which the leader sends entries.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum TransferKind {
+    /// Commits of the journal, and a snapshot.
+    Copy,
+    Append,
 }
 
 impl Progress {
@@ -41,9 +50,9 @@ impl Progress {
         vote: Vote,
         reachable: Instant,
     ) -> Option<MemberProblem> {
-        let MemberProgress { acknowledged, lost, error, .. } = self.of(member, vote)?;
+        let MemberProgress { acknowledged, lost, errors, .. } = self.of(member, vote)?;
         let is_lasting = |since: Instant| since.max(reachable).elapsed() >= ERROR_REPORTED;
-        if let Some((error, _)) = error.filter(|(_, since)| is_lasting(*since)) {
+        if let Some((error, _)) = errors.into_values().find(|(_, since)| is_lasting(*since)) {
             let detail = format!("cannot copy the leader's entries: {error}");
             return Some(MemberProblem::new(ProblemKind::CopyFailed, detail));
         }
@@ -53,14 +62,16 @@ impl Progress {
 
     pub(super) fn acknowledge(&self, member: MemberId, vote: Vote, last: Option<LogPosition>) {
         self.update(member, vote, |it| {
-            (it.acknowledged, it.error) = (it.acknowledged.max(last), None)
+            if last > it.acknowledged {
+                it.acknowledged = last;
+                it.errors.clear();
+            }
         });
     }
 
     /// [CLU-16] Records that `member` lacks the entry `missing`.
     pub(super) fn miss(&self, member: MemberId, vote: Vote, missing: Option<LogPosition>) {
         self.update(member, vote, |it| {
-            it.error = None;
             if it.acknowledged >= missing {
                 tracing::warn!(
                     member,
@@ -73,10 +84,16 @@ impl Progress {
     }
 
     /// Records the error of a request, or with `None`, that one made progress.
-    pub(crate) fn set_error(&self, member: MemberId, vote: Vote, error: Option<&io::Error>) {
+    pub(crate) fn set_error(
+        &self,
+        member: MemberId,
+        vote: Vote,
+        kind: TransferKind,
+        error: Option<&io::Error>,
+    ) {
         self.update(member, vote, |it| {
-            let since = it.error.take().map_or_else(Instant::now, |(_, since)| since);
-            it.error = error.map(|error| (error.to_string(), since));
+            let since = it.errors.remove(&kind).map_or_else(Instant::now, |(_, since)| since);
+            it.errors.extend(error.map(|error| (kind, (error.to_string(), since))));
         });
     }
 

@@ -69,7 +69,11 @@ impl RaftStateMachine<Types> for StateMachine {
     ) -> Stored<Vec<bool>> {
         let entries: Vec<_> = entries.into_iter().collect();
         let applying = self.0.blocking(|it| entries.into_iter().map(|one| it.apply(one)).collect());
-        applying.await.map_err(|error| StorageIOError::write_state_machine(&error).into())
+        applying.await.map_err(|error| {
+            // openraft would bury the cause in its own words.
+            self.0.fail(error.to_string());
+            StorageIOError::write_state_machine(&error).into()
+        })
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {

@@ -120,6 +120,43 @@ fn a_member_with_entries_that_the_majority_lacks_stops_for_good() {
 }
 
 #[test]
+fn a_copy_from_when_it_was_the_only_voter_stops_nobody_else() {
+    // [CLU-33] [CLU-35] It waits for its learner. If that is too late, the copy commits alone.
+    for is_too_late in [false, true] {
+        simulate(async {
+            let mut cluster = Cluster::new(0, 1).await;
+            let epoch = cluster.leader().await;
+            cluster.add(&epoch).await.unwrap();
+            cluster.converge().await;
+            let copy = cluster.machines[&1].copy();
+            cluster.add(&epoch).await.unwrap();
+            cluster.until("all vote", |it| it.voters().len() == 3).await;
+            let write = cluster.commit(&epoch).await;
+            cluster.pass(2 * SECOND).await;
+            cluster.cut_all_power().await;
+            cluster.restore(1, &copy).await;
+            if is_too_late {
+                // Its epoch lacks the write, and nobody is running who could tell it.
+                let mut truth = lock(&cluster.truth);
+                (truth.acknowledged, truth.faulty) = (0, Some(1));
+            }
+            cluster.start(1).await;
+            cluster.pass(if is_too_late { 8 * SECOND } else { 4 * SECOND }).await;
+            assert_eq!(cluster.epochs().len(), usize::from(is_too_late));
+            cluster.start(2).await;
+            cluster.start(3).await;
+            if is_too_late {
+                assert!(cluster.await_failure(1).await.contains("Keep this data"));
+            }
+            let new = cluster.successor(&epoch).await;
+            cluster.commit(&new).await;
+            cluster.pass(5 * SECOND).await;
+            assert!(id(&new) != 1 && cluster.machines[&id(&new)].journal.has(write));
+        });
+    }
+}
+
+#[test]
 fn a_majority_decides_between_two_journals() {
     // [CLU-36] Member 2 notices the difference. Without member 3, nobody knows which side is wrong.
     for wrong in [1, 2] {
@@ -322,6 +359,25 @@ fn a_member_with_a_wrong_clock_does_not_serve() {
 }
 
 #[test]
+fn of_two_clocks_that_disagree_the_earlier_one_serves() {
+    // [CLU-23] A clock that is before the last entry is known to be wrong.
+    for (skew, has_longer_log) in [(600, true), (600, false), (-600, true)] {
+        simulate(async {
+            let mut cluster = Cluster::new(0, 3).await;
+            let old = cluster.leader().await;
+            cluster.network.change(|it| it.congested.extend(has_longer_log.then_some((1, 2))));
+            cluster.commit(&old).await;
+            cluster.cut_all_power().await;
+            cluster.network.heal();
+            cluster.machines[&1].journal.clock.set_skew(skew);
+            cluster.start(1).await;
+            cluster.start(2).await;
+            assert_eq!(id(&cluster.successor(&old).await), 2);
+        });
+    }
+}
+
+#[test]
 fn a_leader_whose_clock_jumps_commits_nothing_more() {
     // [CLU-23]
     for skew in [86_400, -60] {
@@ -329,6 +385,7 @@ fn a_leader_whose_clock_jumps_commits_nothing_more() {
             let cluster = Cluster::new(0, 3).await;
             let old = cluster.leader().await;
             cluster.machines[&1].journal.clock.set_skew(skew);
+            assert!(!old.has_lease());
             assert_eq!(cluster.write(&old, 0).1.await, Err(ProposeError::NotLeader));
             assert_ne!(id(&cluster.successor(&old).await), 1);
         });

@@ -256,6 +256,19 @@ fn failover_and_hand_over_take_a_bounded_time() {
 }
 
 #[test]
+fn the_leadership_can_be_handed_back_at_once() {
+    simulate(async {
+        let cluster = Cluster::new(0, 3).await;
+        let first = cluster.leader().await;
+        first.hand_over(&first.possible_successor(2).unwrap()).await.unwrap();
+        let second = cluster.successor(&first).await;
+        second.hand_over(&second.possible_successor(1).unwrap()).await.unwrap();
+        let third = cluster.successor(&second).await;
+        assert_eq!((id(&third), term(&third)), (1, 3));
+    });
+}
+
+#[test]
 fn the_next_leader_finishes_a_change_of_the_roster() {
     // [CLU-20]
     simulate(async {

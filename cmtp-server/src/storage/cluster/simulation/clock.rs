@@ -53,4 +53,5 @@ impl Uptime for SimulatedClock {
     }
 }
 
-const START: u64 = 1_800_000_000_000_000;
+/// The right time at the start of the simulation.
+pub(super) const START: u64 = 1_800_000_000_000_000;

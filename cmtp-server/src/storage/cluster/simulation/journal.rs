@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::storage::cluster::simulation::clock::SimulatedClock;
+use crate::storage::cluster::simulation::clock::{START, SimulatedClock};
 use crate::storage::cluster::simulation::{Dice, Truth};
-use crate::storage::cluster::{Consensus, Differs, Export, Health, Proposal, Replicated};
+use crate::storage::cluster::{Consensus, Differs, Export, Health, KeyPrint, Proposal, Replicated};
 use crate::storage::lock;
 
 /// An entry.
@@ -155,6 +155,14 @@ impl Replicated for SimulatedJournal {
 
     fn damage(&self) -> Option<String> {
         lock(&self.state).is_damaged.then(|| UNREADABLE.to_owned())
+    }
+
+    fn last_time(&self) -> u64 {
+        START
+    }
+
+    fn key_print(&self) -> KeyPrint {
+        KeyPrint::default()
     }
 
     fn root(&self, entries: u64) -> io::Result<String> {

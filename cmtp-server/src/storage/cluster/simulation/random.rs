@@ -118,6 +118,9 @@ impl Run {
         }
         let leader = self.cluster.epochs().pop().unwrap().consensus.id();
         let victim = if dice.below(2) == 0 { leader } else { dice.pick(&voters) };
+        for (_, other) in self.cluster.machines.iter().filter(|(id, _)| **id != victim) {
+            other.journal.clock.set_skew(0);
+        }
         // The last writes then depend on the victim.
         let lagging = voters.iter().filter(|id| **id != victim && dice.below(2) == 0);
         self.cluster.network.change(|it| it.congested.extend(lagging.map(|id| (leader, *id))));

@@ -1,0 +1,69 @@
+//! Repair of damaged tiles from the journal, of which they are only a derivation.
+
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use crate::storage::lock;
+use crate::storage::log::edge::{Edge, TileFile};
+use crate::storage::log::{LogError, TransparencyLog};
+
+/// The end of the last repair. It is locked during one.
+pub(super) type LastRepair = Mutex<Option<Instant>>;
+
+impl TransparencyLog {
+    /// [CLU-37] Compares every tile under the last checkpoint with the journal, and rewrites those that
+    /// differ. Blocks on the disk.
+    ///
+    /// # Errors
+    /// [`LogError::Other`] if the journal has another root than the checkpoint. No tile changes then.
+    pub(crate) fn repair(&self) -> Result<(), LogError> {
+        let tree = self.checkpoint();
+        let mut edge = Edge::default();
+        let mut wrong = Vec::new();
+        while edge.size() < tree.size {
+            let left = usize::try_from(tree.size - edge.size()).unwrap_or(usize::MAX);
+            let entries = self.journal.entries(edge.size(), left.min(ENTRIES_PER_READ))?;
+            if entries.is_empty() {
+                return Err(LogError::Other { size: tree.size });
+            }
+            let mut full: Vec<TileFile> = Vec::new();
+            entries.iter().for_each(|entry| edge.push(entry, &mut full));
+            full.retain(|file| !self.dir.has(file));
+            wrong.extend(full.into_iter().take(REPAIRED_MAX.saturating_sub(wrong.len())));
+        }
+        if wrong.is_empty() {
+            return Ok(());
+        }
+        if edge.root() != tree.root {
+            return Err(LogError::Other { size: tree.size });
+        }
+        tracing::warn!(files = wrong.len(), "rewriting damaged tiles of the log; check the disk");
+        Ok(self.dir.write(&wrong)?)
+    }
+
+    /// Runs `read`, and once more after a repair if the tiles are unusable.
+    pub(super) fn repairing<T>(
+        &self,
+        read: impl Fn() -> Result<T, LogError>,
+    ) -> Result<T, LogError> {
+        let result = read();
+        if !matches!(result, Err(LogError::Tiles { .. })) {
+            return result;
+        }
+        let mut last = lock(&self.last_repair);
+        if last.is_none_or(|end| end.elapsed() >= REPAIR_INTERVAL) {
+            if let Err(error) = self.repair() {
+                tracing::error!(%error, "cannot repair the tiles of the log");
+            }
+            *last = Some(Instant::now());
+        }
+        drop(last);
+        read()
+    }
+}
+
+const ENTRIES_PER_READ: usize = 1 << 14;
+/// Number of files that one repair holds in memory: at most 70 MB.
+const REPAIRED_MAX: usize = 4_096;
+/// A repair reads all entries, so requests must not start one after the other.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(60);
