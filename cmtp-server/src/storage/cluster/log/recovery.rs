@@ -73,6 +73,11 @@ impl RaftLog {
                 "the last entry of the Raft log is incomplete or damaged, and is discarded"
             );
         }
+        if files.is_empty() && table.state.start_offset > HEADER {
+            // The offset is in a file that is gone, and the new file will get its number.
+            table.state.start_offset = HEADER;
+            state_file.save(&table.state)?;
+        }
         // Their data would keep whole files in memory.
         (table.recent, table.recent_bytes) = Default::default();
         let (needs_file, next) = (is_torn || files.is_empty(), next.unwrap_or(0));

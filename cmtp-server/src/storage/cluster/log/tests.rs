@@ -171,3 +171,21 @@ fn a_log_that_ran_out_of_space_opens_on_the_full_disk() {
     log.append(vec![record(1)]).unwrap();
     assert_eq!(content(&open(&disk).unwrap()).records, [record(0), record(1)]);
 }
+
+#[test]
+fn entries_survive_in_a_file_that_replaces_an_empty_one_with_a_damaged_header() {
+    let disk = SimulatedDisk::default();
+    let record = |index| LogRecord {
+        position: LogPosition { term: 1, leader: 1, index },
+        data: vec![7; 32].into(),
+    };
+    let log = open(&disk).unwrap();
+    log.append(vec![record(0)]).unwrap();
+    log.purge(record(0).position).unwrap();
+    log.scrub().unwrap();
+    drop(log);
+    assert!(disk.flip(&name(0), 0));
+
+    open(&disk).unwrap().append(vec![record(1), record(2)]).unwrap();
+    assert_eq!(content(&open(&disk).unwrap()).records, [record(1), record(2)]);
+}
