@@ -31,7 +31,7 @@ mod upstreams;
 pub use crate::cluster::access::AccessSettings;
 pub use crate::cluster::admin::{Admin, CheckedMember, Plan};
 pub use crate::cluster::error::ClusterError;
-pub use crate::cluster::identity::{MemberAddress, is_member};
+pub use crate::cluster::identity::{MemberAddress, has_started, is_member};
 pub use crate::cluster::join_secret::JoinSecret;
 pub use crate::cluster::joining::{Joiner, is_joining};
 pub use crate::cluster::member::Member;

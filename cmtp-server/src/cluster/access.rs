@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::cluster::admin::Admin;
 use crate::cluster::control::LeaderCommand;
 use crate::cluster::error::{ClusterError, at};
-use crate::cluster::identity::{is_member, started_flag};
+use crate::cluster::identity::{has_started, is_member};
 use crate::cluster::progress::lacks_first_copy;
 use crate::config::JOURNAL;
 use crate::node::NodeError;
@@ -47,7 +47,7 @@ impl AccessSettings {
         if !is_member(data) {
             return Ok(None);
         }
-        if started_flag(data).exists()
+        if has_started(data)
             && is_in_use(&journal).map_err(at(&journal))?
             && let Some(settings) = Admin::blocking(data, async |it| Ok(it.settings().await))?
         {

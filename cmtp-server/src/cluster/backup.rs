@@ -2,9 +2,11 @@
 
 use std::path::Path;
 
-use crate::cluster::identity::{is_member, started_flag};
+use crate::cluster::identity::has_started;
 use crate::cluster::progress::{lacks_first_copy, wait_for_catch_up};
 use crate::node::backup::{BackedUp, BackupError, copy_data, is_node_running};
+use crate::node::lag::LagError;
+use crate::node::replica::recorded_damage;
 
 /// Copies the data directory `data` to `to`, which must be empty or not exist.
 ///
@@ -22,12 +24,14 @@ pub fn back_up(data: &Path, to: &Path) -> Result<BackedUp, BackupError> {
     if lacks_first_copy(data) {
         return Err(BackupError::CatchingUp);
     }
-    // After `cluster init`, the node is a single one until it restarts.
-    if !is_member(data) || !started_flag(data).exists() {
+    if !has_started(data) {
         return copy_data(data, to, 0);
     }
     if !is_node_running(data)? {
         return Ok(BackedUp { may_be_behind: true, ..copy_data(data, to, 0)? });
+    }
+    if let Some(damage) = recorded_damage(data) {
+        return Err(BackupError::Lag(LagError::Damaged { damage }));
     }
     copy_data(data, to, wait_for_catch_up(data).map_err(BackupError::Lag)?)
 }

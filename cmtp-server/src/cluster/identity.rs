@@ -44,6 +44,12 @@ pub fn is_member(data: &Path) -> bool {
     data.join(CLUSTER).exists()
 }
 
+/// Returns whether the member in `data` has ever run. After `cluster init`, a running node stays a
+/// single one until it restarts.
+pub fn has_started(data: &Path) -> bool {
+    started_flag(data).exists()
+}
+
 impl MemberAddress {
     /// Parses `HOST[:PORT]`. Without `listen`, the member listens on that address, or on all IPv4
     /// addresses if the host is a name.

@@ -5,12 +5,14 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
+use serde::de::IgnoredAny;
 use tokio::runtime::Builder;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::cluster::admin::Admin;
+use crate::cluster::control::LeaderCommand;
 use crate::cluster::error::{ClusterError, at};
-use crate::cluster::identity::{MemberFile, raft_directory, started_flag};
+use crate::cluster::identity::{MemberFile, has_started, raft_directory};
 use crate::node::lag::LagError;
 use crate::storage::cluster::{
     ClusterStatus, MemberId, MemberProblem, Origin, ProblemKind, saved_mark,
@@ -60,7 +62,7 @@ pub(super) fn lacks_first_copy(data: &Path) -> bool {
     }
     match saved_mark::read(&raft_directory(data)) {
         Ok(Some(mark)) => mark.applied.is_none(),
-        Ok(None) | Err(_) => !started_flag(data).exists(),
+        Ok(None) | Err(_) => !has_started(data),
     }
 }
 
@@ -86,8 +88,8 @@ impl Admin {
         let deadline = Instant::now() + CATCH_UP_WAIT;
         let mut target = None;
         let mut error = LagError::NoLeader;
-        while let Ok(status) = timeout_at(deadline, self.status()).await {
-            match status.map_err(no_status).and_then(|it| compare(&it, id, &mut target)) {
+        while let Ok(status) = timeout_at(deadline, self.serving_status()).await {
+            match status.and_then(|it| compare(&it, id, &mut target)) {
                 Ok(entries) => return Ok(entries),
                 Err(latest) => error = latest,
             }
@@ -97,6 +99,16 @@ impl Admin {
             sleep(POLL_INTERVAL).await;
         }
         Err(error)
+    }
+
+    /// Returns the status of a leader that serves. One that was only just elected may not have
+    /// applied its predecessor's last writes.
+    async fn serving_status(&self) -> Result<ClusterStatus, LagError> {
+        let before = self.status().await.map_err(no_status)?;
+        let serves = before.is_from_leader()
+            && self.command::<IgnoredAny>(LeaderCommand::Settings).await.is_ok();
+        let status = self.status().await.map_err(no_status)?;
+        if serves && status.term == before.term { Ok(status) } else { Err(LagError::NoLeader) }
     }
 }
 
@@ -110,7 +122,9 @@ fn compare(
     let member = |id| status.members.iter().find(|member| member.id == id);
     let leader = member(status.reporter).filter(|_| status.is_from_leader());
     let leader = *target.get_or_insert(leader.and_then(|it| it.entries).ok_or(LagError::NoLeader)?);
-    let is_disputed = |it: &MemberProblem| it.kind == ProblemKind::Conflict;
+    // A conflict also makes copies fail, and the status then shows only that.
+    let is_disputed =
+        |it: &MemberProblem| matches!(it.kind, ProblemKind::Conflict | ProblemKind::CopyFailed);
     let own = member(id).filter(|it| it.reachable && !it.rolled_back);
     let own = own.filter(|it| !it.problem.as_ref().is_some_and(is_disputed));
     let entries = own.and_then(|it| it.entries).ok_or(LagError::Unconfirmed)?;
@@ -176,10 +190,10 @@ mod tests {
         assert_eq!(check(|it| it.members.truncate(1)), Err(LagError::Unconfirmed));
         assert_eq!(check(|it| it.members[1].reachable = false), Err(LagError::Unconfirmed));
         assert_eq!(check(|it| it.members[1].rolled_back = true), Err(LagError::Unconfirmed));
-        let dispute = |it: &mut ClusterStatus| {
-            it.members[1].problem =
-                Some(MemberProblem { kind: ProblemKind::Conflict, detail: String::new() });
-        };
-        assert_eq!(check(dispute), Err(LagError::Unconfirmed));
+        for kind in [ProblemKind::Conflict, ProblemKind::CopyFailed] {
+            let mut status = status(10, 10);
+            status.members[1].problem = Some(MemberProblem { kind, detail: String::new() });
+            assert_eq!(compare(&status, 2, &mut None), Err(LagError::Unconfirmed));
+        }
     }
 }

@@ -20,6 +20,12 @@ pub enum LagError {
         "the leader cannot confirm that this member has caught up (see `cmtpd cluster status`)"
     )]
     Unconfirmed,
+    /// The member has found that it cannot read an entry.
+    #[error("this member's journal is damaged: {damage}")]
+    Damaged {
+        /// The entry, and what is wrong with it.
+        damage: String,
+    },
     /// The member lacks entries.
     #[error("this member is behind its cluster: it has {entries} of the leader's {leader} entries")]
     Behind {

@@ -28,6 +28,7 @@ use crate::node::error::NodeError;
 use crate::node::open::open_index;
 use crate::node::recovery::{NodeNotes, derive_rows, replay, replay_last};
 pub(crate) use crate::node::replica::check::Digests;
+pub(crate) use crate::node::replica::damage::recorded_damage;
 pub(crate) use crate::node::replica::import::is_importing;
 use crate::node_keys::NodeKeys;
 use crate::services::state;
@@ -101,7 +102,7 @@ impl Replica {
             needs_cleanup: Notify::new(),
             maintenance: Mutex::default(),
             snapshot: Mutex::default(),
-            damage: Mutex::new(damage::recorded(&config.data)),
+            damage: Mutex::new(recorded_damage(&config.data)),
             noted_list: AtomicU64::new(0),
             room: AtomicU64::new(0),
         };

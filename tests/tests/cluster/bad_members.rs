@@ -147,6 +147,26 @@ fn the_check_finds_a_damaged_record() {
     damaged.shows("/healthz", &["has a damaged journal"]);
     await_status(&cluster[1], "  damaged\n");
     assert!(fails(&cluster[1], &["cluster", "transfer", "2"]).contains("fit to lead"));
+    // [CLU-47]
+    let error = fails(&cluster[2], &["backup", cluster.file("backup").to_str().unwrap()]);
+    assert!(error.contains("journal is damaged"), "{error}");
+}
+
+#[test]
+fn an_erasure_does_not_skip_a_message_that_only_this_member_cannot_read() {
+    // [CLU-48]
+    let (cluster, user, _) = with_damage("keys");
+    let root = cluster.root();
+    let erase = |of| ["erase", "--forget", "--yes", "--root", &root, "--of", of];
+    for of in ["0xS:0x001:second", COLOR] {
+        let error = fails(&cluster[2], &erase(of));
+        assert!(error.contains("run this command on another member"), "{of}: {error}");
+    }
+    assert!(succeeds(&cluster[1], &erase(COLOR)).contains("forgotten"));
+    for target in ["0xS:0x001:second", COLOR] {
+        let output = user.command(&["get", &cluster.url(target)]).output().unwrap();
+        assert!(!output.status.success() && output.stdout.len() < 1000, "{target}");
+    }
 }
 
 #[test]

@@ -145,6 +145,16 @@ fn a_repeated_erasure_names_the_members_that_have_not_finished() {
 }
 
 #[test]
+fn a_node_erases_between_cluster_init_and_its_restart() {
+    let cluster = Cluster::single_node(CONFIG, None);
+    User::new(&cluster[1]).body(&cluster[1].url("0xSW:0x001:secret"), &["--data", "blue"]);
+    let address = format!("127.0.0.1:{}", reserve_port());
+    succeeds(&cluster[1], &["cluster", "init", "--address", &address]);
+    let erase = ["erase", "--forget", "--yes", "--root", &cluster.root(), "--of", "0xS:0x001"];
+    assert!(succeeds(&cluster[1], &erase).contains("forgotten"));
+}
+
+#[test]
 fn policy_commands_use_the_policies_in_force() {
     // [CLU-49]
     let mut cluster = with_learner();

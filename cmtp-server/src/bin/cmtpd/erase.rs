@@ -123,9 +123,12 @@ impl Erase {
             if self.forget { (Degree::Forget, "forget") } else { (Degree::Redact, "redact") };
         // Fails if there is no journal, instead of creating one.
         let (journal, keys) = self.data.journal()?;
-        let plan = |of| Plan::read(of, &journal, &keys.public(), degree, self.mentions);
+        let read = |of| Plan::read(of, &journal, &keys.public(), degree, self.mentions);
+        // An erasure during the pass can look like damage once.
+        let plan =
+            |of| read(of).and_then(|it| if it.unreadable.is_some() { read(of) } else { Ok(it) });
         let directory = self.data.directory()?;
-        let is_member = cluster::is_member(&directory);
+        let is_member = cluster::has_started(&directory);
         if is_member && self.of.is_some() && !self.dry_run && is_in_use(&journal)? {
             // [CLU-48] The messages are selected from this member's journal.
             cluster::wait_for_catch_up(&directory)
@@ -134,12 +137,15 @@ impl Erase {
         let mut to_forget = None;
         // An erased message no longer matches, so any earlier erasure may be this command's.
         let mut earlier = None;
+        let mut is_complete = Ok(());
         let (description, mut messages) = match (&self.of, &self.message) {
             (Some(subject), _) => {
                 let plan = plan(subject)?;
+                is_complete = ensure_readable(&plan, is_member);
                 if self.dry_run {
                     let is_json = self.output.is_json();
-                    return print_line(if is_json { plan.json() } else { plan.text(usize::MAX) });
+                    print_line(if is_json { plan.json() } else { plan.text(usize::MAX) })?;
+                    return is_complete;
                 }
                 note(plan.text(TARGETS_SHOWN));
                 to_forget =
@@ -147,6 +153,7 @@ impl Erase {
                 let messages = plan.seals(|_| true);
                 earlier = plan.last_erasure.filter(|_| is_member);
                 if messages.is_empty() && to_forget.is_none() {
+                    is_complete?;
                     return confirm_earlier(&directory, subject, earlier);
                 }
                 (count(messages.len(), "message", "messages"), messages)
@@ -159,7 +166,7 @@ impl Erase {
             bail!("nothing was erased");
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let mut failures = Vec::new();
+        let mut failures = Vec::from_iter(is_complete.err().map(|error| error.to_string()));
         if let Some((subject, persona)) = to_forget {
             let result = runtime.block_on(contracts::forget(&directory, &self.root, persona));
             failures.extend(result.err().map(|error| format!("contract rows: {error:#}")));
@@ -202,6 +209,16 @@ impl Erase {
         }
         bail!("{} not erased:\n{}", failures.len(), failures.join("\n"))
     }
+}
+
+/// [CLU-48] Fails if a member cannot read a message, because the other members still can. On a
+/// single node nobody can, so that is a warning.
+fn ensure_readable(plan: &Plan<'_>, is_member: bool) -> anyhow::Result<()> {
+    let Some(fault) = &plan.unreadable else { return Ok(()) };
+    let problem = format!("a damaged message may also match ({fault})");
+    ensure!(!is_member, "{problem}; run this command on another member");
+    note(format_args!("warning: {problem}; see `cmtpd journal check`"));
+    Ok(())
 }
 
 /// [CLU-48] Handles a subject without messages. Succeeds only if a cluster has an `earlier` erasure,

@@ -63,7 +63,7 @@ impl Replica {
 }
 
 /// Returns the damage that an earlier process found.
-pub(super) fn recorded(data: &Path) -> Option<String> {
+pub(crate) fn recorded_damage(data: &Path) -> Option<String> {
     fs::read_to_string(path(data)).ok()
 }
 

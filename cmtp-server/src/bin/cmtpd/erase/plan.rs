@@ -5,7 +5,7 @@ use std::path::Path;
 
 use cmtp_client::{PrintableJson, printable};
 use cmtp_codec::{Digest, PublicKey};
-use cmtp_server::{Degree, check_journal};
+use cmtp_server::{Degree, JournalFault, JournalFaultKind, check_journal};
 use cmtp_spec::EntryType;
 use serde_json::{Value, json};
 
@@ -27,6 +27,8 @@ pub(super) struct Plan<'a> {
     pub(super) asks_contracts: bool,
     /// The entry of the newest erasure of any message, to at least the plan's degree.
     pub(super) last_erasure: Option<u64>,
+    /// The first message that cannot be read, and may therefore be the subject's.
+    pub(super) unreadable: Option<JournalFault>,
 }
 
 /// The owner of a value or an event.
@@ -62,9 +64,10 @@ impl<'a> Plan<'a> {
             events,
             asks_contracts: false,
             last_erasure: None,
+            unreadable: None,
         };
         let (mut contracts, mut names) = (Contracts::default(), Names::default());
-        check_journal(journal, node, |entry| {
+        let check = check_journal(journal, node, |entry| {
             plan.asks_contracts |=
                 entry.entry.entry_type == EntryType::CHANGES && subject.persona().is_some();
             if Degree::of(entry.entry.entry_type) >= Some(degree) {
@@ -85,6 +88,9 @@ impl<'a> Plan<'a> {
                 list.push(Selected { entry: entry.index, seal: entry.entry.seal, target });
             }
         })?;
+        plan.unreadable = check.faults.into_iter().find(|fault| {
+            matches!(fault.what, JournalFaultKind::Record(_) | JournalFaultKind::NoBeginning)
+        });
         let (owned, same_name) = names.select();
         plan.messages.extend(owned);
         if with_mentions { &mut plan.messages } else { &mut plan.mentions }.extend(same_name);
