@@ -6,14 +6,13 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use crate::cluster::identity::MemberAddress;
-use crate::cluster::invitation::{Invitations, Welcome};
+use crate::cluster::invitation::Welcome;
 use crate::cluster::join_secret::{Applicant, MachineState, SecretRequest};
 use crate::cluster::leadership::Leadership;
 use crate::cluster::member::MemberState;
 use crate::doors::http::Pages;
 use crate::storage::cluster::message::decode;
 use crate::storage::cluster::{Epoch, Role};
-use crate::storage::lock;
 
 impl MemberState {
     /// Responds to a stranger with `key`, who proves either the join secret or an invitation.
@@ -67,7 +66,7 @@ impl MemberState {
 
     /// [CLU-42] Adds `applicant` as a learner, in place of the member that had its address.
     async fn admit(&self, leadership: &Leadership, applicant: &Applicant) -> io::Result<Welcome> {
-        let Leadership { epoch, invitations, .. } = leadership;
+        let epoch = &leadership.epoch;
         let Applicant { address, key, level } = applicant;
         let address = MemberAddress::new(address, None).map_err(io::Error::other)?.public;
         self.check_joiner_level(epoch, *level).await?;
@@ -89,10 +88,7 @@ impl MemberState {
                 // The applicant did not receive the first response.
                 return Ok(Welcome { id: previous.id, origin: epoch.origin(), keys: keys() });
             }
-            let removed = epoch.remove(previous.id).await;
-            // [CLU-20] The removed member may have issued some of them.
-            *lock(invitations) = Invitations::default();
-            removed.map_err(io::Error::other)?;
+            leadership.remove(previous.id).await?;
             tracing::warn!(
                 member = previous.id,
                 address,

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::cluster::address_change::AddressChange;
 use crate::cluster::error::ClusterError;
 use crate::cluster::identity::MemberAddress;
-use crate::cluster::invitation::{Invitations, JoinRequest, Welcome};
+use crate::cluster::invitation::{JoinRequest, Welcome};
 use crate::cluster::leadership::Leadership;
 use crate::cluster::member::MemberState;
 use crate::doors::http::Pages;
@@ -158,10 +158,7 @@ impl MemberState {
         Ok(match command {
             LeaderCommand::Invite => json!(lock(invitations).issue(self.own.clone())?),
             LeaderCommand::Remove(id) => {
-                let removed = epoch.remove(id).await;
-                // [CLU-20] The removed member may have issued some of them.
-                *lock(invitations) = Invitations::default();
-                removed.map_err(io::Error::other)?;
+                leadership.remove(id).await?;
                 tracing::info!(member = id, "removed a member");
                 json!(true)
             }

@@ -1,5 +1,6 @@
 //! A member's time as the leader: opening a node for each epoch, and handing over.
 
+use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::cluster::invitation::Invitations;
 use crate::cluster::member::MemberState;
 use crate::doors::quic::listener::Entrance;
 use crate::node::Node;
-use crate::storage::cluster::{BetterLeader, Epoch, MemberRole, Peer, Role};
+use crate::storage::cluster::{BetterLeader, Epoch, MemberId, MemberRole, Peer, Role};
 use crate::storage::lock;
 
 /// The state that exists only on the leader, and only for one epoch.
@@ -26,6 +27,15 @@ pub(super) struct Leadership {
     pub(super) invitations: Mutex<Invitations>,
     /// The member that an operator wants to lead next.
     pub(super) successor: watch::Sender<Option<Peer>>,
+}
+
+impl Leadership {
+    /// [CLU-20] Removes a member, and cancels all invitations, because it may have issued some.
+    pub(super) async fn remove(&self, id: MemberId) -> io::Result<()> {
+        let removed = self.epoch.remove(id).await;
+        *lock(&self.invitations) = Invitations::default();
+        removed.map_err(io::Error::other)
+    }
 }
 
 impl MemberState {

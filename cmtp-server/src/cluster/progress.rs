@@ -15,7 +15,7 @@ use crate::cluster::error::{ClusterError, at};
 use crate::cluster::identity::{MemberFile, has_started, raft_directory};
 use crate::node::lag::LagError;
 use crate::storage::cluster::{
-    ClusterStatus, MemberId, MemberProblem, Origin, ProblemKind, saved_mark,
+    CONFIRM_TIMEOUT, ClusterStatus, MemberId, MemberProblem, Origin, ProblemKind, saved_mark,
 };
 
 /// Waits until the running member in `data` has every entry that its leader has now, and returns
@@ -35,14 +35,14 @@ pub fn wait_for_catch_up(data: &Path) -> Result<u64, LagError> {
 /// [`ClusterError`] if the member in `data` is not running, or has no leader.
 pub fn unconfirmed_members(data: &Path, note: u64) -> Result<Vec<u64>, ClusterError> {
     Admin::blocking(data, async |admin| {
-        let deadline = Instant::now() + ERASURE_WAIT;
+        let deadline = Instant::now() + CONFIRM_TIMEOUT;
         loop {
-            let mut status = admin.status().await?;
+            let status = admin.status().await?;
             let is_late = Instant::now() >= deadline;
-            status.members.retain(|member| member.erased <= Some(note));
-            let is_final = is_late || !status.members.iter().any(|member| member.reachable);
-            if status.is_from_leader() && is_final {
-                return Ok(status.members.iter().map(|member| member.id).collect());
+            if status.is_from_leader()
+                && let Some(members) = status.unconfirmed(note, is_late)
+            {
+                return Ok(members);
             }
             if is_late {
                 return Err(ClusterError::NoLeader);
@@ -60,7 +60,7 @@ pub(super) fn lacks_first_copy(data: &Path) -> bool {
     if !MemberFile::load(data).is_ok_and(|file| file.origin != Origin::First) {
         return false;
     }
-    match saved_mark::read(&raft_directory(data)) {
+    match saved_mark(&raft_directory(data)) {
         Ok(Some(mark)) => mark.applied.is_none(),
         Ok(None) | Err(_) => !has_started(data),
     }
@@ -142,8 +142,6 @@ fn no_status(error: ClusterError) -> LagError {
 
 /// Enough for a hand-over and a repeated election.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(10);
-/// As long as the leader waits before it responds to an erasure.
-const ERASURE_WAIT: Duration = Duration::from_secs(20);
 /// Members report to their leader at this interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -26,7 +26,6 @@ mod problem;
 mod raft;
 mod roster;
 mod salvage;
-pub(crate) mod saved_mark;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod simulation;
@@ -46,9 +45,10 @@ pub(crate) use crate::storage::cluster::platform::{
     BootClock, Export, Health, KeyPrint, Lane, Platform, Replicated, Transport,
 };
 pub use crate::storage::cluster::problem::{MemberProblem, ProblemKind};
-pub(crate) use crate::storage::cluster::raft::MARK;
+pub(crate) use crate::storage::cluster::raft::{MARK, saved_mark};
 pub(crate) use crate::storage::cluster::roster::{MemberId, Peer};
 pub(crate) use crate::storage::cluster::salvage::Salvage;
+pub(crate) use crate::storage::cluster::status::CONFIRM_TIMEOUT;
 pub use crate::storage::cluster::status::{ClusterStatus, MemberRole, MemberStatus};
 pub(crate) use crate::storage::cluster::succession::BetterLeader;
 

@@ -137,15 +137,15 @@ impl Erase {
         let mut to_forget = None;
         // An erased message no longer matches, so any earlier erasure may be this command's.
         let mut earlier = None;
-        let mut is_complete = Ok(());
+        let mut readable = Ok(());
         let (description, mut messages) = match (&self.of, &self.message) {
             (Some(subject), _) => {
                 let plan = plan(subject)?;
-                is_complete = ensure_readable(&plan, is_member);
+                readable = ensure_readable(&plan, is_member);
                 if self.dry_run {
                     let is_json = self.output.is_json();
                     print_line(if is_json { plan.json() } else { plan.text(usize::MAX) })?;
-                    return is_complete;
+                    return readable;
                 }
                 note(plan.text(TARGETS_SHOWN));
                 to_forget =
@@ -153,7 +153,7 @@ impl Erase {
                 let messages = plan.seals(|_| true);
                 earlier = plan.last_erasure.filter(|_| is_member);
                 if messages.is_empty() && to_forget.is_none() {
-                    is_complete?;
+                    readable?;
                     return confirm_earlier(&directory, subject, earlier);
                 }
                 (count(messages.len(), "message", "messages"), messages)
@@ -166,7 +166,7 @@ impl Erase {
             bail!("nothing was erased");
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let mut failures = Vec::from_iter(is_complete.err().map(|error| error.to_string()));
+        let mut failures = Vec::from_iter(readable.err().map(|error| error.to_string()));
         if let Some((subject, persona)) = to_forget {
             let result = runtime.block_on(contracts::forget(&directory, &self.root, persona));
             failures.extend(result.err().map(|error| format!("contract rows: {error:#}")));

@@ -63,14 +63,9 @@ impl Replica {
 
     /// Computes the Merkle root of the first `entries` entries, in hexadecimal. Blocks on the disk.
     pub(super) fn compute_root(&self, entries: u64) -> io::Result<String> {
-        let (journal, mut edge) = (self.journal().follow(), Edge::default());
-        while edge.size() < entries {
-            let left = usize::try_from(entries - edge.size()).unwrap_or(usize::MAX);
-            let read = journal.entries(edge.size(), left.min(ENTRIES_PER_READ))?;
-            if read.is_empty() {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            read.iter().for_each(|entry| edge.push(entry, &mut Vec::new()));
+        let edge = Edge::from_journal(&self.journal().follow(), entries, |_| Ok(()))?;
+        if edge.size() < entries {
+            return Err(io::ErrorKind::UnexpectedEof.into());
         }
         Ok(HEXLOWER.encode(&edge.root().0))
     }
@@ -85,4 +80,3 @@ impl Replica {
 /// groups, State and events. The other rows depend on the member's clock or on its cleanup.
 const SERVICE_ROWS: [u8; 8] = *b"aegnopsv";
 const SNAPSHOT_LIFETIME: Duration = Duration::from_secs(15);
-const ENTRIES_PER_READ: usize = 1 << 14;

@@ -79,8 +79,8 @@ impl Epoch {
 
     /// Whether member `id` is this one, or has responded to a recent ping.
     pub(crate) fn responds(&self, id: MemberId) -> bool {
-        let contacts = self.consensus.contacts.all();
-        id == self.consensus.id() || contacts.get(&id).is_some_and(|it| it.is_reachable())
+        id == self.consensus.id()
+            || self.consensus.contacts.of(id).is_some_and(|it| it.is_reachable())
     }
 
     /// [CLU-44] Gives `member` another address, if the roster still has it unchanged.

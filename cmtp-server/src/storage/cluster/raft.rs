@@ -16,6 +16,7 @@ mod timing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -39,7 +40,7 @@ pub(super) use crate::storage::cluster::raft::progress::TransferKind;
 use crate::storage::cluster::raft::state_machine::StateMachine;
 use crate::storage::cluster::raft::timing::Timing;
 use crate::storage::cluster::roster::{MemberId, Peer, Roster};
-use crate::storage::cluster::slots::Slots;
+use crate::storage::cluster::slots::{self, Slots};
 use crate::storage::lock;
 
 /// A running Raft instance.
@@ -101,6 +102,11 @@ pub(super) struct Applied {
     pub(super) index: u64,
     /// Whether it added entries to the journal.
     pub(super) is_journalled: bool,
+}
+
+/// Returns the mark in a member's Raft directory, if one was ever saved. The member may be running.
+pub(crate) fn saved_mark(directory: &Path) -> io::Result<Option<Mark>> {
+    slots::read(directory, MARK)
 }
 
 impl RaftStorage {

@@ -1,7 +1,9 @@
 //! A small value that is replaced atomically, even on a full disk.
 
+use std::fs;
 use std::io;
 use std::marker::PhantomData;
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
@@ -26,12 +28,8 @@ impl<T: Serialize + DeserializeOwned> Slots<T> {
         let file = disk.open(name, 2 * SLOT)?;
         let (first, second) = (file.read(0..SLOT)?, file.read(SLOT..2 * SLOT)?);
         let slots = Self { file, value: PhantomData };
-        let (text, outdated) = match (content(&first), content(&second)) {
-            (Some(first), Some(second)) if first == second => (first, None),
-            (Some(first), _) => (first, Some(SLOT)),
-            (None, Some(second)) => (second, Some(0)),
-            (None, None) if is_unwritten(&second) => return Ok((slots, None)),
-            (None, None) => return Err(damaged(name)),
+        let Some((text, outdated)) = newest(&first, &second, name)? else {
+            return Ok((slots, None));
         };
         // The next save must again have a valid copy to fall back on.
         outdated.map(|offset| slots.write(text, offset)).transpose()?;
@@ -56,6 +54,29 @@ impl<T: Serialize + DeserializeOwned> Slots<T> {
         }
         self.file.write(&slot, offset)?;
         self.file.sync()
+    }
+}
+
+/// Reads the value in another process's file, if one was ever saved. Repairs nothing.
+pub(super) fn read<T: DeserializeOwned>(directory: &Path, name: &str) -> io::Result<Option<T>> {
+    let bytes = fs::read(directory.join(name))?;
+    let mut slots = bytes.chunks_exact(usize::try_from(SLOT).map_err(io::Error::other)?);
+    let (first, second) = slots.next().zip(slots.next()).ok_or(io::ErrorKind::UnexpectedEof)?;
+    Ok(newest(first, second, name)?.map(|(text, _)| serde_json::from_slice(text)).transpose()?)
+}
+
+/// Returns the last saved text, and the offset of a slot that lacks it.
+fn newest<'a>(
+    first: &'a [u8],
+    second: &'a [u8],
+    name: &str,
+) -> io::Result<Option<(&'a [u8], Option<u64>)>> {
+    match (content(first), content(second)) {
+        (Some(first), Some(second)) if first == second => Ok(Some((first, None))),
+        (Some(first), _) => Ok(Some((first, Some(SLOT)))),
+        (None, Some(second)) => Ok(Some((second, Some(0)))),
+        (None, None) if is_unwritten(second) => Ok(None),
+        (None, None) => Err(damaged(name)),
     }
 }
 

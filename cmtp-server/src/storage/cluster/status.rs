@@ -2,6 +2,8 @@
 
 mod collect;
 
+use std::time::Duration;
+
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -167,6 +169,14 @@ impl ClusterStatus {
             .collect()
     }
 
+    /// Returns the members that have not completed the erasure in entry `note`. Returns `None` while
+    /// one of them is reachable and worth waiting for, unless the caller `is_late`.
+    pub(crate) fn unconfirmed(&self, note: u64, is_late: bool) -> Option<Vec<MemberId>> {
+        let left = || self.members.iter().filter(|member| member.erased <= Some(note));
+        let is_final = is_late || !left().any(|member| member.reachable);
+        is_final.then(|| left().map(|member| member.id).collect())
+    }
+
     pub(crate) fn is_from_leader(&self) -> bool {
         self.leader == Some(self.reporter)
     }
@@ -217,3 +227,6 @@ impl MemberStatus {
         self.reachable && !self.rolled_back && !is_blocked
     }
 }
+
+/// Time for members to complete an erasure: enough to move a WAL file on a slow disk.
+pub(crate) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(20);

@@ -1,12 +1,15 @@
 //! The right edge of the tree: the hashes and entries that are not in full tiles yet. See
 //! `cmtp-spec/spec/18-log.md`.
 
+use std::io;
+
 use cmtp_codec::Digest;
 use cmtp_codec::log::{Levels, Tile, bundle};
 use cmtp_codec::merkle::leaf;
 use tlog_tiles::tlog::Hash;
 
-use crate::storage::journal::EntryBytes;
+use crate::storage::journal::{EntryBytes, Follower};
+use crate::storage::log::sequencer::READ_BATCH;
 
 /// An append-only tree that emits each tile and entry bundle as it fills.
 #[derive(Clone, Debug, Default)]
@@ -43,6 +46,27 @@ impl Edge {
         let is_same = leaves.eq(levels.first().into_iter().flatten().copied());
         let levels = Levels::restore(size, levels).filter(|_| is_same)?;
         Some(Self { levels, entries })
+    }
+
+    /// Builds the tree of the first `size` entries of `journal`, or of all if it has fewer. Passes the
+    /// files that fill to `take`, in batches. Blocks on the disk.
+    pub(crate) fn from_journal(
+        journal: &Follower,
+        size: u64,
+        mut take: impl FnMut(Vec<TileFile>) -> io::Result<()>,
+    ) -> io::Result<Self> {
+        let mut edge = Self::default();
+        while edge.size() < size {
+            let left = usize::try_from(size - edge.size()).unwrap_or(usize::MAX);
+            let entries = journal.entries(edge.size(), left.min(READ_BATCH))?;
+            if entries.is_empty() {
+                break;
+            }
+            let mut full = Vec::new();
+            entries.iter().for_each(|entry| edge.push(entry, &mut full));
+            take(full)?;
+        }
+        Ok(edge)
     }
 
     /// Returns the number of leaves.

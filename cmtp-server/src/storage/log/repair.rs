@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use crate::storage::lock;
-use crate::storage::log::edge::{Edge, TileFile};
+use crate::storage::log::edge::Edge;
 use crate::storage::log::{LogError, TransparencyLog};
 
 /// The end of the last repair. It is locked during one.
@@ -18,18 +18,14 @@ impl TransparencyLog {
     /// [`LogError::Other`] if the journal has another root than the checkpoint. No tile changes then.
     pub(crate) fn repair(&self) -> Result<(), LogError> {
         let tree = self.checkpoint();
-        let mut edge = Edge::default();
         let mut wrong = Vec::new();
-        while edge.size() < tree.size {
-            let left = usize::try_from(tree.size - edge.size()).unwrap_or(usize::MAX);
-            let entries = self.journal.entries(edge.size(), left.min(ENTRIES_PER_READ))?;
-            if entries.is_empty() {
-                return Err(LogError::Other { size: tree.size });
-            }
-            let mut full: Vec<TileFile> = Vec::new();
-            entries.iter().for_each(|entry| edge.push(entry, &mut full));
+        let edge = Edge::from_journal(&self.journal, tree.size, |mut full| {
             full.retain(|file| !self.dir.has(file));
             wrong.extend(full.into_iter().take(REPAIRED_MAX.saturating_sub(wrong.len())));
+            Ok(())
+        })?;
+        if edge.size() < tree.size {
+            return Err(LogError::Other { size: tree.size });
         }
         if wrong.is_empty() {
             return Ok(());
@@ -62,7 +58,6 @@ impl TransparencyLog {
     }
 }
 
-const ENTRIES_PER_READ: usize = 1 << 14;
 /// Number of files that one repair holds in memory: at most 70 MB.
 const REPAIRED_MAX: usize = 4_096;
 /// A repair reads all entries, so requests must not start one after the other.

@@ -291,15 +291,7 @@ pub(crate) fn restore(
         ),
         Err(error) => tracing::warn!(%error, "rebuilding the transparency log's tiles"),
     }
-    let (mut edge, mut full) = (Edge::default(), Vec::new());
-    while edge.size() < last.size {
-        let left = usize::try_from(last.size - edge.size()).unwrap_or(READ_BATCH);
-        for entry in journal.entries(edge.size(), left.min(READ_BATCH))? {
-            edge.push(&entry, &mut full);
-        }
-        dir.write(&full)?;
-        full.clear();
-    }
+    let edge = Edge::from_journal(journal, last.size, |full| dir.write(&full))?;
     if edge.root() == last.root { Ok(edge) } else { Err(LogError::Other { size: last.size }) }
 }
 

@@ -9,7 +9,7 @@ use crate::storage::cluster::contacts::Contact;
 use crate::storage::cluster::election::Role;
 use crate::storage::cluster::problem::{MemberProblem, ProblemKind};
 use crate::storage::cluster::roster::{MemberId, Peer};
-use crate::storage::cluster::status::{ClusterStatus, MemberRole, MemberStatus};
+use crate::storage::cluster::status::{CONFIRM_TIMEOUT, ClusterStatus, MemberRole, MemberStatus};
 
 impl Consensus {
     /// Returns the cluster as this member sees it.
@@ -90,17 +90,13 @@ impl Consensus {
     pub(crate) async fn unconfirmed(&self, note: u64) -> Vec<MemberId> {
         let started = Instant::now();
         loop {
-            let mut members = self.status().members;
-            members.retain(|member| member.erased <= Some(note));
-            if !members.iter().any(|member| member.reachable) || started.elapsed() > CONFIRM_TIMEOUT
-            {
-                return members.iter().map(|member| member.id).collect();
+            let is_late = started.elapsed() > CONFIRM_TIMEOUT;
+            if let Some(members) = self.status().unconfirmed(note, is_late) {
+                return members;
             }
             sleep(CONFIRM_POLL).await;
         }
     }
 }
 
-/// Enough to move a WAL file on a slow disk.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(20);
 const CONFIRM_POLL: Duration = Duration::from_millis(50);
