@@ -100,7 +100,8 @@ fn a_member_with_another_history_stops_and_keeps_its_data() {
     assert_eq!(other.body(&cluster.url(COLOR), &[]), "old");
 
     let returned = Watched::restart(&mut cluster, 1, &[]);
-    returned.logs("this member has committed entries that the majority lacks");
+    // Either the leader's entries or the comparison of the journals shows the conflict first.
+    returned.logs("To continue with the majority's history, replace this member");
     assert_eq!(cluster[1].wait().code(), Some(1));
     cluster[1].kill();
     let error = fails(&cluster[1], &["serve", "--listen", "127.0.0.1:0"]);
