@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
-use crate::{Home, Node, python};
+use crate::{Home, Node, OutputExt, python};
 
 /// A clock that a test sets, for whole processes.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ impl Clock {
     pub fn new() -> Self {
         let code = "import libfaketime; print(libfaketime.__path__[0])";
         let found = python().args(["-c", code]).output().expect("Python starts");
-        let library = Path::new(String::from_utf8_lossy(&found.stdout).trim()).join(LIBRARY);
+        let library = Path::new(found.out().trim()).join(LIBRARY);
         assert!(library.exists(), "run tests/run, which installs libfaketime: {found:?}");
         let folder = tempfile::tempdir().expect("a temporary directory");
         let clock = Self { folder, library };

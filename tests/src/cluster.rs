@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use crate::load::Caller;
 use crate::network::Network;
 use crate::witness::until;
-use crate::{Node, binary, reserve_port, stdout_of};
+use crate::{Node, OutputExt, binary, reserve_port, stdout_of};
 
 /// A cluster, indexed by member id.
 ///
@@ -91,7 +91,7 @@ impl Cluster {
             let invitation = self.command(&["cluster", "invite"]);
             let join = ["cluster", "join", invitation.trim(), "--address", &address, "--json"];
             let output = on_machine(&prefix, data, &join).output().expect("cmtpd starts");
-            eprint!("{}", String::from_utf8_lossy(&output.stderr));
+            eprint!("{}", output.err());
             serde_json::from_slice::<Value>(&output.stdout).ok()?["id"].as_u64()
         });
         self.members.insert(id, Node::start_at(data, &self.config, &free_address(&host), prefix));
@@ -106,7 +106,7 @@ impl Cluster {
         let removed = self.members.remove(&id).expect("a member");
         until("the member is removed", || {
             let output = self.any().cmtpd(&["cluster", "remove", &id.to_string()]);
-            eprint!("{}", String::from_utf8_lossy(&output.stderr));
+            eprint!("{}", output.err());
             self.status()["members"].as_array()?.iter().all(|it| it["id"] != id).then_some(())
         });
         removed
@@ -161,8 +161,8 @@ impl Cluster {
     pub fn command(&self, arguments: &[&str]) -> String {
         until(&arguments.join(" "), || {
             let output = self.any().cmtpd(arguments);
-            eprint!("{}", String::from_utf8_lossy(&output.stderr));
-            output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+            eprint!("{}", output.err());
+            output.status.success().then(|| output.out())
         })
     }
 
@@ -246,8 +246,8 @@ impl IndexMut<u64> for Cluster {
 /// If it fails.
 pub fn succeeds(node: &Node, arguments: &[&str]) -> String {
     let output = node.cmtpd(arguments);
-    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout).into_owned()
+    assert!(output.status.success(), "{arguments:?}: {}", output.err());
+    output.out()
 }
 
 /// Runs `cmtpd` on a node's data directory, and returns its standard error.
@@ -257,7 +257,7 @@ pub fn succeeds(node: &Node, arguments: &[&str]) -> String {
 pub fn fails(node: &Node, arguments: &[&str]) -> String {
     let output = node.cmtpd(arguments);
     assert_eq!(output.status.code(), Some(1), "{arguments:?}: {output:?}");
-    String::from_utf8_lossy(&output.stderr).into_owned()
+    output.err()
 }
 
 /// Writes a node's only policy file.

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use crate::binary;
+use crate::{OutputExt, binary};
 
 /// A command and its help.
 #[derive(Debug)]
@@ -21,9 +21,9 @@ pub fn run(program: &str, arguments: &[&str]) -> String {
     let mut command = Command::new(binary(program));
     let output = command.args(arguments).env_clear().stdin(Stdio::null()).output();
     let output = output.expect("the program starts");
-    let error = String::from_utf8_lossy(&output.stderr);
+    let error = output.err();
     assert!(output.status.success(), "{program} {arguments:?}: {error}");
-    String::from_utf8(output.stdout).expect("the output is UTF-8")
+    output.out()
 }
 
 /// Returns the help of a program and of every subcommand, in the order that the help lists them.

@@ -6,6 +6,7 @@ pub mod archive;
 pub mod clock;
 pub mod cluster;
 pub mod door;
+mod fixture;
 pub mod forged;
 pub mod help;
 pub mod http;
@@ -20,6 +21,7 @@ pub mod modules;
 mod nats;
 pub mod network;
 pub mod notes;
+mod output;
 mod port;
 pub mod session;
 pub mod shared_door;
@@ -39,8 +41,10 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
+pub use crate::fixture::Fixture;
 pub use crate::kill_point::KillPoint;
 pub use crate::nats::round_trip;
+pub use crate::output::{OutputExt, text};
 pub use crate::port::reserve_port;
 pub use crate::verdict::Verdict;
 pub use crate::volume::{Ballast, Frozen, Volume};
@@ -239,8 +243,8 @@ impl Node {
             .arg(&self.did)
             .output()
             .expect("the reader starts");
-        let text = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
+        let text = output.out();
+        assert!(output.status.success(), "{text}{}", output.err());
         serde_json::from_str(&text).expect("the reader writes JSON")
     }
 
@@ -250,8 +254,7 @@ impl Node {
     /// If `cmtpd grant` fails.
     pub fn grant(&self, to: &str, arguments: &[&str]) -> String {
         let output = self.cmtpd(&[&["grant", "--to", to], arguments].concat());
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).expect("a token is text").trim().to_owned()
+        output.succeeded().out().trim().to_owned()
     }
 
     /// The URL of a target at this node.
@@ -318,9 +321,9 @@ impl Home {
     pub fn new() -> Self {
         let home = Self::empty();
         let output = home.cmtp(["id", "new"]);
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        output.succeeded();
         let output = home.cmtp(["id", "show"]);
-        let did = String::from_utf8(output.stdout).expect("a DID is text").trim().to_owned();
+        let did = output.out().trim().to_owned();
         Self { did, ..home }
     }
 
@@ -556,7 +559,7 @@ pub fn peak_memory(id: u32) -> u64 {
 pub fn stdout_of(command: &mut Command) -> String {
     let output = command.stderr(Stdio::inherit()).output();
     let output = output.unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stdout = output.out();
     print!("{stdout}");
     assert!(output.status.success(), "{command:?}: {}", output.status);
     stdout

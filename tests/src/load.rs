@@ -18,7 +18,7 @@ use cmtp_codec::{Fqmn, PublicKey};
 use serde_json::Value;
 use tokio::sync::Notify;
 
-use crate::Node;
+use crate::{Node, OutputExt};
 
 /// A caller's identity and node.
 #[derive(Debug)]
@@ -342,7 +342,7 @@ impl Load {
 /// If an assertion fails.
 pub fn check(node: &Node, received: &[Receipt], round: usize) -> Vec<Value> {
     let output = node.cmtpd(&["journal", "check", "--json"]);
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let text = output.out();
     assert!(output.status.success(), "round {round}: {text}");
     let entries = entries(node);
     for receipt in received {
@@ -365,8 +365,7 @@ pub fn check(node: &Node, received: &[Receipt], round: usize) -> Vec<Value> {
 /// If it fails.
 pub fn entries(node: &Node) -> Vec<Value> {
     let output = node.cmtpd(&["journal", "list", "--json"]);
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let text = String::from_utf8(output.stdout).expect("JSON is text");
+    let text = output.succeeded().out();
     text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }
 

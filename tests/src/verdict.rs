@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::Home;
+use crate::{Home, OutputExt};
 
 /// The JSON output of an audit.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ impl Verdict {
         command.args(["audit", "verify", "--json", "--pin", did]).arg(folder);
         let output = command.args(flags.split_whitespace()).output().expect("cmtp starts");
         let json = serde_json::from_slice(&output.stdout);
-        Self(json.unwrap_or_else(|_| panic!("{}", String::from_utf8_lossy(&output.stderr))))
+        Self(json.unwrap_or_else(|_| panic!("{}", output.err())))
     }
 
     /// Returns `INDEX KIND: TEXT` for each finding. There are none if the verdict is `sound`.

@@ -13,7 +13,7 @@ use cmtp_codec::{Digest, Entry};
 use data_encoding::HEXLOWER;
 use tempfile::TempDir;
 
-use crate::{Node, binary, reserve_port};
+use crate::{Node, OutputExt, binary, reserve_port};
 
 /// A `cmtpd witness`.
 #[derive(Debug)]
@@ -165,7 +165,7 @@ impl Site {
         fs::create_dir_all(self.data()).unwrap();
         let node = Node::stopped(&self.data());
         let output = node.cmtpd(&["did", "--log", &number.to_string()]);
-        let line = String::from_utf8(output.stdout).unwrap();
+        let line = output.out();
         line.trim_end().strip_prefix("log ").unwrap().parse().unwrap()
     }
 
@@ -195,7 +195,7 @@ impl Site {
         let config = self.data().join("cmtpd.toml");
         let config = config.to_str().unwrap();
         let output = node.cmtpd(&["serve", "--listen", "127.0.0.1:0", "--config", config]);
-        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        output.exited(1);
         output
     }
 

@@ -10,7 +10,7 @@ use cmtp_codec::log::{NoteKind, SignedCheckpoint, VerifierKey};
 use cmtp_codec::{Digest, Entry};
 use cmtp_spec::{EntryType, Opcode, Status};
 use cmtp_tests::archive::{Archive, Maker, Plan};
-use cmtp_tests::{Home, Node, PACE, reserve_port};
+use cmtp_tests::{Home, Node, OutputExt, PACE, reserve_port};
 use serde_json::Value;
 
 /// Small log files, so that they get moved, and frequent checkpoints.
@@ -18,10 +18,6 @@ const CONFIG: &str = "[journal]\nsegment-bytes = 65536\n[log]\ninterval-ms = 20\
 
 /// A plan that generates a node's data directory.
 const DATA: Plan = Plan { entries: 0, file_entries: 1_000, commit_entries: 20, is_archive: false };
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
 
 fn code(output: &Output) -> Option<i32> {
     output.status.code()
@@ -35,7 +31,7 @@ fn arg(path: &Path) -> &str {
 fn verify(home: &Home, arguments: &[&str]) -> (Option<i32>, Value) {
     let output = home.cmtp([&["audit", "verify", "--json"], arguments].concat());
     let view = serde_json::from_slice(&output.stdout);
-    (code(&output), view.unwrap_or_else(|_| panic!("{}", text(&output.stderr))))
+    (code(&output), view.unwrap_or_else(|_| panic!("{}", output.err())))
 }
 
 /// Returns the index and kind of the first finding.
@@ -52,7 +48,7 @@ fn calls(node: &Node, home: &Home, count: usize) -> Vec<PathBuf> {
         let (url, data) = (node.url("0xS:echo"), format!("hello {number}"));
         let arguments = ["call", &url, "--data", &data, "--token", &token, "--save", arg(&path)];
         let output = home.cmtp(arguments);
-        assert!(output.status.success(), "{}", text(&output.stderr));
+        output.succeeded();
         path
     };
     (0..count).map(call).collect()
@@ -94,16 +90,16 @@ fn running_node_and_its_archive_are_sound() {
     // An untrusted node is never reported as sound.
     let (exit, view) = verify(&Home::empty(), &[arg(&data)]);
     assert_eq!((exit, &view["verdict"]), (Some(5), &Value::from("consistent")));
-    let printed = text(&Home::empty().cmtp(["audit", "verify", arg(&data)]).stdout);
+    let printed = Home::empty().cmtp(["audit", "verify", arg(&data)]).out();
     assert!(printed.contains("from its operator") && !printed.contains("--pin did:"), "{printed}");
     let other = Home::new().did;
     let output = home.cmtp(["audit", "verify", arg(&data), "--pin", &other]);
-    assert_eq!(code(&output), Some(4), "{}", text(&output.stderr));
+    assert_eq!(code(&output), Some(4), "{}", output.err());
 
     let (archive, keys, report) = (home.file("archive"), home.file("keys"), home.file("report"));
     let output =
         home.cmtp(["audit", "export", arg(&data), arg(&archive), "--with-keys", arg(&keys)]);
-    assert_eq!(code(&output), Some(0), "{}", text(&output.stderr));
+    assert_eq!(code(&output), Some(0), "{}", output.err());
     let again = home.cmtp(["audit", "export", arg(&data), arg(&archive)]);
     assert_eq!(code(&again), Some(2), "an archive is not written over");
     drop(node);
@@ -113,10 +109,7 @@ fn running_node_and_its_archive_are_sound() {
     assert_eq!(view["counts"]["messages"], 0);
     assert!(view["counts"]["not-checked"].as_u64() >= Some(20), "{view:#}");
     let output = home.cmtp(["audit", "verify", arg(&archive)]);
-    assert!(
-        text(&output.stderr).contains("messages were not read; pass --keys FILE"),
-        "{output:?}"
-    );
+    assert!(output.err().contains("messages were not read; pass --keys FILE"), "{output:?}");
     let (exit, view) =
         verify(&home, &[arg(&archive), "--keys", arg(&keys), "--report", arg(&report)]);
     assert_eq!(exit, Some(0), "the node was called before, and so is known: {view:#}");
@@ -135,8 +128,7 @@ fn erased_entries_are_counted_and_verify() {
     let home = Home::new();
     let saved = calls(&node, &home, 3);
     for (degree, index) in [("--redact", "4"), ("--forget", "5")] {
-        let output = node.cmtpd(&["erase", degree, index, "--yes"]);
-        assert!(output.status.success(), "{}", text(&output.stderr));
+        node.cmtpd(&["erase", degree, index, "--yes"]).succeeded();
     }
     logged(&node, 9);
     // A caller's saved receipt still matches the entry.
@@ -160,7 +152,7 @@ fn served_log_is_enough_to_audit() {
     logged(&node, 7);
     let archive = home.file("archive");
     let output = home.cmtp(["audit", "export", arg(node.data()), arg(&archive)]);
-    assert_eq!(code(&output), Some(0), "{}", text(&output.stderr));
+    assert_eq!(code(&output), Some(0), "{}", output.err());
     let url = format!("http://127.0.0.1:{port}/log/0");
     let list = archive.join("key-list");
     let (exit, view) = verify(
@@ -170,7 +162,7 @@ fn served_log_is_enough_to_audit() {
     assert_eq!(exit, Some(0), "{view:#}");
     assert_eq!(view["counts"]["receipts"], 1, "{view:#}");
     let output = home.cmtp(["audit", "verify", &url]);
-    assert_eq!(code(&output), Some(2), "{}", text(&output.stderr));
+    assert_eq!(code(&output), Some(2), "{}", output.err());
     let policy = home.file("policy");
     let key = cmtp_codec::SigningKey::from_seed(&[9; 32]).expect("a seed").public();
     let witness = VerifierKey::new("w", NoteKind::Cosignature, key).expect("a good name");
@@ -179,7 +171,7 @@ fn served_log_is_enough_to_audit() {
     assert_eq!((exit, first(&view)), (Some(4), (None, "checkpoint".to_owned())), "{view:#}");
     drop(node);
     let output = home.cmtp(["audit", "verify", &url, "--key-list", arg(&list)]);
-    assert_eq!(code(&output), Some(3), "{}", text(&output.stderr));
+    assert_eq!(code(&output), Some(3), "{}", output.err());
 }
 
 #[test]
@@ -190,8 +182,8 @@ fn search_filters_entries() {
     logged(&node, 9);
     let run = |arguments: &[&str]| {
         let output = home.cmtp([&["audit"], arguments].concat());
-        assert_eq!(code(&output), Some(0), "{}", text(&output.stderr));
-        text(&output.stdout)
+        assert_eq!(code(&output), Some(0), "{}", output.err());
+        output.out()
     };
     let data = arg(node.data()).to_owned();
     assert_eq!(run(&["tail", &data, "-n", "3"]).lines().count(), 3);
@@ -218,7 +210,7 @@ fn search_filters_entries() {
     run(&["export", &data, &archive]);
     let output = home.cmtp(["audit", "grep", &archive, "--caller", &caller]);
     assert_eq!(code(&output), Some(2));
-    assert!(text(&output.stderr).contains("--keys FILE"), "{}", text(&output.stderr));
+    assert!(output.err().contains("--keys FILE"), "{}", output.err());
 }
 
 #[test]
@@ -227,8 +219,8 @@ fn exchange_is_shown_step_by_step() {
     let home = Home::new();
     let saved = calls(&node, &home, 1);
     let output = home.cmtp(["audit", "replay", arg(&saved[0])]);
-    let shown = text(&output.stdout);
-    assert_eq!(code(&output), Some(0), "{}", text(&output.stderr));
+    let shown = output.out();
+    assert_eq!(code(&output), Some(0), "{}", output.err());
     for part in
         ["0 origin", "hashed: prev", "1 admit", "2 serve", "seal", "R0 path", "verdict  authentic"]
     {
@@ -236,7 +228,7 @@ fn exchange_is_shown_step_by_step() {
     }
     let page = home.file("page.html");
     let output = home.cmtp(["audit", "replay", arg(&saved[0]), "--html", arg(&page)]);
-    assert_eq!(code(&output), Some(0), "{}", text(&output.stderr));
+    assert_eq!(code(&output), Some(0), "{}", output.err());
     let page = fs::read_to_string(&page).expect("a page");
     assert!(page.starts_with("<!DOCTYPE html>") && page.contains("2 serve"), "{page}");
 }
@@ -422,7 +414,7 @@ fn receipts_prove_omissions_and_split_views() {
     let export = |archive: &Archive, index: u64| {
         let node = Node::stopped(&archive.folder);
         let output = node.cmtpd(&["journal", "export", &index.to_string()]);
-        assert!(output.status.success(), "{}", text(&output.stderr));
+        output.succeeded();
         let path = archive.folder.join(format!("{index}.cmtp"));
         fs::write(&path, output.stdout).expect("written");
         path

@@ -11,7 +11,7 @@ use cmtp_client::{Answer, Connection, Request, Status};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::FieldIndex;
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Home, Node, python, root};
+use cmtp_tests::{Home, Node, OutputExt, python, root, text};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -30,10 +30,6 @@ async fn send(connection: &Connection, target: &str, body: impl ToString) -> Ans
 async fn get(connection: &Connection, key: &str) -> Answer {
     let target = Fqmn::parse(&format!("0xS:0x001:{key}")).unwrap();
     connection.call(Request::new(target)).await.unwrap()
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// Returns the status and reason of a response, for readable test failures.
@@ -66,23 +62,21 @@ fn a_batch_file_is_written_atomically() {
     let output = run(&node, &lines);
     let versions =
         "0xS:0x001:color  version 1\n0xS:0x001:size  version 1\n0xS:0x001:photo  version 1\n";
-    assert_eq!(text(&output.stdout), versions, "{}", text(&output.stderr));
+    assert_eq!(output.out(), versions, "{}", output.err());
     let seen = cmtp(&node, &home, "sub", "0xS:0x001", &["--from", "0", "--count", "1"]);
     let changes = ["color is at version 1, 4 bytes", "size is at version 1, 6 bytes"];
-    assert!(
-        text(&seen.stdout).starts_with(&changes.map(|it| format!("0xS:0x001:{it}; ")).concat())
-    );
+    assert!(seen.out().starts_with(&changes.map(|it| format!("0xS:0x001:{it}; ")).concat()));
 
     let output = run(&node, "put color red --if-version 1\ndel size --if-version 7\ndel photo");
-    let error = text(&output.stderr);
+    let error = output.err();
     assert_eq!(output.status.code(), Some(1), "{error}");
     for part in ["412", "0xSW:0x001:size", "is 1, not 7", "nothing of the batch"] {
         assert!(error.contains(part), "{part}: {error}");
     }
     let output = run(&node, "put color red\ndel nothing");
-    assert!(text(&output.stderr).contains("404"), "{}", text(&output.stderr));
+    assert!(output.err().contains("404"), "{}", output.err());
     let output = run(&node, "put color red\nput color");
-    let error = text(&output.stderr);
+    let error = output.err();
     assert!(output.status.code() == Some(2) && error.contains("line 2: "), "{error}");
 
     // Read from memory, from disk, and with a rebuilt index.
@@ -98,8 +92,8 @@ fn a_batch_file_is_written_atomically() {
     }
     let output =
         run(&node, "put color red --if-version 1\nput lamp on --if-absent --ttl 900\ndel photo");
-    assert!(output.status.success(), "{}", text(&output.stderr));
-    let listed = text(&cmtp(&node, &home, "list", "0x001", &["--json"]).stdout);
+    output.succeeded();
+    let listed = cmtp(&node, &home, "list", "0x001", &["--json"]).out();
     let listed: Value = serde_json::from_str(&listed).unwrap();
     let rows = listed.as_array().unwrap().iter().map(|row| {
         (
@@ -112,7 +106,7 @@ fn a_batch_file_is_written_atomically() {
         [("0xS:0x001:color", 2, false), ("0xS:0x001:lamp", 1, true), ("0xS:0x001:size", 1, false)];
     assert_eq!(rows.collect::<Vec<_>>(), expected);
     let before = cmtp(&node, &home, "get", "0x001:color", &["--version", "1"]);
-    assert_eq!(text(&before.stdout), "blue");
+    assert_eq!(before.out(), "blue");
 }
 
 #[tokio::test]
@@ -337,7 +331,7 @@ async fn an_erased_batch_is_gone_from_each_key_and_is_one_event_in_the_feed() {
     assert_eq!(said(&send(&all, "0xSW:0x001", again).await).0, Status::OK);
     // The batch is found by one of its keys, although no layer has that key as its target.
     let output = node.cmtpd(&["erase", "--redact", "--yes", "--of", "0xS:0x001:back\\slash"]);
-    assert!(output.status.success(), "{}", text(&output.stderr));
+    output.succeeded();
     let keys = ["color", "deep:down", "back\\slash", "size"];
     let caller = Caller::new(&node);
     for round in 0..3 {
@@ -357,7 +351,7 @@ async fn an_erased_batch_is_gone_from_each_key_and_is_one_event_in_the_feed() {
             .arg(&node.did)
             .output()
             .unwrap();
-        assert!(read.status.success(), "{}{}", text(&read.stdout), text(&read.stderr));
+        assert!(read.status.success(), "{}{}", read.out(), read.err());
         node.restart();
     }
     // [ERA-6] Version numbers continue.

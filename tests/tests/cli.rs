@@ -8,7 +8,7 @@ use std::thread;
 
 use cmtp_tests::help::{Help, all_help, section};
 use cmtp_tests::modules::module;
-use cmtp_tests::{CONTRACT_PRIORITY, Home, Node};
+use cmtp_tests::{CONTRACT_PRIORITY, Home, Node, OutputExt};
 use serde_json::{Value, json};
 
 /// Commands without `--json`, and why.
@@ -59,21 +59,15 @@ impl User {
     /// Runs `cmtp LINE --json`, which must succeed and print exactly one JSON document.
     #[track_caller]
     fn json(&self, line: &str) -> Value {
-        parse(&self.run(&format!("{line} --json")), 0)
+        self.run(&format!("{line} --json")).succeeded().json()
     }
-}
-
-#[track_caller]
-fn parse(output: &Output, code: i32) -> Value {
-    assert_eq!(output.status.code(), Some(code), "{output:?}");
-    serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
 /// Returns the standard error of a command that must exit with `code` and print no result.
 #[track_caller]
 fn error(output: &Output, code: i32) -> String {
     assert_eq!((output.status.code(), output.stdout.len()), (Some(code), 0), "{output:?}");
-    String::from_utf8_lossy(&output.stderr).into_owned()
+    output.err()
 }
 
 #[test]
@@ -109,7 +103,7 @@ fn default_node_completes_bare_targets_and_missing_urls() {
     let session = user.json("login --yes --token=");
     assert_eq!(session["node"], user.node.did);
     // `sessions` without a URL still lists the local sessions, and never reads the variable.
-    assert_eq!(parse(&user.run_with("?", "sessions --json"), 0)["over"], false);
+    assert_eq!(user.run_with("?", "sessions --json").succeeded().json()["over"], false);
     assert_eq!(user.json("logout --token=")["grant"], session["grant"]);
 }
 
@@ -295,7 +289,7 @@ fn contract_commands_print_json() {
     fs::write(user.home.file("empty.wasm"), module("", "")).unwrap();
     let calls = "ada instantiate {}\nada query {\"count\":[]} => 7\n";
     fs::write(user.home.file("calls.txt"), calls).unwrap();
-    let tested = parse(&user.run("contract test empty.wasm --json"), 1);
+    let tested = user.run("contract test empty.wasm --json").exited(1).json();
     let failure = json!({ "line": 2, "expected": "7", "actual": "" });
     assert_eq!(tested, json!({ "passed": 1, "failed": 1, "failures": [failure] }));
 

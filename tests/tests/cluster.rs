@@ -20,7 +20,7 @@ use cmtp_codec::Fqmn;
 use cmtp_tests::cluster::Cluster;
 use cmtp_tests::load::Caller;
 use cmtp_tests::witness::until;
-use cmtp_tests::{Home, Node, Volume, binary, http, reserve_port, stdout_of};
+use cmtp_tests::{Home, Node, OutputExt, Volume, binary, http, reserve_port, stdout_of, text};
 use serde_json::Value;
 
 /// Small files, so that they get moved and purged, and frequent checkpoints.
@@ -57,12 +57,8 @@ impl User {
     fn body(&self, url: &str, options: &[&str]) -> String {
         let output = self.call(url, options);
         assert!(output.status.success(), "{url}: {output:?}");
-        text(&output.stdout).trim_end().to_owned()
+        output.out().trim_end().to_owned()
     }
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// Starts a cluster whose second and third member have a small disk each.
@@ -112,7 +108,7 @@ impl Watched {
 /// Waits until `cmtpd cluster status` on `member` prints `expected`, and returns its output.
 fn await_status(member: &Node, expected: &str) -> Output {
     until(&format!("the status has {expected:?}"), || {
-        Some(member.cmtpd(&["cluster", "status"])).filter(|it| text(&it.stdout).contains(expected))
+        Some(member.cmtpd(&["cluster", "status"])).filter(|it| it.out().contains(expected))
     })
 }
 
@@ -141,8 +137,7 @@ fn assert_sound(cluster: &Cluster, receipts: &[PathBuf]) {
         audit.args(["audit", "verify", "--json", "--pin", &cluster.did]).arg(cluster[id].data());
         let output =
             audit.args(receipts.first().map(|_| "--receipt")).args(receipts).output().unwrap();
-        let view: Value =
-            serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+        let view = output.json();
         assert_eq!(view["verdict"], "sound", "member {id}: {view:#}");
         assert_eq!(
             view["counts"]["receipts"].as_u64().unwrap_or(0),

@@ -10,7 +10,7 @@ use cmtp_tests::network::Network;
 use cmtp_tests::notes::notes;
 use cmtp_tests::wire::now;
 use cmtp_tests::witness::until;
-use cmtp_tests::{CONTRACT_PRIORITY, Home, Node, binary, root, stdout_of};
+use cmtp_tests::{CONTRACT_PRIORITY, Home, Node, OutputExt, binary, root, stdout_of};
 
 #[test]
 fn format_1_opens() {
@@ -51,7 +51,7 @@ fn cluster_format_1_opens() {
     let passes = |arguments: &[&str]| {
         until(&arguments.join(" "), || {
             let output = first.cmtpd(arguments);
-            eprint!("{}", String::from_utf8_lossy(&output.stderr));
+            eprint!("{}", output.err());
             output.status.success().then_some(())
         });
     };
@@ -96,9 +96,7 @@ fn team_format_1_opens() {
             .unwrap()
     };
     assert_eq!(get("editor.persona").stdout.trim_ascii(), b"blue");
-    assert!(
-        String::from_utf8_lossy(&get("leaver.persona").stderr).contains("has removed this persona")
-    );
+    assert!(get("leaver.persona").err().contains("has removed this persona"));
 }
 
 #[test]

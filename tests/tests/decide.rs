@@ -4,7 +4,7 @@ use cmtp_client::policy::Policies;
 use cmtp_codec::{Body, Digest, Field, Layer, PolicyFiles, Salt};
 use cmtp_spec::{EntryType, FieldIndex, Status, Step};
 use cmtp_tests::archive::{Maker, Plan};
-use cmtp_tests::{Home, Node, Verdict};
+use cmtp_tests::{Home, Node, OutputExt, Verdict};
 use serde_json::{Value, json};
 
 const SALT: Salt = Salt([1; 16]);
@@ -76,7 +76,7 @@ fn version(version: u64) -> impl Fn(Layer) -> Layer {
 
 fn audit(home: &Home, line: &str) -> (Option<i32>, String) {
     let output = home.cmtp(["audit", "verify"].into_iter().chain(line.split(' ')));
-    (output.status.code(), String::from_utf8(output.stdout).unwrap())
+    (output.status.code(), output.out())
 }
 
 #[test]
@@ -267,7 +267,7 @@ fn checks_that_need_records_are_rejected_for_a_served_log() {
     let url = format!("http://127.0.0.1:{}/log/0", cmtp_tests::reserve_port());
     for flag in ["--decide", "--execute", "--policies=journal"] {
         let output = Home::empty().cmtp(["audit", "verify", &url, flag]);
-        let error = String::from_utf8_lossy(&output.stderr);
+        let error = output.err();
         assert!(output.status.code() == Some(2) && error.contains("no records"), "{flag}: {error}");
     }
 }

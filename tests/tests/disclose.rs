@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::Output;
 
 use cmtp_codec::{Body, Field, Layer, Link, Message, Private, Salt, Unverified, hash};
-use cmtp_tests::{Home, Node};
+use cmtp_tests::{Home, Node, OutputExt};
 
 struct Scene {
     node: Node,
@@ -33,7 +33,7 @@ impl Scene {
             arguments.extend(["-H".to_owned(), format!("{name}: {value}")]);
         }
         let output = home.cmtp(&arguments);
-        assert_eq!(output.status.code(), Some(0), "{}", err(&output));
+        output.succeeded();
         Self { node, home, saved }
     }
 
@@ -46,18 +46,14 @@ impl Scene {
 
     fn shown(&self, arguments: &[&str]) -> Vec<u8> {
         let (output, copy) = self.disclose(arguments);
-        assert_eq!(output.status.code(), Some(0), "{arguments:?}: {}", err(&output));
+        assert_eq!(output.status.code(), Some(0), "{arguments:?}: {}", output.err());
         for file in [&self.saved, &copy] {
             let verified =
                 self.home.cmtp(["verify", file.to_str().unwrap(), "--pin", &self.node.did]);
-            assert_eq!(verified.status.code(), Some(0), "{}", err(&verified));
+            verified.succeeded();
         }
         fs::read(copy).unwrap()
     }
-}
-
-fn err(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 fn message(bytes: &[u8]) -> Message {
@@ -164,12 +160,12 @@ fn layers_bodies_and_wrong_names() {
     assert!(bodies(&copy).iter().all(|it| !it) && has(&copy, b"0xS:echo"));
     // A copy of a copy can disclose less, but never more.
     let (output, copy) = scene.disclose(&["--field", "X-City"]);
-    assert_eq!(output.status.code(), Some(0), "{}", err(&output));
+    output.succeeded();
     let again = scene.home.file("again.cmtp");
     let files = [copy.to_str().unwrap(), "-o", again.to_str().unwrap()];
     let output = scene.home.cmtp(["disclose"].iter().chain(&files).chain(&["--field", "x-age"]));
-    assert_eq!(output.status.code(), Some(2));
-    assert!(err(&output).contains("there are: x-city"), "{}", err(&output));
+    output.exited(2);
+    assert!(output.err().contains("there are: x-city"), "{}", output.err());
     for (arguments, said) in [
         (
             &["--field", "x-name"][..],
@@ -184,7 +180,7 @@ fn layers_bodies_and_wrong_names() {
     ] {
         let (output, _) = scene.disclose(arguments);
         assert_eq!(output.status.code(), Some(2), "{arguments:?}");
-        assert!(err(&output).contains(said), "{arguments:?}: {}", err(&output));
+        assert!(output.err().contains(said), "{arguments:?}: {}", output.err());
     }
     // An invalid file is not disclosed.
     let mut broken = fs::read(&scene.saved).unwrap();
@@ -192,5 +188,5 @@ fn layers_bodies_and_wrong_names() {
     broken[at] ^= 1;
     fs::write(&scene.saved, broken).unwrap();
     let (output, _) = scene.disclose(&[]);
-    assert_eq!(output.status.code(), Some(4), "{}", err(&output));
+    output.exited(4);
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Status};
 use cmtp_tests::http::get;
 use cmtp_tests::load::{Caller, Load, Receipt, check};
-use cmtp_tests::{NatsServer, Node, Volume, reserve_port, round_trip, until};
+use cmtp_tests::{NatsServer, Node, OutputExt, Volume, reserve_port, round_trip, until};
 use futures::StreamExt;
 use futures::future::join_all;
 
@@ -54,7 +54,7 @@ async fn acknowledged_writes_survive_a_power_cut() {
         let left = Node::stopped(volume.path());
         check(&left, received, cut);
         let output = left.cmtpd(&["journal", "check", "--json"]);
-        torn += usize::from(String::from_utf8_lossy(&output.stdout).contains("\"torn\":true"));
+        torn += usize::from(output.out().contains("\"torn\":true"));
     }
     println!("{cuts} power cuts, {torn} torn ends, {} answers: all there", load.received().len());
 }
@@ -101,7 +101,7 @@ async fn a_full_disk_rejects_requests_until_space_is_freed() {
     assert!(health(port).starts_with("the journal's disk is full\n"));
     // [NKY-15] The operator still gets the status.
     let status = node.cmtpd(&["status"]);
-    let said = String::from_utf8_lossy(&status.stdout);
+    let said = status.out();
     assert!(
         status.status.code() == Some(1) && said.contains("the journal's disk is full"),
         "{said}"
@@ -185,7 +185,7 @@ async fn an_outcome_that_did_not_fit_is_recorded_as_unknown_once_space_is_freed(
     }
     let open = || {
         let output = node.cmtpd(&["journal", "check", "--json"]);
-        let check: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        let check = output.json();
         check["open"].as_u64().unwrap()
     };
     assert_eq!(open(), 1);

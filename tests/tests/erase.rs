@@ -15,7 +15,7 @@ use cmtp_codec::{Field, Fqmn, Layer, PublicKey, SigningKey};
 use cmtp_spec::{FieldIndex, JournalMode, Status};
 use cmtp_tests::load::{Caller, entries};
 use cmtp_tests::wire::{Forge, Wire, salt, signed};
-use cmtp_tests::{Home, NatsServer, Node, python, root, round_trip};
+use cmtp_tests::{Home, NatsServer, Node, OutputExt, python, root, round_trip};
 use futures::StreamExt;
 use serde_json::Value;
 
@@ -39,18 +39,14 @@ fn seal(answer: &Answer) -> String {
 /// Runs `cmtpd erase` and returns its result.
 fn erase(node: &Node, degree: &str, message: &str) -> Value {
     let output = node.cmtpd(&["erase", degree, message, "--yes", "--json"]);
-    assert!(output.status.success(), "{degree} {message}: {}", err(&output));
+    assert!(output.status.success(), "{degree} {message}: {}", output.err());
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
 fn refused(node: &Node, message: &str) -> String {
     let output = node.cmtpd(&["erase", "--redact", message, "--yes"]);
-    assert_eq!(output.status.code(), Some(1), "{message}: {}", err(&output));
-    err(&output)
-}
-
-fn err(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stderr).into_owned()
+    assert_eq!(output.status.code(), Some(1), "{message}: {}", output.err());
+    output.err()
 }
 
 /// Exports the remains of the message with this seal as an unencrypted file.
@@ -148,12 +144,12 @@ pub(crate) fn is_gone(node: &Node, known: &Known, degree: &str) {
 /// Checks the journal with the node and with a reader written from the specification alone.
 fn holds(node: &Node) -> Value {
     let output = node.cmtpd(&["journal", "check", "--json"]);
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{text}{}", err(&output));
+    let text = output.out();
+    assert!(output.status.success(), "{text}{}", output.err());
     let own: Value = serde_json::from_str(&text).unwrap();
     let read = reader(node);
-    let text = String::from_utf8_lossy(&read.stdout).into_owned();
-    assert!(read.status.success(), "{text}{}", err(&read));
+    let text = read.out();
+    assert!(read.status.success(), "{text}{}", read.err());
     let read: Value = serde_json::from_str(&text).unwrap();
     for name in ["entries", "messages", "open", "erased", "pending"] {
         assert_eq!(read[name], own[name], "{name}: {read} {own}");
@@ -325,11 +321,11 @@ async fn a_destroyed_key_without_an_erasure_entry_is_detected() {
         keys[at + bytes.start..at + bytes.end].fill(0);
         fs::write(&path, keys).unwrap();
         let output = node.cmtpd(&["journal", "check"]);
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
+        let said = output.out();
         assert_eq!(output.status.code(), Some(1), "{said}");
         assert!(said.contains(&format!("entry {index}: ")), "{said}");
         let output = reader(&node);
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
+        let said = output.out();
         assert_eq!(output.status.code(), Some(1), "{said}");
     }
 }
@@ -433,14 +429,13 @@ async fn the_rejection_of_an_erased_write_is_never_journalled() {
 fn erase_fails_without_a_terminal_a_journal_or_a_mode() {
     let node = Node::start(CONFIG);
     let output = node.cmtpd(&["erase", "--redact", "1"]);
-    assert_eq!(output.status.code(), Some(1));
-    assert!(err(&output).contains("--yes"), "{}", err(&output));
+    output.exited(1);
+    assert!(output.err().contains("--yes"), "{}", output.err());
     let empty = tempfile::tempdir().unwrap();
     let output = Node::stopped(empty.path()).cmtpd(&["erase", "--redact", "1", "--yes"]);
-    assert!(err(&output).contains("there is no journal in"), "{}", err(&output));
+    assert!(output.err().contains("there is no journal in"), "{}", output.err());
     assert_eq!(fs::read_dir(empty.path()).unwrap().count(), 0, "and none was made");
-    let output = node.cmtpd(&["erase", "1"]);
-    assert_eq!(output.status.code(), Some(2));
+    node.cmtpd(&["erase", "1"]).exited(2);
 }
 
 /// Script that runs a command on a terminal, replies to its prompt, and exits with its status.
@@ -474,7 +469,7 @@ async fn the_operator_is_prompted_and_may_decline() {
         asked.args(["-c", ON_A_TERMINAL, word]).arg(cmtp_tests::binary("cmtpd"));
         asked.args(["erase", "--redact", &echoed.seal, "--data"]).arg(node.data());
         let output = asked.output().unwrap();
-        (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned())
+        (output.status.code(), output.out())
     };
     let (code, said) = answer("n");
     assert!(code == Some(1) && said.contains("nothing was erased"), "{said}");
@@ -497,8 +492,8 @@ fn all_messages_about_a_user_or_a_key_are_erased() {
     };
     let says = |node: &Node, who: &Home, command: &str, target: &str, more: &[&str]| {
         let output = run(node, who, command, target, more);
-        assert!(output.status.success(), "{command} {target}: {}", err(&output));
-        String::from_utf8(output.stdout).unwrap()
+        assert!(output.status.success(), "{command} {target}: {}", output.err());
+        output.out()
     };
     for (who, key) in [(&ada, "color"), (&bob, "color"), (&bob, "colors"), (&ada, "food")] {
         says(&node, who, "put", &format!("0x001:{key}"), &["blue"]);
@@ -525,15 +520,15 @@ fn all_messages_about_a_user_or_a_key_are_erased() {
             node.wait();
         }
         let erased = node.cmtpd(&["erase", "--forget", "--of", subject, "--yes"]);
-        assert!(erased.status.success(), "{}", err(&erased));
+        erased.succeeded();
         let again = node.cmtpd(&["erase", "--forget", "--of", subject, "--yes"]);
-        assert!(err(&again).contains("no message matches"), "{}", err(&again));
+        assert!(again.err().contains("no message matches"), "{}", again.err());
     }
     node.restart();
     for word in [&did.0[..], did.multibase().as_bytes(), b"0x001:color\""] {
         assert_eq!(still(&node, word), Vec::<String>::new());
     }
-    assert!(err(&run(&node, &bob, "get", "0x001:color", &[])).contains("410"));
+    assert!(run(&node, &bob, "get", "0x001:color", &[]).err().contains("410"));
     // Keys with similar names and messages from other users stay.
     assert_eq!(says(&node, &bob, "get", "0x001:colors", &[]), "blue");
     // [EVT-1] Event numbers are never reused, not even the last one, and not after an index
@@ -544,7 +539,7 @@ fn all_messages_about_a_user_or_a_key_are_erased() {
     assert_eq!(events(&node, "2"), "(erased)\ngoodbye\n");
     for number in ["3", "4"] {
         let erased = node.cmtpd(&["erase", "--redact", "--of", "0xE:visits", "--yes"]);
-        assert!(erased.status.success(), "{}", err(&erased));
+        erased.succeeded();
         assert_eq!(says(&node, &bob, "pub", "visits", &["again"]).trim(), number);
         node.kill();
         fs::remove_file(node.data().join("index")).unwrap();
@@ -579,6 +574,6 @@ async fn a_name_whose_release_is_erased_stays_free_and_no_file_has_its_owner() {
     fs::remove_file(node.data().join("index")).unwrap();
     node.restart();
     let taken = name(&node, &Home::new(), "register", &["0xS:echo"]);
-    assert!(taken.status.success(), "{}", err(&taken));
+    taken.succeeded();
     holds(&node);
 }

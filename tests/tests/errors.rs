@@ -8,7 +8,7 @@ use std::process::{Command, Output, Stdio};
 
 use cmtp_client::{Existing, write_whole};
 use cmtp_tests::wire::{Forge, now};
-use cmtp_tests::{Home, Node, binary, reserve_port, witness};
+use cmtp_tests::{Home, Node, OutputExt, binary, reserve_port, witness};
 use serde_json::json;
 
 /// Description, arguments, exit code, and the texts expected on standard error: cause, then fix.
@@ -17,7 +17,7 @@ type Row<'a> = (&'a str, Vec<&'a str>, i32, Vec<&'a str>);
 fn check(rows: Vec<Row<'_>>, run: impl Fn(&[&str]) -> Output) {
     for (what, arguments, exit, named) in rows {
         let output = run(&arguments);
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        let said = output.err();
         assert_eq!(output.status.code(), Some(exit), "{what}: {said}");
         for part in named {
             assert!(said.contains(part), "{what}: {part:?} is not named\n{said}");
@@ -679,7 +679,7 @@ fn node_startup_errors() {
     check(rows, |arguments| {
         let output = cmtpd(arguments, &data);
         // A node that fails to start must not report that it listens.
-        assert!(!String::from_utf8_lossy(&output.stdout).contains("listens"), "{arguments:?}");
+        assert!(!output.out().contains("listens"), "{arguments:?}");
         output
     });
     assert!(!Path::new(&missing).exists(), "looking into a journal made a directory");
@@ -810,7 +810,7 @@ fn key_rotation_errors() {
     fs::write(&strange, "garbage").unwrap();
     let did = |data: &str| {
         let output = cmtpd(&["did"], Path::new(data));
-        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+        output.out().trim().to_owned()
     };
     let (node, stranger) = (did(&data), did(&other));
     let sealed = Command::new(binary("cmtpd"))
@@ -818,7 +818,7 @@ fn key_rotation_errors() {
         .env("CMTP_PASSPHRASE", "a passphrase")
         .output()
         .unwrap();
-    assert!(sealed.status.success(), "{sealed:?}");
+    sealed.succeeded();
     let export = ["keys", "export-root", &file];
     let rows: Vec<Row<'_>> = vec![
         (

@@ -10,7 +10,7 @@ use std::time::Duration;
 use cmtp_client::{Beginning, Channel, Events, Request, Status};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Node, until};
+use cmtp_tests::{Node, OutputExt, until};
 use tokio::time::timeout;
 
 const ALL: [&str; 8] =
@@ -104,7 +104,7 @@ fn a_route_that_would_lose_its_writes_is_rejected() {
         std::fs::write(&file, route).unwrap();
         let mut command = std::process::Command::new(cmtp_tests::binary("cmtpd"));
         let output = command.arg("check-config").arg(&file).output().unwrap();
-        let error = String::from_utf8_lossy(&output.stderr);
+        let error = output.err();
         assert!(says.map_or(output.status.success(), |it| error.contains(it)), "{target}: {error}");
     }
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Output, Stdio};
 
-use cmtp_tests::{Home, NatsServer, Node, binary};
+use cmtp_tests::{Home, NatsServer, Node, OutputExt, binary};
 
 fn example(name: &str) -> Command {
     Command::new(binary(&format!("examples/{name}")))
@@ -12,17 +12,6 @@ fn example(name: &str) -> Command {
 
 fn run(command: &mut Command) -> Output {
     command.stdin(Stdio::null()).output().unwrap()
-}
-
-/// Returns the standard output of a command that must have succeeded.
-fn out(output: &Output) -> String {
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{error}");
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
-fn err(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 #[test]
@@ -47,9 +36,9 @@ fn there_is_a_test_for_each_example() {
 fn a_message_made_by_hand_is_verified_by_the_codec_alone() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("made.cmtp");
-    let said = out(&run(example("make").arg(&file)));
+    let said = run(example("make").arg(&file)).succeeded().out();
     let (_, node) = said.trim().rsplit_once(' ').unwrap();
-    let said = out(&run(example("verify").arg(&file).arg(node)));
+    let said = run(example("verify").arg(&file).arg(node)).succeeded().out();
     assert!(said.ends_with("authentic\n") && said.contains("signed by caller"), "{said}");
     // Our own tool, which uses the client library, agrees.
     let home = Home::empty();
@@ -57,14 +46,14 @@ fn a_message_made_by_hand_is_verified_by_the_codec_alone() {
     // Verification fails for another node's DID, and for a changed byte.
     let stranger = Home::new().did;
     let output = run(example("verify").arg(&file).arg(&stranger));
-    assert_eq!(output.status.code(), Some(1), "{}", err(&output));
+    output.exited(1);
     let mut bytes = fs::read(&file).unwrap();
     let place = bytes.windows(5).rposition(|window| window == b"hello").unwrap();
     bytes[place] ^= 1;
     fs::write(&file, bytes).unwrap();
     let output = run(example("verify").arg(&file).arg(node));
-    assert_eq!(output.status.code(), Some(1));
-    assert!(err(&output).contains("layer 2"), "{}", err(&output));
+    output.exited(1);
+    assert!(output.err().contains("layer 2"), "{}", output.err());
 }
 
 #[test]
@@ -77,9 +66,10 @@ fn the_clients_examples_run() {
         run(command.env("CMTP_HOME", home.file("")).env("CMTP_TOKEN", &token))
     };
     let file = home.file("answer.cmtp");
-    let said = out(&at(example("call").arg(node.url("0xS:echo")).arg("hello").arg(&file)));
+    let said =
+        at(example("call").arg(node.url("0xS:echo")).arg("hello").arg(&file)).succeeded().out();
     assert!(said.starts_with("200 ok"), "{said}");
-    let said = out(&at(example("verify_file").arg(&file).arg(&node.did)));
+    let said = at(example("verify_file").arg(&file).arg(&node.did)).succeeded().out();
     assert!(said.contains("verdict  authentic"), "{said}");
     let output = at(example("verify_file").arg(&file).arg(&home.did));
     assert!(!output.status.success());
@@ -87,17 +77,17 @@ fn the_clients_examples_run() {
     let known = fs::read_to_string(home.file("known_nodes")).unwrap();
     assert!(known.contains(&node.did), "{known}");
     let other = node.url("0xS:echo").replace("cmtp://", &format!("cmtp://{}@", home.did));
-    let refused = err(&at(example("call").arg(&other).arg("hello").arg(&file)));
+    let refused = at(example("call").arg(&other).arg("hello").arg(&file)).err();
     assert!(refused.contains(&node.did) && refused.contains(&home.did), "{refused}");
 
     let url = node.url("0xSW:0x001:order");
     let pending = home.file("order.pending");
-    let said = out(&at(example("safe_retry").arg(&url).arg("one pizza").arg(&pending)));
+    let said = at(example("safe_retry").arg(&url).arg("one pizza").arg(&pending)).succeeded().out();
     assert!(said.starts_with("201 created") && !pending.exists(), "{said}");
 
     let output = at(example("subscribe").arg(node.url("0xS:time:ticks:[2,10]")));
-    assert_eq!(out(&output).lines().count(), 2, "{output:?}");
-    assert!(err(&output).contains("200 ok"), "{}", err(&output));
+    assert_eq!(output.succeeded().out().lines().count(), 2, "{output:?}");
+    assert!(output.err().contains("200 ok"), "{}", output.err());
 }
 
 /// A child process that is killed on drop.
@@ -140,17 +130,17 @@ fn nats_services_respond_through_a_node() {
     layered.args([&node.did, &server.url]).env("CMTP_HOME", service.file(""));
     let mut layered = serve(&mut layered);
     let call = |target| home.cmtp(["call", &node.url(target), "Dexter", "--token", &token]);
-    let said = out(&call("0xS:layered"));
+    let said = call("0xS:layered").succeeded().out();
     assert_eq!(said, format!("Hello, Dexter! You are {}.", home.did));
     // Ctrl-C drains it.
     let id = layered.0.id().to_string();
     assert!(Command::new("kill").args(["-s", "INT", &id]).status().unwrap().success());
     assert!(layered.0.wait().unwrap().success());
-    assert!(err(&call("0xS:layered")).contains("503 unavailable"));
+    assert!(call("0xS:layered").err().contains("503 unavailable"));
     let _plain = serve(example("plain_service").arg(&server.url));
-    assert_eq!(out(&call("0xS:plain")), "Hello, Dexter!");
+    assert_eq!(call("0xS:plain").succeeded().out(), "Hello, Dexter!");
     // The response is rejected if the route pins another signer.
-    assert!(err(&call("0xS:layered")).contains("502 bad-service-answer"));
+    assert!(call("0xS:layered").err().contains("502 bad-service-answer"));
 }
 
 #[test]
@@ -163,11 +153,12 @@ fn an_embedded_node_serves_an_in_process_service() {
     let (place, token) = (lines.next().unwrap().unwrap(), lines.next().unwrap().unwrap());
     let (address, did) = place.split_once(" as ").unwrap();
     let url = format!("cmtp://{did}@{address}/0xS:words");
-    let said = out(&home.cmtp(["call", &url, "--token", &token, "--data", "how many words"]));
+    let said =
+        home.cmtp(["call", &url, "--token", &token, "--data", "how many words"]).succeeded().out();
     assert_eq!(said, format!("3 words from {}", home.did));
     let output = home.cmtp(["call", &url, "--token", &token]);
-    assert_eq!(output.status.code(), Some(1));
-    assert!(err(&output).contains("send the text as the body"), "{}", err(&output));
+    output.exited(1);
+    assert!(output.err().contains("send the text as the body"), "{}", output.err());
     // Ctrl-C shuts it down gracefully.
     let id = running.0.id().to_string();
     assert!(Command::new("kill").args(["-s", "INT", &id]).status().unwrap().success());

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use cmtp_codec::SigningKey;
 use cmtp_codec::log::{NoteKind, VerifierKey};
 use cmtp_tests::wire::Wire;
-use cmtp_tests::{Home, Node, reserve_port};
+use cmtp_tests::{Home, Node, OutputExt, reserve_port};
 
 #[tokio::test]
 async fn go_verifies_a_log_under_load_and_rejects_a_changed_one() {
@@ -37,8 +37,8 @@ interval-ms = 50"
         "20",
     ]);
     drop(load);
-    let said = String::from_utf8(output.stdout).unwrap();
-    let fault = String::from_utf8(output.stderr).unwrap();
+    let said = output.out();
+    let fault = output.err();
     assert!(output.status.success(), "{fault}");
     print!("{said}");
     let counts: HashMap<&str, u64> = said
@@ -89,7 +89,7 @@ impl Audit {
     /// Asserts that the audit fails with one of these messages.
     fn refuses(&self, arguments: &[&str], says: &[&str]) {
         let output = self.run(&[&["--sizes", "1"], arguments].concat());
-        let fault = String::from_utf8(output.stderr).unwrap();
+        let fault = output.err();
         assert!(!output.status.success(), "{arguments:?} was taken");
         assert!(says.iter().any(|it| fault.contains(it)), "{arguments:?}: {fault}");
     }

@@ -15,7 +15,7 @@ use cmtp_client::{Channel, Event, Events, Group, Request};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_tests::jetstream::Shop;
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Home, Node, Running};
+use cmtp_tests::{Home, Node, OutputExt, Running};
 use futures::StreamExt;
 use futures::future::join_all;
 use serde_json::Value;
@@ -42,8 +42,8 @@ impl Scene {
     /// Returns the output of a command that must succeed.
     fn says(&self, command: &str, arguments: &[&str]) -> String {
         let output = self.run(command, arguments);
-        assert!(output.status.success(), "{command} {arguments:?}: {}", text(&output.stderr));
-        text(&output.stdout).trim_end().to_owned()
+        assert!(output.status.success(), "{command} {arguments:?}: {}", output.err());
+        output.out().trim_end().to_owned()
     }
 
     /// Returns the number of remaining events and dead letters of each group.
@@ -56,10 +56,6 @@ impl Scene {
         };
         groups.map(group).collect()
     }
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
 }
 
 #[test]
@@ -113,7 +109,7 @@ fn a_command_processes_the_events_of_a_group() {
         (&["drop", "no group", "1"], "invalid group name"),
     ] {
         let output = scene.run(&format!("group {}", arguments[0]), &arguments[1..]);
-        assert!(text(&output.stderr).contains(says), "{arguments:?}: {}", text(&output.stderr));
+        assert!(output.err().contains(says), "{arguments:?}: {}", output.err());
     }
 }
 
@@ -132,17 +128,17 @@ fn joining_a_group_needs_write_access_to_it() {
     for write in ["0xE:orders", "0xE:orders:stock", "0xE:billing"] {
         let output = join(&[&read[..], &["--write", write]].concat(), &[]);
         assert_eq!(output.status.code(), Some(1), "{write}");
-        assert!(text(&output.stderr).contains("0xEW:orders:billing"), "{}", text(&output.stderr));
-        assert!(text(&output.stderr).contains("access to that target too"), "{output:?}");
+        assert!(output.err().contains("0xEW:orders:billing"), "{}", output.err());
+        assert!(output.err().contains("access to that target too"), "{output:?}");
     }
     let token = scene.node.grant(&scene.home.did, &read);
     let output = scene.home.cmtp(["group", "seek", &url, "billing", "1", "--token", &token]);
-    assert!(text(&output.stderr).contains("--write '0xEW:orders:billing'"), "{output:?}");
+    assert!(output.err().contains("--write '0xEW:orders:billing'"), "{output:?}");
     // Permission to settle events does not include reading them.
     let output = join(&["--write", "0xE:orders:billing"], &[]);
-    assert_eq!((output.status.code(), text(&output.stdout)), (Some(1), String::new()));
+    assert_eq!((output.status.code(), output.out()), (Some(1), String::new()));
     let output = join(&[&read[..], &["--write", "0xE:orders:billing"]].concat(), &[]);
-    assert_eq!(text(&output.stdout), "tea\n", "{}", text(&output.stderr));
+    assert_eq!(output.out(), "tea\n", "{}", output.err());
 }
 
 /// Deliveries and settlements of a group, shared by its members.

@@ -6,17 +6,11 @@ use std::path::Path;
 use std::process::{Output, Stdio};
 
 use cmtp_codec::{RecoveryCommitment, Revocation};
-use cmtp_tests::{Home, Node};
+use cmtp_tests::{Home, Node, OutputExt};
 use serde_json::Value;
 
-/// Returns the output of a command that must have succeeded.
-fn said(output: &Output) -> String {
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout.clone()).unwrap()
-}
-
 fn run(home: &Home, arguments: &[&str]) -> String {
-    said(&home.cmtp(arguments))
+    home.cmtp(arguments).succeeded().out()
 }
 
 fn with_passphrase(home: &Home, passphrase: &str, arguments: &[&str]) -> Output {
@@ -51,7 +45,7 @@ fn a_lost_device_costs_nothing_but_names() {
     for arguments in [&["id", "backup"][..], &["id", "backup", "--plain"]] {
         let words = run(&old, arguments);
         let restore = ["id", "restore", "--personas", "3", "--force"];
-        assert_eq!(said(&typed(&new, &words, &restore)), all);
+        assert_eq!(typed(&new, &words, &restore).succeeded().out(), all);
     }
     assert_eq!(run(&new, &["id", "show", "persona-2"]), play);
     assert_eq!(run(&new, &["id", "show"]).trim(), old.did);
@@ -71,14 +65,13 @@ fn a_persona_is_chosen_for_each_call() {
     let url = node.url("0xS:echo");
     let call = ["call", &url, "--token", &token, "--data", "hi"];
     let refused = home.cmtp(call);
-    assert_eq!(refused.status.code(), Some(1));
-    let refused = String::from_utf8(refused.stderr).unwrap();
+    let refused = refused.exited(1).err();
     assert!(refused.contains(work.trim()) && refused.contains("--as"), "{refused}");
     assert_eq!(run(&home, &[&call[..], &["--as", "work"]].concat()), "hi");
     let chosen = home.command().args(call).env("CMTP_PERSONA", "work").output().unwrap();
-    assert_eq!(said(&chosen), "hi");
+    assert_eq!(chosen.succeeded().out(), "hi");
     let shown = home.command().args(["id", "show"]).env("CMTP_PERSONA", "work").output().unwrap();
-    assert_eq!(said(&shown), work);
+    assert_eq!(shown.succeeded().out(), work);
     run(&home, &["id", "persona", "default", "work"]);
     assert_eq!(run(&home, &call), "hi");
     assert_eq!(run(&home, &["id", "show"]), work);
@@ -108,9 +101,9 @@ fn an_old_identity_works_until_something_changes() {
 fn a_passphrase_can_be_set_removed_and_changed() {
     let (home, other) = (Home::empty(), Home::empty());
     let file = home.file("identity");
-    let did = said(&with_passphrase(&home, "one", &["id", "new"]));
+    let did = with_passphrase(&home, "one", &["id", "new"]).succeeded().out();
     assert!(is_encrypted(&file));
-    assert_eq!(said(&with_passphrase(&home, "one", &["id", "show"])), did);
+    assert_eq!(with_passphrase(&home, "one", &["id", "show"]).succeeded().out(), did);
     let change = home
         .command()
         .args(["id", "passphrase"])
@@ -118,29 +111,29 @@ fn a_passphrase_can_be_set_removed_and_changed() {
         .env("CMTP_NEW_PASSPHRASE", "two")
         .output()
         .unwrap();
-    said(&change);
+    change.succeeded().out();
     assert!(!with_passphrase(&home, "one", &["id", "show"]).status.success());
-    let work = said(&with_passphrase(&home, "two", &["id", "persona", "add", "work"]));
+    let work = with_passphrase(&home, "two", &["id", "persona", "add", "work"]).succeeded().out();
     assert!(is_encrypted(&file), "it stays encrypted");
 
     let exported = home.file("work.persona");
     let export = ["id", "export", "work", "-o", exported.to_str().unwrap()];
-    said(&with_passphrase(&home, "two", &export));
+    with_passphrase(&home, "two", &export).succeeded().out();
     assert!(is_encrypted(&exported));
     let import = ["id", "import", exported.to_str().unwrap()];
-    assert_eq!(said(&with_passphrase(&other, "two", &import)), work);
+    assert_eq!(with_passphrase(&other, "two", &import).succeeded().out(), work);
     assert!(is_encrypted(&other.file("identity")));
     let plain = Home::new();
     let imported = with_passphrase(&plain, "two", &import);
-    assert_eq!(said(&imported), work);
+    assert_eq!(imported.succeeded().out(), work);
     assert!(!is_encrypted(&plain.file("identity")));
-    assert!(String::from_utf8_lossy(&imported.stderr).contains(", not encrypted"));
+    assert!(imported.err().contains(", not encrypted"));
 
-    said(&with_passphrase(&home, "two", &["id", "passphrase", "--no-passphrase"]));
+    with_passphrase(&home, "two", &["id", "passphrase", "--no-passphrase"]).succeeded().out();
     assert!(!is_encrypted(&file));
     assert_eq!(run(&home, &["id", "show"]), did);
     fs::remove_file(&exported).unwrap();
-    said(&with_passphrase(&home, "two", &[&export[..], &["--no-passphrase"]].concat()));
+    with_passphrase(&home, "two", &[&export[..], &["--no-passphrase"]].concat()).succeeded().out();
     assert!(fs::read_to_string(&exported).unwrap().starts_with("cmtp-persona-v1\nimported "));
 }
 
@@ -166,24 +159,24 @@ fn a_passphrase_is_prompted_for_and_never_echoed() {
     let file = home.file("identity");
     // After a typo, nothing is written.
     let slip = on_a_terminal(&home, &["sesame", "sesane"], &["id", "new"]);
-    assert_eq!(slip.status.code(), Some(2));
-    assert!(String::from_utf8_lossy(&slip.stdout).contains("do not match"));
+    slip.exited(2);
+    assert!(slip.out().contains("do not match"));
     assert!(!file.exists());
 
-    let shown = said(&on_a_terminal(&home, &["sesame", "sesame"], &["id", "new"]));
+    let shown = on_a_terminal(&home, &["sesame", "sesame"], &["id", "new"]).succeeded().out();
     assert!(shown.contains("encrypted with the passphrase") && shown.contains("did:key:z6Mk"));
     assert!(!shown.contains("sesame"), "{shown}");
     assert!(is_encrypted(&file));
-    let shown = said(&on_a_terminal(&home, &["sesame"], &["id", "show"]));
+    let shown = on_a_terminal(&home, &["sesame"], &["id", "show"]).succeeded().out();
     assert!(shown.contains("Passphrase of") && !shown.contains("sesame"), "{shown}");
     let wrong = on_a_terminal(&home, &["barley"], &["id", "show"]);
-    assert_eq!(wrong.status.code(), Some(2));
-    assert!(String::from_utf8_lossy(&wrong.stdout).contains("wrong passphrase"));
+    wrong.exited(2);
+    assert!(wrong.out().contains("wrong passphrase"));
 
-    said(&on_a_terminal(&home, &["sesame", "", ""], &["id", "passphrase"]));
+    on_a_terminal(&home, &["sesame", "", ""], &["id", "passphrase"]).succeeded().out();
     assert!(!is_encrypted(&file), "Enter means none");
     let words = run(&home, &["id", "backup", "--plain"]);
     let new = Home::empty();
-    let shown = said(&on_a_terminal(&new, &[words.trim(), "", ""], &["id", "restore"]));
+    let shown = on_a_terminal(&new, &[words.trim(), "", ""], &["id", "restore"]).succeeded().out();
     assert!(shown.contains(run(&home, &["id", "show"]).trim()), "{shown}");
 }

@@ -18,7 +18,7 @@ use cmtp_tests::cluster::write_policies;
 use cmtp_tests::login::Login;
 use cmtp_tests::session::{Persona, Said, fresh_address};
 use cmtp_tests::wire::{Wire, now};
-use cmtp_tests::{Home, Node, python, root, stdout_of, witness};
+use cmtp_tests::{Home, Node, OutputExt, python, root, stdout_of, witness};
 use serde_json::{Value, json};
 
 use self::server::{CARD, Server, program, qr_content, start_node};
@@ -27,11 +27,7 @@ const LEVEL: &str = "attributes = { level = \"irma-demo.RU.studentCard.level\" }
 
 fn report(home: &Home, node: &Node) -> String {
     let output = home.cmtp(["call", &node.url("0xSW:0x001:report"), "--data", "hi"]);
-    if output.status.success() {
-        "allowed".to_owned()
-    } else {
-        String::from_utf8(output.stderr).unwrap()
-    }
+    if output.status.success() { "allowed".to_owned() } else { output.err() }
 }
 
 #[test]
@@ -164,7 +160,7 @@ fn a_caller_verifies_the_operators_attestation() {
             .arg(did)
             .stdin(File::open(caller.file("signature")).unwrap());
         let output = attestation.output().unwrap();
-        output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
+        output.status.success().then(|| output.out())
     };
     let mut signature = result["signature"].clone();
     assert!(verify(&signature, &node.did).unwrap().contains("university = \"Radboud\""));

@@ -10,7 +10,7 @@ use std::thread;
 
 use cmtp_client::outside_nonce;
 use cmtp_tests::issuer::{KeyServer, issuer, keys_of, token_of};
-use cmtp_tests::{Home, Node, binary, witness};
+use cmtp_tests::{Home, Node, OutputExt, binary, witness};
 use data_encoding::BASE64;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::PrivatePkcs8KeyDer;
@@ -177,7 +177,7 @@ fn issuer_check_shows_keys_and_evaluates_a_token() {
         .arg(folder.path().join("cmtpd.toml"))
         .output()
         .unwrap();
-    let said = String::from_utf8(output.stdout).unwrap();
+    let said = output.out();
     assert!(said.contains("[[issuer]]") && said.contains("max-age = 3600"), "{said}");
 }
 

@@ -16,7 +16,7 @@ use cmtp_client::{Beginning, Channel, Events, Request};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_tests::jetstream::Shop;
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Node, Running, stdout_of};
+use cmtp_tests::{Node, OutputExt, Running, stdout_of};
 use futures::{Stream, StreamExt};
 use tokio::time::timeout;
 
@@ -154,11 +154,7 @@ async fn changes_are_exported_and_conflicts_are_reported() {
         ("", "such as orders.placed"),
     ] {
         let output = shop.command("export", &node.url("orders"), subject).output().unwrap();
-        assert!(
-            output.status.code() == Some(2)
-                && String::from_utf8_lossy(&output.stderr).contains(cure),
-            "{output:?}"
-        );
+        assert!(output.status.code() == Some(2) && output.err().contains(cure), "{output:?}");
     }
 }
 

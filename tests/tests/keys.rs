@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Output;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,21 +11,15 @@ use cmtp_codec::{Fqmn, PublicKey, Unverified, Verdict};
 use cmtp_spec::{KeyUse, Status};
 use cmtp_tests::archive::{Maker, Plan};
 use cmtp_tests::load::{Caller, Load, check, entries};
-use cmtp_tests::{Home, KillPoint, Node};
+use cmtp_tests::{Home, KillPoint, Node, OutputExt};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use serde_json::Value;
 use tokio::net::UdpSocket;
 
-fn said(output: &Output) -> String {
-    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
-}
-
 /// Runs `cmtpd keys` with these arguments, and asserts success.
 fn keys(node: &Node, arguments: &[&str]) -> String {
-    let output = node.cmtpd(&[&["keys"], arguments].concat());
-    assert!(output.status.success(), "{}", said(&output));
-    String::from_utf8(output.stdout).unwrap()
+    node.cmtpd(&[&["keys"], arguments].concat()).succeeded().out()
 }
 
 /// Returns the output of `cmtpd keys list`.
@@ -76,12 +69,11 @@ fn is_sound(node: &Node) {
     let archive = folder.path().join("archive");
     let archive = archive.to_str().unwrap();
     let export = Home::new().cmtp(["audit", "export", data, archive]);
-    assert!(export.status.success(), "{}", said(&export));
+    export.succeeded();
     for folder in [data, archive] {
         // Use a new home each time. The node keeps running, so a checkpoint remembered from one
         // source would be missing in the other.
-        let output = Home::new().cmtp(["audit", "verify", folder, "--pin", &node.did]);
-        assert!(output.status.success(), "{}", said(&output));
+        Home::new().cmtp(["audit", "verify", folder, "--pin", &node.did]).succeeded();
     }
     node.read_by_peer();
 }
@@ -225,7 +217,7 @@ async fn a_stolen_layer_key_is_retired_and_its_earlier_seals_stay_valid() {
     assert!(is_authentic(saved(&before), &did));
     let exported = |index: &Value| {
         let output = node.cmtpd(&["journal", "export", &index.to_string()]);
-        assert!(output.status.success(), "{}", said(&output));
+        output.succeeded();
         is_authentic(output.stdout.into(), &did)
     };
     let connection = Caller::new(&node).connect().await;
@@ -264,7 +256,7 @@ async fn a_node_runs_without_its_root_key() {
     assert_eq!(answer.status(), Status::OK);
     for arguments in [&["keys", "rotate"][..], &["erase", "--redact", &seal, "--yes"]] {
         let output = node.cmtpd(arguments);
-        let said = said(&output);
+        let said = output.both();
         assert_eq!(output.status.code(), Some(1), "{said}");
         assert!(said.contains(file) && said.contains("--root FILE"), "{said}");
     }
@@ -272,7 +264,7 @@ async fn a_node_runs_without_its_root_key() {
     shown(&connection, 2).await;
     in_use(&connection).await;
     let output = node.cmtpd(&["erase", "--redact", &seal, "--yes", "--root", file]);
-    assert!(output.status.success(), "{}", said(&output));
+    output.succeeded();
     is_sound(&node);
 }
 
@@ -343,7 +335,7 @@ async fn an_older_data_directory_still_works() {
         "--pin",
         &archive.node.to_string(),
     ]);
-    assert!(output.status.success(), "{}", said(&output));
+    output.succeeded();
 }
 
 fn has_online_keys(data: &Path) -> bool {

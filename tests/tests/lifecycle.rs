@@ -8,7 +8,7 @@ use cmtp_codec::{Frame, FrameReader, SigningKey};
 use cmtp_spec::{CloseCode, Status};
 use cmtp_tests::clock::Clock;
 use cmtp_tests::wire::{Ending, Forge, Wire, salt, signed};
-use cmtp_tests::{Home, NatsServer, Node, binary, root, round_trip, until};
+use cmtp_tests::{Home, NatsServer, Node, OutputExt, binary, root, round_trip, until};
 use futures::StreamExt;
 
 fn key() -> SigningKey {
@@ -143,7 +143,7 @@ async fn connections_are_spread_over_threads_and_all_are_drained() {
     }
     assert_eq!(node.wait().code(), Some(0));
     let check = node.cmtpd(&["journal", "check"]);
-    assert!(check.status.success(), "{}", String::from_utf8_lossy(&check.stdout));
+    assert!(check.status.success(), "{}", check.out());
 }
 
 #[tokio::test]
@@ -293,7 +293,7 @@ fn requests_are_logged_only_with_the_access_log_flag() {
         let token = node.grant(&home.did, &["--scope", "0xS:**"]);
         let url = node.url("0xS:echo");
         let called = home.cmtp(["call", &url, "--token", &token, "--data", "a secret"]);
-        assert!(called.status.success(), "{}", String::from_utf8_lossy(&called.stderr));
+        called.succeeded();
         node.signal("TERM");
         let log = node.into_log();
         let access: Vec<_> = log.lines().filter(|line| line.contains(" access: ")).collect();

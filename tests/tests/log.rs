@@ -12,7 +12,7 @@ use cmtp_codec::merkle::{Tree, leaf};
 use cmtp_codec::{Digest, Entry, Field, Fqmn, Layer, Receipt, SigningKey};
 use cmtp_spec::{FieldIndex, Status};
 use cmtp_tests::wire::{Answer, Forge, Wire, salt, signed};
-use cmtp_tests::{Home, Node, copy, http, load, reserve_port};
+use cmtp_tests::{Home, Node, OutputExt, copy, http, load, reserve_port};
 use data_encoding::HEXLOWER;
 
 fn key() -> SigningKey {
@@ -283,7 +283,7 @@ fn a_saved_response_proves_its_entry_offline() {
         home.cmtp(fixed.iter().chain(arguments))
     };
     let called = call(&["--receipt", "proof", "--save", path]);
-    assert!(called.status.success(), "{}", String::from_utf8_lossy(&called.stderr));
+    called.succeeded();
     let witnessed = call(&["--receipt", "witnessed"]);
     assert_eq!(witnessed.status.code(), Some(2), "without a policy there is nobody to ask");
     let did = node.did.clone();
@@ -343,12 +343,12 @@ fn a_rolled_back_node_is_rejected_by_a_client_with_a_newer_checkpoint() {
     assert!(call(&node, "proof").status.success());
     // The client knows the checkpoint from the start of that call. Call again to learn the next.
     let last = call(&node, "promise");
-    assert!(last.status.success(), "{}", String::from_utf8_lossy(&last.stderr));
+    last.succeeded();
     node.signal("TERM");
     node.wait();
     let restored = Node::start_in(backup.path(), config, &[]);
     let refused = call(&restored, "promise");
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
+    let said = refused.err();
     assert_eq!(refused.status.code(), Some(4), "{said}");
     assert!(said.contains("log is inconsistent") && said.contains("evidence"), "{said}");
     let evidence = std::fs::read_dir(home.file("evidence")).unwrap().count();

@@ -17,7 +17,7 @@ use cmtp_client::{Beginning, Events};
 use cmtp_codec::Fqmn;
 use cmtp_tests::clock::Clock;
 use cmtp_tests::load::{Caller, entries};
-use cmtp_tests::{Home, Node, binary, until};
+use cmtp_tests::{Home, Node, OutputExt, binary, until};
 use serde_json::Value;
 
 struct Scene {
@@ -69,15 +69,13 @@ impl Scene {
 
     /// Drains the file and returns the final report.
     fn drain(&self) -> String {
-        let output = self.command(&[self.queue.to_str().unwrap()]).output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stderr).unwrap()
+        self.command(&[self.queue.to_str().unwrap()]).output().unwrap().succeeded().err()
     }
 
     /// Mines the file to its end, and returns the exit code and standard error.
     fn run(&self, arguments: &[&str]) -> (Option<i32>, String) {
         let output = self.command(arguments).arg(&self.queue).output().unwrap();
-        (output.status.code(), String::from_utf8(output.stderr).unwrap())
+        (output.status.code(), output.err())
     }
 
     /// Follows the file. Standard error goes to the file `log`.
@@ -117,8 +115,7 @@ impl Scene {
         let token = self.node.grant(&self.home.did, &["--scope", "0xS:**", "--scope", "0xE:**"]);
         let url = self.node.url(target);
         let output = self.home.cmtp([&[command, &url, "--token", &token], arguments].concat());
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap()
+        output.succeeded().out()
     }
 
     /// All outcomes so far.
@@ -126,7 +123,7 @@ impl Scene {
         let token = self.node.grant(&self.home.did, &["--write", "0xE:mined"]);
         // This event marks the end of the channel.
         let last = self.home.cmtp(["pub", &self.node.url("mined"), "{}", "--token", &token]);
-        let last = String::from_utf8(last.stdout).unwrap();
+        let last = last.out();
         let events = self.cmtp("sub", "mined", &["--from", "1", "--count", last.trim()]);
         let events = events.lines().map(|line| serde_json::from_str(line).unwrap());
         events.filter(|event: &Value| event["line"].is_u64()).collect()
@@ -302,7 +299,7 @@ async fn requests_come_from_a_pipe_and_from_a_channel_too() {
     let publish = |text: &str| {
         let url = scene.node.url("asked");
         let output = scene.home.cmtp(["pub", &url, text, "--token", &token]);
-        assert!(output.status.success(), "{output:?}");
+        output.succeeded();
     };
     let answered = async |name: &str| {
         until(name, async || scene.outcomes().iter().any(|it| it["id"] == name)).await;
@@ -319,7 +316,7 @@ async fn requests_come_from_a_pipe_and_from_a_channel_too() {
     assert_eq!(names.iter().filter(|name| *name == "a").count(), 1, "{names:?}");
     // Mining the outcome channel would loop endlessly.
     let output = scene.command(&["0xE:mined"]).output().unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
+    let said = output.err();
     assert!(!output.status.success() && said.contains("--outcomes"), "{said}");
 }
 

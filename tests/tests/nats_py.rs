@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use cmtp_tests::witness::until;
-use cmtp_tests::{Home, NatsServer, Node, python, root};
+use cmtp_tests::{Home, NatsServer, Node, OutputExt, python, root};
 
 /// A running `tests/peer/plain_service.py`, ready once constructed.
 struct PlainService {
@@ -46,8 +46,7 @@ impl Drop for PlainService {
 fn ping(server: &NatsServer) -> BTreeSet<(String, String)> {
     let script = root().join("tests/peer/ping.py");
     let output = python().arg(script).arg(&server.url).output().unwrap();
-    assert!(output.status.success(), "{}", err(&output));
-    let pairs = out(&output);
+    let pairs = output.succeeded().out();
     let pairs = pairs.lines().map(|line| line.split_once(' ').unwrap());
     pairs.map(|(name, id)| (name.to_owned(), id.to_owned())).collect()
 }
@@ -55,14 +54,6 @@ fn ping(server: &NatsServer) -> BTreeSet<(String, String)> {
 /// Pings until `count` services respond. A single ping misses a service that is slow.
 fn ping_for(server: &NatsServer, count: usize) -> BTreeSet<(String, String)> {
     until("the services respond", || Some(ping(server)).filter(|found| found.len() >= count))
-}
-
-fn out(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
-fn err(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 #[test]
@@ -93,11 +84,11 @@ fn a_service_of_another_nats_client_is_reached() {
     // Call it by name and by target.
     for target in ["greeter.mcom", "0xS:0x001:greet"] {
         let output = call(target, &["Dexter", "Ada"]);
-        assert_eq!(out(&output), "Hello, Dexter, Ada!", "{}", err(&output));
+        assert_eq!(output.out(), "Hello, Dexter, Ada!", "{}", output.err());
     }
     // [NAT-3] Headers that the route lists are forwarded in both directions. Others are not.
     let fields = ["-H", "x-trace: 17", "-H", "x-other: 18", "--json", "Ada"];
-    let json = out(&call("0xS:0x001:greet", &fields));
+    let json = call("0xS:0x001:greet", &fields).out();
     let answer: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!(answer["body"], "Hello, Ada!");
     assert_eq!(answer["headers"]["response"]["x-trace"], "seen 17");
@@ -106,24 +97,24 @@ fn a_service_of_another_nats_client_is_reached() {
     // The grade shows that only NATS credentials authenticate the response.
     let file = home.file("greeting.cmtp");
     let file = file.to_str().unwrap();
-    let tree = err(&call("0xS:0x001:greet", &["Ada", "-v", "--save", file]));
+    let tree = call("0xS:0x001:greet", &["Ada", "-v", "--save", file]).err();
     assert!(tree.contains("plain") && tree.contains("greeter.hello"), "{tree}");
     assert!(!tree.contains("signed by service"), "{tree}");
     assert!(home.cmtp(["verify", file, "--pin", &node.did]).status.success());
     // [NAT-4] The service's own error becomes the status and message.
     let output = call("0xS:0x001:greet", &[]);
-    assert_eq!(output.status.code(), Some(1));
-    assert!(err(&output).contains("400 bad-request: nobody to greet"), "{}", err(&output));
+    output.exited(1);
+    assert!(output.err().contains("400 bad-request: nobody to greet"), "{}", output.err());
     let output = call("0xS:0x001:greet", &["--data", "no json"]);
-    assert!(err(&output).contains("400 bad-request: expected a JSON array"), "{}", err(&output));
+    assert!(output.err().contains("400 bad-request: expected a JSON array"), "{}", output.err());
     // [NAT-5] No responders: an immediate 503 that says when to retry.
     let output = call("0xS:0x001:nobody", &["x"]);
-    assert_eq!(output.status.code(), Some(1));
-    assert!(err(&output).contains("503 unavailable"), "{}", err(&output));
-    assert!(err(&output).contains("try again after"), "{}", err(&output));
+    output.exited(1);
+    assert!(output.err().contains("503 unavailable"), "{}", output.err());
+    assert!(output.err().contains("try again after"), "{}", output.err());
     service.stop();
     let output = call("0xS:0x001:greet", &["Ada"]);
-    assert!(err(&output).contains("503 unavailable"), "{}", err(&output));
+    assert!(output.err().contains("503 unavailable"), "{}", output.err());
 }
 
 #[test]
@@ -149,7 +140,7 @@ fn cmtp_services_lists_what_nats_discovery_finds() {
     // The command waits only briefly for responses.
     let listed = until("the services are listed", || {
         let output = Home::empty().cmtp(["services", "--bus", &bus, "--json"]);
-        assert!(output.status.success(), "{}", err(&output));
+        output.succeeded();
         let listed: Vec<serde_json::Value> = serde_json::from_slice(&output.stdout).unwrap();
         (listed.len() >= 3).then_some(listed)
     });

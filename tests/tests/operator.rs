@@ -3,27 +3,18 @@
 
 mod monitoring;
 
-use std::process::Output;
-
 use cmtp_tests::load::entries;
-use cmtp_tests::{Home, Node, until};
+use cmtp_tests::{Home, Node, OutputExt, until};
 use serde_json::Value;
 
-/// Asserts the exit code and returns the command's output.
-fn said(output: &Output, code: i32) -> String {
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(code), "{error}");
-    String::from_utf8(output.stdout.clone()).unwrap()
-}
-
 fn status(node: &Node) -> Value {
-    serde_json::from_str(&said(&node.cmtpd(&["status", "--json"]), 0)).unwrap()
+    serde_json::from_str(&node.cmtpd(&["status", "--json"]).succeeded().out()).unwrap()
 }
 
 /// An identity with a session at the node.
 fn logged_in(node: &Node) -> Home {
     let home = Home::new();
-    said(&home.cmtp(["login", &node.url(""), "--pin", &node.did, "--yes"]), 0);
+    home.cmtp(["login", &node.url(""), "--pin", &node.did, "--yes"]).succeeded().out();
     home
 }
 
@@ -33,9 +24,9 @@ async fn node_without_http_reports_its_status() {
     let home = logged_in(&node);
     let echo = node.url("0xS:echo");
     for _ in 0..3 {
-        said(&home.cmtp(["call", &echo, "--data", "hi"]), 0);
+        home.cmtp(["call", &echo, "--data", "hi"]).succeeded().out();
     }
-    said(&home.cmtp(["call", &node.url("0xS:nowhere:x")]), 1);
+    home.cmtp(["call", &node.url("0xS:nowhere:x")]).exited(1).out();
     // A request is in flight until its response is acknowledged, which may be after `cmtp` exited.
     let mut seen = Value::Null;
     cmtp_tests::until("the status query counts as no load", async || {
@@ -54,7 +45,7 @@ async fn node_without_http_reports_its_status() {
     assert!(disk["free"].as_u64() > Some(0) && disk["free"].as_u64() <= disk["size"].as_u64());
     assert_eq!(seen["version"], env!("CARGO_PKG_VERSION"));
 
-    let screen = said(&node.cmtpd(&["status"]), 0);
+    let screen = node.cmtpd(&["status"]).succeeded().out();
     assert!(screen.lines().all(|line| line.chars().count() <= 80), "{screen}");
     assert!(screen.lines().count() <= 24, "{screen}");
     assert!(screen.contains(&node.did) && screen.contains("health       ok"), "{screen}");
@@ -74,8 +65,8 @@ fn status_is_operator_only_and_bypasses_the_journal() {
     let token = node.grant(&home.did, &["--scope", "0xI:**"]);
     for target in ["0xI:status", "0xI:status:sessions"] {
         let asked = home.cmtp(["call", &node.url(target), "--pin", &node.did, "--token", &token]);
-        assert_eq!(said(&asked, 1), "");
-        let error = String::from_utf8_lossy(&asked.stderr);
+        assert_eq!(asked.exited(1).out(), "");
+        let error = asked.err();
         assert!(error.contains("403") && error.contains("only the operator"), "{error}");
     }
 }
@@ -86,10 +77,10 @@ async fn status_works_with_an_offline_root_key() {
     let (node, elsewhere) = (Node::start(""), tempfile::tempdir().unwrap());
     let file = elsewhere.path().join("root.key");
     let file = file.to_str().unwrap();
-    said(&node.cmtpd(&["keys", "export-root", file, "--no-passphrase"]), 0);
+    node.cmtpd(&["keys", "export-root", file, "--no-passphrase"]).succeeded().out();
     assert_eq!(status(&node)["keys"]["list"], 1);
     // After an emergency rotation the node has a new persona.
-    said(&node.cmtpd(&["keys", "rotate", "--now", "--root", file]), 0);
+    node.cmtpd(&["keys", "rotate", "--now", "--root", file]).succeeded().out();
     until("it takes them over", async || node.cmtpd(&["status"]).status.success()).await;
     assert_eq!(status(&node)["keys"]["list"], 2);
 }
@@ -99,7 +90,7 @@ fn session_is_listed_until_it_is_revoked() {
     let node = Node::start("");
     let home = logged_in(&node);
     let listed = || {
-        let lines = said(&node.cmtpd(&["sessions", "--json"]), 0);
+        let lines = node.cmtpd(&["sessions", "--json"]).succeeded().out();
         let all = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
         all.filter(|session| session["persona"] == *home.did).collect::<Vec<_>>()
     };
@@ -107,10 +98,10 @@ fn session_is_listed_until_it_is_revoked() {
     assert_eq!(session["address"], "127.0.0.1");
     assert!(session["begun"].as_u64() < session["ends"].as_u64());
     let grant = session["grant"].as_str().unwrap();
-    let table = said(&node.cmtpd(&["sessions"]), 0);
+    let table = node.cmtpd(&["sessions"]).succeeded().out();
     assert!(table.contains(&home.did) && table.contains(grant), "{table}");
     assert!(table.lines().all(|line| line.chars().count() <= 80), "{table}");
-    said(&node.cmtpd(&["hangup", grant]), 0);
+    node.cmtpd(&["hangup", grant]).succeeded().out();
     assert_eq!(listed(), [] as [Value; 0]);
 }
 
@@ -120,14 +111,14 @@ async fn exit_code_reports_a_stopped_or_hung_node() {
     node.signal("STOP");
     let hung = node.cmtpd(&["status"]);
     node.signal("CONT");
-    assert_eq!(said(&hung, 1), "");
-    assert!(String::from_utf8_lossy(&hung.stderr).contains("did not respond"));
+    assert_eq!(hung.exited(1).out(), "");
+    assert!(hung.err().contains("did not respond"));
     until("it answers again", async || node.cmtpd(&["status"]).status.success()).await;
     // A killed node leaves its address file on disk.
     node.kill();
     for command in ["status", "sessions"] {
         let gone = node.cmtpd(&[command]);
-        assert_eq!(said(&gone, 3), "");
-        assert!(String::from_utf8_lossy(&gone.stderr).contains("no node runs on"));
+        assert_eq!(gone.exited(3).out(), "");
+        assert!(gone.err().contains("no node runs on"));
     }
 }

@@ -7,7 +7,7 @@ use std::time::UNIX_EPOCH;
 
 use cmtp_tests::help::{Help, all_help, section};
 use cmtp_tests::load::entries;
-use cmtp_tests::{Home, Node, binary};
+use cmtp_tests::{Home, Node, OutputExt, binary};
 use data_encoding::{BASE64, BASE64URL_NOPAD};
 use serde_json::{Value, json};
 
@@ -24,17 +24,10 @@ fn cmtpd(arguments: &[&str]) -> Output {
     Command::new(binary("cmtpd")).args(arguments).stdin(Stdio::null()).output().unwrap()
 }
 
-/// Returns the standard output of a command that must exit with `code`.
-#[track_caller]
-fn stdout(output: &Output, code: i32) -> String {
-    assert_eq!(output.status.code(), Some(code), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout.clone()).unwrap()
-}
-
 /// Parses standard output, which must be exactly one line of JSON.
 #[track_caller]
 fn document(output: &Output, code: i32) -> Value {
-    let text = stdout(output, code);
+    let text = output.exited(code).out();
     assert_eq!(text.lines().count(), 1, "{text}");
     serde_json::from_str(&text).unwrap()
 }
@@ -53,12 +46,12 @@ fn claims(token: &str) -> Value {
 
 /// Opens a session and returns its ID.
 fn log_in(node: &Node, home: &Home) -> String {
-    stdout(&home.cmtp(["login", &node.url(""), "--pin", &node.did, "--yes"]), 0);
+    home.cmtp(["login", &node.url(""), "--pin", &node.did, "--yes"]).succeeded().out();
     session_of(node, home).unwrap()
 }
 
 fn session_of(node: &Node, home: &Home) -> Option<String> {
-    let lines = stdout(&node.cmtpd(&["sessions", "--json"]), 0);
+    let lines = node.cmtpd(&["sessions", "--json"]).succeeded().out();
     let mut sessions = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let session = sessions.find(|session| session["persona"] == *home.did)?;
     Some(session["grant"].as_str().unwrap().to_owned())
@@ -95,21 +88,21 @@ fn init_and_witness_print_json() {
         json!({ "file": null, "text": text })
     );
     // An error goes to standard error, with the usual exit code.
-    assert_eq!(stdout(&cmtpd(&["init", file, "--json"]), 1), "");
+    assert_eq!(cmtpd(&["init", file, "--json"]).exited(1).out(), "");
 
     let data = directory.path().to_str().unwrap();
-    let key = stdout(&cmtpd(&["witness", "--data", data, "--vkey"]), 0);
+    let key = cmtpd(&["witness", "--data", data, "--vkey"]).succeeded().out();
     let printed = document(&cmtpd(&["witness", "--data", data, "--vkey", "--json"]), 0);
     assert_eq!(printed, json!({ "key": key.trim() }));
     // A running witness has no result.
-    assert_eq!(stdout(&cmtpd(&["witness", "--data", data, "--policy", file, "--json"]), 2), "");
+    assert_eq!(cmtpd(&["witness", "--data", data, "--policy", file, "--json"]).exited(2).out(), "");
 }
 
 #[test]
 fn did_and_keys_print_json() {
     let (node, directory) = (Node::start(""), tempfile::tempdir().unwrap());
     assert_eq!(json_of(&node, &["did"]), json!({ "did": node.did }));
-    let line = stdout(&node.cmtpd(&["did", "--log", "0"]), 0);
+    let line = node.cmtpd(&["did", "--log", "0"]).succeeded().out();
     let key = line.trim().strip_prefix("log ").unwrap();
     let expected = json!({ "did": node.did, "log": 0, "key": key });
     assert_eq!(json_of(&node, &["did", "--log", "0"]), expected);
@@ -142,7 +135,7 @@ fn grant_and_revoke_print_json() {
     assert!((before..=now()).contains(&(granted["expires"].as_u64().unwrap() - 300)));
 
     let call = || home.cmtp(["call", &node.url("0xS:echo"), "--pin", &node.did, "--token", token]);
-    stdout(&call(), 0);
+    call().succeeded().out();
     let jti = claims["jti"].as_str().unwrap();
     assert_eq!(json_of(&node, &["revoke", jti]), json!({ "revoked": jti, "kind": "token" }));
     assert!(!call().status.success());
@@ -189,7 +182,7 @@ fn mine_export_and_backup_print_json() {
     assert!(count("logged") <= count("entries"), "{backup}");
 
     node.kill();
-    assert_eq!(stdout(&node.cmtpd(&mine), 3), "");
+    assert_eq!(node.cmtpd(&mine).exited(3).out(), "");
 }
 
 #[test]
@@ -204,15 +197,15 @@ fn older_spellings_work_but_are_not_documented() {
         fs::write(&queue, "1;0xS:echo\n").unwrap();
         let queue = queue.to_str().unwrap();
         assert_eq!(json_of(&node, &["mine", queue, flag, "1"])["succeeded"], 1, "{flag}");
-        assert_eq!(stdout(&node.cmtpd(&["mine", queue, flag, "0"]), 2), "", "{flag}");
+        assert_eq!(node.cmtpd(&["mine", queue, flag, "0"]).exited(2).out(), "", "{flag}");
     }
 
-    let help = stdout(&cmtpd(&["--help"]), 0);
+    let help = cmtpd(&["--help"]).succeeded().out();
     assert!(
         section(&help, "Commands").iter().any(|(name, _)| name == "revoke")
             && !help.contains("hangup"),
         "{help}"
     );
-    let help = stdout(&cmtpd(&["mine", "--help"]), 0);
+    let help = cmtpd(&["mine", "--help"]).succeeded().out();
     assert!(help.contains("--concurrency") && !help.contains("--at-once"), "{help}");
 }

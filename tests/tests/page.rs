@@ -15,7 +15,7 @@ use cmtp_tests::cluster::Cluster;
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::http::Service;
 use cmtp_tests::witness::{Site, Witness};
-use cmtp_tests::{Home, Node, Running, copy, root, stdout_of, until};
+use cmtp_tests::{Home, Node, OutputExt, Running, copy, root, stdout_of, until};
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
@@ -86,7 +86,7 @@ fn in_node(verifier: &Path, cases: &Value) -> Vec<Value> {
         .expect("Debian's package nodejs");
     node.stdin.take().unwrap().write_all(cases.to_string().as_bytes()).unwrap();
     let output = node.wait_with_output().unwrap();
-    assert!(output.status.success());
+    output.succeeded();
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
@@ -204,7 +204,7 @@ fn orders_route(api: &Service) -> String {
 
 fn log_in(node: &Node, home: &Home) {
     let login = home.cmtp(["login", &node.url(""), "--yes"]);
-    assert!(login.status.success(), "{login:?}");
+    login.succeeded();
 }
 
 /// A door that serves its page, and a scripted browser.

@@ -18,7 +18,7 @@ use cmtp_codec::{
 };
 use cmtp_spec::{FieldIndex, KeyUse, SettingId, Status, binding};
 use cmtp_tests::wire::{self, AnyCertificate, Forge, Wire, root_seed};
-use cmtp_tests::{Home, Node, until};
+use cmtp_tests::{Home, Node, OutputExt, until};
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{
     Endpoint, ServerConfig, TokenLog, TokenReuseError, TransportConfig, ValidationTokenConfig,
@@ -354,7 +354,7 @@ async fn node_records_are_stored_per_persona() {
                 .args(["--data", "hi"])
                 .output()
                 .unwrap();
-            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+            output.succeeded();
             logs() != before
         })
         .await;

@@ -11,7 +11,7 @@ use cmtp_spec::{FieldIndex, LayerFlags, Status, Step};
 use cmtp_tests::archive::{Judged, Maker, Plan};
 use cmtp_tests::http::get;
 use cmtp_tests::wire::{Answer, Forge, Wire, salt, signed};
-use cmtp_tests::{Home, Node, reserve_port, until};
+use cmtp_tests::{Home, Node, OutputExt, reserve_port, until};
 use serde_json::Value;
 
 fn key() -> SigningKey {
@@ -72,7 +72,7 @@ impl Scene {
         let did = key().public().to_string();
         let arguments = ["policy", "explain", "--as", &did, "--target", target, "--json"];
         let output = self.node.cmtpd(&[&arguments[..], more].concat());
-        let error = String::from_utf8_lossy(&output.stderr).into_owned();
+        let error = output.err();
         (output.status.code(), serde_json::from_slice(&output.stdout).expect(&error))
     }
 
@@ -97,7 +97,7 @@ fn audit(data: &Path, did: &str, policies: &str) -> (Option<i32>, Value) {
     let data = data.to_str().expect("a path is text");
     let arguments = ["audit", "verify", data, "--pin", did, "--json", "--policies", policies];
     let output = Home::empty().cmtp(arguments);
-    let error = String::from_utf8_lossy(&output.stderr).into_owned();
+    let error = output.err();
     (output.status.code(), serde_json::from_slice(&output.stdout).expect(&error))
 }
 
@@ -357,7 +357,7 @@ async fn audit_reevaluates_ten_thousand_decisions() {
         let arguments = ["bench", &url, "--token", &token, "--pin", &scene.node.did];
         let more = ["--seconds", "3", "--in-flight", "128", "--verify", "1000"];
         let output = home.cmtp([&arguments[..], &more].concat());
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        output.succeeded();
         seconds += 3;
         assert!(seconds < 300, "the node is too slow");
     }

@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use cmtp_tests::{CONTRACT_PRIORITY, binary, files, root};
+use cmtp_tests::{CONTRACT_PRIORITY, OutputExt, binary, files, root};
 
 /// Defines a test for each page with console blocks.
 macro_rules! pages {
@@ -128,7 +128,7 @@ fn run_all(page: &str) {
         // Background processes join the shell's group and are killed with it.
         .process_group(0);
     let output = bash.output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
+    let said = output.out();
     let mut outputs = said.split(MARK).skip(1);
     for step in &steps {
         let (status, said) = outputs.next().and_then(|said| said.split_once('\n')).unwrap();

@@ -15,7 +15,7 @@ use cmtp_client::hold_records;
 use cmtp_codec::journal::{Hidden, Record};
 use cmtp_spec::{EntryType, Opcode};
 use cmtp_tests::clock::Clock;
-use cmtp_tests::{Home, Node, Volume, binary, until};
+use cmtp_tests::{Home, Node, OutputExt, Volume, binary, until};
 use serde_json::Value;
 
 struct Scene {
@@ -58,7 +58,7 @@ impl Scene {
         command.args(self.clock.variables()).arg(binary("cmtpd")).args(line.split(' '));
         let output = command.arg("--data").arg(self.node.data()).output().unwrap();
         assert!(output.status.success(), "{line}: {output:?}");
-        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+        output.out().trim().to_owned()
     }
 
     /// Returns the output of `cmtp`, or the status on an error. `~` expands to the node's URL.
@@ -66,7 +66,7 @@ impl Scene {
         let line = format!("{line} --token {}", self.token).replace('~', &self.node.url(""));
         let output = self.clock.cmtp(&self.home, &line.split(' ').collect::<Vec<_>>());
         match output.status.code() {
-            Some(0) => String::from_utf8(output.stdout).unwrap().trim().to_owned(),
+            Some(0) => output.out().trim().to_owned(),
             Some(1) => String::from_utf8_lossy(&output.stderr[..3]).into_owned(),
             _ => panic!("{line}: {output:?}"),
         }

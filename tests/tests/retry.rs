@@ -8,7 +8,7 @@ use cmtp_spec::{EntryType, FieldIndex, JournalMode, Status};
 use cmtp_tests::clock::Clock;
 use cmtp_tests::load::{Caller, Receipt, entries};
 use cmtp_tests::wire::{Answer, Forge, Wire, salt, signed};
-use cmtp_tests::{NatsServer, Node, round_trip};
+use cmtp_tests::{NatsServer, Node, OutputExt, round_trip};
 use futures::StreamExt;
 use serde_json::{Value, json};
 
@@ -52,7 +52,7 @@ async fn responses_are_the_same_with_and_without_the_index() {
     }
     let secret = send(&wire, &node, &key(1), &origins[1]).await.replay.message.seal.hash;
     let erased = node.cmtpd(&["erase", "--forget", &secret.to_string(), "--yes"]);
-    assert!(erased.status.success(), "{erased:?}");
+    erased.succeeded();
     let mut answered = Vec::new();
     for has_index in [true, false] {
         node.kill();

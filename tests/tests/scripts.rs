@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::{Command, Output};
 
-use cmtp_tests::{root, stdout_of};
+use cmtp_tests::{OutputExt, root, stdout_of};
 
 #[test]
 fn the_suites_name_each_module_once() {
@@ -30,8 +30,8 @@ fn each_linter_rejects_a_faulty_file() {
         ("go/format.go", "package format\n\nfunc F(x int) int { x = x; return x }\n"),
         ("script", "#!/bin/sh\nrm $1\n"),
     ]);
-    let report = String::from_utf8_lossy(&output.stdout);
-    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    let report = output.out();
+    output.exited(1);
     for tool in ["ruff", "mypy", "eslint", "tsc", "go vet", "shellcheck"] {
         assert!(report.contains(&format!("{tool}: FAILED")), "{tool}: {output:?}");
     }
@@ -48,9 +48,9 @@ fn exempt_files_are_skipped_and_tests_need_no_types() {
         ("tests/untyped.mjs", "export const double = (x) => 2 * x;\n"),
         ("go/same.go", "package same\n\nfunc F(x int) int { return x }\n"),
     ]);
-    assert!(output.status.success(), "{output:?}");
+    output.succeeded();
     assert_eq!(
-        String::from_utf8_lossy(&output.stdout),
+        output.out(),
         "ruff: 2 checked\nmypy: 1 checked\neslint: 2 checked\ntsc: 1 checked\n\
          go vet: 1 checked\nshellcheck: no files\n"
     );

@@ -12,7 +12,7 @@ use cmtp_client::Identity;
 use cmtp_client::service::{Call, DrainError, Refusal, Rejection, Reply, Running, Service};
 use cmtp_codec::{Envelope, KeyId, Layer, MacKey, PublicKey};
 use cmtp_spec::{BusAuth, BusKind, FieldIndex, LayerFlags, Status};
-use cmtp_tests::{Home, NatsServer, PACE, until};
+use cmtp_tests::{Home, NatsServer, OutputExt, PACE, until};
 use futures::StreamExt;
 use node::{Node, ROUTE, SUBJECT, Wanted, error_of};
 use tokio::sync::{Notify, mpsc};
@@ -472,7 +472,7 @@ async fn nats_tools_discover_the_service() {
     let mut found = serde_json::Value::Null;
     until("all responses arrive in time", async || {
         let out = run(&["services", "--bus", &bus, "--json"]);
-        assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+        out.succeeded();
         found = serde_json::from_slice(&out.stdout).unwrap();
         found[0]["health"] == "ok"
     })
@@ -488,7 +488,7 @@ async fn nats_tools_discover_the_service() {
     assert_eq!(service["endpoints"][0]["requests"], 1);
     assert_eq!(service["endpoints"][0]["errors"], 0);
     until("the table has the service and its actor", async || {
-        let text = String::from_utf8(run(&["services", "--bus", &bus]).stdout).unwrap();
+        let text = run(&["services", "--bus", &bus]).out();
         text.contains("hello") && text.contains(&scene.actor.to_string())
     })
     .await;
@@ -496,10 +496,10 @@ async fn nats_tools_discover_the_service() {
     let out = run(&["services", "--bus", &bus, "--json", "--wait", "100"]);
     assert_eq!((out.status.code(), out.stdout.as_slice()), (Some(0), &b"[]\n"[..]));
     let out = run(&["services", "--bus", "kafka"]);
-    assert_eq!(out.status.code(), Some(2));
-    assert!(String::from_utf8_lossy(&out.stderr).contains("nats://HOST:PORT"));
+    out.exited(2);
+    assert!(out.err().contains("nats://HOST:PORT"));
     let out = run(&["services", "--bus", "nats=nats://ann:secret@127.0.0.1:1"]);
-    let error = String::from_utf8(out.stderr).unwrap();
-    assert_eq!(out.status.code(), Some(3));
+    let error = out.err();
+    out.exited(3);
     assert!(!error.contains("secret"), "{error}");
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use cmtp_tests::cluster::{succeeds, write_policies};
 use cmtp_tests::witness::until;
-use cmtp_tests::{Home, Node, Running, http, reserve_port, stdout_of};
+use cmtp_tests::{Home, Node, OutputExt, Running, http, reserve_port, stdout_of};
 use serde_json::Value;
 
 const ALL: &str = "permit (principal, action, resource);";
@@ -91,7 +91,7 @@ fn jobs_in_fresh_containers_share_one_session() {
     assert_eq!((first.len(), &first), (1, &account.sessions()));
 
     let output = account.job(&home, &echo).env("CMTP_IDENTITY", "ci.persona").output().unwrap();
-    let error = String::from_utf8_lossy(&output.stderr);
+    let error = output.err();
     assert!(output.status.code() == Some(2) && error.contains("@FILE"), "{output:?}");
 }
 

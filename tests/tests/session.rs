@@ -13,19 +13,19 @@ use cmtp_spec::Status;
 use cmtp_tests::cluster::write_policies;
 use cmtp_tests::load::entries;
 use cmtp_tests::wire::now;
-use cmtp_tests::{Home, Node, until};
+use cmtp_tests::{Home, Node, OutputExt, until};
 use data_encoding::BASE64URL_NOPAD;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
 fn out(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stdout).trim().to_owned()
+    output.out().trim().to_owned()
 }
 
 /// Runs `cmtp` and returns its exit code and output.
 fn run(home: &Home, arguments: &[&str]) -> (i32, String) {
     let output = home.cmtp(arguments);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let said = output.err();
     (output.status.code().unwrap(), out(&output) + &said)
 }
 
@@ -122,15 +122,15 @@ fn operator_and_recovery_key_revoke_sessions() {
     let did = good(&home, &["id", "show"]);
     good(&home, &["login", &url, "--yes", "--always"]);
     let hung_up = node.cmtpd(&["hangup", &did]);
-    assert!(hung_up.status.success(), "{hung_up:?}");
+    hung_up.succeeded();
     // A new session is opened, as the user allowed.
     good(&home, &["call", &echo]);
     let grant: Value = serde_json::from_str(&good(&home, &["sessions", "--json"])).unwrap();
     let hung_up = node.cmtpd(&["hangup", grant["grant"].as_str().unwrap()]);
-    assert!(hung_up.status.success(), "{hung_up:?}");
+    hung_up.succeeded();
     good(&home, &["call", &echo]);
     let unknown = node.cmtpd(&["hangup", "not a name"]);
-    assert_eq!(unknown.status.code(), Some(2), "{unknown:?}");
+    unknown.exited(2);
 
     let file = home.file("main.revocation");
     let file = file.to_str().unwrap();
@@ -301,7 +301,7 @@ async fn identity_provider_token_assigns_groups_for_policies() {
         "journal",
         "--json",
     ]);
-    let view: Value = serde_json::from_slice(&verified.stdout).unwrap();
+    let view = verified.json();
     assert_eq!(view["verdict"], "sound", "{view:#}");
     assert!(view["counts"]["decisions"].as_u64() >= Some(3), "{view:#}");
 }

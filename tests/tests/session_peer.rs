@@ -2,8 +2,8 @@
 
 use std::process::Output;
 
-use cmtp_tests::{Node, python, root};
-use serde_json::{Value, json};
+use cmtp_tests::{Node, OutputExt, python, root};
+use serde_json::json;
 
 /// Runs the peer against `node`, as the persona with this seed.
 fn session(node: &Node, seed: u8, arguments: &[&str]) -> Output {
@@ -12,11 +12,6 @@ fn session(node: &Node, seed: u8, arguments: &[&str]) -> Output {
     let seed = format!("{seed:02x}").repeat(32);
     let fixed = [host, port, "0xS:time", "--pin", &node.did, "--seed", &seed];
     python().arg(script).args(fixed).args(arguments).output().unwrap()
-}
-
-fn said(output: &Output) -> Value {
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    serde_json::from_slice(&output.stdout).unwrap()
 }
 
 /// Returns the status of a call with a token that the peer obtained.
@@ -34,7 +29,8 @@ fn session_from_hello_to_revocation() {
     let node = Node::start("");
     let wanted = r#"{"read":["0xS:**","0xP:**"],"write":["0xS:0x001:*"]}"#;
     let commitment = "5a".repeat(32);
-    let said = said(&session(&node, 42, &["--want", wanted, "--recovery", &commitment]));
+    let said =
+        session(&node, 42, &["--want", wanted, "--recovery", &commitment]).succeeded().json();
     // [SES-8] The offered scope MUST NOT be wider than the requested scope or the node's own.
     assert_eq!(said["scope"], json!({ "read": ["0xS:**"], "write": ["0xS:0x001:*"] }));
     // [SES-11] The first token's id is the grant's id. Later tokens append their time in seconds.
@@ -57,9 +53,9 @@ fn session_from_hello_to_revocation() {
 #[test]
 fn session_outlives_the_connection_and_the_node() {
     let mut node = Node::start("[session]\nread = [\"0xS:**\"]\nwrite = []\n");
-    let kept = said(&session(&node, 43, &["--keep"]));
+    let kept = session(&node, 43, &["--keep"]).succeeded().json();
     assert_eq!(kept["scope"], json!({ "read": ["0xS:**"], "write": [] }));
-    let ended = said(&session(&node, 44, &[]));
+    let ended = session(&node, 44, &[]).succeeded().json();
     let [kept, ended] = [kept, ended].map(|said| said["token"].as_str().unwrap().to_owned());
     assert_eq!(called(&node, 43, &kept), Some(0));
     // [SES-17] A revoked token MUST be rejected after every restart. Other tokens stay valid.
@@ -77,8 +73,8 @@ fn peer_aborts_if_it_cannot_meet_a_requirement() {
     let node = Node::start("[session]\nrequire-recovery = true\n");
     let output = session(&node, 45, &[]);
     // [SES-7] A client MUST abort the handshake if it does not meet a requirement.
-    assert_eq!(output.status.code(), Some(2));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("SES-7"));
+    output.exited(2);
+    assert!(output.err().contains("SES-7"));
     let commitment = "5a".repeat(32);
-    said(&session(&node, 45, &["--recovery", &commitment]));
+    session(&node, 45, &["--recovery", &commitment]).succeeded().json();
 }

@@ -2,111 +2,70 @@
 
 mod routing;
 
-use std::process::Output;
 use std::sync::Arc;
 
 use cmtp_client::{Answer, Request, Status};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::FieldIndex;
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Home, Node, witness};
+use cmtp_tests::{Fixture, Home, Node, OutputExt, text, witness};
 use futures::future::join_all;
 use serde_json::Value;
-
-struct Scene {
-    node: Node,
-    home: Home,
-}
-
-impl Scene {
-    fn new() -> Self {
-        Self::with("")
-    }
-
-    fn with(config: &str) -> Self {
-        Self { node: Node::start(config), home: Home::new() }
-    }
-
-    /// Calls with a token for these patterns.
-    fn run(&self, scope: &[&str], command: &str, key: &str, arguments: &[&str]) -> Output {
-        let token = self.node.grant(&self.home.did, scope);
-        let url = self.node.url(key);
-        let command = command.split(' ').chain([url.as_str(), "--token", &token]);
-        self.home.cmtp(command.chain(arguments.iter().copied()))
-    }
-
-    /// Runs a command that must succeed and returns its output.
-    fn says(&self, command: &str, key: &str, arguments: &[&str]) -> String {
-        let output = self.run(ALL, command, key, arguments);
-        assert!(output.status.success(), "{command} {key} {arguments:?}: {}", text(&output.stderr));
-        text(&output.stdout).trim_end().to_owned()
-    }
-
-    fn fails(&self, command: &str, key: &str, arguments: &[&str]) -> String {
-        let output = self.run(ALL, command, key, arguments);
-        assert_eq!(output.status.code(), Some(1), "{command} {key} {arguments:?}");
-        text(&output.stderr)
-    }
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
 
 #[test]
 fn values_have_versions_conditions_and_expiry() {
     // [STT-2] [STT-4]
-    let mut scene = Scene::new();
+    let mut fixture = Fixture::start("");
     let color = "0x001:color";
-    assert_eq!(scene.says("put", color, &["blue"]), "version 1");
-    assert_eq!(scene.says("put", color, &["red", "--if-version", "1"]), "version 2");
-    assert!(scene.fails("put", color, &["green", "--if-version", "1"]).contains("412"));
-    assert!(scene.fails("put", color, &["green", "--if-absent"]).contains("412"));
-    assert_eq!(scene.says("del", color, &[]), "version 3");
-    assert!(scene.fails("get", color, &[]).contains("404"));
-    assert_eq!(scene.says("put", color, &["green", "--if-absent"]), "version 4");
+    assert_eq!(fixture.succeeds("put", color, &["blue"]), "version 1");
+    assert_eq!(fixture.succeeds("put", color, &["red", "--if-version", "1"]), "version 2");
+    assert!(fixture.fails("put", color, &["green", "--if-version", "1"]).contains("412"));
+    assert!(fixture.fails("put", color, &["green", "--if-absent"]).contains("412"));
+    assert_eq!(fixture.succeeds("del", color, &[]), "version 3");
+    assert!(fixture.fails("get", color, &[]).contains("404"));
+    assert_eq!(fixture.succeeds("put", color, &["green", "--if-absent"]), "version 4");
     // The results are the same when read from disk.
     for round in 0..2 {
-        assert_eq!(scene.says("get", color, &[]), "green");
-        assert_eq!(scene.says("get", color, &["--version", "2"]), "red", "{round}");
-        assert!(scene.fails("get", color, &["--version", "3"]).contains("404"));
+        assert_eq!(fixture.succeeds("get", color, &[]), "green");
+        assert_eq!(fixture.succeeds("get", color, &["--version", "2"]), "red", "{round}");
+        assert!(fixture.fails("get", color, &["--version", "3"]).contains("404"));
         let history: Value =
-            serde_json::from_str(&scene.says("history", color, &["--json"])).unwrap();
+            serde_json::from_str(&fixture.succeeds("history", color, &["--json"])).unwrap();
         let versions: Vec<_> =
             history.as_array().unwrap().iter().map(|it| &it["version"]).collect();
         assert_eq!(versions, [4, 3, 2, 1]);
         assert_eq!(history[1]["size"], Value::Null);
-        scene.node.kill();
-        scene.node.restart();
+        fixture.node.kill();
+        fixture.node.restart();
     }
-    scene.says("put", "0x001:lease", &["mine", "--ttl", "3600"]);
-    scene.says("put", "0x001:plain", &["kept"]);
-    scene.node.kill();
-    scene.node.restart();
-    let listed: Value = serde_json::from_str(&scene.says("list", "0x001", &["--json"])).unwrap();
+    fixture.succeeds("put", "0x001:lease", &["mine", "--ttl", "3600"]);
+    fixture.succeeds("put", "0x001:plain", &["kept"]);
+    fixture.node.kill();
+    fixture.node.restart();
+    let listed: Value =
+        serde_json::from_str(&fixture.succeeds("list", "0x001", &["--json"])).unwrap();
     let ends: Vec<_> =
         listed.as_array().unwrap().iter().map(|it| it.get("expires").is_some()).collect();
     assert_eq!(ends, [false, true, false], "{listed}");
-    scene.says("put", "0x001:lock", &["me", "--ttl", "1"]);
+    fixture.succeeds("put", "0x001:lock", &["me", "--ttl", "1"]);
     witness::until("the lock expires", || {
-        (!scene.run(ALL, "get", "0x001:lock", &[]).status.success()).then_some(())
+        (!fixture.run("get", "0x001:lock", &[]).status.success()).then_some(())
     });
-    assert_eq!(scene.says("put", "0x001:lock", &["you", "--if-absent"]), "version 2");
+    assert_eq!(fixture.succeeds("put", "0x001:lock", &["you", "--if-absent"]), "version 2");
 }
 
 #[test]
 fn list_shows_only_what_its_caller_may_read() {
     // [STT-5]
-    let scene = Scene::new();
+    let fixture = Fixture::start("");
     for (key, value) in [("a:mine", "1"), ("a:mine:deep", "22"), ("a:yours", "3"), ("ab", "4")] {
-        scene.says("put", &format!("0x001:{key}"), &[value]);
+        fixture.succeeds("put", &format!("0x001:{key}"), &[value]);
     }
-    scene.says("put", "0x001:a:gone", &["5"]);
-    scene.says("del", "0x001:a:gone", &[]);
+    fixture.succeeds("put", "0x001:a:gone", &["5"]);
+    fixture.succeeds("del", "0x001:a:gone", &[]);
     let listed = |scope: &[&str], above: &str| {
-        let output = scene.run(scope, "list", above, &["--json"]);
-        assert!(output.status.success(), "{}", text(&output.stderr));
-        let rows: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let output = fixture.run_with_grant(scope, "list", above, &["--json"]);
+        let rows = output.succeeded().json();
         let targets = rows.as_array().unwrap().iter().map(|row| row["target"].as_str().unwrap());
         targets.map(|it| it.trim_start_matches("0xS:0x001:").to_owned()).collect::<Vec<_>>()
     };
@@ -114,84 +73,88 @@ fn list_shows_only_what_its_caller_may_read() {
     assert_eq!(listed(ALL, "0x001:a"), ["a:mine", "a:mine:deep", "a:yours"]);
     let some = ["--scope", "0xS:0x001:a", "--scope", "0xS:0x001:a:mine:**"];
     assert_eq!(listed(&some, "0x001:a"), ["a:mine:deep"]);
-    assert_eq!(scene.run(&some, "list", "0x001", &[]).status.code(), Some(1));
+    assert_eq!(fixture.run_with_grant(&some, "list", "0x001", &[]).status.code(), Some(1));
 }
 
 #[test]
 fn name_belongs_to_the_first_registrant() {
     // [NAM-1] [NAM-2] [NAM-4] [NAM-5] [NAM-6]
-    let mut scene = Scene::with(
+    let mut fixture = Fixture::start(
         "[names]\n\"operator.mcom\" = \"0xS:echo\"\n[[route]]\ntarget = \"0xS:0x001:hello_world\"\nto = \"local:hello\"\n",
     );
     let hello = "0xS:0x001:hello_world";
     for name in ["helloWorld.mcom", "helloWorldExample.mcom"] {
-        let said = scene.says("name register", name, &[hello]);
+        let said = fixture.succeeds("name register", name, &[hello]);
         assert!(said.contains("stands for 0xS:0x001:hello_world"), "{said}");
     }
-    assert_eq!(scene.says("call", "helloworld.mcom", &["Dexter"]), "Hello, Dexter!");
+    assert_eq!(fixture.succeeds("call", "helloworld.mcom", &["Dexter"]), "Hello, Dexter!");
     // Another caller is told who owns the name.
     let other = Home::new();
-    let first = std::mem::replace(&mut scene.home, other);
-    let refused = scene.fails("name register", "helloworld.mcom", &["0xS:echo"]);
+    let first = std::mem::replace(&mut fixture.home, other);
+    let refused = fixture.fails("name register", "helloworld.mcom", &["0xS:echo"]);
     assert!(refused.contains("412") && refused.contains(&first.did), "{refused}");
-    assert!(scene.fails("name release", "helloworld.mcom", &[]).contains(&first.did));
-    assert!(scene.fails("name register", "operator.mcom", &["0xS:echo"]).contains("operator"));
-    assert!(scene.fails("call", "google.com", &[]).contains("404"));
-    let other = std::mem::replace(&mut scene.home, first);
-    scene.says("name transfer", "helloworldexample.mcom", &[&other.did]);
-    assert!(scene.says("name list", "", &[]).starts_with("helloworld.mcom stands"));
+    assert!(fixture.fails("name release", "helloworld.mcom", &[]).contains(&first.did));
+    assert!(fixture.fails("name register", "operator.mcom", &["0xS:echo"]).contains("operator"));
+    assert!(fixture.fails("call", "google.com", &[]).contains("404"));
+    let other = std::mem::replace(&mut fixture.home, first);
+    fixture.succeeds("name transfer", "helloworldexample.mcom", &[&other.did]);
+    assert!(fixture.succeeds("name list", "", &[]).starts_with("helloworld.mcom stands"));
     // The registration cannot be erased, and it survives a crash.
-    scene.node.kill();
-    scene.node.restart();
+    fixture.node.kill();
+    fixture.node.restart();
     let said: Value =
-        serde_json::from_str(&scene.says("name whois", "helloworld.mcom", &["--json"])).unwrap();
-    assert_eq!((&said["owner"], &said["target"]), (&scene.home.did.as_str().into(), &hello.into()));
-    let erased = scene.node.cmtpd(&["erase", "--yes", "--redact", said["by"].as_str().unwrap()]);
-    assert!(text(&erased.stderr).contains("release"), "{}", text(&erased.stderr));
-    assert!(scene.says("name release", "helloworld.mcom", &[]).contains("free"));
-    assert!(scene.fails("call", "helloworld.mcom", &[]).contains("404"));
-    scene.home = other;
-    scene.says("name register", "helloworld.mcom", &["0xS:echo"]);
-    assert_eq!(scene.says("call", "helloworld.mcom", &["--data", "mine"]), "mine");
-    scene.says("name register", "münchen.mcom", &["0xS:echo"]);
-    assert!(scene.says("name whois", "xn--mnchen-3ya.mcom", &[]).contains("0xS:echo"));
+        serde_json::from_str(&fixture.succeeds("name whois", "helloworld.mcom", &["--json"]))
+            .unwrap();
+    assert_eq!(
+        (&said["owner"], &said["target"]),
+        (&fixture.home.did.as_str().into(), &hello.into())
+    );
+    let erased = fixture.node.cmtpd(&["erase", "--yes", "--redact", said["by"].as_str().unwrap()]);
+    assert!(erased.err().contains("release"), "{}", erased.err());
+    assert!(fixture.succeeds("name release", "helloworld.mcom", &[]).contains("free"));
+    assert!(fixture.fails("call", "helloworld.mcom", &[]).contains("404"));
+    fixture.home = other;
+    fixture.succeeds("name register", "helloworld.mcom", &["0xS:echo"]);
+    assert_eq!(fixture.succeeds("call", "helloworld.mcom", &["--data", "mine"]), "mine");
+    fixture.succeeds("name register", "münchen.mcom", &["0xS:echo"]);
+    assert!(fixture.succeeds("name whois", "xn--mnchen-3ya.mcom", &[]).contains("0xS:echo"));
 }
 
 #[test]
 fn events_reach_authorized_followers_in_order() {
     // [EVT-1] [EVT-2] [EVT-3]
-    let mut scene = Scene::new();
-    let begun = scene.node.url("0xS:0x001");
-    let token = scene.node.grant(&scene.home.did, ALL);
-    let mut watching = scene.home.command();
+    let mut fixture = Fixture::start("");
+    let begun = fixture.node.url("0xS:0x001");
+    let token = fixture.node.grant(&fixture.home.did, ALL);
+    let mut watching = fixture.home.command();
     watching.args(["sub", &begun, "--from", "0", "--count", "2", "--token", &token]);
     let watching = watching.stdout(std::process::Stdio::piped()).spawn().unwrap();
-    assert_eq!(scene.says("pub", "alarms:kitchen", &["smoke"]), "1");
-    assert_eq!(scene.says("pub", "alarms:kitchen", &["fire"]), "2");
-    assert_eq!(scene.says("pub", "alarms:cellar", &["water"]), "1");
-    scene.node.kill();
-    scene.node.restart();
-    assert_eq!(scene.says("pub", "alarms:kitchen", &["\u{1b}[2Jout"]), "3");
-    let all = scene.says("sub", "alarms:kitchen", &["--from", "1", "--count", "3", "--json"]);
+    assert_eq!(fixture.succeeds("pub", "alarms:kitchen", &["smoke"]), "1");
+    assert_eq!(fixture.succeeds("pub", "alarms:kitchen", &["fire"]), "2");
+    assert_eq!(fixture.succeeds("pub", "alarms:cellar", &["water"]), "1");
+    fixture.node.kill();
+    fixture.node.restart();
+    assert_eq!(fixture.succeeds("pub", "alarms:kitchen", &["\u{1b}[2Jout"]), "3");
+    let all = fixture.succeeds("sub", "alarms:kitchen", &["--from", "1", "--count", "3", "--json"]);
     let events: Vec<Value> = all.lines().map(|it| serde_json::from_str(it).unwrap()).collect();
     let data: Vec<_> = events.iter().map(|it| it["data"].as_str().unwrap()).collect();
     assert_eq!(data, ["smoke", "fire", "\u{1b}[2Jout"]);
-    assert_eq!(events[2]["from"], scene.home.did.as_str());
-    let shown = scene.says("sub", "alarms:kitchen", &["--from", "3", "--count", "1"]);
+    assert_eq!(events[2]["from"], fixture.home.did.as_str());
+    let shown = fixture.succeeds("sub", "alarms:kitchen", &["--from", "3", "--count", "1"]);
     assert_eq!(shown, "\u{1b}[2Jout", "a pipe gets the text unchanged");
     // The follower lost its connection in the meantime and resubscribed.
-    scene.says("put", "0x001:color", &["blue"]);
-    scene.says("put", "0x002:color", &["red"]);
-    scene.says("del", "0x001:color", &[]);
-    let watched = text(&watching.wait_with_output().unwrap().stdout);
+    fixture.succeeds("put", "0x001:color", &["blue"]);
+    fixture.succeeds("put", "0x002:color", &["red"]);
+    fixture.succeeds("del", "0x001:color", &[]);
+    let watched = watching.wait_with_output().unwrap().out();
     let lines: Vec<_> = watched.lines().collect();
     let changes =
         ["0xS:0x001:color is at version 1, 4 bytes", "0xS:0x001:color was removed, version 2"];
     assert_eq!(lines, changes);
     // A token for all events does not cover other callers' stored values.
     let events = ["--scope", "0xE:**"];
-    let refused = scene.run(&events, "sub", "0xS:0x001", &["--from", "0"]);
-    assert!(text(&refused.stderr).contains("403"), "{}", text(&refused.stderr));
+    let refused = fixture.run_with_grant(&events, "sub", "0xS:0x001", &["--from", "0"]);
+    assert!(refused.err().contains("403"), "{}", refused.err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,7 +8,7 @@ use cmtp_spec::EntryType;
 use cmtp_tests::cluster::{Cluster, fails, succeeds, write_policies};
 use cmtp_tests::notes::notes;
 use cmtp_tests::witness::until;
-use cmtp_tests::{Home, Node, Running, stdout_of};
+use cmtp_tests::{Home, Node, OutputExt, Running, stdout_of};
 use serde_json::{Value, json};
 
 const POLICIES: &str = r#"
@@ -43,7 +43,7 @@ fn write(home: &Home, node: &Node, more: &[&str]) -> String {
 /// Returns `ok`, the rejection's status, or else the error.
 fn status(output: &Output) -> String {
     // The line about a pinned node has a port, which may end like a status.
-    let error = String::from_utf8_lossy(&output.stderr);
+    let error = output.err();
     let error = String::from_iter(error.split_inclusive('\n').filter(|it| !it.contains("pinned")));
     let found = ["400 ", "401 ", "403 "].into_iter().find(|it| error.contains(it));
     if output.status.success() { "ok" } else { found.unwrap_or(&error).trim() }.to_owned()
@@ -220,10 +220,7 @@ fn only_the_operator_manages_the_team() {
     let body = json!({ "persona": other.did, "name": "eve", "groups": [] }).to_string();
     for target in ["0xI:team:list", "0xIW:team:add", "0xIW:team:invite", "0xIW:team:remove"] {
         let output = ada.cmtp(["call", &node.url(target), "--token", &token, "--data", &body]);
-        assert!(
-            String::from_utf8_lossy(&output.stderr).contains("only the node's operator"),
-            "{output:?}"
-        );
+        assert!(output.err().contains("only the node's operator"), "{output:?}");
     }
     for (arguments, expected) in [
         (&["add", "ada", &other.did][..], "has this name"),

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use cmtp_tests::{Home, Node, python};
+use cmtp_tests::{Home, Node, OutputExt, python};
 
 /// Runs a command on a terminal of its own, and prints what it wrote there.
 const ON_A_TERMINAL: &str =
@@ -23,7 +23,7 @@ impl Scene {
         let file = home.file("saved.cmtp").to_str().unwrap().to_owned();
         let url = node.url("0xS:echo");
         let output = home.cmtp(["call", &url, "--token", &token, "--data", "hi", "--save", &file]);
-        assert!(output.status.success());
+        output.succeeded();
         Self { node, home, file }
     }
 
@@ -40,8 +40,8 @@ impl Scene {
             .envs(variables.iter().copied())
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
+        let said = output.out();
+        assert!(output.status.success(), "{said}{}", output.err());
         assert!(said.contains("authentic"), "{said}");
         said
     }
@@ -75,9 +75,9 @@ fn trees_and_verdicts_are_coloured_on_a_terminal_only() {
         }
         // Into a pipe.
         let piped = scene.home.cmtp([command, &scene.file]);
-        assert!(!String::from_utf8_lossy(&piped.stdout).contains('\x1b'));
+        assert!(!piped.out().contains('\x1b'));
         let piped = scene.home.cmtp([command, &scene.file, "--color", "always"]);
-        assert!(String::from_utf8_lossy(&piped.stdout).contains(GREEN));
+        assert!(piped.out().contains(GREEN));
     }
 }
 
@@ -88,7 +88,7 @@ fn call_tree_follows_the_same_colour_rules() {
     let url = scene.node.url("0xS:echo");
     for (color, is_coloured) in [("auto", false), ("always", true), ("never", false)] {
         let output = scene.home.cmtp(["--color", color, "call", &url, "-v", "--token", &token]);
-        let tree = String::from_utf8_lossy(&output.stderr).into_owned();
+        let tree = output.err();
         assert!(tree.contains("vouched by node"), "{tree}");
         assert_eq!(tree.contains('\x1b'), is_coloured, "{color}\n{tree}");
     }
@@ -104,7 +104,7 @@ fn output_fits_the_terminal() {
         shown.arg(cmtp_tests::binary("cmtp")).args(arguments);
         let output =
             shown.env("CMTP_HOME", scene.home.file("")).env("NO_COLOR", "1").output().unwrap();
-        assert!(output.status.success());
+        output.succeeded();
         output.stdout
     };
     let tree = String::from_utf8(on_a_narrow_one(&["inspect", &scene.file])).unwrap();
@@ -136,7 +136,7 @@ fn untrusted_control_characters_do_not_reach_the_terminal() {
         command.args(["-c", ON_A_TERMINAL]).arg(cmtp_tests::binary("cmtp")).args(line.split(' '));
         let output = command.env("CMTP_HOME", home.file("")).output().unwrap();
         assert!(output.status.success() && !output.stdout.contains(&0x9b), "{line}: {output:?}");
-        String::from_utf8(output.stdout).unwrap()
+        output.out()
     };
     shown(&format!("put ~0x001:raw @{}", raw.display()));
     assert!(shown("get ~0x001:raw").contains("3 bytes of binary data"));

@@ -7,7 +7,7 @@
 use std::fs;
 use std::process::{Command, Output};
 
-use cmtp_tests::{Home, Node, python, until};
+use cmtp_tests::{Home, Node, OutputExt, python, until};
 
 /// Runs a command in a session keyring of its own that has no link to the user's, as some logins and services do.
 const ANOTHER_LOGIN: &str = r#"
@@ -39,7 +39,7 @@ const ASKED: &str = "Passphrase of";
 /// Creates an identity with the passphrase `sesame` typed at the prompt, which leaves it unlocked.
 fn unlocked() -> Home {
     let home = Home::empty();
-    let shown = said(&typed(&home, &["sesame", "sesame"], &["id", "new"]));
+    let shown = typed(&home, &["sesame", "sesame"], &["id", "new"]).succeeded().out();
     assert!(
         shown.contains("it locks after 15 min without use"),
         "the kernel's keyring can't be used here, and these tests are about it: allow keyctl(2), as `docker run \
@@ -52,19 +52,13 @@ fn typed(home: &Home, answers: &[&str], arguments: &[&str]) -> Output {
     home.typing(answers).args(arguments).output().unwrap()
 }
 
-fn said(output: &Output) -> String {
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
-    said
-}
-
 /// Returns whether a call works without a passphrase prompt.
 fn is_open(home: &Home) -> bool {
     is_shown(&home.cmtp(["id", "show"]))
 }
 
 fn is_shown(output: &Output) -> bool {
-    let error = String::from_utf8_lossy(&output.stderr);
+    let error = output.err();
     assert!(output.status.success() || error.contains("is encrypted"), "{error}");
     output.status.success()
 }
@@ -85,20 +79,20 @@ fn by_way_of(program: &str, command: &Command) -> Command {
 #[test]
 fn passphrase_is_prompted_once_and_again_after_a_lock() {
     let (node, home) = (Node::start(""), unlocked());
-    let shown = said(&home.cmtp(["id", "show"]));
+    let shown = home.cmtp(["id", "show"]).succeeded().out();
     let token = node.grant(shown.trim(), &["--scope", "0xS:**"]);
     let url = node.url("0xS:echo");
     let call = ["call", &url, "--token", &token, "--data", "hi"];
-    assert_eq!(said(&home.cmtp(call)), "hi");
-    assert!(!said(&typed(&home, &[], &call)).contains(ASKED));
+    assert_eq!(home.cmtp(call).succeeded().out(), "hi");
+    assert!(!typed(&home, &[], &call).succeeded().out().contains(ASKED));
 
-    said(&home.cmtp(["id", "lock"]));
+    home.cmtp(["id", "lock"]).succeeded().out();
     assert!(!is_open(&home));
-    assert!(said(&typed(&home, &["sesame"], &call)).contains(ASKED));
-    assert!(!said(&typed(&home, &[], &call)).contains(ASKED));
+    assert!(typed(&home, &["sesame"], &call).succeeded().out().contains(ASKED));
+    assert!(!typed(&home, &[], &call).succeeded().out().contains(ASKED));
     // Locking is idempotent.
-    said(&home.cmtp(["id", "lock"]));
-    said(&home.cmtp(["id", "lock"]));
+    home.cmtp(["id", "lock"]).succeeded().out();
+    home.cmtp(["id", "lock"]).succeeded().out();
 }
 
 #[test]
@@ -116,8 +110,13 @@ fn root_operations_and_file_changes_always_prompt() {
         assert!(!is_shown(&home.cmtp(arguments)), "{arguments:?}");
     }
     // That prompt also unlocks the identity for calls.
-    assert!(said(&typed(&home, &["sesame"], &["id", "persona", "add", "work"])).contains(ASKED));
-    assert!(said(&home.cmtp(["id", "list"])).contains("work"));
+    assert!(
+        typed(&home, &["sesame"], &["id", "persona", "add", "work"])
+            .succeeded()
+            .out()
+            .contains(ASKED)
+    );
+    assert!(home.cmtp(["id", "list"]).succeeded().out().contains("work"));
 }
 
 #[test]
@@ -128,12 +127,12 @@ fn wrong_passphrase_other_file_or_other_home_stays_locked() {
         .unwrap();
     assert!(is_open(&home) && !is_open(&other));
     let wrong = typed(&other, &["barley"], &["id", "unlock"]);
-    assert_eq!(wrong.status.code(), Some(2));
+    wrong.exited(2);
     assert!(!is_open(&other));
 
     let replace =
         home.command().args(["id", "new", "--force"]).env("CMTP_PASSPHRASE", "x").output();
-    said(&replace.unwrap());
+    replace.unwrap().succeeded().out();
     assert!(!is_open(&home), "the file is another");
 }
 
@@ -142,8 +141,8 @@ async fn identity_locks_after_the_chosen_idle_time() {
     let home = unlocked();
     let unlock = |arguments: &[&str]| {
         let output = home.cmtp([&["id", "unlock"], arguments].concat());
-        said(&output);
-        String::from_utf8(output.stderr).unwrap()
+        output.succeeded().out();
+        output.err()
     };
     assert!(unlock(&["--for", "8h"]).contains("after 8 h without use"));
     assert!(unlock(&[]).contains("after 8 h without use"), "the time stays as it was chosen");
@@ -161,7 +160,7 @@ async fn identity_locks_after_the_chosen_idle_time() {
 #[test]
 fn scripted_unlock_applies_to_every_login_of_the_user() {
     let home = unlocked();
-    said(&home.cmtp(["id", "lock"]));
+    home.cmtp(["id", "lock"]).succeeded().out();
     let show = || {
         let mut show = home.command();
         show.args(["id", "show"]);
@@ -170,26 +169,41 @@ fn scripted_unlock_applies_to_every_login_of_the_user() {
     // A passphrase in the environment applies to one command only, unless that command is `unlock`.
     for (command, opens) in [("show", false), ("unlock", true)] {
         let output = home.command().args(["id", command]).env("CMTP_PASSPHRASE", "sesame").output();
-        said(&output.unwrap());
+        output.unwrap().succeeded().out();
         assert_eq!(is_open(&home), opens, "{command}");
     }
     assert!(is_shown(&by_way_of(ANOTHER_LOGIN, &show()).output().unwrap()));
-    said(&by_way_of(ANOTHER_LOGIN, home.command().args(["id", "lock"])).output().unwrap());
+    by_way_of(ANOTHER_LOGIN, home.command().args(["id", "lock"]))
+        .output()
+        .unwrap()
+        .succeeded()
+        .out();
     assert!(!is_open(&home));
 }
 
 #[test]
 fn disabled_caching_prompts_each_time() {
     let home = unlocked();
-    said(&home.cmtp(["id", "lock"]));
+    home.cmtp(["id", "lock"]).succeeded().out();
     for _ in 0..2 {
         let mut show = home.typing(&["sesame"]);
-        let shown =
-            said(&show.args(["id", "show"]).env("CMTP_UNLOCKED_FOR", "0").output().unwrap());
+        let shown = show
+            .args(["id", "show"])
+            .env("CMTP_UNLOCKED_FOR", "0")
+            .output()
+            .unwrap()
+            .succeeded()
+            .out();
         assert!(shown.contains(ASKED) && !shown.contains("unlocked"), "{shown}");
     }
     let mut show = home.typing(&["sesame"]);
-    let shown = said(&show.args(["id", "show"]).env("CMTP_UNLOCKED_FOR", "long").output().unwrap());
+    let shown = show
+        .args(["id", "show"])
+        .env("CMTP_UNLOCKED_FOR", "long")
+        .output()
+        .unwrap()
+        .succeeded()
+        .out();
     assert!(shown.contains("CMTP_UNLOCKED_FOR=long: \"long\" is not a duration"), "{shown}");
     assert!(shown.contains("did:key:z6Mk") && !is_open(&home), "{shown}");
 }
@@ -197,12 +211,12 @@ fn disabled_caching_prompts_each_time() {
 #[test]
 fn too_many_personas_for_the_keyring_prompts_each_time() {
     let (root, home) = (Home::new(), unlocked());
-    let words = said(&root.cmtp(["id", "backup", "--plain"]));
+    let words = root.cmtp(["id", "backup", "--plain"]).succeeded().out();
     let restore = ["id", "restore", "--force", "--personas", "300"];
-    let shown = said(&typed(&home, &[words.trim(), "sesame", "sesame"], &restore));
+    let shown = typed(&home, &[words.trim(), "sesame", "sesame"], &restore).succeeded().out();
     assert!(shown.contains(&root.did) && !shown.contains("unlocked"), "{shown}");
     let unlock = typed(&home, &["sesame"], &["id", "unlock"]);
-    let shown = String::from_utf8_lossy(&unlock.stdout);
+    let shown = unlock.out();
     assert!(shown.contains("too full for this many personas"), "{shown}");
     assert!(unlock.status.code() == Some(2) && !is_open(&home));
 }
@@ -213,17 +227,17 @@ fn missing_keyring_prompts_each_time_and_unlock_explains_why() {
     let forbidden = |answers: &[&str], arguments: &[&str]| {
         by_way_of(NO_KEYRING, home.typing(answers).args(arguments)).output().unwrap()
     };
-    said(&forbidden(&["sesame", "sesame"], &["id", "new"]));
+    forbidden(&["sesame", "sesame"], &["id", "new"]).succeeded().out();
     for _ in 0..2 {
-        let shown = said(&forbidden(&["sesame"], &["id", "show"]));
+        let shown = forbidden(&["sesame"], &["id", "show"]).succeeded().out();
         assert!(shown.contains(ASKED) && !shown.contains("unlocked"), "{shown}");
     }
     let unlock = forbidden(&["sesame"], &["id", "unlock"]);
-    let shown = String::from_utf8_lossy(&unlock.stdout);
+    let shown = unlock.out();
     assert_eq!(unlock.status.code(), Some(2), "{shown}");
     assert!(
         shown.contains("needs the Linux kernel keyring") && shown.contains("CMTP_PASSPHRASE"),
         "{shown}"
     );
-    said(&forbidden(&[], &["id", "lock"]));
+    forbidden(&[], &["id", "lock"]).succeeded().out();
 }

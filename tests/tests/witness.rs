@@ -16,7 +16,7 @@ use cmtp_codec::{Digest, Entry, Receipt, SigningKey};
 use cmtp_spec::{EntryType, FieldIndex, Status, limits};
 use cmtp_tests::wire::{Answer, Forge, Wire, salt, signed};
 use cmtp_tests::witness::{Site, Witness, until};
-use cmtp_tests::{KillPoint, Node, binary, copy};
+use cmtp_tests::{KillPoint, Node, OutputExt, binary, copy};
 use data_encoding::HEXLOWER;
 
 /// A dishonest log that the test controls.
@@ -130,7 +130,7 @@ fn witness_follows_the_tlog_witness_protocol() {
         .arg(witness.folder.path().join("data"))
         .output()
         .unwrap();
-    assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("{}\n", witness.key));
+    assert_eq!(output.out(), format!("{}\n", witness.key));
     let name = format!("cmtp-witness/{}", witness.key.key().multibase());
     assert_eq!(witness.key.name(), name);
 }
@@ -234,7 +234,7 @@ fn witness_that_lost_its_state_does_not_start_over() {
             .arg(&policy)
             .output()
             .unwrap();
-        let text = String::from_utf8(output.stderr).unwrap();
+        let text = output.err();
         assert_eq!(output.status.code(), Some(1), "{text}");
         assert!(text.contains(says), "{text}");
     };
@@ -461,7 +461,7 @@ async fn only_one_of_two_node_copies_is_cosigned() {
     assert_eq!(is_cosigned(lost), None);
     drop(nodes);
     // The next start reports the cause.
-    let refused = String::from_utf8(lost.refused().stderr).unwrap();
+    let refused = lost.refused().err();
     for part in [witness.key.name(), "--follow-log"] {
         assert!(refused.contains(part), "{part}: {refused}");
     }
@@ -498,7 +498,7 @@ async fn restored_backup_is_rejected_and_a_successor_log_records_the_loss() {
         // The first round truncates the old log. The second loses its whole successor.
         std::fs::remove_dir_all(site.data()).unwrap();
         copy(backup.path(), &site.data());
-        let refused = String::from_utf8(site.refused().stderr).unwrap();
+        let refused = site.refused().err();
         let size = newest.size.to_string();
         let sizes = if number == 1 { &size } else { "log 1" };
         for part in [witness.key.name(), sizes, "start once with --follow-log"] {
@@ -543,7 +543,7 @@ async fn restored_backup_is_rejected_and_a_successor_log_records_the_loss() {
         seen(number, leaves.last().unwrap().0.index().unwrap());
         newest = witness.seen(key.name()).unwrap().untrusted().clone();
         let check = node.cmtpd(&["journal", "check"]);
-        assert!(check.status.success(), "{check:?}");
+        check.succeeded();
         node.read_by_peer();
     }
     // No two R0s of one log have different leaves at one index, whatever was lost.
@@ -571,7 +571,7 @@ async fn a_node_without_witnesses_knows_its_own_checkpoint() {
     stop(&mut node);
     std::fs::remove_dir_all(site.data().join("journal")).unwrap();
     copy(backup.path(), &site.data().join("journal"));
-    let refused = String::from_utf8(site.refused().stderr).unwrap();
+    let refused = site.refused().err();
     assert!(refused.contains("restored from a backup"), "{refused}");
     let node = site.start(&[], &["sh", "-c", "exec \"$@\" --follow-log", "sh"]);
     let (receipt, _) = echo(&node).await;
@@ -595,6 +595,6 @@ fn stop(node: &mut Node) {
 /// Counts the journal entries of a stopped node.
 fn entries(site: &Site) -> u64 {
     let output = Node::stopped(&site.data()).cmtpd(&["journal", "check", "--json"]);
-    let check: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let check = output.json();
     check["entries"].as_u64().unwrap()
 }

@@ -7,7 +7,7 @@ use cmtp_spec::KeyUse;
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::forged::ForgedNode;
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Home, Node, until};
+use cmtp_tests::{Home, Node, OutputExt, until};
 use serde_json::{Value, json};
 
 use super::client::Call;
@@ -21,7 +21,7 @@ fn run(door: &mut Command) -> Output {
 #[track_caller]
 fn assert_does_not_start(output: &Output, cause: &str) {
     assert!(output.status.code() == Some(3) && output.stdout.is_empty(), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stderr).contains(cause), "{output:?}");
+    assert!(output.err().contains(cause), "{output:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use cmtp_client::program::raise_descriptor_limit;
 use cmtp_tests::door::ApiDoor;
-use cmtp_tests::{stdout_of, until};
+use cmtp_tests::{OutputExt, stdout_of, until};
 
 use super::client::Call;
 use super::message::Message;
@@ -58,8 +58,8 @@ fn foreign_hosts_and_pages_are_rejected_and_logged() {
     for address in ["0.0.0.0:0", "[::]:0"] {
         let node = format!("cmtp://127.0.0.1:{}", cmtp_tests::reserve_port());
         let output = scene.home.cmtp(["door", &node, "--for", "shop", "--listen", address]);
-        assert_eq!(output.status.code(), Some(2), "{output:?}");
-        assert!(String::from_utf8_lossy(&output.stderr).contains("only on a loopback"));
+        output.exited(2);
+        assert!(output.err().contains("only on a loopback"));
     }
 }
 

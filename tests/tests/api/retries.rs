@@ -6,7 +6,7 @@ use std::time::Duration;
 use cmtp_client::{Connection, PreparedRequest, Streaming};
 use cmtp_spec::Status;
 use cmtp_tests::load::Caller;
-use cmtp_tests::until;
+use cmtp_tests::{OutputExt, until};
 use data_encoding::HEXLOWER;
 
 use super::scene::{SHOP, Scene, request};
@@ -104,7 +104,7 @@ async fn a_streamed_write_is_executed_once_and_can_be_erased() {
         assert!(scene.journal_has(event));
         let index = scene.outcome(&id(write)).unwrap()["index"].to_string();
         let erased = scene.node.cmtpd(&["erase", degree, &index, "--yes"]);
-        assert!(erased.status.success(), "{erased:?}");
+        erased.succeeded();
         assert!(!scene.journal_has(event));
         assert_eq!(connection.send(write).await.unwrap().status(), Status(410));
     }

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 
-use cmtp_tests::until;
+use cmtp_tests::{OutputExt, until};
 
 use super::message::PATIENCE;
 use super::scene::{SHOP, Scene};
@@ -47,7 +47,7 @@ async fn a_stream_that_outgrows_its_proof_keeps_the_signed_start() {
     let verify = |pin: &str| {
         let output =
             scene.home.command().args(["verify", "--pin", pin]).arg(&part).output().unwrap();
-        (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap())
+        (output.status.code().unwrap(), output.out())
     };
     let (code, verdict) = verify(&scene.node.did);
     assert!(code == 5 && verdict.starts_with("incomplete: "), "{verdict}");

@@ -8,11 +8,11 @@ use std::time::Duration;
 use cmtp_codec::session::Issued;
 use cmtp_codec::{Link, SigningKey};
 use cmtp_spec::{CloseCode, FieldIndex, Remedy, Status, remedies};
-use cmtp_tests::Node;
 use cmtp_tests::load::entries;
 use cmtp_tests::notes::refusals;
 use cmtp_tests::session::{Persona, fresh_address};
 use cmtp_tests::wire::{Answer, Ending, Wire, salt};
+use cmtp_tests::{Node, OutputExt};
 use futures::FutureExt;
 use tokio::time::timeout;
 
@@ -226,7 +226,7 @@ impl Attacks {
             self.failed.push(format!("refusals {logged:?}, and not those of {:?}", scene.logged));
         }
         let check = scene.node.cmtpd(&["journal", "check"]);
-        assert!(check.status.success(), "{}", String::from_utf8_lossy(&check.stdout));
+        assert!(check.status.success(), "{}", check.out());
     }
 
     /// Reports each attack, the total and all failures. `least` catches a table that lost rows by

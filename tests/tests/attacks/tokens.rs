@@ -6,8 +6,8 @@ use aws_lc_rs::signature::Ed25519KeyPair;
 use cmtp_codec::{Auth, Digest, Frame, KeyList, PublicKey, SigningKey};
 use cmtp_spec::{KeyUse, Status, limits, uses};
 use cmtp_tests::session::{Persona, forge};
-use cmtp_tests::until;
 use cmtp_tests::wire::{Forge, now, online_seed, root_seed};
+use cmtp_tests::{OutputExt, until};
 use data_encoding::{BASE64, BASE64URL_NOPAD};
 use serde_json::{Value, json};
 
@@ -63,7 +63,7 @@ async fn retired(attacks: &mut Attacks) {
     let open = scene.wire().await;
     assert_eq!(scene.echo(&open, &token, &key).await.answer().status(), Status::OK);
     let rotated = scene.node.cmtpd(&["keys", "rotate", "--use", "token", "--now"]);
-    assert!(rotated.status.success(), "{rotated:?}");
+    rotated.succeeded();
     let before = open.keys.number;
     until("the node has the new keys", async || scene.wire().await.keys.number > before).await;
     let wire = scene.wire().await;

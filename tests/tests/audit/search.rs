@@ -7,10 +7,10 @@ use cmtp_codec::{Field, Salt};
 use cmtp_spec::{Status, Step};
 use cmtp_tests::archive::{Archive, KEYS_HEADER, Maker, Plan};
 use cmtp_tests::cluster::succeeds;
-use cmtp_tests::{Home, Node, binary, python, stdout_of};
+use cmtp_tests::{Home, Node, OutputExt, binary, python, stdout_of};
 use serde_json::Value;
 
-use super::{DATA, arg, code, text};
+use super::{DATA, arg, code};
 
 /// Runs a command, and prints its lines of output, its seconds and its peak memory in KiB.
 const MEASURE: &str = "
@@ -31,16 +31,13 @@ fn cmtp(home: &Home, line: &str) -> Output {
 fn passes(home: &Home, line: &str) -> String {
     let output = cmtp(home, line);
     assert!(output.status.success(), "{line}: {output:?}");
-    text(&output.stdout)
+    output.out()
 }
 
 #[track_caller]
 fn says(home: &Home, line: &str, exit: i32, error: &str) {
     let output = cmtp(home, line);
-    assert!(
-        code(&output) == Some(exit) && text(&output.stderr).contains(error),
-        "{line}: {output:?}"
-    );
+    assert!(code(&output) == Some(exit) && output.err().contains(error), "{line}: {output:?}");
 }
 
 fn column(lines: &str, name: &str) -> Vec<Value> {
@@ -83,7 +80,7 @@ fn state_writes_have_methods_and_erased_ones_are_not_overlooked() {
     ] {
         says(&home, &format!("{search} {filters}"), 0, hint);
     }
-    assert_eq!(text(&cmtp(&home, &format!("{search} --member ada --target 0x001:7")).stderr), "");
+    assert_eq!(cmtp(&home, &format!("{search} --member ada --target 0x001:7")).err(), "");
     let [put, get, _, del, denied]: [Value; 5] = found("--member ada", "index").try_into().unwrap();
     // [STT-9] [QUI-17]
     says(&home, &format!("{show} {get} --body response"), 1, "recorded only its hash");

@@ -3,37 +3,17 @@
 use std::fs::{self, File};
 use std::process::Output;
 
-use cmtp_tests::{Home, Node};
+use cmtp_tests::{Fixture, OutputExt};
 use serde_json::Value;
 
-use super::text;
-
-struct Scene {
-    node: Node,
-    home: Home,
-    token: String,
+fn cmtp(fixture: &Fixture, command: &str, target: &str, more: &[&str], input: &[u8]) -> Output {
+    let path = fixture.home.file("input");
+    fs::write(&path, input).unwrap();
+    fixture.command(command, target, more).stdin(File::open(path).unwrap()).output().unwrap()
 }
 
-impl Scene {
-    fn new() -> Self {
-        let (node, home) = (Node::start(""), Home::new());
-        let read = ["--scope", "0xS:**", "--scope", "0xE:**"];
-        let token =
-            node.grant(&home.did, &[read, ["--write", "0xS:**", "--write", "0xE:**"]].concat());
-        Self { node, home, token }
-    }
-
-    fn cmtp(&self, command: &str, target: &str, more: &[&str], input: &[u8]) -> Output {
-        let path = self.home.file("input");
-        fs::write(&path, input).unwrap();
-        let mut cmtp = self.home.command();
-        cmtp.args([command, &self.node.url(target), "--token", &self.token]).args(more);
-        cmtp.stdin(File::open(path).unwrap()).output().unwrap()
-    }
-
-    fn get(&self, key: &str) -> String {
-        text(&self.cmtp("get", key, &[], b"").stdout)
-    }
+fn get(fixture: &Fixture, key: &str) -> String {
+    cmtp(fixture, "get", key, &[], b"").out()
 }
 
 /// Returns `text` with a byte-order mark and CRLF, as UTF-16, and with CR.
@@ -45,19 +25,19 @@ fn saved_forms(text: &str) -> [Vec<u8>; 3] {
 
 #[test]
 fn a_batch_is_read_in_each_form() {
-    let scene = Scene::new();
+    let fixture = Fixture::start("");
     let lines = "put name 'Zoë M'\n{\"key\": \"order\", \"value\": {\"qty\": 5}}\n";
     for (index, file) in saved_forms(lines).iter().enumerate() {
-        let output = scene.cmtp("batch", &format!("0x001:{index}"), &[], file);
-        assert!(output.status.success() && !text(&output.stderr).contains("warning"), "{output:?}");
-        assert_eq!(scene.get(&format!("0x001:{index}:name")), "Zoë M");
-        assert_eq!(scene.get(&format!("0x001:{index}:order")), "{\"qty\": 5}");
+        let output = cmtp(&fixture, "batch", &format!("0x001:{index}"), &[], file);
+        assert!(output.status.success() && !output.err().contains("warning"), "{output:?}");
+        assert_eq!(get(&fixture, &format!("0x001:{index}:name")), "Zoë M");
+        assert_eq!(get(&fixture, &format!("0x001:{index}:order")), "{\"qty\": 5}");
     }
 }
 
 #[test]
 fn a_batch_names_the_line_and_the_fix_if_a_value_is_changed_or_rejected() {
-    let scene = Scene::new();
+    let fixture = Fixture::start("");
     for (line, code, says) in [
         (&br#"put a {"n":5}"#[..], 0, "into {n:5}; quote the value"),
         (br"put a D:\data", 0, "into D:data; quote the value"),
@@ -67,8 +47,8 @@ fn a_batch_names_the_line_and_the_fix_if_a_value_is_changed_or_rejected() {
         (b"put a D'Arcy", 2, "apostrophe"),
         (b"put a caf\xe9", 2, "save it as UTF-8"),
     ] {
-        let output = scene.cmtp("batch", "0x001", &[], &[b"put b x\n", line].concat());
-        let said = text(&output.stderr);
+        let output = cmtp(&fixture, "batch", "0x001", &[], &[b"put b x\n", line].concat());
+        let said = output.err();
         assert_eq!(output.status.code(), Some(code), "{said}");
         assert!(said.contains("line 2: ") && said.contains(says), "{said}");
     }
@@ -76,16 +56,17 @@ fn a_batch_names_the_line_and_the_fix_if_a_value_is_changed_or_rejected() {
 
 #[test]
 fn published_lines_lose_only_their_line_ending() {
-    let scene = Scene::new();
+    let fixture = Fixture::start("");
     for (index, file) in saved_forms("a\tb\t\t\n\n Zoë \n").iter().enumerate() {
         let channel = format!("rows{index}");
-        assert_eq!(text(&scene.cmtp("pub", &channel, &["--lines"], file).stdout), "1\n2\n");
-        let events = scene.cmtp("sub", &channel, &["--from", "1", "--count", "2", "--json"], b"");
+        assert_eq!(cmtp(&fixture, "pub", &channel, &["--lines"], file).out(), "1\n2\n");
+        let events =
+            cmtp(&fixture, "sub", &channel, &["--from", "1", "--count", "2", "--json"], b"");
         let data = |line: &str| serde_json::from_str::<Value>(line).unwrap()["data"].clone();
-        let events: Vec<_> = text(&events.stdout).lines().map(data).collect();
+        let events: Vec<_> = events.out().lines().map(data).collect();
         assert_eq!(events, ["a\tb\t\t", " Zoë "]);
     }
-    let output = scene.cmtp("pub", "legacy", &["--lines"], b"ok\ncaf\xe9\n");
-    assert_eq!(text(&output.stdout), "1\n2\n");
-    assert!(text(&output.stderr).contains("line 2 is published as binary data"), "{output:?}");
+    let output = cmtp(&fixture, "pub", "legacy", &["--lines"], b"ok\ncaf\xe9\n");
+    assert_eq!(output.out(), "1\n2\n");
+    assert!(output.err().contains("line 2 is published as binary data"), "{output:?}");
 }

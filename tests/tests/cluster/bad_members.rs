@@ -10,11 +10,11 @@ use cmtp_tests::clock::Clock;
 use cmtp_tests::cluster::{Cluster, fails, succeeds};
 use cmtp_tests::load::entries;
 use cmtp_tests::witness::until;
-use cmtp_tests::{Node, copy, files, stdout_of};
+use cmtp_tests::{Node, OutputExt, copy, files, stdout_of, text};
 use futures::future::try_join_all;
 use tokio::task::block_in_place;
 
-use crate::cluster::{CONFIG, User, Watched, assert_sound, await_status, move_member_port, text};
+use crate::cluster::{CONFIG, User, Watched, assert_sound, await_status, move_member_port};
 use crate::erase::grep;
 
 const COLOR: &str = "0xS:0x001:color";
@@ -141,7 +141,7 @@ fn the_check_finds_a_damaged_record() {
     until("the check names the member", || {
         let output = cluster[1].cmtpd(&["cluster", "check"]);
         assert!(!output.status.success(), "{output:?}");
-        text(&output.stdout).contains("member 2: its journal is damaged").then_some(())
+        output.out().contains("member 2: its journal is damaged").then_some(())
     });
     // A restart does not hide it.
     let damaged = Watched::restart(&mut cluster, 2, &[]);

@@ -12,11 +12,11 @@ use cmtp_tests::http::{self, Service};
 use cmtp_tests::load::{Load, check};
 use cmtp_tests::mesh::{Flow, Relay};
 use cmtp_tests::{
-    Home, NatsServer, Node, Running, binary, python, reserve_port, stdout_of, witness,
+    Home, NatsServer, Node, OutputExt, Running, binary, python, reserve_port, stdout_of, witness,
 };
 use tokio::task::block_in_place;
 
-use crate::cluster::{CONFIG, User, assert_sound, text};
+use crate::cluster::{CONFIG, User, assert_sound};
 use crate::crash::serve_orders;
 
 /// Runs a command on a terminal. At its prompt, kills a process and then accepts.
@@ -156,7 +156,7 @@ fn a_pause_of_all_addresses_ends_no_request() {
     addresses.second.set(Flow::Open);
     respond(read);
     let output = call.wait_with_output().unwrap();
-    assert_eq!(text(&output.stdout).trim_end(), "done", "{output:?}");
+    assert_eq!(output.out().trim_end(), "done", "{output:?}");
     assert!(upstream.next_request().is_none());
 }
 
@@ -174,12 +174,11 @@ fn errors_without_a_majority_name_the_leader() {
     for follower in cluster.followers() {
         cluster[follower].kill();
     }
-    let [read, write] = [read, write].map(|it| text(&it.wait_with_output().unwrap().stderr));
+    let [read, write] = [read, write].map(|it| it.wait_with_output().unwrap().err());
     assert!(!read.contains("effect"), "{read}");
     assert!(write.contains("may or may not have taken effect"), "{write}");
     // The member that rejects the connection explains more than those that are down.
-    let new =
-        text(&start(&["get", &cluster.url("slow:report")]).wait_with_output().unwrap().stderr);
+    let new = start(&["get", &cluster.url("slow:report")]).wait_with_output().unwrap().err();
     for error in [read, write, new] {
         assert!(error.contains("leader") && error.contains("majority"), "{error}");
     }

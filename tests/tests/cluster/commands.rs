@@ -9,10 +9,9 @@ use cmtp_tests::cluster::{Cluster, fails, succeeds, write_policies};
 use cmtp_tests::load::entries;
 use cmtp_tests::mesh::write_peer;
 use cmtp_tests::witness::until;
-use cmtp_tests::{Home, Node, Volume, reserve_port};
-use serde_json::Value;
+use cmtp_tests::{Home, Node, OutputExt, Volume, reserve_port};
 
-use crate::cluster::{CONFIG, User, text};
+use crate::cluster::{CONFIG, User};
 
 const ALL: &str = "permit (principal, action, resource);";
 const NO_COLOR: &str = "forbid (principal, action, resource in Fqmn::\"0xS:0x001\");";
@@ -75,7 +74,7 @@ fn a_stuck_member_is_backed_up_only_once_it_has_caught_up() {
     let length = entries(&cluster[1]).len() as u64;
     let output = cluster[2].cmtpd(&["backup", to.to_str().unwrap(), "--json"]);
     assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
-    let backup: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let backup = output.json();
     assert!(backup["entries"].as_u64() >= Some(length), "{backup}");
 }
 
@@ -103,7 +102,7 @@ fn a_member_without_a_leader_is_backed_up_only_when_stopped() {
     fs::write(cluster[2].data().join("cluster/raft/applied"), "damaged").unwrap();
     let output = cluster[2].cmtpd(&["backup", to.to_str().unwrap()]);
     let reach = format!("has {} entries, and nothing after 2", entries(&cluster[2]).len());
-    assert!(output.status.success() && text(&output.stderr).contains(&reach), "{output:?}");
+    assert!(output.status.success() && output.err().contains(&reach), "{output:?}");
     succeeds(&Node::stopped(&to), &["cluster", "recover", "--yes", "--root", &cluster.root()]);
 }
 
@@ -130,8 +129,8 @@ fn a_repeated_erasure_names_the_members_that_have_not_finished() {
     cluster.command(&["cluster", "check"]);
     for (id, selector) in [1, 2].into_iter().zip(selectors) {
         let output = cluster[id].cmtpd(&erase(selector));
-        assert!(output.status.success(), "{output:?}");
-        assert!(text(&output.stderr).contains("every member has completed"), "{output:?}");
+        output.succeeded();
+        assert!(output.err().contains("every member has completed"), "{output:?}");
     }
 
     // A member that lacks a message must not confirm that none is left.
@@ -141,7 +140,7 @@ fn a_repeated_erasure_names_the_members_that_have_not_finished() {
     let output = until("the member erases", || {
         Some(cluster[2].cmtpd(&erase(selectors[0]))).filter(|it| it.status.success())
     });
-    assert!(text(&output.stdout).contains("forgotten"), "{output:?}");
+    assert!(output.out().contains("forgotten"), "{output:?}");
 }
 
 #[test]
@@ -162,7 +161,7 @@ fn policy_commands_use_the_policies_in_force() {
     let explain = ["policy", "explain", "--as", &caller, "--target", "0xS:0x001:color"];
     let run = |member: &Node, arguments: &[&str]| {
         let output = member.cmtpd(arguments);
-        (text(&output.stdout), text(&output.stderr))
+        (output.out(), output.err())
     };
     write_policies(&cluster[1], ALL);
     write_peer(cluster[1].data(), "shop", &Home::new().did, "read = [\"0xS:**\"]", ALL);

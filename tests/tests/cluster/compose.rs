@@ -5,7 +5,7 @@ use std::process::Command;
 
 use cmtp_tests::network::Network;
 use cmtp_tests::witness::{get, until};
-use cmtp_tests::{Running, binary, root, stdout_of};
+use cmtp_tests::{OutputExt, Running, binary, root, stdout_of};
 
 #[test]
 fn the_compose_file_sets_up_three_members() {
@@ -50,8 +50,6 @@ fn the_compose_file_sets_up_three_members() {
     let status = values("#   docker compose exec member1 cmtpd ").next().unwrap();
     until("all three vote", || {
         let output = cmtpd(1, status).output().unwrap();
-        String::from_utf8_lossy(&output.stdout)
-            .contains("3 of 3 voters are reachable")
-            .then_some(())
+        output.out().contains("3 of 3 voters are reachable").then_some(())
     });
 }

@@ -8,11 +8,11 @@ use std::time::Duration;
 use cmtp_tests::cluster::{Cluster, fails, succeeds};
 use cmtp_tests::load::{Receipt, entries};
 use cmtp_tests::witness::{Witness, until};
-use cmtp_tests::{Home, Node, Volume};
+use cmtp_tests::{Home, Node, OutputExt, Volume, text};
 use tokio::task::block_in_place;
 
 use crate::cluster::faults::keep_receipts;
-use crate::cluster::{CONFIG, User, assert_sound, on_volumes, send, text};
+use crate::cluster::{CONFIG, User, assert_sound, on_volumes, send};
 use crate::erase::{CANARY, grep, is_gone, known};
 
 #[test]
@@ -22,7 +22,7 @@ fn a_proof_shows_that_a_majority_has_the_response() {
     let (user, policy, saved) =
         (User::new(cluster.any()), cluster.file("policy"), cluster.file("saved"));
     let denied = user.call(&cluster.url("0xC:status"), &[]);
-    assert!(text(&denied.stderr).contains("only the operator"), "{denied:?}");
+    assert!(denied.err().contains("only the operator"), "{denied:?}");
     let majority = user.body(&cluster.url("0xC:witnesses"), &[]) + "\n";
 
     let away = cluster.followers()[0];

@@ -5,9 +5,9 @@ use std::os::unix::net::UnixListener;
 
 use cmtp_tests::cluster::{Cluster, fails};
 use cmtp_tests::witness::until;
-use cmtp_tests::{Running, http};
+use cmtp_tests::{OutputExt, Running, http};
 
-use crate::cluster::{CONFIG, User, Watched, await_status, move_member_port, on_volumes, text};
+use crate::cluster::{CONFIG, User, Watched, await_status, move_member_port, on_volumes};
 
 #[test]
 fn hung_disks_are_named() {
@@ -27,7 +27,7 @@ fn hung_disks_are_named() {
     let _second = volumes[1].freeze();
     let _waiting = Running::start(&mut user.command(&["call", &cluster.url("0xS:echo")]));
     let status = await_status(&cluster[1], "1 of 3 voters are reachable");
-    assert_eq!(status.status.code(), Some(1), "{status:?}");
+    status.exited(1);
     leader.shows("/healthz", &[" 503 ", "only 1 of 3 voters work"]);
 }
 
@@ -116,7 +116,7 @@ fn a_leader_that_alone_cannot_reach_a_service_hands_over() {
     cluster.command(&["cluster", "transfer", "1"]);
     until("the service responds", || {
         let output = user.command(&["call", &cluster.url("0xS:web:page")]).output().unwrap();
-        (text(&output.stdout).trim_end() == "hi").then_some(())
+        (output.out().trim_end() == "hi").then_some(())
     });
     cut_off.logs("cannot reach the service of 0xS:web");
 }

@@ -7,11 +7,11 @@ use std::process::{Command, Stdio};
 
 use cmtp_tests::cluster::{Cluster, fails, succeeds};
 use cmtp_tests::witness::{http, until};
-use cmtp_tests::{Node, Running, binary, copy, reserve_port, signal};
+use cmtp_tests::{Node, Running, binary, copy, reserve_port, signal, text};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cluster::{CONFIG, User, text};
+use crate::cluster::{CONFIG, User};
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 

@@ -7,12 +7,12 @@ use cmtp_client::Status;
 use cmtp_tests::cluster::{Cluster, fails, succeeds, write_policies};
 use cmtp_tests::notes::notes;
 use cmtp_tests::witness::until;
-use cmtp_tests::{Node, Volume, http, reserve_port};
+use cmtp_tests::{Node, OutputExt, Volume, http, reserve_port, text};
 use serde_json::Value;
 use tokio::task::block_in_place;
 use tokio::time::timeout;
 
-use crate::cluster::{CONFIG, User, on_volumes, send, text};
+use crate::cluster::{CONFIG, User, on_volumes, send};
 
 const ALL: &str = "permit (principal, action, resource);";
 const NO_COLOR: &str = "forbid (principal, action, resource in Fqmn::\"0xS:0x001\");";
@@ -47,7 +47,7 @@ fn settings_come_from_the_journal() {
     cluster[2].restart();
     cluster.command(&["cluster", "transfer", "2"]);
     let denied = user.call(&cluster.url("0xS:0x001:color"), &[]);
-    assert!(text(&denied.stderr).contains("403"), "{denied:?}");
+    assert!(denied.err().contains("403"), "{denied:?}");
     assert!(cluster.command(&["cluster", "upgrade"]).contains("format level 3"));
     let metrics = text(&http::get(port, "/metrics").unwrap().1);
     assert!(metrics.contains("\ncmtpd_cluster_voters 3\n"), "{metrics}");
@@ -124,7 +124,7 @@ fn old_copies_of_a_member_cannot_return() {
     let reader = User::new(&restored);
     assert_eq!(reader.body(&restored.url("0xS:0x001:color"), &[]), "blue");
     let denied = reader.call(&restored.url("0xS:0x002:color"), &[]);
-    assert!(text(&denied.stderr).contains("403"), "{denied:?}");
+    assert!(denied.err().contains("403"), "{denied:?}");
 
     let invitation = cluster.command(&["cluster", "invite"]);
     let mut removed = cluster.remove(3);
@@ -149,7 +149,7 @@ fn old_copies_of_a_member_cannot_return() {
     let old = format!("cmtp://{}@{}/0xS:0x001:color", cluster.did, cluster[2].address);
     assert_eq!(User::new(&cluster[2]).body(&old, &[]), "blue");
     let rejected = user.call(&old, &[]);
-    assert_eq!(rejected.status.code(), Some(4), "{rejected:?}");
+    rejected.exited(4);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
-use cmtp_tests::until;
+use cmtp_tests::{OutputExt, until};
 use futures::future::join_all;
 use serde_json::{Value, json};
 
@@ -74,7 +74,7 @@ async fn no_coin_is_lost_or_made_by_kills_or_by_an_erasure() {
     let expected = expected.into_inner();
     assert_eq!(balances(&bank).await, expected);
     let erased = node.cmtpd(&["erase", "--forget", "--of", &people[0].did, "--yes"]);
-    assert!(erased.status.success(), "{erased:?}");
+    erased.succeeded();
     rebuild(&mut node);
     bank.reconnect().await;
     assert_eq!(balances(&bank).await, expected);

@@ -7,7 +7,7 @@ use cmtp_client::Request;
 use cmtp_codec::Fqmn;
 use cmtp_spec::Status;
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Home, Node, until};
+use cmtp_tests::{Home, Node, OutputExt, until};
 use serde_json::Value;
 
 /// The output of `cmtp VERB …/0x001:invoice-17 MORE…`.
@@ -36,7 +36,7 @@ fn flip(node: &Node) {
 /// The exit code of `cmtpd journal check`, and the state of the index.
 fn check(node: &Node, more: &[&str]) -> (Option<i32>, Value) {
     let output = node.cmtpd(&[&["journal", "check", "--json"], more].concat());
-    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let report = output.json();
     (output.status.code(), report["index"]["state"].clone())
 }
 
@@ -78,7 +78,7 @@ async fn damage_while_the_node_runs_stops_it_until_a_restart() {
     fs::write(&batch, (0..400).map(line).collect::<String>()).unwrap();
     let output =
         home.cmtp(["batch", &node.url("0x001"), batch.to_str().unwrap(), "--token", &token]);
-    assert!(output.status.success(), "{output:?}");
+    output.succeeded();
     node.signal("TERM");
     node.wait();
     node.restart();

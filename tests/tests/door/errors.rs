@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::{fs, thread};
 
 use cmtp_spec::limits;
-use cmtp_tests::{Home, Node, copy};
+use cmtp_tests::{Home, Node, OutputExt, copy};
 
 use super::mock::{BODY_MAX, Mock, Shop, order_request};
 use super::scene::{Answer, Door};
@@ -101,8 +101,7 @@ fn a_broken_log_does_not_deny_that_a_write_was_executed() {
     // The second call stores a checkpoint that includes the first, which the backup lacks.
     for _ in 0..2 {
         let url = node.url("0xS:echo");
-        let output = home.cmtp(["call", &url, "--token", &token, "--receipt", "proof"]);
-        assert!(output.status.success(), "{output:?}");
+        home.cmtp(["call", &url, "--token", &token, "--receipt", "proof"]).succeeded();
     }
     let door = Door::open_as(home, &node, &["--write", "0xS:shop:**"]);
     service.stall();

@@ -3,7 +3,7 @@
 use std::fs;
 
 use aws_lc_rs::hmac;
-use cmtp_tests::{NatsServer, Node, round_trip};
+use cmtp_tests::{NatsServer, Node, OutputExt, round_trip};
 use data_encoding::BASE64;
 use futures::StreamExt;
 
@@ -44,7 +44,7 @@ fn a_part_of_an_upload_keeps_its_content_headers() {
     call.args(["call", &shop.node.url("0xSW:shop:orders:7"), "--token", &shop.door.token]);
     call.args(["-X", "PUT", "--data", "world"]).args(headers.lines().flat_map(|it| ["-H", it]));
     let output = call.output().unwrap();
-    assert!(output.status.success(), "{output:?}");
+    output.succeeded();
     for client in ["the door", "cmtp call"] {
         let received = shop.service.take().expect(client);
         assert_eq!(received.body, b"world", "{client}");

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use cmtp_tests::{Node, root};
+use cmtp_tests::{Node, OutputExt, root};
 
 use super::scene::Door;
 
@@ -20,7 +20,7 @@ fn each_language_gets_its_response() {
         fs::write(door.home.file(file), block.split_once("```").unwrap().0).unwrap();
         let mut command = Command::new(program);
         let output = command.arg(file).current_dir(door.home.file("")).output().expect(program);
-        let failed = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(String::from_utf8_lossy(&output.stdout), said, "{language}: {failed}");
+        let failed = output.err();
+        assert_eq!(output.out(), said, "{language}: {failed}");
     }
 }

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use cmtp_tests::{Home, Node};
+use cmtp_tests::{Home, Node, OutputExt};
 
 /// A door and its owner.
 pub struct Door {
@@ -78,7 +78,7 @@ impl Door {
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--show-error", "--max-time", "60", "--unix-socket"]);
         let output = curl.arg(&self.socket).args(arguments).output().expect("curl is installed");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        output.succeeded();
         output.stdout
     }
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::{Command, Output};
 
-use cmtp_tests::{Node, binary};
+use cmtp_tests::{Node, OutputExt, binary};
 
 use super::scene::{Door, uuid};
 
@@ -73,12 +73,12 @@ fn every_field_of_the_request_is_compared() {
     let call = |line: &str| {
         let line = format!("call {} --token {} --save {file}", node.url(line), door.token);
         let output = door.home.cmtp(line.split(' '));
-        assert!(output.status.success(), "{output:?}");
+        output.succeeded();
     };
     let check = |asked: &str, exit: i32, says: &str| {
         let line = format!("{file} --pin {} --asked {asked}", node.did);
         let output = verify(&door, &Vec::from_iter(line.split(' ')));
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let said = output.both();
         assert!(output.status.code() == Some(exit) && said.contains(says), "{asked}: {said}");
     };
     call("0xSW:0x001:k -d 1000 -H if-state-version:0");

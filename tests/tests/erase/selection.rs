@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use cmtp_tests::{Home, Node};
+use cmtp_tests::{Home, Node, OutputExt};
 use serde_json::{Value, json};
 
-use super::{CONFIG, err, holds};
+use super::{CONFIG, holds};
 
 /// A node and a caller who may do everything.
 struct Scene {
@@ -30,9 +30,9 @@ impl Scene {
     fn run_as(&self, home: &Home, line: &str) -> String {
         let output = self.command(home, line).output().unwrap();
         match output.status.code() {
-            Some(0) => String::from_utf8(output.stdout).unwrap().trim().to_owned(),
+            Some(0) => output.out().trim().to_owned(),
             Some(1) => {
-                let stderr = err(&output);
+                let stderr = output.err();
                 stderr.lines().find(|it| it.starts_with('4')).expect(&stderr)[..3].to_owned()
             }
             _ => panic!("{line}: {output:?}"),
@@ -50,8 +50,8 @@ impl Scene {
     /// Runs `cmtpd erase` and returns what it wrote to both streams.
     fn erase(&self, options: &str) -> String {
         let output = self.node.cmtpd(&Vec::from_iter(format!("erase {options}").split(' ')));
-        assert!(output.status.success(), "{options}: {}", err(&output));
-        err(&output) + &String::from_utf8_lossy(&output.stdout)
+        assert!(output.status.success(), "{options}: {}", output.err());
+        output.err() + &output.out()
     }
 
     fn plan(&self, of: &str) -> Value {
@@ -144,7 +144,7 @@ fn the_plan_shows_what_other_targets_lose() {
     assert!(text.contains("events of OTHER targets destroyed: 1\n"), "{text}");
     // With one message the option is rejected, not ignored.
     let single = scene.node.cmtpd(&["erase", "--forget", "5", "--dry-run", "--yes"]);
-    assert_eq!(single.status.code(), Some(2));
+    single.exited(2);
     assert_eq!(holds(&scene.node)["erased"], 0);
 
     let text = scene.erase("--forget --of 0xS:0x001:ada --yes");
@@ -179,7 +179,7 @@ fn a_name_and_its_target_are_erased_separately() {
 
     // [ERA-7] One message that has to stay does not block erasure of the others.
     let output = scene.node.cmtpd(&["erase", "--forget", "--of", "0xR:shop.mcom", "--yes"]);
-    assert!(err(&output).contains("the name shop.mcom rests on"), "{}", err(&output));
+    assert!(output.err().contains("the name shop.mcom rests on"), "{}", output.err());
     assert_eq!(targets(&scene.plan("0xR:shop.mcom")["messages"]), [register]);
     scene.run("name release ~shop.mcom");
     scene.erase("--forget --of 0xR:shop.mcom --yes");

@@ -4,9 +4,9 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use cmtp_tests::{signal, until};
+use cmtp_tests::{OutputExt, signal, until};
 
-use super::{Scene, text};
+use super::Scene;
 
 /// `cmtp sub --group billing` in the background. Dropping it kills it.
 struct Member(Child);
@@ -202,6 +202,6 @@ fn an_event_that_was_delivered_but_never_started_keeps_its_tries() {
         ["--group", "billing", "--run", "cat", "--tries", "1", "--at-once", "3", "--count", "1"];
     for order in orders {
         let output = scene.run("sub", &one);
-        assert_eq!(text(&output.stdout), order, "{output:?}");
+        assert_eq!(output.out(), order, "{output:?}");
     }
 }

@@ -4,9 +4,9 @@ use std::fs;
 
 use cmtp_client::Events;
 use cmtp_tests::load::Caller;
-use cmtp_tests::until;
+use cmtp_tests::{OutputExt, until};
 
-use super::{Scene, orders, text};
+use super::{Scene, orders};
 
 #[test]
 fn a_misspelled_group_is_reported() {
@@ -15,11 +15,11 @@ fn a_misspelled_group_is_reported() {
     for (command, event, code) in [("retry", &["1"][..], 1), ("drop", &["1"], 1), ("dead", &[], 0)]
     {
         let output = scene.run(&format!("group {command}"), &[&["biling"], event].concat());
-        assert_eq!(output.status.code(), Some(code), "{output:?}");
-        assert!(text(&output.stderr).contains("has no group biling"), "{output:?}");
+        output.exited(code);
+        assert!(output.err().contains("has no group biling"), "{output:?}");
     }
     assert!(scene.groups().is_empty());
-    let seek = || text(&scene.run("group seek", &["biling", "1"]).stderr);
+    let seek = || scene.run("group seek", &["biling", "1"]).err();
     assert!(seek().contains("created the group biling"));
     assert_eq!(seek(), "");
 }
@@ -32,14 +32,14 @@ async fn a_removed_group_stays_removed_and_can_be_recreated() {
     scene.says("sub", &["--group", "billing", "--run", "false", "--tries", "1", "--count", "1"]);
     let output = scene.run("group drop", &["billing", "3"]);
     assert!(
-        output.status.success() && text(&output.stderr).contains("event 3 was not a dead letter"),
+        output.status.success() && output.err().contains("event 3 was not a dead letter"),
         "{output:?}"
     );
     let caller = Caller::allowed(&scene.node, &["--scope", "0xE:**", "--write", "0xE:**"]);
     let mut member = Events::shared(caller.channel(), orders("0xE"), "billing", 1);
     member.next().await.unwrap();
     let output = scene.run("group remove", &["billing"]);
-    assert!(text(&output.stderr).contains("has members"), "{output:?}");
+    assert!(output.err().contains("has members"), "{output:?}");
     drop(member);
     until("it is removed", async || scene.run("group remove", &["billing"]).status.success()).await;
     assert!(scene.groups().is_empty());
@@ -48,7 +48,7 @@ async fn a_removed_group_stays_removed_and_can_be_recreated() {
     fs::remove_file(scene.node.data().join("index")).unwrap();
     scene.node.restart();
     let output = scene.run("group remove", &["billing"]);
-    assert!(text(&output.stderr).starts_with("404"), "{output:?}");
+    assert!(output.err().starts_with("404"), "{output:?}");
     assert_eq!(scene.says("group dead", &["billing"]), "");
     assert_eq!(scene.says("sub", &["--group", "billing", "--count", "3"]), "tea\nrice\nglass");
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use cmtp_tests::shared_door::DoorState;
-use cmtp_tests::{Running, reserve_port, stdout_of, until};
+use cmtp_tests::{OutputExt, Running, reserve_port, stdout_of, until};
 
 use super::{Scene, script, serve};
 
@@ -36,7 +36,7 @@ fn grpcurl_needs_no_protoset() {
         assert_eq!(grpcurl(&tls), expected);
     }
     let stranger = tool("grpcurl").args(&tls[..2]).args([&address, "list"]).output().unwrap();
-    let error = String::from_utf8_lossy(&stranger.stderr);
+    let error = stranger.err();
     assert!(error.contains("Unauthenticated") && error.contains("no credentials"), "{error}");
     let mut writes = scene.home.command();
     writes.args(["audit", "grep", "--opcode", "0xSW"]).arg(scene.node.data());

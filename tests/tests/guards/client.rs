@@ -10,23 +10,13 @@ use async_nats::{Client, HeaderMap};
 use cmtp_spec::{EntryType, limits};
 use cmtp_tests::load::entries;
 use cmtp_tests::notes::{notes, refusals};
-use cmtp_tests::{Home, NatsServer, Node, PACE, binary, round_trip};
+use cmtp_tests::{Home, NatsServer, Node, OutputExt, PACE, binary, round_trip};
 use data_encoding::HEXLOWER;
 use futures::StreamExt;
 use serde_json::Value;
 
 /// A password that occurs in no other text.
 const SECRET: &str = "zaunkoenig";
-
-fn said(output: &Output) -> String {
-    let [out, err] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
-    format!("{out}{err}")
-}
-
-fn good(output: &Output) -> String {
-    assert!(output.status.success(), "{}", said(output));
-    said(output)
-}
 
 fn cmtpd(arguments: &[&str]) -> Output {
     Command::new(binary("cmtpd")).args(arguments).output().unwrap()
@@ -48,7 +38,7 @@ fn a_nats_password_is_not_journalled_logged_or_printed() {
         let file = node.data().join("cmtpd.toml");
         let shown = format!("bus = \"nats={scheme}{place}\"");
         let journal = notes(&node, EntryType::CONFIG).concat();
-        let screen = good(&cmtpd(&["check-config", file.to_str().unwrap()]));
+        let screen = cmtpd(&["check-config", file.to_str().unwrap()]).succeeded().both();
         for text in [journal, screen] {
             assert!(text.contains(&shown) && !text.contains(SECRET), "{text}");
         }
@@ -80,7 +70,7 @@ fn an_error_does_not_reveal_a_url_password() {
         let (file, data) = (file.to_str().unwrap(), data.to_str().unwrap());
         let output = cmtpd(&["serve", "--listen", "127.0.0.1:0", "--config", file, "--data", data]);
         assert_eq!(output.status.code(), Some(1), "{config}");
-        assert!(!said(&output).contains(SECRET), "{}", said(&output));
+        assert!(!output.both().contains(SECRET), "{}", output.both());
     }
     // The node waits for an unreachable NATS server.
     let node = Node::start_logging(&format!("bus = \"nats=ann:{SECRET}@127.0.0.1:1\"\n"));
@@ -98,9 +88,15 @@ fn nats_can_be_configured_without_the_command_line() {
     let route = "[[route]]\ntarget = \"0xS:x\"\nto = \"nats:x\"\n";
     let _node = Node::start_in(data.path(), route, &["env", &format!("CMTPD_BUS={bus}")]);
     let home = Home::empty();
-    good(&home.command().env("CMTP_BUS", &bus).args(["services", "--wait", "1"]).output().unwrap());
+    home.command()
+        .env("CMTP_BUS", &bus)
+        .args(["services", "--wait", "1"])
+        .output()
+        .unwrap()
+        .succeeded()
+        .both();
     for help in [cmtpd(&["serve", "--help"]), home.cmtp(["services", "--help"])] {
-        let help = good(&help);
+        let help = help.succeeded().both();
         assert!(help.contains("see the command line") && !help.contains(SECRET), "{help}");
     }
 }
@@ -141,13 +137,13 @@ async fn a_token_error_from_a_service_is_not_attributed_to_the_node() {
         Node::start_in(data.path(), &format!("bus = \"nats={}\"\n{routes}", server.url), &[]);
     let (home, url) = (Home::new(), format!("cmtp://{}", node.address));
     let run = |arguments: &[&str]| tokio::task::block_in_place(|| home.cmtp(arguments));
-    good(&run(&["login", &url, "--yes", "--always"]));
-    let open = good(&run(&["sessions", &url, "--json"]));
-    let kept = good(&run(&["sessions", "--json"]));
+    run(&["login", &url, "--yes", "--always"]).succeeded().both();
+    let open = run(&["sessions", &url, "--json"]).succeeded().both();
+    let kept = run(&["sessions", "--json"]).succeeded().both();
     for (code, name) in refusals {
         let asked = refusing(&client, name, code).await;
         let output = run(&["call", &node.url(&format!("0xS:{name}"))]);
-        let said = said(&output);
+        let said = output.both();
         assert_eq!(asked.load(Ordering::SeqCst), 1, "{code}: it was sent again");
         assert_eq!(output.status.code(), Some(1), "{said}");
         assert!(said.starts_with(code) && said.contains("who are you?"), "{said}");
@@ -160,8 +156,12 @@ async fn a_token_error_from_a_service_is_not_attributed_to_the_node() {
         assert!(output.stderr.starts_with(code.as_bytes()), "{output:?}");
         assert_eq!(asked.load(Ordering::SeqCst), 2, "{code}: the write was sent again");
     }
-    assert_eq!(good(&run(&["sessions", &url, "--json"])), open, "another session was opened");
-    assert_eq!(good(&run(&["sessions", "--json"])), kept);
+    assert_eq!(
+        run(&["sessions", &url, "--json"]).succeeded().both(),
+        open,
+        "another session was opened"
+    );
+    assert_eq!(run(&["sessions", "--json"]).succeeded().both(), kept);
 }
 
 /// Returns how many seconds the last request's message id is ahead of the node's clock. This is
@@ -182,7 +182,7 @@ fn known_home() -> Home {
     fs::write(&words, [["abandon"; 23].join(" "), "art".to_owned()].join(" ")).unwrap();
     let mut restore = home.command();
     restore.args(["id", "restore", "--personas", "2", "--no-passphrase"]);
-    good(&restore.stdin(fs::File::open(words).unwrap()).output().unwrap());
+    restore.stdin(fs::File::open(words).unwrap()).output().unwrap().succeeded().both();
     home
 }
 
@@ -201,12 +201,12 @@ fn message_ids_in_the_log_do_not_reveal_the_callers_clock() {
     let (node, home) = (Node::start(""), known_home());
     let (url, echo) = (format!("cmtp://{}", node.address), node.url("0xS:echo"));
     let ahead = || {
-        good(&home.cmtp(["call", &echo]));
+        home.cmtp(["call", &echo]).succeeded().both();
         seconds_ahead(&node)
     };
     // Beyond the shift, allow for call latency and the file's rounding to whole seconds.
     let is_about = |ahead: i64, clock: i64| ahead.abs_diff(clock) <= limits::ID_SHIFT_MAX + 30;
-    good(&home.cmtp(["login", &url, "--yes"]));
+    home.cmtp(["login", &url, "--yes"]).succeeded().both();
     let shifts: Vec<_> = (0..8).map(|_| ahead()).collect();
     assert!(shifts.iter().all(|&shift| is_about(shift, 0)), "{shifts:?}");
     assert!(shifts.iter().any(|shift| shift.abs_diff(shifts[0]) > 10), "{shifts:?}");
@@ -228,7 +228,7 @@ fn the_disk_reveals_no_persona_without_the_passphrase() {
     let run = |arguments: &[&str]| {
         let mut command = home.command();
         command.env("CMTP_PASSPHRASE", SECRET).env("CMTP_NEW_PASSPHRASE", SECRET);
-        good(&command.args(arguments).output().unwrap())
+        command.args(arguments).output().unwrap().succeeded().both()
     };
     let is_told = || {
         let text = fs::read_to_string(only_file(&home.file("sessions"))).unwrap();
@@ -242,7 +242,7 @@ fn the_disk_reveals_no_persona_without_the_passphrase() {
     // The session is still usable.
     assert!(run(&["sessions", "--json"]).contains(&node.did));
     run(&["id", "passphrase", "--no-passphrase"]);
-    good(&home.cmtp(["call", &echo]));
+    home.cmtp(["call", &echo]).succeeded().both();
     assert!(is_told());
     // Data from before the passphrase was set does not remain.
     run(&["id", "passphrase"]);
@@ -255,14 +255,14 @@ fn a_session_stored_under_another_persona_is_never_sent() {
     // [IDY-7] [IDY-8]
     let (mut node, home) = (Node::start(""), known_home());
     let (url, echo) = (format!("cmtp://{}", node.address), node.url("0xS:echo"));
-    good(&home.cmtp(["login", &url, "--yes"]));
+    home.cmtp(["login", &url, "--yes"]).succeeded().both();
     let main = only_file(&home.file("sessions"));
     let theirs = fs::read(&main).unwrap();
     fs::remove_file(&main).unwrap();
-    good(&home.cmtp(["login", &url, "--yes", "--as", "persona-1"]));
+    home.cmtp(["login", &url, "--yes", "--as", "persona-1"]).succeeded().both();
     fs::write(only_file(&home.file("sessions")), theirs).unwrap();
     let output = home.cmtp(["call", &echo, "--as", "persona-1"]);
-    assert!(said(&output).contains("511 identity-required"), "{}", said(&output));
+    assert!(output.both().contains("511 identity-required"), "{}", output.both());
     node.signal("TERM");
     node.wait();
     let counted = refusals(&node);

@@ -9,7 +9,7 @@ use std::process::{Command, Output};
 use cmtp_codec::Digest;
 use cmtp_codec::log::SignedCheckpoint;
 use cmtp_tests::witness::{Site, Witness, http, until};
-use cmtp_tests::{Home, Node, copy};
+use cmtp_tests::{Home, Node, OutputExt, copy};
 use data_encoding::{BASE64, HEXLOWER};
 
 /// Returns a forged signature line with the log's name, another key id, and a zero signature.
@@ -32,8 +32,7 @@ fn memory(witness: &Witness, origin: &str) -> PathBuf {
 
 fn echo(home: &Home, node: &Node) {
     let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
-    let output = home.cmtp(["call", &node.url("0xS:echo"), "hi", "--token", &token]);
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    home.cmtp(["call", &node.url("0xS:echo"), "hi", "--token", &token]).succeeded();
 }
 
 fn stop(node: &mut Node) {
@@ -79,7 +78,7 @@ fn a_forged_signature_line_does_not_replace_the_logs_at_a_witness() {
     // The node can't roll back to a backup that lacks cosigned entries.
     fs::remove_dir_all(site.data()).unwrap();
     copy(backup.path(), &site.data());
-    let refused = String::from_utf8(site.refused().stderr).unwrap();
+    let refused = site.refused().err();
     for part in [witness.key.name(), "--follow-log"] {
         assert!(refused.contains(part), "{part}: {refused}");
     }
@@ -146,7 +145,7 @@ fn idle_http_connections_do_not_exhaust_file_descriptors() {
     assert!(health.starts_with("HTTP/1.1 200"), "{health}");
     let _reset = idle[0].read_to_end(&mut Vec::new());
     let output = fill(&home, &node);
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    output.succeeded();
     until("the log grows", || site.published(0).filter(|it| it.untrusted().size > CALLS));
 }
 
@@ -172,13 +171,13 @@ fn a_node_without_file_descriptors_does_not_blame_the_disk() {
     };
     assert!(ask().starts_with("HTTP/1.1 200"));
     limit("3");
-    let refused = String::from_utf8(fill(&home, &node).stderr).unwrap();
+    let refused = fill(&home, &node).err();
     assert!(refused.contains("503") && refused.contains("can open no file"), "{refused}");
     let answer = ask();
     assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("too many open"), "{answer}");
     limit(words[4]);
     let output = fill(&home, &node);
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    output.succeeded();
     assert!(ask().starts_with("HTTP/1.1 200"));
 }
 

@@ -8,7 +8,7 @@ use cmtp_client::service::{Call, Refusal, Reply, Running, Service};
 use cmtp_codec::{Field, Layer, SigningKey};
 use cmtp_spec::{FIELDS, FieldClass, FieldIndex, FieldKind, Status, Step};
 use cmtp_tests::wire::{Forge, Wire, now, salt, signed};
-use cmtp_tests::{Home, NatsServer, Node, round_trip};
+use cmtp_tests::{Home, NatsServer, Node, OutputExt, round_trip};
 use futures::StreamExt;
 
 /// A node with a layered and a plain service, each for reads and for writes.
@@ -88,7 +88,7 @@ impl Scene {
         self.node.kill();
         let data = self.node.data().to_str().unwrap();
         let output = Home::new().cmtp(["audit", "verify", data, "--pin", &self.node.did]);
-        let said = String::from_utf8_lossy(&output.stdout);
+        let said = output.out();
         assert!(output.status.success() && said.contains("sound"), "{said}");
     }
 }

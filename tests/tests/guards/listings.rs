@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use cmtp_client::{Answer, Connection, State};
 use cmtp_spec::Status;
-use cmtp_tests::Home;
+use cmtp_tests::{Home, OutputExt};
 use futures::{StreamExt, stream};
 use serde_json::json;
 
@@ -75,7 +75,7 @@ async fn groups_are_listed_in_pages_without_forbidden_ones() {
     let home = Home::new();
     let token = scene.node.grant(&home.did, &words("--scope 0xE:orders"));
     let output = home.cmtp(["group", "list", &scene.node.url("orders"), "--token", &token]);
-    let listed = String::from_utf8(output.stdout).unwrap();
+    let listed = output.out();
     let listed = listed.lines().map(|line| line.split_once(':').unwrap().0);
     assert!(listed.eq(names.iter().filter(|name| *name != "g7")));
 }

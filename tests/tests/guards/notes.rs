@@ -6,7 +6,7 @@ use cmtp_client::Request;
 use cmtp_codec::Fqmn;
 use cmtp_codec::journal::EncryptionKeys;
 use cmtp_tests::load::{Caller, entries};
-use cmtp_tests::{Home, Node};
+use cmtp_tests::{Home, Node, OutputExt};
 
 #[tokio::test]
 async fn both_auditors_find_a_note_whose_key_is_destroyed() {
@@ -17,14 +17,14 @@ async fn both_auditors_find_a_note_whose_key_is_destroyed() {
     // An erasure moves the log, so that the keys have their own file.
     let echoed = entries(&node).iter().find(|entry| entry["type"] == "exchange").cloned().unwrap();
     let erased = node.cmtpd(&["erase", "--redact", echoed["seal"].as_str().unwrap(), "--yes"]);
-    assert!(erased.status.success(), "{}", String::from_utf8_lossy(&erased.stderr));
+    erased.succeeded();
     node.kill();
     let path = node.data().join("journal/00000000000000000000.keys");
     let whole = fs::read(&path).unwrap();
     let verify = || {
         let data = node.data().to_str().unwrap();
         let output = Home::new().cmtp(["audit", "verify", data, "--pin", &node.did, "--json"]);
-        (output.status.code(), String::from_utf8(output.stdout).unwrap())
+        (output.status.code(), output.out())
     };
     assert_eq!(verify().0, Some(0));
     for kind in ["opened", "keys", "config", "policy"] {

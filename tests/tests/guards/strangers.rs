@@ -11,7 +11,7 @@ use cmtp_spec::{FieldIndex, Status, binding};
 use cmtp_tests::load::entries;
 use cmtp_tests::session::{Persona, Said};
 use cmtp_tests::wire::{Answer, Forge, Wire, now, salt, signed};
-use cmtp_tests::{Home, Node, Volume};
+use cmtp_tests::{Home, Node, OutputExt, Volume};
 use tokio::net::TcpListener;
 
 fn key(seed: u8) -> SigningKey {
@@ -59,7 +59,7 @@ async fn begin(node: &Node, wire: &Wire, key: &SigningKey, silent: &TcpListener)
 fn good(home: &Home, arguments: &[&str]) -> String {
     let output = home.cmtp(arguments);
     assert!(output.status.success(), "{arguments:?}: {output:?}");
-    String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    output.out().trim().to_owned()
 }
 
 /// A home with two personas, `main` and `other`, that each have a session at the node.
@@ -76,8 +76,7 @@ fn owner(node: &Node) -> Home {
 /// Erases a message, as the operator does.
 fn erase(node: &Node, written: &Answer) {
     let seal = written.replay.message.seal.hash.to_string();
-    let output = node.cmtpd(&["erase", "--redact", &seal, "--yes"]);
-    assert!(output.status.success(), "{output:?}");
+    node.cmtpd(&["erase", "--redact", &seal, "--yes"]).succeeded();
 }
 
 #[tokio::test]
@@ -106,7 +105,7 @@ async fn writes_of_a_few_strangers_do_not_block_writes_or_revocation() {
     erase(&node, &written);
     let did = good(&home, &["id", "show"]);
     let hung_up = node.cmtpd(&["hangup", &did]);
-    assert!(hung_up.status.success(), "{hung_up:?}");
+    hung_up.succeeded();
     good(&home, &["login", &url, "--yes"]);
     good(&home, &["logout", &url]);
     good(&home, &["id", "revoke", "main", "--at", &url]);

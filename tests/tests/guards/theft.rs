@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 use std::time::Duration;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
@@ -14,15 +14,10 @@ use cmtp_codec::{
 use cmtp_spec::Status;
 use cmtp_tests::session::{Heard, Persona};
 use cmtp_tests::wire::{Wire, now, online_seed};
-use cmtp_tests::{Home, Node, binary, copy, until, witness};
-
-fn said(output: &Output) -> String {
-    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
-}
+use cmtp_tests::{Home, Node, OutputExt, binary, copy, until, witness};
 
 fn rotate(node: &Node) {
-    let output = node.cmtpd(&["keys", "rotate", "--now"]);
-    assert!(output.status.success(), "{}", said(&output));
+    node.cmtpd(&["keys", "rotate", "--now"]).succeeded();
 }
 
 /// Derives a key for `purpose` from the node's secret, as the node does.
@@ -161,7 +156,7 @@ fn a_stolen_layer_key_cannot_forge_evidence_after_rotation() {
     };
     let verify = |file: &Path| {
         let output = home.cmtp(["verify", file.to_str().unwrap(), "--pin", &node.did]);
-        (output.status.code().unwrap(), said(&output))
+        (output.status.code().unwrap(), output.both())
     };
     let (saved, before) = (call("saved.cmtp"), now());
     assert_eq!(verify(&saved).0, 0);
@@ -173,11 +168,11 @@ fn a_stolen_layer_key_cannot_forge_evidence_after_rotation() {
         let (archive, receipt) = (home.file("archive"), forged.to_str().unwrap());
         let archive = archive.to_str().unwrap();
         let export = home.cmtp(["audit", "export", node.data().to_str().unwrap(), archive]);
-        assert!(export.status.success(), "{}", said(&export));
+        export.succeeded();
         let arguments = ["audit", "verify", archive, "--pin", &node.did, "--receipt", receipt];
         let output = home.cmtp(arguments);
         fs::remove_dir_all(archive).unwrap();
-        (output.status.code().unwrap(), said(&output))
+        (output.status.code().unwrap(), output.both())
     };
     // Retry until a checkpoint covers the entry, because an archive ends at a checkpoint.
     let until = |expected: i32| {
@@ -216,7 +211,7 @@ fn a_stolen_layer_key_cannot_forge_evidence_after_rotation() {
         home.cmtp(["prove", file, url, "--token", &token(), "--pin", &node.did])
     };
     let output = prove(&saved);
-    assert!(output.status.success(), "{}", said(&output));
+    output.succeeded();
     assert_eq!(verify(&saved).0, 0);
     fs::write(&forged, rewritten(&saved, &stolen, before)).unwrap();
     assert!(!prove(&forged).status.success());
@@ -253,7 +248,6 @@ fn keys_that_reach_the_node_late_leave_its_log_in_order() {
     let archive = home.file("archive");
     let archive = archive.to_str().unwrap();
     let export = home.cmtp(["audit", "export", node.data().to_str().unwrap(), archive]);
-    assert!(export.status.success(), "{}", said(&export));
-    let output = home.cmtp(["audit", "verify", archive, "--pin", &node.did]);
-    assert!(output.status.success(), "{}", said(&output));
+    export.succeeded();
+    home.cmtp(["audit", "verify", archive, "--pin", &node.did]).succeeded();
 }

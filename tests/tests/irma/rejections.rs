@@ -10,7 +10,7 @@ use aws_lc_rs::rsa::{KeyPair, KeySize};
 use cmtp_tests::login::Login;
 use cmtp_tests::network::Network;
 use cmtp_tests::witness::until;
-use cmtp_tests::{Home, Node, binary, stdout_of};
+use cmtp_tests::{Home, Node, OutputExt, binary, stdout_of};
 use data_encoding::BASE64URL_NOPAD;
 use serde_json::{Value, json};
 
@@ -43,7 +43,7 @@ fn each_bad_result_is_rejected_by_name() {
             .arg(&file)
             .output()
             .unwrap();
-        let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let report = output.json();
         assert_eq!(output.status.success(), report["good"] == true);
         report["refusal"]["word"]
             .as_str()
@@ -126,8 +126,7 @@ fn each_bad_result_is_rejected_by_name() {
 fn issuer_check_tests_the_server() {
     let error = |server: &Server| {
         let output = issuer_check(server, &server.table("")).output().unwrap();
-        assert_eq!(output.status.code(), Some(1));
-        String::from_utf8(output.stderr).unwrap()
+        output.exited(1).err()
     };
     let server = Server::start();
     assert!(
@@ -136,7 +135,7 @@ fn issuer_check_tests_the_server() {
     let other = issuer_check(&server, &server.table("").replace("iss = \"irma.", "iss = \"wrong."))
         .output()
         .unwrap();
-    assert!(String::from_utf8_lossy(&other.stderr).contains("must be its jwt_issuer"), "{other:?}");
+    assert!(other.err().contains("must be its jwt_issuer"), "{other:?}");
     fs::write(server.file("irma-request.key"), "A".repeat(43)).unwrap();
     assert!(error(&server).contains("rejects the node's request"));
     let open = Server::start_with(|config| {

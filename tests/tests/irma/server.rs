@@ -11,7 +11,7 @@ use aws_lc_rs::signature::RSA_PKCS1_SHA256;
 use cmtp_tests::cluster::write_policies;
 use cmtp_tests::login::{Finished, Login, guide_block};
 use cmtp_tests::witness::{http, until};
-use cmtp_tests::{Home, Node, Running, copy, reserve_port, stdout_of};
+use cmtp_tests::{Home, Node, OutputExt, Running, copy, reserve_port, stdout_of};
 use data_encoding::{BASE64, BASE64URL_NOPAD};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -176,7 +176,7 @@ impl Server {
             Login::start(home, node, &[&["--show", "yivi", "--qr-text"], more].concat());
         let scanned = self.scan(wallet, &qr_content(&mut login));
         // The phone shows the text that the terminal shows.
-        let (signed, finished) = (String::from_utf8(scanned.stdout).unwrap(), login.finish());
+        let (signed, finished) = (scanned.out(), login.finish());
         assert!(
             signed.contains("\nCode: ") && finished.stderr.contains(&signed),
             "{signed} {finished:?}"

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 use cmtp_tests::clock::Clock;
 use cmtp_tests::jetstream::Shop;
-use cmtp_tests::{Home, Node, binary, copy, signal, stdout_of, until};
+use cmtp_tests::{Home, Node, OutputExt, binary, copy, signal, stdout_of, until};
 use futures::TryStreamExt;
 use serde_json::Value;
 
@@ -173,9 +173,7 @@ impl Scene {
             curl.args([&format!("http://d/0xSW:0x004:{item}"), "-d", "x"]).output().unwrap();
         match output.status.success() {
             true => self.door_items.push(number),
-            false => {
-                self.door_rejection = Some(String::from_utf8_lossy(&output.stdout).into_owned())
-            }
+            false => self.door_rejection = Some(output.out()),
         }
     }
 

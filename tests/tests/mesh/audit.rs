@@ -12,7 +12,7 @@ use cmtp_codec::{Digest, Field};
 use cmtp_spec::{FieldIndex, Status};
 use cmtp_tests::mesh::{FORWARDABLE, Mesh, PERMIT_ALL};
 use cmtp_tests::modules::module;
-use cmtp_tests::{Home, Node, Verdict, copy, until};
+use cmtp_tests::{Home, Node, OutputExt, Verdict, copy, until};
 use serde_json::{Value, json};
 
 /// The exit code and JSON output of `cmtp audit compare`.
@@ -33,7 +33,7 @@ impl Compared {
             .output()
             .unwrap();
         let json = serde_json::from_slice(&output.stdout);
-        let json = json.unwrap_or_else(|_| json!(String::from_utf8_lossy(&output.stderr)));
+        let json = json.unwrap_or_else(|_| json!(output.err()));
         Self { exit: output.status.code().unwrap(), json }
     }
 
@@ -134,7 +134,7 @@ async fn a_forwarded_contract_call_is_executed_again_from_the_servers_journal() 
     let (url, file) = (mesh.shop.url(&mesh.target("0xAW:plain:run")), mesh.ada.file("run.cmtp"));
     let file = file.to_str().unwrap();
     let called = mesh.cmtp(&["call", &url, "--data", r#"{"run":{}}"#, "--save", file]);
-    assert!(called.status.success(), "{called:?}");
+    called.succeeded();
 
     for (node, executed) in [(&mesh.shop, 0), (&mesh.bank, 3)] {
         let audit = audit(node, &format!("--receipt {file}"));
@@ -142,7 +142,7 @@ async fn a_forwarded_contract_call_is_executed_again_from_the_servers_journal() 
     }
     let data = mesh.bank.data().to_str().unwrap();
     let replayed = mesh.cmtp(&["audit", "replay", file, "--execute", "--archive", data]);
-    assert!(replayed.status.success(), "{replayed:?}");
+    replayed.succeeded();
 }
 
 #[tokio::test]
@@ -212,7 +212,7 @@ async fn archives_with_erased_calls_still_agree() {
             let served = answer.replay().forwarding().unwrap().seal.unwrap().hash;
             let seal = if node.did == mesh.shop.did { own } else { served };
             let erased = node.cmtpd(&["erase", degree, &seal.to_string(), "--yes"]);
-            assert!(erased.status.success(), "{erased:?}");
+            erased.succeeded();
         }
     }
     let files = ["shop", "shop.keys", "bank", "bank.keys"].map(|name| mesh.ada.file(name));
@@ -225,7 +225,7 @@ async fn archives_with_erased_calls_still_agree() {
         node.wait();
         let data = node.data().to_str().unwrap();
         let exported = mesh.ada.cmtp(["audit", "export", data, archive, "--with-keys", keys]);
-        assert!(exported.status.success(), "{exported:?}");
+        exported.succeeded();
     }
     let compare = |flags: &[&str]| Compared::of([Path::new(shop), Path::new(bank)], flags);
     let keys = ["--keys", bank_keys, "--keys", shop_keys];

@@ -7,7 +7,7 @@ use cmtp_client::{Answer, ChunkVerdict, Request, Streaming};
 use cmtp_codec::{Field, Fqmn, ProcessVerdict, PublicKey, Verdict};
 use cmtp_spec::{ConnectionKind, FieldIndex, Status, binding};
 use cmtp_tests::mesh::{Counter, Flow, Mesh, forwarded, shape};
-use cmtp_tests::{Home, stdout_of, until};
+use cmtp_tests::{Home, OutputExt, stdout_of, until};
 
 #[tokio::test]
 async fn both_nodes_attest_a_forwarded_call() {
@@ -117,7 +117,7 @@ async fn links_outlive_key_rotations_on_both_sides() {
     for (number, options) in [(1, &[][..]), (2, &["--now"])] {
         for node in [&mesh.bank, &mesh.shop] {
             let rotated = node.cmtpd(&[&["keys", "rotate"], options].concat());
-            assert!(rotated.status.success(), "{rotated:?}");
+            rotated.succeeded();
         }
         mesh.channel = cmtp_tests::mesh::channel(&mesh.shop, &mesh.identity);
         until("a call succeeds under the new keys", async || {

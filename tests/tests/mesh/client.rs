@@ -1,7 +1,7 @@
 //! The caller's side: `@peer/` in `cmtp` and its door, the typed clients, and saved files.
 
 use std::fs;
-use std::process::{Command, Output};
+use std::process::Command;
 
 use cmtp_client::{Beginning, Change, Events, Fqmn, Home as ClientHome, State, Watched};
 use cmtp_client::{KnownKeys, page};
@@ -9,16 +9,8 @@ use cmtp_codec::{Link, PublicKey, Unverified};
 use cmtp_spec::Status;
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::mesh::{Counter, Flow, Mesh, PERMIT_ALL, channel};
-use cmtp_tests::{Home, until};
+use cmtp_tests::{Home, OutputExt, until};
 use serde_json::{Value, json};
-
-/// Asserts the exit code and returns standard output, followed by standard error.
-#[track_caller]
-fn text(output: Output, code: i32) -> String {
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert_eq!(output.status.code(), Some(code), "{text}");
-    text
-}
 
 #[track_caller]
 fn assert_has(text: &str, parts: &[&str]) {
@@ -32,7 +24,13 @@ fn assert_has(text: &str, parts: &[&str]) {
 fn ada(mesh: &Mesh, line: &str, code: i32) -> String {
     let mut command = mesh.ada.command();
     command.env("CMTP_TOKEN", &mesh.token).env("CMTP_URL", mesh.shop.url(""));
-    text(command.current_dir(mesh.ada.file("")).args(line.split(' ')).output().unwrap(), code)
+    command
+        .current_dir(mesh.ada.file(""))
+        .args(line.split(' '))
+        .output()
+        .unwrap()
+        .exited(code)
+        .both()
 }
 
 async fn with_payments() -> (Mesh, Counter) {
@@ -57,7 +55,7 @@ async fn saved_payment_verifies_under_both_dids() {
     let verify = |options: &str, code| {
         let mut command = stranger.command();
         command.args(["verify", "--pin", shop]).arg(&file).args(options.split_whitespace());
-        text(command.output().unwrap(), code)
+        command.output().unwrap().exited(code).both()
     };
     let both = format!("--peer {bank}");
     let vouches = format!("peer: {bank} vouches for layers 3 to 6");
@@ -106,7 +104,7 @@ async fn verify_needs_a_seal_that_the_peer_still_trusts() {
     assert_has(&ada(&mesh, "verify unsent.cmtp", 0), &["peer: no response from"]);
     ada(&mesh, &format!("verify unsent.cmtp --peer {}", mesh.ada.did), 5);
 
-    text(mesh.bank.cmtpd(&["keys", "rotate", "--now"]), 0);
+    mesh.bank.cmtpd(&["keys", "rotate", "--now"]).succeeded().both();
     let known = KnownKeys::in_home(&ClientHome::new(mesh.ada.file("")));
     let direct = channel(&mesh.bank, &mesh.identity);
     until("the bank sends its new keys", async || {
@@ -236,7 +234,7 @@ async fn curl_reaches_a_peer_through_the_door() {
     let curl = |path: &str, options: &[&str]| {
         let mut command = Command::new("curl");
         command.args(["-sS", "--noproxy", "*", "-w", " %{http_code}", &door.url(path)]);
-        text(command.args(options).output().unwrap(), 0)
+        command.args(options).output().unwrap().succeeded().both()
     };
     assert_eq!(curl("/@bank/0xSW:pay", &["-d", "order-7"]), "paid 200");
     assert_eq!(counter.count("order-7"), 1);

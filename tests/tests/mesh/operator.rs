@@ -9,17 +9,11 @@ use cmtp_tests::help::run;
 use cmtp_tests::http::{Service, get};
 use cmtp_tests::network::Network;
 use cmtp_tests::witness::until;
-use cmtp_tests::{Home, NatsServer, Node, files, python, reserve_port, root, round_trip};
+use cmtp_tests::{
+    Home, NatsServer, Node, OutputExt, files, python, reserve_port, root, round_trip,
+};
 use futures::StreamExt;
 use serde_json::{Value, json};
-
-/// Returns both output streams of a command that must exit with `code`.
-#[track_caller]
-fn said(output: &Output, code: i32) -> String {
-    let text = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
-    assert_eq!(output.status.code(), Some(code), "{text}");
-    text
-}
 
 #[track_caller]
 fn assert_has(text: &str, parts: &[&str]) {
@@ -36,8 +30,8 @@ fn cmtpd(node: &Node, line: &str) -> Output {
 /// Returns the output of `peer list --json`.
 fn peers(node: &Node) -> Vec<Value> {
     let output = cmtpd(node, "peer list --json");
-    said(&output, 0);
-    let lines = String::from_utf8(output.stdout).unwrap();
+    output.succeeded().both();
+    let lines = output.out();
     lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
@@ -48,15 +42,19 @@ fn wait_for_link(node: &Node, state: &str) {
 /// Sets up two nodes and a buyer with the commands of docs/guides/mesh.md. Returns the buyer, and
 /// the output of the bank's `peer add`.
 fn connect(shop: &Node, bank: &Node, rights: &str) -> (Home, String) {
-    let served =
-        said(&cmtpd(bank, &format!("peer add shop {} {rights} --group buyers", shop.did)), 0);
+    let served = cmtpd(bank, &format!("peer add shop {} {rights} --group buyers", shop.did))
+        .succeeded()
+        .both();
     let url = format!("cmtp://{}@{}", bank.did, bank.address);
-    let called =
-        said(&cmtpd(shop, &format!("peer add bank {url} --callers buyers --vouch buyers")), 0);
+    let called = cmtpd(shop, &format!("peer add bank {url} --callers buyers --vouch buyers"))
+        .succeeded()
+        .both();
     assert_has(&called, &["the node has applied the change", "log in again", "auditors"]);
     let ada = Home::new();
-    said(&cmtpd(shop, &format!("member add ada {} --group buyers", ada.did)), 0);
-    said(&ada.cmtp(["login", &format!("cmtp://{}@{}", shop.did, shop.address), "--yes"]), 0);
+    cmtpd(shop, &format!("member add ada {} --group buyers", ada.did)).succeeded().both();
+    ada.cmtp(["login", &format!("cmtp://{}@{}", shop.did, shop.address), "--yes"])
+        .succeeded()
+        .both();
     wait_for_link(shop, "up");
     (ada, served)
 }
@@ -89,14 +87,14 @@ fn a_payment_between_two_machines_verifies_under_both_dids() {
     // The service responds with the peer only if the node's signature covers it.
     let file = ada.file("paid.cmtp");
     let (path, url) = (file.to_str().unwrap(), format!("{}/@bank/0xSW:greeter", shop.address));
-    let paid = said(&ada.cmtp(["call", &url, "--data", "120 CHF", "--save", path]), 0);
+    let paid = ada.cmtp(["call", &url, "--data", "120 CHF", "--save", path]).succeeded().both();
     assert_has(&paid, &[&format!("Hello, {} of {}!", ada.did, shop.did)]);
 
     shop.kill();
     bank.kill();
     let verify =
         |peer: &str| Home::empty().cmtp(["verify", path, "--pin", &shop.did, "--peer", peer]);
-    assert!(said(&verify(&bank.did), 0).starts_with("authentic"));
+    assert!(verify(&bank.did).succeeded().both().starts_with("authentic"));
     assert!(!verify(&ada.did).status.success());
 
     // The caller's origin, the shop's forward layer, and the bank's serve layer.
@@ -108,7 +106,7 @@ fn a_payment_between_two_machines_verifies_under_both_dids() {
         let offset = saved.windows(content.len()).position(|it| it == content.as_bytes()).unwrap();
         changed[offset + 2] ^= 1;
         fs::write(&file, changed).unwrap();
-        assert_has(&said(&verify(&bank.did), 4), &["invalid", layer]);
+        assert_has(&verify(&bank.did).exited(4).both(), &["invalid", layer]);
     }
 }
 
@@ -164,22 +162,22 @@ async fn services_learn_the_peer_and_other_routes_reject_it() {
     for (output, peer) in
         [(forward("0xS:bank:plain"), Some(&*shop.did)), (direct("0xS:bank:plain"), None)]
     {
-        assert_has(&said(&output, 0), &[&greeting]);
+        assert_has(&output.succeeded().both(), &[&greeting]);
         let headers = requests.next().await.unwrap().headers.unwrap();
         assert_eq!(
             headers.get_all("cmtp-peer").map(|it| it.as_str()).collect::<Vec<_>>(),
             Vec::from_iter(peer)
         );
     }
-    let headers = said(&forward("0xS:rates:chf"), 0);
+    let headers = forward("0xS:rates:chf").succeeded().both();
     assert_has(&headers, &[&format!("cmtp-peer: {}\n", shop.did), "\"cmtp-peer\""]);
     assert!(!headers.contains(&forged), "{headers}");
-    let headers = said(&direct("0xS:rates:chf"), 0);
+    let headers = direct("0xS:rates:chf").succeeded().both();
     assert!(headers.contains("cmtp-caller") && !headers.contains("cmtp-peer"), "{headers}");
 
-    assert_has(&said(&forward("0xS:bank:layered"), 1), &["501"]);
-    assert_has(&said(&forward("0xS:bank:closed"), 1), &["403"]);
-    said(&direct("0xS:bank:closed"), 0);
+    assert_has(&forward("0xS:bank:layered").exited(1).both(), &["501"]);
+    assert_has(&forward("0xS:bank:closed").exited(1).both(), &["403"]);
+    direct("0xS:bank:closed").succeeded().both();
 }
 
 #[test]
@@ -190,12 +188,12 @@ fn the_peers_key_is_journalled_only_if_true() {
         fs::write(&file, format!("[[route]]\ntarget = \"0xS:a\"\nto = \"nats\"\n{keys}")).unwrap();
         Command::new(cmtp_tests::binary("cmtpd")).arg("check-config").arg(&file).output().unwrap()
     };
-    let unset = said(&check(""), 0);
-    assert_eq!(said(&check("peers = false"), 0), unset);
-    let set = said(&check("peers = true"), 0);
+    let unset = check("").succeeded().both();
+    assert_eq!(check("peers = false").succeeded().both(), unset);
+    let set = check("peers = true").succeeded().both();
     assert!(set != unset && set.replace("peers = true\n", "") == unset, "{set}");
     let layered = format!("peers = true\nactors = [\"{}\"]", Home::new().did);
-    assert_has(&said(&check(&layered), 1), &["a layered NATS service can't serve peers"]);
+    assert_has(&check(&layered).exited(1).both(), &["a layered NATS service can't serve peers"]);
 }
 
 #[test]
@@ -220,14 +218,14 @@ fn peers_are_added_replaced_and_removed_while_the_node_is_stopped() {
         (format!("bank {bank} --read 0xI:**"), 1, "only 0xS"),
         (format!("{} {url} --callers buyers", "b".repeat(60)), 1, "too long"),
     ] {
-        assert_has(&said(&add(line), code), &[error]);
+        assert_has(&add(line).exited(code).both(), &[error]);
     }
     assert!(peers(&node).is_empty() && !data.join("policies").exists());
 
     let both = format!(
         "bank {url} --callers corp/buyers,{other} --vouch-attribute country --read 0xS:a --journal-max 2MB"
     );
-    assert_has(&said(&add(both), 0), &["takes effect when the node starts"]);
+    assert_has(&add(both).succeeded().both(), &["takes effect when the node starts"]);
     let expected = json!({
         "name": "bank", "did": bank, "address": "127.0.0.1:9,[::1]:4433", "callers": ["corp/buyers", other],
         "vouch": [], "vouch_attributes": ["country"], "read": ["0xS:a"], "write": [],
@@ -241,33 +239,33 @@ fn peers_are_added_replaced_and_removed_while_the_node_is_stopped() {
     assert!(written.iter().all(|file| is_owned(file) && is_owned(file.parent().unwrap())));
     let target = format!("0xPW:{}:0xS:pay", bank.trim_start_matches("did:key:"));
     let explain = |who: &str| cmtpd(&node, &format!("policy explain --target {target} --as {who}"));
-    said(&explain(&other), 0);
-    said(&explain(&format!("{bank} --group corp/buyers")), 0);
-    said(&explain(&bank), 1);
+    explain(&other).succeeded().both();
+    explain(&format!("{bank} --group corp/buyers")).succeeded().both();
+    explain(&bank).exited(1).both();
 
     // A replacement keeps the operator's own policies, also under a new name.
     fs::write(data.join("peers/bank/mine.cedar"), "forbid (principal, action, resource);").unwrap();
     for line in [format!("bank {other}"), format!("credit {bank}")] {
-        assert_has(&said(&add(line), 1), &["bank is already a peer", "--replace"]);
+        assert_has(&add(line).exited(1).both(), &["bank is already a peer", "--replace"]);
     }
-    said(&add(format!("credit {bank} --write 0xS:b --replace")), 0);
+    add(format!("credit {bank} --write 0xS:b --replace")).succeeded().both();
     let [credit] = &peers(&node)[..] else { panic!("expected one peer") };
     assert_eq!((&credit["name"], &credit["read"]), (&json!("credit"), &json!([])));
     assert_eq!(credit["policies"], json!(["mine.cedar", "permit.cedar"]));
-    said(&explain(&other), 1);
+    explain(&other).exited(1).both();
 
     // The operator's own file is neither replaced nor removed.
     let own_file = data.join("policies/peer-credit.cedar");
     fs::write(&own_file, "// mine").unwrap();
     assert_has(
-        &said(&add(format!("credit {url} --callers a --replace")), 1),
+        &add(format!("credit {url} --callers a --replace")).exited(1).both(),
         &["did not write it"],
     );
-    assert_has(&said(&cmtpd(&node, "peer accept credit"), 1), &["does not call credit"]);
+    assert_has(&cmtpd(&node, "peer accept credit").exited(1).both(), &["does not call credit"]);
     fs::write(data.join("peers/credit/peer.toml"), "invalid").unwrap();
-    said(&cmtpd(&node, "peer remove credit"), 0);
+    cmtpd(&node, "peer remove credit").succeeded().both();
     assert!(peers(&node).is_empty() && own_file.exists() && !data.join("peers/credit").exists());
-    assert_has(&said(&cmtpd(&node, "peer remove credit"), 1), &["no peer is named credit"]);
+    assert_has(&cmtpd(&node, "peer remove credit").exited(1).both(), &["no peer is named credit"]);
 }
 
 #[test]
@@ -275,9 +273,9 @@ fn root_follows_no_link_among_the_peers_of_another_user() {
     let [directory, outside] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let (node, data) = (Node::stopped(directory.path()), directory.path());
     chown(data, Some(12_345), Some(12_345)).unwrap();
-    said(&cmtpd(&node, "did"), 0);
+    cmtpd(&node, "did").succeeded().both();
     let add = format!("peer add bank {} --replace --read", Home::new().did);
-    said(&cmtpd(&node, &format!("{add} 0xS:a --group buyers")), 0);
+    cmtpd(&node, &format!("{add} 0xS:a --group buyers")).succeeded().both();
     let contents = || {
         let found = files(outside.path(), &["toml", "cedar"]).into_iter();
         found.map(|file| fs::read_to_string(file).unwrap()).collect::<Vec<_>>()
@@ -289,9 +287,9 @@ fn root_follows_no_link_among_the_peers_of_another_user() {
         fs::rename(&link, &moved).unwrap();
         symlink(&moved, &link).unwrap();
         let (before, error) = (contents(), format!("{name} is a symbolic link"));
-        assert_has(&said(&cmtpd(&node, &replace), 1), &[&error]);
+        assert_has(&cmtpd(&node, &replace).exited(1).both(), &[&error]);
         if moved.is_dir() {
-            assert_has(&said(&cmtpd(&node, "peer remove bank"), 1), &[&error]);
+            assert_has(&cmtpd(&node, "peer remove bank").exited(1).both(), &[&error]);
         }
         assert!(!before.is_empty() && contents() == before, "{name}");
         fs::remove_file(&link).unwrap();
@@ -302,7 +300,7 @@ fn root_follows_no_link_among_the_peers_of_another_user() {
     fs::rename(data.join("peers"), &moved).unwrap();
     symlink(&moved, data.join("peers")).unwrap();
     chown(data, Some(0), Some(0)).unwrap();
-    said(&cmtpd(&node, &replace), 0);
+    cmtpd(&node, &replace).succeeded().both();
     assert!(contents().concat().contains("0xS:b"));
 }
 
@@ -315,11 +313,11 @@ fn a_peer_that_is_down_is_reported_and_gets_its_keys_by_hand() {
         policies.path()
     ));
     let mut bank = Node::start("");
-    said(&cmtpd(&bank, &format!("peer add shop {} --read 0xS:echo", shop.did)), 0);
+    cmtpd(&bank, &format!("peer add shop {} --read 0xS:echo", shop.did)).succeeded().both();
     // The command has no --config, and learns these settings from the node.
     let added =
         cmtpd(&shop, &format!("peer add bank cmtp://{}@{} --callers a", bank.did, bank.address));
-    assert_has(&said(&added, 0), &["warning: no session can call bank"]);
+    assert_has(&added.succeeded().both(), &["warning: no session can call bank"]);
     assert!(policies.path().join("peer-bank.cedar").exists());
     wait_for_link(&shop, "up");
     let page = |path: &str| String::from_utf8(get(http, path).unwrap().1).unwrap();
@@ -331,10 +329,13 @@ fn a_peer_that_is_down_is_reported_and_gets_its_keys_by_hand() {
             "peer_open_forwards{peer=\"bank\"} 0",
         ],
     );
-    assert_has(&said(&cmtpd(&shop, "status"), 0), &["bank: up, key list 1, 0 open writes"]);
+    assert_has(
+        &cmtpd(&shop, "status").succeeded().both(),
+        &["bank: up, key list 1, 0 open writes"],
+    );
     assert!(!page("/healthz").contains("bank"));
 
-    let rotate = || said(&cmtpd(&shop, "keys rotate --now"), 0);
+    let rotate = || cmtpd(&shop, "keys rotate --now").succeeded().both();
     let export = |name: &str| {
         let file = policies.path().join(name);
         fs::write(&file, cmtpd(&shop, "peer keys").stdout).unwrap();
@@ -342,7 +343,7 @@ fn a_peer_that_is_down_is_reported_and_gets_its_keys_by_hand() {
     };
     rotate();
     until("the bank has list 2", || (peers(&bank)[0]["key_list"] == 2).then_some(()));
-    assert_has(&said(&cmtpd(&shop, "peer accept bank"), 1), &["has seen no fork"]);
+    assert_has(&cmtpd(&shop, "peer accept bank").exited(1).both(), &["has seen no fork"]);
     let import_old = export("old.keys");
 
     bank.signal("TERM");
@@ -353,10 +354,13 @@ fn a_peer_that_is_down_is_reported_and_gets_its_keys_by_hand() {
 
     // [MSH-3]
     let import_new = export("new.keys");
-    assert_has(&said(&cmtpd(&bank, &import_new), 0), &["imported key list 3 of shop"]);
-    assert_has(&said(&cmtpd(&bank, &import_old), 1), &["already has list 3"]);
-    assert_has(&said(&cmtpd(&shop, &import_new), 1), &["not a peer"]);
-    assert_has(&said(&cmtpd(&shop, "peer remove bank"), 0), &["the node has applied the change"]);
+    assert_has(&cmtpd(&bank, &import_new).succeeded().both(), &["imported key list 3 of shop"]);
+    assert_has(&cmtpd(&bank, &import_old).exited(1).both(), &["already has list 3"]);
+    assert_has(&cmtpd(&shop, &import_new).exited(1).both(), &["not a peer"]);
+    assert_has(
+        &cmtpd(&shop, "peer remove bank").succeeded().both(),
+        &["the node has applied the change"],
+    );
     assert!(
         !policies.path().join("peer-bank.cedar").exists() && !page("/healthz").contains("bank")
     );

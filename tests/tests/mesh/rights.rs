@@ -6,8 +6,8 @@ use std::sync::Arc;
 use cmtp_client::Identity;
 use cmtp_codec::Field;
 use cmtp_spec::{Status, binding};
-use cmtp_tests::Node;
 use cmtp_tests::mesh::{FORWARDABLE, Mesh, PERMIT_ALL, channel, shape};
+use cmtp_tests::{Node, OutputExt};
 
 #[tokio::test]
 async fn no_existing_policy_permits_a_forwarded_call() {
@@ -75,7 +75,7 @@ async fn a_vouched_group_counts_only_in_the_peers_own_policies() {
     let explain = |group, target| {
         let question = ["--peer", "shop", "--as", &caller, "--group", group, "--target", target];
         let output = mesh.bank.cmtpd(&[&["policy", "explain"], &question[..]].concat());
-        String::from_utf8(output.stdout).unwrap()
+        output.out()
     };
     assert!(explain("buyers", "0xS:0x001:color").starts_with("allowed"));
     assert!(explain("admins", "0xS:0x001:vault").contains("by vault"));
@@ -83,12 +83,12 @@ async fn a_vouched_group_counts_only_in_the_peers_own_policies() {
     assert!(explain("buyers", "0xSW:0x001:color").contains("no --write pattern"));
 
     let removed = mesh.bank.cmtpd(&["member", "remove", "ada"]);
-    assert!(removed.status.success(), "{removed:?}");
+    removed.succeeded();
     let answer = mesh.send(mesh.request("0xS:0x001:color")).await;
     assert_eq!(shape(&answer), "origin admit forward admit:403 check");
 }
 
 fn join(node: &Node, did: &str, groups: &str) {
     let added = node.cmtpd(&["member", "add", "ada", did, "--group", groups]);
-    assert!(added.status.success(), "{added:?}");
+    added.succeeded();
 }

@@ -8,7 +8,7 @@ use cmtp_spec::{FieldIndex, Status};
 use cmtp_tests::clock::Clock;
 use cmtp_tests::load::entries;
 use cmtp_tests::mesh::{Counter, FORWARDABLE, Flow, Mesh, PERMIT_ALL, channel, shape};
-use cmtp_tests::{Node, until};
+use cmtp_tests::{Node, OutputExt, until};
 use data_encoding::HEXLOWER;
 
 const PAID: &str = "origin admit forward admit dispatch serve:200 commit check";
@@ -68,7 +68,7 @@ async fn the_shop_resumes_after_a_crash_whatever_has_changed() {
     mesh.bank.kill();
     for node in [&mesh.shop, &mesh.bank] {
         let rotated = node.cmtpd(&["keys", "rotate"]);
-        assert!(rotated.status.success(), "{rotated:?}");
+        rotated.succeeded();
     }
     mesh.shop.restart();
     mesh.channel = channel(&mesh.shop, &mesh.identity);
@@ -124,7 +124,7 @@ async fn a_bank_that_stays_down_or_was_restored_leaves_the_outcome_unknown() {
         let (mut mesh, counter, clock) = bank_on_a_clock().await;
         let backup = mesh.ada.file("backup");
         let saved = mesh.bank.cmtpd(&["backup", backup.to_str().unwrap()]);
-        assert!(saved.status.success(), "{saved:?}");
+        saved.succeeded();
         let request = prepare(&mesh, "1").await;
         kill_shop_while_the_bank_commits(&mut mesh, &counter, &request).await;
         mesh.bank.kill();
@@ -161,7 +161,7 @@ async fn a_restored_shop_does_not_send_an_open_write_again() {
     () = until("the write is open", has_intent) => {}
     }
     let saved = mesh.shop.cmtpd(&["backup", backup.to_str().unwrap()]);
-    assert!(saved.status.success(), "{saved:?}");
+    saved.succeeded();
     mesh.shop.kill();
     mesh.relay.set(Flow::Open);
     mesh.shop = Node::start_in(&backup, "", &[]);

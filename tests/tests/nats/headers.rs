@@ -1,7 +1,7 @@
 //! Services whose replies the NATS client can't read.
 
 use cmtp_spec::Status;
-use cmtp_tests::{Home, NatsServer, witness};
+use cmtp_tests::{Home, NatsServer, OutputExt, witness};
 
 use super::raw::Raw;
 use super::scene::listen;
@@ -57,7 +57,7 @@ async fn tools_report_an_unreadable_reply() {
     let output = tokio::task::block_in_place(|| {
         witness::until("the reply arrives in time", || run().filter(|it| !it.status.success()))
     });
-    let said = String::from_utf8_lossy(&output.stderr);
+    let said = output.err();
     assert_eq!(output.status.code(), Some(3), "{said}");
     assert!(said.contains("a connection closed") && !said.contains("panicked"), "{said}");
 }

@@ -6,7 +6,7 @@ use cmtp_client::bus::{OpenedKeys, SealingKey};
 use cmtp_client::service::{Reply, Service};
 use cmtp_codec::{Ask, Envelope, KeyId, PublicKey, SealedKeys, SigningKey};
 use cmtp_tests::wire::now;
-use cmtp_tests::{round_trip, until};
+use cmtp_tests::{OutputExt, round_trip, until};
 use futures::StreamExt;
 
 use super::scene::{Scene, actor, route};
@@ -155,7 +155,7 @@ async fn services_keep_working_during_node_key_rotation() {
                 }
             }
             let rotated = scene.node.cmtpd(&["keys", "rotate"]);
-            assert!(rotated.status.success(), "{rotated:?}");
+            rotated.succeeded();
         }
         running.drain().await.unwrap();
     }

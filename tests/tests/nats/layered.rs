@@ -8,7 +8,7 @@ use cmtp_client::{Answer, Identity};
 use cmtp_codec::{BusRequest, Envelope, Field, KeyId, Layer};
 use cmtp_spec::{BusAuth, BusKind, EntryFlags, FieldIndex, Status, Step};
 use cmtp_tests::wire::{now, salt};
-use cmtp_tests::{Home, NatsServer, until};
+use cmtp_tests::{Home, NatsServer, OutputExt, until};
 use tokio::sync::mpsc;
 
 use super::scene::{Scene, actor, has, listen, route};
@@ -73,9 +73,9 @@ async fn saved_response_shows_its_signer() {
     let output = tokio::task::block_in_place(|| {
         home.cmtp(["call", &url, "--token", &token, "--data", "x", "--save", file])
     });
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    output.succeeded();
     let output = home.cmtp(["inspect", file, "--pin", &scene.node.did]);
-    let text = String::from_utf8_lossy(&output.stdout);
+    let text = output.out();
     let line = text.lines().find(|line| line.contains("serve")).unwrap();
     assert!(line.contains("signed by service"), "{text}");
 }
@@ -279,12 +279,11 @@ async fn unauthenticated_nats_requires_explicit_opt_in() {
     };
     for arguments in [&["check-config", file][..], &["serve", "--config", file]] {
         let output = cmtpd(arguments);
-        assert_eq!(output.status.code(), Some(1));
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        let said = output.exited(1).err();
         assert!(said.contains("0xS:demo") && said.contains("--insecure-bus"), "{said}");
     }
     let output = cmtpd(&["check-config", file, "--insecure-bus"]);
-    assert!(String::from_utf8_lossy(&output.stdout).contains("bus-auth = \"none\""));
+    assert!(output.out().contains("bus-auth = \"none\""));
     // It works if the service's operator also opts in, and the layer records the scheme.
     let wrapper = ["sh", "-c", "exec \"$0\" \"$@\" --insecure-bus"];
     let scene = Scene::wrapped(server, &routes, &wrapper).await;

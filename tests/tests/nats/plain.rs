@@ -3,7 +3,7 @@
 use std::process::Output;
 
 use async_nats::{Client, HeaderMap, Message};
-use cmtp_tests::{Home, NatsServer, Node, round_trip};
+use cmtp_tests::{Home, NatsServer, Node, OutputExt, round_trip, text};
 use futures::StreamExt;
 
 const CONFIG: &str = r#"
@@ -67,10 +67,6 @@ async fn serve(
     });
 }
 
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn plain_service_responds() {
     let scene = Scene::new();
@@ -91,25 +87,25 @@ async fn plain_service_responds() {
     let mut arguments = vec!["--data", "hello", "--json"];
     arguments.extend(fields);
     let output = scene.call("0xS:0x001:upper", &arguments).await;
-    let json: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let json = output.json();
     assert_eq!(json["body"], "HELLO");
     assert_eq!(json["headers"]["response"]["x-trace"], "1 header");
-    let all = text(&output.stdout);
+    let all = output.out();
     assert!(!all.contains("stays on the bus") && !all.contains("cmtp-status"), "{all}");
     // The tree shows the NATS hop.
     let output = scene.call("0xS:0x001:upper", &["-v", "--data", "x"]).await;
     for shown in ["dispatch", "cmtp.s.0x001.upper", "plain", "deadline"] {
-        assert!(text(&output.stderr).contains(shown), "{shown}: {}", text(&output.stderr));
+        assert!(output.err().contains(shown), "{shown}: {}", output.err());
     }
     // Without a body, the arguments are the payload. [FQN-8] They never appear in the subject.
     let output = scene.call("0xS:0x001:upper", &["a", "b"]).await;
-    assert_eq!(text(&output.stdout), r#"["A","B"]"#);
+    assert_eq!(output.out(), r#"["A","B"]"#);
     let output = scene.call("0xS:0x001:upper", &["a", "--data", "b"]).await;
-    assert!(text(&output.stderr).contains("bad-request"), "{}", text(&output.stderr));
+    assert!(output.err().contains("bad-request"), "{}", output.err());
     // [NAT-3] A value with CR, LF or NUL is not forwarded either.
     let output = scene.call("0xS:0x001:upper", &["--data", "b", "-H", "x-trace: a\nb"]).await;
-    assert_eq!(output.status.code(), Some(1), "{}", text(&output.stderr));
-    assert!(text(&output.stderr).contains("bad-request"), "{}", text(&output.stderr));
+    output.exited(1);
+    assert!(output.err().contains("bad-request"), "{}", output.err());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -118,12 +114,12 @@ async fn service_failures_map_to_statuses() {
     let client = scene.client().await;
     // [NAT-5] [NAT-6]
     let output = scene.call("0xS:absent", &[]).await;
-    assert_eq!(output.status.code(), Some(1));
-    assert!(text(&output.stderr).contains("unavailable"), "{}", text(&output.stderr));
+    output.exited(1);
+    assert!(output.err().contains("unavailable"), "{}", output.err());
     let mut silent = client.subscribe("slow").await.unwrap();
     round_trip(&client).await;
     let output = scene.call("0xS:slow", &[]).await;
-    assert!(text(&output.stderr).contains("deadline-exceeded"), "{}", text(&output.stderr));
+    assert!(output.err().contains("deadline-exceeded"), "{}", output.err());
     assert!(silent.next().await.is_some(), "the service was asked");
     // [NAT-4]
     for (code, status) in [("418", "418"), ("404", "not-found"), ("200", "bad-service-answer")] {
@@ -136,7 +132,7 @@ async fn service_failures_map_to_statuses() {
         })
         .await;
         let output = scene.call(&format!("0xS:0x001:fails{code}"), &[]).await;
-        let said = text(&output.stderr);
+        let said = output.err();
         assert!(said.contains(status) && said.contains("out of tea"), "{said}");
     }
 }
@@ -150,8 +146,8 @@ async fn the_demonstration_runs_over_nats() {
     };
     for arguments in [&[][..], &["--nats", &server.url]] {
         let output = demo(arguments);
-        assert!(output.status.success(), "{}{}", text(&output.stdout), text(&output.stderr));
-        let printed = text(&output.stdout);
+        assert!(output.status.success(), "{}{}", output.out(), output.err());
+        let printed = output.out();
         for expected in [r#""status": "shipped""#, "The door stored a proof", "Hello, Dexter!"] {
             assert!(printed.contains(expected), "{expected}: {printed}");
         }

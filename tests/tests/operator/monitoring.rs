@@ -6,7 +6,7 @@ use std::fs;
 use cmtp_tests::help::run;
 use cmtp_tests::http::get;
 use cmtp_tests::witness::{Site, Witness};
-use cmtp_tests::{Home, NatsServer, Node, python, reserve_port, root};
+use cmtp_tests::{Home, NatsServer, Node, OutputExt, python, reserve_port, root};
 use serde_json::Value;
 
 fn file(name: &str) -> String {
@@ -17,7 +17,7 @@ fn file(name: &str) -> String {
 fn yaml(text: &str) -> Value {
     let convert = "import json, sys, yaml; print(json.dumps(yaml.safe_load(sys.argv[1])))";
     let output = python().args(["-c", convert, text]).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    output.succeeded();
     serde_json::from_slice(&output.stdout).unwrap()
 }
 

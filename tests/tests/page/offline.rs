@@ -10,7 +10,7 @@ use cmtp_tests::cluster::Cluster;
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::http::Service;
 use cmtp_tests::mesh::Mesh;
-use cmtp_tests::{Home, Node, root, stdout_of};
+use cmtp_tests::{Home, Node, OutputExt, root, stdout_of};
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
@@ -104,8 +104,7 @@ async fn forwarded_and_cluster_proofs_get_the_verdict_of_cmtp_verify() {
     let [forwarded, local, logged] = ["forwarded", "local", "logged"].map(|it| mesh.ada.file(it));
     for (target, file) in [("@bank/0xS:echo", &forwarded), ("0xS:echo", &local)] {
         let (url, file) = (mesh.shop.url(target), file.to_str().unwrap());
-        let output = mesh.cmtp(&["call", &url, "--data", "120 CHF", "--save", file]);
-        assert!(output.status.success(), "{output:?}");
+        mesh.cmtp(&["call", &url, "--data", "120 CHF", "--save", file]).succeeded();
     }
     let cluster = Cluster::start("[log]\ninterval-ms = 100\n", 3);
     let scopes = ["--scope", "0xS:**", "--scope", "0xI:**", "--write", "0xS:**"];
@@ -181,7 +180,7 @@ fn compare(reader: &Home, cases: &[Case]) -> Vec<Value> {
     fs::write(&list, cases.iter().map(to_json).collect::<Value>().to_string()).unwrap();
     let output =
         Command::new("node").args([&script("offline.mjs"), &page, &list]).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    output.succeeded();
     let shown: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(shown.len(), cases.len());
 
@@ -199,7 +198,7 @@ fn compare(reader: &Home, cases: &[Case]) -> Vec<Value> {
         let output = verify.args(batch.iter().map(|(case, _)| &case.file)).output().unwrap();
         let views = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
         let views: Vec<_> = views.map(Result::unwrap).collect();
-        assert_eq!(views.len(), batch.len(), "{}", String::from_utf8_lossy(&output.stderr));
+        assert_eq!(views.len(), batch.len(), "{}", output.err());
         for ((case, shown), view) in batch.into_iter().zip(views) {
             let (verdict, reason) = match (view["verdict"].as_str(), view["peer_missing"].as_str())
             {

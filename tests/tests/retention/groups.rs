@@ -6,7 +6,7 @@ use cmtp_client::Events;
 use cmtp_codec::Fqmn;
 use cmtp_spec::Opcode;
 use cmtp_tests::load::Caller;
-use cmtp_tests::until;
+use cmtp_tests::{OutputExt, until};
 
 use super::Scene;
 
@@ -46,7 +46,7 @@ async fn the_log_the_list_and_a_member_report_events_that_expired_unfinished() {
         let arguments = ["sub", &url, "--group", group, "--count", "1", "--token", &scene.token];
         let output = scene.clock.cmtp(&scene.home, &arguments);
         assert_eq!(output.stdout, b"young\n", "{output:?}");
-        String::from_utf8(output.stderr).unwrap()
+        output.err()
     };
     assert!(member("billing").contains("3 of the events 3 to 6 expired"));
     assert_eq!(member("stock"), "");

@@ -3,24 +3,23 @@
 use std::io::ErrorKind;
 use std::net::TcpListener;
 
+use cmtp_tests::Fixture;
 use cmtp_tests::http::routes;
-
-use super::Scene;
 
 #[test]
 fn confined_state_stores_new_keys_only_under_addresses_and_listed_prefixes() {
     // [STT-12]
-    let mut scene = Scene::new();
-    scene.says("put", "legacy:kept", &["old"]);
+    let mut fixture = Fixture::start("");
+    fixture.succeeds("put", "legacy:kept", &["old"]);
     let config = "[state]\nprefixes = [\"config\"]\n[[route]]\ntarget = \"0xSW:cache:**\"\nto = \"local:state\"";
-    scene.node.kill();
-    std::fs::write(scene.node.data().join("cmtpd.toml"), config).unwrap();
-    scene.node.restart();
+    fixture.node.kill();
+    std::fs::write(fixture.node.data().join("cmtpd.toml"), config).unwrap();
+    fixture.node.restart();
     for key in ["0x001:color", "config:color", "cache:color"] {
-        assert_eq!(scene.says("put", key, &["blue"]), "version 1");
+        assert_eq!(fixture.succeeds("put", key, &["blue"]), "version 1");
     }
-    assert_eq!(scene.says("put", "legacy:kept", &["new"]), "version 2");
-    let batch = scene.home.file("batch");
+    assert_eq!(fixture.succeeds("put", "legacy:kept", &["new"]), "version 2");
+    let batch = fixture.home.file("batch");
     std::fs::write(&batch, "put 7 x\n").unwrap();
     for (command, target, arguments) in [
         ("call", "0xSW:invoices:7", &["--data", "x"][..]),
@@ -28,10 +27,10 @@ fn confined_state_stores_new_keys_only_under_addresses_and_listed_prefixes() {
         ("put", "configs:color", &["x"]),
         ("batch", "invoices", &[batch.to_str().unwrap()]),
     ] {
-        let error = scene.fails(command, target, arguments);
+        let error = fixture.fails(command, target, arguments);
         assert!(error.contains("404") && error.contains("state.prefixes"), "{target}: {error}");
     }
-    assert_eq!(scene.says("list", "invoices", &[]), "");
+    assert_eq!(fixture.succeeds("list", "invoices", &[]), "");
 }
 
 #[test]
@@ -40,13 +39,13 @@ fn put_del_and_batch_never_reach_a_service() {
     let service = TcpListener::bind("127.0.0.1:0").unwrap();
     service.set_nonblocking(true).unwrap();
     let to = format!("http://{}/", service.local_addr().unwrap());
-    let scene = Scene::with(&routes("orders:**", &to, "timeout-ms = 1000"));
-    let batch = scene.home.file("batch");
+    let fixture = Fixture::start(&routes("orders:**", &to, "timeout-ms = 1000"));
+    let batch = fixture.home.file("batch");
     std::fs::write(&batch, "put a x\n").unwrap();
     for (command, arguments) in
         [("put", &["x"][..]), ("del", &[]), ("batch", &[batch.to_str().unwrap()])]
     {
-        let error = scene.fails(command, "orders:7", arguments);
+        let error = fixture.fails(command, "orders:7", arguments);
         assert!(error.contains("routed to a service"), "{command}: {error}");
     }
     assert_eq!(service.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
@@ -55,8 +54,8 @@ fn put_del_and_batch_never_reach_a_service() {
 #[test]
 fn fields_that_state_would_misread_are_rejected() {
     // [STT-13] [STT-14]
-    let scene = Scene::new();
-    assert_eq!(scene.says("put", "0x001:a", &["whole", "--ttl", "7d"]), "version 1");
+    let fixture = Fixture::start("");
+    assert_eq!(fixture.succeeds("put", "0x001:a", &["whole", "--ttl", "7d"]), "version 1");
     for (target, headers, status) in [
         ("0xSW:0x001:a", &["content-range: bytes 0-0/10"][..], "400"),
         ("0xSW:0x001:a", &["content-encoding: gzip"], "415"),
@@ -68,7 +67,7 @@ fn fields_that_state_would_misread_are_rejected() {
     ] {
         let mut arguments: Vec<_> = headers.iter().flat_map(|header| ["-H", header]).collect();
         arguments.extend(target.contains("W:").then_some("--data=x"));
-        assert!(scene.fails("call", target, &arguments).contains(status), "{headers:?}");
+        assert!(fixture.fails("call", target, &arguments).contains(status), "{headers:?}");
     }
-    assert_eq!(scene.says("get", "0x001:a", &[]), "whole");
+    assert_eq!(fixture.succeeds("get", "0x001:a", &[]), "whole");
 }

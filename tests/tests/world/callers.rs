@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use async_nats::{HeaderMap, Message, Subscriber};
 use cmtp_spec::limits;
 use cmtp_tests::wire::now;
-use cmtp_tests::{Home, NatsServer, Node, python, root, round_trip, until};
+use cmtp_tests::{Home, NatsServer, Node, OutputExt, python, root, round_trip, until};
 use data_encoding::HEXLOWER;
 use futures::StreamExt;
 use serde_json::{Value, json};
@@ -62,7 +62,7 @@ fn fed(mut command: Command, text: &str) -> Value {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
     let output = child.wait_with_output().unwrap();
-    assert!(output.status.success());
+    output.succeeded();
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
@@ -149,14 +149,9 @@ impl Scene {
         let message = self.requests.next().await.unwrap();
         self.client.publish(message.reply.clone().unwrap(), "done".into()).await.unwrap();
         let output = calling.await.unwrap();
-        assert_eq!(text(&output), "done");
+        assert_eq!(output.succeeded().out(), "done");
         message
     }
-}
-
-fn text(output: &Output) -> String {
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 fn headers(message: &Message) -> BTreeMap<String, String> {
@@ -246,7 +241,7 @@ async fn service_follows_node_key_rotation() {
     let mut scene = Scene::new().await;
     let before = asked(&scene.call("0xS:orders:list", &[]).await);
     let output = scene.node.cmtpd(&["keys", "rotate"]);
-    assert!(output.status.success(), "{output:?}");
+    output.succeeded();
     let mut after = Value::Null;
     until("the node has new keys", async || {
         after = asked(&scene.call("0xS:orders:list", &[]).await);
@@ -296,9 +291,9 @@ fn documented_service_greets_the_caller() {
     let home = Home::new();
     let token = node.grant(&home.did, &["--scope", "0xS:greet"]);
     let output = home.cmtp(["call", &node.url("0xS:greet"), "--token", &token, "--data", "x"]);
-    assert_eq!(text(&output), format!("Hello, {}!", home.did));
+    assert_eq!(output.succeeded().out(), format!("Hello, {}!", home.did));
     // Another NATS client impersonates the caller.
     let script = "import asyncio, nats, sys\nasync def main():\n  bus = await nats.connect(sys.argv[1])\n  answer = await bus.request('greeter.hello', b'x', headers={'cmtp-node': sys.argv[2], 'cmtp-caller': sys.argv[3]})\n  print(answer.headers['Nats-Service-Error-Code'])\nasyncio.run(main())";
     let output = python().args(["-c", script, &server.url, &node.did, &home.did]).output().unwrap();
-    assert_eq!(text(&output).trim(), "403");
+    assert_eq!(output.succeeded().out().trim(), "403");
 }

@@ -10,42 +10,24 @@ use cmtp_client::{Client, ClientConfig, Connection, Identity, Request, Trust};
 use cmtp_codec::{Field, Fqmn, SigningKey};
 use cmtp_spec::{FieldIndex, JournalMode, Status};
 use cmtp_tests::wire::{Forge, Wire, signed};
-use cmtp_tests::{Home, Node};
+use cmtp_tests::{Fixture, Home, Node, OutputExt};
 
-/// A node, and a caller with a token for all of State and all names.
-struct Scene {
-    node: Node,
-    home: Home,
-    token: String,
+/// Starts a node that the user knows, so that later calls print no first-contact notice.
+fn start(config: &str) -> Fixture {
+    let fixture = Fixture::start(config);
+    fixture.succeeds("call", "0xS:echo", &[]);
+    fixture
 }
 
-impl Scene {
-    fn new(config: &str) -> Self {
-        let (node, home) = (Node::start(config), Home::new());
-        let scope = ["--scope", "0xS:**", "--scope", "0xR:**", "--write", "0xS:**"];
-        let token = node.grant(&home.did, &scope);
-        // Make the node known, so that later calls print no first-contact notice.
-        assert_eq!(run(&home, &["call", &node.url("0xS:echo"), "--token", &token]).0, 0);
-        Self { node, home, token }
-    }
+/// Exit code, standard output and standard error.
+fn call(fixture: &Fixture, target: &str, more: &[&str]) -> (i32, String, String) {
+    ended(fixture.call(target, more))
+}
 
-    fn arguments<'a>(&'a self, url: &'a str, more: &[&'a str]) -> Vec<&'a str> {
-        [&["call", url, "--token", &self.token], more].concat()
-    }
-
-    /// Exit code, standard output and standard error.
-    fn call(&self, target: &str, more: &[&str]) -> (i32, String, String) {
-        let url = self.node.url(target);
-        run(&self.home, &self.arguments(&url, more))
-    }
-
-    /// Starts a call in the background, with its output piped.
-    fn begin(&self, target: &str, more: &[&str]) -> Child {
-        let url = self.node.url(target);
-        let mut command = self.home.command();
-        command.args(self.arguments(&url, more));
-        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
-    }
+/// Starts a call in the background, with its output piped.
+fn begin(fixture: &Fixture, target: &str, more: &[&str]) -> Child {
+    let mut command = fixture.command("call", target, more);
+    command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
 }
 
 fn run(home: &Home, arguments: &[&str]) -> (i32, String, String) {
@@ -53,8 +35,7 @@ fn run(home: &Home, arguments: &[&str]) -> (i32, String, String) {
 }
 
 fn ended(output: Output) -> (i32, String, String) {
-    let text = |bytes| String::from_utf8(bytes).unwrap();
-    (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
+    (output.status.code().unwrap(), output.out(), output.err())
 }
 
 fn nothing(exit: i32) -> (i32, String, String) {
@@ -72,42 +53,43 @@ fn first_line(command: &mut Child) -> BufReader<std::process::ChildStdout> {
 
 #[test]
 fn write_without_a_value_deletes_nothing() {
-    let scene = Scene::new("");
+    let fixture = start("");
     let (write, read) = ("0xSW:0x001:color", "0xS:0x001:color");
-    assert_eq!(scene.call(write, &["--data", "blue"]), nothing(0));
+    assert_eq!(call(&fixture, write, &["--data", "blue"]), nothing(0));
     // A value passed as an argument, and a missing --data.
-    let (exit, _, said) = scene.call(write, &["red"]);
+    let (exit, _, said) = call(&fixture, write, &["red"]);
     assert!(
         exit == 1 && said.contains("400 bad-request") && said.contains("--data VALUE"),
         "{said}"
     );
-    let (exit, _, said) = scene.call(write, &[]);
+    let (exit, _, said) = call(&fixture, write, &[]);
     assert!(exit == 1 && said.contains("nothing was changed"), "{said}");
     assert!(said.contains("--data VALUE") && said.contains("--delete"), "{said}");
-    let (exit, _, said) = scene.call("0xSW:0x001:size", &[]);
+    let (exit, _, said) = call(&fixture, "0xSW:0x001:size", &[]);
     assert!(exit == 1 && said.contains("404") && said.contains("--data VALUE"), "{said}");
-    for repeated in [&["--retry", "5"][..], &["--pending", scene.home.file("p").to_str().unwrap()]]
+    for repeated in
+        [&["--retry", "5"][..], &["--pending", fixture.home.file("p").to_str().unwrap()]]
     {
-        let (exit, _, said) = scene.call(write, repeated);
+        let (exit, _, said) = call(&fixture, write, repeated);
         assert!(exit == 1 && said.contains("nothing was changed"), "{said}");
     }
-    assert_eq!(scene.call(read, &[]).1, "blue");
+    assert_eq!(call(&fixture, read, &[]).1, "blue");
     // A read with a value does not write.
-    let (exit, out, said) = scene.call(read, &["--data", "red"]);
+    let (exit, out, said) = call(&fixture, read, &["--data", "red"]);
     assert_eq!((exit, out.as_str()), (0, "blue"));
     assert!(said.contains("nothing was written") && said.contains(write), "{said}");
-    let (exit, _, said) = scene.call(read, &["--delete"]);
+    let (exit, _, said) = call(&fixture, read, &["--delete"]);
     assert!(exit == 2 && said.contains("--delete is for writes"), "{said}");
 
-    assert_eq!(scene.call(write, &["--delete"]), nothing(0));
-    assert_eq!(scene.call(read, &[]).0, 1);
+    assert_eq!(call(&fixture, write, &["--delete"]), nothing(0));
+    assert_eq!(call(&fixture, read, &[]).0, 1);
     // An empty value is a valid value.
-    assert_eq!(scene.call(write, &["--data", ""]).0, 0);
-    assert_eq!(scene.call(read, &[]), nothing(0));
+    assert_eq!(call(&fixture, write, &["--data", ""]).0, 0);
+    assert_eq!(call(&fixture, read, &[]), nothing(0));
     // A version condition shows that the caller knows the current value.
-    let (exit, _, said) = scene.call(write, &["-H", "if-state-version: 3"]);
+    let (exit, _, said) = call(&fixture, write, &["-H", "if-state-version: 3"]);
     assert_eq!((exit, said.as_str()), (0, ""));
-    assert_eq!(scene.call(read, &[]).0, 1);
+    assert_eq!(call(&fixture, read, &[]).0, 1);
 }
 
 #[tokio::test]
@@ -129,42 +111,42 @@ async fn library_write_without_a_body_deletes() {
 
 #[test]
 fn write_meant_for_a_service_is_not_stored() {
-    let scene = Scene::new(
+    let fixture = start(
         "[[route]]\ntarget = \"0xSW:orders:*\"\nto = \"local:hello\"\n\
          [[route]]\ntarget = \"0xS:prices:*\"\nto = \"local:hello\"\n\
          [[route]]\ntarget = \"0xSW:price:**\"\nto = \"local:state\"\n",
     );
     let data = ["--data", "{\"item\":\"desk\"}"];
-    assert_eq!(scene.call("0xSW:orders:create", &data).1, "Hello, world!");
+    assert_eq!(call(&fixture, "0xSW:orders:create", &data).1, "Hello, world!");
     // A service needs no body.
-    assert_eq!(scene.call("0xSW:orders:create", &["Ada"]).1, "Hello, Ada!");
+    assert_eq!(call(&fixture, "0xSW:orders:create", &["Ada"]).1, "Hello, Ada!");
     for misspelt in ["order", "Orders", "ORDER"] {
-        let (exit, _, said) = scene.call(&format!("0xSW:{misspelt}:create"), &data);
+        let (exit, _, said) = call(&fixture, &format!("0xSW:{misspelt}:create"), &data);
         assert!(exit == 1 && said.contains("404 not-found: this node has no route"), "{said}");
         assert!(said.contains("did you mean 0xSW:orders:create?"), "{said}");
     }
-    let (exit, _, said) = scene.call("0xSW:orders:create:desk", &data);
+    let (exit, _, said) = call(&fixture, "0xSW:orders:create:desk", &data);
     assert!(exit == 1 && said.contains("did you mean 0xSW:orders:create?"), "{said}");
-    let (exit, _, said) = scene.call("0xSW:prices:list", &data);
+    let (exit, _, said) = call(&fixture, "0xSW:prices:list", &data);
     assert!(exit == 1 && said.contains("the service at 0xS:prices:list takes no writes"), "{said}");
     // Writes that are routed to State or address it directly are intentional.
-    assert_eq!(scene.call("0xSW:price:desk", &data).0, 0);
-    assert_eq!(scene.call("0xSW:0x001:order", &data), nothing(0));
+    assert_eq!(call(&fixture, "0xSW:price:desk", &data).0, 0);
+    assert_eq!(call(&fixture, "0xSW:0x001:order", &data), nothing(0));
     // An unrouted prefix is accepted, with a one-time notice that no service owns it.
-    let (exit, _, said) = scene.call("0xSW:boxes:one", &data);
+    let (exit, _, said) = call(&fixture, "0xSW:boxes:one", &data);
     assert!(exit == 0 && said.contains("no service has a route for 0xSW:boxes:one"), "{said}");
-    assert_eq!(scene.call("0xSW:boxes:one", &data), nothing(0));
-    let (exit, _, said) = scene.call("0xSW:0x001:order/", &data);
+    assert_eq!(call(&fixture, "0xSW:boxes:one", &data), nothing(0));
+    let (exit, _, said) = call(&fixture, "0xSW:0x001:order/", &data);
     assert!(exit == 0 && said.contains("a different key from 0xSW:0x001:order"), "{said}");
 }
 
 #[test]
 fn cut_stream_is_reported() {
     // [QUI-26]
-    let mut scene = Scene::new("");
-    let short = scene.node.grant(&scene.home.did, &["--scope", "0xS:**", "--ttl", "10s"]);
-    let long = std::mem::replace(&mut scene.token, short);
-    let (exit, out, said) = scene.call("0xS:time:ticks", &["1000", "100"]);
+    let mut fixture = start("");
+    let short = fixture.node.grant(&fixture.home.did, &["--scope", "0xS:**", "--ttl", "10s"]);
+    let long = std::mem::replace(&mut fixture.token, short);
+    let (exit, out, said) = call(&fixture, "0xS:time:ticks", &["1000", "100"]);
     assert!(exit == 6 && out.ends_with("Z\n"), "{exit}: {said}");
     assert!(
         said.contains("the stream was cut before its end: this connection has shown no"),
@@ -173,10 +155,10 @@ fn cut_stream_is_reported() {
     assert!(said.contains("cmtp login"), "{said}");
 
     // A node that stops.
-    scene.token = long;
-    let mut call = scene.begin("0xS:time:ticks", &["1000000", "20"]);
+    fixture.token = long;
+    let mut call = begin(&fixture, "0xS:time:ticks", &["1000000", "20"]);
     let _out = first_line(&mut call);
-    scene.node.signal("TERM");
+    fixture.node.signal("TERM");
     let mut said = String::new();
     call.stderr.take().unwrap().read_to_string(&mut said).unwrap();
     assert_eq!(call.wait().unwrap().code(), Some(6), "{said}");
@@ -185,14 +167,14 @@ fn cut_stream_is_reported() {
 
 #[test]
 fn saved_stream_records_that_it_was_cut() {
-    let scene = Scene::new("");
-    let saved = scene.home.file("cut.cmtp").to_str().unwrap().to_owned();
+    let fixture = start("");
+    let saved = fixture.home.file("cut.cmtp").to_str().unwrap().to_owned();
     let arguments = ["1000000", "20", "--timeout", "30", "--save", &saved];
-    let mut call = scene.begin("0xS:time:ticks", &arguments);
+    let mut call = begin(&fixture, "0xS:time:ticks", &arguments);
     let _out = first_line(&mut call);
-    scene.node.signal("TERM");
+    fixture.node.signal("TERM");
     assert_eq!(call.wait().unwrap().code(), Some(6));
-    let (exit, out, said) = run(&scene.home, &["verify", &saved]);
+    let (exit, out, said) = run(&fixture.home, &["verify", &saved]);
     assert!(exit == 0 && out.contains("the stream was cut before its end"), "{out}{said}");
 }
 
@@ -262,27 +244,27 @@ async fn library_reports_a_cut_stream() {
 fn call_frees_its_connection_slot_on_exit() {
     // Each call needs the previous call's slot. Without an explicit close, the node holds a slot
     // for 30 seconds.
-    let scene = Scene::new("[limits]\nconnections-per-address-max = 2\n");
+    let fixture = start("[limits]\nconnections-per-address-max = 2\n");
     for _ in 0..6 {
-        assert_eq!(scene.call("0xS:echo", &["--data", "hi"]).1, "hi");
+        assert_eq!(call(&fixture, "0xS:echo", &["--data", "hi"]).1, "hi");
     }
-    let mut held: Vec<_> = (0..2).map(|_| scene.begin("0xS:time:ticks", &[])).collect();
+    let mut held: Vec<_> = (0..2).map(|_| begin(&fixture, "0xS:time:ticks", &[])).collect();
     let _out: Vec<_> = held.iter_mut().map(first_line).collect();
-    let (exit, _, said) = scene.call("0xS:echo", &[]);
+    let (exit, _, said) = call(&fixture, "0xS:echo", &[]);
     assert!(exit == 3 && said.contains("accepts no more connections from this address"), "{said}");
     assert!(said.contains("connections-per-address-max"), "{said}");
     for call in &mut held {
         call.kill().unwrap();
         call.wait().unwrap();
     }
-    drop(scene);
+    drop(fixture);
 
-    let scene = Scene::new("[limits]\nconnections-per-address-max = 3\n");
-    let url = scene.node.url("0xS:echo");
-    let bench = ["bench", &url, "--token", &scene.token, "--connections", "5", "--seconds", "1"];
-    let (exit, _, said) = run(&scene.home, &bench);
+    let fixture = start("[limits]\nconnections-per-address-max = 3\n");
+    let url = fixture.node.url("0xS:echo");
+    let bench = ["bench", &url, "--token", &fixture.token, "--connections", "5", "--seconds", "1"];
+    let (exit, _, said) = run(&fixture.home, &bench);
     assert!(exit == 3 && said.contains("of 5 connections could be made: "), "{said}");
-    assert_eq!(scene.call("0xS:echo", &["--data", "hi"]).1, "hi");
+    assert_eq!(call(&fixture, "0xS:echo", &["--data", "hi"]).1, "hi");
 }
 
 #[test]
@@ -291,11 +273,11 @@ fn write_limit_error_names_the_limit() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let to = format!("http://{}", silent.local_addr().unwrap());
     let route = format!("[[route]]\ntarget = \"0xSW:silent:*\"\nto = \"{to}\"\n");
-    let scene = Scene::new(&format!("{route}[limits]\nwrites-max = 1\n"));
-    let write = |number: u32| scene.call(&format!("0xSW:0x001:{number}"), &["--data", "x"]);
+    let fixture = start(&format!("{route}[limits]\nwrites-max = 1\n"));
+    let write = |number: u32| call(&fixture, &format!("0xSW:0x001:{number}"), &["--data", "x"]);
     // Recorded writes no longer count as in flight.
     assert!((0..8).all(|number| write(number).0 == 0));
-    let mut held = scene.begin("0xSW:silent:order", &["--data", "x"]);
+    let mut held = begin(&fixture, "0xSW:silent:order", &["--data", "x"]);
     let _taken = silent.accept().unwrap();
     let (exit, _, said) = write(9);
     assert!(exit == 1 && said.contains("503") && said.contains("writes-max"), "{said}");
@@ -305,44 +287,44 @@ fn write_limit_error_names_the_limit() {
 
 #[test]
 fn call_honours_its_timeout() {
-    let scene = Scene::new("");
-    scene.node.signal("STOP");
-    let (exit, _, said) = scene.call("0xS:echo", &["--timeout", "1"]);
-    scene.node.signal("CONT");
+    let fixture = start("");
+    fixture.node.signal("STOP");
+    let (exit, _, said) = call(&fixture, "0xS:echo", &["--timeout", "1"]);
+    fixture.node.signal("CONT");
     assert!(exit == 3 && said.contains("no response within 1 s"), "{said}");
 }
 
 #[test]
 fn a_text_may_begin_with_a_dash() {
-    let scene = Scene::new("");
+    let fixture = start("");
     for text in ["-5", "- milk", "---\nname: x", "-----BEGIN", "-", "--"] {
-        assert_eq!(scene.call("0xS:echo", &["--data", text]).1, text);
+        assert_eq!(call(&fixture, "0xS:echo", &["--data", text]).1, text);
     }
-    assert_eq!(scene.call("0xS:echo", &["--data=--json"]).1, "--json");
+    assert_eq!(call(&fixture, "0xS:echo", &["--data=--json"]).1, "--json");
     // The value is missing.
     for option in ["--json", "--delete", "-v", "--token"] {
-        let (exit, _, said) = scene.call("0xS:echo", &["--data", option]);
+        let (exit, _, said) = call(&fixture, "0xS:echo", &["--data", option]);
         assert!(exit == 2 && said.contains(&format!("write --data={option}")), "{said}");
     }
 }
 
 #[test]
 fn closed_output_pipe_stops_the_call() {
-    let scene = Scene::new("");
-    let mut call = scene.begin("0xS:time:ticks", &["1000000", "20"]);
+    let fixture = start("");
+    let mut call = begin(&fixture, "0xS:time:ticks", &["1000000", "20"]);
     drop(first_line(&mut call));
     assert_eq!(call.wait().unwrap().code(), Some(0));
     // A response that has arrived still determines the exit code.
-    let mut call = scene.begin("0xS:nothere:x", &[]);
+    let mut call = begin(&fixture, "0xS:nothere:x", &[]);
     drop(call.stdout.take());
     assert_eq!(call.wait().unwrap().code(), Some(1));
     // A closed standard error does not affect the exit code either.
-    let url = scene.node.url("0xS:echo");
-    let verbose = scene.arguments(&url, &["-v", "--data", "hi"]);
+    let url = fixture.node.url("0xS:echo");
+    let verbose = ["call", &url, "--token", &fixture.token, "-v", "--data", "hi"];
     let rows =
         [(&verbose[..], 0), (&["verify", "/nowhere"], 2), (&["call", "cmtp://127.0.0.1:9"], 2)];
     for (arguments, exit) in rows {
-        let mut command = scene.home.command();
+        let mut command = fixture.home.command();
         command.args(arguments).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut call = command.spawn().unwrap();
         drop(call.stderr.take());
@@ -365,20 +347,20 @@ async fn request_for_an_unknown_journal_mode_is_journalled_normally() {
 
 #[test]
 fn not_found_and_forbidden_errors_suggest_spellings() {
-    let scene = Scene::new("[names]\n\"HelloWorld.mcom\" = \"0xS:echo\"\n");
-    let (exit, _, said) = scene.call("helloworld.mcom", &[]);
+    let fixture = start("[names]\n\"HelloWorld.mcom\" = \"0xS:echo\"\n");
+    let (exit, _, said) = call(&fixture, "helloworld.mcom", &[]);
     let meant = "did you mean 0xR:HelloWorld.mcom?";
     assert!(exit == 1 && said.contains("404") && said.contains(meant), "{said}");
-    scene.call("0xSW:0x001:color", &["--data", "blue"]);
-    let (exit, _, said) = scene.call("0xS:0x001:color/", &[]);
+    call(&fixture, "0xSW:0x001:color", &["--data", "blue"]);
+    let (exit, _, said) = call(&fixture, "0xS:0x001:color/", &[]);
     assert!(exit == 1 && said.contains("404") && said.contains("a trailing slash"), "{said}");
 
     // [POL-1] A missing target is reported as missing, with a similar target as a suggestion.
     let home = Home::new();
-    assert_eq!(run(&home, &["login", &format!("cmtp://{}", scene.node.address), "--yes"]).0, 0);
-    let (exit, _, said) = run(&home, &["call", &scene.node.url("echo")]);
+    assert_eq!(run(&home, &["login", &format!("cmtp://{}", fixture.node.address), "--yes"]).0, 0);
+    let (exit, _, said) = run(&home, &["call", &fixture.node.url("echo")]);
     assert!(exit == 1 && said.contains("404") && said.contains("did you mean 0xS:echo?"), "{said}");
-    let (exit, _, said) = run(&home, &["call", &scene.node.url("0xS:nothere")]);
+    let (exit, _, said) = run(&home, &["call", &fixture.node.url("0xS:nothere")]);
     assert!(exit == 1 && said.contains("404") && said.contains("cmtp ls URL"), "{said}");
     assert!(!said.contains("cmtpd grant"), "{said}");
 }

@@ -5,21 +5,17 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 use std::sync::Arc;
 use std::thread;
 
 use cmtp_tests::load::{Caller, Load, check};
 use cmtp_tests::witness::{Site, Witness, http, until};
-use cmtp_tests::{Home, Node, Volume, copy};
+use cmtp_tests::{Home, Node, OutputExt, Volume, copy};
 
 /// Small logs, so that some are moved and others started during a backup.
 const CONFIG: &str = "[journal]\nsegment-bytes = 1048576\n[log]\ninterval-ms = 20\n";
 const FOLLOW: [&str; 4] = ["sh", "-c", "exec \"$@\" --follow-log", "sh"];
-
-fn said(output: &Output) -> String {
-    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned()
-}
 
 fn arg(path: &Path) -> &str {
     path.to_str().unwrap()
@@ -32,9 +28,7 @@ fn stop(node: &mut Node) {
 
 /// Copies a node's data to a new directory.
 fn backup(node: &Node, to: &Path) -> String {
-    let output = node.cmtpd(&["backup", arg(to)]);
-    assert!(output.status.success(), "{}", said(&output));
-    said(&output)
+    node.cmtpd(&["backup", arg(to)]).succeeded().both()
 }
 
 /// A caller with a token for everything in State.
@@ -55,7 +49,7 @@ impl Person {
         let url = node.url(target);
         let call = ["call", &url, "--pin", &node.did, "--token", &self.token];
         let output = self.home.cmtp([&call, more].concat());
-        (output.status.code(), said(&output))
+        (output.status.code(), output.both())
     }
 
     /// Calls until the node's initial checkpoint covers all earlier responses.
@@ -69,7 +63,7 @@ impl Person {
     /// Audits a directory and returns the exit code and output.
     fn audit(&self, folder: &Path, node: &Node) -> (Option<i32>, String) {
         let output = self.home.cmtp(["audit", "verify", arg(folder), "--pin", &node.did]);
-        (output.status.code(), said(&output))
+        (output.status.code(), output.both())
     }
 }
 
@@ -92,7 +86,7 @@ async fn backup_under_load_is_complete_and_starts() {
         backup(&node, &to);
         // A first-time auditor has no findings, and the backup contains every earlier response.
         let output = Home::empty().cmtp(["audit", "verify", arg(&to), "--pin", &node.did]);
-        assert!(output.status.success(), "round {round}: {}", said(&output));
+        assert!(output.status.success(), "round {round}: {}", output.both());
         check(&Node::stopped(&to), &received, round);
         let copied = Node::start_in(&to, CONFIG, &[]);
         let person = Person::new(&copied);
@@ -100,7 +94,7 @@ async fn backup_under_load_is_complete_and_starts() {
         assert_eq!(code, Some(0), "round {round}: {text}");
         drop(copied);
         let output = Home::empty().cmtp(["audit", "verify", arg(&to), "--pin", &node.did]);
-        assert!(output.status.success(), "round {round}, started: {}", said(&output));
+        assert!(output.status.success(), "round {round}, started: {}", output.both());
         fs::remove_dir_all(&to).unwrap();
     }
     load.stop();
@@ -161,8 +155,8 @@ fn backup_is_atomic_and_overwrites_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let refused = |to: &Path, part: &str| {
         let output = node.cmtpd(&["backup", arg(to)]);
-        assert_eq!(output.status.code(), Some(1), "{}", said(&output));
-        assert!(said(&output).contains(part), "{part}: {}", said(&output));
+        output.exited(1);
+        assert!(output.both().contains(part), "{part}: {}", output.both());
     };
     fs::write(folder.path().join("photo"), "mine").unwrap();
     refused(folder.path(), "not empty");
@@ -196,13 +190,13 @@ fn erasure_during_a_backup_applies_to_the_backup() {
         thread::scope(|scope| {
             scope.spawn(|| {
                 let output = node.cmtpd(&["erase", "--forget", &index, "--yes"]);
-                assert!(output.status.success(), "{}", said(&output));
+                output.succeeded();
             });
             backup(&node, &to);
         });
         let output =
             Home::empty().cmtp(["audit", "verify", arg(&to), "--pin", &node.did, "--json"]);
-        let view: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        let view = output.json();
         assert_eq!(output.status.code(), Some(0), "round {round}: {view:#}");
         erased = view["counts"]["forgotten"].as_u64().unwrap();
         assert!(!to.join("journal/lock").exists());
@@ -220,7 +214,7 @@ fn backup_made_by_root_belongs_to_the_nodes_user() {
     let to = folder.path().join("copy");
     backup(&node, &to);
     let found = Command::new("find").args([arg(&to), "!", "-uid", "65534"]).output().unwrap();
-    assert_eq!(said(&found), "");
+    assert_eq!(found.both(), "");
 }
 
 #[test]
@@ -236,11 +230,11 @@ fn full_disk_leaves_no_partial_backup() {
     }
     let disk = Volume::new(12);
     let output = node.cmtpd(&["backup", arg(&disk.path().join("copy"))]);
-    assert_eq!(output.status.code(), Some(1), "{}", said(&output));
-    assert!(said(&output).contains("the partial backup was removed"), "{}", said(&output));
+    output.exited(1);
+    assert!(output.both().contains("the partial backup was removed"), "{}", output.both());
     assert!(!disk.path().join("copy").exists());
     let output = node.cmtpd(&["backup", arg(disk.path())]);
-    assert_eq!(output.status.code(), Some(1), "{}", said(&output));
+    output.exited(1);
     let left: Vec<_> =
         fs::read_dir(disk.path()).unwrap().map(|it| it.unwrap().file_name()).collect();
     assert_eq!(left, ["lost+found"]);
@@ -271,9 +265,9 @@ fn restored_backup_is_announced_once_and_repeats_no_write() {
     // Writes that are safe to repeat need not wait: sessions can be opened and revoked.
     let url = restored.url("");
     let login = person.home.cmtp(["login", &url, "--yes"]);
-    assert!(login.status.success(), "{}", said(&login));
+    login.succeeded();
     let hangup = restored.cmtpd(&["hangup", &person.home.did]);
-    assert!(hangup.status.success(), "{}", said(&hangup));
+    hangup.succeeded();
     // Restoring the same backup again starts a different log, so callers see no split view. A log
     // is identified by the second in which it starts.
     std::thread::sleep(std::time::Duration::from_secs(1));
@@ -344,7 +338,7 @@ fn caller_accepts_a_rolled_back_log() {
     assert_eq!(code, Some(4), "a node that runs is no copy: {text}");
     let accept = |node: &str| person.home.cmtp(["audit", "accept", node]);
     let accepted = accept(&restored.did);
-    assert!(accepted.status.success(), "{}", said(&accepted));
+    accepted.succeeded();
     assert_eq!((call().0, call().0), (Some(0), Some(0)));
     assert_eq!(person.audit(restored.data(), &restored).0, Some(0));
     let known = fs::read_dir(person.home.file("evidence")).unwrap();
@@ -352,9 +346,9 @@ fn caller_accepts_a_rolled_back_log() {
         known.filter(|it| it.as_ref().unwrap().path().to_str().unwrap().contains("-known-"));
     assert!(known.count() > 0, "what the node signed once is kept");
     let stranger = accept("did:key:z6MkhaXgBZDvotDkL5257faiztiGiC2QtKLGpbnnEGta2doK");
-    assert_eq!(stranger.status.code(), Some(2), "{}", said(&stranger));
+    stranger.exited(2);
     let wrong = accept("http://node.example");
-    assert!(said(&wrong).contains("neither a DID"), "{}", said(&wrong));
+    assert!(wrong.both().contains("neither a DID"), "{}", wrong.both());
 }
 
 #[test]
@@ -366,7 +360,7 @@ fn older_archive_is_recognized_as_older() {
     let archive = folder.path().join("archive");
     person.knows_all(&node);
     let exported = person.home.cmtp(["audit", "export", arg(node.data()), arg(&archive)]);
-    assert!(exported.status.success(), "{}", said(&exported));
+    exported.succeeded();
     assert_eq!(person.audit(&archive, &node).0, Some(0));
     (0..3).for_each(|_| person.knows_all(&node));
     let (code, text) = person.audit(node.data(), &node);
@@ -400,7 +394,7 @@ fn file_by_file_copy_is_detected() {
     let serve = ["serve", "--listen", "127.0.0.1:0", "--config", arg(&config)];
     let refused = copied.cmtpd(&serve);
     for part in ["cmtpd backup", "--follow-log"] {
-        assert!(said(&refused).contains(part), "{part}: {}", said(&refused));
+        assert!(refused.both().contains(part), "{part}: {}", refused.both());
     }
     let (code, text) = person.audit(folder.path(), &node);
     assert_eq!(code, Some(4), "{text}");
@@ -545,7 +539,7 @@ fn witness_without_reads_is_queried_for_its_size() {
     stop(&mut node);
     fs::remove_dir_all(site.data()).unwrap();
     copy(backup.path(), &site.data());
-    let refused = said(&site.refused());
+    let refused = site.refused().both();
     for part in [witness.key.name(), "--follow-log"] {
         assert!(refused.contains(part), "{part}: {refused}");
     }

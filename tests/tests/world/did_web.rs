@@ -3,11 +3,10 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
-use std::process::Output;
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use cmtp_tests::{Home, Node};
+use cmtp_tests::{Home, Node, OutputExt};
 use data_encoding::BASE64;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::PrivatePkcs8KeyDer;
@@ -76,7 +75,7 @@ fn bad_domain_or_document_pins_nothing() {
         assert!(error.contains(cause), "{cause:?} is not in {error}");
     }
     site.serve("200 OK", &good);
-    let untrusted = text(home.cmtp(["verify", "a.cmtp", "--pin", &did]), 3);
+    let untrusted = home.cmtp(["verify", "a.cmtp", "--pin", &did]).exited(3).err();
     assert!(untrusted.contains("set SSL_CERT_FILE"), "{untrusted}");
 
     let port = site.port;
@@ -87,7 +86,12 @@ fn bad_domain_or_document_pins_nothing() {
         assert!(error.contains("expected a domain name"), "{error}");
     }
     for domain in ["127.0.0.1", "localhost/..", "localhost:https", "http://localhost"] {
-        assert!(text(node.cmtpd(&["did", "--web", domain]), 2).contains("expected a domain name"));
+        assert!(
+            node.cmtpd(&["did", "--web", domain])
+                .exited(2)
+                .err()
+                .contains("expected a domain name")
+        );
     }
     assert!(!home.file("known_domains").exists());
     assert!(site.requests().iter().all(|it| it.contains("/.well-known/did.json")));
@@ -144,8 +148,7 @@ impl Site {
     /// Returns the node's document for a path of this site.
     fn document(&self, node: &Node, path: &str) -> String {
         let output = node.cmtpd(&["did", "--web", &format!("localhost:{}{path}", self.port)]);
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap()
+        output.succeeded().out()
     }
 
     fn serve(&self, status: &str, body: &str) {
@@ -163,13 +166,6 @@ impl Site {
         fs::write(home.file("ca.pem"), &self.authority).unwrap();
         let mut command = home.command();
         command.env("SSL_CERT_FILE", home.file("ca.pem")).current_dir(home.file(""));
-        text(command.args(line.split(' ')).output().unwrap(), code)
+        command.args(line.split(' ')).output().unwrap().exited(code).err()
     }
-}
-
-/// Asserts the exit code, and returns standard error.
-#[track_caller]
-fn text(output: Output, code: i32) -> String {
-    assert_eq!(output.status.code(), Some(code), "{output:?}");
-    String::from_utf8_lossy(&output.stderr).into_owned()
 }

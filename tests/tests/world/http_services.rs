@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 use std::sync::Barrier;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use cmtp_codec::{Field, Fqmn, Link};
 use cmtp_spec::{BusAuth, FieldIndex, Status, Step};
 use cmtp_tests::http::{Service, get, routes};
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Home, Node, reserve_port, root, until};
+use cmtp_tests::{Fixture, Home, Node, OutputExt, reserve_port, root, text, until};
 
 /// Starts the Node.js echo service. `arguments` say where it listens.
 fn echo(arguments: &[&str]) -> Service {
@@ -38,29 +38,6 @@ const server = cert
     : require("http").createServer(answer);
 server.listen(place.startsWith("/") ? place : { port: Number(place), host: "127.0.0.1" }, () => console.log(server.address().port ?? place));
 "#;
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
-
-struct Scene {
-    node: Node,
-    home: Home,
-    token: String,
-}
-
-impl Scene {
-    fn new(config: &str) -> Self {
-        let (node, home) = (Node::start(config), Home::new());
-        let token = node.grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
-        Self { node, home, token }
-    }
-
-    fn call(&self, target: &str, arguments: &[&str]) -> Output {
-        let url = self.node.url(target);
-        self.home.cmtp([&["call", &url, "--token", &self.token], arguments].concat())
-    }
-}
 
 /// Returns the text of a response field.
 fn field(answer: &Answer, name: &str) -> Option<String> {
@@ -96,33 +73,33 @@ fn files_are_served_by_pythons_own_server() {
     python.args(["-u", "-m", "http.server", "0", "--bind", "127.0.0.1", "-d"]).arg(folder.path());
     let python = Service::start(&mut python);
     let to = format!("http://127.0.0.1:{}/pub/", python.port());
-    let scene = Scene::new(&routes("files:**", &to, "headers = [\"server\"]"));
-    let file = scene.home.file("a.cmtp");
-    let output = scene.call("0xS:files:a%20b.txt?v=1", &["-v", "--save", file.to_str().unwrap()]);
+    let fixture = Fixture::start(&routes("files:**", &to, "headers = [\"server\"]"));
+    let file = fixture.home.file("a.cmtp");
+    let output = fixture.call("0xS:files:a%20b.txt?v=1", &["-v", "--save", file.to_str().unwrap()]);
     assert!(output.status.success() && output.stdout == b"hello", "{output:?}");
-    let said = text(&output.stderr);
+    let said = output.err();
     for shown in
         ["0xS:files:** GET /pub/a%20b.txt", "loopback", "text/plain", "last-modified", "SimpleHTTP"]
     {
         assert!(said.contains(shown), "{shown}: {said}");
     }
-    assert!(scene.home.cmtp(["verify", file.to_str().unwrap()]).status.success());
-    let output = scene.call("0xS:files:a%20b.txt", &["-X", "HEAD"]);
+    assert!(fixture.home.cmtp(["verify", file.to_str().unwrap()]).status.success());
+    let output = fixture.call("0xS:files:a%20b.txt", &["-X", "HEAD"]);
     assert!(output.status.success() && output.stdout.is_empty(), "{output:?}");
     // The error response includes the service's own error page.
-    let output = scene.call("0xS:files:none", &[]);
-    assert_eq!(output.status.code(), Some(1));
-    assert!(text(&output.stdout).contains("File not found"), "{output:?}");
-    assert!(text(&output.stderr).contains("404 Not Found (from the service)"), "{output:?}");
+    let output = fixture.call("0xS:files:none", &[]);
+    output.exited(1);
+    assert!(output.out().contains("File not found"), "{output:?}");
+    assert!(output.err().contains("404 Not Found (from the service)"), "{output:?}");
     // [HTP-3]
     for climbing in ["0xS:files:..:secret.txt", "0xS:files:../secret.txt"] {
-        let output = scene.call(climbing, &[]);
-        assert!(text(&output.stderr).contains("is no part of a path"), "{output:?}");
+        let output = fixture.call(climbing, &[]);
+        assert!(output.err().contains("is no part of a path"), "{output:?}");
     }
     // [HTP-10] The service rejects POST, and the node cannot know whether the write had an effect.
-    let output = scene.call("0xSW:files:a%20b.txt", &["--data", "x"]);
-    assert!(text(&output.stderr).contains("501"), "{output:?}");
-    assert!(text(&output.stderr).contains("may or may not have taken effect"), "{output:?}");
+    let output = fixture.call("0xSW:files:a%20b.txt", &["--data", "x"]);
+    assert!(output.err().contains("501"), "{output:?}");
+    assert!(output.err().contains("may or may not have taken effect"), "{output:?}");
 }
 
 #[test]
@@ -136,8 +113,8 @@ fn service_with_an_api_key_is_called_with_every_method() {
     let send = format!(
         "send = {{ authorization = {{ file = {key:?} }} }}\nheaders = [\"x-method\", \"x-trace\"]"
     );
-    let scene = Scene::new(&routes("orders:**", &to, &send));
-    let file = scene.home.file("a.cmtp");
+    let fixture = Fixture::start(&routes("orders:**", &to, &send));
+    let file = fixture.home.file("a.cmtp");
     for method in ["GET", "POST", "PUT", "PATCH", "DELETE"] {
         let opcode = if method == "GET" { "0xS" } else { "0xSW" };
         let target = format!("{opcode}:orders:7?page=2&sort=a%20b");
@@ -154,9 +131,9 @@ fn service_with_an_api_key_is_called_with_every_method() {
         ];
         let data = ["--data", "two", "-H", "content-type: text/plain"];
         let data = if ["POST", "PUT", "PATCH"].contains(&method) { &data[..] } else { &[] };
-        let output = scene.call(&target, &[&saved[..], &more[..], data].concat());
+        let output = fixture.call(&target, &[&saved[..], &more[..], data].concat());
         assert!(output.status.success(), "{method}: {output:?}");
-        let said: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        let said = output.json();
         assert_eq!(
             (&said["method"], &said["url"]),
             (&method.into(), &"/v1/orders/7?page=2&sort=a%20b".into())
@@ -167,7 +144,7 @@ fn service_with_an_api_key_is_called_with_every_method() {
         assert_eq!(headers["host"], format!("127.0.0.1:{}", service.port()));
         assert_eq!(
             (&headers["cmtp-caller"], &headers["cmtp-service"]),
-            (&scene.home.did.as_str().into(), &"0xS:orders:**".into())
+            (&fixture.home.did.as_str().into(), &"0xS:orders:**".into())
         );
         assert!(headers["x-other"].is_null(), "{headers}");
         assert_eq!(headers["idempotency-key"].is_null(), method == "GET");
@@ -176,16 +153,16 @@ fn service_with_an_api_key_is_called_with_every_method() {
         assert!(saved.contains("x-method") && !saved.contains("a=b"));
         assert!(!saved.contains("shop-secret-key"));
     }
-    let output = scene.call("0xS:orders:7", &["-X", "DELETE"]);
-    assert!(text(&output.stderr).contains("DELETE writes: call 0xSW:orders:7"), "{output:?}");
-    let output = scene.call("0xS:echo?a=b", &[]);
-    assert!(text(&output.stderr).contains("not routed to an HTTP service"), "{output:?}");
-    let output = scene.call("0xS:orders:7", &["word"]);
-    assert!(text(&output.stderr).contains("takes no arguments"), "{output:?}");
+    let output = fixture.call("0xS:orders:7", &["-X", "DELETE"]);
+    assert!(output.err().contains("DELETE writes: call 0xSW:orders:7"), "{output:?}");
+    let output = fixture.call("0xS:echo?a=b", &[]);
+    assert!(output.err().contains("not routed to an HTTP service"), "{output:?}");
+    let output = fixture.call("0xS:orders:7", &["word"]);
+    assert!(output.err().contains("takes no arguments"), "{output:?}");
     // The key is not in the journal either, although the configuration is.
-    let listed = scene.node.cmtpd(&["journal", "list", "--json"]);
-    assert!(listed.status.success() && !text(&listed.stdout).contains("shop-secret-key"));
-    let config = fs::read_to_string(scene.node.data().join("cmtpd.toml"));
+    let listed = fixture.node.cmtpd(&["journal", "list", "--json"]);
+    assert!(listed.status.success() && !listed.out().contains("shop-secret-key"));
+    let config = fs::read_to_string(fixture.node.data().join("cmtpd.toml"));
     assert!(!config.unwrap_or_default().contains("shop-secret-key"));
 }
 
@@ -341,14 +318,14 @@ fn caller_identity_is_signed_with_a_shared_secret() {
     let service = Service::start(Command::new("python3").arg(example).arg(&secret).arg("0"));
     let to = format!("http://127.0.0.1:{}/hello", service.port());
     let by = |secret: &Path| routes("greeter", &to, &format!("secret = {{ file = {secret:?} }}"));
-    greets_callers(&Scene::new(&by(&secret)));
+    greets_callers(&Fixture::start(&by(&secret)));
     for (config, target, says) in [
         (by(&other), "0xS:greeter", "not signed by the node"),
         (routes("greeter", &to, ""), "0xS:greeter", "not signed by the node"),
         (by(&secret).replace(":greeter", ":welcome"), "0xS:welcome", "signed for another service"),
     ] {
-        let output = Scene::new(&config).call(target, &[]);
-        assert!(text(&output.stdout).contains(says), "{output:?}");
+        let output = Fixture::start(&config).call(target, &[]);
+        assert!(output.out().contains(says), "{output:?}");
     }
 }
 
@@ -366,20 +343,20 @@ fn route_accepts_hand_written_configuration() {
     );
     let node = Node::start_in(data.path(), &config, &[]);
     let token = node.grant(&home.did, &["--scope", "0xS:**"]);
-    let output = Scene { node, home, token }.call("0xS:greeter", &[]);
-    assert!(text(&output.stdout).starts_with("Hello, did:key:"), "{output:?}");
+    let output = Fixture { node, home, token }.call("0xS:greeter", &[]);
+    assert!(output.out().starts_with("Hello, did:key:"), "{output:?}");
 }
 
 #[test]
 fn the_node_adds_itself_to_via() {
     let service = echo(&["0"]);
     let to = format!("http://127.0.0.1:{}/", service.port());
-    let scene = Scene::new(&routes("echoes", &to, "headers = [\"via\"]"));
+    let fixture = Fixture::start(&routes("echoes", &to, "headers = [\"via\"]"));
     for (arguments, via) in
         [(&[][..], "CMTP/0 cmtpd"), (&["-H", "via: 1.1 edge"], "1.1 edge, CMTP/0 cmtpd")]
     {
         let seen: serde_json::Value =
-            serde_json::from_slice(&scene.call("0xS:echoes", arguments).stdout).unwrap();
+            serde_json::from_slice(&fixture.call("0xS:echoes", arguments).stdout).unwrap();
         assert_eq!(seen["headers"]["via"], via);
     }
 }
@@ -393,35 +370,35 @@ async fn caller_identity_is_signed_with_a_published_key() {
     let _service = Service::start(Command::new("node").arg(example).args([&keys, &port]));
     let to = format!("http://127.0.0.1:{port}/hello");
     let by_key = routes("greeter", &to, "sign = true");
-    let scene = Scene::new(&format!("[http]\nlisten = \"127.0.0.1:{http}\"\n{by_key}"));
-    greets_callers(&scene);
+    let fixture = Fixture::start(&format!("[http]\nlisten = \"127.0.0.1:{http}\"\n{by_key}"));
+    greets_callers(&fixture);
     let served = || text(&get(http, "/.well-known/jwks.json").unwrap().1);
     let before = served();
-    assert_eq!(text(&scene.node.cmtpd(&["keys", "jwks"]).stdout).trim_end(), before);
+    assert_eq!(fixture.node.cmtpd(&["keys", "jwks"]).out().trim_end(), before);
     // After an emergency rotation, the service finds the new key.
-    let rotated = scene.node.cmtpd(&["keys", "rotate", "--now"]);
-    assert!(rotated.status.success(), "{rotated:?}");
+    let rotated = fixture.node.cmtpd(&["keys", "rotate", "--now"]);
+    rotated.succeeded();
     until("the node has a new key", async || served() != before).await;
-    let token = scene.node.grant(&scene.home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
-    let scene = Scene { token, ..scene };
+    let token = fixture.node.grant(&fixture.home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+    let fixture = Fixture { token, ..fixture };
     until("the service has it, too", async || {
-        text(&scene.call("0xS:greeter", &[]).stdout).starts_with("Hello, did:")
+        fixture.call("0xS:greeter", &[]).out().starts_with("Hello, did:")
     })
     .await;
     for (config, target, says) in [
         (by_key.clone(), "0xS:greeter", "not signed by the node"),
         (routes("greeter", &to, ""), "0xS:greeter", "not signed by the node"),
     ] {
-        let output = Scene::new(&config).call(target, &[]);
-        assert!(text(&output.stdout).contains(says), "{output:?}");
+        let output = Fixture::start(&config).call(target, &[]);
+        assert!(output.out().contains(says), "{output:?}");
     }
 }
 
 /// Checks the greeting for reads and writes, with a query and a body.
-fn greets_callers(scene: &Scene) {
+fn greets_callers(fixture: &Fixture) {
     for (target, more) in [("0xS:greeter?a=b", vec![]), ("0xSW:greeter", vec!["--data", "é"])] {
-        let output = scene.call(target, &more);
-        assert_eq!(text(&output.stdout), format!("Hello, {}!\n", scene.home.did), "{output:?}");
+        let output = fixture.call(target, &more);
+        assert_eq!(output.out(), format!("Hello, {}!\n", fixture.home.did), "{output:?}");
     }
 }
 

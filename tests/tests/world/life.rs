@@ -6,7 +6,7 @@ use std::net::UdpSocket;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
@@ -17,12 +17,8 @@ use cmtp_tests::clock::Clock;
 use cmtp_tests::http::get;
 use cmtp_tests::load::Caller;
 use cmtp_tests::wire::{Ending, Wire, salt};
-use cmtp_tests::{Home, Node, binary, python, reserve_port, until};
+use cmtp_tests::{Home, Node, OutputExt, binary, python, reserve_port, until};
 use data_encoding::HEXLOWER;
-
-fn said(output: &Output) -> String {
-    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
-}
 
 /// Returns the status of a call, or `None` on timeout.
 async fn status(caller: &Caller, target: &str) -> Option<Status> {
@@ -79,8 +75,8 @@ async fn unwritable_output_does_not_stop_the_node() {
     // A command reports that its output was lost.
     let mut did = Command::new(binary("cmtpd"));
     let output = did.args(["did", "--data"]).arg(folder.path()).stdout(full()).output().unwrap();
-    assert_eq!(output.status.code(), Some(1));
-    assert!(said(&output).contains("standard output: No space left"), "{}", said(&output));
+    output.exited(1);
+    assert!(output.both().contains("standard output: No space left"), "{}", output.both());
 }
 
 #[test]
@@ -126,7 +122,7 @@ fn log_has_no_colours_when_disabled() {
         // The node cannot bind this address, so it exits.
         command.args(["serve", "--listen", "192.0.2.1:1", "--data"]).arg(folder.path());
         command.env("TERM", "xterm").env_remove("NO_COLOR").env(variable.0, variable.1);
-        said(&command.output().unwrap())
+        command.output().unwrap().both()
     };
     assert!(log(("NO_COLOR", "")).contains("\x1b["));
     let plain = log(("NO_COLOR", "1"));
@@ -166,8 +162,7 @@ fn stop(mut node: Node) {
 fn clock_was_behind(data: &Path, did: &str) -> u64 {
     let folder = data.to_str().unwrap();
     let output = Home::new().cmtp(["audit", "verify", folder, "--pin", did, "--json"]);
-    assert!(output.status.success(), "{}", said(&output));
-    let view: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let view = output.succeeded().json();
     view["counts"]["clock-behind"].as_u64().unwrap()
 }
 
@@ -175,7 +170,7 @@ fn clock_was_behind(data: &Path, did: &str) -> u64 {
 fn is_served(clock: &Clock, node: &Node) {
     let home = Home::new();
     let output = clock.cmtp(&home, &["call", &node.url("0xS:echo"), "--login", "--data", "hello"]);
-    assert!(output.status.success() && said(&output).contains("hello"), "{}", said(&output));
+    assert!(output.status.success() && output.both().contains("hello"), "{}", output.both());
 }
 
 #[test]
@@ -319,7 +314,7 @@ fn keys_that_are_not_yet_valid_are_reported() {
     // [NKY-14]
     let folder = tempfile::tempdir().unwrap();
     let made = Node::stopped(folder.path()).cmtpd(&["did"]);
-    assert!(made.status.success(), "{}", said(&made));
+    made.succeeded();
     let tomorrow = cmtp_tests::wire::now() + 86_400_000_000;
     begin_later(folder.path(), tomorrow);
     let port = reserve_port();
@@ -330,14 +325,14 @@ fn keys_that_are_not_yet_valid_are_reported() {
     assert!(health.starts_with(warning), "{health}");
     let call =
         |home: &Home| home.cmtp(["call", &node.url("0xS:echo"), "--login", "--data", "hello"]);
-    let refused = said(&call(&Home::new()));
+    let refused = call(&Home::new()).both();
     for part in ["clock says", "are not valid until", "cmtpd keys rotate"] {
         assert!(refused.contains(part), "{refused}");
     }
     assert!(!refused.contains("may be intercepted"), "{refused}");
     // Apply the fix that the message suggests.
     let rotated = node.cmtpd(&["keys", "rotate"]);
-    assert!(rotated.status.success(), "{}", said(&rotated));
+    rotated.succeeded();
     let home = Home::new();
     cmtp_tests::witness::until("a call succeeds", || call(&home).status.success().then_some(()));
 }
@@ -396,16 +391,16 @@ async fn files_written_by_root_belong_to_the_nodes_user() {
     let seal = connection.send(&write).await.unwrap().replay().message.seal.hash.to_string();
     for arguments in [&["keys", "rotate"][..], &["keys", "rotate", "--now"]] {
         let rotated = node.cmtpd(arguments);
-        assert!(rotated.status.success(), "{}", said(&rotated));
+        rotated.succeeded();
         // The next request is signed with the new keys, so the node must have loaded them.
         let persona = Home::new().did;
         let ended = node.cmtpd(&["hangup", &persona]);
-        assert!(ended.status.success(), "{}", said(&ended));
+        ended.succeeded();
         assert_eq!(status(&Caller::new(&node), "0xS:echo").await, Some(Status::OK));
     }
     stop(node);
     let erased = data.cmtpd(&["erase", "--forget", &seal, "--yes"]);
-    assert!(erased.status.success(), "{}", said(&erased));
+    erased.succeeded();
     // Existing files owned by root are handed over too.
     chown(service.folder.path().join("online.keys"), Some(0), Some(0)).unwrap();
     assert!(data.cmtpd(&["keys", "list"]).status.success());
@@ -420,7 +415,7 @@ fn a_witness_of_another_user_keeps_its_key() {
     let data = service.folder.path().to_str().unwrap();
     let witness = ["witness", "--vkey", "--data", data];
     let output = Command::new(binary("cmtpd")).args(witness).output().unwrap();
-    assert!(output.status.success(), "{}", said(&output));
+    output.succeeded();
     assert_eq!(service.foreign(), [] as [PathBuf; 0]);
 }
 
@@ -447,7 +442,7 @@ async fn unreadable_keys_are_loaded_once_readable() {
     // an explanation.
     fs::copy(node.data().join("address"), copy.path().join("address")).unwrap();
     let persona = Home::new().did;
-    let refused = said(&elsewhere.cmtpd(&["hangup", &persona]));
+    let refused = elsewhere.cmtpd(&["hangup", &persona]).both();
     assert!(refused.contains("the running node has key list 1, but"), "{refused}");
     OpenOptions::new()
         .append(true)
@@ -456,12 +451,12 @@ async fn unreadable_keys_are_loaded_once_readable() {
         .set_modified(std::time::SystemTime::now() + Duration::from_secs(1))
         .unwrap();
     let granted = elsewhere.cmtpd(&["grant", "--to", &persona, "--scope", "0xS:echo"]);
-    assert!(said(&granted).contains("the running node has key list 1, but"), "{}", said(&granted));
+    assert!(granted.both().contains("the running node has key list 1, but"), "{}", granted.both());
     // Only the file's owner changes.
     chown(&file, Some(USER), Some(USER)).unwrap();
     until("the node takes them over", async || health() == "ok\n").await;
     let ended = node.cmtpd(&["hangup", &persona]);
-    assert!(ended.status.success(), "{}", said(&ended));
+    ended.succeeded();
 }
 
 #[test]
@@ -485,7 +480,7 @@ fn volume_is_accepted_as_provisioned() {
     let home = Home::new();
     fs::set_permissions(home.file("identity"), fs::Permissions::from_mode(0o440)).unwrap();
     let shown = home.cmtp(["id", "show"]);
-    assert!(shown.status.success(), "{}", said(&shown));
+    shown.succeeded();
 }
 
 #[test]
@@ -502,7 +497,7 @@ fn a_container_needs_nothing_but_a_volume() {
     call.args(&bare[1..]).arg(binary("cmtp"));
     call.args(["call", &format!("cmtp://{}@{}/0xS:echo", node.did, node.address), "--login"]);
     let output = call.args(["--data", "hello"]).output().unwrap();
-    assert!(said(&output).contains("hello"), "{}", said(&output));
+    assert!(output.both().contains("hello"), "{}", output.both());
 }
 
 #[test]
@@ -528,12 +523,8 @@ with subprocess.Popen(serve, stdout=subprocess.PIPE, text=True) as node:
     apart.args(["--net", "--mount"]).arg(python().get_program()).args(["-c", code]);
     apart.arg(binary("cmtpd")).arg(binary("cmtp")).arg(folder.path());
     let output = apart.env("CMTP_HOME", home.file("")).output().unwrap();
-    assert!(output.status.success(), "this test needs root: {}", said(&output));
-    assert!(
-        String::from_utf8_lossy(&output.stdout).contains("localhost127.0.0.1"),
-        "{}",
-        said(&output)
-    );
+    assert!(output.status.success(), "this test needs root: {}", output.both());
+    assert!(output.out().contains("localhost127.0.0.1"), "{}", output.both());
 }
 
 #[test]
@@ -545,12 +536,12 @@ fn killed_node_blocks_no_later_command() {
     let old_address = UdpSocket::bind(&node.address).unwrap();
     old_address.set_nonblocking(true).unwrap();
     let erased = node.cmtpd(&["erase", "--redact", "4", "--yes"]);
-    assert!(erased.status.success(), "{}", said(&erased));
+    erased.succeeded();
     let received = old_address.recv(&mut [0]).map_err(|error| error.kind());
     assert_eq!(received, Err(io::ErrorKind::WouldBlock), "the command called the dead node");
     drop(old_address);
     let ended = node.cmtpd(&["hangup", &did]);
-    assert_eq!(ended.status.code(), Some(1));
+    ended.exited(1);
     node.restart();
 }
 
@@ -566,7 +557,7 @@ async fn operator_can_raise_the_body_limit() {
     let home = Home::new();
     let token = node.grant(&home.did, &["--scope", "0xS:**"]);
     let read = home.cmtp(["call", &node.url("0xS:0x001:large"), "--token", &token]);
-    assert_eq!(read.stdout.len(), 20_000_000, "{}", String::from_utf8_lossy(&read.stderr));
+    assert_eq!(read.stdout.len(), 20_000_000, "{}", read.err());
     let write = caller.write(&connection, "0xSW:0x001:large", &body(33_554_433));
     let refused = connection.send(&write).await.unwrap();
     assert_eq!(refused.status(), Status::BODY_TOO_LARGE);
@@ -576,9 +567,9 @@ async fn operator_can_raise_the_body_limit() {
     fs::write(&file, "body-max = 100000000\n").unwrap();
     let check = Command::new(binary("cmtpd")).arg("check-config").arg(&file).output().unwrap();
     // A node that already uses this configuration keeps working.
-    assert_eq!(check.status.code(), Some(0));
+    check.succeeded();
     for part in ["capped at 16777216", "raise limits.body-max to match (at most 134217728)"] {
-        assert!(said(&check).contains(part), "{}", said(&check));
+        assert!(check.both().contains(part), "{}", check.both());
     }
 }
 
@@ -598,7 +589,7 @@ fn caller_is_told_of_the_connection_limit() {
     let mut first = first.spawn().unwrap();
     let mut tick = [0];
     io::Read::read_exact(first.stdout.as_mut().unwrap(), &mut tick).unwrap();
-    let refused = said(&home.cmtp(["call", &url, "--token", &token]));
+    let refused = home.cmtp(["call", &url, "--token", &token]).both();
     assert!(refused.contains("connections-per-address-max under [limits]"), "{refused}");
     first.kill().unwrap();
     first.wait().unwrap();

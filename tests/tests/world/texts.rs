@@ -10,18 +10,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use cmtp_tests::witness::until;
-use cmtp_tests::{Home, Node, binary};
-
-fn said(output: &Output) -> String {
-    let [out, err] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
-    format!("{out}{err}")
-}
-
-/// Returns the output of a command that must succeed.
-fn printed(output: &Output) -> String {
-    assert!(output.status.success(), "{}", said(output));
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
+use cmtp_tests::{Home, Node, OutputExt, binary};
 
 fn utf16(text: &str) -> Vec<u8> {
     format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
@@ -61,18 +50,18 @@ fn passphrase_unlocks_in_any_equivalent_spelling() {
         (home, made)
     };
     let (home, made) = new("café noir".as_bytes());
-    printed(&made);
+    made.succeeded().out();
     let show = |passphrase: &str| {
         home.command().args(["id", "show"]).env("CMTP_PASSPHRASE", passphrase).output().unwrap()
     };
     for same in ["café noir", "cafe\u{301} noir", "café noir\n", "cafe\u{301} noir\r\n"] {
-        printed(&show(same));
+        show(same).succeeded().out();
     }
-    assert!(said(&show("cafe noir")).contains("wrong passphrase"));
+    assert!(show("cafe noir").both().contains("wrong passphrase"));
     // An undecodable passphrase is not treated as absent.
     let (home, made) = new(b"caf\xe9 noir");
-    assert_eq!(made.status.code(), Some(2), "{}", said(&made));
-    assert!(said(&made).contains("CMTP_PASSPHRASE is not valid UTF-8"), "{}", said(&made));
+    made.exited(2);
+    assert!(made.both().contains("CMTP_PASSPHRASE is not valid UTF-8"), "{}", made.both());
     assert!(!home.file("identity").exists());
 }
 
@@ -91,23 +80,23 @@ fn token_is_accepted_as_pasted() {
         format!("{}\n{}\n", &token[..76], &token[76..]),
     ]) {
         fs::write(&file, &text).unwrap();
-        assert_eq!(printed(&call(&format!("@{}", path(&file)))), "hello", "{text:?}");
-        assert_eq!(printed(&call(&text)), "hello", "{text:?}");
+        assert_eq!(call(&format!("@{}", path(&file))).succeeded().out(), "hello", "{text:?}");
+        assert_eq!(call(&text).succeeded().out(), "hello", "{text:?}");
     }
     let mut command = home.command();
     command.args(["call", &node.url("0xS:echo")]).env("CMTP_TOKEN", OsStr::from_bytes(b"caf\xe9"));
     let refused = command.output().expect("cmtp starts");
-    assert!(said(&refused).contains("CMTP_TOKEN is not valid UTF-8"), "{}", said(&refused));
+    assert!(refused.both().contains("CMTP_TOKEN is not valid UTF-8"), "{}", refused.both());
     fs::write(&file, utf16(&token)).unwrap();
     let refused = call(&format!("@{}", path(&file)));
-    assert_eq!(refused.status.code(), Some(2));
-    assert!(said(&refused).contains("token: it is text in UTF-16"), "{}", said(&refused));
+    refused.exited(2);
+    assert!(refused.both().contains("token: it is text in UTF-16"), "{}", refused.both());
 }
 
 #[test]
 fn root_words_are_accepted_as_written_down() {
     let home = Home::new();
-    let words = printed(&home.cmtp(["id", "backup", "--plain"]));
+    let words = home.cmtp(["id", "backup", "--plain"]).succeeded().out();
     let words: Vec<_> = words.split_whitespace().collect();
     let restore = |text: &[u8]| {
         let empty = Home::empty();
@@ -129,10 +118,10 @@ fn root_words_are_accepted_as_written_down() {
             .map(|row| format!("{}. {}  {}. {}\n", row + 1, words[row], row + 13, words[row + 12]))
             .collect(),
     ] {
-        assert_eq!(printed(&restore(text.as_bytes())).trim(), home.did, "{text}");
+        assert_eq!(restore(text.as_bytes()).succeeded().out().trim(), home.did, "{text}");
     }
     let refused = restore(&utf16(&words.join(" ")));
-    assert!(said(&refused).contains("standard input: it is text in UTF-16"), "{}", said(&refused));
+    assert!(refused.both().contains("standard input: it is text in UTF-16"), "{}", refused.both());
 }
 
 #[test]
@@ -149,17 +138,17 @@ fn operator_files_are_read_as_saved() {
     fs::write(at("node.toml"), &configuration).unwrap();
     let check = || cmtpd(&["check-config", path(&at("node.toml"))]);
     let issuer = || cmtpd(&["issuer", "check", "corp", "--config", path(&at("node.toml"))]);
-    let (clean, listed) = (printed(&check()), printed(&issuer()));
+    let (clean, listed) = (check().succeeded().out(), issuer().succeeded().out());
     for text in as_saved(&configuration) {
         fs::write(at("node.toml"), &text).unwrap();
-        assert_eq!(printed(&check()), clean, "{text:?}");
+        assert_eq!(check().succeeded().out(), clean, "{text:?}");
     }
     for text in as_saved(&keys.replace(',', ",\n")) {
         fs::write(at("keys.json"), &text).unwrap();
-        assert_eq!(printed(&issuer()), listed, "{text:?}");
+        assert_eq!(issuer().succeeded().out(), listed, "{text:?}");
     }
     fs::write(at("keys.json"), utf16(keys)).unwrap();
-    assert!(said(&check()).contains("keys.json: it is text in UTF-16"), "{}", said(&check()));
+    assert!(check().both().contains("keys.json: it is text in UTF-16"), "{}", check().both());
 }
 
 #[test]
@@ -170,25 +159,25 @@ fn ineffective_policy_is_rejected_or_reported() {
     fs::write(at("a.cedar"), "permit (principal, action, resource);\n").unwrap();
     fs::write(at("deny.cedar.txt"), "forbid (principal, action, resource);\n").unwrap();
     let checked = check();
-    printed(&checked);
-    assert!(said(&checked).contains("cmtpd: deny.cedar.txt is skipped"), "{}", said(&checked));
-    assert!(!said(&checked).contains("cmtpd: cmtpd:"), "{}", said(&checked));
+    checked.succeeded().out();
+    assert!(checked.both().contains("cmtpd: deny.cedar.txt is skipped"), "{}", checked.both());
+    assert!(!checked.both().contains("cmtpd: cmtpd:"), "{}", checked.both());
     fs::write(
         at("b.cedar"),
         "\nforbid (principal, action, resource in Fqmn::\"0xSW:0x001:color\");",
     )
     .unwrap();
     let refused = check();
-    assert_eq!(refused.status.code(), Some(1));
+    refused.exited(1);
     let names = ["b.cedar, line 2, policy b#0", "write Fqmn::\"0xS:0x001:color\""];
-    assert!(names.iter().all(|name| said(&refused).contains(name)), "{}", said(&refused));
+    assert!(names.iter().all(|name| refused.both().contains(name)), "{}", refused.both());
     // cedar-policy reports `in` on a string as an error only at evaluation.
     fs::write(
         at("b.cedar"),
         "permit (principal, action, resource);\nforbid (principal, action, resource) when { context.granted in [\"operator\"] };",
     )
     .unwrap();
-    assert!(said(&check()).contains("b.cedar, line 2"), "{}", said(&check()));
+    assert!(check().both().contains("b.cedar, line 2"), "{}", check().both());
 }
 
 #[test]
@@ -199,12 +188,12 @@ fn misspelled_condition_is_not_sent() {
         let url = node.url("0xSW:0x001:color");
         home.cmtp(["call", &url, "--data", value, "--token", &token, "-H", field])
     };
-    printed(&write("blue", "if-state-version: \"0\""));
+    write("blue", "if-state-version: \"0\"").succeeded().out();
     let refused = write("red", "if_state_version: 99");
-    assert_eq!(refused.status.code(), Some(2));
-    assert!(said(&refused).contains("spelled if-state-version"), "{}", said(&refused));
+    refused.exited(2);
+    assert!(refused.both().contains("spelled if-state-version"), "{}", refused.both());
     let read = home.cmtp(["call", &node.url("0xS:0x001:color"), "--token", &token]);
-    assert_eq!(printed(&read), "blue");
+    assert_eq!(read.succeeded().out(), "blue");
 }
 
 #[test]
@@ -213,11 +202,11 @@ fn unreadable_known_nodes_are_not_treated_as_empty() {
     let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
     let (answer, known) = (home.file("a.cmtp"), home.file("known_nodes"));
     let save = ["call", &node.url("0xS:echo"), "--token", &token, "--save", path(&answer)];
-    printed(&home.cmtp(save));
+    home.cmtp(save).succeeded().out();
     let clean = fs::read_to_string(&known).unwrap();
     for text in as_saved(&clean) {
         fs::write(&known, &text).unwrap();
-        printed(&home.cmtp(["verify", path(&answer)]));
+        home.cmtp(["verify", path(&answer)]).succeeded().out();
     }
     for (bytes, says) in [
         (utf16(&clean), "known_nodes: it is text in UTF-16"),
@@ -229,10 +218,10 @@ fn unreadable_known_nodes_are_not_treated_as_empty() {
             [vec!["verify", path(&answer)], vec!["disclose", path(&answer), "-o", path(&copy)]]
         {
             let refused = home.cmtp(arguments);
-            assert_eq!(refused.status.code(), Some(2), "{}", said(&refused));
-            assert!(said(&refused).contains(says), "{}", said(&refused));
+            refused.exited(2);
+            assert!(refused.both().contains(says), "{}", refused.both());
         }
-        printed(&home.cmtp(["verify", path(&answer), "--pin", &node.did]));
+        home.cmtp(["verify", path(&answer), "--pin", &node.did]).succeeded().out();
     }
 }
 
@@ -247,18 +236,18 @@ fn no_directory_named_tilde_is_created() {
         }
         command.env("HOME", user.path()).env(variable, "~/by-variable").output().unwrap()
     };
-    let did = printed(&run("cmtp", &["id", "new"], "CMTP_HOME"));
+    let did = run("cmtp", &["id", "new"], "CMTP_HOME").succeeded().out();
     assert!(user.path().join("by-variable/identity").exists());
     assert!(did.starts_with("did:key:"));
-    printed(&run("cmtpd", &["did"], "CMTPD_DATA"));
+    run("cmtpd", &["did"], "CMTPD_DATA").succeeded().out();
     assert!(user.path().join("by-variable/node.key").exists());
-    printed(&run("cmtpd", &["did", "--data=~/by-flag"], "X"));
+    run("cmtpd", &["did", "--data=~/by-flag"], "X").succeeded().out();
     fs::write(folder.path().join("node.toml"), "data = \"~/by-file\"\n").unwrap();
-    printed(&run("cmtpd", &["did", "--config", "node.toml"], "X"));
+    run("cmtpd", &["did", "--config", "node.toml"], "X").succeeded().out();
     assert!(user.path().join("by-flag/node.key").exists());
     assert!(user.path().join("by-file/node.key").exists());
     let refused = run("cmtpd", &["did", "--data=~ann/node"], "X");
-    assert!(said(&refused).contains("~ann/node: ~user is not expanded"), "{}", said(&refused));
+    assert!(refused.both().contains("~ann/node: ~user is not expanded"), "{}", refused.both());
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1, "there is a folder more");
     // The other variable applies only if nothing was stored before.
     fs::create_dir(user.path().join("xdg")).unwrap();
@@ -267,12 +256,12 @@ fn no_directory_named_tilde_is_created() {
         command.args(["id", "new"]).env_remove("CMTP_HOME").env("HOME", user.path());
         command.env("XDG_CONFIG_HOME", xdg).stdin(Stdio::null()).output().unwrap()
     };
-    printed(&show(""));
+    show("").succeeded().out();
     assert!(user.path().join(".config/cmtp/identity").exists());
-    let there = said(&show(path(&user.path().join("xdg"))));
+    let there = show(path(&user.path().join("xdg"))).both();
     assert!(there.contains(".config/cmtp/identity already holds an identity"), "{there}");
     fs::rename(user.path().join(".config"), user.path().join("before")).unwrap();
-    printed(&show(path(&user.path().join("xdg"))));
+    show(path(&user.path().join("xdg"))).succeeded().out();
     assert!(user.path().join("xdg/cmtp/identity").exists());
 }
 
@@ -303,19 +292,19 @@ fn output_path_is_written_to_and_keeps_its_file_type() {
         let url = node.url("0xS:echo");
         home.cmtp(["call", &url, "--data", "hello", "--token", &token, "--save", path(to)])
     };
-    assert_eq!(printed(&save(&file)), "hello");
+    assert_eq!(save(&file).succeeded().out(), "hello");
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     // Without a writer, the reader would block indefinitely.
     let mut reader = Command::new("timeout");
     let reader = reader.args(["20", "cat"]).arg(&pipe).stdout(Stdio::piped()).spawn().unwrap();
-    printed(&save(&pipe));
+    save(&pipe).succeeded().out();
     fs::write(home.file("b.cmtp"), reader.wait_with_output().unwrap().stdout).unwrap();
-    printed(&home.cmtp(["verify", path(&home.file("b.cmtp"))]));
+    home.cmtp(["verify", path(&home.file("b.cmtp"))]).succeeded().out();
     fs::write(&file, "").unwrap();
     symlink("a.cmtp", &link).unwrap();
-    printed(&save(&link));
+    save(&link).succeeded().out();
     assert!(link.is_symlink());
-    printed(&home.cmtp(["verify", path(&file)]));
+    home.cmtp(["verify", path(&file)]).succeeded().out();
     // Write to the same file as the response. Neither overwrites the other.
     let mut command = home.command();
     command.args(["call", &node.url("0xS:echo"), "--data", "hello", "--token", &token]);
@@ -329,11 +318,11 @@ fn output_path_is_written_to_and_keeps_its_file_type() {
     let mut command = Command::new("unshare");
     command.args(["-m", "sh", "-c", mount]).arg(&file).arg(binary("cmtp"));
     command.args(["call", &node.url("0xS:echo"), "--token", &token, "--save", path(&file)]);
-    printed(&command.env("CMTP_HOME", home.file("")).output().expect("unshare starts"));
-    printed(&home.cmtp(["verify", path(&file)]));
+    command.env("CMTP_HOME", home.file("")).output().expect("unshare starts").succeeded().out();
+    home.cmtp(["verify", path(&file)]).succeeded().out();
     symlink("/dev/null", home.file("null")).unwrap();
     let disclosed = home.cmtp(["disclose", path(&file), "-o", path(&home.file("null"))]);
-    printed(&disclosed);
+    disclosed.succeeded().out();
     assert!(home.file("null").is_symlink());
 }
 
@@ -346,15 +335,15 @@ fn group_readable_mounted_secret_is_accepted() {
         home.cmtp(["id", "show"])
     };
     for mode in [0o400, 0o440, 0o600, 0o640] {
-        assert_eq!(printed(&show(mode)).trim(), home.did, "{mode:o}");
+        assert_eq!(show(mode).succeeded().out().trim(), home.did, "{mode:o}");
     }
     for mode in [0o444, 0o604, 0o660, 0o644] {
-        let refused = said(&show(mode));
+        let refused = show(mode).both();
         assert!(refused.contains("chmod 600") && refused.contains("defaultMode"), "{refused}");
     }
     // The file belongs to a group that the process is not in.
     if std::os::unix::fs::chown(&identity, None, Some(54_321)).is_ok() {
-        assert!(said(&show(0o440)).contains("accessible to other users"));
+        assert!(show(0o440).both().contains("accessible to other users"));
     }
 }
 
@@ -373,8 +362,8 @@ fn read_only_home_does_not_prevent_calls() {
     };
     let url = node.url("0xS:echo");
     let named = url.replace("cmtp://", &format!("cmtp://{}@", node.did));
-    assert_eq!(printed(&call(&[&named])), "hello");
-    assert_eq!(printed(&call(&[&url, "--pin", &node.did])), "hello");
-    let refused = said(&call(&[&url]));
+    assert_eq!(call(&[&named]).succeeded().out(), "hello");
+    assert_eq!(call(&[&url, "--pin", &node.did]).succeeded().out(), "hello");
+    let refused = call(&[&url]).both();
     assert!(refused.contains(&format!("--pin {}", node.did)), "{refused}");
 }

@@ -1,7 +1,7 @@
 //! The limits of each user.
 
 use cmtp_client::program::raise_descriptor_limit;
-use cmtp_tests::until;
+use cmtp_tests::{OutputExt, until};
 
 use super::super::client::Call;
 use super::super::scene::Stream;
@@ -90,8 +90,7 @@ async fn a_thousand_users_stream_while_one_floods_and_cancels() {
     for stream in &mut streams {
         assert_eq!(stream.client.part().unwrap(), b"data: 1\n\n");
     }
-    let sessions =
-        String::from_utf8(shared.scene.node.cmtpd(&["sessions", "--json"]).stdout).unwrap();
+    let sessions = shared.scene.node.cmtpd(&["sessions", "--json"]).out();
     let door_key = upstream.take()[0].header("cmtp-caller").to_owned();
     assert_eq!(sessions.matches(&door_key).count(), 1, "{sessions}");
 }

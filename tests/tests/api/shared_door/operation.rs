@@ -7,7 +7,7 @@ use std::process::Command;
 use cmtp_tests::cluster::{Cluster, write_policies};
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::shared_door::DoorState;
-use cmtp_tests::{reserve_port, signal, stdout_of, until};
+use cmtp_tests::{OutputExt, reserve_port, signal, stdout_of, until};
 
 use super::super::client::Call;
 use super::super::scene::{SHOP, Scene};
@@ -59,7 +59,7 @@ fn an_unusable_certificate_stops_the_start_and_names_the_cause() {
     ] {
         let mut command = state.command(&["--listen", "127.0.0.1:0"]);
         let output = command.arg("--cert").arg(cert).arg("--key").arg(key).output().unwrap();
-        let error = String::from_utf8_lossy(&output.stderr);
+        let error = output.err();
         assert!(output.status.code() == Some(1) && error.contains(cause), "{error}");
     }
 }
