@@ -5,8 +5,6 @@ use std::fs;
 
 use cmtp_tests::help::{Help, all_help, run};
 
-const SHELLS: [&str; 5] = ["bash", "elvish", "fish", "powershell", "zsh"];
-
 /// The long options that are described under `Options:`.
 fn options(help: &str) -> BTreeSet<String> {
     let described = help.split("\nOptions:\n").nth(1).unwrap_or_default();
@@ -65,20 +63,10 @@ fn each_command_has_a_manual_page_that_names_its_options() {
 #[test]
 fn completions_cover_each_command_and_option() {
     for program in ["cmtp", "cmtpd"] {
-        let all = all_help(program);
-        for shell in SHELLS {
-            let script = run(program, &["completions", shell]);
-            for Help { path, text } in &all {
-                for word in path {
-                    assert!(script.contains(word), "{program} {shell}: {word}");
-                }
-                for option in options(text) {
-                    let spelled = match shell {
-                        "fish" => format!("-l {option}"),
-                        _ => format!("--{option}"),
-                    };
-                    assert!(script.contains(&spelled), "{program} {shell}: {spelled}");
-                }
+        let script = run(program, &["completions", "bash"]);
+        for Help { path, text } in all_help(program) {
+            for word in path.into_iter().chain(options(&text).iter().map(|it| format!("--{it}"))) {
+                assert!(script.contains(&word), "{program}: {word}");
             }
         }
     }

@@ -108,6 +108,7 @@ const QUANTUM: usize = 4 * 1024;
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
     use futures::future::join_all;
 
     use super::*;
@@ -122,7 +123,14 @@ mod tests {
     /// Returns the order in which requests are served. Each is an address and the length of its
     /// head.
     async fn order(requests: &[(u8, usize)]) -> Vec<u8> {
-        let (fair, accounts) = (Arc::new(FairQueue::default()), accounts());
+        order_in(&Arc::default(), &accounts(), requests).await
+    }
+
+    async fn order_in(
+        fair: &Arc<FairQueue>,
+        accounts: &[Arc<Account>],
+        requests: &[(u8, usize)],
+    ) -> Vec<u8> {
         let served = Mutex::new(Vec::new());
         join_all(requests.iter().map(async |&(sender, bytes)| {
             fair.take(&accounts[usize::from(sender)], bytes).await;
@@ -153,17 +161,19 @@ mod tests {
 
     #[tokio::test]
     async fn a_cancelled_request_takes_no_turn() {
-        let (fair, [alice, bob]) = (Arc::new(FairQueue::default()), accounts());
-        let mut given_up: Vec<_> = (0..9).map(|_| Box::pin(fair.take(&alice, 1))).collect();
-        for waits in &mut given_up {
-            let _first_goes_on = futures::poll!(waits);
+        // [LIM-14]
+        let fair = Arc::new(FairQueue::default());
+        let accounts = accounts();
+        fair.take(&accounts[0], 1).await;
+        for _ in 0..8 {
+            assert!(fair.take(&accounts[0], 1).now_or_never().is_none(), "it must wait");
         }
-        drop(given_up);
-        fair.take(&alice, 1).await;
-        fair.take(&bob, 1).await;
-        // With no waiters left, the background task exits.
-        while !fair.queues().is_empty() {
+        // The first address has the next turn after the second one's first.
+        let order = order_in(&fair, &accounts, &[(0, 1), (1, 1), (1, 1), (1, 1)]).await;
+        assert_eq!(order, [1, 0, 1, 1]);
+        for _round in 0..10 {
             yield_now().await;
         }
+        assert_eq!(Arc::strong_count(&fair), 1, "the background task has not exited");
     }
 }
