@@ -62,7 +62,8 @@ engines() {
     tests/install contracts
     build_tool engines
     "$CMTP_BIN/engines" bench
-    cargo test --release --workspace --test all --locked -- contracts::hostile:: --nocapture --ignored
+    build_tool hostile
+    "$CMTP_BIN/hostile"
 }
 
 named_suite cosmwasm "cw721-base and the Rust template on cosmwasm-std 3, in both engines"

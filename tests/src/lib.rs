@@ -5,6 +5,7 @@
 pub mod archive;
 pub mod clock;
 pub mod cluster;
+pub mod contracts;
 pub mod door;
 mod fixture;
 pub mod forged;

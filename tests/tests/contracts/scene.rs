@@ -3,15 +3,13 @@
 use std::fs;
 use std::process::Command;
 
-use cmtp_client::{Answer, Connection, Request};
-use cmtp_codec::{Digest, Fqmn};
+use cmtp_client::Answer;
+use cmtp_codec::Digest;
 use cmtp_tests::clock::Clock;
-use cmtp_tests::load::Caller;
+pub use cmtp_tests::contracts::{ALL, Person, said};
 use cmtp_tests::modules::built;
 use cmtp_tests::{CONTRACT_PRIORITY, Home, Node, binary};
 use serde_json::{Value, json};
-
-pub const ALL: &str = "--scope 0xA:** --write 0xA:** --write 0xA:code:** --scope 0xS:** --write 0xS:** --scope 0xR:** --write 0xR:**";
 
 /// Settings for a contract that may read everything.
 pub fn reads_all() -> Value {
@@ -34,81 +32,8 @@ pub async fn on_both_engines<T>(test: impl AsyncFn(&Node) -> T) -> [T; 2] {
     [on(false).await, on(true).await]
 }
 
-pub struct Person {
-    pub caller: Caller,
-    pub connection: Connection,
-    pub did: String,
-}
-
-impl Person {
-    pub async fn new(node: &Node, grant: &str) -> Self {
-        let caller = Caller::allowed(node, &Vec::from_iter(grant.split(' ')));
-        Self { connection: caller.connect().await, did: caller.did().to_string(), caller }
-    }
-
-    pub async fn reconnect(&mut self) {
-        self.connection = self.caller.connect().await;
-    }
-
-    pub async fn send(&self, target: &str, body: impl Into<Vec<u8>>) -> Answer {
-        let (request, body) = (Request::new(Fqmn::parse(target).unwrap()), body.into());
-        self.connection
-            .call(if body.is_empty() { request } else { request.body(body) })
-            .await
-            .unwrap()
-    }
-
-    /// Returns the response body, or the status and reason of an error.
-    pub async fn says(&self, target: &str, message: impl ToString) -> String {
-        said(&self.send(target, message.to_string()).await)
-    }
-
-    pub async fn json(&self, target: &str, message: Value) -> Value {
-        let answer = self.send(target, message.to_string()).await;
-        assert!(answer.is_success(), "{target} {message}: {}", said(&answer));
-        serde_json::from_str(&said(&answer)).unwrap_or_default()
-    }
-
-    /// Returns the probe's response to `steps`.
-    pub async fn does(&self, target: &str, steps: Value) -> String {
-        self.says(target, json!({ "do": steps })).await
-    }
-
-    /// Returns the contract's address. Unless `settings` has `reads`, the contract declares none.
-    pub async fn install(&self, name: &str, module: &str, settings: Value) -> String {
-        self.install_module(name, &built(module), settings).await
-    }
-
-    pub async fn install_module(&self, name: &str, module: &[u8], mut settings: Value) -> String {
-        let code = Digest::of(module).to_string();
-        assert_eq!(said(&self.deploy(module).await), json!({ "code": code }).to_string());
-        settings["code"] = code.into();
-        let made = self.json(&format!("0xAW:code:instantiate:{name}"), settings).await;
-        made["address"].as_str().unwrap().to_owned()
-    }
-
-    /// Deploys a module. The compiler runs at low priority, so on a busy machine it can outlast the
-    /// request timeout.
-    pub async fn deploy(&self, module: &[u8]) -> Answer {
-        for _ in 0..9 {
-            let answer = self.send("0xAW:code:deploy", module).await;
-            if answer.status().0 != 504 {
-                return answer;
-            }
-        }
-        panic!("it is never compiled");
-    }
-}
-
 pub fn code(module: &str) -> String {
     Digest::of(&built(module)).to_string()
-}
-
-pub fn said(answer: &Answer) -> String {
-    match answer.is_success() {
-        true => String::from_utf8_lossy(&answer.body().unwrap_or_default()).into_owned(),
-        false => format!("{} {}", answer.status().0, answer.detail().unwrap_or_default()),
-    }
 }
 
 #[track_caller]
