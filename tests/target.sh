@@ -51,7 +51,8 @@ export CMTP_LINTERS="$CARGO_TARGET_DIR/linters"
 export NODE_PATH="$CARGO_TARGET_DIR/npm/node_modules"
 export GOCACHE="$CARGO_TARGET_DIR/go-cache"
 # Only once, though these scripts call each other: Cargo rebuilds PyO3 whenever PATH changes.
-[[ :$PATH: = *":$CARGO_TARGET_DIR/nextest/bin:"* ]] || export PATH="$CARGO_TARGET_DIR/nextest/bin:$PATH"
+[[ :$PATH: = *":$CARGO_TARGET_DIR/nextest/bin:"* ]] ||
+    export PATH="$CARGO_TARGET_DIR/nextest/bin:$CARGO_TARGET_DIR/deny/bin:$PATH"
 
 # Packages are installed without bytecode. Python must cache it, or each process compiles all its imports.
 unset PYTHONDONTWRITEBYTECODE
