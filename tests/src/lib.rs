@@ -26,6 +26,7 @@ mod output;
 mod port;
 pub mod session;
 pub mod shared_door;
+mod size;
 mod typing;
 mod verdict;
 mod volume;
@@ -47,6 +48,7 @@ pub use crate::kill_point::KillPoint;
 pub use crate::nats::round_trip;
 pub use crate::output::{OutputExt, text};
 pub use crate::port::reserve_port;
+pub use crate::size::{size, size_from};
 pub use crate::verdict::Verdict;
 pub use crate::volume::{Ballast, Frozen, Volume};
 

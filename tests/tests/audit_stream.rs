@@ -13,7 +13,7 @@ use cmtp_client::{Connection, Request, Streaming};
 use cmtp_codec::{Entry, Fqmn};
 use cmtp_spec::{Status, binding, limits};
 use cmtp_tests::load::{self, Caller, Load, Receipt};
-use cmtp_tests::{NatsServer, Node, PACE, copy, reserve_port, until};
+use cmtp_tests::{NatsServer, Node, PACE, copy, reserve_port, size, until};
 use data_encoding::{BASE64, HEXLOWER};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -151,7 +151,8 @@ async fn reader_sees_every_index_once_across_kills() {
         tokio::spawn(Arc::clone(&load).write(Arc::clone(&caller), target, slot))
     };
     let slots: Vec<_> = (0..SLOTS).map(write).collect();
-    for round in 0..KILLS {
+    let kills = size(4, 20);
+    for round in 0..kills {
         // Wait for the stream to resume, or this would be one long outage.
         let before = load.received();
         let index = before.iter().map(|it| it.index).max().unwrap_or_default();
@@ -169,7 +170,7 @@ async fn reader_sees_every_index_once_across_kills() {
             tokio::task::block_in_place(|| server.nats.restart());
         }
     }
-    for _ in 0..3 {
+    for _ in 0..size(1, 3) {
         load.reached(load.received().len() + 50).await;
         node.kill();
         tokio::task::block_in_place(|| node.restart());
@@ -187,7 +188,7 @@ async fn reader_sees_every_index_once_across_kills() {
     // JetStream's replies go to the publisher, not to requests that await a service.
     assert_eq!(counter(metrics, "cmtpd_bus_late_replies_total"), 0);
     assert_same(&reached.borrow(), &node);
-    println!("{KILLS} kills of nats-server, {} of the node, {entries} entries", KILLS / 4 + 3);
+    println!("{kills} kills of nats-server, {entries} entries");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -481,7 +482,6 @@ fn counter(metrics: SocketAddr, name: &str) -> u64 {
     line.unwrap_or_else(|| panic!("{name}: {text}")).parse().unwrap()
 }
 
-const KILLS: usize = 20;
 const SLOTS: usize = 8;
 /// Timeout for one read attempt, which may get no response after a kill.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -6,13 +6,13 @@ use std::process::{Command, Output};
 use cmtp_codec::SigningKey;
 use cmtp_codec::log::{NoteKind, VerifierKey};
 use cmtp_tests::wire::Wire;
-use cmtp_tests::{Home, Node, OutputExt, reserve_port};
+use cmtp_tests::{Home, Node, OutputExt, reserve_port, size, size_from};
 
 #[tokio::test]
 async fn go_verifies_a_log_under_load_and_rejects_a_changed_one() {
     // [LOG-1] [LOG-3] [LOG-4] [LOG-6] The Go verifier knows the C2SP formats and shares no code
     // with this project.
-    let until: u64 = std::env::var("CMTP_LOG_ENTRIES").map_or(6_000, |it| it.parse().unwrap());
+    let until: u64 = size_from("CMTP_LOG_ENTRIES", 1_000, 6_000);
     let port = reserve_port();
     let node = Node::start(&format!(
         "[http]
@@ -26,13 +26,14 @@ interval-ms = 50"
     // The duration outlasts the audit. The process is killed on drop.
     let load = home.bench(&node, ["--seconds", "600", "--in-flight", "256", "--verify", "64"]);
     let until = until.to_string();
+    let inclusions = size(200, 1_000);
     let output = audit.run(&[
         "--until",
         &until,
         "--patience",
         "10m",
         "--inclusions",
-        "1000",
+        &inclusions.to_string(),
         "--sizes",
         "20",
     ]);
@@ -48,8 +49,8 @@ interval-ms = 50"
         .collect();
     let size = counts["size"];
     assert!(size >= until.parse().unwrap());
-    assert_eq!((counts["inclusions"], counts["sizes"], counts["pairs"]), (1_000, 20, 190));
-    assert!(counts["compared"] >= 1_000, "{said}");
+    assert_eq!((counts["inclusions"], counts["sizes"], counts["pairs"]), (inclusions, 20, 190));
+    assert!(counts["compared"] >= inclusions, "{said}");
     // A tree of more than 256 tiles has another level above the tile roots.
     let levels = u64::from((size - 1).ilog(256)) + 1;
     assert_eq!(counts["levels"], levels, "{said}");

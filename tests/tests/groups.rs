@@ -15,7 +15,7 @@ use cmtp_client::{Channel, Event, Events, Group, Request};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_tests::jetstream::Shop;
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Home, Node, OutputExt, Running};
+use cmtp_tests::{Home, Node, OutputExt, Running, size_from};
 use futures::StreamExt;
 use futures::future::join_all;
 use serde_json::Value;
@@ -212,8 +212,8 @@ const KEYS: u64 = 500;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_group_gets_each_event_despite_member_and_node_crashes() {
     // [GRP-2] [GRP-3] [GRP-4]
-    let given = |name: &str| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
-    let (rounds, count) = (given("CMTP_ROUNDS").unwrap_or(2), given("CMTP_EVENTS").unwrap_or(1000));
+    let rounds: u64 = size_from("CMTP_ROUNDS", 1, 2);
+    let count: u64 = size_from("CMTP_EVENTS", 300, 1_000);
     let mut node = Node::start("");
     let caller = Caller::allowed(&node, &["--scope", "0xE:**", "--write", "0xE:**"]);
     let mut shop = Shop::new(&node).await;

@@ -16,7 +16,7 @@ use cmtp_spec::{FieldIndex, Step};
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::http::Service;
 use cmtp_tests::shared_door::DoorState;
-use cmtp_tests::{Home, Node, files, parity_python, root, stdout_of, until};
+use cmtp_tests::{Home, Node, files, parity_python, root, size, stdout_of, until};
 use serde_json::Value;
 
 /// A node with the API `app`, and a user's own door.
@@ -115,25 +115,27 @@ fn serve(command: &mut Command) -> Service {
 }
 
 #[tokio::test]
-async fn both_clients_call_grpcio_through_an_own_door() {
+async fn clients_call_grpcio_through_an_own_door() {
     let server = serve(&mut script("server.py"));
     let scene = Scene::new(server.port(), "");
     scene.compare(&mut script("client.py"), &server, &scene.door).await;
     // The cancelled upload did not reach the service as a complete one.
     let counts = stdout_of(script("count.py").arg(server.port().to_string()));
     assert_eq!(serde_json::from_str::<Value>(&counts).unwrap()["uploads"], 4);
-    scene.compare(&mut script("client.js"), &server, &scene.door).await;
+    if size(false, true) {
+        scene.compare(&mut script("client.js"), &server, &scene.door).await;
+    }
 }
 
 #[tokio::test]
-async fn both_clients_call_grpc_js_through_a_shared_door() {
+async fn clients_call_grpc_js_through_a_shared_door() {
     let server = serve(&mut script("server.js"));
     // Late errors then end the streams of reads.
     let scene =
         Scene::new(server.port(), "reads = [\"/grpc.testing.TestService/StreamingOutputCall\"]\n");
     let state = DoorState::new("app");
     let (key, door) = (state.add_key("ada", &[]), state.start(&scene.node, &["--rate", "1000"]));
-    for client in ["client.py", "client.js"] {
+    for client in &["client.js", "client.py"][..size(1, 2)] {
         let mut client = script(client);
         client.env("DOOR_CA", state.file("cert.pem")).env("DOOR_TOKEN", &key);
         scene.compare(&mut client, &server, &door).await;

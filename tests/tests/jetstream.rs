@@ -16,7 +16,7 @@ use cmtp_client::{Beginning, Channel, Events, Request};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_tests::jetstream::Shop;
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Node, OutputExt, Running, stdout_of};
+use cmtp_tests::{Node, OutputExt, Running, size, stdout_of};
 use futures::{Stream, StreamExt};
 use tokio::time::timeout;
 
@@ -162,8 +162,9 @@ async fn changes_are_exported_and_conflicts_are_reported() {
 async fn messages_are_imported_once_and_in_order_across_crashes() {
     // [IDM-2] [IDM-8]
     let (mut node, mut shop, channel) = scene().await;
+    let step = size(30, 100);
     let context = shop.context().await;
-    for number in 1..=1200 {
+    for number in 1..=12 * step {
         context
             .publish(format!("shop.paid.{}", number % 7), number.to_string().into())
             .await
@@ -174,21 +175,21 @@ async fn messages_are_imported_once_and_in_order_across_crashes() {
     let mut command = shop.command("import", &node.url("paid"), "shop.paid.*");
     let mut running = Running::start(&mut command);
     let mut events = Events::new(channel, Fqmn::parse("0xE:paid").unwrap(), Beginning::Event(1));
-    for number in 1..=1200 {
+    for number in 1..=12 * step {
         let event =
             timeout(Duration::from_secs(60), events.next()).await.unwrap().unwrap().unwrap();
         assert_eq!(String::from_utf8(event.data()).unwrap(), number.to_string());
         assert_eq!(event.json()["key"], format!("shop.paid.{}", number % 7));
-        match number {
-            100 | 300 => {
+        match (number / step, number % step) {
+            (1 | 3, 0) => {
                 drop(running);
                 running = Running::start(&mut command);
             }
-            500 => {
+            (5, 0) => {
                 shop.server.kill();
                 shop.server.restart();
             }
-            800 => {
+            (8, 0) => {
                 node.kill();
                 node.restart();
             }

@@ -11,7 +11,7 @@ use cmtp_codec::{Fqmn, PublicKey, Unverified, Verdict};
 use cmtp_spec::{KeyUse, Status};
 use cmtp_tests::archive::{Maker, Plan};
 use cmtp_tests::load::{Caller, Load, check, entries};
-use cmtp_tests::{Home, KillPoint, Node, OutputExt};
+use cmtp_tests::{Home, KillPoint, Node, OutputExt, size};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use serde_json::Value;
@@ -115,7 +115,8 @@ async fn keys_are_replaced_under_load_and_no_request_fails() {
     let mut ticks = connection.open(request("0xS:time:ticks")).await.unwrap();
 
     let mut sealers = vec![in_use(&connection).await];
-    for number in 2..=5 {
+    let lists = size(3, 5);
+    for number in 2..=lists {
         keys(&node, &["rotate"]);
         shown(&connection, number).await;
         sealers.push(in_use(&connection).await);
@@ -130,7 +131,7 @@ async fn keys_are_replaced_under_load_and_no_request_fails() {
     // A signal triggers the reload immediately.
     keys(&node, &["rotate", "--use", "layer"]);
     node.signal("HUP");
-    shown(&connection, 6).await;
+    shown(&connection, lists + 1).await;
     in_use(&connection).await;
     drop(ticks);
     ends.store(true, Ordering::Relaxed);
@@ -146,8 +147,8 @@ async fn keys_are_replaced_under_load_and_no_request_fails() {
         assert!(read.iter().any(|(key, _)| key == sealer), "{sealer} sealed nothing");
     }
     sealers.dedup();
-    assert_eq!(sealers.len(), 5);
-    println!("{} reads and {} writes over 5 lists", read.len(), load.received().len());
+    assert_eq!(sealers.len() as u64, lists);
+    println!("{} reads and {} writes over {lists} lists", read.len(), load.received().len());
     for (_, file) in read {
         assert!(is_authentic(file, &did));
     }
@@ -162,10 +163,10 @@ async fn keys_are_replaced_under_load_and_no_request_fails() {
     node.restart();
     let noted = check(&node, &load.received(), 0);
     let noted = noted.iter().filter(|entry| entry["type"] == "keys").count();
-    assert_eq!(noted, 6);
+    assert_eq!(noted as u64, lists + 1);
     is_sound(&node);
     let listed = listed(&node);
-    assert_eq!(listed["number"], 6);
+    assert_eq!(listed["number"], lists + 1);
     assert_eq!(listed["did"], node.did.as_str());
     let current = |it: &&Value| it["state"] == "current";
     assert_eq!(listed["keys"].as_array().unwrap().iter().filter(current).count(), 4);

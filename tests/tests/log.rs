@@ -12,7 +12,7 @@ use cmtp_codec::merkle::{Tree, leaf};
 use cmtp_codec::{Digest, Entry, Field, Fqmn, Layer, Receipt, SigningKey};
 use cmtp_spec::{FieldIndex, Status};
 use cmtp_tests::wire::{Answer, Forge, Wire, salt, signed};
-use cmtp_tests::{Home, Node, OutputExt, copy, http, load, reserve_port};
+use cmtp_tests::{Home, Node, OutputExt, copy, http, load, reserve_port, size};
 use data_encoding::HEXLOWER;
 
 fn key() -> SigningKey {
@@ -214,8 +214,7 @@ async fn a_split_view_is_detected_at_the_next_connection() {
     node.restart();
     let other = Node::start_in(fork.path(), config, &[]);
     assert_eq!(node.did, other.did);
-    let mut found = 0;
-    for round in 0..100 {
+    for round in 0..size(6, 100) {
         // A client without a checkpoint trusts the first one it sees.
         let caller = LibraryCaller(load::Caller::new(&node));
         let (first, second) = if round % 2 == 0 { (&node, &other) } else { (&other, &node) };
@@ -233,12 +232,10 @@ async fn a_split_view_is_detected_at_the_next_connection() {
                     GrowthError::Smaller { .. } | GrowthError::Forked { .. }
                 );
                 assert!(is_contradiction, "{broken}");
-                found += 1;
             }
             seen => panic!("round {round}: {seen:?}"),
         }
     }
-    println!("{found} of 100 split views were found");
 }
 
 /// A caller that uses the client library, and remembers checkpoints for its lifetime.

@@ -17,7 +17,7 @@ use cmtp_client::{Beginning, Events};
 use cmtp_codec::Fqmn;
 use cmtp_tests::clock::Clock;
 use cmtp_tests::load::{Caller, entries};
-use cmtp_tests::{Home, Node, OutputExt, binary, until};
+use cmtp_tests::{Home, Node, OutputExt, binary, size_from, until};
 use serde_json::Value;
 
 struct Scene {
@@ -139,7 +139,7 @@ impl Scene {
 
 #[tokio::test]
 async fn queue_is_drained_once_despite_repeated_kills() {
-    let least: usize = std::env::var("CMTP_REQUESTS").map_or(3_000, |it| it.parse().unwrap());
+    let least: usize = size_from("CMTP_REQUESTS", 1_500, 3_000);
     let scene = Scene::new("");
     let channel = Caller::allowed(&scene.node, &["--scope", "0xE:mined"]).channel();
     let mined = Fqmn::parse("0xE:mined").unwrap();

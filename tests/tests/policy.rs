@@ -11,7 +11,7 @@ use cmtp_spec::{FieldIndex, LayerFlags, Status, Step};
 use cmtp_tests::archive::{Judged, Maker, Plan};
 use cmtp_tests::http::get;
 use cmtp_tests::wire::{Answer, Forge, Wire, salt, signed};
-use cmtp_tests::{Home, Node, OutputExt, reserve_port, until};
+use cmtp_tests::{Home, Node, OutputExt, reserve_port, size, until};
 use serde_json::Value;
 
 fn key() -> SigningKey {
@@ -345,26 +345,27 @@ async fn a_stream_that_a_new_set_denies_is_cut() {
 }
 
 #[tokio::test]
-async fn audit_reevaluates_ten_thousand_decisions() {
+async fn audit_reevaluates_every_decision() {
     // [POL-13]
     let scene = Scene::new(&format!("{READS}\n{NO_COLOR}")).await;
     let home = Home::new();
     let token = scene.node.grant(&home.did, &["--scope", "0xS:**"]);
     let url = scene.node.url("0xS:echo");
     assert_eq!(scene.call("0xS:0x001:color").await.status(), Status::FORBIDDEN);
+    let least = size(500, 10_000);
     let mut seconds = 0;
-    while scene.counted("cmtpd_journal_entries_total") < 10_100 {
+    while scene.counted("cmtpd_journal_entries_total") < least + 100 {
         let arguments = ["bench", &url, "--token", &token, "--pin", &scene.node.did];
-        let more = ["--seconds", "3", "--in-flight", "128", "--verify", "1000"];
+        let more = ["--seconds", "1", "--in-flight", "128", "--verify", "1000"];
         let output = home.cmtp([&arguments[..], &more].concat());
         output.succeeded();
-        seconds += 3;
+        seconds += 1;
         assert!(seconds < 300, "the node is too slow");
     }
     let (exit, view) = scene.audit("journal");
     assert_eq!((exit, view["counts"]["findings"].as_u64()), (Some(0), Some(0)), "{view:#}");
     let decisions = view["counts"]["decisions"].as_u64().expect("a count");
-    assert!(decisions >= 10_000, "{view:#}");
+    assert!(decisions >= least, "{view:#}");
     println!("{decisions} decisions were judged again");
     // Policy sets can be supplied externally, one directory each. Unrelated sets don't help.
     let sets = tempfile::tempdir().expect("a folder");

@@ -1,7 +1,7 @@
 //! Tampers with an archive in many ways, repairs its checksums each time, and checks that the audit
 //! locates every change.
 //!
-//! `CMTP_ROUNDS` sets the number of changes (default 50), and `CMTP_SEED` selects them.
+//! `CMTP_ROUNDS` sets the number of changes, and `CMTP_SEED` selects them.
 
 use std::env;
 use std::fs;
@@ -16,6 +16,7 @@ use cmtp_codec::journal::{
 use cmtp_codec::{Body, Chain, Entry, Link, RedactedLayer};
 use cmtp_spec::{EntryType, JournalMode};
 use cmtp_tests::archive::{Archive, KEYS_HEADER, Plan};
+use cmtp_tests::{size, size_from};
 
 /// A seeded pseudorandom number generator.
 struct Random(u64);
@@ -49,11 +50,10 @@ struct Expected {
 #[test]
 fn audit_locates_every_change() {
     // [AUD-2] [AUD-3] [AUD-5] [AUD-9]
-    let number = |name: &str, default| {
-        env::var(name).map_or(default, |text| text.parse().expect("a number"))
-    };
-    let (rounds, seed) = (number("CMTP_ROUNDS", 50), number("CMTP_SEED", 0x5eed_c0de));
-    let plan = Plan { entries: 100_000, file_entries: 500, commit_entries: 97, is_archive: true };
+    let rounds: u64 = size_from("CMTP_ROUNDS", 24, 50);
+    let seed: u64 = env::var("CMTP_SEED").map_or(0x5eed_c0de, |it| it.parse().expect("a number"));
+    let entries = size(10_000, 100_000);
+    let plan = Plan { entries, file_entries: 500, commit_entries: 97, is_archive: true };
     let folder = tempfile::tempdir_in(memory()).expect("a temporary directory");
     let archive = Archive::make(folder.path(), plan);
     let mut states = Vec::new();
@@ -68,7 +68,10 @@ fn audit_locates_every_change() {
     let (summary, findings) = audit.finish(u64::MAX).expect("the files can be read");
     assert_eq!(findings, []);
     assert_eq!((summary.entries, summary.logged), (archive.entries, archive.entries));
-    assert!(summary.messages > 70_000 && summary.grades.service > 10_000, "{summary}");
+    assert!(
+        summary.messages > entries * 7 / 10 && summary.grades.service > entries / 10,
+        "{summary}"
+    );
 
     println!("seed {seed}");
     let mut random = Random(seed | 1);

@@ -14,6 +14,7 @@ use cmtp_contract::{
 };
 use cmtp_spec::Status;
 use cmtp_tests::modules::{built, hostile, module};
+use cmtp_tests::size;
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 
@@ -74,15 +75,15 @@ fn run(world: &Rc<Offline>, (request, context): &Call) -> Result<Outcome, Stop> 
     Ok(outcome)
 }
 
-/// Returns 10,000 deterministic calls to four contracts.
-fn calls() -> Vec<Call> {
+/// Returns `count` deterministic calls to four contracts.
+fn calls(count: u32) -> Vec<Call> {
     let balances = [0, 1].map(|it| json!({ "address": person(it).to_string(), "amount": "500" }));
     let coin =
         json!({ "name": "Coin", "symbol": "COIN", "decimals": 0, "initial_balances": balances });
     let mut all = ["token", "cw20_base", "consents", "probe"]
         .map(|it| install(it, built(it), &coin))
         .concat();
-    all.extend((0..10_000_u32).map(|number| {
+    all.extend((0..count).map(|number| {
         let [kind, caller, a, b, ..] = Digest::of(&number.to_be_bytes()).0;
         let (other, key) = (person(a % 4).to_string(), format!("k{}", a % 16));
         let transfer = json!({ "transfer": { "recipient": other, "amount": b.to_string() } });
@@ -125,7 +126,7 @@ fn compare() {
         first.map_or_else(|stop| stop.status, |_| Status::OK)
     };
     let mut statuses = BTreeMap::<u16, u32>::new();
-    for (number, call) in calls().iter().enumerate() {
+    for (number, call) in calls(size(1_000, 10_000)).iter().enumerate() {
         *statuses.entry(both(call, &format!("call {number}")).0).or_default() += 1;
     }
     println!("equal on both engines, by status: {statuses:?}");
@@ -157,7 +158,7 @@ fn clocks(world: &Rc<Offline>) {
 /// Prints a line per call, for comparison with another wasmtime release.
 fn fuel() {
     let world = Rc::new(Offline::new(compiled));
-    calls().iter().for_each(|call| println!("{:?}", run(&world, call).map(|it| it.fuel)));
+    calls(10_000).iter().for_each(|call| println!("{:?}", run(&world, call).map(|it| it.fuel)));
 }
 
 /// [CON-6] Each call sees the module's initial memory, global and table, and leaves them dirty.
@@ -190,12 +191,13 @@ fn isolate() {
         }
     }
     let calls: Vec<_> = names.iter().map(|it| call(0, &format!("0xA:{it}"), "{}")).collect();
-    for number in 0..100_000 {
+    let count = size(10_000, 100_000);
+    for number in 0..count {
         run(&world, &calls[number / 3 % calls.len()]).expect("nothing is left of other calls");
     }
     let long = json!("x".repeat(600)).to_string();
     assert!(run(&world, &call(0, "0xA:c0", long)).is_err(), "it sees what is not zero");
-    println!("100,000 pooled calls found nothing of each other");
+    println!("{count} pooled calls found nothing of each other");
 }
 
 /// Compares whole queries with bare wasmtime: metered, default pool, no host, in this process.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use cmtp_tests::cluster::Cluster;
 use cmtp_tests::load::{Caller, Receipt, check};
 use cmtp_tests::network::Network;
-use cmtp_tests::{Running, stdout_of, witness};
+use cmtp_tests::{Running, size_from, stdout_of, witness};
 use futures::future::join_all;
 use tokio::task::block_in_place;
 
@@ -163,7 +163,7 @@ pub(super) async fn keep_receipts(
 async fn a_cluster_grows_and_shrinks_under_faults() {
     // [CLU-1] [CLU-2] [CLU-7] [CLU-8] [CLU-13] [CLU-19] [CLU-20]
     let Some(network) = Network::enter() else { return };
-    let kills: usize = std::env::var("CMTP_ROUNDS").map_or(3, |it| it.parse().unwrap());
+    let kills: usize = size_from("CMTP_ROUNDS", 3, OTHER_FAULTS.len());
     let cluster = Cluster::single_node(CONFIG, Some(network));
     let (rounds, receipts, files) = Default::default();
     let mut run = Run { cluster, rounds, receipts, files, kills: 0, interrupted: 0 };

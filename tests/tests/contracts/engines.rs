@@ -13,5 +13,5 @@ fn both_give_the_same_results() {
 
 #[test]
 fn pooled_calls_are_isolated() {
-    has(&stdout_of(Command::new(binary("engines")).arg("isolate")), "100,000 pooled calls");
+    has(&stdout_of(Command::new(binary("engines")).arg("isolate")), "pooled calls found nothing");
 }

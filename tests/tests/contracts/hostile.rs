@@ -1,10 +1,12 @@
 //! Malicious modules, run while another caller writes to State.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
 
 use cmtp_tests::contracts::{Callers, Person, send_hostile};
 use cmtp_tests::modules::{compile_bombs, hostile};
+use cmtp_tests::size;
 
 use super::scene::start;
 
@@ -12,7 +14,12 @@ use super::scene::start;
 fn each_is_stopped_with_its_status_while_state_is_written() {
     // [CON-5] [CON-6]
     assert!(hostile().len() >= 200);
-    let (node, modules) = (start(""), [hostile(), compile_bombs()].concat());
+    // One module of each status is enough for the node: `engines::` runs them all without it.
+    let mut modules = hostile();
+    let mut statuses = BTreeSet::new();
+    modules.retain(|(.., status)| statuses.insert(status.0) || size(false, true));
+    modules.extend(compile_bombs().into_iter().take(size(1, usize::MAX)));
+    let node = start("");
     let sending = async |eve: &Person| send_hostile(eve, 0, &modules).await;
     let writes = Callers::new(&node).beside((1, Duration::from_millis(100)), sending);
     println!("{} modules beside {} writes", modules.len(), writes.len());

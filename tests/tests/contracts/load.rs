@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
-use cmtp_tests::{OutputExt, until};
+use cmtp_tests::{OutputExt, size_from, until};
 use futures::future::join_all;
 use serde_json::{Value, json};
 
@@ -12,7 +12,7 @@ use super::scene::{ALL, Person, has, reads_all, rebuild, said, start};
 #[tokio::test(flavor = "multi_thread")]
 async fn no_coin_is_lost_or_made_by_kills_or_by_an_erasure() {
     // [CON-12] [CON-13]
-    let kills: usize = std::env::var("CMTP_ROUNDS").map_or(3, |it| it.parse().unwrap());
+    let kills: usize = size_from("CMTP_ROUNDS", 1, 3);
     let (mut node, mut people) = (start(""), Vec::new());
     for _ in 0..64 {
         let mut person = Person::new(&node, ALL).await;

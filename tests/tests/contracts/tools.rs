@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use cmtp_tests::modules::built;
-use cmtp_tests::{Home, root};
+use cmtp_tests::{Home, root, size};
 
 use super::scene::{Shell, has, printed, stop};
 
@@ -37,7 +37,7 @@ impl Workshop {
 }
 
 #[test]
-fn each_example_is_built_tested_deployed_upgraded_audited_and_executed_again() {
+fn examples_are_built_tested_deployed_upgraded_audited_and_executed_again() {
     // [CON-17]
     let mut shell = Shell::new("");
     let me = shell.home.did.clone();
@@ -52,12 +52,15 @@ fn each_example_is_built_tested_deployed_upgraded_audited_and_executed_again() {
         ("token", &transfer, "", &balance, r#"{"balance":"5"}"#),
         ("consents", "give research", "given", "of $ME", r#"{"research":1"#),
     ];
-    for (name, call, reply, query, answer) in examples {
+    for (name, ..) in examples {
         shell.ok(&format!(
             "cmtp contract new {name} --example {name}; ln -s $NODE_PATH {name}/node_modules"
         ));
         assert!(shell.ok(&format!("cat {name}/contract.ts")).lines().count() < 100);
         has(&shell.ok(&format!("cmtp contract test {name}")), "passed, 0 failed");
+    }
+    let examples = &examples[size(1..2, 0..3)];
+    for &(name, call, reply, query, answer) in examples {
         shell.ok(&format!(
             "cmtp contract deploy $NODE/{name} {name}/contract.wasm --message @first.json"
         ));
@@ -73,7 +76,7 @@ fn each_example_is_built_tested_deployed_upgraded_audited_and_executed_again() {
         );
         has(&shell.ok(&format!("cmtp contract query $NODE/{name} {query} --save asked")), answer);
     }
-    assert_eq!(shell.ok("cmtp contract list $NODE"), "consents\ngreeter\ntoken");
+    assert_eq!(shell.ok("cmtp contract list $NODE"), size("token", "consents\ngreeter\ntoken"));
     stop(&mut shell.node);
     shell.node.read_by_peer();
     shell.ok("cmtp audit export $CMTPD_DATA archive --with-keys keys; cmtp audit verify archive --keys keys --decide --execute");

@@ -3,7 +3,7 @@
 use async_nats::jetstream::Context;
 use async_nats::jetstream::message::PublishMessage;
 use cmtp_tests::jetstream::{Bridge, Shop};
-use cmtp_tests::{Node, until};
+use cmtp_tests::{Node, size_from, until};
 use tokio::sync::watch;
 
 use super::{connect, expect_events, paid, publish};
@@ -19,7 +19,7 @@ async fn compete(context: Context, count: watch::Sender<u64>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_event_is_copied_once_and_the_stream_stays_healthy() {
-    let count = std::env::var("CMTP_EVENTS").map_or(300, |count| count.parse::<u32>().unwrap());
+    let count: u32 = size_from("CMTP_EVENTS", 60, 300);
     let node = Node::start("");
     let channel = connect(&node);
     let (mut shop, ()) = tokio::join!(Shop::cluster(&node), publish(&channel, 1..=count));

@@ -3,7 +3,7 @@
 use std::fs;
 
 use cmtp_client::Events;
-use cmtp_tests::{signal, until};
+use cmtp_tests::{signal, size, until};
 use serde_json::Value;
 
 use super::{Miner, Scene, append};
@@ -12,7 +12,7 @@ use super::{Miner, Scene, append};
 async fn each_complete_line_has_one_outcome_in_order_or_the_miner_stops() {
     let number = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
     let first: u64 = number("CMTP_FIRST_SEED", 1);
-    for seed in first..first + number("CMTP_SEEDS", 2) {
+    for seed in first..first + number("CMTP_SEEDS", size(1, 2)) {
         println!("seed {seed}");
         let scene = Scene::new("");
         // Rotated files that exist before the first run do not count.

@@ -15,7 +15,7 @@ use cmtp_codec::{
 };
 use cmtp_spec::{BusAuth, BusKind, FieldIndex, Status, Step};
 use cmtp_tests::wire::{now, salt};
-use cmtp_tests::{round_trip, until};
+use cmtp_tests::{round_trip, size, until};
 use futures::{StreamExt, stream};
 use tokio::sync::Notify;
 
@@ -48,7 +48,7 @@ async fn no_forged_request_reaches_a_handler() {
     let demo = forger.tap("demo", async || call("0xSW:demo").await).await;
     let other = forger.tap("other", async || call("0xSW:other").await).await;
     assert_eq!(ran.load(Ordering::SeqCst), 2);
-    let forgeries = (0..TRIES).map(|number| forger.request(number, &demo, &other, &late));
+    let forgeries = (0..tries()).map(|number| forger.request(number, &demo, &other, &late));
     let sent = stream::iter(forgeries).map(|(subject, payload)| {
         let client = forger.client.clone();
         async move { (payload.clone(), client.request(subject, payload).await.unwrap()) }
@@ -61,7 +61,7 @@ async fn no_forged_request_reaches_a_handler() {
     }
     assert_eq!(ran.load(Ordering::SeqCst), 2, "a handler ran for what no node sent");
     let rejected: u64 = service.counts().rejected.iter().map(|(_, count)| count).sum();
-    assert_eq!(rejected, TRIES as u64, "{:?}", service.counts());
+    assert_eq!(rejected, tries() as u64, "{:?}", service.counts());
     println!("{:?}", service.counts().rejected);
     call("0xSW:demo").await;
     assert_eq!(ran.load(Ordering::SeqCst), 3);
@@ -119,7 +119,7 @@ async fn no_forged_response_reaches_a_caller() {
         }
     })
     .await;
-    let calls = stream::iter(1..=TRIES).map(|number| {
+    let calls = stream::iter(1..=tries()).map(|number| {
         let scene = &scene;
         async move {
             // Some are writes, which cost more.
@@ -143,11 +143,11 @@ async fn no_forged_response_reaches_a_caller() {
     });
     let told: Vec<bool> = calls.buffer_unordered(32).collect().await;
     let served = told.iter().filter(|served| **served).count();
-    println!("{served} true answers, {} refused", TRIES - served);
-    assert!(served > 0 && served < TRIES, "both were first at times");
+    println!("{served} true answers, {} refused", tries() - served);
+    assert!(served > 0 && served < tries(), "both were first at times");
     // A forged response ends a call before the service has responded.
-    until("the service has responded", async || service.counts().answered > TRIES as u64).await;
-    assert_eq!(service.counts().answered, 1 + TRIES as u64);
+    until("the service has responded", async || service.counts().answered > tries() as u64).await;
+    assert_eq!(service.counts().answered, 1 + tries() as u64);
     cmtp_tests::load::check(&scene.node, &[], 0);
 }
 
@@ -392,7 +392,10 @@ fn flipped(bytes: &Bytes, bit: usize) -> Bytes {
 }
 
 /// Number of forged requests, and of forged responses, against one service and one node.
-const TRIES: usize = 10_000;
+/// The number of forgeries, which take 12 shapes in turn.
+fn tries() -> usize {
+    size(1_000, 10_000)
+}
 /// Number of bytes before the tag.
 const HEADER: usize = 51;
 const TAG: usize = 32;

@@ -11,7 +11,7 @@ use std::thread;
 
 use cmtp_tests::load::{Caller, Load, check};
 use cmtp_tests::witness::{Site, Witness, http, until};
-use cmtp_tests::{Home, Node, OutputExt, Volume, copy};
+use cmtp_tests::{Home, Node, OutputExt, Volume, copy, size_from};
 
 /// Small logs, so that some are moved and others started during a backup.
 const CONFIG: &str = "[journal]\nsegment-bytes = 1048576\n[log]\ninterval-ms = 20\n";
@@ -78,7 +78,7 @@ async fn backup_under_load_is_complete_and_starts() {
         })
         .collect();
     let folder = tempfile::tempdir().unwrap();
-    let rounds = std::env::var("CMTP_ROUNDS").map_or(3, |rounds| rounds.parse().unwrap());
+    let rounds = size_from("CMTP_ROUNDS", 1, 3);
     for round in 0..rounds {
         load.reached(load.received().len() + 200 + round * 97 % 300).await;
         let received = load.received();

@@ -17,7 +17,7 @@ use cmtp_tests::clock::Clock;
 use cmtp_tests::http::get;
 use cmtp_tests::load::Caller;
 use cmtp_tests::wire::{Ending, Wire, salt};
-use cmtp_tests::{Home, Node, OutputExt, binary, python, reserve_port, until};
+use cmtp_tests::{Home, Node, OutputExt, binary, python, reserve_port, size, until};
 use data_encoding::HEXLOWER;
 
 /// Returns the status of a call, or `None` on timeout.
@@ -176,9 +176,10 @@ fn is_served(clock: &Clock, node: &Node) {
 #[test]
 fn previously_wrong_clock_locks_out_no_caller() {
     let clock = Clock::new();
-    // At the first start and at the next: an hour ahead, a year ahead, 1970, and a system build
+    // At the first start and at the next: an hour ahead, 1970, a year ahead, and a system build
     // date.
-    for wrong in ["+1h", "+365d", "@1970-01-01 00:01:00", "@2024-06-01 00:00:00"] {
+    let wrong = ["+1h", "@1970-01-01 00:01:00", "+365d", "@2024-06-01 00:00:00"];
+    for wrong in &wrong[..size(2, 4)] {
         for is_first in [true, false] {
             let folder = tempfile::tempdir().unwrap();
             if !is_first {

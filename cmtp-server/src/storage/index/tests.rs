@@ -221,7 +221,8 @@ fn a_flipped_bit_never_changes_a_row() {
     let images = images(&path).map(|image| (used_bytes(&image), image));
     let models = BTreeMap::from([0, 150, ENTRIES].map(|entries| (entries, model(entries))));
     let mut rebuilt = 0;
-    for round in 0..1_000 {
+    let rounds = if std::env::var_os("CMTP_ALL").is_some() { 1_000 } else { 200 };
+    for round in 0..rounds {
         let (used, image) = &images[round as usize % 2];
         let (at, byte) = flip(image, used, round);
         let mut damaged = image.clone();
@@ -232,7 +233,7 @@ fn a_flipped_bit_never_changes_a_row() {
         assert!(rows(&index).unwrap() == models[&index.next()], "round {round}, byte {at}");
         rebuilt += u32::from(index.next() == 0);
     }
-    assert!(rebuilt > 200, "only {rebuilt} flips hit a page in use");
+    assert!(u64::from(rebuilt) > rounds / 5, "only {rebuilt} flips hit a page in use");
 }
 
 #[test]

@@ -29,7 +29,8 @@ struct Run {
 
 #[test]
 fn invariants_hold_under_random_faults() {
-    let seeds = std::env::var("CMTP_SEEDS").map_or(12, |it| it.parse().unwrap());
+    let usual = if std::env::var_os("CMTP_ALL").is_some() { 12 } else { 4 };
+    let seeds = std::env::var("CMTP_SEEDS").map_or(usual, |it| it.parse().unwrap());
     let first = std::env::var("CMTP_FIRST_SEED").map_or(0, |it| it.parse().unwrap());
     for seed in first..first + seeds {
         println!("seed {seed}");

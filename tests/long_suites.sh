@@ -1,0 +1,95 @@
+# shellcheck shell=bash
+# The suites that take long or need heavy programs. tests/run sources this file, and runs them with --all or by name.
+# shellcheck disable=SC2317,SC2034 # tests/run calls the functions by name, and reads `about`.
+
+long=()
+long_suite() {
+    long+=("$1")
+    about["$1"]="(with --all) $2"
+}
+
+long_suite cosmwasm "cw721-base and the Rust template on cosmwasm-std 3, in both engines"
+cosmwasm() {
+    tests/install cosmwasm
+    cargo build --profile test --workspace --locked --bins --test all
+    RUST_LOG=warn cargo test --workspace --test all --locked -- contracts::cosmwasm:: --ignored
+}
+
+long_suite shared-door "h2spec, all parity scripts through a shared door, and a full-duplex gRPC call"
+shared_door() {
+    tests/install python javascript parity h2spec
+    cargo build --profile test --workspace --locked --bins --test all
+    RUST_LOG=warn cargo test --workspace --test all --locked -- shared_door:: grpc:: --ignored --show-output
+}
+
+long_suite mirror "cmtp-mirror with a real node and Hypercore peers, under kills, forked logs and a restore"
+mirror() {
+    tests/install mirror
+    cargo build --profile test --workspace --locked --bins --test all
+    # Node.js looks for a module's packages in the directories above it.
+    local folder="$CARGO_TARGET_DIR/mirror"
+    rm -rf "$folder/src" "$folder/test"
+    cp --recursive cmtp-client/mirror/{src,test} "$folder"
+    PATH="$CMTP_BIN:$PATH" node --test --test-reporter spec "$folder"/test/*.test.js 9>&-
+}
+
+long_suite mesh-release "the cmtp of the last release without forwarding calls a peer, and verifies each shape of proof"
+mesh_release() {
+    local before="$CARGO_TARGET_DIR/before-mesh"
+    rm -rf "$before" && mkdir "$before"
+    git archive f2803731 | tar --extract --touch --directory "$before"
+    cargo build --manifest-path "$before/Cargo.toml" --target-dir "$before-target" --locked --package cmtp-client --bin cmtp
+    cargo build --profile test --workspace --locked --bins --test all
+    CMTP_EARLIER="$before-target/debug/cmtp" cargo test --workspace --test all --locked -- mesh::calls:: --ignored
+}
+
+long_suite fuel "10,000 calls use the same fuel with the previous wasmtime release"
+fuel() {
+    tests/install contracts
+    build_tool engines test
+    local before="$CARGO_TARGET_DIR/before" ours
+    ours=$(sed -n 's/^wasmtime = { version = "\([0-9]*\).*/\1/p' Cargo.toml)
+    rm -rf "$before" && mkdir "$before"
+    "$CMTP_BIN/engines" fuel >"$before/ours"
+    git ls-files | tar --create --files-from - | tar --extract --touch --directory "$before"
+    sed -i "/^wasmtime = /s/\"${ours}[0-9.]*\"/\"$((ours - 1))\"/" "$before/Cargo.toml"
+    cargo run --manifest-path "$before/tests/Cargo.toml" --target-dir "$before-target" --bin engines fuel | diff "$before/ours" -
+    echo "$(wc -l <"$before/ours") requests: equal with wasmtime $ours and $((ours - 1))"
+}
+
+long_suite packages "the wheel, a Git URL and the npm package, installed in empty environments, with a node and a cluster"
+packages() {
+    tests/install javascript
+    cargo build --profile test --workspace --locked --lib --bins --test all
+    CMTP_INSTALLED=$(mktemp -d) && export CMTP_INSTALLED
+    trap 'rm -rf "$CMTP_INSTALLED"' EXIT
+    # pip builds a clone with other features, so it gets a build directory of its own.
+    local for_pip=(CARGO_TARGET_DIR="$CARGO_TARGET_DIR/pip")
+    if [ "${CMTP_PROFILE:-}" = dev ]; then
+        tests/package --binaries "$CMTP_BIN" wheel npm
+        install --strip "$CMTP_BIN/libcmtp_python.so" "$CMTP_INSTALLED"
+        for_pip+=(CARGO="$PWD/tests/packaging/prebuilt" LIBRARY="$CMTP_INSTALLED/libcmtp_python.so")
+    else
+        tests/package wheel npm
+    fi
+    env "${for_pip[@]}" tests/packaging/install "$CARGO_TARGET_DIR/package" "$CMTP_INSTALLED"
+    RUST_LOG=error cargo test --workspace --test all --locked -- sdk::installed --ignored 9>&-
+}
+
+long_suite mesh-soak "10,000 forwarded writes, while each node is killed 20 times and the link is cut 20 times"
+mesh_soak() {
+    cargo build --profile test --workspace --locked --bins --test all
+    RUST_LOG=error cargo test --workspace --test all --locked -- mesh::soak:: --ignored --nocapture
+}
+
+long_suite failover "1,000 seeds of the cluster simulation, and 100 leader kills with real processes"
+failover() {
+    CMTP_SEEDS=1000 tests/run --rounds 100 invariants_hold_under_random_faults cluster::faults
+}
+
+long_suite unrest "an hour of failures of NATS, clock, disk, log and identity provider"
+unrest() {
+    tests/install python system
+    build_tool unrest test
+    "$CMTP_BIN/unrest" ${seconds:+--seconds "$seconds"}
+}

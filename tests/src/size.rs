@@ -1,0 +1,18 @@
+//! Sizes of tests, which are small by default and full with `tests/run --all`.
+
+use std::env;
+use std::fmt::Debug;
+use std::str::FromStr;
+
+/// Returns `full` with `tests/run --all`, and otherwise `small`.
+pub fn size<T>(small: T, full: T) -> T {
+    if env::var_os("CMTP_ALL").is_some() { full } else { small }
+}
+
+/// Like [`size`], unless the environment variable `name` is set.
+///
+/// # Panics
+/// If its value is invalid.
+pub fn size_from<T: FromStr<Err: Debug>>(name: &str, small: T, full: T) -> T {
+    env::var(name).map_or(size(small, full), |value| value.parse().expect(name))
+}
