@@ -22,6 +22,44 @@ fn the_suites_name_each_module_once() {
     assert_eq!(named, modules, "add each module of all.rs to one suite in tests/run");
 }
 
+#[test]
+fn changed_paths_select_their_checks() {
+    for (paths, expected) in [
+        ("", "core rust"),
+        ("cmtp-server/src/bin/cmtpd/mine.rs", "core errors:: mine:: reference:: rust"),
+        ("cmtp-server/src/bin/cmtpd/mine/new.rs", "core errors:: mine:: reference:: rust"),
+        ("docs/guides/names.md\nCHANGELOG.md", "readme"),
+        // A test reads this guide, and another module imports from this one.
+        ("docs/guides/oidc.md", "oidc:: readme"),
+        ("tests/tests/linearizability.rs", "cluster:: linearizability:: rules:: rust"),
+        ("tests/lint/ruff.toml", "lint scripts::"),
+        ("cmtp-server/src/bin/cmtpd/miner.rs", "everything"),
+        ("cmtp-client/view/Cargo.toml", "everything"),
+        ("docs/guides/names.md\ncmtp-codec/src/lib.rs", "everything"),
+        ("a new file", "everything"),
+    ] {
+        let checks = bash(r#".ci/changed <<<"$0""#, paths);
+        assert_eq!(Vec::from_iter(checks.lines()).join(" "), expected, "{paths}");
+    }
+}
+
+#[test]
+fn each_row_for_changed_paths_names_files_and_tests_that_exist() {
+    let table = r#"shopt -s extglob; eval "$(sed -n '/^server=/,/^}/p' .ci/changed)"; "#;
+    let used = r#"git ls-files | while read -r path; do suites "${path%.rs}/"; done | sort -u"#;
+    let used = bash(&format!("{table}{used}"), "");
+    let rows = bash(&format!("{table}declare -f suites | grep -c echo"), "");
+    assert_eq!(used.lines().count().to_string(), rows.trim(), "a row matches no file");
+    let suites = bash("tests/run --list", "");
+    for word in used.split_whitespace() {
+        let is_known = match word.split_once("::") {
+            Some((module, _)) => root().join(format!("tests/tests/{module}.rs")).exists(),
+            None => suites.lines().any(|line| line.split(' ').next() == Some(word)),
+        };
+        assert!(is_known, "{word}");
+    }
+}
+
 /// Runs a script in the root of the checkout, with `argument` as `$0`.
 fn bash(script: &str, argument: &str) -> String {
     stdout_of(Command::new("bash").args(["-c", script, argument]).current_dir(root()))
