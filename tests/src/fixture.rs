@@ -19,8 +19,7 @@ impl Fixture {
     /// Starts a node with this TOML configuration. The user may read and write all of State, names
     /// and channels.
     pub fn start(config: &str) -> Self {
-        let all = ["0xS:**", "0xR:**", "0xE:**"].map(|it| ["--scope", it, "--write", it]);
-        Self::with_grant(config, all.as_flattened())
+        Self::with_grant(config, &full_access())
     }
 
     /// Like [`Fixture::start`], with these arguments for `cmtpd grant`.
@@ -29,6 +28,12 @@ impl Fixture {
         let home = Home::new();
         let token = node.grant(&home.did, grant);
         Self { node, home, token }
+    }
+
+    /// Continues as another user with full access, and returns the previous one.
+    pub fn switch_user(&mut self, home: Home) -> Home {
+        self.token = self.node.grant(&home.did, &full_access());
+        std::mem::replace(&mut self.home, home)
     }
 
     /// Returns `cmtp COMMAND URL --token TOKEN ARGUMENTS`. `command` may have several words.
@@ -88,4 +93,8 @@ impl Fixture {
         cmtp.args(arguments);
         cmtp
     }
+}
+
+fn full_access() -> Vec<&'static str> {
+    ["0xS:**", "0xR:**", "0xE:**"].map(|it| ["--scope", it, "--write", it]).concat()
 }

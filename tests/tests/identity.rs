@@ -111,14 +111,14 @@ fn a_passphrase_can_be_set_removed_and_changed() {
         .env("CMTP_NEW_PASSPHRASE", "two")
         .output()
         .unwrap();
-    change.succeeded().out();
+    change.succeeded();
     assert!(!with_passphrase(&home, "one", &["id", "show"]).status.success());
     let work = with_passphrase(&home, "two", &["id", "persona", "add", "work"]).succeeded().out();
     assert!(is_encrypted(&file), "it stays encrypted");
 
     let exported = home.file("work.persona");
     let export = ["id", "export", "work", "-o", exported.to_str().unwrap()];
-    with_passphrase(&home, "two", &export).succeeded().out();
+    with_passphrase(&home, "two", &export).succeeded();
     assert!(is_encrypted(&exported));
     let import = ["id", "import", exported.to_str().unwrap()];
     assert_eq!(with_passphrase(&other, "two", &import).succeeded().out(), work);
@@ -129,11 +129,11 @@ fn a_passphrase_can_be_set_removed_and_changed() {
     assert!(!is_encrypted(&plain.file("identity")));
     assert!(imported.err().contains(", not encrypted"));
 
-    with_passphrase(&home, "two", &["id", "passphrase", "--no-passphrase"]).succeeded().out();
+    with_passphrase(&home, "two", &["id", "passphrase", "--no-passphrase"]).succeeded();
     assert!(!is_encrypted(&file));
     assert_eq!(run(&home, &["id", "show"]), did);
     fs::remove_file(&exported).unwrap();
-    with_passphrase(&home, "two", &[&export[..], &["--no-passphrase"]].concat()).succeeded().out();
+    with_passphrase(&home, "two", &[&export[..], &["--no-passphrase"]].concat()).succeeded();
     assert!(fs::read_to_string(&exported).unwrap().starts_with("cmtp-persona-v1\nimported "));
 }
 
@@ -173,7 +173,7 @@ fn a_passphrase_is_prompted_for_and_never_echoed() {
     wrong.exited(2);
     assert!(wrong.out().contains("wrong passphrase"));
 
-    on_a_terminal(&home, &["sesame", "", ""], &["id", "passphrase"]).succeeded().out();
+    on_a_terminal(&home, &["sesame", "", ""], &["id", "passphrase"]).succeeded();
     assert!(!is_encrypted(&file), "Enter means none");
     let words = run(&home, &["id", "backup", "--plain"]);
     let new = Home::empty();

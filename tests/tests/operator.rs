@@ -14,7 +14,7 @@ fn status(node: &Node) -> Value {
 /// An identity with a session at the node.
 fn logged_in(node: &Node) -> Home {
     let home = Home::new();
-    home.cmtp(["login", &node.url(""), "--pin", &node.did, "--yes"]).succeeded().out();
+    home.cmtp(["login", &node.url(""), "--pin", &node.did, "--yes"]).succeeded();
     home
 }
 
@@ -24,9 +24,9 @@ async fn node_without_http_reports_its_status() {
     let home = logged_in(&node);
     let echo = node.url("0xS:echo");
     for _ in 0..3 {
-        home.cmtp(["call", &echo, "--data", "hi"]).succeeded().out();
+        home.cmtp(["call", &echo, "--data", "hi"]).succeeded();
     }
-    home.cmtp(["call", &node.url("0xS:nowhere:x")]).exited(1).out();
+    home.cmtp(["call", &node.url("0xS:nowhere:x")]).exited(1);
     // A request is in flight until its response is acknowledged, which may be after `cmtp` exited.
     let mut seen = Value::Null;
     cmtp_tests::until("the status query counts as no load", async || {
@@ -77,10 +77,10 @@ async fn status_works_with_an_offline_root_key() {
     let (node, elsewhere) = (Node::start(""), tempfile::tempdir().unwrap());
     let file = elsewhere.path().join("root.key");
     let file = file.to_str().unwrap();
-    node.cmtpd(&["keys", "export-root", file, "--no-passphrase"]).succeeded().out();
+    node.cmtpd(&["keys", "export-root", file, "--no-passphrase"]).succeeded();
     assert_eq!(status(&node)["keys"]["list"], 1);
     // After an emergency rotation the node has a new persona.
-    node.cmtpd(&["keys", "rotate", "--now", "--root", file]).succeeded().out();
+    node.cmtpd(&["keys", "rotate", "--now", "--root", file]).succeeded();
     until("it takes them over", async || node.cmtpd(&["status"]).status.success()).await;
     assert_eq!(status(&node)["keys"]["list"], 2);
 }
@@ -101,7 +101,7 @@ fn session_is_listed_until_it_is_revoked() {
     let table = node.cmtpd(&["sessions"]).succeeded().out();
     assert!(table.contains(&home.did) && table.contains(grant), "{table}");
     assert!(table.lines().all(|line| line.chars().count() <= 80), "{table}");
-    node.cmtpd(&["hangup", grant]).succeeded().out();
+    node.cmtpd(&["hangup", grant]).succeeded();
     assert_eq!(listed(), [] as [Value; 0]);
 }
 

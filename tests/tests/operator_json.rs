@@ -46,7 +46,7 @@ fn claims(token: &str) -> Value {
 
 /// Opens a session and returns its ID.
 fn log_in(node: &Node, home: &Home) -> String {
-    home.cmtp(["login", &node.url(""), "--pin", &node.did, "--yes"]).succeeded().out();
+    home.cmtp(["login", &node.url(""), "--pin", &node.did, "--yes"]).succeeded();
     session_of(node, home).unwrap()
 }
 
@@ -135,7 +135,7 @@ fn grant_and_revoke_print_json() {
     assert!((before..=now()).contains(&(granted["expires"].as_u64().unwrap() - 300)));
 
     let call = || home.cmtp(["call", &node.url("0xS:echo"), "--pin", &node.did, "--token", token]);
-    call().succeeded().out();
+    call().succeeded();
     let jti = claims["jti"].as_str().unwrap();
     assert_eq!(json_of(&node, &["revoke", jti]), json!({ "revoked": jti, "kind": "token" }));
     assert!(!call().status.success());

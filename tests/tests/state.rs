@@ -89,14 +89,13 @@ fn name_belongs_to_the_first_registrant() {
     }
     assert_eq!(fixture.succeeds("call", "helloworld.mcom", &["Dexter"]), "Hello, Dexter!");
     // Another caller is told who owns the name.
-    let other = Home::new();
-    let first = std::mem::replace(&mut fixture.home, other);
+    let first = fixture.switch_user(Home::new());
     let refused = fixture.fails("name register", "helloworld.mcom", &["0xS:echo"]);
     assert!(refused.contains("412") && refused.contains(&first.did), "{refused}");
     assert!(fixture.fails("name release", "helloworld.mcom", &[]).contains(&first.did));
     assert!(fixture.fails("name register", "operator.mcom", &["0xS:echo"]).contains("operator"));
     assert!(fixture.fails("call", "google.com", &[]).contains("404"));
-    let other = std::mem::replace(&mut fixture.home, first);
+    let other = fixture.switch_user(first);
     fixture.succeeds("name transfer", "helloworldexample.mcom", &[&other.did]);
     assert!(fixture.succeeds("name list", "", &[]).starts_with("helloworld.mcom stands"));
     // The registration cannot be erased, and it survives a crash.
@@ -113,7 +112,7 @@ fn name_belongs_to_the_first_registrant() {
     assert!(erased.err().contains("release"), "{}", erased.err());
     assert!(fixture.succeeds("name release", "helloworld.mcom", &[]).contains("free"));
     assert!(fixture.fails("call", "helloworld.mcom", &[]).contains("404"));
-    fixture.home = other;
+    fixture.switch_user(other);
     fixture.succeeds("name register", "helloworld.mcom", &["0xS:echo"]);
     assert_eq!(fixture.succeeds("call", "helloworld.mcom", &["--data", "mine"]), "mine");
     fixture.succeeds("name register", "münchen.mcom", &["0xS:echo"]);

@@ -86,13 +86,13 @@ fn passphrase_is_prompted_once_and_again_after_a_lock() {
     assert_eq!(home.cmtp(call).succeeded().out(), "hi");
     assert!(!typed(&home, &[], &call).succeeded().out().contains(ASKED));
 
-    home.cmtp(["id", "lock"]).succeeded().out();
+    home.cmtp(["id", "lock"]).succeeded();
     assert!(!is_open(&home));
     assert!(typed(&home, &["sesame"], &call).succeeded().out().contains(ASKED));
     assert!(!typed(&home, &[], &call).succeeded().out().contains(ASKED));
     // Locking is idempotent.
-    home.cmtp(["id", "lock"]).succeeded().out();
-    home.cmtp(["id", "lock"]).succeeded().out();
+    home.cmtp(["id", "lock"]).succeeded();
+    home.cmtp(["id", "lock"]).succeeded();
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn wrong_passphrase_other_file_or_other_home_stays_locked() {
 
     let replace =
         home.command().args(["id", "new", "--force"]).env("CMTP_PASSPHRASE", "x").output();
-    replace.unwrap().succeeded().out();
+    replace.unwrap().succeeded();
     assert!(!is_open(&home), "the file is another");
 }
 
@@ -141,7 +141,7 @@ async fn identity_locks_after_the_chosen_idle_time() {
     let home = unlocked();
     let unlock = |arguments: &[&str]| {
         let output = home.cmtp([&["id", "unlock"], arguments].concat());
-        output.succeeded().out();
+        output.succeeded();
         output.err()
     };
     assert!(unlock(&["--for", "8h"]).contains("after 8 h without use"));
@@ -160,7 +160,7 @@ async fn identity_locks_after_the_chosen_idle_time() {
 #[test]
 fn scripted_unlock_applies_to_every_login_of_the_user() {
     let home = unlocked();
-    home.cmtp(["id", "lock"]).succeeded().out();
+    home.cmtp(["id", "lock"]).succeeded();
     let show = || {
         let mut show = home.command();
         show.args(["id", "show"]);
@@ -169,22 +169,18 @@ fn scripted_unlock_applies_to_every_login_of_the_user() {
     // A passphrase in the environment applies to one command only, unless that command is `unlock`.
     for (command, opens) in [("show", false), ("unlock", true)] {
         let output = home.command().args(["id", command]).env("CMTP_PASSPHRASE", "sesame").output();
-        output.unwrap().succeeded().out();
+        output.unwrap().succeeded();
         assert_eq!(is_open(&home), opens, "{command}");
     }
     assert!(is_shown(&by_way_of(ANOTHER_LOGIN, &show()).output().unwrap()));
-    by_way_of(ANOTHER_LOGIN, home.command().args(["id", "lock"]))
-        .output()
-        .unwrap()
-        .succeeded()
-        .out();
+    by_way_of(ANOTHER_LOGIN, home.command().args(["id", "lock"])).output().unwrap().succeeded();
     assert!(!is_open(&home));
 }
 
 #[test]
 fn disabled_caching_prompts_each_time() {
     let home = unlocked();
-    home.cmtp(["id", "lock"]).succeeded().out();
+    home.cmtp(["id", "lock"]).succeeded();
     for _ in 0..2 {
         let mut show = home.typing(&["sesame"]);
         let shown = show
@@ -227,7 +223,7 @@ fn missing_keyring_prompts_each_time_and_unlock_explains_why() {
     let forbidden = |answers: &[&str], arguments: &[&str]| {
         by_way_of(NO_KEYRING, home.typing(answers).args(arguments)).output().unwrap()
     };
-    forbidden(&["sesame", "sesame"], &["id", "new"]).succeeded().out();
+    forbidden(&["sesame", "sesame"], &["id", "new"]).succeeded();
     for _ in 0..2 {
         let shown = forbidden(&["sesame"], &["id", "show"]).succeeded().out();
         assert!(shown.contains(ASKED) && !shown.contains("unlocked"), "{shown}");
@@ -239,5 +235,5 @@ fn missing_keyring_prompts_each_time_and_unlock_explains_why() {
         shown.contains("needs the Linux kernel keyring") && shown.contains("CMTP_PASSPHRASE"),
         "{shown}"
     );
-    forbidden(&[], &["id", "lock"]).succeeded().out();
+    forbidden(&[], &["id", "lock"]).succeeded();
 }

@@ -93,8 +93,7 @@ fn nats_can_be_configured_without_the_command_line() {
         .args(["services", "--wait", "1"])
         .output()
         .unwrap()
-        .succeeded()
-        .both();
+        .succeeded();
     for help in [cmtpd(&["serve", "--help"]), home.cmtp(["services", "--help"])] {
         let help = help.succeeded().both();
         assert!(help.contains("see the command line") && !help.contains(SECRET), "{help}");
@@ -137,7 +136,7 @@ async fn a_token_error_from_a_service_is_not_attributed_to_the_node() {
         Node::start_in(data.path(), &format!("bus = \"nats={}\"\n{routes}", server.url), &[]);
     let (home, url) = (Home::new(), format!("cmtp://{}", node.address));
     let run = |arguments: &[&str]| tokio::task::block_in_place(|| home.cmtp(arguments));
-    run(&["login", &url, "--yes", "--always"]).succeeded().both();
+    run(&["login", &url, "--yes", "--always"]).succeeded();
     let open = run(&["sessions", &url, "--json"]).succeeded().both();
     let kept = run(&["sessions", "--json"]).succeeded().both();
     for (code, name) in refusals {
@@ -182,7 +181,7 @@ fn known_home() -> Home {
     fs::write(&words, [["abandon"; 23].join(" "), "art".to_owned()].join(" ")).unwrap();
     let mut restore = home.command();
     restore.args(["id", "restore", "--personas", "2", "--no-passphrase"]);
-    restore.stdin(fs::File::open(words).unwrap()).output().unwrap().succeeded().both();
+    restore.stdin(fs::File::open(words).unwrap()).output().unwrap().succeeded();
     home
 }
 
@@ -201,12 +200,12 @@ fn message_ids_in_the_log_do_not_reveal_the_callers_clock() {
     let (node, home) = (Node::start(""), known_home());
     let (url, echo) = (format!("cmtp://{}", node.address), node.url("0xS:echo"));
     let ahead = || {
-        home.cmtp(["call", &echo]).succeeded().both();
+        home.cmtp(["call", &echo]).succeeded();
         seconds_ahead(&node)
     };
     // Beyond the shift, allow for call latency and the file's rounding to whole seconds.
     let is_about = |ahead: i64, clock: i64| ahead.abs_diff(clock) <= limits::ID_SHIFT_MAX + 30;
-    home.cmtp(["login", &url, "--yes"]).succeeded().both();
+    home.cmtp(["login", &url, "--yes"]).succeeded();
     let shifts: Vec<_> = (0..8).map(|_| ahead()).collect();
     assert!(shifts.iter().all(|&shift| is_about(shift, 0)), "{shifts:?}");
     assert!(shifts.iter().any(|shift| shift.abs_diff(shifts[0]) > 10), "{shifts:?}");
@@ -242,7 +241,7 @@ fn the_disk_reveals_no_persona_without_the_passphrase() {
     // The session is still usable.
     assert!(run(&["sessions", "--json"]).contains(&node.did));
     run(&["id", "passphrase", "--no-passphrase"]);
-    home.cmtp(["call", &echo]).succeeded().both();
+    home.cmtp(["call", &echo]).succeeded();
     assert!(is_told());
     // Data from before the passphrase was set does not remain.
     run(&["id", "passphrase"]);
@@ -255,11 +254,11 @@ fn a_session_stored_under_another_persona_is_never_sent() {
     // [IDY-7] [IDY-8]
     let (mut node, home) = (Node::start(""), known_home());
     let (url, echo) = (format!("cmtp://{}", node.address), node.url("0xS:echo"));
-    home.cmtp(["login", &url, "--yes"]).succeeded().both();
+    home.cmtp(["login", &url, "--yes"]).succeeded();
     let main = only_file(&home.file("sessions"));
     let theirs = fs::read(&main).unwrap();
     fs::remove_file(&main).unwrap();
-    home.cmtp(["login", &url, "--yes", "--as", "persona-1"]).succeeded().both();
+    home.cmtp(["login", &url, "--yes", "--as", "persona-1"]).succeeded();
     fs::write(only_file(&home.file("sessions")), theirs).unwrap();
     let output = home.cmtp(["call", &echo, "--as", "persona-1"]);
     assert!(output.both().contains("511 identity-required"), "{}", output.both());

@@ -104,7 +104,7 @@ async fn verify_needs_a_seal_that_the_peer_still_trusts() {
     assert_has(&ada(&mesh, "verify unsent.cmtp", 0), &["peer: no response from"]);
     ada(&mesh, &format!("verify unsent.cmtp --peer {}", mesh.ada.did), 5);
 
-    mesh.bank.cmtpd(&["keys", "rotate", "--now"]).succeeded().both();
+    mesh.bank.cmtpd(&["keys", "rotate", "--now"]).succeeded();
     let known = KnownKeys::in_home(&ClientHome::new(mesh.ada.file("")));
     let direct = channel(&mesh.bank, &mesh.identity);
     until("the bank sends its new keys", async || {

@@ -30,7 +30,7 @@ fn cmtpd(node: &Node, line: &str) -> Output {
 /// Returns the output of `peer list --json`.
 fn peers(node: &Node) -> Vec<Value> {
     let output = cmtpd(node, "peer list --json");
-    output.succeeded().both();
+    output.succeeded();
     let lines = output.out();
     lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
@@ -51,10 +51,8 @@ fn connect(shop: &Node, bank: &Node, rights: &str) -> (Home, String) {
         .both();
     assert_has(&called, &["the node has applied the change", "log in again", "auditors"]);
     let ada = Home::new();
-    cmtpd(shop, &format!("member add ada {} --group buyers", ada.did)).succeeded().both();
-    ada.cmtp(["login", &format!("cmtp://{}@{}", shop.did, shop.address), "--yes"])
-        .succeeded()
-        .both();
+    cmtpd(shop, &format!("member add ada {} --group buyers", ada.did)).succeeded();
+    ada.cmtp(["login", &format!("cmtp://{}@{}", shop.did, shop.address), "--yes"]).succeeded();
     wait_for_link(shop, "up");
     (ada, served)
 }
@@ -177,7 +175,7 @@ async fn services_learn_the_peer_and_other_routes_reject_it() {
 
     assert_has(&forward("0xS:bank:layered").exited(1).both(), &["501"]);
     assert_has(&forward("0xS:bank:closed").exited(1).both(), &["403"]);
-    direct("0xS:bank:closed").succeeded().both();
+    direct("0xS:bank:closed").succeeded();
 }
 
 #[test]
@@ -239,20 +237,20 @@ fn peers_are_added_replaced_and_removed_while_the_node_is_stopped() {
     assert!(written.iter().all(|file| is_owned(file) && is_owned(file.parent().unwrap())));
     let target = format!("0xPW:{}:0xS:pay", bank.trim_start_matches("did:key:"));
     let explain = |who: &str| cmtpd(&node, &format!("policy explain --target {target} --as {who}"));
-    explain(&other).succeeded().both();
-    explain(&format!("{bank} --group corp/buyers")).succeeded().both();
-    explain(&bank).exited(1).both();
+    explain(&other).succeeded();
+    explain(&format!("{bank} --group corp/buyers")).succeeded();
+    explain(&bank).exited(1);
 
     // A replacement keeps the operator's own policies, also under a new name.
     fs::write(data.join("peers/bank/mine.cedar"), "forbid (principal, action, resource);").unwrap();
     for line in [format!("bank {other}"), format!("credit {bank}")] {
         assert_has(&add(line).exited(1).both(), &["bank is already a peer", "--replace"]);
     }
-    add(format!("credit {bank} --write 0xS:b --replace")).succeeded().both();
+    add(format!("credit {bank} --write 0xS:b --replace")).succeeded();
     let [credit] = &peers(&node)[..] else { panic!("expected one peer") };
     assert_eq!((&credit["name"], &credit["read"]), (&json!("credit"), &json!([])));
     assert_eq!(credit["policies"], json!(["mine.cedar", "permit.cedar"]));
-    explain(&other).exited(1).both();
+    explain(&other).exited(1);
 
     // The operator's own file is neither replaced nor removed.
     let own_file = data.join("policies/peer-credit.cedar");
@@ -263,7 +261,7 @@ fn peers_are_added_replaced_and_removed_while_the_node_is_stopped() {
     );
     assert_has(&cmtpd(&node, "peer accept credit").exited(1).both(), &["does not call credit"]);
     fs::write(data.join("peers/credit/peer.toml"), "invalid").unwrap();
-    cmtpd(&node, "peer remove credit").succeeded().both();
+    cmtpd(&node, "peer remove credit").succeeded();
     assert!(peers(&node).is_empty() && own_file.exists() && !data.join("peers/credit").exists());
     assert_has(&cmtpd(&node, "peer remove credit").exited(1).both(), &["no peer is named credit"]);
 }
@@ -273,9 +271,9 @@ fn root_follows_no_link_among_the_peers_of_another_user() {
     let [directory, outside] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let (node, data) = (Node::stopped(directory.path()), directory.path());
     chown(data, Some(12_345), Some(12_345)).unwrap();
-    cmtpd(&node, "did").succeeded().both();
+    cmtpd(&node, "did").succeeded();
     let add = format!("peer add bank {} --replace --read", Home::new().did);
-    cmtpd(&node, &format!("{add} 0xS:a --group buyers")).succeeded().both();
+    cmtpd(&node, &format!("{add} 0xS:a --group buyers")).succeeded();
     let contents = || {
         let found = files(outside.path(), &["toml", "cedar"]).into_iter();
         found.map(|file| fs::read_to_string(file).unwrap()).collect::<Vec<_>>()
@@ -300,7 +298,7 @@ fn root_follows_no_link_among_the_peers_of_another_user() {
     fs::rename(data.join("peers"), &moved).unwrap();
     symlink(&moved, data.join("peers")).unwrap();
     chown(data, Some(0), Some(0)).unwrap();
-    cmtpd(&node, &replace).succeeded().both();
+    cmtpd(&node, &replace).succeeded();
     assert!(contents().concat().contains("0xS:b"));
 }
 
@@ -313,7 +311,7 @@ fn a_peer_that_is_down_is_reported_and_gets_its_keys_by_hand() {
         policies.path()
     ));
     let mut bank = Node::start("");
-    cmtpd(&bank, &format!("peer add shop {} --read 0xS:echo", shop.did)).succeeded().both();
+    cmtpd(&bank, &format!("peer add shop {} --read 0xS:echo", shop.did)).succeeded();
     // The command has no --config, and learns these settings from the node.
     let added =
         cmtpd(&shop, &format!("peer add bank cmtp://{}@{} --callers a", bank.did, bank.address));

@@ -50,12 +50,12 @@ fn passphrase_unlocks_in_any_equivalent_spelling() {
         (home, made)
     };
     let (home, made) = new("café noir".as_bytes());
-    made.succeeded().out();
+    made.succeeded();
     let show = |passphrase: &str| {
         home.command().args(["id", "show"]).env("CMTP_PASSPHRASE", passphrase).output().unwrap()
     };
     for same in ["café noir", "cafe\u{301} noir", "café noir\n", "cafe\u{301} noir\r\n"] {
-        show(same).succeeded().out();
+        show(same).succeeded();
     }
     assert!(show("cafe noir").both().contains("wrong passphrase"));
     // An undecodable passphrase is not treated as absent.
@@ -159,7 +159,7 @@ fn ineffective_policy_is_rejected_or_reported() {
     fs::write(at("a.cedar"), "permit (principal, action, resource);\n").unwrap();
     fs::write(at("deny.cedar.txt"), "forbid (principal, action, resource);\n").unwrap();
     let checked = check();
-    checked.succeeded().out();
+    checked.succeeded();
     assert!(checked.both().contains("cmtpd: deny.cedar.txt is skipped"), "{}", checked.both());
     assert!(!checked.both().contains("cmtpd: cmtpd:"), "{}", checked.both());
     fs::write(
@@ -188,7 +188,7 @@ fn misspelled_condition_is_not_sent() {
         let url = node.url("0xSW:0x001:color");
         home.cmtp(["call", &url, "--data", value, "--token", &token, "-H", field])
     };
-    write("blue", "if-state-version: \"0\"").succeeded().out();
+    write("blue", "if-state-version: \"0\"").succeeded();
     let refused = write("red", "if_state_version: 99");
     refused.exited(2);
     assert!(refused.both().contains("spelled if-state-version"), "{}", refused.both());
@@ -202,11 +202,11 @@ fn unreadable_known_nodes_are_not_treated_as_empty() {
     let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
     let (answer, known) = (home.file("a.cmtp"), home.file("known_nodes"));
     let save = ["call", &node.url("0xS:echo"), "--token", &token, "--save", path(&answer)];
-    home.cmtp(save).succeeded().out();
+    home.cmtp(save).succeeded();
     let clean = fs::read_to_string(&known).unwrap();
     for text in as_saved(&clean) {
         fs::write(&known, &text).unwrap();
-        home.cmtp(["verify", path(&answer)]).succeeded().out();
+        home.cmtp(["verify", path(&answer)]).succeeded();
     }
     for (bytes, says) in [
         (utf16(&clean), "known_nodes: it is text in UTF-16"),
@@ -221,7 +221,7 @@ fn unreadable_known_nodes_are_not_treated_as_empty() {
             refused.exited(2);
             assert!(refused.both().contains(says), "{}", refused.both());
         }
-        home.cmtp(["verify", path(&answer), "--pin", &node.did]).succeeded().out();
+        home.cmtp(["verify", path(&answer), "--pin", &node.did]).succeeded();
     }
 }
 
@@ -239,11 +239,11 @@ fn no_directory_named_tilde_is_created() {
     let did = run("cmtp", &["id", "new"], "CMTP_HOME").succeeded().out();
     assert!(user.path().join("by-variable/identity").exists());
     assert!(did.starts_with("did:key:"));
-    run("cmtpd", &["did"], "CMTPD_DATA").succeeded().out();
+    run("cmtpd", &["did"], "CMTPD_DATA").succeeded();
     assert!(user.path().join("by-variable/node.key").exists());
-    run("cmtpd", &["did", "--data=~/by-flag"], "X").succeeded().out();
+    run("cmtpd", &["did", "--data=~/by-flag"], "X").succeeded();
     fs::write(folder.path().join("node.toml"), "data = \"~/by-file\"\n").unwrap();
-    run("cmtpd", &["did", "--config", "node.toml"], "X").succeeded().out();
+    run("cmtpd", &["did", "--config", "node.toml"], "X").succeeded();
     assert!(user.path().join("by-flag/node.key").exists());
     assert!(user.path().join("by-file/node.key").exists());
     let refused = run("cmtpd", &["did", "--data=~ann/node"], "X");
@@ -256,12 +256,12 @@ fn no_directory_named_tilde_is_created() {
         command.args(["id", "new"]).env_remove("CMTP_HOME").env("HOME", user.path());
         command.env("XDG_CONFIG_HOME", xdg).stdin(Stdio::null()).output().unwrap()
     };
-    show("").succeeded().out();
+    show("").succeeded();
     assert!(user.path().join(".config/cmtp/identity").exists());
     let there = show(path(&user.path().join("xdg"))).both();
     assert!(there.contains(".config/cmtp/identity already holds an identity"), "{there}");
     fs::rename(user.path().join(".config"), user.path().join("before")).unwrap();
-    show(path(&user.path().join("xdg"))).succeeded().out();
+    show(path(&user.path().join("xdg"))).succeeded();
     assert!(user.path().join("xdg/cmtp/identity").exists());
 }
 
@@ -297,14 +297,14 @@ fn output_path_is_written_to_and_keeps_its_file_type() {
     // Without a writer, the reader would block indefinitely.
     let mut reader = Command::new("timeout");
     let reader = reader.args(["20", "cat"]).arg(&pipe).stdout(Stdio::piped()).spawn().unwrap();
-    save(&pipe).succeeded().out();
+    save(&pipe).succeeded();
     fs::write(home.file("b.cmtp"), reader.wait_with_output().unwrap().stdout).unwrap();
-    home.cmtp(["verify", path(&home.file("b.cmtp"))]).succeeded().out();
+    home.cmtp(["verify", path(&home.file("b.cmtp"))]).succeeded();
     fs::write(&file, "").unwrap();
     symlink("a.cmtp", &link).unwrap();
-    save(&link).succeeded().out();
+    save(&link).succeeded();
     assert!(link.is_symlink());
-    home.cmtp(["verify", path(&file)]).succeeded().out();
+    home.cmtp(["verify", path(&file)]).succeeded();
     // Write to the same file as the response. Neither overwrites the other.
     let mut command = home.command();
     command.args(["call", &node.url("0xS:echo"), "--data", "hello", "--token", &token]);
@@ -318,11 +318,11 @@ fn output_path_is_written_to_and_keeps_its_file_type() {
     let mut command = Command::new("unshare");
     command.args(["-m", "sh", "-c", mount]).arg(&file).arg(binary("cmtp"));
     command.args(["call", &node.url("0xS:echo"), "--token", &token, "--save", path(&file)]);
-    command.env("CMTP_HOME", home.file("")).output().expect("unshare starts").succeeded().out();
-    home.cmtp(["verify", path(&file)]).succeeded().out();
+    command.env("CMTP_HOME", home.file("")).output().expect("unshare starts").succeeded();
+    home.cmtp(["verify", path(&file)]).succeeded();
     symlink("/dev/null", home.file("null")).unwrap();
     let disclosed = home.cmtp(["disclose", path(&file), "-o", path(&home.file("null"))]);
-    disclosed.succeeded().out();
+    disclosed.succeeded();
     assert!(home.file("null").is_symlink());
 }
 
