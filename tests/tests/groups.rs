@@ -15,7 +15,7 @@ use cmtp_client::{Channel, Event, Events, Group, Request};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_tests::jetstream::Shop;
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Home, Node, OutputExt, Running, size_from};
+use cmtp_tests::{Home, Node, OutputExt, Running, size, size_from};
 use futures::StreamExt;
 use futures::future::join_all;
 use serde_json::Value;
@@ -197,7 +197,7 @@ async fn publish(caller: &Caller, count: u64) {
         let channel = caller.channel();
         tokio::spawn(async move {
             for number in (publisher..count).step_by(PUBLISHERS as usize) {
-                let key = Field::new("key", (number % KEYS).to_string()).unwrap();
+                let key = Field::new("key", (number % size(50, 500)).to_string()).unwrap();
                 let request = Request::new(orders("0xEW")).field(key).body(number.to_string());
                 assert!(channel.call(request).await.unwrap().is_success());
             }
@@ -207,7 +207,6 @@ async fn publish(caller: &Caller, count: u64) {
 }
 
 const PUBLISHERS: u64 = 32;
-const KEYS: u64 = 500;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_group_gets_each_event_despite_member_and_node_crashes() {

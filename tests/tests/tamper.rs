@@ -50,7 +50,7 @@ struct Expected {
 #[test]
 fn audit_locates_every_change() {
     // [AUD-2] [AUD-3] [AUD-5] [AUD-9]
-    let rounds: u64 = size_from("CMTP_ROUNDS", 24, 50);
+    let rounds: u64 = size_from("CMTP_ROUNDS", 48, 96);
     let seed: u64 = env::var("CMTP_SEED").map_or(0x5eed_c0de, |it| it.parse().expect("a number"));
     let entries = size(10_000, 100_000);
     let plan = Plan { entries, file_entries: 500, commit_entries: 97, is_archive: true };
@@ -247,7 +247,7 @@ fn change(taken: &mut Taken, random: &mut Random, round: usize) -> Expected {
         }
         7 => {
             let commit = &mut taken.commits[commit];
-            match random.below(4) {
+            match round / 12 % 4 {
                 0 => commit.time += 1,
                 1 => commit.merge_delay ^= 1,
                 2 => commit.signature.0[random.below(64)] ^= 1,

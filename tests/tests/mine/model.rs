@@ -11,7 +11,8 @@ use super::{Miner, Scene, append};
 #[tokio::test]
 async fn each_complete_line_has_one_outcome_in_order_or_the_miner_stops() {
     let number = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
-    let first: u64 = number("CMTP_FIRST_SEED", 1);
+    // Seed 2 takes every kind of step.
+    let first: u64 = number("CMTP_FIRST_SEED", size(2, 1));
     for seed in first..first + number("CMTP_SEEDS", size(1, 2)) {
         println!("seed {seed}");
         let scene = Scene::new("");

@@ -392,10 +392,10 @@ fn flipped(bytes: &Bytes, bit: usize) -> Bytes {
 }
 
 /// Number of forged requests, and of forged responses, against one service and one node.
-/// The number of forgeries, which take 12 shapes in turn.
 fn tries() -> usize {
     size(1_000, 10_000)
 }
+
 /// Number of bytes before the tag.
 const HEADER: usize = 51;
 const TAG: usize = 32;
