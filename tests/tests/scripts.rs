@@ -36,6 +36,7 @@ fn changed_paths_select_their_checks() {
         ("cmtp-server/src/bin/cmtpd/miner.rs", "everything"),
         ("cmtp-client/view/Cargo.toml", "everything"),
         ("docs/guides/names.md\ncmtp-codec/src/lib.rs", "everything"),
+        ("Cargo.lock\ncmtp-client/mirror/src/log.js", "everything mirror"),
         ("a new file", "everything"),
     ] {
         let checks = bash(r#".ci/changed <<<"$0""#, paths);
