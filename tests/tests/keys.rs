@@ -11,7 +11,7 @@ use cmtp_codec::{Fqmn, PublicKey, Unverified, Verdict};
 use cmtp_spec::{KeyUse, Status};
 use cmtp_tests::archive::{Maker, Plan};
 use cmtp_tests::load::{Caller, Load, check, entries};
-use cmtp_tests::{Home, KillPoint, Node, OutputExt, size};
+use cmtp_tests::{Home, KillPoint, Node, OutputExt, PACE, size};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use serde_json::Value;
@@ -101,17 +101,18 @@ async fn keys_are_replaced_under_load_and_no_request_fails() {
                 let answer = connection.call(request("0xS:echo")).await.unwrap();
                 assert_eq!(answer.status(), Status::OK, "{answer:?}");
                 files.push((answer.replay().message.seal.key, saved(&answer)));
+                tokio::time::sleep(size(PACE, Duration::ZERO)).await;
             }
             files
         })
     };
-    let readers: Vec<_> = (0..4).map(|_| read(connection.clone())).collect();
+    let readers: Vec<_> = (0..size(1, 4)).map(|_| read(connection.clone())).collect();
     let load = Arc::new(Load::default());
     let write = |slot| {
         let target = format!("0xSW:0x001:w{slot}");
         tokio::spawn(Arc::clone(&load).write(Arc::clone(&caller), target, slot))
     };
-    let writers: Vec<_> = (0..4).map(write).collect();
+    let writers: Vec<_> = (0..size(1, 4)).map(write).collect();
     let mut ticks = connection.open(request("0xS:time:ticks")).await.unwrap();
 
     let mut sealers = vec![in_use(&connection).await];

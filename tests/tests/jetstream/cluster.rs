@@ -1,9 +1,11 @@
 //! Export and import on three servers with three replicas, alongside another publisher.
 
+use std::time::Duration;
+
 use async_nats::jetstream::Context;
 use async_nats::jetstream::message::PublishMessage;
 use cmtp_tests::jetstream::{Bridge, Shop};
-use cmtp_tests::{Node, size_from, until};
+use cmtp_tests::{Node, PACE, size, size_from, until};
 use tokio::sync::watch;
 
 use super::{connect, expect_events, paid, publish};
@@ -14,6 +16,7 @@ async fn compete(context: Context, count: watch::Sender<u64>) {
         if async { context.publish("shop.other", "x".into()).await?.await }.await.is_ok() {
             count.send_modify(|count| *count += 1);
         }
+        tokio::time::sleep(size(PACE, Duration::ZERO)).await;
     }
 }
 
