@@ -48,7 +48,7 @@ pub use crate::kill_point::KillPoint;
 pub use crate::nats::round_trip;
 pub use crate::output::{OutputExt, text};
 pub use crate::port::reserve_port;
-pub use crate::size::{size, size_from};
+pub use crate::size::{is_full_size, size, size_from};
 pub use crate::verdict::Verdict;
 pub use crate::volume::{Ballast, Frozen, Volume};
 

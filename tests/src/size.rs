@@ -4,9 +4,14 @@ use std::env;
 use std::fmt::Debug;
 use std::str::FromStr;
 
+/// Whether the tests run with `--all`.
+pub fn is_full_size() -> bool {
+    env::var_os("CMTP_ALL").is_some()
+}
+
 /// Returns `full` with `tests/run --all`, and otherwise `small`.
 pub fn size<T>(small: T, full: T) -> T {
-    if env::var_os("CMTP_ALL").is_some() { full } else { small }
+    if is_full_size() { full } else { small }
 }
 
 /// Like [`size`], unless the environment variable `name` is set.

@@ -16,7 +16,7 @@ use cmtp_spec::{FieldIndex, Step};
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::http::Service;
 use cmtp_tests::shared_door::DoorState;
-use cmtp_tests::{Home, Node, files, parity_python, root, size, stdout_of, until};
+use cmtp_tests::{Home, Node, files, is_full_size, parity_python, root, size, stdout_of, until};
 use serde_json::Value;
 
 /// A node with the API `app`, and a user's own door.
@@ -122,7 +122,7 @@ async fn clients_call_grpcio_through_an_own_door() {
     // The cancelled upload did not reach the service as a complete one.
     let counts = stdout_of(script("count.py").arg(server.port().to_string()));
     assert_eq!(serde_json::from_str::<Value>(&counts).unwrap()["uploads"], 4);
-    if size(false, true) {
+    if is_full_size() {
         scene.compare(&mut script("client.js"), &server, &scene.door).await;
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cmtp_tests::contracts::{Callers, Person, send_hostile};
 use cmtp_tests::modules::{compile_bombs, hostile};
-use cmtp_tests::size;
+use cmtp_tests::{is_full_size, size};
 
 use super::scene::start;
 
@@ -17,7 +17,7 @@ fn each_is_stopped_with_its_status_while_state_is_written() {
     // One module of each status is enough for the node: `engines::` runs them all without it.
     let mut modules = hostile();
     let mut statuses = BTreeSet::new();
-    modules.retain(|(.., status)| statuses.insert(status.0) || size(false, true));
+    modules.retain(|(.., status)| statuses.insert(status.0) || is_full_size());
     modules.extend(compile_bombs().into_iter().take(size(1, usize::MAX)));
     let node = start("");
     let sending = async |eve: &Person| send_hostile(eve, 0, &modules).await;
