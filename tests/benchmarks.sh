@@ -112,6 +112,6 @@ environment() {
 build_tool() {
     local profile=${2:-release}
     cargo build --profile "$profile" --workspace --locked --features cmtp-tests/tools \
-        --bin cmtp --bin cmtpd --bin "$1" --test layout
+        --bin cmtp --bin cmtpd --bin "$1" --test fuzz_replay
     CMTP_BIN="$CARGO_TARGET_DIR/${profile/test/debug}"
 }
