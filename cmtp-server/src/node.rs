@@ -6,6 +6,7 @@ pub(crate) mod erase_closed;
 mod error;
 pub(crate) mod keys;
 pub(crate) mod lag;
+pub(crate) mod lost_entries;
 pub(crate) mod monitor;
 mod open;
 mod peers;

@@ -1,6 +1,7 @@
 //! Disks that lose power, fill up, and fail: a real filesystem on a loop device. Needs root, `mkfs.ext4` and `strace`.
 
 mod index;
+mod lost_keys;
 
 use std::sync::Arc;
 

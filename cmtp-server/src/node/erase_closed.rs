@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::clock;
 use crate::config::{CLUSTER, INDEX, JOURNAL, LogSettings};
+use crate::node::lost_entries::FailOn;
 use crate::node::recovery::{RecoveredState, derive_rows};
 use crate::node_keys::NodeKeys;
 use crate::services::evidence::destroy::move_and_destroy;
@@ -54,7 +55,7 @@ pub async fn erase_closed(
         return Err(EraseError::Member);
     }
     let rows = state::Rows::of_node(&index, &keys);
-    let recovered = RecoveredState::read(&found, &rows, clock::now())?;
+    let recovered = RecoveredState::read(&found, &rows, clock::now(), FailOn::Nothing)?;
     let journal = Arc::new(Journal::start(&config, Arc::clone(&keys), found)?);
     // The keys may have been rotated while the node was stopped.
     journal.begin(Arc::clone(&keys), recovered.notes.missing(&keys)?);
@@ -94,8 +95,12 @@ pub(crate) fn finish_in_copy(folder: &Path, keys: &Arc<NodeKeys>) -> Result<(), 
             derive_rows,
         };
         let found = RecoveredJournal::recover(folder, COPY_LOG, &keys.public())?;
-        let recovered =
-            RecoveredState::read(&found, &state::Rows::of_node(&index, keys), clock::now())?;
+        let recovered = RecoveredState::read(
+            &found,
+            &state::Rows::of_node(&index, keys),
+            clock::now(),
+            FailOn::Nothing,
+        )?;
         let journal = Arc::new(Journal::start(&config, Arc::clone(keys), found)?);
         for Pending { pieces, degree, .. } in recovered.erased {
             move_and_destroy(&journal, &index, pieces, degree).await?;

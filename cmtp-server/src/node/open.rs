@@ -12,6 +12,7 @@ use crate::config::{CLUSTER, Config, INDEX, JOURNAL, LOG, read_peers};
 use crate::node::Node;
 use crate::node::backup;
 use crate::node::error::{NodeError, unless_full};
+use crate::node::lost_entries::FailOn;
 use crate::node::monitor::{Counters, Monitor};
 use crate::node::recovery::{NodeNotes, RecoveredState, derive_rows};
 use crate::node::reload::{Backends, digest, live};
@@ -282,14 +283,18 @@ fn read(
     found: &RecoveredJournal,
     keys: &NodeKeys,
 ) -> Result<(Arc<Index>, RecoveredState), RebuildError> {
+    // [JRN-22] A new log tells callers and auditors of the loss.
+    let fail_on = if config.follow_log { FailOn::Nothing } else { FailOn::MissingKeys };
+    let recover =
+        |index| RecoveredState::read(found, &state::Rows::of_node(&index, keys), now(), fail_on);
     let index = Arc::new(open_index(config, found));
-    match RecoveredState::read(found, &state::Rows::of_node(&index, keys), now()) {
+    match recover(Arc::clone(&index)) {
         Err(RebuildError::Index(error)) => index.distrust(&error),
         recovered => return Ok((index, recovered?)),
     }
     drop(index);
     let index = Arc::new(open_index(config, found));
-    let recovered = RecoveredState::read(found, &state::Rows::of_node(&index, keys), now())?;
+    let recovered = recover(Arc::clone(&index))?;
     Ok((index, recovered))
 }
 

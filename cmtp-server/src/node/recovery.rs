@@ -9,6 +9,7 @@ use cmtp_codec::journal::{Commit, Degree, Erasure, Expiry, Record};
 use cmtp_codec::log::log_origin;
 use cmtp_spec::{EntryType, Opcode};
 
+use crate::node::lost_entries::{FailOn, LostEntries};
 use crate::node_keys::NodeKeys;
 use crate::services::events::{channels, groups};
 use crate::services::iam::peers;
@@ -76,9 +77,10 @@ impl RecoveredState {
         found: &RecoveredJournal,
         state_rows: &state::Rows,
         now: u64,
+        fail_on: FailOn,
     ) -> Result<Self, RebuildError> {
         let history = found.history();
-        replay(&history, state_rows, now, |_, _| Ok(Vec::new()))?;
+        replay(&history, state_rows, now, fail_on, |_, _| Ok(Vec::new()))?;
         Self::load(&history, state_rows.index(), now)
     }
 
@@ -106,23 +108,22 @@ pub(crate) fn replay(
     history: &History,
     state_rows: &state::Rows,
     now: u64,
+    fail_on: FailOn,
     more_rows: impl Fn(u64, &Record) -> io::Result<Vec<Row>>,
 ) -> Result<(), RebuildError> {
     let index = &**state_rows.index();
     groups::migrate_named_rows(state_rows)?;
     registrar::index_lookalikes(index)?;
     let mut erased = ErasedProgress { found: history, notes: None, start: index.next() };
+    let mut lost = LostEntries::new(history, fail_on, now);
     let (mut applied, mut was_far_behind) = (Ok(()), false);
     history.read(index.next(), |commit| {
         if applied.is_ok() {
-            for (entry, piece) in (commit.first..).zip(&commit.pieces) {
-                // [CLU-37] A member then reports the damage, and leaves the requests to another.
-                if let Err(error) = history.check_key(entry, piece) {
-                    tracing::error!(%error, entry, "the index lacks an entry; run `cmtpd journal check`");
-                }
-            }
             was_far_behind |= index.lacks(history.entries().saturating_sub(commit.first));
-            applied = apply_commit(state_rows, commit, &mut erased, now, &more_rows);
+            applied = (commit.first..)
+                .zip(&commit.pieces)
+                .try_for_each(|(at, piece)| lost.check(at, piece))
+                .and_then(|()| apply_commit(state_rows, commit, &mut erased, now, &more_rows));
         }
     })?;
     applied?;

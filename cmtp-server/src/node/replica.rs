@@ -25,6 +25,7 @@ use crate::clock;
 use crate::config::{Config, JOURNAL, LOG, LogSettings};
 use crate::descriptors;
 use crate::node::error::NodeError;
+use crate::node::lost_entries::FailOn;
 use crate::node::open::open_index;
 use crate::node::recovery::{NodeNotes, derive_rows, replay, replay_last};
 pub(crate) use crate::node::replica::check::Digests;
@@ -76,7 +77,7 @@ impl Replica {
         let replayed = || {
             let rows = state::Rows::of_node(&Arc::new(open_index(config, &found)), &keys);
             let more_rows = |at, piece: &_| cleanup::rows(&history, &rows, at, piece);
-            let replayed = replay(&history, &rows, clock::now(), more_rows);
+            let replayed = replay(&history, &rows, clock::now(), FailOn::DamagedKeys, more_rows);
             if let Err(RebuildError::Index(error)) = &replayed {
                 rows.index().distrust(error);
             }

@@ -18,6 +18,7 @@ use super::*;
 use crate::clock::now;
 use crate::config::{Config, INDEX, JOURNAL};
 use crate::doors::quic::listener::Listener;
+use crate::node::lost_entries::FailOn;
 use crate::node::recovery::RecoveredState;
 use crate::node_keys::{NodeKeys, RootKey, Rotation};
 use crate::services::iam::token::Grant;
@@ -111,7 +112,9 @@ fn rows(
         false => Index::default(),
     };
     let (from, index) = (index.next(), Arc::new(index));
-    let recovered = RecoveredState::read(&found, &Rows::of_node(&index, keys), now()).unwrap();
+    let recovered =
+        RecoveredState::read(&found, &Rows::of_node(&index, keys), now(), FailOn::MissingKeys)
+            .unwrap();
     assert_eq!(index.next(), found.report().entries);
     (index.range(&[0][..]..&[u8::MAX], usize::MAX).unwrap(), recovered, from)
 }
@@ -275,7 +278,8 @@ async fn a_rebuild_does_not_scan_all_names_for_an_erasure() {
     let image = image(dir.path());
     let found =
         RecoveredJournal::recover(&image.path().join(JOURNAL), LOG, &keys.public()).unwrap();
-    RecoveredState::read(&found, &Rows::of_node(&index, &keys), now()).unwrap();
+    RecoveredState::read(&found, &Rows::of_node(&index, &keys), now(), FailOn::MissingKeys)
+        .unwrap();
     let names: Vec<_> = index.all(b'n').map(|row| row.unwrap().0).collect();
     assert_eq!(names, [b"ndecoy"]);
 }

@@ -371,6 +371,12 @@ pub enum RebuildError {
     })]
     #[expect(private_interfaces, reason = "the source is only displayed")]
     Journal(#[from] JournalError),
+    /// The key of an entry that the index needs is damaged.
+    #[error(
+        "the key of journal entry {0} is damaged, so the node would serve outdated data; copy \
+         that entry's .keys file from a backup, or accept the loss: start once with --follow-log"
+    )]
+    LostKey(u64),
     /// A revocation cannot be read.
     #[error(
         "cannot read revocation {0} in the journal, so the revoked credentials would be accepted; restore its keys from a backup"

@@ -10,6 +10,7 @@ use cmtp_codec::journal::Commit;
 
 use crate::clock;
 use crate::config::{CLUSTER, INDEX};
+use crate::node::lost_entries::FailOn;
 use crate::node::recovery::replay;
 use crate::node::replica::{Replica, cleanup};
 use crate::storage::cluster::Export;
@@ -75,7 +76,8 @@ impl Replica {
             self.index().clear()?;
             let history = self.storage.history();
             let more_rows = |at, piece: &_| cleanup::rows(&history, &self.rows, at, piece);
-            replay(&history, &self.rows, clock::now(), more_rows).map_err(io::Error::other)?;
+            replay(&history, &self.rows, clock::now(), FailOn::DamagedKeys, more_rows)
+                .map_err(io::Error::other)?;
             self.index().purge()?;
             remove_flag(&self.data, REBUILDING)?;
             remove_flag(&self.data, IMPORTING)

@@ -424,6 +424,7 @@ mod tests {
     use cmtp_codec::Digest;
 
     use super::*;
+    use crate::node::lost_entries::FailOn;
     use crate::node::recovery::{RecoveredState, derive_rows};
     use crate::node_keys::NodeKeys;
     use crate::storage::index::Index;
@@ -447,7 +448,8 @@ mod tests {
         };
         let found = RecoveredJournal::recover(data, config.segment_bytes, &key.public()).unwrap();
         let rows = Rows::new(Arc::clone(&index), &[7; 32]);
-        let RecoveredState { erased, .. } = RecoveredState::read(&found, &rows, 0).unwrap();
+        let RecoveredState { erased, .. } =
+            RecoveredState::read(&found, &rows, 0, FailOn::MissingKeys).unwrap();
         let journal = Arc::new(Journal::start(&config, Arc::clone(&key), found).unwrap());
         let writes = Arc::new(Writes::open(Arc::clone(&index), &[7; 32], 1).unwrap());
         let state = State::new(rows, journal.follow());
