@@ -4,22 +4,18 @@
 
 use std::{env, fs};
 
-use cmtp_client::{Style, tree};
-use cmtp_codec::{ProcessVerdict, PublicKey, Unverified, Verdict};
+use cmtp_client::{Expectations, ProofVerdict, Style, evaluate, tree};
+use cmtp_codec::PublicKey;
 
 fn main() -> anyhow::Result<()> {
     let arguments: Vec<_> = env::args().skip(1).collect();
     let [file, node] = &arguments[..] else { anyhow::bail!("usage: verify_file FILE NODE_DID") };
     let node: PublicKey = node.parse()?;
 
-    // Fails at the first invalid hash or signature.
-    let replay = Unverified::from_stored(fs::read(file)?)?.verify(Some(&node))?;
-    print!("{}", tree(&replay, Style::Plain));
-    anyhow::ensure!(replay.verdict == Verdict::Authentic, "that node did not sign the response");
-    // A required step can be missing even if every hash is valid.
-    anyhow::ensure!(
-        replay.process == ProcessVerdict::Follows,
-        "the layers do not match the opcode's process"
-    );
+    let report = evaluate(fs::read(file)?, &Expectations::of_node(node));
+    if let Some(exchange) = report.valid() {
+        print!("{}", tree(&exchange.replay, Style::Plain));
+    }
+    anyhow::ensure!(report.verdict == ProofVerdict::Authentic, "{}", report.verdict);
     Ok(())
 }

@@ -15,6 +15,7 @@ mod journal;
 mod log;
 mod order;
 mod peer_rights;
+mod policy_sets;
 mod rows;
 mod subjects;
 
@@ -30,7 +31,7 @@ use cmtp_codec::log::{
 use cmtp_codec::{Entry, KeyList, PublicKey, Replay, Verified};
 use cmtp_spec::EntryType;
 
-pub use crate::audit::checkpoints::{accept, keep};
+pub use crate::audit::checkpoints::{accept, keep, keep_loss};
 pub use crate::audit::compare::{
     Comparison, Difference, DifferenceKind, ServerResult, UnknownWrite, compare,
 };
@@ -170,7 +171,10 @@ impl Audit {
             auditor.promise(name, replay);
         }
         let stored = match &options.home {
-            Some(home) => checkpoints::load(home, &node)?,
+            Some(home) => {
+                auditor.accept_losses(checkpoints::accepted_log(home, &node)?);
+                checkpoints::load(home, &node)?
+            }
             None => Vec::new(),
         };
         let checkpoint = match &log {
@@ -295,6 +299,7 @@ impl Audit {
                 keys = self.auditor.keys().map_or(Vec::new(), |keys| keys.log_keys(origin));
             }
             check_checkpoint(&mut self.auditor, checkpoint, &keys, self.policy.as_ref());
+            check_log_number(&mut self.auditor, checkpoint.untrusted(), self.policy.as_ref());
         } else if self.policy.as_ref().is_some_and(Policy::asks_for_witnesses) {
             self.auditor.find(Finding::of_log(What::Checkpoint("missing".to_owned())));
         }
@@ -385,6 +390,10 @@ fn check_checkpoint(
     let unsigned = match policy.map(|policy| policy.judge(checkpoint)) {
         None => None,
         Some(Err(error)) => Some(error.to_string()),
+        // [LOG-14] As in the verdict on a proof.
+        Some(Ok(cosigned)) if cosigned.is_quorum && !cosigned.is_log => {
+            Some(format!("the policy does not list its log, {}", checkpoint.untrusted().origin))
+        }
         Some(Ok(cosigned)) if cosigned.is_quorum => None,
         Some(Ok(cosigned)) => Some(format!(
             "cosigned by {} of the policy's witnesses, which is not a quorum",
@@ -394,6 +403,21 @@ fn check_checkpoint(
     for fault in fault.into_iter().chain(unsigned) {
         auditor.find(Finding::of_log(What::Checkpoint(fault)));
     }
+}
+
+/// [AUD-25] The checkpoint MUST be of a log that the entries open, and of the last one if witnesses
+/// are required.
+fn check_log_number(auditor: &mut Auditor, checkpoint: &Checkpoint, policy: Option<&Policy>) {
+    let Some((_, number)) = parse_log_origin(&checkpoint.origin) else { return };
+    let last = auditor.log_number();
+    let fault = if number > last && auditor.next_index() >= checkpoint.size {
+        format!("it is of log {number}, but no entry declares that restore")
+    } else if number < last && policy.is_some_and(Policy::asks_for_witnesses) {
+        format!("it is of log {number}, so no witness has cosigned the restore to log {last}")
+    } else {
+        return;
+    };
+    auditor.find(Finding::of_log(What::Checkpoint(fault)));
 }
 
 /// Opens the journal of a data directory or an archive. `keys` is the file with an archive's record

@@ -94,11 +94,14 @@ pub use cmtp_codec::{Fqmn, ProcessVerdict, PublicKey, Unverified, Verdict};
 pub use cmtp_policy as policy;
 pub use cmtp_spec::Status;
 pub use cmtp_view::{
-    Paint, PrintableJson, SavedFile, Style, fit, page, printable, tree, untrusted_tree, walk,
+    Expectations, Paint, PrintableJson, ProofVerdict, Report, SavedFile, Style, evaluate, fit,
+    page, printable, tree, untrusted_tree, walk,
 };
 
 #[cfg(feature = "keyring")]
-pub use crate::api::caller::{CallUrlError, Caller, CallerOptions, FromHomeError};
+pub use crate::api::caller::{
+    CallUrlError, Caller, CallerOptions, ConfirmNode, FromHomeError, LoadIdentity,
+};
 #[cfg(feature = "contracts")]
 pub use crate::api::contracts;
 pub use crate::api::events::{Beginning, Event, Events, EventsError};
@@ -134,7 +137,7 @@ pub use crate::quic::control::{ControlError, Settings};
 pub use crate::quic::error::ConnectError;
 pub use crate::quic::tls::TlsError;
 pub use crate::trust::known_keys::KnownKeys;
-pub use crate::trust::known_logs::{KnownLogs, KnownLogsError, LogBroken, LogSeen};
+pub use crate::trust::known_logs::{KnownLogs, KnownLogsError, LogBroken, LogSeen, UntrustedLog};
 pub use crate::trust::known_nodes::{KnownNodes, KnownNodesError};
 pub use crate::trust::known_peers::{KnownPeers, KnownPeersError};
 pub use crate::trust::{KnownNode, Trust, TrustedBy, Untrusted};

@@ -1,5 +1,6 @@
 //! Requests, responses and their verification, without network I/O.
 
+pub(crate) mod attempts;
 pub(crate) mod ending;
 pub(crate) mod error;
 pub(crate) mod json;

@@ -12,6 +12,7 @@
 
 mod authenticator;
 mod error;
+mod log_gate;
 mod login;
 mod sessions;
 mod sharing;

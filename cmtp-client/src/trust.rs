@@ -202,7 +202,7 @@ pub enum Untrusted {
     /// The key list is outdated and may contain a revoked key.
     #[error(
         "the node sent key list {shown}, but has sent {seen} before; if it was restored from a \
-         backup, its operator must rotate its keys again: cmtpd keys rotate"
+         backup, its operator must sign a newer list: cmtpd keys rotate"
     )]
     OldKeys {
         /// The highest number seen.

@@ -57,6 +57,7 @@ pub struct Assembler {
     open: Option<OpenLayer>,
     authenticated: bool,
     has_secrets: bool,
+    is_first_attempt: bool,
     unread: bool,
     sealed: bool,
     number: u32,
@@ -88,6 +89,7 @@ impl Assembler {
             open: None,
             authenticated: false,
             has_secrets: false,
+            is_first_attempt: false,
             unread: false,
             sealed: false,
             // The response does not repeat the origin.
@@ -133,6 +135,7 @@ impl Assembler {
             Frame::Interim(seal) => self.on_interim(seal).map(Some),
             Frame::Seal(seal) => self.on_seal(seal).map(Some),
             Frame::Secrets(secrets) => self.on_secrets(secrets).map(Some),
+            Frame::First => self.on_first().map(|()| None),
             // [FRM-5] A known frame on a stream where its row does not list it is an error.
             Frame::Settings(_)
             | Frame::Goaway(_)
@@ -165,18 +168,34 @@ impl Assembler {
         if complete { Ok(()) } else { Err(Kind::EndsEarly) }
     }
 
+    /// Returns whether the request had a FIRST frame.
+    pub const fn is_first_attempt(&self) -> bool {
+        self.is_first_attempt
+    }
+
     const fn request_layers(&self) -> u32 {
         if self.is_link { FORWARDED_LAYERS as u32 } else { 1 }
     }
 
     fn on_auth(&mut self, auth: Auth) -> Result<Part, Kind> {
-        let started = self.authenticated || self.number > 0 || self.open.is_some();
+        let started =
+            self.authenticated || self.is_first_attempt || self.number > 0 || self.open.is_some();
         // [QUI-9] AUTH MUST be the first frame of a request stream and appear only once.
         if self.source != Source::Request || started || self.is_link {
             return Err(Kind::Unexpected);
         }
         self.authenticated = true;
         Ok(Part::Auth(auth))
+    }
+
+    fn on_first(&mut self) -> Result<(), Kind> {
+        // [FRM-23] FIRST MAY appear once in a request, before its first layer.
+        let has_layer = self.number > 0 || self.open.is_some();
+        if self.source != Source::Request || has_layer || self.is_first_attempt {
+            return Err(Kind::Unexpected);
+        }
+        self.is_first_attempt = true;
+        Ok(())
     }
 
     fn on_secrets(&mut self, secrets: Secrets) -> Result<Part, Kind> {

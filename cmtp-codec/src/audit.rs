@@ -23,19 +23,21 @@ mod unchecked;
 
 use std::sync::Arc;
 
+use cmtp_spec::KeyUse;
+
 use crate::audit::erased::Erased;
 pub use crate::audit::finding::{Finding, RootOf, TileName, What};
 use crate::audit::messages::Messages;
 use crate::audit::peer_keys::PeerKeys;
 use crate::audit::receipts::CallerReceipts;
 pub use crate::audit::report::{read_report, sign_report};
-pub use crate::audit::summary::{Grades, Summary};
+pub use crate::audit::summary::{Grades, Restore, Summary};
 use crate::audit::tree::TreeCheck;
 pub use crate::audit::tree::TreeHead;
 pub use crate::audit::unchecked::{Unchecked, UncheckedReason};
 use crate::hash::Digest;
 use crate::key::PublicKey;
-use crate::keylist::{KeyList, Mark};
+use crate::keylist::KeyList;
 use crate::log::Tile;
 use crate::message::Replay;
 use crate::receipt::KnownStatements;
@@ -68,6 +70,8 @@ pub struct Auditor {
     logged_keys: Option<(u64, Digest)>,
     reads_records: bool,
     log_number: u32,
+    /// The number of the newest log whose losses the user has accepted.
+    accepted_log: u32,
     sealer: PublicKey,
     next: u64,
     last_time: u64,
@@ -99,6 +103,7 @@ impl Auditor {
             logged_keys: None,
             reads_records: true,
             log_number: 0,
+            accepted_log: 0,
             sealer: node,
             next: 0,
             last_time: 0,
@@ -141,8 +146,11 @@ impl Auditor {
     pub fn begin_with_keys(&mut self, keys: Verified<KeyList>) {
         if keys.root == self.node {
             // [AUD-13] The log's tree hash at each mark's size MUST equal the mark's hash.
-            for Mark { size, root } in keys.marks() {
-                self.tree.add_mark(TreeHead { size, root });
+            for mark in keys.keys.iter().filter(|listed| listed.key_use == KeyUse::MARK) {
+                self.tree.add_mark(
+                    TreeHead { size: mark.not_before, root: Digest(mark.key.0) },
+                    mark.not_after,
+                );
             }
             self.keys = Some(Arc::new(keys));
         } else {
@@ -165,9 +173,16 @@ impl Auditor {
         self
     }
 
+    /// [AUD-23] Accepts the losses of the restores that opened log `number` or an earlier one. They
+    /// are still listed in [`Summary::restores`].
+    pub const fn accept_losses(&mut self, number: u32) {
+        self.accepted_log = number;
+    }
+
     /// Sets the current checkpoint of log `number`. The caller must have verified its signature.
     pub fn log(&mut self, number: u32, head: TreeHead) {
         self.summary.logged = head.size;
+        self.summary.is_replaced = self.is_copy && self.tree.knows_later_log(number);
         let Some(kept) = self.tree.set_checkpoint(number, head) else { return };
         // [AUD-9] A log that has shrunk MUST be reported, unless it is an older copy.
         if self.is_copy {
@@ -236,6 +251,11 @@ impl Auditor {
         self.next
     }
 
+    /// Returns the number of the log that the entries so far have opened.
+    pub const fn log_number(&self) -> u32 {
+        self.log_number
+    }
+
     /// Returns the next tile needed to check the entries below `through`. Call this and
     /// [`Auditor::tile`] until it returns `None`.
     ///
@@ -279,7 +299,7 @@ impl Auditor {
             self.findings.push(Finding::at(index, What::OtherKeyList));
         }
         self.summary.entries = self.next;
-        self.summary.lost = self.tree.lost;
+        self.findings.extend(self.tree.mark_findings());
         self.summary.root = Some(self.tree.root());
         self.summary.open = self.messages.open();
         self.summary.receipts = self.receipts.matched;

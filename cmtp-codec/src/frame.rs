@@ -48,6 +48,8 @@ pub enum Frame {
     Secrets(Secrets),
     /// The request stream whose streamed response should end.
     Stop(u64),
+    /// The statement that no earlier attempt of this write can have taken effect.
+    First,
 }
 
 /// The payload of an AUTH frame: a token and proof of possession of its key
@@ -99,6 +101,7 @@ impl Frame {
             FrameType::SETTINGS => Self::Settings(decode_settings(payload, base)?),
             FrameType::GOAWAY => Self::Goaway(decode_stream(payload, base)?),
             FrameType::STOP => Self::Stop(decode_stream(payload, base)?),
+            FrameType::FIRST => Self::First,
             FrameType::SECRETS => Self::Secrets(Secrets::decode(payload, base)?),
             FrameType::KEYS => Self::Keys(KeyList::decode(payload, base)?),
             FrameType::CHECKPOINT => {
@@ -141,6 +144,7 @@ impl Frame {
                 write(FrameType::GOAWAY, out, |out| varint::write(*stream, out));
             }
             Self::Stop(stream) => write(FrameType::STOP, out, |out| varint::write(*stream, out)),
+            Self::First => write(FrameType::FIRST, out, |_| {}),
             Self::Secrets(secrets) => write(FrameType::SECRETS, out, |out| secrets.encode(out)),
             Self::Keys(keys) => write(FrameType::KEYS, out, |out| keys.encode(out)),
             Self::Checkpoint(growth) => write(FrameType::CHECKPOINT, out, |out| {
@@ -165,6 +169,7 @@ impl Frame {
             Self::Checkpoint(_) => FrameType::CHECKPOINT,
             Self::Secrets(_) => FrameType::SECRETS,
             Self::Stop(_) => FrameType::STOP,
+            Self::First => FrameType::FIRST,
         }
     }
 }

@@ -86,6 +86,7 @@ const fn payload_limit(frame: FrameType) -> Option<u64> {
         FrameType::CHECKPOINT => limits::CHECKPOINT_FRAME_MAX,
         FrameType::SECRETS => limits::SECRETS_FRAME_MAX,
         FrameType::STOP => limits::STOP_FRAME_MAX,
+        FrameType::FIRST => limits::FIRST_FRAME_MAX,
         _ => return None,
     })
 }

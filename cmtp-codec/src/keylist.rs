@@ -9,6 +9,7 @@ use crate::error::{DecodeError, DecodeErrorKind as Kind};
 use crate::hash::Digest;
 use crate::key::{PublicKey, Signature, SignatureError, SigningKey};
 use crate::log::{LogProof, NoteKind, VerifierKey, parse_log_origin};
+use crate::seal::Seal;
 use crate::trust::Verified;
 use crate::varint;
 
@@ -64,17 +65,73 @@ impl Verified<KeyList> {
     /// Returns whether a seal by `key` can be trusted: the key is not marked, or `proof` refers to
     /// a marked tree.
     pub(crate) fn trusts_seal(&self, key: &PublicKey, proof: Option<&Bytes>) -> bool {
-        let is_under_mark = || {
-            let proof = std::str::from_utf8(proof?).ok()?;
-            let proof = LogProof::parse(proof).ok()?;
-            let tree = proof.checkpoint.untrusted();
-            Some(self.marks().any(|mark| (mark.size, mark.root) == (tree.size, tree.root)))
-        };
-        !self.is_marked(key) || is_under_mark() == Some(true)
+        let parsed = || LogProof::parse(std::str::from_utf8(proof?).ok()?).ok();
+        !self.is_marked(key) || parsed().is_some_and(|proof| self.is_under_mark(&proof))
+    }
+
+    /// Returns whether the checkpoint of `proof` is a marked tree.
+    pub(crate) fn is_under_mark(&self, proof: &LogProof) -> bool {
+        let tree = proof.checkpoint.untrusted();
+        self.marks().any(|mark| (mark.size, mark.root) == (tree.size, tree.root))
+    }
+
+    /// [RCP-17] Returns what this list says about the key of a seal that `own`, another list of
+    /// the same node, allows.
+    pub fn status_of(&self, seal: &Seal, own: &KeyList) -> KeyStatus {
+        let is_newer = self.number > own.number;
+        if self.lists(KeyUse::LAYER, &seal.key) {
+            return match self.trusts_seal(&seal.key, seal.proof.as_ref()) {
+                false => KeyStatus::Compromised,
+                true if is_newer && !self.allows_seal(seal) => KeyStatus::Expired,
+                true => KeyStatus::Valid,
+            };
+        }
+        if self.number < own.number {
+            return KeyStatus::Valid;
+        }
+        // The operator can't mark a key that a restore has lost, so any later mark covers it.
+        let since = own.keys.iter().filter(|it| it.key == seal.key).map(|it| it.not_before).min();
+        let is_later_mark =
+            |it: &ListedKey| it.key_use == KeyUse::MARK && Some(it.not_after) >= since;
+        match is_newer && self.keys.iter().any(is_later_mark) {
+            true => KeyStatus::Compromised,
+            false => KeyStatus::Lost,
+        }
+    }
+
+    /// [RCP-8] Returns whether the key of `seal` is a layer key, valid at the time of its R0 if
+    /// it has one.
+    pub fn allows_seal(&self, seal: &Seal) -> bool {
+        match &seal.receipt {
+            Some(receipt) => self.allows(KeyUse::LAYER, &seal.key, receipt.statement.time),
+            None => self.lists(KeyUse::LAYER, &seal.key),
+        }
     }
 
     fn listed(&self, key_use: KeyUse, key: &PublicKey) -> impl Iterator<Item = &ListedKey> {
         self.keys.iter().filter(move |listed| listed.key_use == key_use && listed.key == *key)
+    }
+}
+
+/// The state of a sealing key according to another key list of its node, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum KeyStatus {
+    /// The list has no objection.
+    Valid,
+    /// The list should have the key but lacks it, as after a restore. The seal stays authentic,
+    /// because a node must not be able to disown a key by omitting it.
+    Lost,
+    /// A newer list ends the key before the time of the seal.
+    Expired,
+    /// The key may have been stolen, and the seal has no proof that it is older than the theft.
+    Compromised,
+}
+
+impl KeyStatus {
+    /// Returns whether the seal can be authentic.
+    pub const fn is_trusted(self) -> bool {
+        matches!(self, Self::Valid | Self::Lost)
     }
 }
 

@@ -101,7 +101,7 @@ pub use crate::hash::{Digest, Salt};
 #[cfg(not(target_arch = "wasm32"))]
 pub use crate::key::PrecomputedKey;
 pub use crate::key::{DidError, PublicKey, Signature, SignatureError, SigningKey};
-pub use crate::keylist::{KeyList, ListedKey, Mark};
+pub use crate::keylist::{KeyList, KeyStatus, ListedKey, Mark};
 pub use crate::layer::Layer;
 pub use crate::message::{
     Deviation, Fault, Grade, Invalid, LogInclusion, Message, Place, ProcessVerdict, Replay, Verdict,
@@ -120,7 +120,7 @@ pub use crate::redact::Withheld;
 pub use crate::refusal::refusal_fields;
 pub use crate::revocation::{Revocation, RevocationError};
 pub use crate::seal::Seal;
-pub use crate::stored::StoredError;
+pub use crate::stored::{StoredError, without_unknown_parts};
 pub use crate::subject::{SubjectError, SubjectTooLong, check_subject, subject};
 pub use crate::trust::{Unverified, Verified};
 pub use crate::varint::MAX as VARINT_MAX;

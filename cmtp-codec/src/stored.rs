@@ -1,5 +1,7 @@
 //! The `.cmtp` file format for stored messages (`cmtp-spec/spec/12-stored.md`).
 
+mod newer;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use cmtp_spec::{FrameType, binding, limits};
@@ -9,6 +11,7 @@ use crate::error::{DecodeError, DecodeErrorKind as Kind};
 use crate::frame::FrameReader;
 use crate::framing;
 use crate::message::{Message, Place, Replay};
+pub use crate::stored::newer::without_unknown_parts;
 use crate::trust::{Unverified, Verified};
 use crate::varint;
 

@@ -408,10 +408,5 @@ fn check_key(root: &PublicKey, keys: &Verified<KeyList>, seal: &Seal) -> Result<
     if keys.root != *root {
         return Err(Fault::OtherNode);
     }
-    let allowed = match &seal.receipt {
-        // [RCP-8] If there is an R0, the key must be valid at its time.
-        Some(receipt) => keys.allows(KeyUse::LAYER, &seal.key, receipt.statement.time),
-        None => keys.lists(KeyUse::LAYER, &seal.key),
-    };
-    if allowed { Ok(()) } else { Err(Fault::ForeignKey) }
+    if keys.allows_seal(seal) { Ok(()) } else { Err(Fault::ForeignKey) }
 }

@@ -25,6 +25,7 @@ mod member;
 mod member_config;
 mod progress;
 mod recover;
+pub(crate) mod restore;
 mod setup;
 mod upstreams;
 

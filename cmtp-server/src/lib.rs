@@ -39,6 +39,7 @@ pub mod service {
 pub use cmtp_codec::journal::Degree;
 
 pub use crate::cluster::backup::back_up;
+pub use crate::cluster::restore::{RestoreError, Restored, replaced_data, restore};
 pub use crate::config::{
     AuditSettings, Binding, Bus, Config, ConfigError, Destination, HttpRoute, HttpRouteError,
     IrmaId, IrmaSettings, IssuerAlgorithm, IssuerSettings, IssuerSettingsError, JOURNAL, KeySource,

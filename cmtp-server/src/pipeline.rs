@@ -107,6 +107,8 @@ pub(crate) struct ReceivedRequest<'a> {
     pub(crate) late_refusal: Option<Refusal>,
     /// Whether reading had to wait after the head was evaluated.
     pub(crate) has_waited: bool,
+    /// Whether the request had a FIRST frame.
+    pub(crate) is_first_attempt: bool,
 }
 
 impl Verdict {
@@ -179,7 +181,7 @@ impl Pipeline {
         live: &'a LiveConfig,
         credentials: &'a Credentials,
         share: &'a mut RequestBudget<'n>,
-        ReceivedRequest { verdict, origin, secrets, late_refusal, has_waited }: ReceivedRequest<'a>,
+        ReceivedRequest { verdict, origin, secrets, late_refusal, has_waited, is_first_attempt }: ReceivedRequest<'a>,
         outlet: Outlet<'a>,
     ) -> Result<(), Fault> {
         let mut exchange = Exchange {
@@ -188,6 +190,7 @@ impl Pipeline {
             credentials,
             share,
             secrets,
+            is_first_attempt,
             started: Instant::now(),
             response: ResponseBuilder::new(&self.ledger, live, outlet, credentials, origin),
         };

@@ -8,19 +8,21 @@
 mod http;
 mod key;
 mod store;
+mod succession;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use cmtp_base::files::{Existing, write_whole};
-use cmtp_codec::SignatureError;
 use cmtp_codec::log::{
     Checkpoint, CheckpointError, Growth, GrowthError, NoteKind, NoteSigner, Policy,
     SignedCheckpoint, VerifierKey, VerifierKeyError, parse_log_origin,
 };
+use cmtp_codec::{PublicKey, SignatureError};
 
 use crate::storage::log::{CHECKPOINT, log_name};
 pub use crate::witness::http::WitnessHttp;
@@ -38,6 +40,8 @@ pub struct Witness {
     keys: Vec<VerifierKey>,
     /// Watched logs, by the name used in URLs.
     logs: RwLock<BTreeMap<String, Arc<WatchedLog>>>,
+    /// One lock for each node, because a checkpoint is checked against all of that node's logs.
+    nodes: BTreeMap<PublicKey, Mutex<()>>,
     /// Held for the witness's lifetime. Two processes with separate state could cosign a split
     /// view.
     _lock: DirLock,
@@ -47,6 +51,8 @@ pub struct Witness {
 struct WatchedLog {
     keys: Vec<VerifierKey>,
     store: CheckpointStore,
+    /// Whether the operator has been told that this log lacks cosigned entries.
+    is_loss_reported: AtomicBool,
 }
 
 impl Witness {
@@ -61,7 +67,9 @@ impl Witness {
         }
         let lock = DirLock::take(data)?;
         let (data, keys) = (data.to_owned(), policy.logs.clone());
-        let witness = Self { data, signer, keys, logs: RwLock::default(), _lock: lock };
+        let nodes = keys.iter().filter_map(|key| parse_log_origin(key.name()));
+        let nodes = nodes.map(|(node, _)| (node, Mutex::default())).collect();
+        let witness = Self { data, signer, keys, logs: RwLock::default(), nodes, _lock: lock };
         for key in &policy.logs {
             witness.watch(key.name(), witness.keys_of(key.name()))?;
         }
@@ -97,7 +105,8 @@ impl Witness {
         let store = CheckpointStore::open(self.data.join(&name), origin.to_owned(), |note| {
             verify_stored(note, &keys, self.signer.public())
         })?;
-        let watched = Arc::new(WatchedLog { keys, store });
+        let watched =
+            Arc::new(WatchedLog { keys, store, is_loss_reported: AtomicBool::new(false) });
         logs.insert(name, Arc::clone(&watched));
         Ok(watched)
     }
@@ -143,15 +152,21 @@ impl Witness {
         if growth.old > claimed.size {
             return Err(Refused::OldBeyond { old: growth.old, size: claimed.size });
         }
-        // [LOG-22] Checking, storing and responding are atomic. No other request for this log runs
-        // in between.
+        // [LOG-22] Checking, storing and responding are atomic. No other request for this log or
+        // its node runs in between.
+        let node = parse_log_origin(&claimed.origin).and_then(|(node, _)| self.nodes.get(&node));
+        let _turn = node.map(|node| node.lock().unwrap_or_else(PoisonError::into_inner));
+        let predecessor = self.predecessor(&claimed.origin)?;
         watched.store.replace(|known| {
-            if growth.old != known.size {
-                return Err(Refused::OtherSize { known: known.size });
+            match predecessor.filter(|_| known.size == 0) {
+                Some(before) => watched.check_successor(&growth, key, before)?,
+                None if growth.old != known.size => {
+                    return Err(Refused::OtherSize { known: known.size });
+                }
+                // [LOG-24] Reject a tree that is not proved to extend the known one, including a
+                // different tree of the same size.
+                None => drop(growth.verify(Some(known), key).map_err(Refused::Inconsistent)?),
             }
-            // [LOG-24] Reject a tree that is not proved to extend the known one, including a
-            // different tree of the same size.
-            growth.verify(Some(known), key).map_err(Refused::Inconsistent)?;
             let line = self.signer.cosign(&growth.checkpoint, now);
             // Store no signature lines from other parties, whatever name they use.
             let signed = growth.checkpoint.signed_only_by(key).map_err(Refused::NotTrusted)?;
@@ -240,6 +255,12 @@ pub enum Refused {
     /// The tree does not extend the last cosigned tree.
     #[error("{0}")]
     Inconsistent(GrowthError),
+    /// A restored node's new log lacks entries that the witness cosigned in this earlier tree.
+    #[error("the log does not extend the {} entries that this witness cosigned of {}", .0.size, .0.origin)]
+    LostEntries(Checkpoint),
+    /// The witness has cosigned a later log of the same node, which has this origin.
+    #[error("this witness has cosigned the later log {0}")]
+    Superseded(String),
     /// The checkpoint cannot be stored, so it is not cosigned.
     #[error("the witness cannot store the checkpoint: {0}")]
     Io(#[from] io::Error),
@@ -301,7 +322,7 @@ fn write(path: &Path, text: &str, existing: Existing) -> io::Result<()> {
 }
 
 /// Returns the name for a witness that was not given one.
-pub(crate) fn default_name(key: &cmtp_codec::PublicKey) -> String {
+pub(crate) fn default_name(key: &PublicKey) -> String {
     format!("cmtp-witness/{}", key.multibase())
 }
 

@@ -184,6 +184,7 @@ crate::registry! {
         CHECKPOINT = 0x15, "checkpoint", "The log's latest checkpoint, with a consistency proof from the one that the client has stored.";
         SECRETS = 0x17, "secrets", "HTTP headers with credentials; not part of the message.";
         STOP = 0x19, "stop", "Asks the node to end a streamed response and seal it.";
+        FIRST = 0x1b, "first", "States that no earlier attempt of this write can have taken effect; not part of the message.";
     }
 }
 
@@ -371,6 +372,10 @@ pub mod limits {
     ///
     /// Unit: bytes.
     pub const STOP_FRAME_MAX: u64 = 8;
+    /// Maximum payload of FIRST, which has none.
+    ///
+    /// Unit: bytes.
+    pub const FIRST_FRAME_MAX: u64 = 0;
     /// Maximum payload of an unknown frame of odd type.
     ///
     /// Unit: bytes.
@@ -967,6 +972,10 @@ pub mod limits {
     ///
     /// Unit: seconds.
     pub const FORWARD_GRACE: u64 = 600;
+    /// Time after a response at which a connected client stores a newer checkpoint; each costs it a synced write.
+    ///
+    /// Unit: seconds.
+    pub const CHECKPOINT_REFRESH: u64 = 10;
     /// Interval at which a forwarding node checks that its peer's log has only grown.
     ///
     /// Unit: seconds.

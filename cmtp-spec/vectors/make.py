@@ -24,6 +24,7 @@ import logins
 import mesh_cases
 import policies
 import session
+import verdict as shown_verdict
 import tokens
 from bus import *
 from identity import *
@@ -112,6 +113,8 @@ def decoded(one: Frame, stream: str, case: dict) -> dict:
             return {"pairs": [[number(a), number(b)] for a, b in pairs]}
         case "goaway":
             return {"stream": number(decode_goaway(payload))}
+        case "first":
+            return {}
         case "stop":
             return {"stream": number(decode_stop(payload))}
         case "secrets":
@@ -277,6 +280,11 @@ def run_did(group, case):
     key = key_of_did(case["did"])
     assert did_of(key) == case["did"]
     return {"key": key.hex()}
+
+
+def run_verdict(group, case):
+    found, request = shown_verdict.judge(case["input"], case["pin"], case["keyList"] and KeyList.decode(case["keyList"]))
+    return {"verdict": found, "request": request}
 
 
 def run_stored(group, case):
@@ -850,6 +858,8 @@ def make_frame() -> File:
     f.case("STOP, the stream in two bytes", "Form", "CNV-1", input=frame("stop", b"\x40\4"))
     f.case("STOP, too long", "Limit", "LIM-2", input=varint(FRAME["stop"]) + varint(9))
     f.group("frame", stream="request")
+    f.case("FIRST", "Payload", input=frame("first", b""))
+    f.case("FIRST with a payload", "Limit", "LIM-2", input=frame("first", b"\0"))
     f.case("STOP on a request stream", "WrongStream", "FRM-5", input=frame("stop", varint(0)))
     count, name, value = (LIMIT[limit] for limit in ("fields-max", "field-name-max", "field-value-max"))
     f.case("SECRETS", "Payload Secrets", input=secrets(COOKIE))
@@ -1863,6 +1873,65 @@ def make_stored() -> File:
     return f
 
 
+def make_verdict() -> File:
+    f = File("verdict",
+             Lists=("FALSE_AUDIT", "another key list of the node never makes an unchanged message invalid", "RCP-17"),
+             Newer=("FALSE_AUDIT", "a part from a newer version is not damage", "STO-11"),
+             Request=("CONFUSION", "an HTTP request is shown only if it is that of the target", "RCP-18"))
+    f.group("verdict")
+
+    def case(comment: str, flag: str, what: Message | bytes, wanted: str, keys: KeyList | None = None, request: str | None = None) -> None:
+        file = what if isinstance(what, bytes) else what.encode()
+        assert shown_verdict.judge(file, ROOT, keys) == (wanted, request), comment
+        f.case(comment, flag, input=file, pin=ROOT, keyList=keys and keys.encode())
+
+    def listed(number: int, node_ends: int | None, mark: Checkpoint | None = None) -> KeyList:
+        keys = [key for key in key_list().keys if key.key != NODE]
+        keys += [] if node_ends is None else [ListedKey(KEY_USE["layer"], NODE, 0, node_ends)]
+        keys += [ListedKey(KEY_USE["mark"], mark.root, mark.size, T0 + 10_000)] if mark else []
+        return replace(key_list(), number=number, keys=sorted(keys)).sign(seed("root"))
+
+    read = stack(origin(), admit(), step("serve", 200, b"hi"))
+    base, (proof, r0) = message(read), proof_for(read)
+    later = proof_for(read, origin=origin_of(ROOT, 1))[0]
+    tree = proof.checkpoint
+    case("no other list", "Lists", base, "authentic")
+    case("a newer list replaces the key", "Lists", base, "authentic", listed(8, T0 + 10_000))
+    case("a newer list has lost the key", "Lists", base, "authentic", listed(8, None))
+    case("a list with the same number lacks the key", "Lists", base, "authentic", listed(7, None))
+    case("an older list does not have the key yet", "Lists", base, "authentic", listed(6, None, tree))
+    case("a newer list ends the key before the seal", "Lists", base, "consistent", listed(8, T0))
+    case("a newer list has lost the key, and declares a theft", "Lists", base, "consistent", listed(8, None, tree))
+    case("a newer list marks the key", "Lists", base, "consistent", listed(8, T0 + 10_000, tree))
+    case("an older list marks the key, and the file's list has lost the mark", "Lists", base, "consistent", listed(6, T0 + 10_000, tree))
+    case("proved under that mark", "Lists", proved(read, proof, r0), "authentic", listed(6, T0 + 10_000, tree))
+    case("proved under a mark in a later log", "Lists", proved(read, later, r0, keys=listed(8, T0 + 10_000, tree)), "authentic")
+    case("proved in a later log, without a mark", "Lists", proved(read, later, r0), "invalid")
+
+    header, frames = base.encode()[:9], base.encode()[9:]
+    changed = frames.replace(b"hi", b"ho")
+    case("a later version", "Newer", header[:8] + b"\1" + frames, shown_verdict.NEWER)
+    case("an unknown step", "Newer", message(stack(*read[:2], replace(step("serve"), step=999), read[2])), shown_verdict.NEWER)
+    for number in (0x3d, 0x3e):
+        unknown = varint(number) + varint(1) + b"x"
+        case(f"an unknown frame {number:#x}", "Newer", header + unknown + frames, shown_verdict.NEWER)
+        case(f"an unknown item {number:#x}", "Newer", message(read, items={number: b"x"}), shown_verdict.NEWER)
+        case(f"an unknown frame {number:#x}, and a changed body", "Newer", header + unknown + changed, "invalid")
+
+    def rejected(target: str, method: str, path: str) -> Message:
+        is_write = target.startswith("0xSW")
+        first = origin(target, signed=is_write, more=[("http-method", method), ("http-path", path)])
+        return message(stack(first, admit(403)), type=4, opcode=OPCODE[target.split(":")[0]])
+
+    case("the path of the target", "Request", rejected("0xSW:orders:v1:7", "DELETE", "/v1/7"), "authentic", request="DELETE orders/v1/7")
+    case("the same path at another API", "Request", rejected("0xSW:sandbox:v1:7", "DELETE", "/v1/7"), "authentic", request="DELETE sandbox/v1/7")
+    case("the path of another target", "Request", rejected("0xSW:0x001:x", "DELETE", "/v1/7"), "authentic")
+    case("a target of another family", "Request", rejected("0xI:orders:v1:7", "GET", "/v1/7"), "authentic")
+    case("a write method with a read target", "Request", rejected("0xS:orders:v1:7", "DELETE", "/v1/7"), "authentic")
+    case("free text as the path", "Request", rejected("0xS:orders:v1:7", "GET", "/v1/7 -> 200 OK"), "authentic")
+    return f
+
+
 def replace_items(seal: Seal, key: bytes | None = None, hash: bytes | None = None, **items: bytes) -> Seal:
     return decode_seal(seal.name, key or seal.key, hash or seal.hash, seal.items | {ITEM[name]: item for name, item in items.items()}, 0)
 
@@ -2286,6 +2355,10 @@ def make_message() -> File:
     ask("SECRETS within the origin's body", "Secrets", head + hidden + frame("body", b"hello") + end_, "FRM-22")
     ask("a layer after SECRETS", "Secrets OnlyOrigin", bare.encode() + hidden + admit().encode(), "QUI-19?")
     ask("SECRETS that is cut", "Secrets Cut", bare.encode() + hidden[:-1], "QUI-18")
+    first = frame("first", b"")
+    ask("AUTH, FIRST, an origin: the same hash", "Order", token + first + bare.encode())
+    ask("FIRST twice", "Order", first * 2 + bare.encode(), "FRM-23")
+    ask("FIRST after the origin", "Order", bare.encode() + first, "QUI-19?")
     ask("STOP after the origin", "Order", bare.encode() + frame("stop", varint(0)), "FRM-5")
     return f
 
@@ -2885,7 +2958,7 @@ def replace_without(seal: Seal, name: str) -> Seal:
 # --- writing and checking -----------------------------------------------------------------------------------------------
 
 FILES = [make_varint, make_frame, make_field, make_leaf, make_body, make_layer, make_signature, make_chain, make_seal, make_key_list, make_receipt, make_did,
-         make_stored, make_fqmn, make_subject, make_pattern, make_process, make_message, make_envelope, make_checkpoint, make_log_proof,
+         make_stored, make_verdict, make_fqmn, make_subject, make_pattern, make_process, make_message, make_envelope, make_checkpoint, make_log_proof,
          make_consistency, make_policy, make_token, lambda: make_identity(File), lambda: policies.make(File), lambda: caller.make(File, key_list, seed, T0),
          lambda: http_signature.make(File, seed, T0), lambda: contracts.make(File),
          lambda: api_cases.add_cases(File("api", **api_cases.NOTES)), lambda: api_cases.add_key_cases(File("idempotency-key", **api_cases.KEY_NOTES)),

@@ -461,7 +461,9 @@ class KeyList:
             return True
         if seal.get("proof") is None:
             return False
-        tree = LogProof.parse(seal.get("proof").decode()).checkpoint
+        return self.has_mark(LogProof.parse(seal.get("proof").decode()).checkpoint)
+
+    def has_mark(self, tree: Checkpoint) -> bool:
         return any((size, root) == (tree.size, tree.root) for size, root, _ in self.marks())
 
     def valid(self, use: str, time: int | None) -> list[bytes]:
@@ -704,6 +706,9 @@ class Assembler:
         if layer.has_body:
             self.open = layer
 
+    def _first(self, _payload: bytes) -> None:
+        raise Malformed("FRM-23", "FIRST is repeated, or is not before a request's first layer", "unexpected")
+
     def _core(self, payload: bytes) -> None:
         self._append(Layer.decode_core(payload))
 
@@ -757,10 +762,13 @@ def _frames(data: bytes):
 
 def read_request(data: bytes) -> tuple[Auth | None, Layer]:
     """All that a client sends on a request stream."""
-    assembler, auth, first = Assembler("request"), None, True
+    assembler, auth, first, has_first = Assembler("request"), None, True, False
     for frame in _frames(data):
         if frame.name == "auth" and first:
             auth, first = Auth.decode(frame.payload), False
+            continue
+        if frame.name == "first" and not assembler.message.layers and not has_first:     # FRM-23
+            has_first, first = True, False
             continue
         first = first and frame.name is None                             # FRM-2
         done = assembler.message.layers and not assembler.open
@@ -806,7 +814,7 @@ class Verdict:
 
 
 def verify(message: Message, pin: bytes | None = None, keys: KeyList | None = None, policy: Policy | None = None) -> Verdict:
-    """`pin` is the root key that the verifier trusts; `keys` that root's list, if it is known from elsewhere than the file;
+    """`pin` is the root key that the verifier trusts; `keys` that root's list, for a message that has none;
     `policy` names the witnesses whose word is asked for."""
     hashes = chain(message.layers)
     seal = seal_hash("seal", message.seal.key, len(hashes), hashes[-1])
@@ -909,8 +917,7 @@ def _check_trust(message: Message, pin: bytes | None, keys: KeyList | None) -> s
         require(sealer == pin, "MSH-26", "sealed by neither the forwarder nor, as a served message, the server")
     elif message.origin and not refused_for_it:
         require(message.origin.get("audience") == pin, "RCP-9", "made for another node")
-    if keys is None or message.seal.keys and message.seal.keys.number > keys.number:          # RCP-17
-        keys = message.seal.keys
+    keys = message.seal.keys or keys
     seals = [interim for _, interim in message.interims] + [message.seal]
     if keys is None:
         require(not any(seal.receipt for seal in seals), "RCP-8", "a receipt and no key list")
@@ -933,7 +940,8 @@ def _standing(message: Message, computed: bytes, keys: KeyList | None, policy: P
     checkpoint = proof.checkpoint
     if receipt.mode == MODE["wal"]:
         require(proof.index == receipt.first_index + receipt.offset, "LOG-11", "another index than R0's")
-        require(checkpoint.origin == receipt.log_origin, "LOG-11", "another log than R0's")
+        is_marked_later = keys and keys.has_mark(checkpoint) and read_origin(checkpoint.origin)[1] > read_origin(receipt.log_origin)[1]
+        require(checkpoint.origin == receipt.log_origin or is_marked_later, "LOG-11", "another log than R0's")
     proof.check_path(leaf_hash(receipt.entry(message_status(message.layers), len(message.layers), computed)))
     if keys:
         try:

@@ -94,6 +94,7 @@ fn assemble(source: Source, reading: &Reading) {
     let (mut links, mut sealed, mut has_secrets) = (0, false, false);
     for frame in reading.frames.iter().cloned() {
         let was_open = assembler.open_layer().is_some();
+        let is_first = matches!(frame, Frame::First);
         let part = match assembler.take(frame) {
             Ok(part) => part,
             Err(DecodeErrorKind::AfterSeal) => {
@@ -127,6 +128,8 @@ fn assemble(source: Source, reading: &Reading) {
                 has_secrets = true;
             }
             Some(other) => panic!("an unknown part: {other:?}"),
+            // [FRM-23]
+            None if is_first => assert!(source == Source::Request && links == 0 && !was_open),
             None => assert!(was_open || assembler.open_layer().is_some()),
         }
     }

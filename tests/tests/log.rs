@@ -353,7 +353,7 @@ fn a_rolled_back_node_is_rejected_by_a_client_with_a_newer_checkpoint() {
 }
 
 #[tokio::test]
-async fn a_channel_and_its_gateway_remember_a_broken_log_after_reconnecting() {
+async fn a_channel_and_its_gateway_remember_a_broken_log() {
     // [QUI-28]
     let config = "[log]\ninterval-ms = 20";
     let mut node = Node::start(config);
@@ -371,12 +371,10 @@ async fn a_channel_and_its_gateway_remember_a_broken_log_after_reconnecting() {
     let channel = caller.0.channel();
     let gateway = Gateway::new(channel.clone(), GatewayConfig::default());
     let connection = channel.connect().await.unwrap();
-    // The response may arrive before the checkpoint is checked.
-    let _either = connection.call(echo()).await;
+    connection.call(echo()).await.unwrap_err();
     connection.going_away().await;
-    // The door's page reconnects like this. Without a request, the node sends no checkpoint.
-    assert!(channel.connect().await.unwrap().is_open());
-    assert_eq!(channel.reconnects(), 1);
+    // The door's page reconnects like this.
+    channel.connect().await.unwrap_err();
     assert!(gateway.broken_log().is_some() && channel.broken_log().is_some());
     assert!(matches!(channel.log_seen().await, Some(LogSeen::Broken(_))));
 

@@ -50,6 +50,11 @@ fn agrees_with_the_codec(verifier: &Path) {
     let mut authentic = 0;
     for ((did, input), judged) in cases.iter().zip(judged) {
         match by_codec(did, &HEXLOWER.decode(input.as_bytes()).unwrap()) {
+            // `verdicts::` checks these causes.
+            Err(_) if judged["fault"].as_str().is_some_and(|it| it.contains("upgrade it")) => {}
+            Err(fault) if fault.contains("the trusted node") => {
+                assert!(judged["fault"].is_string(), "{input}")
+            }
             Err(fault) => assert_eq!(judged["fault"], fault, "{input}"),
             Ok(page) => {
                 let html = judged["html"].as_str().unwrap_or_else(|| panic!("{judged}\n{input}"));

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 use cmtp_client::policy::Policies;
+use cmtp_codec::http::ApiPath;
 use cmtp_codec::team::Change;
-use cmtp_codec::{Digest, Layer, PolicyFiles, SigningKey};
+use cmtp_codec::{Digest, Field, Layer, PolicyFiles, SigningKey};
 use cmtp_spec::{FieldIndex, LayerFlags, Status, Step};
 use cmtp_tests::archive::{Judged, Maker, Plan};
 use cmtp_tests::http::get;
@@ -428,6 +429,80 @@ fn audit_finds_groups_and_requests_after_their_removal() {
         maker.judged(&read);
         let (exit, view) = audit(folder.path(), &maker.finish().node.to_string(), "journal");
         assert_eq!(exit, Some(expected), "{view:#}");
+    }
+}
+
+/// Audits the journal of a node that records `sets` in turn, and then runs `act`. Returns the kinds
+/// of the findings.
+fn findings_after(sets: &[&str], act: impl FnOnce(&mut Maker, &[Digest])) -> Vec<String> {
+    let folder = tempfile::tempdir().expect("a folder");
+    let plan = Plan { entries: 0, file_entries: 1_000, commit_entries: 1, is_archive: false };
+    let mut maker = Maker::new(folder.path(), plan);
+    let note = |text: &&str| {
+        let mut files = PolicyFiles::default();
+        files.insert("a.cedar", text.as_bytes().to_vec()).expect("a file");
+        let policies = Policies::of(&files).expect("good policies");
+        maker.note(cmtp_spec::EntryType::POLICY, policies.note());
+        policies.digest()
+    };
+    let digests: Vec<_> = sets.iter().map(note).collect();
+    act(&mut maker, &digests);
+    let (_, view) = audit(folder.path(), &maker.finish().node.to_string(), "journal");
+    let findings = view["findings"].as_array().expect("a list").iter();
+    findings.map(|it| it["kind"].as_str().expect("a kind").to_owned()).collect()
+}
+
+const PERMIT_ALL: &str = "@id(\"all\") permit (principal, action, resource);";
+
+#[test]
+fn audit_finds_a_set_that_is_used_after_its_replacement() {
+    // [POL-17]
+    for (seconds, expected) in [(59, &[][..]), (61, &["replaced-policies"])] {
+        let found = findings_after(
+            &[PERMIT_ALL, "forbid (principal, action, resource);"],
+            |maker, sets| {
+                maker.time += seconds * 1_000_000;
+                let named = Some("0xS:** all");
+                maker.judged(&Judged {
+                    target: "0xS:a",
+                    status: Status::OK,
+                    digest: sets[0],
+                    named,
+                    name: None,
+                });
+            },
+        );
+        assert_eq!(found, expected);
+    }
+}
+
+#[test]
+fn audit_finds_a_forbidden_reading_of_a_path() {
+    // [POL-13]
+    let set =
+        format!("{PERMIT_ALL} forbid (principal, action, resource in Fqmn::\"0xS:shop:admin\");");
+    let denied = &["denied-target"][..];
+    for (path, names_path, expected) in [
+        ("/orders", true, &[][..]),
+        ("/admin%2Fusers", true, denied),
+        ("/ADMIN", true, denied),
+        ("/ADMIN", false, denied),
+    ] {
+        let found = findings_after(&[&set], |maker, sets| {
+            maker.note(cmtp_spec::EntryType::CONFIG, b"[[route]]\napi = \"shop\"\n");
+            let target = ApiPath::parse(path).unwrap().target(&"shop".parse().unwrap(), true);
+            let field = names_path.then(|| Field::new("http-path", path).unwrap());
+            let origin = field.into_iter().fold(maker.origin(target.target()), Layer::with_public);
+            let admit = maker
+                .layer(Step::ADMIT)
+                .with_public(Field::digest(FieldIndex::POLICY_DIGEST, sets[0]))
+                .with_public(Field::bytes(FieldIndex::POLICIES, "0xS:** all"));
+            let subject = Field::bytes(FieldIndex::SUBJECT, format!("0xS:shop:** POST {path}"));
+            let dispatch = maker.layer(Step::DISPATCH).with_public(subject);
+            let serve = maker.layer(Step::SERVE).with_status(Status::OK);
+            maker.outcome(origin, vec![admit, dispatch, serve], None);
+        });
+        assert_eq!(found, expected, "{path}");
     }
 }
 

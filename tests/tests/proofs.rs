@@ -257,11 +257,11 @@ fn asked_compares_the_http_request() {
     scene.call(&format!("shop/v1/a --save {name}")).expect(1, &[]);
     scene.call(&format!("0xS:0x001:why? --save {key}")).expect(1, &[]);
     for (file, asked, exit, text) in [
-        (&read, "shop/v1/a?x=1", 0, "\n  GET /v1/a?x=1\n"),
+        (&read, "shop/v1/a?x=1", 0, "\n  GET shop/v1/a?x=1\n"),
         (&read, "0xS:shop:v1:a?x=1 -X get", 0, "status 200 OK"),
         (&read, "shop/v1/a", 4, "pass: -X GET --asked 'shop/v1/a?x=1'"),
-        (&read, "shop/v1/a?x=2", 4, "was GET /v1/a?x=1"),
-        (&read, "shop/v1/%61?x=1", 4, "was GET /v1/a?x=1"),
+        (&read, "shop/v1/a?x=2", 4, "was GET shop/v1/a?x=1"),
+        (&read, "shop/v1/%61?x=1", 4, "was GET shop/v1/a?x=1"),
         (&read, "other/v1/a?x=1", 4, "'shop/v1/a?x=1'"),
         (&read, "shop/v1/a?x=1 -X HEAD", 4, "was GET"),
         (&read, "shop/v1/a?x=1 -H accept-language:de", 0, "authentic"),
@@ -270,13 +270,13 @@ fn asked_compares_the_http_request() {
         (&copy, "0xS:shop:v1:a", 4, "withholds a field"),
         (&slash, "shop/v1/a/", 0, "authentic"),
         (&slash, "0xS:shop:v1:a", 4, "--asked 'shop/v1/a/'"),
-        (&delete, "shop/v1/a -X DELETE", 0, "DELETE /v1/a"),
+        (&delete, "shop/v1/a -X DELETE", 0, "DELETE shop/v1/a"),
         (&delete, "0xSW:shop:v1:a -H http-method:DELETE", 0, "authentic"),
         (&delete, "shop/v1/a", 4, "-X DELETE"),
         (&delete, "0xSW:shop:v1:a", 4, "-X DELETE"),
-        (&post, "shop/v1/a -d one", 0, "POST /v1/a"),
+        (&post, "shop/v1/a -d one", 0, "POST shop/v1/a"),
         (&post, "shop/v1/a -d two", 4, "different body"),
-        (&search, "shop/search -d one", 0, "POST /search"),
+        (&search, "shop/search -d one", 0, "POST shop/search"),
         (&headers, "shop/v1/a", 4, r"-H 'idempotency-key: it'\''s' -H 'version: 2026-01'"),
         (&headers, both, 0, "not part of the evidence: authorization (request); set-cookie"),
         (&headers, &format!("{both} -H authorization:hidden"), 4, "remove this -H"),
@@ -291,12 +291,11 @@ fn asked_compares_the_http_request() {
     }
 
     let view = scene.cmtp(&format!("verify {headers} --json")).json();
-    let request =
-        json!({ "method": "GET", "path": "/v1/a", "query": null, "may_hide_query": false });
+    let request = json!({ "api": "shop", "is_dispatched": true, "method": "GET", "path": "/v1/a", "query": null, "may_hide_query": false });
     assert_eq!(view["http_request"], request);
     let secrets = json!({ "request": ["authorization"], "response": ["set-cookie"] });
     assert_eq!(view["secret_headers"], secrets);
-    let shown = ["GET /v1/a", "200 OK", "authorization (request); set-cookie (response)"];
+    let shown = ["GET shop/v1/a", "200 OK", "authorization (request); set-cookie (response)"];
     scene.cmtp(&format!("inspect {headers}")).expect(0, &shown);
     let replay = Unverified::from_stored(fs::read(&headers).unwrap()).unwrap().verify(None);
     let page = cmtp_client::page(&replay.unwrap(), None);

@@ -176,6 +176,8 @@ async fn writes_go_on_after_the_clock_was_ahead_for_hours() {
     let second = caller.write(&connection, "0xSW:0x001:color", "red");
     let is_served = async || caller.insist(&mut connection, &second).await.is_success();
     cmtp_tests::until("a write is served", is_served).await;
+    let is_known = async || caller.insist(&mut connection, &first).await.is_success();
+    cmtp_tests::until("the dropped ids are read again", is_known).await;
     let again = caller.insist(&mut connection, &first).await;
     assert!(again.is_recorded() && again.status() == Status::CREATED, "{again:?}");
 }

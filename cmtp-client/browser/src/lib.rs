@@ -10,9 +10,11 @@ mod report;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use cmtp_codec::{Digest, Layer, Link, ProcessVerdict, PublicKey, Unverified, Verdict};
+use cmtp_codec::{Digest, Layer, Link, PublicKey};
 use cmtp_spec::{FieldIndex, Step};
-use cmtp_view::{SavedFile, Summary, article, target_text, value};
+use cmtp_view::{
+    Expectations, ProofVerdict, SavedFile, Summary, article, evaluate, target_text, value,
+};
 use serde_json::{Value, json};
 
 use crate::report::Report;
@@ -69,27 +71,25 @@ pub extern "C" fn output() -> *const u8 {
 fn verify_exchange(did: &[u8], file: &[u8]) -> Result<Value, String> {
     let did = str::from_utf8(did).map_err(|error| error.to_string())?;
     let root: PublicKey = did.parse().map_err(|error| format!("the node's DID: {error}"))?;
-    let message = Unverified::from_stored(file.to_vec()).map_err(|error| error.to_string())?;
-    let replay = message.verify(Some(&root)).map_err(|error| error.to_string())?;
-    if let ProcessVerdict::Breaks(deviation) = &replay.process {
-        return Err(format!("process violation: {deviation}"));
-    }
+    let report = evaluate(file.to_vec(), &Expectations::of_node(root));
+    let replay = match (&report.verdict, report.valid()) {
+        (_, Some(exchange)) => &exchange.replay,
+        (ProofVerdict::Invalid { fault, .. }, None) => return Err(fault.clone()),
+        (verdict, None) => return Err(verdict.to_string()),
+    };
     let origin = replay.message.origin();
     let id = origin.and_then(|origin| origin.fixed(FieldIndex::MESSAGE_ID));
     let id = id.map(value::message_id);
     let name = format!("{}.cmtp", id.as_deref().unwrap_or("answer"));
     let saved = SavedFile { name, digest: Digest::of(file) };
-    let (status, summary) = (replay.message.status(), Summary::of(&replay));
+    let (status, summary) = (replay.message.status(), Summary::of(replay));
     let state_field = |name: &'static str| Some((name, origin?.literal(name)?));
     // [MSH-19] The body of a check layer is an unusable response.
     let response = replay.message.answer().filter(|link| link.step() != Step::CHECK);
     let response = response.and_then(Link::layer);
     Ok(json!({
-        "verdict": match replay.verdict {
-            Verdict::Authentic => "authentic",
-            Verdict::Consistent => "consistent",
-        },
-        "target": target_text(&replay),
+        "verdict": report.verdict.name(),
+        "target": target_text(replay),
         "status": status.0,
         "status_text": summary.status.to_string(),
         "method": summary.method,
@@ -100,7 +100,7 @@ fn verify_exchange(did: &[u8], file: &[u8]) -> Result<Value, String> {
         "time": replay.message.links.first().map(Link::time),
         "id": id,
         "body": response.and_then(Layer::data).and_then(|body| str::from_utf8(body).ok()),
-        "html": article(&replay, Some(&saved)),
+        "html": article(replay, Some(&saved)),
     }))
 }
 

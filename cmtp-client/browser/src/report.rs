@@ -1,11 +1,9 @@
 //! The result that `verify.html` displays. `report.js` of that page documents the JSON.
 
-use cmtp_codec::{
-    Body, Digest, Fault, Field, Layer, Link, LogInclusion, Private, ProcessVerdict, PublicKey,
-    Replay, Unverified, Verdict, Verified,
+use cmtp_codec::{Body, Digest, Field, Layer, Link, LogInclusion, Private, PublicKey, Replay};
+use cmtp_view::{
+    Exchange, Expectations, HttpRequest, ProofVerdict, SecretNames, StatusText, evaluate, value,
 };
-use cmtp_spec::{LayerFlags, Step, binding};
-use cmtp_view::{Attestation, HttpRequest, SecretNames, StatusText, value};
 use serde_json::{Value, json};
 
 /// The verdict on a file, and its content if it is valid. Text is not escaped.
@@ -19,65 +17,41 @@ impl Report {
     /// Verifies `file` like `cmtp verify --pin NODE --peer PEER`. `peer` may be empty.
     pub(crate) fn of(node: &[u8], peer: &[u8], file: Vec<u8>) -> Self {
         let (digest, mut bodies) = (Digest::of(&file), Vec::new());
-        let mut json = check(node, peer, file, &mut bodies).unwrap_or_else(
-            |Failure { cause, fault }| json!({ "verdict": "invalid", "cause": cause, "fault": fault }),
-        );
+        let mut json = check(node, peer, file, &mut bodies).unwrap_or_else(|error| error);
         json["sha256"] = json!(digest.to_string());
         Self { json, bodies }
     }
 }
 
-/// The reason that a file is invalid, or can't be checked.
-struct Failure {
-    /// Selects the page's advice.
-    cause: &'static str,
-    fault: String,
-}
-
-impl Failure {
-    fn new(cause: &'static str, fault: impl ToString) -> Self {
-        Self { cause, fault: fault.to_string() }
+/// An error is the JSON for an invalid DID.
+fn check(node: &[u8], peer: &[u8], file: Vec<u8>, bodies: &mut Vec<u8>) -> Result<Value, Value> {
+    let mut expected = Expectations::of_node(did(node, "node-did")?);
+    expected.peer = (!peer.is_empty()).then(|| did(peer, "peer-did")).transpose()?;
+    let report = evaluate(file, &expected);
+    let mut view = report.valid().map_or_else(|| json!({}), |it| content(it, bodies));
+    view["verdict"] = json!(report.verdict.name());
+    view["fault"] = json!(report.verdict.cause());
+    if let ProofVerdict::Invalid { cause, .. } = report.verdict {
+        view["cause"] = json!(cause.as_str());
     }
-}
-
-fn check(node: &[u8], peer: &[u8], file: Vec<u8>, bodies: &mut Vec<u8>) -> Result<Value, Failure> {
-    let node = did(node, "node-did")?;
-    let peer = (!peer.is_empty()).then(|| did(peer, "peer-did")).transpose()?;
-    let replay = replay(file, &node)?;
-    let mut view = content(&replay, bodies);
-    let missing = |peer| Attestation::missing_peer(Attestation::of(&replay).as_ref(), peer);
-    view["peer_missing"] = json!(peer.and_then(missing));
     Ok(view)
 }
 
-fn did(text: &[u8], cause: &'static str) -> Result<PublicKey, Failure> {
-    String::from_utf8_lossy(text).parse::<PublicKey>().map_err(|error| Failure::new(cause, error))
+fn did(text: &[u8], cause: &str) -> Result<PublicKey, Value> {
+    let parsed = String::from_utf8_lossy(text).parse::<PublicKey>();
+    parsed.map_err(
+        |error| json!({ "verdict": "invalid", "cause": cause, "fault": error.to_string() }),
+    )
 }
 
-fn replay(file: Vec<u8>, node: &PublicKey) -> Result<Verified<Replay>, Failure> {
-    let cause = if file.starts_with(&binding::STORED_MAGIC) { "damaged" } else { "not-a-proof" };
-    let message = Unverified::from_stored(file).map_err(|error| Failure::new(cause, error))?;
-    let replay = message.verify(Some(node)).map_err(|error| {
-        let cause = if error.fault == Fault::OtherNode { "other-node" } else { "damaged" };
-        Failure::new(cause, error)
-    })?;
-    if let ProcessVerdict::Breaks(deviation) = &replay.process {
-        return Err(Failure::new("process", format!("process violation: {deviation}")));
-    }
-    Ok(replay)
-}
-
-fn content(replay: &Replay, bodies: &mut Vec<u8>) -> Value {
+fn content(exchange: &Exchange, bodies: &mut Vec<u8>) -> Value {
+    let replay = &exchange.replay;
     let message = &replay.message;
-    let verdict = match replay.verdict {
-        Verdict::Authentic => "authentic",
-        Verdict::Consistent => "consistent",
-    };
     let http_request = HttpRequest::of(message).map(|it| {
-        json!({ "method": it.method, "path": it.path, "query": it.query, "may_hide_query": it.may_hide_query })
+        json!({ "api": it.api, "is_dispatched": it.is_dispatched, "method": it.method, "path": it.path, "query": it.query, "may_hide_query": it.may_hide_query })
     });
     let door = replay.door().map(|door| json!({ "user": door.user.map(|user| user.id) }));
-    let forwarding = Attestation::of(replay).map(|it| {
+    let forwarding = exchange.attestation().map(|it| {
         json!({
             "forwarder": it.forwarding().forwarder.map(|key| key.to_string()),
             "peer": it.forwarding().server.map(|key| key.to_string()),
@@ -86,16 +60,16 @@ fn content(replay: &Replay, bodies: &mut Vec<u8>) -> Value {
         })
     });
     let SecretNames { request, response, .. } = SecretNames::of(message);
-    let last = message.links.iter().rfind(|it| it.step() != Step::CHECK);
-    let is_cut = last.is_some_and(|it| it.flags().0 & LayerFlags::CUT.0 != 0);
     let links = message.links.iter().enumerate();
     let layers: Value = links.map(|(number, link)| layer(replay, number, link, bodies)).collect();
     json!({
-        "verdict": verdict,
-        "unlogged": message.seal.unlogged,
+        "is_signed": exchange.unproved.is_none(),
+        "peer_missing": exchange.peer_missing,
+        "caveats": exchange.caveats(),
+        "is_body_unread": exchange.is_body_unread(),
         "status": message.status().0,
         "status_text": StatusText::of(message).to_string(),
-        "is_cut": is_cut,
+        "is_cut": exchange.is_cut(),
         "http_request": http_request,
         "secret_headers": { "request": request, "response": response },
         "door": door,

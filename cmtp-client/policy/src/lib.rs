@@ -16,6 +16,7 @@ mod directory;
 mod door;
 mod error;
 mod question;
+mod readings;
 mod representatives;
 #[cfg(feature = "cedar")]
 mod spelling;
@@ -37,6 +38,7 @@ use crate::question::Input;
 pub use crate::question::{
     Action, Decision, GrantedBy, Question, UnknownGrant, for_every_caller, is_judged,
 };
+pub use crate::readings::Readings;
 pub use crate::subject::{Subject, SubjectTooLarge};
 
 /// A validated policy set, or [no policies](Self::none).

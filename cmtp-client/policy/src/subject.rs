@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cmtp_codec::PublicKey;
+use cmtp_codec::mesh::PeerSettings;
 use cmtp_spec::limits;
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +45,23 @@ impl Subject {
             }
         }
         Ok(())
+    }
+
+    /// [MSH-6] Returns whether `caller`, who has this subject, may call `peer` through the node.
+    pub fn may_call_peer(&self, caller: &PublicKey, peer: &PeerSettings) -> bool {
+        // An identity provider could name a group after a listed DID.
+        let is_listed = |group: &String| !group.starts_with("did:") && peer.callers.contains(group);
+        peer.address.is_some()
+            && (self.groups.iter().any(is_listed) || peer.callers.contains(&caller.to_string()))
+    }
+
+    /// [MSH-7] Returns the part of this subject that the node attests to `peer`.
+    #[must_use]
+    pub fn vouched_to(&self, peer: &PeerSettings) -> Self {
+        let mut vouched = self.clone();
+        vouched.groups.retain(|group| peer.vouch.contains(group));
+        vouched.attributes.retain(|name, _| peer.vouch_attributes.contains(name));
+        vouched
     }
 
     /// Appends an unambiguous, length-prefixed encoding to `out`.

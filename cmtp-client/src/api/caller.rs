@@ -1,15 +1,18 @@
 //! Calls by URL, with the identity and sessions of a home directory.
 
+mod first_use;
+
 use std::collections::HashMap;
 use std::env;
-use std::path::Path;
+use std::error::Error;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_base::text::TextError;
 use cmtp_codec::{Fqmn, FqmnError, PublicKey};
-use cmtp_spec::Status;
+use cmtp_spec::{Status, limits};
 
 use crate::api::peers::PeerLookupError;
 use crate::connection::channel::{Channel, ChannelError};
@@ -21,11 +24,9 @@ use crate::identity::token::{Token, TokenError};
 use crate::message::request::Request;
 use crate::message::response::Answer;
 use crate::session::{Login, Sessions};
-use crate::trust::known_keys::KnownKeys;
 use crate::trust::known_logs::KnownLogs;
-use crate::trust::known_nodes::{KnownNodes, KnownNodesError};
+use crate::trust::known_nodes::KnownNodesError;
 use crate::trust::known_peers::KnownPeers;
-use crate::trust::{Trust, TrustedBy};
 use crate::url::peer::{PeerRef, PeerRefError};
 use crate::url::{NodeUrl, UrlError};
 
@@ -44,8 +45,15 @@ use crate::url::{NodeUrl, UrlError};
 #[derive(Debug)]
 pub struct Caller {
     home: Home,
+    /// `false` only with [`CallerOptions::allows_anonymous`], in which case `home` is a placeholder.
+    has_home: bool,
+    is_anonymous: bool,
+    config: ClientConfig,
+    token_file: Option<PathBuf>,
     client: Arc<Client>,
-    logs: Arc<KnownLogs>,
+    confirm_node: Option<ConfirmNode>,
+    notify: Option<fn(&str)>,
+    inform: Option<fn(&str)>,
     /// One channel per node, keyed by the URL's DID and address.
     channels: Mutex<HashMap<(Option<PublicKey>, String), Channel>>,
 }
@@ -64,7 +72,27 @@ pub struct CallerOptions {
     pub login: bool,
     /// A shorter [`ClientConfig::idle_timeout`].
     pub idle_timeout: Option<Duration>,
+    /// Loads a persona from a home directory, and may ask for its passphrase. Default: the
+    /// passphrase is in `CMTP_PASSPHRASE`.
+    pub load_identity: Option<LoadIdentity>,
+    /// Whether to use an ephemeral identity if none is stored, and to work without a home directory.
+    pub allows_anonymous: bool,
+    /// Whether to act as if no identity were stored.
+    pub ignores_identity: bool,
+    /// Asks the user whether to trust an unknown node. Default: it is not trusted.
+    pub confirm_node: Option<ConfirmNode>,
+    /// Shows a notice, such as that a node was restored. Default: it is logged with `tracing`.
+    pub notify: Option<fn(&str)>,
+    /// Shows routine information, such as that a node was pinned. Default: it is logged with `tracing`.
+    pub inform: Option<fn(&str)>,
 }
+
+/// Loads the named or the default persona, or returns `None` if the home directory has no identity.
+pub type LoadIdentity =
+    fn(&Home, Option<&str>) -> Result<Option<Identity>, Box<dyn Error + Send + Sync>>;
+
+/// Returns whether to trust the node with this address and root key, or `None` if nobody can be asked.
+pub type ConfirmNode = fn(&str, &PublicKey) -> Option<bool>;
 
 impl Client {
     /// Creates a [`Caller`] for the default persona of [`Home::from_env`].
@@ -95,8 +123,18 @@ impl Client {
             login: Some(login),
             ..ClientConfig::new(identity)
         };
-        let logs = Arc::clone(&config.logs);
-        Ok(Caller { home, client: Arc::new(Self::new(config)?), logs, channels: Mutex::default() })
+        Ok(Caller {
+            home,
+            has_home: true,
+            is_anonymous: false,
+            client: Arc::new(Self::new(config.clone())?),
+            config,
+            token_file: None,
+            confirm_node: None,
+            notify: None,
+            inform: None,
+            channels: Mutex::default(),
+        })
     }
 }
 
@@ -106,46 +144,121 @@ impl Caller {
     /// # Errors
     /// [`FromHomeError`] if the home directory, the identity or the token can't be loaded.
     pub fn new(options: CallerOptions) -> Result<Self, FromHomeError> {
-        let CallerOptions { home, persona, token, login, idle_timeout } = options;
-        let home = home.map_or_else(Home::from_env, Ok)?;
-        let account = Keyring::service_account()?;
-        let is_account = account.is_some();
-        let keyring = match account {
-            Some(account) => account,
-            None => Keyring::load(&home, Passphrase::from_env)?.ok_or(FromHomeError::NoIdentity)?,
+        let home = match options.home.clone().map_or_else(Home::from_env, Ok) {
+            Err(HomeError::Nowhere) if options.allows_anonymous => None,
+            home => Some(home?),
         };
-        let identity = Arc::new(keyring.identity(persona.as_deref())?);
-        let sessions = match is_account {
-            true => Sessions::of_service_account(Some(&home), Arc::clone(&identity)),
-            false => Sessions::in_home(&home, Arc::clone(&identity)),
+        let account = if options.ignores_identity { None } else { Keyring::service_account()? };
+        let stored = match (&account, &home) {
+            _ if options.ignores_identity => None,
+            (Some(account), _) => Some(account.identity(options.persona.as_deref())?),
+            (None, Some(home)) => load_identity(home, &options)?,
+            (None, None) => None,
         };
-        let token = token.or_else(|| env::var("CMTP_TOKEN").ok()).filter(|it| !it.is_empty());
-        let (recovery, defaults) = (identity.recovery(), ClientConfig::new(Arc::clone(&identity)));
+        let is_anonymous = stored.is_none();
+        let identity = Arc::new(match stored {
+            Some(identity) => identity,
+            None if options.allows_anonymous => {
+                Identity::ephemeral().map_err(|it| FromHomeError::Identity(it.into()))?
+            }
+            None => return Err(FromHomeError::NoIdentity),
+        });
+        let CallerOptions { token, login, idle_timeout, confirm_node, notify, inform, .. } =
+            options;
+        let given = token.or_else(|| env::var("CMTP_TOKEN").ok()).filter(|it| !it.is_empty());
+        let token = given.as_deref().map(Token::given).transpose()?;
+        if let Some(notify) = notify.filter(|_| is_anonymous && token.is_some()) {
+            notify("no identity, so the token can't be used; create one: cmtp id new");
+        }
+        // An ephemeral identity has no token and can't resume a session, so nothing is stored.
+        let store = home.as_ref().filter(|_| !is_anonymous);
+        let sessions = match (store, &account) {
+            _ if is_anonymous => Sessions::default(),
+            (Some(home), None) => Sessions::in_home(home, Arc::clone(&identity)),
+            _ => Sessions::of_service_account(store, Arc::clone(&identity)),
+        };
+        let logs =
+            store.map(|home| KnownLogs::in_home(home, Arc::clone(&identity))).unwrap_or_default();
+        let recovery = identity.recovery();
+        let defaults = ClientConfig::new(identity);
         let config = ClientConfig {
-            token: token.as_deref().map(Token::given).transpose()?,
-            logs: Arc::new(KnownLogs::in_home(&home, identity)),
+            token: token.filter(|_| !is_anonymous),
+            logs: Arc::new(notify.into_iter().fold(logs, KnownLogs::notifying)),
             sessions: Arc::new(sessions),
             // [SES-19] Setting CMTP_IDENTITY is the user's approval of logins.
-            login: (login || is_account).then(|| Login { recovery, ..Login::default() }),
+            login: (login || account.is_some()).then(|| Login { recovery, ..Login::default() }),
             idle_timeout: idle_timeout.unwrap_or(defaults.idle_timeout),
+            // A node may return any body that it accepts.
+            body_max: limits::BODY_CEILING,
+            answer_max: 2 * limits::BODY_CEILING,
             ..defaults
         };
-        let logs = Arc::clone(&config.logs);
-        let mut client = Client::new(config)?;
-        if let Some(path) = token.as_deref().and_then(|token| token.strip_prefix('@')) {
-            client = client.with_token_file(Path::new(path));
-        }
-        Ok(Self { home, client: Arc::new(client), logs, channels: Mutex::default() })
+        let token_file =
+            given.filter(|_| !is_anonymous).and_then(|it| it.strip_prefix('@').map(PathBuf::from));
+        Ok(Self {
+            has_home: home.is_some(),
+            home: home.unwrap_or_else(|| Home::new(PathBuf::new())),
+            is_anonymous,
+            client: client(&config, token_file.as_deref())?,
+            config,
+            token_file,
+            confirm_node,
+            notify,
+            inform,
+            channels: Mutex::default(),
+        })
     }
 
-    /// Returns the home directory.
+    /// Returns a caller with the same identity, sessions and known nodes, but its own connections.
+    /// `idle_timeout` replaces [`CallerOptions::idle_timeout`].
+    ///
+    /// # Errors
+    /// None at present, because the token was checked before.
+    pub fn reopen(&self, idle_timeout: Option<Duration>) -> Result<Self, TokenError> {
+        let idle_timeout = idle_timeout.unwrap_or(self.config.idle_timeout);
+        let config = ClientConfig { idle_timeout, ..self.config.clone() };
+        Ok(Self {
+            home: self.home.clone(),
+            client: client(&config, self.token_file.as_deref())?,
+            config,
+            token_file: self.token_file.clone(),
+            channels: Mutex::default(),
+            ..*self
+        })
+    }
+
+    /// Returns the home directory. With [`CallerOptions::allows_anonymous`], use
+    /// [`Caller::storage`] instead.
     pub const fn home(&self) -> &Home {
         &self.home
     }
 
+    /// Returns the home directory, if there is one.
+    pub const fn storage(&self) -> Option<&Home> {
+        if self.has_home { Some(&self.home) } else { None }
+    }
+
+    /// Returns whether the identity is ephemeral.
+    pub const fn is_anonymous(&self) -> bool {
+        self.is_anonymous
+    }
+
+    /// Returns the token that replaces sessions, if one was given. A token file is read again.
+    pub fn token(&self) -> Option<String> {
+        // Reading a pipe again could block.
+        let file = self.token_file.as_ref().filter(|path| path.is_file());
+        let newest = file.and_then(|path| Token::given(&format!("@{}", path.display())).ok());
+        newest.or_else(|| self.config.token.clone())
+    }
+
+    /// Returns this identity's sessions.
+    pub fn sessions(&self) -> &Sessions {
+        &self.config.sessions
+    }
+
     /// Returns the checkpoints with which the nodes' logs are compared.
     pub fn logs(&self) -> &KnownLogs {
-        &self.logs
+        &self.config.logs
     }
 
     /// Returns the caller's identity.
@@ -173,8 +286,8 @@ impl Caller {
         let request = if body.is_empty() { request } else { request.body(body) };
         let mut channel = self.channel(&url).await?;
         if let Some(peer) = peer {
-            let known = KnownPeers::in_home(&self.home);
-            let key = known.resolve(&channel, &peer, |message| tracing::info!("{message}")).await?;
+            let known = self.storage().map(KnownPeers::in_home).unwrap_or_default();
+            let key = known.resolve(&channel, &peer, |message| self.inform(message)).await?;
             channel = channel.forwarding_to(key);
         }
         Ok(channel.call(request).await?)
@@ -182,6 +295,10 @@ impl Caller {
 
     /// Closes all connections and waits until the close frames are sent. Call this before exiting.
     pub async fn close(&self) {
+        let channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        for channel in channels.values() {
+            channel.store_first_checkpoint().await;
+        }
         self.client.close().await;
     }
 
@@ -200,28 +317,32 @@ impl Caller {
         if let Some(channel) = channels().get(&key) {
             return Ok(channel.clone());
         }
-        let mut known = KnownNodes::load(&self.home)?;
-        let previous = known.lookup(&url.host, url.port);
-        let trust = Trust::of(url.did, previous);
-        let channel = Channel::new(Arc::clone(&self.client), &url.host, url.port, trust);
-        let connection = channel.connect().await.map_err(ChannelError::from)?;
-        let is_loopback = connection.remote_address().ip().is_loopback();
-        if connection.trusted_by() == TrustedBy::FirstUse && !is_loopback {
-            return Err(CallUrlError::Unknown { place: url.authority(), node: connection.node() });
-        }
-        let is_known = url.did.is_some() || previous.is_some();
-        match known.remember(&url.host, url.port, &connection) {
-            // The failure is harmless if the URL pins the node or the node was already known.
-            Err(error) if is_known && error.is_retryable() => {
-                tracing::warn!(%error, "failed to store the node in known_nodes");
-            }
-            remembered => remembered?,
-        }
-        if let Err(error) = KnownKeys::in_home(&self.home).keep(&connection.keys()) {
-            tracing::warn!(%error, "failed to store the node's key list");
-        }
+        let channel = self.connect(url, None).await?;
         Ok(channels().entry(key).or_insert(channel).clone())
     }
+
+    fn inform(&self, message: &str) {
+        self.inform.unwrap_or(|message| tracing::info!("{message}"))(message);
+    }
+
+    fn warn(&self, message: &str) {
+        self.notify.unwrap_or(|message| tracing::warn!("{message}"))(message);
+    }
+}
+
+fn load_identity(home: &Home, options: &CallerOptions) -> Result<Option<Identity>, FromHomeError> {
+    let persona = options.persona.as_deref();
+    match options.load_identity {
+        Some(load) => load(home, persona).map_err(FromHomeError::Identity),
+        None => Ok(Keyring::load(home, Passphrase::from_env)?
+            .map(|it| it.identity(persona))
+            .transpose()?),
+    }
+}
+
+fn client(config: &ClientConfig, token_file: Option<&Path>) -> Result<Arc<Client>, TokenError> {
+    let client = Client::new(config.clone())?;
+    Ok(Arc::new(token_file.into_iter().fold(client, Client::with_token_file)))
 }
 
 /// An error from [`Client::from_home`].
@@ -234,6 +355,9 @@ pub enum FromHomeError {
     /// The keyring can't be loaded.
     #[error(transparent)]
     Keyring(#[from] KeyringError),
+    /// [`CallerOptions::load_identity`] failed.
+    #[error(transparent)]
+    Identity(Box<dyn Error + Send + Sync>),
     /// The home directory has no identity.
     #[error("no identity found; create one: cmtp id new")]
     NoIdentity,
@@ -271,6 +395,17 @@ pub enum CallUrlError {
     Unknown {
         /// The node's `host:port`.
         place: String,
+        /// The DID that the node presented.
+        node: PublicKey,
+    },
+    /// The user did not trust the node at this `host:port`. The request was not sent.
+    #[error("the node at {0} is not trusted")]
+    Declined(String),
+    /// The node can't be remembered, because the home directory is read-only.
+    #[error("{source}; pin the node in the URL, so that it need not be recorded: cmtp://{node}@…")]
+    ReadOnly {
+        /// The error from the known nodes.
+        source: KnownNodesError,
         /// The DID that the node presented.
         node: PublicKey,
     },

@@ -132,7 +132,9 @@ impl Group {
         mut fields: Vec<(&'static str, String)>,
     ) -> Result<Answer, ChannelError> {
         fields.push(("verb", verb.to_owned()));
-        let request = Request::new(self.target.clone()).text_fields(fields);
+        let names_events = fields.iter().any(|(name, _)| *name == "events");
+        let request =
+            Request::new(self.target.clone()).naming_events(names_events).text_fields(fields);
         self.channel.call(request.map_err(ChannelError::Prepare)?).await
     }
 }

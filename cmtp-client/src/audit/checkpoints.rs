@@ -76,7 +76,43 @@ pub fn accept(home: &Home, node: &PublicKey) -> Result<Vec<(Checkpoint, PathBuf)
         let stored = set_aside(home, node, &path, &note).map_err(AuditError::Known)?;
         accepted.push((note.untrusted().clone(), stored));
     }
+    // [AUD-23] Only a loss that an audit has shown to the user is accepted.
+    let reported = restores_file(home, node, REPORTED);
+    if let Some(note) = read(&reported)? {
+        // The next audit must still find every entry that this one saw.
+        keep(home, node, &note)?;
+        let path = restores_file(home, node, ACCEPTED);
+        fs::rename(&reported, &path).map_err(|source| AuditError::Io { path: reported, source })?;
+        accepted.push((note.untrusted().clone(), path));
+    }
     Ok(accepted)
+}
+
+/// Records that an audit of the log with this checkpoint has reported lost entries, which [`accept`]
+/// then accepts.
+///
+/// # Errors
+/// [`AuditError`] names the file.
+pub fn keep_loss(
+    home: &Home,
+    node: &PublicKey,
+    checkpoint: &SignedCheckpoint,
+) -> Result<(), AuditError> {
+    let path = restores_file(home, node, REPORTED);
+    home.create()
+        .and_then(|()| fs::create_dir_all(home.file(RESTORES)))
+        .and_then(|()| write_whole(&path, checkpoint.note().as_bytes(), Existing::Replace))
+        .map_err(|source| AuditError::Io { path, source })
+}
+
+/// Returns the number of the newest log whose losses the user has accepted, or 0.
+pub(crate) fn accepted_log(home: &Home, node: &PublicKey) -> Result<u32, AuditError> {
+    let accepted = read(&restores_file(home, node, ACCEPTED))?;
+    Ok(accepted.map_or(0, |note| sort_key(note.untrusted()).0))
+}
+
+fn restores_file(home: &Home, node: &PublicKey, extension: &str) -> PathBuf {
+    home.file(RESTORES).join(node.multibase()).with_extension(extension)
 }
 
 /// Returns the log number and the size, by which checkpoints are ordered.
@@ -120,5 +156,9 @@ fn path(home: &Home, node: &PublicKey) -> PathBuf {
 }
 
 const DIRECTORY: &str = "audited";
+/// The directory with the checkpoints of logs that have lost entries.
+const RESTORES: &str = "restores";
+const REPORTED: &str = "reported";
+const ACCEPTED: &str = "accepted";
 /// Maximum number of older checkpoints stored per node.
 const OLDER_MAX: usize = 64;

@@ -1,6 +1,5 @@
 //! Re-evaluation of a node's policy decisions: `cmtp-spec/spec/23-policies.md`, section Audit.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -11,24 +10,20 @@ use cmtp_codec::journal::{Commit, Record, read_links};
 use cmtp_codec::mesh::{FORWARDED_LAYERS, ForwardedTarget, is_served};
 use cmtp_codec::{Digest, Fqmn, Layer, Link, Private, Scope};
 use cmtp_policy::{
-    Decider, Decision, GrantedBy, Policies, Question, User, is_judged, is_policy_file,
+    Decider, Decision, GrantedBy, Policies, Question, Readings, User, is_judged, is_policy_file,
 };
 use cmtp_spec::{EntryType, FieldIndex, Opcode, Status, Step, binding};
 
 use crate::audit::error::AuditError;
 use crate::audit::indirect_targets::IndirectTargets;
 use crate::audit::peer_rights::{PeerRights, vouched};
+use crate::audit::policy_sets::PolicySets;
 use crate::audit::subjects::Subjects;
 
 /// Re-evaluates policy decisions, using the sets in the journal and any that the auditor supplies.
 #[derive(Clone, Debug, Default)]
 pub struct Decisions {
-    given: BTreeMap<Digest, Arc<Decider>>,
-    /// The journal's most recent sets. Older ones are evicted, so memory does not grow with the
-    /// log.
-    journalled: VecDeque<(Digest, Arc<Decider>)>,
-    /// Digest of the journal's latest set.
-    last: Option<Digest>,
+    sets: PolicySets,
     subjects: Subjects,
     peers: PeerRights,
     indirect: IndirectTargets,
@@ -64,7 +59,7 @@ impl Decisions {
         let mut decisions = Self::default();
         for folder in directories {
             let policies = Policies::load(&folder).map_err(AuditError::Policies)?;
-            decisions.given.insert(policies.digest(), Arc::new(Decider::new(policies)));
+            decisions.sets.give(policies);
         }
         Ok(decisions)
     }
@@ -73,7 +68,9 @@ impl Decisions {
     pub(crate) fn check(&mut self, commit: &Commit, auditor: &mut Auditor) {
         for (index, piece) in (commit.first..).zip(&commit.pieces) {
             if piece.entry.entry_type == EntryType::POLICY {
-                self.add_set(piece);
+                self.sets.learn(piece);
+            } else if piece.entry.entry_type == EntryType::CONFIG {
+                self.indirect.learn_apis(piece);
             } else if piece.entry.entry_type == EntryType::TEAM {
                 self.subjects.learn_team(piece);
             } else if piece.entry.entry_type == EntryType::PEERS {
@@ -84,22 +81,6 @@ impl Decisions {
                 // The first piece has the decision: the origin, admit and resolve layers.
                 self.message(index, piece, auditor);
             }
-        }
-    }
-
-    fn add_set(&mut self, piece: &Record) {
-        let digest = piece.entry.seal;
-        self.last = Some(digest);
-        let content = piece.hidden.content(&digest).filter(|content| Digest::of(content) == digest);
-        // An unreadable or invalid set is reported when a message refers to it.
-        let policies = content.and_then(|content| Policies::from_note(&content).ok());
-        let Some(policies) = policies.filter(|policies| policies.digest() == digest) else {
-            return;
-        };
-        self.journalled.retain(|(journalled, _)| *journalled != digest);
-        self.journalled.push_back((digest, Arc::new(Decider::new(policies))));
-        if self.journalled.len() > JOURNALLED_MAX {
-            self.journalled.pop_front();
         }
     }
 
@@ -150,7 +131,7 @@ impl Decisions {
             // A node must not escape the audit by leaving out which policies it used.
             _ => return Evaluation::Incomplete,
         };
-        let decider = match self.set(digest) {
+        let decider = match self.sets.at(digest, admit.time) {
             Ok(decider) => decider,
             Err(what) => return Evaluation::Unknown(what),
         };
@@ -174,7 +155,11 @@ impl Decisions {
             let evaluation = match self.compare(links, &target, &recorded, None, decide) {
                 Evaluation::Decision(None) => {
                     let is_door = decider.policies().admits_door(&decide(&target), &target);
-                    evaluate_user(links, &target, is_door, &decider)
+                    let readings = self.indirect.readings(links);
+                    match self.peers.check_forward(links, &subject) {
+                        Some(found) => Evaluation::Decision(Some(found)),
+                        None => evaluate_user(links, &target, &readings, is_door, &decider),
+                    }
                 }
                 other => other,
             };
@@ -212,7 +197,7 @@ impl Decisions {
         if peer_digest == Digest::ZERO && !recorded.is_allowed {
             return Evaluation::NotApplicable;
         }
-        let own = match self.set(digest) {
+        let own = match self.sets.at(digest, admit.time) {
             Ok(own) => own,
             Err(what) => return Evaluation::Unknown(what),
         };
@@ -279,6 +264,15 @@ impl Decisions {
         if found.is_some() {
             return Evaluation::Decision(found);
         }
+        // [POL-13] [HTP-17] So must each reading of an API's path.
+        let readings = self.indirect.readings(links);
+        let reading = readings.required.iter().find_map(|it| Some((it, outside(it)?)));
+        if let Some((target, judged)) = reading
+            .or_else(|| readings.denied(&decide).map(|(it, decision)| (it, decision.to_string())))
+        {
+            let what = What::DeniedTarget { target: target.to_string(), judged };
+            return Evaluation::Decision(Some((admit, what)));
+        }
         let origin = links.first().and_then(Link::layer);
         let Some(indirect) = origin.and_then(|it| self.indirect.targets(target, it, links)) else {
             return Evaluation::Incomplete;
@@ -294,24 +288,16 @@ impl Decisions {
             Some((admit, What::DeniedTarget { target: target.to_string(), judged }))
         }))
     }
-
-    fn set(&self, digest: Digest) -> Result<Arc<Decider>, What> {
-        let none = Policies::none();
-        if digest == none.digest() {
-            // [POL-14] After an entry that records a set, the scope alone decides nothing.
-            let is_none = self.last.is_none_or(|last| last == digest);
-            return if is_none { Ok(Arc::new(Decider::new(none))) } else { Err(What::NoPolicies) };
-        }
-        let mut journalled = self.journalled.iter().rev();
-        let journalled =
-            journalled.find(|(journalled, _)| *journalled == digest).map(|(_, decider)| decider);
-        let decider = journalled.or_else(|| self.given.get(&digest)).cloned();
-        decider.ok_or(What::UnknownPolicies(digest))
-    }
 }
 
 /// [DOR-3] [DOR-5] Compares the kind of an admit layer with `is_door`, and re-evaluates a door's user.
-fn evaluate_user(links: &[Link], target: &Fqmn, is_door: bool, decider: &Decider) -> Evaluation {
+fn evaluate_user(
+    links: &[Link],
+    target: &Fqmn,
+    readings: &Readings,
+    is_door: bool,
+    decider: &Decider,
+) -> Evaluation {
     let finding = |layer, recorded: &str, judged: String| {
         Evaluation::Decision(Some((
             layer,
@@ -341,6 +327,11 @@ fn evaluate_user(links: &[Link], target: &Fqmn, is_door: bool, decider: &Decider
             false => finding(DISPATCH, "dispatched", "the door names no valid user".to_owned()),
         };
     };
+    if let Some((reading, decision)) = readings.denied(|it| decider.decide_user(&user, it)) {
+        let what =
+            What::DeniedTarget { target: reading.to_string(), judged: format!("user {decision}") };
+        return Evaluation::Decision(Some((DISPATCH, what)));
+    }
     let decision = decider.decide_user(&user, target);
     // The node may reject a permitted user for another reason.
     if ids == Some(&decision.named().join(" ")) && (decision.is_allowed || layer.refuses()) {
@@ -406,8 +397,6 @@ const SERVED_ADMIT: u32 = 3;
 const OUTSIDE_SCOPE: &str = "denied: outside the peer's scope";
 /// The dispatch layer's number in a door's message, which resolves no name.
 const DISPATCH: u32 = 2;
-/// Number of journal sets to cache. A request completes long before this many newer sets appear.
-const JOURNALLED_MAX: usize = 16;
 
 #[cfg(all(test, feature = "cedar"))]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -449,7 +438,8 @@ mod tests {
             let dispatch = layer(Step::DISPATCH).with_status(Status(status));
             let links = [origin, admit, ids.into_iter().fold(dispatch, Layer::with_public)]
                 .map(Link::Layer);
-            let Evaluation::Decision(found) = evaluate_user(&links, &target, is_door, &decider)
+            let Evaluation::Decision(found) =
+                evaluate_user(&links, &target, &Readings::default(), is_door, &decider)
             else {
                 unreachable!("nothing is withheld");
             };

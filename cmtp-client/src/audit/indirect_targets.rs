@@ -1,12 +1,15 @@
-//! Targets that a successful request accessed indirectly: batch keys, contract methods and a
-//! contract's State reads.
+//! Targets that a successful request accessed indirectly: batch keys, contract methods, a contract's
+//! State reads, and the readings of an API's path.
 
 use std::collections::HashMap;
 
+use cmtp_codec::http::{ApiName, ApiPath};
 use cmtp_codec::journal::Record;
+use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Fqmn, Layer, Link, batch};
 use cmtp_contract::{Changes, Recorded, RecordedError, rows};
-use cmtp_spec::{Opcode, Step};
+use cmtp_policy::Readings;
+use cmtp_spec::{FieldIndex, Opcode, Step, binding};
 
 use crate::audit::order::is_batch;
 
@@ -15,6 +18,8 @@ use crate::audit::order::is_batch;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IndirectTargets {
     names_by_address: HashMap<String, String>,
+    /// The APIs in the node's latest configuration.
+    apis: Vec<ApiName>,
 }
 
 impl IndirectTargets {
@@ -26,6 +31,40 @@ impl IndirectTargets {
                 self.names_by_address.insert(address, name.to_owned());
             }
         }
+    }
+
+    /// Learns the names of the APIs in a `config` entry.
+    pub(crate) fn learn_apis(&mut self, config: &Record) {
+        let content = config.hidden.content(&config.entry.seal).unwrap_or_default();
+        let name = |line: &str| line.strip_prefix("api = \"")?.strip_suffix('"')?.parse().ok();
+        self.apis = String::from_utf8_lossy(&content).lines().filter_map(name).collect();
+    }
+
+    /// Returns the readings of the path that a message passed to an API, if it did.
+    pub(crate) fn readings(&self, links: &[Link]) -> Readings {
+        self.api_readings(links).unwrap_or_default()
+    }
+
+    fn api_readings(&self, links: &[Link]) -> Option<Readings> {
+        let layers = || links.iter().filter_map(Link::layer).filter(|layer| !layer.refuses());
+        let subject = layers().find(|it| it.step == Step::DISPATCH)?.text(FieldIndex::SUBJECT)?;
+        let origin = links.first()?.layer()?;
+        let resolved = layers().rfind(|it| it.step == Step::RESOLVE);
+        let target = match (resolved, ForwardedTarget::of(origin)) {
+            (Some(layer), _) => Fqmn::parse_target(layer.text(FieldIndex::RESOLVED)?).ok()?,
+            (None, Some(forwarded)) => forwarded.inner,
+            (None, None) => Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?,
+        };
+        let api: ApiName = target.target().split(':').nth(1)?.parse().ok()?;
+        // The subject is the route, the method and the path.
+        let routed = subject.rsplit_once(' ').map(|(_, path)| path);
+        let is_api = self.apis.contains(&api);
+        let path = match origin.literal(binding::HTTP_PATH) {
+            // Only an API route accepts it. The caller signed it, and the node wrote the subject.
+            Some(signed) if is_api || routed == Some(signed) => signed,
+            _ => routed.filter(|_| is_api && subject.starts_with(&format!("0xS:{api}:** ")))?,
+        };
+        Some(Readings::of(&target, &api, &ApiPath::parse(path).ok()?))
     }
 
     /// Returns the targets for a request to `target`, or `None` if they can't be determined.

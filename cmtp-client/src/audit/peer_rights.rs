@@ -3,11 +3,12 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use cmtp_codec::audit::What;
 use cmtp_codec::journal::Record;
-use cmtp_codec::mesh::{PeerList, PeerSettings};
-use cmtp_codec::{Layer, PublicKey, Scope};
+use cmtp_codec::mesh::{FORWARDED_LAYERS, ForwardedTarget, PeerList, PeerSettings};
+use cmtp_codec::{Layer, Link, PublicKey, Scope};
 use cmtp_policy::{Decider, Policies, Subject};
-use cmtp_spec::{binding, limits};
+use cmtp_spec::{Step, binding, limits};
 
 /// The recent rights of each peer, oldest first.
 #[derive(Clone, Debug, Default)]
@@ -49,6 +50,29 @@ impl PeerRights {
     pub(crate) fn at(&self, peer: &PublicKey, time: u64) -> impl Iterator<Item = &Rights> {
         let since = time.saturating_sub(limits::TEAM_CHANGE_DELAY * SECOND);
         self.0.get(peer).into_iter().flatten().rev().take_while(move |it| it.until > since)
+    }
+
+    /// [POL-18] Checks a forward layer that this node passed, for a caller with `subject`. Returns
+    /// the layer's number and the finding, if there is one.
+    pub(crate) fn check_forward(&self, links: &[Link], subject: &Subject) -> Option<(u32, What)> {
+        let forward = links.get(FORWARDED_LAYERS - 1)?.layer()?;
+        let origin = links
+            .first()?
+            .layer()
+            .filter(|_| forward.step == Step::FORWARD && !forward.refuses())?;
+        let peer = ForwardedTarget::of(origin)?.peer;
+        let claimed = vouched(forward)?;
+        // The layer is made after a wait for the link, but the settings are read before it.
+        let settings = self.at(&peer, links.get(1)?.time()).map(|rights| &rights.settings);
+        let mut open = settings.filter(|it| subject.may_call_peer(&origin.actor, it)).peekable();
+        let judged = match open.peek() {
+            None => "denied: the peer's settings do not list this caller",
+            Some(_) => "denied: the node attests other groups or attributes than its settings give",
+        };
+        let what =
+            What::OtherDecision { recorded: "forwarded".to_owned(), judged: judged.to_owned() };
+        open.all(|settings| subject.vouched_to(settings) != claimed)
+            .then_some((FORWARDED_LAYERS as u32 - 1, what))
     }
 }
 

@@ -24,7 +24,7 @@ use crate::message::error::CallError;
 use crate::message::request::{PrepareError, PreparedRequest, Request};
 use crate::message::response::Answer;
 use crate::quic::error::ConnectError;
-use crate::trust::known_logs::{LogBroken, LogSeen};
+use crate::trust::known_logs::{LogBroken, LogSeen, UntrustedLog};
 use crate::trust::{Trust, TrustedBy, Untrusted};
 
 /// A connection to one node that reconnects and retries automatically.
@@ -38,8 +38,9 @@ use crate::trust::{Trust, TrustedBy, Untrusted};
 /// A retry sends identical bytes, so a write is not executed twice. The first connection pins the
 /// node, and any other node is rejected afterwards.
 ///
-/// An inconsistent log closes the connection, but the channel connects again. Check
-/// [`Channel::broken_log`] before you rely on the node.
+/// If a checkpoint of the node's log is [stored](crate::KnownLogs), no request is sent on a
+/// connection until the node has proved that its log only grew. After an inconsistency, every call
+/// fails. See [`ChannelError::untrusted_log`].
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -153,6 +154,10 @@ impl Channel {
         if let Some(connection) = state.open() {
             return Ok(connection);
         }
+        // [QUI-28] A client MUST NOT continue with a node whose log shrank or forked.
+        if let Some((&node, broken)) = self.inner.node.get().zip(self.broken_log()) {
+            return Err(UntrustedLog::Inconsistent { node, broken }.into());
+        }
         // [QUI-22] Requests below the GOAWAY id MUST be able to finish. They hold the old
         // connection open.
         if let Some(lost) = state.current.take().filter(Current::has_timed_out) {
@@ -189,6 +194,15 @@ impl Channel {
             return Some(LogSeen::Broken(broken));
         }
         connection?.log_seen().await
+    }
+
+    /// Connects, and compares the node's log with the stored checkpoint now instead of before the
+    /// first request. A missing session is left for that request to report.
+    ///
+    /// # Errors
+    /// [`ChannelError`].
+    pub async fn check_log(&self) -> Result<(), ChannelError> {
+        Ok(self.connect().await?.authenticator.check_log().await?)
     }
 
     /// Like [`Channel::connect`], but retries for up to `timeout`.
@@ -328,9 +342,17 @@ impl Channel {
     /// Closes all connections of the channel's [`Client`] and waits until the close frames are
     /// sent. Calls in flight fail.
     pub async fn close(&self) {
+        self.store_first_checkpoint().await;
         let connection = self.inner.state.lock().await.current.take();
         self.inner.client.close().await;
         drop(connection);
+    }
+
+    /// Waits briefly for a checkpoint that the node is about to send.
+    pub(crate) async fn store_first_checkpoint(&self) {
+        if let Some(connection) = self.inner.state.try_lock().ok().and_then(|state| state.open()) {
+            connection.authenticator.store_first_checkpoint().await;
+        }
     }
 
     /// Connects, with retries until `deadline` (microseconds since 1970).
@@ -469,6 +491,15 @@ impl ChannelError {
             Self::Connect { outcome_unknown, .. } | Self::Call { outcome_unknown, .. } => {
                 *outcome_unknown
             }
+        }
+    }
+
+    /// Returns the cause if the call failed because of the node's log.
+    pub const fn untrusted_log(&self) -> Option<&UntrustedLog> {
+        match self {
+            Self::Connect { source: ConnectError::Log(source), .. }
+            | Self::Call { source: CallError::Log { source, .. }, .. } => Some(source),
+            _ => None,
         }
     }
 

@@ -138,8 +138,22 @@ impl PeerLink {
     /// # Errors
     /// [`LinkError::Lost`]. The peer may still have received the request.
     pub async fn send(&self, frames: Bytes) -> Result<LinkResponse, LinkError> {
+        self.send_chunks(&mut [frames]).await
+    }
+
+    /// [IDM-12] Like [`PeerLink::send`], for a write that has never been sent.
+    ///
+    /// # Errors
+    /// As [`PeerLink::send`].
+    pub async fn send_first(&self, frames: Bytes) -> Result<LinkResponse, LinkError> {
+        let mut first = BytesMut::new();
+        Frame::First.encode(&mut first);
+        self.send_chunks(&mut [first.freeze(), frames]).await
+    }
+
+    async fn send_chunks(&self, chunks: &mut [Bytes]) -> Result<LinkResponse, LinkError> {
         let (mut send, stream) = self.0.quic.open_bi().await.map_err(|_closed| LinkError::Lost)?;
-        send.write_chunk(frames).await.map_err(|_stopped| LinkError::Lost)?;
+        send.write_all_chunks(chunks).await.map_err(|_stopped| LinkError::Lost)?;
         send.finish().map_err(|_closed| LinkError::Lost)?;
         let assembler =
             Assembler::new(Source::Answer, limits::BODY_MAX).after(FORWARDED_LAYERS as u32);

@@ -82,6 +82,10 @@ impl Streaming {
         request: &PreparedRequest,
         keep: bool,
     ) -> Result<Self, CallError> {
+        // A revocation is safe on any log.
+        if !authenticator.is_log_checked() && request.target() != binding::SESSION_HANGUP {
+            Box::pin(authenticator.check_log()).await?;
+        }
         let authentication = authenticator.current();
         // [QUI-10] Send token and proof on every request until the node's first response. After
         // that a client SHOULD send only the digest.
@@ -212,6 +216,7 @@ impl Streaming {
     /// [`CallError`]. The stream yields no more chunks after an error.
     pub async fn next(&mut self) -> Result<Option<Chunk>, CallError> {
         loop {
+            self.check_log().await?;
             if let Some(chunk) = self.reader.chunk() {
                 return Ok(Some(chunk));
             }
@@ -227,7 +232,25 @@ impl Streaming {
         while self.ending.is_none() && !(self.reader.has_segments() && self.deciding().is_some()) {
             self.advance().await?;
         }
-        Ok(())
+        self.check_log().await
+    }
+
+    /// Returns whether this is a request of the session handshake, which needs no token.
+    fn is_open_request(&self) -> bool {
+        !self.reader.authentication().has_token()
+            && SessionTarget::of(self.request().target()).is_some()
+    }
+
+    /// [QUI-28] Withholds an admitted response until the node's checkpoint is verified. Cancel safe.
+    async fn check_log(&self) -> Result<(), CallError> {
+        if !self.reader.is_admitted() || self.is_open_request() {
+            return Ok(());
+        }
+        self.authenticator.note_admission();
+        match self.authenticator.is_log_checked() || self.is_revocation() {
+            true => Ok(()),
+            false => Box::pin(self.authenticator.await_log(true)).await,
+        }
     }
 
     /// Reads the next part of a response that has not ended, or sends the request again with
@@ -308,8 +331,12 @@ impl Streaming {
             self.ending = self.rejection.take();
             return Ok(());
         }
+        let checked = self.authenticator.check_log().await;
         let authentication = self.authenticator.current();
-        let sent = self.send_again(&authentication).await;
+        let sent = match checked {
+            Ok(()) => self.send_again(&authentication).await,
+            failed => failed,
+        };
         self.rejection = None;
         sent
     }

@@ -167,6 +167,7 @@ impl Problem {
             ChannelError::Prepare(_) | ChannelError::Call { source: CallError::Prepare(_), .. } => {
                 Status::BAD_REQUEST
             }
+            _ if error.untrusted_log().is_some() => Status::BAD_SERVICE_ANSWER,
             ChannelError::Call { source: CallError::TimedOut, .. } => Status::DEADLINE_EXCEEDED,
             ChannelError::Call {
                 source: CallError::Bad(_) | CallError::Malformed { .. } | CallError::TooLarge { .. },
@@ -187,6 +188,7 @@ impl From<RoutesError> for Problem {
             // A 404 would look like the service's own.
             RoutesError::NotListed { .. } | RoutesError::NoDoor { .. } => StatusCode::FORBIDDEN,
             RoutesError::Unsupported => StatusCode::BAD_GATEWAY,
+            RoutesError::Call(error) if error.untrusted_log().is_some() => StatusCode::BAD_GATEWAY,
             RoutesError::Call(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, error.to_string())

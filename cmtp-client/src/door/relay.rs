@@ -78,8 +78,7 @@ impl Gateway {
     /// Sends a request and waits for the head of its response. Call
     /// [`Gateway::check_log_after`] before the response leaves.
     pub(super) async fn relay(self: &Arc<Self>, relay: &Relay) -> Result<NodeResponse, Problem> {
-        let received = self.send_with_retries(relay).await;
-        let received = received.or_else(|problem| self.check_log_after(relay).and(Err(problem)))?;
+        let received = self.send_with_retries(relay).await?;
         if let NodeResponse::Complete { answer, .. } = &received {
             self.warnings.check_token(answer);
         }
@@ -118,9 +117,7 @@ impl Gateway {
             // [IDM-2] The node recognizes a repeated write. [HTP-14] It would send a read again.
             let is_post = self.api.is_some() && relay.method == Method::POST;
             let may_repeat = relay.is_write || !is_post && !is_unknown;
-            // [QUI-28] A client MUST NOT continue with a node whose log shrank or forked.
-            let is_safe =
-                (may_repeat || !error.is_outcome_unknown()) && self.broken_log().is_none();
+            let is_safe = may_repeat || !error.is_outcome_unknown();
             is_unknown |= error.is_outcome_unknown();
             let until = *retry_until.get_or_insert_with(|| Instant::now() + CONNECT_TIMEOUT);
             let is_in_time =

@@ -6,6 +6,7 @@ use quinn::ConnectionError;
 
 use crate::message::request::PrepareError;
 use crate::message::response::BadAnswer;
+use crate::trust::known_logs::UntrustedLog;
 
 /// An error that left a call without a verified response.
 ///
@@ -58,6 +59,14 @@ pub enum CallError {
     /// The response failed verification.
     #[error("the response failed verification: {0}")]
     Bad(#[from] BadAnswer),
+    /// The node's log failed its check.
+    #[error("{source}")]
+    Log {
+        /// The result of the check.
+        source: UntrustedLog,
+        /// Whether the request was sent.
+        was_sent: bool,
+    },
 }
 
 impl CallError {
@@ -77,7 +86,8 @@ impl CallError {
             | Self::TooLate
             | Self::Malformed { .. }
             | Self::TooLarge { .. }
-            | Self::Bad(_) => false,
+            | Self::Bad(_)
+            | Self::Log { .. } => false,
         }
     }
 
@@ -97,6 +107,7 @@ impl CallError {
                 | Self::TooLate
                 | Self::GoingAway
                 | Self::NotSent(_)
+                | Self::Log { was_sent: false, .. }
                 | Self::Reset(CloseCode::NOT_PROCESSED)
         )
     }

@@ -107,8 +107,11 @@ fn forwarding(attestation: &Attestation<'_>) -> Value {
 }
 
 fn http_request(request: HttpRequest<'_>) -> Value {
-    let HttpRequest { method, path, query, may_hide_query, .. } = request;
-    json!({ "method": method, "path": path, "query": query, "may_hide_query": may_hide_query })
+    let HttpRequest { api, method, path, query, may_hide_query, is_dispatched, .. } = request;
+    json!({
+        "api": api, "method": method, "path": path, "query": query,
+        "may_hide_query": may_hide_query, "is_dispatched": is_dispatched,
+    })
 }
 
 fn standing(standing: &LogInclusion) -> Value {

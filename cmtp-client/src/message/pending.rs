@@ -15,6 +15,7 @@ use cmtp_codec::{
 use cmtp_spec::{FieldIndex, limits};
 
 use crate::identity::Identity;
+use crate::message::attempts::Attempts;
 use crate::message::request::PreparedRequest;
 use crate::message::response::Answer;
 
@@ -67,6 +68,8 @@ impl PreparedRequest {
             origin: Arc::new(origin),
             secrets: None,
             sent_before: true,
+            attempts: Attempts::default(),
+            names_events: false,
         })
     }
 }

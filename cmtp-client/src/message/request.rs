@@ -13,6 +13,7 @@ use uuid::{Builder, Uuid};
 
 use crate::clock;
 use crate::identity::{Identity, REPEATED};
+use crate::message::attempts::Attempts;
 
 /// A builder for a request to a node.
 ///
@@ -35,6 +36,7 @@ pub struct Request {
     valid_for: Duration,
     journal: Option<JournalMode>,
     id: Option<Uuid>,
+    names_events: bool,
     secrets: Option<Arc<Secrets>>,
 }
 
@@ -50,6 +52,7 @@ impl Request {
             valid_for: VALID_FOR,
             journal: None,
             id: None,
+            names_events: false,
             secrets: None,
         }
     }
@@ -142,6 +145,12 @@ impl Request {
         self
     }
 
+    /// States whether the request refers to events by their numbers.
+    pub(crate) const fn naming_events(mut self, names_events: bool) -> Self {
+        self.names_events = names_events;
+        self
+    }
+
     /// Builds the origin layer for the node with the root key `audience`. `now` is in microseconds
     /// since 1970.
     ///
@@ -207,7 +216,11 @@ impl Request {
             chain.append(&origin)?;
         }
         let (origin, secrets) = (Arc::new(origin), self.secrets);
+        // [IDM-12] A request with the user's id may have been built and sent before.
+        let is_new_write = self.target.is_write() && self.id.is_none();
         Ok(PreparedRequest {
+            attempts: if is_new_write { Attempts::none_yet() } else { Attempts::default() },
+            names_events: self.names_events,
             origin,
             secrets,
             chain,
@@ -233,6 +246,9 @@ pub struct PreparedRequest {
     pub(crate) not_after: u64,
     pub(crate) audience: PublicKey,
     pub(crate) sent_before: bool,
+    pub(crate) attempts: Attempts,
+    /// Whether it refers to events by their numbers, which a restored node reuses.
+    pub(crate) names_events: bool,
 }
 
 impl PreparedRequest {

@@ -109,28 +109,18 @@ pub(crate) struct LogChecker {
     /// The frames that follow SETTINGS.
     pub(crate) credentials: Bytes,
     pub(crate) keys: watch::Receiver<Arc<Verified<KeyList>>>,
+    /// The checkpoint that the node's log must extend.
+    pub(crate) known: Option<SignedCheckpoint>,
 }
 
 impl LogChecker {
     /// [QUI-27] Opens the client's control stream and announces the known size of the node's log.
-    ///
-    /// Returns the stream, which must stay open, and the known checkpoint.
+    /// The stream must stay open.
     async fn request_checkpoint(
         &self,
         connection: &quinn::Connection,
-    ) -> (Result<SendStream, WriteError>, Option<SignedCheckpoint>) {
-        // A read error is reported later, when the checkpoints are compared.
-        let node = self.keys.borrow().root;
-        let known = self.logs.last(&node).ok().flatten();
-        let size = known.as_ref().map_or(0, |known| known.untrusted().size);
-        (self.send_log_size(connection, size).await, known)
-    }
-
-    async fn send_log_size(
-        &self,
-        connection: &quinn::Connection,
-        known: u64,
     ) -> Result<SendStream, WriteError> {
+        let known = self.known.as_ref().map_or(0, |known| known.untrusted().size);
         let mut stream = connection.open_uni().await?;
         let mut out = BytesMut::new();
         // A stream type below 64 is a varint of one byte.
@@ -140,19 +130,21 @@ impl LogChecker {
         stream.write_all(&out).await?;
         Ok(stream)
     }
+}
 
-    async fn take(&self, known_checkpoint: Option<SignedCheckpoint>, shown: Growth) -> LogSeen {
-        let (logs, keys) = (Arc::clone(&self.logs), Arc::clone(&self.keys.borrow()));
-        // This writes to disk and may block.
-        let taken = tokio::task::spawn_blocking(move || {
-            logs.take(&keys, known_checkpoint.as_ref(), &shown)
-        })
-        .await;
-        taken.unwrap_or_else(|panicked| {
-            let (path, source) = (PathBuf::new(), io::Error::other(panicked));
-            LogSeen::Unknown(Arc::new(KnownLogsError::Io { path, source }))
-        })
-    }
+/// Calls [`KnownLogs::take`] on a thread that may block on the disk.
+pub(crate) async fn take(
+    logs: &Arc<KnownLogs>,
+    keys: Arc<Verified<KeyList>>,
+    known: Option<SignedCheckpoint>,
+    shown: Growth,
+) -> LogSeen {
+    let logs = Arc::clone(logs);
+    let taken = tokio::task::spawn_blocking(move || logs.take(&keys, known.as_ref(), &shown)).await;
+    taken.unwrap_or_else(|panicked| {
+        let (path, source) = (PathBuf::new(), io::Error::other(panicked));
+        LogSeen::Unknown(Arc::new(KnownLogsError::Io { path, source }))
+    })
 }
 
 /// The node's control stream.
@@ -205,7 +197,7 @@ impl Control {
     ) {
         let UpdateSender { goaway, log, .. } = &sender;
         // Hold the stream for the life of the connection, because closing it is a protocol error.
-        let (mut own, known_checkpoint) = checker.request_checkpoint(&connection).await;
+        let mut own = checker.request_checkpoint(&connection).await;
         loop {
             let broken = tokio::select! {
                 frame = self.next() => match frame {
@@ -218,7 +210,8 @@ impl Control {
                         ControlError::GoawayRaised
                     }
                     Ok(Frame::Checkpoint(growth)) if own.is_ok() => {
-                        let seen = checker.take(known_checkpoint.clone(), *growth).await;
+                        let keys = Arc::clone(&checker.keys.borrow());
+                        let seen = take(&checker.logs, keys, checker.known.clone(), *growth).await;
                         let broken = matches!(seen, LogSeen::Broken(_));
                         log.send_replace(Some(seen));
                         if broken {

@@ -8,6 +8,7 @@ use cmtp_spec::limits;
 use crate::quic::control::ControlError;
 use crate::quic::tls::TlsError;
 use crate::trust::Untrusted;
+use crate::trust::known_logs::UntrustedLog;
 
 /// An error from connecting to a node.
 #[derive(Debug, thiserror::Error)]
@@ -73,6 +74,9 @@ pub enum ConnectError {
     /// The peer failed the trust check.
     #[error(transparent)]
     Untrusted(#[from] Untrusted),
+    /// An earlier connection of the channel found the node's log inconsistent.
+    #[error(transparent)]
+    Log(#[from] UntrustedLog),
     /// TLS provided no exporter value.
     #[error("the connection has no TLS exporter value")]
     NoExporter,
@@ -91,7 +95,11 @@ impl ConnectError {
             | Self::TimedOut { .. }
             | Self::Unanswered { .. } => true,
             Self::Control(error) => error.is_retryable(),
-            Self::Tls(_) | Self::Address(_) | Self::Untrusted(_) | Self::NoExporter => false,
+            Self::Tls(_)
+            | Self::Address(_)
+            | Self::Untrusted(_)
+            | Self::Log(_)
+            | Self::NoExporter => false,
         }
     }
 }

@@ -4,10 +4,9 @@ use bytes::Bytes;
 use cmtp_codec::{Assembler, DecodeError, DecodeErrorKind, FrameReader, Part, Seal, Source};
 use cmtp_spec::CloseCode;
 use futures::FutureExt;
-use quinn::{ReadError, RecvStream, SendStream};
+use quinn::{ReadError, RecvStream};
 
 use crate::message::error::CallError;
-use crate::message::request::PreparedRequest;
 use crate::quic;
 use crate::quic::outgoing::Outgoing;
 
@@ -29,14 +28,7 @@ pub(crate) struct Exchange {
 }
 
 impl Exchange {
-    pub(crate) fn new(
-        send: SendStream,
-        recv: RecvStream,
-        auth: Option<Bytes>,
-        request: &PreparedRequest,
-        limits: ResponseLimits,
-    ) -> Self {
-        let outgoing = Outgoing::new(send, auth, request);
+    pub(crate) fn new(outgoing: Outgoing, recv: RecvStream, limits: ResponseLimits) -> Self {
         Self { outgoing, incoming: Incoming::new(recv, limits), over: false }
     }
 

@@ -29,7 +29,12 @@ pub(crate) struct Outgoing {
 }
 
 impl Outgoing {
-    pub(crate) fn new(stream: SendStream, auth: Option<Bytes>, request: &PreparedRequest) -> Self {
+    pub(crate) fn new(
+        stream: SendStream,
+        auth: Option<Bytes>,
+        is_first: bool,
+        request: &PreparedRequest,
+    ) -> Self {
         let (origin, secrets) = (request.origin(), request.secrets.clone());
         // [QUI-9] AUTH, if it is sent, MUST be the first frame. A client without a token sends
         // none.
@@ -38,6 +43,9 @@ impl Outgoing {
             auth.len() + HEAD + origin.data().map_or(0, Bytes::len).min(WRITE_SIZE),
         );
         ready.extend_from_slice(&auth);
+        if is_first {
+            Frame::First.encode(&mut ready);
+        }
         origin.encode_head(&mut ready);
         let (rest, end) = match &origin.body {
             Body::Present { salt, data } => {

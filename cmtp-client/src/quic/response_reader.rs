@@ -34,6 +34,7 @@ pub(crate) struct ResponseReader {
     first_layer_deadline: Option<Instant>,
     /// A part whose key is not in the key list yet, and the deadline for a newer list.
     held: Option<(Part, Instant)>,
+    is_admitted: bool,
     has_segments: bool,
     /// The segment that marks the stream as complete or cut.
     last_segment: Option<Layer>,
@@ -59,6 +60,7 @@ impl ResponseReader {
             verifier: Box::new(ResponseVerifier::new(expected, wire.keys(), request, keep)),
             first_layer_deadline: None,
             held: None,
+            is_admitted: false,
             has_segments: false,
             last_segment: None,
             secrets: Secrets::default(),
@@ -153,6 +155,11 @@ impl ResponseReader {
         &self.authentication
     }
 
+    /// Returns whether a layer has arrived that does not reject the request.
+    pub(crate) const fn is_admitted(&self) -> bool {
+        self.is_admitted
+    }
+
     /// Returns whether a segment has arrived. More can follow for as long as the caller is
     /// admitted.
     pub(crate) const fn has_segments(&self) -> bool {
@@ -220,6 +227,7 @@ impl ResponseReader {
                 if !rejects_token(&link) {
                     self.authentication.mark_token_known();
                 }
+                self.is_admitted |= link.status() < Status::BAD_REQUEST;
                 if link.step() == Step::SEGMENT {
                     self.has_segments = true;
                     let is_last =
@@ -236,6 +244,10 @@ impl ResponseReader {
             }
             Part::Seal(seal) => {
                 let ending = self.verifier.seal(*seal)?.with_last_segment(self.last_segment.take());
+                // [IDM-12] The node did not look at the write, as when it asks for a login.
+                if ending.is_token_rejection() {
+                    self.request.attempts.cancel();
+                }
                 return Ok(Some(ending.with_secrets(self.secrets.clone())));
             }
             Part::Secrets(secrets) => self.secrets = secrets,

@@ -16,6 +16,7 @@ use crate::quic::authentication::Authentication;
 use crate::quic::control::{Control, LogChecker, Settings, UpdateSender, Updates};
 use crate::quic::error::ConnectError;
 use crate::quic::exchange::{Exchange, ResponseLimits};
+use crate::quic::outgoing::Outgoing;
 use crate::trust::known_logs::{KnownLogs, LogSeen};
 use crate::trust::{KeyListNumbers, TrustedBy};
 
@@ -33,6 +34,9 @@ pub(crate) struct Wire {
     keys: watch::Receiver<Arc<Verified<KeyList>>>,
     goaway: watch::Receiver<Option<u64>>,
     log: watch::Receiver<Option<LogSeen>>,
+    pub(crate) logs: Arc<KnownLogs>,
+    /// Whether a checkpoint was stored when the connection started.
+    pub(crate) knows_log: bool,
     /// Ids of the streams for which to send STOP.
     stops: mpsc::UnboundedSender<u64>,
     watcher: JoinHandle<()>,
@@ -62,10 +66,27 @@ impl Wire {
         let node = keys.root;
         let (sender, updates) = UpdateSender::channels(Arc::new(keys), numbers);
         let Updates { keys, goaway, log } = updates;
-        let log_checker = LogChecker { logs, keys: keys.clone(), credentials };
+        // A read error is reported later, when the node's checkpoint is stored.
+        let known = logs.last(&node).ok().flatten();
+        let knows_log = known.is_some();
+        let log_checker =
+            LogChecker { logs: Arc::clone(&logs), keys: keys.clone(), credentials, known };
         let (stops, stopped) = mpsc::unbounded_channel();
         let watcher = tokio::spawn(control.watch(quic.clone(), log_checker, sender, stopped));
-        Self { quic, settings, trusted_by, node, limits, keys, goaway, log, stops, watcher }
+        Self {
+            quic,
+            settings,
+            trusted_by,
+            node,
+            limits,
+            keys,
+            goaway,
+            log,
+            logs,
+            knows_log,
+            stops,
+            watcher,
+        }
     }
 
     /// Exports a secret that only the two endpoints know: E of chapter 9, or E_s of chapter 22.
@@ -118,8 +139,11 @@ impl Wire {
             None => Box::pin(self.wait_for_stream()).await?,
         };
         let auth = authentication.frame(whole_token);
+        // [IDM-12] A client that has seen a new log MUST NOT send FIRST with an answer to events.
+        let is_first = request.attempts.begin()
+            && !(request.names_events && self.logs.has_outlived_restore(&self.node));
         // [IDM-6] The same origin bytes, whether sent before or not.
-        Ok(Exchange::new(send, recv, auth, request, self.limits))
+        Ok(Exchange::new(Outgoing::new(send, auth, is_first, request), recv, self.limits))
     }
 
     async fn wait_for_stream(&self) -> Result<(quinn::SendStream, quinn::RecvStream), CallError> {
@@ -162,6 +186,11 @@ impl Wire {
         // The sender is dropped when the connection closes. Its last value stays readable.
         let _over = log.wait_for(Option::is_some).await;
         self.log.borrow().clone()
+    }
+
+    /// Closes the connection to a node that has failed a check.
+    pub(crate) fn distrust(&self) {
+        self.quic.close(quic::varint(CloseCode::UNTRUSTED), b"");
     }
 
     /// Returns whether the connection can still send requests, as far as the client knows.

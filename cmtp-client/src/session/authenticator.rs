@@ -18,6 +18,7 @@ use crate::message::verifier::Expected;
 use crate::quic::authentication::Authentication;
 use crate::quic::error::ConnectError;
 use crate::quic::wire::Wire;
+use crate::session::log_gate::LogGate;
 use crate::session::{
     Again, Handshake, Login, LoginError, Session, Sessions, SessionsError, sharing,
 };
@@ -41,6 +42,7 @@ pub(crate) struct Authenticator {
     renew_at: AtomicU64,
     /// Held during a login or renewal, so that concurrent calls wait for its result.
     session_lock: Mutex<()>,
+    pub(super) log_gate: LogGate,
 }
 
 impl Authenticator {
@@ -72,6 +74,7 @@ impl Authenticator {
             token_file: tokens.has_file().then(|| tokens.clone()),
             renew_at: AtomicU64::new(if tokens.has_file() { next_reload() } else { u64::MAX }),
             session_lock: Mutex::default(),
+            log_gate: LogGate::default(),
         };
         if let Some(token) = &token {
             authenticator.show(token);

@@ -1,6 +1,5 @@
 //! The latest key list of each known node, used to detect replaced keys.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -14,7 +13,8 @@ use crate::home::Home;
 /// The latest key list of each node.
 ///
 /// The lists are stored in the `known_keys` file of the home directory, one per line in
-/// hexadecimal. A saved exchange is verified against its node's latest list (`[RCP-17]`).
+/// hexadecimal. An older list stays if it marks a stolen key and the latest does not. A saved
+/// exchange is verified against all lists of its node (`[RCP-17]`).
 #[derive(Clone, Debug)]
 pub struct KnownKeys(Home);
 
@@ -29,35 +29,40 @@ impl KnownKeys {
     /// # Errors
     /// Any I/O error. Invalid lines are skipped.
     pub fn latest(&self, root: &PublicKey) -> io::Result<Option<Arc<Verified<KeyList>>>> {
-        Ok(self.load()?.remove(root).map(Arc::new))
+        Ok(self.all()?.into_iter().filter(|list| list.root == *root).max_by_key(|list| list.number))
     }
 
-    /// Stores a list, unless a newer one of that node is stored.
+    /// Stores a list, unless a stored one covers it. It replaces the lists that it covers.
     ///
     /// # Errors
     /// Any I/O error.
     pub fn keep(&self, keys: &Verified<KeyList>) -> io::Result<()> {
-        let is_new = |known: &BTreeMap<PublicKey, Verified<KeyList>>| {
-            known.get(&keys.root).is_none_or(|known| known.number < keys.number)
-        };
+        let is_new = |known: &[Arc<Verified<KeyList>>]| !known.iter().any(|it| covers(it, keys));
         // Most calls change nothing, and then need no write access.
-        if !is_new(&self.load()?) {
+        if !is_new(&self.all()?) {
             return Ok(());
         }
         let _lock = self.0.lock()?;
-        let mut known = self.load()?;
+        let mut known = self.all()?;
         if !is_new(&known) {
             return Ok(());
         }
-        known.insert(keys.root, keys.clone());
+        known.retain(|it| !covers(keys, it));
+        known.push(Arc::new(keys.clone()));
+        // Earlier releases use the last line of each node.
+        known.sort_by_key(|list| (list.root, list.number));
         let text: String =
-            known.values().map(|list| HEXLOWER.encode(&list.to_bytes()) + "\n").collect();
+            known.iter().map(|list| HEXLOWER.encode(&list.to_bytes()) + "\n").collect();
         write_whole(&self.0.file(FILE), text.as_bytes(), Existing::Replace)
     }
 
-    fn load(&self) -> io::Result<BTreeMap<PublicKey, Verified<KeyList>>> {
+    /// Returns the stored lists of all nodes.
+    ///
+    /// # Errors
+    /// Any I/O error. Invalid lines are skipped.
+    pub fn all(&self) -> io::Result<Vec<Arc<Verified<KeyList>>>> {
         let text = match fs::read(self.0.file(FILE)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeMap::new()),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             read => read?,
         };
         let lists = text.split(|&byte| byte == b'\n').filter_map(|line| {
@@ -66,8 +71,16 @@ impl KnownKeys {
             let bytes = HEXLOWER_PERMISSIVE.decode(line.trim_ascii()).ok()?;
             KeyList::from_bytes(bytes).ok()?.verify().ok()
         });
-        Ok(lists.map(|list| (list.root, list)).collect())
+        Ok(lists.map(Arc::new).collect())
     }
+}
+
+/// [RCP-17] Returns whether `list` makes `other` unnecessary. A restore can lose a mark, and must not
+/// make a stolen key trusted again.
+fn covers(list: &Verified<KeyList>, other: &Verified<KeyList>) -> bool {
+    list.root == other.root
+        && list.number >= other.number
+        && other.marks().all(|mark| list.marks().any(|it| it == mark))
 }
 
 const FILE: &str = "known_keys";

@@ -29,9 +29,12 @@ use crate::identity::Identity;
 pub struct KnownLogs {
     store: Option<CheckpointStore>,
     seen: Mutex<HashMap<PublicKey, SignedCheckpoint>>,
+    /// The first log of each node that this process saw, and whether another has followed.
+    first: Mutex<HashMap<PublicKey, (String, bool)>>,
     /// The latest inconsistency of each node's log, and when it was found.
     broken: Mutex<HashMap<PublicKey, (Instant, Arc<LogBroken>)>>,
     inconsistency: watch::Sender<Option<Arc<LogBroken>>>,
+    notify: Option<fn(&str)>,
 }
 
 /// The on-disk store for one persona's checkpoints.
@@ -65,7 +68,7 @@ pub enum LogSeen {
     },
     /// The checkpoint conflicts with the known one or is invalid. The connection is closed.
     Broken(Arc<LogBroken>),
-    /// The known checkpoint can't be read or written, so nothing was compared.
+    /// The known checkpoint can't be read, or the new one can't be stored.
     Unknown(Arc<KnownLogsError>),
 }
 
@@ -79,6 +82,29 @@ pub struct LogBroken {
     pub evidence: Option<PathBuf>,
 }
 
+/// The reason that a client does not use a node: its log may not extend the known one.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum UntrustedLog {
+    /// The log shrank or forked.
+    #[error(
+        "the node's log is inconsistent: {broken}. Do not rely on this node. If its operator \
+         confirms a restore from a backup, accept it: cmtp audit accept {node}"
+    )]
+    Inconsistent {
+        /// The node's root key.
+        node: PublicKey,
+        /// The inconsistency.
+        broken: Arc<LogBroken>,
+    },
+    /// The node sent no checkpoint.
+    #[error(
+        "the node did not prove that its log only grew since the last connection; do not rely on \
+         it until it does"
+    )]
+    Withheld,
+}
+
 fn evidence_suffix(evidence: Option<&PathBuf>) -> String {
     evidence
         .map_or(String::new(), |path| format!("; both checkpoints are saved in {}", path.display()))
@@ -88,6 +114,14 @@ impl KnownLogs {
     /// Opens the checkpoints of `persona` in `home`.
     pub fn in_home(home: &Home, persona: Arc<Identity>) -> Self {
         Self { store: Some(CheckpointStore { home: home.clone(), persona }), ..Self::default() }
+    }
+
+    /// Passes notices for the user to `notify`: a node was restored, or its log can't be compared.
+    /// By default they are logged with `tracing`.
+    #[must_use]
+    pub const fn notifying(mut self, notify: fn(&str)) -> Self {
+        self.notify = Some(notify);
+        self
     }
 
     /// Returns a receiver of the latest inconsistency that [`KnownLogs::take`] has found, in
@@ -102,8 +136,14 @@ impl KnownLogs {
         broken.get(node).filter(|(found, _)| *found >= since).map(|(_, it)| Arc::clone(it))
     }
 
-    /// Returns every persona's last checkpoint of `node`. Use them only for checks that send
-    /// nothing to the node.
+    /// Returns whether this process has used `node` both before and after a restore.
+    pub(crate) fn has_outlived_restore(&self, node: &PublicKey) -> bool {
+        let logs = self.first.lock().unwrap_or_else(PoisonError::into_inner);
+        logs.get(node).is_some_and(|(_, is_followed)| *is_followed)
+    }
+
+    /// Returns every persona's last checkpoint of each log of `node`. Use them only for checks that
+    /// send nothing to the node.
     ///
     /// # Errors
     /// As [`KnownLogs::last`].
@@ -163,22 +203,46 @@ impl KnownLogs {
         asked: Option<&SignedCheckpoint>,
         shown: &Growth,
     ) -> LogSeen {
-        let taken = self.try_take(keys, asked, shown);
-        taken.unwrap_or_else(|error| LogSeen::Unknown(Arc::new(error)))
+        let seen = match compare(keys, asked.map(SignedCheckpoint::untrusted), shown) {
+            Ok(seen) => match (self.store(&keys.root, &shown.checkpoint), seen) {
+                (Ok(Err(fault)), _) => self.broken(&keys.root, shown, fault),
+                // Another connection has already shown the notice.
+                (Ok(Ok(false)), LogSeen::Followed { now, .. }) => LogSeen::Grew(now),
+                (Err(error), LogSeen::Grew(_)) => LogSeen::Unknown(Arc::new(error)),
+                (_, seen) => seen,
+            },
+            Err(fault) => self.broken(&keys.root, shown, fault),
+        };
+        if !matches!(seen, LogSeen::Broken(_)) {
+            let origin = &shown.checkpoint.untrusted().origin;
+            let mut logs = self.first.lock().unwrap_or_else(PoisonError::into_inner);
+            let (first, is_followed) =
+                logs.entry(keys.root).or_insert_with(|| (origin.clone(), false));
+            *is_followed |= first != origin;
+        }
+        let notify = self.notify.unwrap_or(|notice| tracing::warn!("{notice}"));
+        match &seen {
+            // [QUI-28] A client MUST inform its user of a later log.
+            LogSeen::Followed { before, now } => notify(&format!(
+                "the node was restored from a backup, according to its operator. Changes and \
+                 sessions since the backup may be lost. Its new log is {}; {} had {} entries at \
+                 your last call. This notice appears once.",
+                now.origin, before.origin, before.size
+            )),
+            LogSeen::Unknown(error) => {
+                notify(&format!("can't check the consistency of the node's log: {error}"));
+            }
+            LogSeen::Grew(_) | LogSeen::Broken(_) => {}
+        }
+        seen
     }
 
-    fn try_take(
+    /// Stores a verified checkpoint, and returns whether it is newer than the stored one.
+    fn store(
         &self,
-        keys: &Verified<KeyList>,
-        asked: Option<&SignedCheckpoint>,
-        shown: &Growth,
-    ) -> Result<LogSeen, KnownLogsError> {
-        let node = keys.root;
-        let checkpoint = shown.checkpoint.untrusted();
-        let Some((_, number)) = parse_log_origin(&checkpoint.origin).filter(|(it, _)| *it == node)
-        else {
-            return self.broken(&node, shown, CheckpointError::OtherOrigin.into());
-        };
+        node: &PublicKey,
+        note: &SignedCheckpoint,
+    ) -> Result<Result<bool, GrowthError>, KnownLogsError> {
         // Held until the file is written: another process may call the same node.
         let home = self.store.as_ref().map(|store| &store.home);
         let _lock = home.map(Home::lock).transpose().map_err(|source| {
@@ -186,73 +250,77 @@ impl KnownLogs {
             KnownLogsError::Io { path, source }
         })?;
         let last = match &self.store {
-            Some(store) => read(&store.path(&node))?,
-            None => self.last(&node)?,
+            Some(store) => read(&store.path(node))?,
+            None => self.last(node)?,
         };
-        let last = last.map(|note| note.untrusted().clone());
-        let before = asked.map(|note| note.untrusted().clone());
-        let followed = before.as_ref().filter(|before| {
-            parse_log_origin(&before.origin).is_some_and(|(_, known)| known < number)
-        });
-        // [QUI-28] Verify the consistency proof from the known checkpoint before storing the new
-        // one.
-        let known = before.as_ref().filter(|_| followed.is_none());
-        let logs = keys.log_keys(&checkpoint.origin);
-        let verified = logs
-            .iter()
-            .map(|log| shown.verify(known, log))
-            .reduce(|first, next| if first.is_ok() { first } else { next })
-            .unwrap_or(Err(CheckpointError::NotSigned.into()));
-        let now = match verified {
-            Ok(now) => now.into_inner(),
-            Err(fault) => return self.broken(&node, shown, fault),
-        };
-        match last.filter(|last| last.origin == now.origin) {
+        let now = note.untrusted();
+        match last.as_ref().map(SignedCheckpoint::untrusted).filter(|it| it.origin == now.origin) {
             Some(last) if last.size == now.size && last.root != now.root => {
-                let fault = GrowthError::Forked { known: last.size, size: now.size };
-                return self.broken(&node, shown, fault);
+                return Ok(Err(GrowthError::Forked { known: last.size, size: now.size }));
             }
             // Another connection has stored this size or a larger one. The next proof starts from
             // there.
-            Some(last) if last.size >= now.size => return Ok(LogSeen::Grew(now)),
+            Some(last) if last.size >= now.size => return Ok(Ok(false)),
             _ => {}
         }
         if let Some(store) = &self.store {
-            write(store, &node, &shown.checkpoint)?;
+            let path = store.path(node);
+            // [AUD-23] An audit needs the last checkpoint of an earlier log to see what was lost.
+            if let Some(earlier) = last.filter(|last| last.untrusted().origin != now.origin) {
+                let number = parse_log_origin(&earlier.untrusted().origin).map_or(0, |it| it.1);
+                write(store, path.with_extension(number.to_string()), &earlier)?;
+            }
+            write(store, path, note)?;
         }
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.insert(node, shown.checkpoint.clone());
-        Ok(match followed.cloned() {
-            Some(before) => LogSeen::Followed { before, now },
-            None => LogSeen::Grew(now),
-        })
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner).insert(*node, note.clone());
+        Ok(Ok(true))
     }
 
-    /// Stores both conflicting checkpoints as evidence.
-    fn broken(
-        &self,
-        node: &PublicKey,
-        shown: &Growth,
-        fault: GrowthError,
-    ) -> Result<LogSeen, KnownLogsError> {
-        let mut evidence = None;
-        if let Some(store) = &self.store {
-            let home = &store.home;
-            let known = read(&store.path(node))?.map(|note| note.to_string()).unwrap_or_default();
-            let name = format!("{}-{}", node.multibase(), shown.checkpoint.untrusted().size);
-            let path = home.file(EVIDENCE).join(name);
-            let text = format!("{known}\n{shown}");
-            create(home, EVIDENCE)?;
-            write_whole(&path, text.as_bytes(), Existing::Replace)
-                .map_err(|source| KnownLogsError::Io { path: path.clone(), source })?;
-            evidence = Some(path);
-        }
+    /// Records an inconsistency. It counts even if its evidence can't be saved.
+    fn broken(&self, node: &PublicKey, shown: &Growth, fault: GrowthError) -> LogSeen {
+        let evidence = self.store.as_ref().and_then(|store| save_evidence(store, node, shown).ok());
         let broken = Arc::new(LogBroken { fault, evidence });
         let found = (Instant::now(), Arc::clone(&broken));
         self.broken.lock().unwrap_or_else(PoisonError::into_inner).insert(*node, found);
         self.inconsistency.send_replace(Some(Arc::clone(&broken)));
-        Ok(LogSeen::Broken(broken))
+        LogSeen::Broken(broken)
     }
+}
+
+/// [QUI-28] Verifies a node's checkpoint, and its consistency proof from the known one.
+fn compare(
+    keys: &Verified<KeyList>,
+    before: Option<&Checkpoint>,
+    shown: &Growth,
+) -> Result<LogSeen, GrowthError> {
+    let origin = &shown.checkpoint.untrusted().origin;
+    let own = parse_log_origin(origin).filter(|(node, _)| *node == keys.root);
+    let (_, number) = own.ok_or(CheckpointError::OtherOrigin)?;
+    let followed = before
+        .filter(|before| parse_log_origin(&before.origin).is_some_and(|(_, known)| known < number));
+    let known = before.filter(|_| followed.is_none());
+    let verified =
+        keys.log_keys(origin).iter().map(|log| shown.verify(known, log)).reduce(Result::or);
+    let now = verified.unwrap_or(Err(CheckpointError::NotSigned.into()))?.into_inner();
+    Ok(match followed.cloned() {
+        Some(before) => LogSeen::Followed { before, now },
+        None => LogSeen::Grew(now),
+    })
+}
+
+/// Saves both conflicting checkpoints, and returns the file.
+fn save_evidence(
+    store: &CheckpointStore,
+    node: &PublicKey,
+    shown: &Growth,
+) -> Result<PathBuf, KnownLogsError> {
+    let known = read(&store.path(node))?.map(|note| note.to_string()).unwrap_or_default();
+    let name = format!("{}-{}", node.multibase(), shown.checkpoint.untrusted().size);
+    let path = store.home.file(EVIDENCE).join(name);
+    create(&store.home, EVIDENCE)?;
+    write_whole(&path, format!("{known}\n{shown}").as_bytes(), Existing::Replace)
+        .map_err(|source| KnownLogsError::Io { path: path.clone(), source })?;
+    Ok(path)
 }
 
 /// Returns every persona's checkpoint file for `node`.
@@ -317,11 +385,10 @@ fn read(path: &Path) -> Result<Option<SignedCheckpoint>, KnownLogsError> {
 
 fn write(
     store: &CheckpointStore,
-    node: &PublicKey,
+    path: PathBuf,
     note: &SignedCheckpoint,
 ) -> Result<(), KnownLogsError> {
     create(&store.home, DIRECTORY)?;
-    let path = store.path(node);
     write_whole(&path, note.note().as_bytes(), Existing::Replace)
         .map_err(|source| KnownLogsError::Io { path, source })
 }

@@ -66,6 +66,11 @@ impl KnownNodes {
         self.nodes.values().any(|node| node.root == *root)
     }
 
+    /// Returns the root keys of all known nodes.
+    pub fn roots(&self) -> impl Iterator<Item = PublicKey> {
+        self.nodes.values().map(|node| node.root)
+    }
+
     /// Pins `node` at `host` and `port`, or raises its key list number.
     ///
     /// # Errors

@@ -49,7 +49,7 @@ impl ExpectedRequest<'_> {
         let target = origin.text(FieldIndex::TARGET).unwrap_or_default();
         match &api {
             _ if target == meaning.target.target() => {}
-            Some(request) => return Err(Mismatch::of_request(request, origin)),
+            Some(request) => return Err(Mismatch::of_request(request)),
             None => {
                 return Err(Mismatch::other(format!("the request was for {}", printable(target))));
             }
@@ -159,13 +159,11 @@ impl Mismatch {
         Self::Other(cause.into())
     }
 
-    fn of_request(request: &HttpRequest<'_>, origin: &Layer) -> Self {
-        let target = origin.text(FieldIndex::TARGET).unwrap_or_default();
-        let api = target.split(':').nth(1).unwrap_or_default();
+    fn of_request(request: &HttpRequest<'_>) -> Self {
         Self::HttpRequest {
             request: request.to_string(),
             method: request.method.to_owned(),
-            asked: format!("{api}{}", request.path_and_query()),
+            asked: format!("{}{}", request.api, request.path_and_query()),
         }
     }
 }

@@ -2,16 +2,19 @@
 
 use std::fmt;
 
-use cmtp_codec::http::Secrets;
+use cmtp_codec::http::{ApiName, ApiPath, Secrets, is_safe_method};
+use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Fqmn, Layer, Link, Message, Private};
 use cmtp_spec::{FieldIndex, Status, Step, binding};
 
 use crate::value::printable;
 
-/// A request to an API route. It is displayed as `GET /v1/orders?page=2`, safe for a terminal.
+/// A request to an API route. It is displayed as `GET shop/v1/orders?page=2`, safe for a terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HttpRequest<'a> {
+    /// The name of the API.
+    pub api: &'a str,
     /// The method.
     pub method: &'a str,
     /// The path, as it was sent.
@@ -20,33 +23,60 @@ pub struct HttpRequest<'a> {
     pub query: Option<&'a str>,
     /// Whether the query is missing and a field is withheld, which could be the query.
     pub may_hide_query: bool,
+    /// Whether the node passed the request on. If not, the response is the node's own.
+    pub is_dispatched: bool,
 }
 
 impl<'a> HttpRequest<'a> {
     /// Returns the request of an exchange with an API route, or `None` for any other exchange.
     pub fn of(message: &'a Message) -> Option<Self> {
-        let request = Self::of_origin(message.origin()?)?;
-        // Older nodes ignore `http-path`, and may have served something else.
-        let is_honored = match message.links.iter().find_map(subject) {
-            Some(subject) => subject.ends_with(&format!(" {} {}", request.method, request.path)),
-            None => {
-                let is_dispatched = message.links.iter().any(|it| it.step() == Step::DISPATCH);
-                is_dispatched || message.status() >= Status::BAD_REQUEST
-            }
-        };
-        is_honored.then_some(request)
+        Self::of_links(&message.links)
     }
 
-    /// Returns the request that an origin describes, or `None` if it shows no `http-path`.
-    pub fn of_origin(origin: &'a Layer) -> Option<Self> {
-        let path = origin.literal(binding::HTTP_PATH)?;
-        let method = origin.literal(binding::HTTP_METHOD).unwrap_or_else(|| {
-            let target = origin.text(FieldIndex::TARGET).unwrap_or_default();
-            if Fqmn::parse_target(target).is_ok_and(|it| it.is_write()) { "POST" } else { "GET" }
+    /// Like [`HttpRequest::of`], for the layers of an exchange.
+    pub fn of_links(links: &'a [Link]) -> Option<Self> {
+        let resolved = links.iter().rev().filter_map(Link::layer).find_map(|layer| {
+            layer.text(FieldIndex::RESOLVED).filter(|_| layer.step == Step::RESOLVE)
         });
+        let request = Self::for_target(links.first()?.layer()?, resolved)?;
+        let is_passed = |it: &Link| it.step() == Step::DISPATCH && it.status() == Status::NONE;
+        let is_dispatched = links.iter().any(is_passed);
+        // Older nodes ignore `http-path`, and may have served something else.
+        let is_honored = match links.iter().find_map(subject) {
+            Some(subject) => subject.ends_with(&format!(" {} {}", request.method, request.path)),
+            None => is_dispatched || links.iter().any(|it| it.status() >= Status::BAD_REQUEST),
+        };
+        is_honored.then_some(Self { is_dispatched, ..request })
+    }
+
+    /// Returns the request that an origin describes, or `None` unless its `http-path` is that of
+    /// its target.
+    pub fn of_origin(origin: &'a Layer) -> Option<Self> {
+        Self::for_target(origin, None)
+    }
+
+    /// [RCP-18] The caller can put any text in these fields. The node evaluates the target.
+    fn for_target(origin: &'a Layer, resolved: Option<&'a str>) -> Option<Self> {
+        let path = origin.literal(binding::HTTP_PATH)?;
+        let text = resolved.or(origin.text(FieldIndex::TARGET))?;
+        let (target, api) = match ForwardedTarget::of(origin).filter(|_| resolved.is_none()) {
+            // The peer's key and the inner opcode precede the API.
+            Some(forwarded) => (forwarded.inner, text.split(':').nth(3)?),
+            None => (Fqmn::parse_target(text).ok()?, text.split(':').nth(1)?),
+        };
+        let is_write = target.is_write();
+        let own = ApiPath::parse(path).ok()?.target(&api.parse::<ApiName>().ok()?, is_write);
+        let default = if is_write { "POST" } else { "GET" };
+        let method = origin.literal(binding::HTTP_METHOD).unwrap_or(default);
+        // [HTP-18] A `POST` may have either form.
+        let has_form = method == "POST" || is_safe_method(method) != is_write;
+        let is_token = method.bytes().all(|it| it.is_ascii_graphic());
         let query = origin.literal(binding::HTTP_QUERY);
+        let is_query = query.unwrap_or_default().bytes().all(|it| it.is_ascii_graphic());
         let withholds = origin.private.iter().any(|it| matches!(it, Private::Withheld(_)));
-        Some(Self { method, path, query, may_hide_query: withholds && query.is_none() })
+        let may_hide_query = withholds && query.is_none();
+        let request = Self { api, method, path, query, may_hide_query, is_dispatched: false };
+        (own.target() == target.target() && has_form && is_token && is_query).then_some(request)
     }
 
     /// Returns the path with its query. It is not escaped.
@@ -60,7 +90,8 @@ impl<'a> HttpRequest<'a> {
 
 impl fmt::Display for HttpRequest<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", printable(self.method), printable(&self.path_and_query()))?;
+        let (method, path) = (printable(self.method), printable(&self.path_and_query()));
+        write!(f, "{method} {}{path}", self.api)?;
         if self.may_hide_query { f.write_str(" (a query may be withheld)") } else { Ok(()) }
     }
 }

@@ -1,8 +1,8 @@
 //! Text and HTML views of a CMTP message.
 //!
 //! This crate does no I/O and builds for `wasm32`, so the terminal and the browser show the same.
-//! Start from [`tree`] or [`page()`]. [`ExpectedRequest`] and [`verify_proof`] are the checks that
-//! verifiers share.
+//! Start from [`evaluate`], which gives the verdict on a saved exchange, or from [`tree`] and
+//! [`page()`].
 
 mod attestation;
 mod expected;
@@ -12,8 +12,10 @@ mod http;
 mod page;
 mod proof;
 mod render;
+mod report;
 mod status;
 pub mod value;
+mod verdict;
 mod walk;
 
 pub use crate::attestation::{Attestation, PeerEvidence};
@@ -27,6 +29,8 @@ pub use crate::proof::{
     ProofError, ProofFault, ProofOptions, ProofSummary, response_body, verify_proof,
 };
 pub use crate::render::{Paint, Style, tree, untrusted_tree};
+pub use crate::report::{Exchange, InvalidCause, ProofVerdict, Report, Unproved};
 pub use crate::status::StatusText;
 pub use crate::value::{PrintableJson, printable};
+pub use crate::verdict::{Expectations, RequestCheck, evaluate};
 pub use crate::walk::walk;

@@ -3,18 +3,16 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use cmtp_codec::{
-    Body, KeyList, Layer, Link, Message, Name, ProcessVerdict, PublicKey, Replay, Unverified,
-    Verdict, Verified,
-};
-use cmtp_spec::{FieldIndex, LayerFlags, Step};
+use cmtp_codec::{Body, KeyList, Layer, Link, Message, Name, PublicKey, Replay, Verified};
+use cmtp_spec::{FieldIndex, Step};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::attestation::Attestation;
-use crate::expected::{Asked, ExpectedHeader, ExpectedRequest};
+use crate::expected::{Asked, ExpectedHeader, ExpectedRequest, Mismatch};
 use crate::http::HttpRequest;
+use crate::report::{Exchange, ProofVerdict, Report};
 use crate::value;
+use crate::verdict::{Expectations, evaluate};
 
 /// The expectations for [`verify_proof`], as a user gives them. They mirror `cmtp verify`.
 #[derive(Clone, Debug, Default)]
@@ -43,7 +41,8 @@ pub struct ProofOptions {
 #[derive(Clone, Debug)]
 pub struct ProofSummary {
     /// An object with `node`, `caller`, `peer`, `user`, `target`, `args`, `id`, `time`, `status`,
-    /// `is_cut`, `method`, `path` and `query`. A member is null if it is absent or withheld.
+    /// `is_cut`, `caveats`, `api`, `method`, `path` and `query`. A member is null if it is absent or
+    /// withheld.
     pub json: Value,
     /// The request's body.
     pub request: Option<Bytes>,
@@ -73,6 +72,8 @@ pub enum ProofFault {
     NotAuthentic,
     /// The file is authentic, but is the response to another request.
     Mismatch,
+    /// The file has a part that only a newer version can verify.
+    NeedsNewerVersion,
 }
 
 impl ProofFault {
@@ -83,6 +84,7 @@ impl ProofFault {
             Self::Invalid => "invalid",
             Self::NotAuthentic => "not-authentic",
             Self::Mismatch => "mismatch",
+            Self::NeedsNewerVersion => "needs-newer-version",
         }
     }
 
@@ -100,25 +102,18 @@ pub fn verify_proof(file: Vec<u8>, options: &ProofOptions) -> Result<ProofSummar
     let peer = options.peer.as_deref().map(|peer| did("peer", peer)).transpose()?;
     let latest = options.key_list.as_deref().map(|list| key_list(list, &node)).transpose()?;
     let request = Description::read(options, peer)?;
-    let message = Unverified::from_stored(file).map_err(|it| ProofFault::Invalid.because(it))?;
-    let replay = message.verify_knowing(Some(&node), None, latest);
-    let replay = replay.map_err(|error| ProofFault::Invalid.because(error))?;
-    if let ProcessVerdict::Breaks(deviation) = &replay.process {
-        return Err(ProofFault::Invalid.because(format!("process violation: {deviation}")));
-    }
-    if replay.verdict != Verdict::Authentic {
-        return Err(ProofFault::NotAuthentic.because(match replay.message.seal.unlogged {
-            true => "the request was rejected before a token was accepted, so it has no receipt",
-            false => "the file is consistent, but no trusted key of this node vouches for it",
-        }));
-    }
-    let attestation = Attestation::of(&replay);
-    if let Some(cause) = peer.and_then(|peer| Attestation::missing_peer(attestation.as_ref(), peer))
-    {
-        return Err(ProofFault::NotAuthentic.because(format!("not signed by the peer: {cause}")));
-    }
-    request.map_or(Ok(()), |request| request.check(&replay, options))?;
-    Ok(summary(&replay, node, peer))
+    let check = |replay: &Replay| request.as_ref().map_or(Ok(()), |it| it.check(replay, options));
+    let key_lists = latest.into_iter().collect();
+    let expected =
+        Expectations { peer, key_lists, request: Some(&check), ..Expectations::of_node(node) };
+    let Report { verdict, exchange } = evaluate(file, &expected);
+    Err(match (&verdict, exchange) {
+        (ProofVerdict::Authentic, Some(exchange)) => return Ok(summary(&exchange, node, peer)),
+        (ProofVerdict::Invalid { fault, .. }, _) => ProofFault::Invalid.because(fault),
+        (ProofVerdict::NeedsNewerVersion(_), _) => ProofFault::NeedsNewerVersion.because(verdict),
+        (ProofVerdict::Mismatch(_), _) => ProofFault::Mismatch.because(verdict),
+        _ => ProofFault::NotAuthentic.because(verdict),
+    })
 }
 
 /// Returns the parts of the response body that a message has.
@@ -164,7 +159,7 @@ impl Description {
         }))
     }
 
-    fn check(&self, replay: &Replay, options: &ProofOptions) -> Result<(), ProofError> {
+    fn check(&self, replay: &Replay, options: &ProofOptions) -> Result<(), Mismatch> {
         let method = options.method.as_deref().map(str::to_ascii_uppercase);
         let expected = ExpectedRequest {
             asked: &self.asked,
@@ -174,9 +169,7 @@ impl Description {
             id: self.id.map(Uuid::into_bytes),
             callers: self.by.as_slice(),
         };
-        expected.check(replay).map_err(|mismatch| {
-            ProofFault::Mismatch.because(format!("not the response to this request: {mismatch}"))
-        })
+        expected.check(replay)
     }
 }
 
@@ -192,10 +185,10 @@ fn parse_asked(text: &str, peer: Option<PublicKey>) -> Result<Asked, ProofError>
     }
 }
 
-fn summary(replay: &Replay, node: PublicKey, peer: Option<PublicKey>) -> ProofSummary {
+fn summary(exchange: &Exchange, node: PublicKey, peer: Option<PublicKey>) -> ProofSummary {
+    let replay = &exchange.replay;
     let (message, origin) = (&replay.message, replay.message.origin());
     let text = |index| origin.and_then(|origin| origin.text(index));
-    let last = message.links.iter().rfind(|it| it.step() != Step::CHECK);
     let (first, http) = (message.links.first(), HttpRequest::of(message));
     let json = json!({
         "node": node.to_string(),
@@ -208,7 +201,9 @@ fn summary(replay: &Replay, node: PublicKey, peer: Option<PublicKey>) -> ProofSu
         // The first layer has the caller's clock, and the second the node's.
         "time": message.links.get(1).map(|link| value::time(link.time())),
         "status": message.status().0,
-        "is_cut": last.is_some_and(|it| it.flags().0 & LayerFlags::CUT.0 != 0),
+        "is_cut": exchange.is_cut(),
+        "caveats": exchange.caveats(),
+        "api": http.map(|it| it.api),
         "method": http.map(|it| it.method),
         "path": http.map(|it| it.path),
         "query": http.and_then(|it| it.query),

@@ -25,7 +25,7 @@ impl Auditor {
         let first = self.next;
         let excused_before = self.excused_before(commit.time);
         for record in &commit.pieces {
-            self.switch_log(&record.entry);
+            self.switch_log(&record.entry, Some(record));
         }
         let (statement, tree) = commit.statement(&self.origin());
         let mut mismatches = Vec::with_capacity(commit.pieces.len());

@@ -2,10 +2,11 @@
 
 use cmtp_spec::EntryType;
 
-use crate::audit::Auditor;
 use crate::audit::finding::{Finding, What};
+use crate::audit::{Auditor, Restore};
 use crate::hash::Digest;
-use crate::log::log_origin;
+use crate::journal::Record;
+use crate::log::{log_origin, parse_log_origin};
 use crate::merkle;
 use crate::receipt::Entry;
 
@@ -20,14 +21,14 @@ impl Auditor {
                 self.next += 1;
                 continue;
             };
-            self.switch_log(&entry);
+            self.switch_log(&entry, None);
             self.check_entry(&entry, leaf);
         }
     }
 
     /// [AUD-1] Switches to the next log if `entry` opens one. After a restore from backup, the new
-    /// log starts with an `opened` entry that carries its number.
-    pub(super) fn switch_log(&mut self, entry: &Entry) {
+    /// log starts with an `opened` entry that carries its number. `record` is that entry's.
+    pub(super) fn switch_log(&mut self, entry: &Entry, record: Option<&Record>) {
         if entry.entry_type != EntryType::OPENED || self.next == 0 {
             return;
         }
@@ -35,8 +36,29 @@ impl Auditor {
         if number <= self.log_number {
             self.findings.push(Finding::at(self.next, What::NotOpened));
         }
+        let content = record.and_then(|record| record.hidden.content(&entry.seal));
+        let cited = content.and_then(|text| self.cited_loss(&text));
+        let lost = self.tree.opened(number, entry.time).max(cited.unwrap_or(0));
         self.log_number = self.log_number.max(number);
-        self.tree.opened(number);
+        // [AUD-23] An auditor MUST list each restore, and report a loss until its user accepts it.
+        self.summary.restores.push(Restore {
+            index: self.next,
+            log: number,
+            time: entry.time,
+            lost,
+        });
+        self.summary.lost = self.summary.lost.max(lost);
+        if lost > 0 && number > self.accepted_log {
+            self.findings.push(Finding::at(self.next, What::Lost { known: lost }));
+        }
+    }
+
+    /// Returns the size of the checkpoint that an `opened` entry cites, if it covers lost entries.
+    fn cited_loss(&self, text: &[u8]) -> Option<u64> {
+        let mut lines = str::from_utf8(text).ok()?.lines();
+        let (_, number) = parse_log_origin(lines.next()?)?;
+        let size = lines.next()?.parse().ok()?;
+        (number > self.log_number || size > self.next).then_some(size)
     }
 
     /// Appends the next entry to the tree, and returns whether it matches the log's leaf.

@@ -124,6 +124,14 @@ pub enum What {
     /// A key list is invalid or belongs to another node.
     #[error("the recorded key list is invalid or belongs to another node")]
     BadKeyList,
+    /// A restore has lost entries, and the user has not accepted that.
+    #[error(
+        "the node was restored from a backup here, and lost entries: its previous log had {known}"
+    )]
+    Lost {
+        /// The largest known size of an earlier log.
+        known: u64,
+    },
     /// The supplied key list differs from the last one recorded in the log.
     #[error("the supplied key list differs from the node's latest, which this entry records")]
     OtherKeyList,
@@ -282,6 +290,9 @@ pub enum What {
          {0}"
     )]
     UnknownPolicies(Digest),
+    /// The request was decided under a policy set that the journal had replaced.
+    #[error("the request was decided under the policies {0}, which had been replaced")]
+    ReplacedPolicies(Digest),
     /// The node decided by scope alone, although the journal records policies.
     #[error(
         "the node decided by scope alone, although the journal records policies before this entry"
@@ -315,6 +326,7 @@ impl What {
             Self::OtherNote => "other-note",
             Self::NoteGone => "note-gone",
             Self::BadKeyList => "bad-key-list",
+            Self::Lost { .. } => "lost",
             Self::OtherKeyList => "other-key-list",
             Self::BadPeerKeys => "bad-peer-keys",
             Self::ForeignForwarder => "foreign-forwarder",
@@ -346,6 +358,7 @@ impl What {
             Self::OtherExecution(_) => "other-execution",
             Self::RepeatedCall { .. } => "repeated-call",
             Self::UnknownPolicies(_) => "unknown-policies",
+            Self::ReplacedPolicies(_) => "replaced-policies",
             Self::NoPolicies => "no-policies",
             Self::Checkpoint(_) => "checkpoint",
         }

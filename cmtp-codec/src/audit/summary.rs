@@ -59,7 +59,25 @@ pub struct Summary {
     pub findings: u64,
     /// The log's known size if the audited copy is shorter, otherwise 0.
     pub known: u64,
+    /// Whether the audited copy is of a log that a known restore has replaced.
+    pub is_replaced: bool,
     /// The previous log's known size if some of its entries are missing from this log, otherwise 0.
+    pub lost: u64,
+    /// The restores from a backup, oldest first.
+    pub restores: Vec<Restore>,
+}
+
+/// The start of a new log, by which a node declares a restore from a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Restore {
+    /// Index of the `opened` entry.
+    pub index: u64,
+    /// Number of the new log.
+    pub log: u32,
+    /// Time of the entry, in microseconds since 1970.
+    pub time: u64,
+    /// The known size of an earlier log if some of its entries are missing here, otherwise 0.
     pub lost: u64,
 }
 

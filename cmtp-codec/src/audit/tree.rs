@@ -20,8 +20,7 @@ pub struct TreeHead {
 pub(crate) struct TreeCheck {
     log: Option<TreeHead>,
     known: Vec<KnownHead>,
-    /// Known size of a previous log, if some of its entries are missing from its successor.
-    pub(crate) lost: u64,
+    marks: Vec<MarkedHead>,
     entries: Levels,
     /// The tree over the tiles' leaves. Built only after an entry has differed from its leaf.
     tiles: Option<Levels>,
@@ -36,9 +35,18 @@ pub(crate) struct TreeCheck {
 /// A previously seen tree head.
 #[derive(Clone, Copy, Debug)]
 struct KnownHead {
-    /// Number of its log, or `u32::MAX` if it applies to all of the node's logs.
+    /// Number of its log.
     number: u32,
     head: TreeHead,
+}
+
+/// The tree head of a mark.
+#[derive(Clone, Copy, Debug)]
+struct MarkedHead {
+    head: TreeHead,
+    not_after: u64,
+    /// Whether the entries have another root at this size.
+    differs: bool,
 }
 
 /// A tile above the leaves, computed from the entries, and also from the leaf tiles if those
@@ -56,8 +64,7 @@ impl TreeCheck {
     /// Returns the known size if a larger checkpoint, or one of a later log, was seen before.
     pub(crate) fn set_checkpoint(&mut self, number: u32, head: TreeHead) -> Option<u64> {
         self.log = Some(head);
-        // Marks have the number `u32::MAX` and belong to no later log.
-        let is_later = |known: &KnownHead| number < known.number && known.number < u32::MAX;
+        let is_later = |known: &KnownHead| number < known.number;
         let is_more = |known: &KnownHead| known.number == number && known.head.size > head.size;
         let more = self.known.iter().filter(|known| is_later(known) || is_more(known));
         let known_size = more.map(|known| known.head.size.max(head.size)).max();
@@ -66,25 +73,36 @@ impl TreeCheck {
         known_size
     }
 
+    pub(crate) fn knows_later_log(&self, number: u32) -> bool {
+        self.known.iter().any(|known| known.number > number)
+    }
+
     /// Adds a previously seen checkpoint of log `number`.
     pub(crate) fn add_known(&mut self, number: u32, head: TreeHead) {
         self.known.push(KnownHead { number, head });
     }
 
-    /// Adds a mark: a tree that is a prefix of all of the node's logs.
-    pub(crate) fn add_mark(&mut self, head: TreeHead) {
-        self.add_known(u32::MAX, head);
+    /// Adds a mark, which ends keys at `not_after`.
+    pub(crate) fn add_mark(&mut self, head: TreeHead, not_after: u64) {
+        self.marks.push(MarkedHead { head, not_after, differs: false });
     }
 
-    /// Records that the next entry opens log `number`. That log need not contain its predecessors'
-    /// entries beyond this index.
-    pub(crate) fn opened(&mut self, number: u32) {
+    /// [AUD-13] Reports the marks since the last restore that do not match the entries.
+    pub(crate) fn mark_findings(&self) -> impl Iterator<Item = Finding> {
+        let wrong = self.marks.iter().filter(|mark| mark.differs);
+        wrong
+            .map(|mark| Finding::of_log(What::OtherRoot { size: mark.head.size, by: RootOf::Kept }))
+    }
+
+    /// Records that the next entry opens log `number` at `time`. Returns the largest known size of
+    /// an earlier log beyond this index, or 0.
+    pub(crate) fn opened(&mut self, number: u32, time: u64) -> u64 {
+        // The restore may have lost the tree of an earlier mark.
+        self.marks.retain(|mark| mark.not_after > time.saturating_add(MARK_DELAY));
         let size = self.entries.size();
-        let is_lost = |known: &KnownHead| known.number < number && known.head.size > size;
         let lost =
-            self.known.iter().filter(|known| is_lost(known)).map(|known| known.head.size).max();
-        self.lost = lost.unwrap_or(0).max(self.lost);
-        self.known.retain(|known| !is_lost(known));
+            self.known.extract_if(.., |known| known.number < number && known.head.size > size);
+        lost.map(|known| known.head.size).max().unwrap_or(0)
     }
 
     pub(crate) fn size(&self) -> u64 {
@@ -164,14 +182,17 @@ impl TreeCheck {
     /// Compares the tree with all heads of the current size.
     fn check_heads(&mut self, findings: &mut Vec<Finding>) {
         let size = self.entries.size();
+        let differs = |head: &TreeHead| {
+            head.size == size
+                && self.entries.root() != head.root
+                && self.tiles.as_ref().is_none_or(|tiles| tiles.root() != head.root)
+        };
         // [AUD-9] The first entries MUST match the stored checkpoint.
-        for KnownHead { head: known, .. } in
-            self.known.iter().filter(|known| known.head.size == size)
-        {
-            let by_tiles = self.tiles.as_ref().is_some_and(|tiles| tiles.root() == known.root);
-            if self.entries.root() != known.root && !by_tiles {
-                findings.push(Finding::of_log(What::OtherRoot { size, by: RootOf::Kept }));
-            }
+        for _ in self.known.iter().filter(|known| differs(&known.head)) {
+            findings.push(Finding::of_log(What::OtherRoot { size, by: RootOf::Kept }));
+        }
+        for mark in &mut self.marks {
+            mark.differs |= differs(&mark.head);
         }
         let Some(log) = self.log.filter(|log| log.size == size) else { return };
         let by_entries = self.entries.root() == log.root;
@@ -203,6 +224,9 @@ impl TreeCheck {
         self.computed.extend(computed);
     }
 }
+
+/// [NKY-3] The time from a mark to its `not_after`, in microseconds.
+const MARK_DELAY: u64 = 2_000_000;
 
 #[cfg(test)]
 mod tests {

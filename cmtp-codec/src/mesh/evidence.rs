@@ -2,13 +2,14 @@
 
 use std::ops::Range;
 
-use cmtp_spec::{FieldIndex, KeyUse, Step};
+use cmtp_spec::{FieldIndex, Step};
 
 use crate::chain::Link;
 use crate::key::PublicKey;
 use crate::keylist::KeyList;
 use crate::mesh::{FORWARDED_LAYERS, ForwardedTarget, PeerSeal, is_served};
 use crate::message::{Message, Replay};
+use crate::seal::Seal;
 use crate::trust::Verified;
 
 /// The two nodes of a forwarded message, and the server's evidence.
@@ -33,9 +34,8 @@ impl Forwarding {
         let Some(seal) = self.seal.as_ref().filter(|_| !self.vouched.is_empty()) else {
             return false;
         };
-        let is_valid = latest.allows(KeyUse::LAYER, &seal.key, seal.receipt.statement.time)
-            && !latest.is_marked(&seal.key);
-        latest.root == seal.keys.root && (latest.number <= seal.keys.number || is_valid)
+        let bare = Seal { receipt: Some(seal.receipt.clone()), ..Seal::new(seal.key, seal.hash) };
+        latest.root == seal.keys.root && latest.status_of(&bare, &seal.keys).is_trusted()
     }
 }
 

@@ -3,7 +3,9 @@
 use cmtp_spec::JournalMode;
 
 use super::Verifier;
-use crate::log::{CheckpointError, Cosigned, LogProof, LogProofError, VerifierKey};
+use crate::log::{
+    CheckpointError, Cosigned, LogProof, LogProofError, VerifierKey, parse_log_origin,
+};
 use crate::message::{Fault, Invalid, LogInclusion, Place};
 use crate::seal::Seal;
 
@@ -27,10 +29,14 @@ impl Verifier {
             .map_err(|_text| at(Fault::Proof(LogProofError::Malformed)))?;
         let proof = LogProof::parse(text).map_err(proof_fault)?;
         let origin = proof.checkpoint.untrusted().origin.clone();
-        // [LOG-11] If R0 has an index, the proof MUST be for that index in the same log.
+        // [LOG-11] If R0 has an index, the proof MUST be for that index in the same log. A mark
+        // may have been made in a later one.
+        let number = |origin: &str| parse_log_origin(origin).map(|(_, number)| number);
+        let is_same_log = receipt.statement.log_origin == origin
+            || number(&receipt.statement.log_origin) < number(&origin)
+                && self.keys.as_ref().is_some_and(|keys| keys.is_under_mark(&proof));
         let names_index = receipt.statement.first_index.is_some();
-        let is_other =
-            receipt.index() != Some(proof.index) || receipt.statement.log_origin != origin;
+        let is_other = receipt.index() != Some(proof.index) || !is_same_log;
         if names_index && is_other {
             return Err(at(Fault::OtherProof));
         }

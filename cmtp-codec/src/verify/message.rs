@@ -7,7 +7,7 @@ use crate::hash::Digest;
 use crate::key::PublicKey;
 use crate::keylist::KeyList;
 use crate::log::Policy;
-use crate::message::{Fault, Invalid, Message, Place, Replay};
+use crate::message::{Fault, Invalid, Message, Place, Replay, Verdict};
 use crate::trust::{Unverified, Verified};
 
 impl Unverified<Message> {
@@ -35,8 +35,7 @@ impl Unverified<Message> {
         self.verify_knowing(root, policy, None)
     }
 
-    /// Like [`Unverified::verify_under`], but uses the key list `latest` if it is newer than the
-    /// message's own.
+    /// Like [`Unverified::verify_with_lists`], with at most one list.
     ///
     /// # Errors
     /// Returns [`Invalid`] with the location of the first failure.
@@ -45,6 +44,22 @@ impl Unverified<Message> {
         root: Option<&PublicKey>,
         policy: Option<Arc<Policy>>,
         latest: Option<Arc<Verified<KeyList>>>,
+    ) -> Result<Verified<Replay>, Invalid> {
+        self.verify_with_lists(root, policy, latest.as_slice())
+    }
+
+    /// Like [`Unverified::verify_under`], but also applies those of `lists` that belong to `root`.
+    ///
+    /// They can make the message only consistent, but never invalid. See
+    /// [`KeyStatus`](crate::KeyStatus).
+    ///
+    /// # Errors
+    /// Returns [`Invalid`] with the location of the first failure.
+    pub fn verify_with_lists(
+        self,
+        root: Option<&PublicKey>,
+        policy: Option<Arc<Policy>>,
+        lists: &[Arc<Verified<KeyList>>],
     ) -> Result<Verified<Replay>, Invalid> {
         let message = self.into_untrusted();
         // [RCP-11] A key list whose signature does not verify makes the message invalid.
@@ -55,17 +70,25 @@ impl Unverified<Message> {
         };
         // A forged list is reported only after any errors in the layers.
         let root = root.copied().filter(|_| forged.is_none());
-        // [RCP-17] Of two lists with the trusted root, the one with the higher number applies.
-        let is_newer = |latest: &Arc<Verified<KeyList>>| {
-            Some(latest.root) == root && keys.as_ref().is_none_or(|own| own.number < latest.number)
+        let mut lists = lists.iter().filter(|list| Some(list.root) == root);
+        // [RCP-17] The newest list that allows the seals applies, and otherwise the message's own.
+        let applies = |list: &&Arc<Verified<KeyList>>| {
+            let mut seals = message.interims.iter().map(|(_, seal)| seal).chain([&message.seal]);
+            keys.as_ref().is_none_or(|own| own.number < list.number)
+                && seals.all(|seal| list.allows_seal(seal))
         };
-        let latest = latest.filter(is_newer).or_else(|| keys.map(Arc::new));
-        let mut verifier = Verifier::new(root, latest).sealed_by(message.seal.key);
+        let newest = lists.clone().filter(applies).max_by_key(|list| list.number);
+        let used = newest.cloned().or_else(|| keys.map(Arc::new));
+        let mut verifier = Verifier::new(root, used.clone()).sealed_by(message.seal.key);
         if let Some(policy) = policy {
             verifier = verifier.under(policy);
         }
         let heads = replay(&message, &mut verifier)?;
-        let verdict = verifier.check_seal(&message.seal)?;
+        let mut verdict = verifier.check_seal(&message.seal)?;
+        if used.is_some_and(|used| lists.any(|it| !it.status_of(&message.seal, &used).is_trusted()))
+        {
+            verdict = Verdict::Consistent;
+        }
         if let Some(error) = forged {
             return Err(Invalid { place: Place::Seal, fault: Fault::KeyList(error) });
         }

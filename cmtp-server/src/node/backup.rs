@@ -9,7 +9,7 @@
 //!    already copied, a later file records the erasure.
 //! 3. The keys are copied last, because a journal may be older than its keys but never newer.
 
-mod files;
+pub(crate) mod files;
 mod journal;
 mod tree;
 
@@ -98,6 +98,12 @@ pub(crate) fn copy_data(data: &Path, to: &Path, entries_min: u64) -> Result<Back
 /// Such a backup lacks whatever the node did after it was made.
 pub(crate) fn is_copy(data: &Path) -> bool {
     data.join(COPIED).exists()
+}
+
+/// Whether `data` is a backup from before 0.1.0. Its note promises an hour without any write, in which
+/// the operator of that release resets subscribers.
+pub(crate) fn promises_pause(data: &Path) -> bool {
+    fs::read_to_string(data.join(COPIED)).is_ok_and(|note| note.contains("serves no writes"))
 }
 
 /// Records that `data`, whose journal has `entries` entries, may lack later ones.
@@ -249,8 +255,8 @@ fn copied_note(entries: u64) -> String {
     let now = jiff::Timestamp::now();
     format!(
         "Copied at {now:.0} with {entries} entries, while the node ran.\n\
-         The node that starts here begins a new log, and serves no writes for an hour: what was done since is not known here.\n\
-         Where nothing was done since, remove this file before the start.\n"
+         The node that starts here starts a new log, and rejects retried writes for an hour, because it lacks everything since.\n\
+         If the original did nothing since, remove this file before the start.\n"
     )
 }
 

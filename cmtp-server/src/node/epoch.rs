@@ -144,6 +144,7 @@ impl Standby {
             log: Arc::clone(&log),
             grants,
             followed: notes.followed,
+            pauses_writes: false,
             report: replica.report().clone(),
             bus: self.bus.clone(),
             issuers: &self.issuers,

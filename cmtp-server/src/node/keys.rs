@@ -3,6 +3,7 @@
 //! A key list states when its keys become valid, so both operations read the journal. Rotation
 //! after a compromise also reads the log.
 
+use std::io;
 use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -11,8 +12,9 @@ use cmtp_codec::{Digest, KeyList, Mark, PublicKey, Verified};
 
 use crate::clock;
 use crate::config::{JOURNAL, LOG};
+use crate::node::backup::is_copy;
 use crate::node_keys::{
-    self, NodeKeys, NodeKeysError, RootKey, RotateError, Rotation, RotationTime,
+    self, NodeKeys, NodeKeysError, RootKey, RotateError, Rotation, RotationTime, Succession,
 };
 use crate::storage::journal::last_time;
 use crate::storage::log::{LogError, newest_checkpoint};
@@ -24,6 +26,11 @@ impl NodeKeys {
     /// # Errors
     /// [`NodeKeysError`] names the file.
     pub fn load_or_create(data: &Path) -> Result<Self, NodeKeysError> {
+        let path = data.join(RESTORING);
+        if path.exists() {
+            let source = io::Error::other("a restore was interrupted; run cmtpd restore again");
+            return Err(NodeKeysError::Io { path, source });
+        }
         Self::load_or_create_at(data, |node| moment(data, node, clock::now()))
     }
 }
@@ -52,7 +59,16 @@ pub fn rotate(
     } else {
         (EMPTY_MARK, now)
     };
-    node_keys::rotate(data, root, rotation, log, moment(data, &root.public(), now))
+    let moment = moment(data, &root.public(), now);
+    // [NKY-18] A restore may have lost lists, whose numbers must not be used again.
+    let number_min = if was_restored(data) { now / 1_000_000 } else { 0 };
+    node_keys::rotate(data, &Succession { root, rotation, log, moment, number_min })
+}
+
+/// Returns whether the data directory is a backup, or has ever started a later log.
+fn was_restored(data: &Path) -> bool {
+    let newest = || newest_checkpoint(&data.join(LOG), &NodeKeys::load(data).ok()?).ok()?;
+    is_copy(data) || newest().is_some_and(|(number, _)| number > 0)
 }
 
 fn moment(data: &Path, node: &PublicKey, now: u64) -> RotationTime {
@@ -75,6 +91,8 @@ fn newest_mark(root: &Path, keys: &NodeKeys) -> Result<Mark, LogError> {
     Ok(newest.map_or(EMPTY_MARK, |tree| Mark { size: tree.size, root: tree.root }))
 }
 
+/// The subdirectory that holds a backup until it has replaced the data.
+pub(crate) const RESTORING: &str = "restoring";
 /// The mark of a log without a checkpoint.
 pub(crate) const EMPTY_MARK: Mark = Mark { size: 0, root: Digest(EMPTY) };
 /// SHA-256 of the empty string, which is the hash of an empty tree.

@@ -56,6 +56,8 @@ pub(super) struct Foundation<'a> {
     pub(super) grants: Grants,
     /// The time at which a successor log was opened, in microseconds since 1970.
     pub(super) followed: Option<u64>,
+    /// Whether first attempts of writes wait after that time too.
+    pub(super) pauses_writes: bool,
     pub(super) report: JournalReport,
     pub(super) bus: Option<Bus>,
     /// Identity providers whose keys are already cached.
@@ -106,6 +108,7 @@ impl Node {
         let journal = Arc::new(Journal::start(&journal, Arc::clone(&keys), found)?);
         // These notes are written with the first entry, which may be the opening of a new log.
         journal.begin(Arc::clone(&keys), notes.missing(&keys)?);
+        let pauses_writes = backup::promises_pause(&config.data);
         let (log, followed) = open_log(config, &keys, &journal).await?;
         let bus = Bus::open(&config.bus, &keys, counters.bus.clone()).await?;
         let foundation = Foundation {
@@ -117,6 +120,7 @@ impl Node {
             log: Arc::new(log),
             grants,
             followed: followed.or(notes.followed),
+            pauses_writes,
             report,
             bus,
             issuers: &Issuers::default(),
@@ -152,6 +156,7 @@ impl Node {
             log,
             grants,
             followed,
+            pauses_writes,
             report,
             bus,
             issuers,
@@ -219,7 +224,7 @@ impl Node {
         );
         let peers = Peers::open(Arc::clone(&index), &journal).map_err(RebuildError::from)?;
         let order = Order::new(index, &journal, setbacks);
-        let ledger = Ledger::new(journal, writes, quota, no_writes_until);
+        let ledger = Ledger::new(journal, writes, quota, no_writes_until).pausing(pauses_writes);
         let iam = Iam { keys: current, sessions, policies, peers };
         let subsystems = Subsystems { iam, ledger, order, log, links: Links::new(&config.data) };
         let pipeline = Arc::new(Pipeline::new(subsystems, config.limits.clone(), live));
@@ -375,7 +380,9 @@ const fn writes_resume_at(followed: u64) -> u64 {
 /// Returns the log line for a restore. `follow_log` is whether `--follow-log` was passed.
 fn restore_notice(follow_log: bool) -> String {
     let advice = if follow_log { "; use --follow-log for one start only" } else { "" };
-    format!("restored from a backup: starting a new log and rejecting writes for an hour{advice}")
+    format!(
+        "restored from a backup: starting a new log and rejecting retried writes for an hour{advice}"
+    )
 }
 
 #[cfg(test)]

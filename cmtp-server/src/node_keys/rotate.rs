@@ -22,13 +22,10 @@ pub struct Rotation {
 }
 
 /// Creates new online keys in the data directory `data`, and signs the next key list with the root
-/// key. `log` is the tree of the log's last checkpoint.
+/// key.
 pub(crate) fn rotate(
     data: &Path,
-    root: &RootKey,
-    rotation: &Rotation,
-    log: Mark,
-    moment: RotationTime,
+    succession: &Succession<'_>,
 ) -> Result<Verified<KeyList>, RotateError> {
     let _lock = lock(data)?;
     let online = OnlineKeys::load(data)?.ok_or(RotateError::NoKeys)?;
@@ -36,7 +33,7 @@ pub(crate) fn rotate(
     if online.is_member {
         return Err(RotateError::Member);
     }
-    let online = next(online, &Succession { root, rotation, log, moment, number_min: 0 })?;
+    let online = next(online, succession)?;
     online.save(data, Existing::Replace)?;
     Ok(online.list.verify().map_err(NodeKeysError::from)?)
 }
@@ -45,7 +42,8 @@ pub(crate) fn rotate(
 pub(crate) struct Succession<'a> {
     pub(crate) root: &'a RootKey,
     pub(crate) rotation: &'a Rotation,
-    /// The tree of the log's last checkpoint.
+    /// The tree of the log's last checkpoint. Without `at_once`, a tree that is not empty gets a
+    /// mark for the keys that are already marked.
     pub(crate) log: Mark,
     pub(crate) moment: RotationTime,
     /// A lower bound on the new list's number.
@@ -60,7 +58,10 @@ impl NodeKeys {
     }
 }
 
-fn next(mut online: OnlineKeys, succession: &Succession<'_>) -> Result<OnlineKeys, RotateError> {
+pub(super) fn next(
+    mut online: OnlineKeys,
+    succession: &Succession<'_>,
+) -> Result<OnlineKeys, RotateError> {
     let Succession { root, rotation, log, moment, number_min } = *succession;
     // [NKY-11] A key of use `log` MUST NOT be replaced.
     if rotation.uses.contains(&KeyUse::LOG) {
@@ -73,18 +74,25 @@ fn next(mut online: OnlineKeys, succession: &Succession<'_>) -> Result<OnlineKey
     let mut keys = retire(&online.list.keys, rotation, moment);
     if rotation.at_once {
         online.replace_secret()?;
-        if rotation.uses.contains(&KeyUse::LAYER) {
-            // [NKY-12] A holder of the old key can put any time in a seal, but cannot add to this
-            // tree.
-            let mark = KeyList::mark(log, moment.expiry(KeyUse::LAYER, PICKUP_DELAY));
-            // If the log has not grown since the last rotation, it already has this mark. A list
-            // cannot have duplicate rows.
-            let of_same = |it: &ListedKey| {
-                (it.key_use, it.key, it.not_before) == (mark.key_use, mark.key, mark.not_before)
-            };
-            keys.retain(|it| !of_same(it));
-            keys.push(mark);
+    }
+    // [NKY-12] A holder of the old key can put any time in a seal, but cannot add to this tree.
+    let marked_until = match rotation.at_once {
+        true => rotation
+            .uses
+            .contains(&KeyUse::LAYER)
+            .then(|| moment.expiry(KeyUse::LAYER, PICKUP_DELAY)),
+        false => {
+            let marks = keys.iter().filter(|it| it.key_use == KeyUse::MARK && log.size > 0);
+            marks.map(|mark| mark.not_after).max()
         }
+    };
+    if let Some(mark) = marked_until.map(|not_after| KeyList::mark(log, not_after)) {
+        // If the log has not grown since the last rotation, it already has this mark. A list cannot
+        // have duplicate rows.
+        keys.retain(|it| {
+            (it.key_use, it.key, it.not_before) != (mark.key_use, mark.key, mark.not_before)
+        });
+        keys.push(mark);
     }
     for &key_use in &rotation.uses {
         let seed = online.seeds.of(key_use).ok_or(RotateError::Use { key_use })?;

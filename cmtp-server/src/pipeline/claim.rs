@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use cmtp_codec::{Fqmn, PublicKey};
-use cmtp_spec::{FieldIndex, Opcode, Status, limits, remedies};
+use cmtp_spec::{FieldIndex, Opcode, Status, binding, limits, remedies};
 
 use crate::clock;
 use crate::pipeline::Pipeline;
@@ -41,11 +41,18 @@ impl Exchange<'_, '_> {
         let route = self.live.routes.find(target);
         let is_repeatable = route.is_some_and(|route| route.service.is_repeatable());
         // [LOG-19] A write that is safe to repeat, such as a revocation, need not wait.
-        let checked = if is_repeatable { self.check_reserve(*caller) } else { self.check_lost() };
-        if let Err(refusal) = checked {
+        let check_lost = || if is_repeatable { Ok(()) } else { self.check_lost() };
+        if is_repeatable && let Err(refusal) = self.check_reserve(*caller) {
             return IdClaim::Rejected(refusal);
         }
+        // Dropped records may be restored during the lookup, so this is checked on both sides.
+        let was_known = check_lost();
         let claim = Box::pin(self.claim(*caller, is_repeatable)).await;
+        if matches!(claim, IdClaim::Claimed(_))
+            && let Err(refusal) = was_known.and_then(|()| check_lost())
+        {
+            return IdClaim::Rejected(refusal);
+        }
         // [MSH-25] Only a new forwarded write is rejected after `not-after`.
         if target.opcode() == Opcode::PW
             && matches!(claim, IdClaim::Claimed(_))
@@ -82,12 +89,18 @@ impl Exchange<'_, '_> {
 
     /// Rejects a write that may have been executed in a lost part of the journal.
     pub(super) fn check_lost(&self) -> Result<(), Refusal> {
+        // [IDM-12] A restore brings back used invitations, which the operator needs time to remove.
+        let is_join =
+            || self.response.origin.text(FieldIndex::TARGET) == Some(binding::SESSION_JOIN);
+        if self.is_first_attempt && !is_join() && !self.pipeline.ledger.is_paused(clock::now()) {
+            return Ok(());
+        }
         match self.pipeline.ledger.writes_after(&self.response.message_id(), clock::now()) {
             None => Ok(()),
             Some(seconds) => {
                 let detail = format!(
-                    "the node was restored from a backup, or its clock was ahead: it serves no writes for {} minutes more, since one may \
-                     have been done already",
+                    "the node was restored from a backup, or its clock was ahead: this write may have been executed \
+                     already, so check before you repeat it. The node rejects such writes for {} minutes more",
                     seconds.div_ceil(60)
                 );
                 Err(Refusal::new(Status::UNAVAILABLE, detail).after(seconds))

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_codec::{DecodeErrorKind, Fqmn};
-use cmtp_spec::{BusAuth, EntryFlags, EntryType, Opcode, Status, Step};
+use cmtp_spec::{
+    BusAuth, EntryFlags, EntryType, FieldIndex, JournalMode, Opcode, Status, Step, binding,
+};
 use tokio::time::Instant;
 
 use crate::clock::in_time;
@@ -187,7 +189,13 @@ impl<'a> Exchange<'a, '_> {
         let Some(claimed) = claimed else {
             // [NKY-15] The operator's status MUST NOT wait for the journal. Rejections are
             // journalled.
-            let skips_journal = route.service.is_for_operator() && reply.is_ok();
+            // [LOG-27] Nor does a checkpoint, if the caller asks for no entry.
+            let origin = self.response.origin;
+            let is_probe = || {
+                origin.octet(FieldIndex::JOURNAL) == Some(JournalMode::NONE.0)
+                    && origin.text(FieldIndex::TARGET) == Some(binding::LOG_CHECKPOINT)
+            };
+            let skips_journal = (route.service.is_for_operator() || is_probe()) && reply.is_ok();
             match reply {
                 Ok(reply) => match self.response.append_reply(reply).await {
                     // [NAT-5] An unusable reply is 502.

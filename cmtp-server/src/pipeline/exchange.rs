@@ -33,6 +33,8 @@ pub(crate) struct Exchange<'a, 'n> {
     pub(super) share: &'a mut RequestBudget<'n>,
     /// The request's secret headers, which only an HTTP service gets.
     pub(super) secrets: &'a Secrets,
+    /// Whether the caller states that no earlier attempt of this write can have taken effect.
+    pub(super) is_first_attempt: bool,
     pub(super) response: ResponseBuilder<'a>,
     /// The time at which the request was complete.
     pub(super) started: Instant,

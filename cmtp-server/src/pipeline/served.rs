@@ -32,6 +32,7 @@ impl Pipeline {
         credentials: &'a Credentials,
         share: &'a mut RequestBudget<'_>,
         layers: &'a [Layer; FORWARDED_LAYERS],
+        is_first_attempt: bool,
         outlet: Outlet<'a>,
     ) -> Result<(), Fault> {
         let target = self.iam.keys.with(|keys| inner_target(keys, layers));
@@ -41,8 +42,16 @@ impl Pipeline {
         response.begin(SignatureCheck::Queued).await?;
         response.begin_served([admit, forward], target.opcode())?;
         let (secrets, started) = (&Secrets::default(), Instant::now());
-        let mut exchange =
-            Exchange { pipeline: self, live, credentials, share, secrets, started, response };
+        let mut exchange = Exchange {
+            pipeline: self,
+            live,
+            credentials,
+            share,
+            secrets,
+            is_first_attempt,
+            started,
+            response,
+        };
         exchange.serve_peer(ForwardedRequest { origin, admit, forward, target: &target }).await
     }
 }

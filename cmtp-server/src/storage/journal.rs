@@ -136,7 +136,17 @@ impl Follower {
 
     /// Returns the number of the current transparency log.
     pub(crate) fn log(&self) -> u32 {
-        self.store.log_of(u64::MAX)
+        self.log_of(u64::MAX)
+    }
+
+    /// Returns the number of the log that the receipt of entry `index` names.
+    pub(crate) fn log_of(&self, index: u64) -> u32 {
+        self.store.log_of(index)
+    }
+
+    /// Returns the index at which the log of entry `index` ends, unless it is the current log.
+    pub(crate) fn log_end(&self, index: u64) -> Option<u64> {
+        self.store.log_end(index)
     }
 
     /// Waits until more than `seen` entries are durable, and returns their number. Returns `None`

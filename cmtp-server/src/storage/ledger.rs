@@ -29,6 +29,8 @@ pub(crate) struct Ledger {
     /// Set if this log follows another. Until this time, in microseconds since 1970, a write may
     /// arrive that was already executed but whose record was lost.
     no_writes_until: Option<u64>,
+    /// Whether that time applies to first attempts too.
+    is_paused: bool,
 }
 
 impl Ledger {
@@ -40,7 +42,18 @@ impl Ledger {
         quota: Quota,
         no_writes_until: Option<u64>,
     ) -> Self {
-        Self { journal, writes, quota, no_writes_until }
+        Self { journal, writes, quota, no_writes_until, is_paused: false }
+    }
+
+    /// Sets whether first attempts of writes wait after a restore, like retried ones.
+    pub(crate) const fn pausing(mut self, is_paused: bool) -> Self {
+        self.is_paused = is_paused;
+        self
+    }
+
+    /// Returns whether all writes are rejected at `now`.
+    pub(crate) fn is_paused(&self, now: u64) -> bool {
+        self.is_paused && self.no_writes_until.is_some_and(|until| now < until)
     }
 
     /// Journals a piece of a caller's message, and charges it to the caller's networks.
@@ -105,14 +118,17 @@ impl Ledger {
     pub(crate) fn wait(&self, now: u64) -> Option<String> {
         if let Some(seconds) = writes::wait(self.writes.forgotten(), now, now) {
             return Some(format!(
-                "writes are rejected for {}, because the node dropped write ids while the clock \
-                 was ahead; if the clock is correct now and this persists, stop the node, delete \
-                 the file `index` in its data directory, and restart it",
+                "retried writes are rejected for {}, because the node dropped write ids while the \
+                 clock was ahead; if the clock is correct now and this persists, stop the node, \
+                 delete the file `index` in its data directory, and restart it",
                 more_minutes(seconds)
             ));
         }
         let remaining = more_minutes(writes::wait(self.no_writes_until?, now, now)?);
-        Some(format!("the data was restored from a backup: writes are rejected for {remaining}"))
+        let which = if self.is_paused { "all" } else { "retried" };
+        Some(format!(
+            "the data was restored from a backup: {which} writes are rejected for {remaining}"
+        ))
     }
 
     /// [JRN-21] Returns the error for this payer if one of its networks has used up its journal

@@ -21,8 +21,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use cmtp_codec::Digest;
+use cmtp_codec::audit::TreeHead;
 use cmtp_codec::log::{
-    CheckpointError, Growth, LogProof, NoteSigner, SignedCheckpoint, VerifierKey,
+    Checkpoint, CheckpointError, Growth, LogProof, NoteSigner, SignedCheckpoint, VerifierKey,
 };
 use tlog_tiles::TileHashReader;
 use tlog_tiles::tlog::{
@@ -34,12 +35,13 @@ use tokio::sync::{oneshot, watch};
 use crate::node_keys::NodeKeysError;
 use crate::storage::journal::Follower;
 use crate::storage::lock;
-pub(crate) use crate::storage::log::continuity::{KnownCheckpoints, newest as newest_checkpoint};
+pub(crate) use crate::storage::log::continuity::{
+    KnownCheckpoints, keep_lost_checkpoint, newest as newest_checkpoint,
+};
 pub(crate) use crate::storage::log::cosigners::{Cosigners, MemberCosigners};
 use crate::storage::log::directory::LogDir;
 pub(crate) use crate::storage::log::directory::{CHECKPOINT, log_name};
 pub use crate::storage::log::marked::marked_proof;
-pub(crate) use crate::storage::log::marked::marked_tree;
 use crate::storage::log::sequencer::{
     RecentSeals, Sequencer, SequencerTask, restore, without_repeats,
 };
@@ -242,7 +244,37 @@ impl TransparencyLog {
 
     /// [LOG-9] Proves that entry `index` is in `tree`. Blocks on the disk.
     pub(crate) fn proof(&self, tree: &SignedTree, index: u64) -> Result<LogProof, LogError> {
-        self.repairing(|| prove(&self.dir, tree, index))
+        self.proof_in_prefix(tree, tree, index)
+    }
+
+    /// Proves that entry `index` is in `prefix`, the start of `tree`. Blocks on the disk.
+    pub(crate) fn proof_in_prefix(
+        &self,
+        tree: &SignedTree,
+        prefix: &SignedTree,
+        index: u64,
+    ) -> Result<LogProof, LogError> {
+        let stored = TreeHead { size: tree.size, root: Digest(tree.root.0) };
+        self.repairing(|| prove(&self.dir, stored, prefix, index))
+    }
+
+    /// Signs the first `size` leaves of `tree` as a checkpoint of an earlier or the same log. That
+    /// log had these leaves, so it contradicts none of its checkpoints. Blocks on the disk.
+    pub(crate) fn prefix(
+        &self,
+        tree: &SignedTree,
+        size: u64,
+        signer: &NoteSigner,
+    ) -> Result<SignedTree, LogError> {
+        let reader = TileHashReader::new(tree.size, tree.root, &self.dir);
+        let hash = || Ok(digests(tlog::tree_hash(size, &reader).map(|root| vec![root]))?[0]);
+        let root = self.repairing(hash)?;
+        let checkpoint = Checkpoint { origin: signer.public().name().to_owned(), size, root };
+        Ok(SignedTree {
+            size,
+            root: tlog::Hash(root.0),
+            note: checkpoint.sign(signer).note().into(),
+        })
     }
 
     /// [LOG-7] Proves that `tree` extends the earlier tree of `old` leaves. Blocks on the disk.
@@ -270,9 +302,15 @@ impl Drop for TransparencyLog {
     }
 }
 
-/// [LOG-9] Builds the inclusion proof for entry `index` in `tree` from the log's tiles.
-fn prove(dir: &LogDir, tree: &SignedTree, index: u64) -> Result<LogProof, LogError> {
-    let reader = TileHashReader::new(tree.size, tree.root, dir);
+/// [LOG-9] Builds the inclusion proof for entry `index` in `tree` from the tiles of `stored`, which
+/// extends it. After a restore, `tree` may have no tiles of its own.
+fn prove(
+    dir: &LogDir,
+    stored: TreeHead,
+    tree: &SignedTree,
+    index: u64,
+) -> Result<LogProof, LogError> {
+    let reader = TileHashReader::new(stored.size, tlog::Hash(stored.root.0), dir);
     // The reader does not authenticate every tile, and a wrong proof would make its response invalid.
     let checked = prove_record(tree.size, index, &reader).and_then(|path| {
         let leaf = reader.read_hashes(&[stored_hash_index(0, index)])?.pop().unwrap_or(EMPTY_HASH);

@@ -100,7 +100,10 @@ impl IntoResponse for Refused {
                 StatusCode::BAD_REQUEST
             }
             Self::UnknownLog => StatusCode::NOT_FOUND,
-            Self::NotTrusted(_) => StatusCode::FORBIDDEN,
+            // With 409 or 422, the node would suspect a second copy of itself, and not start.
+            Self::NotTrusted(_) | Self::LostEntries(_) | Self::Superseded(_) => {
+                StatusCode::FORBIDDEN
+            }
             Self::Inconsistent(error) => {
                 tracing::warn!(%error, "a log requested a cosignature that would contradict the last one");
                 StatusCode::UNPROCESSABLE_ENTITY

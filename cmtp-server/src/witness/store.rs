@@ -50,6 +50,31 @@ impl CheckpointStore {
         Ok(Self { file, empty, last: Mutex::new(last) })
     }
 
+    pub(crate) fn origin(&self) -> &str {
+        &self.empty.origin
+    }
+
+    /// Returns the last cosigned tree.
+    pub(crate) fn checkpoint(&self) -> Option<Checkpoint> {
+        self.last().as_ref().map(|last| last.untrusted().clone())
+    }
+
+    /// Stores the first checkpoint that a successor log has offered, whether or not it is cosigned.
+    pub(crate) fn record_offer(&self, note: &SignedCheckpoint) -> io::Result<()> {
+        let file = self.file.with_file_name(OFFERED);
+        if file.exists() { Ok(()) } else { write(&file, note.note(), Existing::Replace) }
+    }
+
+    /// Returns the size of the checkpoint of [`Self::record_offer`].
+    pub(crate) fn offered_size(&self) -> io::Result<Option<u64>> {
+        match fs::read_to_string(self.file.with_file_name(OFFERED)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            note => Ok(Some(
+                SignedCheckpoint::parse_foreign(&note?).map_err(io::Error::other)?.untrusted().size,
+            )),
+        }
+    }
+
     /// Returns the last stored note.
     pub(crate) fn note(&self) -> Option<String> {
         self.last().as_ref().map(|last| last.note().to_owned())
@@ -95,3 +120,6 @@ impl DirLock {
         }
     }
 }
+
+/// The file with the first checkpoint that a successor log has offered.
+const OFFERED: &str = "offered";

@@ -40,6 +40,11 @@ impl Counter {
         counter
     }
 
+    /// Returns the configuration of the service as the API `name`.
+    pub fn api(&self, name: &str) -> String {
+        format!("[[route]]\napi = \"{name}\"\nto = \"http://127.0.0.1:{}\"\n", self.port)
+    }
+
     /// Returns the configuration of routes from `0xS:pay` to the service, with `more` lines in each.
     pub fn routes(&self, more: &str) -> String {
         routes("pay", &format!("http://127.0.0.1:{}/pay", self.port), more)

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Output;
 
 use cmtp_codec::{Field, Salt};
-use cmtp_spec::{Status, Step};
+use cmtp_spec::{FieldIndex, Status, Step};
 use cmtp_tests::archive::{Archive, KEYS_HEADER, Maker, Plan};
 use cmtp_tests::cluster::succeeds;
 use cmtp_tests::{Home, Node, OutputExt, binary, python, stdout_of};
@@ -110,27 +110,26 @@ fn state_writes_have_methods_and_erased_ones_are_not_overlooked() {
 fn a_callers_text_is_no_formula_and_no_escape_sequence() {
     let home = Home::empty();
     let mut maker = Maker::new(&home.file("data"), DATA);
-    let cases = [
-        ("=1+1", "'=1+1"),
-        (" @SUM(A1)", " '@SUM(A1)"),
-        ("/a;-2;\"+3,=4", "/a;'-2;\"\"'+3,=4"),
-        ("\t=1\r\n\x1b[2J", r"\t=1\r\n\u{1b}[2J"),
-    ];
-    for (path, _) in cases {
-        let field = Field::new("http-path", path).unwrap();
-        let origin = maker.origin("0xSW:orders").with_private(Salt([1; 16]), field);
+    // Only a valid path is shown.
+    for (path, query) in
+        [("/", "a;-2;\"+3,=4"), ("=1+1", "a"), ("\t=1\r\n\x1b[2J", "a"), ("/", "\x1b[2J")]
+    {
+        let origin = maker.origin("0xSW:orders");
+        let origin = origin.with_private(Salt([1; 16]), Field::new("http-path", path).unwrap());
+        let origin = origin.with_private(Salt([3; 16]), Field::new("http-query", query).unwrap());
         let origin = origin.with_body(Salt([2; 16]), "\x1b[2J\nverdict  authentic");
+        let subject = Field::bytes(FieldIndex::SUBJECT, format!("0xS:orders:** POST {path}"));
+        let dispatch = maker.layer(Step::DISPATCH).with_public(subject);
         let serve = maker.layer(Step::SERVE).with_status(Status::OK);
-        maker.outcome(origin, vec![maker.layer(Step::ADMIT), serve], None);
+        maker.outcome(origin, vec![maker.layer(Step::ADMIT), dispatch, serve], None);
     }
     maker.finish();
     let csv = passes(&home, "audit search data --csv");
     let lines: Vec<_> = csv.split_terminator("\r\n").collect();
     assert!(lines.len() == 5 && lines[0].starts_with("index,begin,time,status,"), "{csv}");
-    for (line, (_, cell)) in lines[1..].iter().zip(cases) {
-        assert!(line.contains(&format!(",\"0xSW:orders\",,\"{cell}\",\"did:key:")), "{line}");
+    for (line, cell) in lines[1..].iter().zip(["\"/?a;'-2;\"\"'+3,=4\"", "", "", ""]) {
+        assert!(line.contains(&format!(",\"0xSW:orders\",,{cell},\"did:key:")), "{line}");
     }
-    assert_eq!(column(&passes(&home, "audit search data --json"), "path"), cases.map(|it| it.0));
     let shown = passes(&home, "audit show data 6");
     assert!(!shown.contains('\x1b') && !shown.contains("\nverdict  authentic"), "{shown}");
 }

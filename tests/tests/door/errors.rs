@@ -115,7 +115,7 @@ fn a_broken_log_does_not_deny_that_a_write_was_executed() {
         write.join().unwrap()
     });
     assert_eq!((answer.status, answer.problem("outcome-unknown")), (500, true.into()));
-    assert!(answer.text().contains("its log is inconsistent"), "{}", answer.text());
+    assert!(answer.text().contains("log is inconsistent"), "{}", answer.text());
     // A later write is not sent, so its outcome is known.
     let answer = door.ask(&order_request("POST", ""), b"");
     assert_eq!((answer.status, answer.problem("outcome-unknown")), (502, ().into()));

@@ -202,7 +202,7 @@ fn a_stolen_layer_key_cannot_forge_evidence_after_rotation() {
     // The forgery no longer counts as evidence against the node.
     until(0);
     fs::write(&forged, rewritten(&saved, &stolen, now() + 5_000_000)).unwrap();
-    assert_eq!(verify(&forged).0, 4, "nothing is sealed by it for a time after that");
+    assert_eq!(verify(&forged).0, 5, "nothing is sealed by it for a time after that");
 
     // The node proves only the responses that it really sent.
     let prove = |file: &Path| {

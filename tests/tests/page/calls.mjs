@@ -40,13 +40,13 @@ try {
 
   // A reload returns to the same call, with the same filters.
   await page.click("#calls li:first-child a");
-  await page.shows("DELETE /v1/orders/8 → 204", "#call h1");
+  await page.shows("DELETE orders/v1/orders/8 → 204", "#call h1");
   await page.set("#method", "DELETE");
   await page.set("#search", "orders");
   await page.reload();
   await page.shows("1 of 4 calls", "#count");
   assert.equal(await page.run("document.querySelector('#search').value"), "orders");
-  assertHas(await page.shows("under a checkpoint of", "#call"), "DELETE /v1/orders/8 → 204", "No body");
+  assertHas(await page.shows("under a checkpoint of", "#call"), "DELETE orders/v1/orders/8 → 204", "No body");
   const steps = await page.texts(".step small");
   assert.deepEqual(steps.map(it => it.split(" · ")[0]), ["0 origin", "1 admit", "2 dispatch", "3 serve", "4 commit", "seal"]);
 

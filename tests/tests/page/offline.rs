@@ -10,7 +10,7 @@ use cmtp_tests::cluster::Cluster;
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::http::Service;
 use cmtp_tests::mesh::Mesh;
-use cmtp_tests::{Home, Node, OutputExt, root, stdout_of};
+use cmtp_tests::{Fixture, Home, Node, OutputExt, root, stdout_of};
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
@@ -19,7 +19,7 @@ use crate::page::script;
 #[test]
 fn each_vector_gets_the_verdict_of_cmtp_verify() {
     let (reader, mut cases) = (Home::empty(), Vec::new());
-    for (name, kind) in [("stored", "stored"), ("mesh", "forwarded")] {
+    for (name, kind) in [("stored", "stored"), ("mesh", "forwarded"), ("verdict", "verdict")] {
         let vectors = fs::read(root().join(format!("cmtp-spec/vectors/{name}.json"))).unwrap();
         let vectors: Value = serde_json::from_slice(&vectors).unwrap();
         let groups = vectors["testGroups"].as_array().unwrap();
@@ -41,7 +41,8 @@ fn each_vector_gets_the_verdict_of_cmtp_verify() {
     let shown = compare(&reader, &cases);
     assert!(shown.len() > 400, "{}", shown.len());
     let verdicts: BTreeSet<_> = shown.iter().map(|it| it["verdict"].as_str().unwrap()).collect();
-    let all = ["authentic", "consistent", "invalid", "not signed by the peer"];
+    let all =
+        ["authentic", "consistent", "invalid", "needs a newer version", "not signed by the peer"];
     assert_eq!(verdicts, BTreeSet::from(all));
 }
 
@@ -74,8 +75,10 @@ fn http_proof_shows_the_exchange_and_hostile_text_stays_text() {
     cases.push(Case::new(&hostile, &home.did, ""));
     let shown = compare(&reader, &cases);
     let body = format!("{MARKUP} pay U+202E021U+001B[2J");
-    let parts = ["Authentic", "POST", "/v1/orders?page=2", "201 Created", &node.did, &home.did];
+    let parts = ["Authentic", "POST", "orders/v1/orders?page=2", "201 Created", &node.did];
     assert_shows(&shown[0]["text"], &parts);
+    assert_shows(&shown[0]["summary"], &[&home.did, &door.address, "API\norders", "Received"]);
+    assert_shows(&shown[5]["text"], &["Check the DID", "The file is intact"]);
     assert_shows(&shown[0]["withheld"], &["Nothing was removed", "authorization in the request"]);
     for side in ["request", "response"] {
         assert_shows(&shown[0][side], &[&body, &format!("x-note\n{MARKUP}")]);
@@ -95,6 +98,17 @@ fn http_proof_shows_the_exchange_and_hostile_text_stays_text() {
     let mut form = Command::new("node");
     form.arg(script("offline_form.mjs")).arg(reader.file("verify.html")).arg(&hostile);
     stdout_of(form.args([&node.did, &home.did]));
+}
+
+#[test]
+fn a_body_that_the_node_did_not_read_is_not_shown_as_absent() {
+    let fixture = Fixture::with_grant("", &["--scope", "0xS:echo"]);
+    let file = fixture.home.file("rejected.cmtp");
+    let arguments = ["--data", "120 CHF", "--save", file.to_str().unwrap()];
+    fixture.call("0xSW:0x001:pay", &arguments).exited(1);
+    let shown = compare(&Home::empty(), &[Case::new(&file, &fixture.node.did, "")]);
+    assert_shows(&shown[0]["request"], &["did not read the body"]);
+    assert_shows(&shown[0]["withheld"], &["The request's body is missing"]);
 }
 
 #[tokio::test]
@@ -210,7 +224,10 @@ fn compare(reader: &Home, cases: &[Case]) -> Vec<Value> {
             // `cmtp` adds context to the reason.
             let fault = shown["fault"].as_str().unwrap();
             assert!(reason.contains(fault), "{reason}\n{context}");
-            assert_eq!(fault.is_empty(), reason.is_empty(), "{context}");
+            let is_explained = ["Check the DID", "Needs a newer version"]
+                .iter()
+                .any(|it| shown["text"].as_str().unwrap().contains(it));
+            assert_eq!(fault.is_empty() && !is_explained, reason.is_empty(), "{context}");
         }
     }
     shown

@@ -26,7 +26,7 @@ try {
   expect(await page.enter("node", did.slice(0, -1)), null, "Not a valid DID");
   expect(await page.enter("node", "did:key:z6Mk…"), null, "shortened");
   expect(await page.enter("node", "did:web:example.com"), null, "can't look up a domain");
-  expect(await page.enter("node", other), "invalid", "did not sign this file");
+  expect(await page.enter("node", other), "invalid", "did not sign it");
 
   expect(await page.after("hashchange", () => page.run(`location.hash = "did=${did}"`)), null, "A link filled in this form");
   expect(await page.after("click", () => page.run("document.getElementById('compared').click()")), "authentic", did);

@@ -52,6 +52,7 @@ async function readResult() {
     verdict: document.querySelector("[data-verdict]")?.dataset.verdict ?? null,
     fault: text(".fault"),
     text: text("main"),
+    summary: text(".summary"),
     request: text("#request"),
     response: text("#response"),
     withheld: text("#withheld"),

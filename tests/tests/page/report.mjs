@@ -9,7 +9,7 @@ const page = await visit(pathToFileURL(process.argv[2]).href);
 try {
   const text = await page.run("document.body.innerText");
   assert.ok(text.startsWith("This page is a report, not evidence."), text);
-  assertHas(text, "PATCH /v1/orders/8 → 200 OK", `{
+  assertHas(text, "PATCH orders/v1/orders/8 → 200 OK", `{
   "eur": 1,
   "eur": 9007199254740993,
   "tags": [

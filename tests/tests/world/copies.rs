@@ -241,7 +241,7 @@ fn full_disk_leaves_no_partial_backup() {
 }
 
 #[test]
-fn restored_backup_is_announced_once_and_repeats_no_write() {
+fn restored_backup_is_announced_once() {
     // [LOG-19]
     let mut node = Node::start(CONFIG);
     let person = Person::new(&node);
@@ -260,9 +260,7 @@ fn restored_backup_is_announced_once_and_repeats_no_write() {
     let (code, text) = person.call(&restored, "0xS:0x001:color", &[]);
     assert_eq!((code, text.as_str()), (Some(0), "old"), "it is said once");
     let (code, text) = person.call(&restored, "0xSW:0x001:color", &["--data", "newer"]);
-    assert_eq!(code, Some(1), "{text}");
-    assert!(text.contains("minutes more"), "{text}");
-    // Writes that are safe to repeat need not wait: sessions can be opened and revoked.
+    assert_eq!(code, Some(0), "{text}");
     let url = restored.url("");
     let login = person.home.cmtp(["login", &url, "--yes"]);
     login.succeeded();
@@ -275,15 +273,15 @@ fn restored_backup_is_announced_once_and_repeats_no_write() {
     let (code, text) = person.call(&again, "0xS:0x001:color", &[]);
     assert_eq!((code, text.contains("restored from a backup")), (Some(0), true), "{text}");
     drop(again);
-    // After a restart it behaves like any other node, and still waits.
+    // After a restart it behaves like any other node.
     let logs = || fs::read_dir(folder.path().join("copy/log")).unwrap().count();
     let before = logs();
     stop(&mut restored);
     restored.restart();
     let person = Person::new(&restored);
-    assert_eq!(person.call(&restored, "0xSW:0x001:color", &["--data", "newer"]).0, Some(1));
+    assert_eq!(person.call(&restored, "0xSW:0x001:color", &["--data", "newer"]).0, Some(0));
     assert_eq!(logs(), before);
-    // An auditor who had seen the lost entries is notified, but has no findings.
+    // This auditor has not seen the lost entries.
     let (code, text) = person.audit(restored.data(), &restored);
     assert_eq!(code, Some(0), "{text}");
 }
@@ -309,10 +307,12 @@ fn log_loss_is_reported_and_the_remainder_verifies() {
     assert!(text.contains("restored from a backup"), "{text}");
     person.knows_all(&restored);
     let (code, text) = person.audit(restored.data(), &restored);
-    assert_eq!(code, Some(0), "{text}");
+    assert_eq!((code, text.contains("lost entries")), (Some(4), true), "{text}");
+    person.home.cmtp(["audit", "accept", &restored.did]).succeeded();
+    assert_eq!(person.audit(restored.data(), &restored).0, Some(0));
     stop(&mut restored);
     let (code, text) = person.audit(node.data(), &node);
-    assert_eq!(code, Some(0), "the old one is a copy of before now: {text}");
+    assert_eq!((code, text.contains("a copy from before a restore")), (Some(0), true), "{text}");
 }
 
 #[test]

@@ -106,6 +106,7 @@ impl Error {
 
     pub(crate) fn of_channel(error: &ChannelError, is_write: bool) -> Self {
         let kind = match error {
+            _ if error.untrusted_log().is_some() => ErrorKind::Untrusted,
             ChannelError::Prepare(_) => ErrorKind::Usage,
             ChannelError::Connect { source: ConnectError::Untrusted(_), .. } => {
                 ErrorKind::Untrusted

@@ -1,6 +1,7 @@
 //! The connection to a node.
 
 use std::collections::HashMap;
+use std::io::{self, Write};
 use std::mem;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -72,6 +73,8 @@ impl Node {
         let has_token = options.token.is_some();
         settings.token = options.token;
         settings.login = options.login;
+        // A package has no `tracing` subscriber, and this is where both languages print warnings.
+        settings.notify = Some(|notice| drop(writeln!(io::stderr(), "cmtp: {notice}")));
         settings.idle_timeout = Some(IDLE_TIMEOUT);
         // A passphrase takes about a second.
         let caller = spawn_blocking(move || {
@@ -85,7 +88,8 @@ impl Node {
         let caller = caller.await.map_err(Error::usage)??;
         let channel = caller.channel(&url).await?;
         let did = channel.node().await.ok_or_else(Error::closed)?;
-        let log = LogGuard::start(&channel, caller.logs(), did).await?;
+        let log = LogGuard::new(caller.logs(), did);
+        channel.check_log().await.map_err(|error| Error::of_channel(&error, false))?;
         let (peers, apis, closed) =
             (KnownPeers::in_home(caller.home()), Mutex::default(), CancellationToken::new());
         let connections = options.connections;

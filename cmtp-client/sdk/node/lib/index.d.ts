@@ -151,6 +151,10 @@ export interface Verified {
   status: number;
   /** Whether the response is a stream that ended early. */
   isCut: boolean;
+  /** The name of the API that `method` and `path` were for. */
+  api: string | undefined;
+  /** Facts that limit what the proof shows, such as that the API did not receive the request. */
+  caveats: string[];
   peer?: string;
   /** The user that a shared door names. */
   user?: string;
@@ -388,5 +392,5 @@ export class VerificationError extends CmtpError {
    * - `not-authentic`: it is intact, but the node or the peer does not vouch for it.
    * - `mismatch`: it is the response to another request.
    */
-  readonly reason: "invalid" | "not-authentic" | "mismatch";
+  readonly reason: "invalid" | "not-authentic" | "mismatch" | "needs-newer-version";
 }

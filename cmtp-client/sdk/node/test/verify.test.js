@@ -8,6 +8,7 @@ import { identity, install, local, run, Server, vectors } from "./world.js";
 
 const { connect, CmtpError, UsageError, VerificationError, verify } = await (await install({ isNative: false }))("cmtp");
 const BASE58 = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz";
+const VERDICTS = { invalid: "invalid", "not-authentic": "consistent", "needs-newer-version": "needs a newer version" };
 
 /** Returns the verdict as the vectors name it. */
 function verdict(input, pin) {
@@ -15,7 +16,8 @@ function verdict(input, pin) {
     return { verdict: "authentic", status: verify(Buffer.from(input, "hex"), { node: didOf(pin) }).status };
   } catch (error) {
     assert(error instanceof VerificationError, error);
-    return { verdict: { invalid: "invalid", "not-authentic": "consistent" }[error.reason] };
+    // These vectors are for a decoder, which rejects the parts of a newer version.
+    return { verdict: { ...VERDICTS, "needs-newer-version": "invalid" }[error.reason] };
   }
 }
 
@@ -25,6 +27,21 @@ function didOf(key) {
   for (let rest = BigInt(`0xed01${key}`); rest > 0; rest /= 58n) text = BASE58[Number(rest % 58n)] + text;
   return `did:key:z${text}`;
 }
+
+// [RCP-17] [RCP-18] [STO-11]
+test("the verdict vectors get their verdicts", () => {
+  for (const it of vectors("verdict", "verdict")) {
+    let found;
+    try {
+      const keyList = it.keyList ? Buffer.from(it.keyList, "hex") : undefined;
+      const { method, api, path } = verify(Buffer.from(it.input, "hex"), { node: didOf(it.pin), keyList });
+      found = ["authentic", method ? `${method} ${api}${path}` : null];
+    } catch (error) {
+      found = [VERDICTS[error.reason], null];
+    }
+    assert.deepEqual(found, [it.verdict, it.request], it.comment);
+  }
+});
 
 test("the stored vectors get their verdicts", () => {
   const cases = vectors("stored", "stored");
@@ -55,7 +72,7 @@ test("a proof must be from the node, intact, and for the request", async () => {
   await run("cmtp", ["call", `${server.url}/0xS:echo`, "--data", "hé", "--save", "hi.cmtp"]);
   const [file, node] = [local("hi.cmtp"), server.did];
   const { time, id, ...proven } = verify(file, { node, asked: "0xS:echo", data: "hé", by: me });
-  assert.deepEqual(proven, { node, caller: me, target: "0xS:echo", status: 200, isCut: false, request: Buffer.from("hé"), body: Buffer.from("hé") });
+  assert.deepEqual(proven, { node, caller: me, target: "0xS:echo", status: 200, isCut: false, caveats: [], request: Buffer.from("hé"), body: Buffer.from("hé") });
   assert(time instanceof Date && time.getTime() > 0);
   const bytes = fs.readFileSync(file);
   assert.equal(verify(new Uint8Array(bytes), { node, asked: "0xS:echo", data: "hé", id }).id, id);

@@ -36,6 +36,10 @@ class Exchange:
     query: str | None
     request: bytes | None = field(repr=False)
     body: bytes | None = field(repr=False)
+    api: str | None = None
+    """The name of the API that `method` and `path` were for."""
+    caveats: list[str] = field(default_factory=list, hash=False)
+    """Facts that limit what the proof shows, such as that the API did not receive the request."""
 
 
 def verify(

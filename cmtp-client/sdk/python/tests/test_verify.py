@@ -7,6 +7,7 @@ import pytest
 from world import ROOT, Server, until
 
 BASE58 = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
+VERDICTS = {"invalid": "invalid", "not-authentic": "consistent", "needs-newer-version": "needs a newer version"}
 
 
 def vectors(name, kind):
@@ -27,7 +28,20 @@ def verdict(file, pin, **options):
     try:
         return "authentic", cmtp.verify(bytes.fromhex(file), node=did_of(pin), **options).status
     except cmtp.VerificationError as error:
-        return {"invalid": "invalid", "not-authentic": "consistent"}[error.reason], None
+        # These vectors are for a decoder, which rejects the parts of a newer version.
+        return {**VERDICTS, "needs-newer-version": "invalid"}[error.reason], None
+
+
+def test_verdict_vectors():
+    # [RCP-17] [RCP-18] [STO-11]
+    for case in vectors("verdict", "verdict"):
+        key_list = case["keyList"] and bytes.fromhex(case["keyList"])
+        try:
+            it = cmtp.verify(bytes.fromhex(case["input"]), node=did_of(case["pin"]), key_list=key_list)
+            found = "authentic", it.method and f"{it.method} {it.api}{it.path}"
+        except cmtp.VerificationError as error:
+            found = VERDICTS[error.reason], None
+        assert found == (case["verdict"], case["request"]), case["comment"]
 
 
 def test_stored_vectors_get_their_verdicts():

@@ -5,7 +5,11 @@ use std::time::Duration;
 use cmtp_spec::{Status, Step};
 use tokio::time::Instant;
 
+use crate::api::events::EventsError;
+use crate::api::state::StateError;
+use crate::connection::channel::ChannelError;
 use crate::message::ending::Ending;
+use crate::message::error::CallError;
 
 /// A series of 503 rejections, as from a node that has just restarted or can't reach its peer.
 #[derive(Debug)]
@@ -22,13 +26,7 @@ impl Outage {
     /// Returns whether to retry a rejected subscription. An outage has the same timeout as an
     /// unreachable node.
     pub(crate) fn may_retry(&mut self, ending: &Ending) -> bool {
-        let is_outage = matches!(
-            (ending.refused_at(), ending.status()),
-            // [MSH-8] [MSH-19] The node has no link to the peer, or has just lost it.
-            (Some(Step::ADMIT | Step::FORWARD), Status::UNAVAILABLE)
-                | (Some(Step::CHECK), Status::BAD_SERVICE_ANSWER | Status::DEADLINE_EXCEEDED)
-        );
-        if !is_outage {
+        if !is_unavailable(ending.refused_at(), ending.status()) {
             return false;
         }
         let now = Instant::now();
@@ -37,6 +35,38 @@ impl Outage {
         self.span = Some((first, now));
         now - first < OUTAGE_TIMEOUT
     }
+}
+
+impl EventsError {
+    /// Returns whether the node is unreachable or is starting. The subscription or watch keeps its
+    /// position, and can be read again.
+    pub fn is_outage(&self) -> bool {
+        match self {
+            Self::Channel(ChannelError::Call { source: CallError::TooLate, .. })
+            | Self::State(StateError::Channel(ChannelError::Call {
+                source: CallError::TooLate,
+                ..
+            })) => true,
+            // The subscription would keep the stream that timed out.
+            Self::Channel(ChannelError::Call { source: CallError::TimedOut, .. }) => false,
+            Self::Channel(error) | Self::State(StateError::Channel(error)) => error.is_retryable(),
+            Self::Refused(ending) => is_unavailable(ending.refused_at(), ending.status()),
+            Self::State(StateError::Refused(answer)) => {
+                is_unavailable(answer.refused_at(), answer.status())
+            }
+            _ => false,
+        }
+    }
+}
+
+/// Returns whether a rejection is from a node that is starting, or that has no link to its peer.
+const fn is_unavailable(step: Option<Step>, status: Status) -> bool {
+    matches!(
+        (step, status),
+        // [MSH-8] [MSH-19] The node has no link to the peer, or has just lost it.
+        (Some(Step::ADMIT | Step::FORWARD), Status::UNAVAILABLE)
+            | (Some(Step::CHECK), Status::BAD_SERVICE_ANSWER | Status::DEADLINE_EXCEEDED)
+    )
 }
 
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,12 +1,12 @@
 //! The calls that a forwarder's journal records for one server.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 
 use cmtp_codec::journal::Record;
 use cmtp_codec::log::parse_log_origin;
 use cmtp_codec::mesh::{ForwardedTarget, PeerSeal};
 use cmtp_codec::{Entry, PublicKey};
-use cmtp_spec::{EntryFlags, FieldIndex, Opcode, Status, Step, limits};
+use cmtp_spec::{EntryFlags, EntryType, FieldIndex, Opcode, Status, Step, limits};
 
 use crate::audit::compare::{
     Comparison, Fingerprint, Fingerprints, SECOND, has_flag, layers, request_cores,
@@ -24,8 +24,11 @@ pub(super) struct ForwardedCalls {
     pub(super) by_seal: HashMap<Fingerprint, u32>,
     /// The writes with `outcome-unknown`, by their position in `calls`.
     pub(super) unknown: BTreeMap<u32, Unsettled>,
-    /// The ids of messages of which only the entries remain.
-    pub(super) forgotten: HashSet<Fingerprint>,
+    /// The ids of messages of which only the entries remain, and whether all of them ended without
+    /// effect.
+    pub(super) forgotten: HashMap<Fingerprint, bool>,
+    /// The numbers of the server's logs that receipts name.
+    pub(super) logs: Vec<u32>,
     /// The highest log number and index in a receipt of the server.
     pub(super) newest_receipt: Option<(u32, u64)>,
     /// The time of the last entry.
@@ -39,7 +42,8 @@ pub(super) struct ForwardedCalls {
 pub(super) struct Call {
     /// Index of its latest entry in the forwarder's journal.
     pub(super) index: u64,
-    /// The index, log number and time in seconds of the server's receipt, if the seal is awaited.
+    /// The index, the position in [`ForwardedCalls::logs`] and the time in seconds of the server's
+    /// receipt, if the seal is awaited.
     pub(super) server_index: u64,
     pub(super) log: u16,
     pub(super) seconds: u32,
@@ -95,7 +99,8 @@ impl ForwardedCalls {
             by_forward: HashMap::new(),
             by_seal: HashMap::new(),
             unknown: BTreeMap::new(),
-            forgotten: HashSet::new(),
+            forgotten: HashMap::new(),
+            logs: Vec::new(),
             newest_receipt: None,
             end: 0,
             open: HashMap::new(),
@@ -108,6 +113,13 @@ impl ForwardedCalls {
         self.end = entry.time;
         if !entry.is_of_message() || !ForwardedTarget::is_opcode(entry.opcode) {
             return;
+        }
+        // [AUD-21] The entry's flags survive an erasure.
+        if !record.hidden.keys.has_cores() && entry.ends_message() {
+            let is_denied =
+                entry.entry_type == EntryType::REFUSAL || Claim::of(entry) == Claim::NoEffect;
+            *self.forgotten.entry(self.fingerprints.of(&entry.message_id)).or_insert(true) &=
+                is_denied;
         }
         let open = match record.begin == index {
             true => self.begin(index, record),
@@ -125,7 +137,6 @@ impl ForwardedCalls {
         let entry = &record.entry;
         if !record.hidden.keys.has_cores() {
             self.result.erased += 1;
-            self.forgotten.insert(self.fingerprints.of(&entry.message_id));
             return None;
         }
         let [_, forward] = request_cores(record).filter(|[_, it]| it.status == Status::NONE)?;
@@ -168,7 +179,10 @@ impl ForwardedCalls {
         let Some(server_index) = receipt.index() else { return };
         let log = parse_log_origin(&receipt.statement.log_origin).map_or(0, |(_, log)| log);
         (call.seal, call.server_index) = (SealState::Awaited, server_index);
-        call.log = u16::try_from(log).unwrap_or(u16::MAX);
+        if self.logs.last() != Some(&log) && self.logs.len() <= usize::from(u16::MAX) {
+            self.logs.push(log);
+        }
+        call.log = u16::try_from(self.logs.len() - 1).unwrap_or(u16::MAX);
         call.seconds = u32::try_from(receipt.statement.time / SECOND).unwrap_or(u32::MAX);
         self.by_seal.insert(self.fingerprints.of(&hash.0), open.position);
         self.newest_receipt = self.newest_receipt.max(Some((log, server_index)));

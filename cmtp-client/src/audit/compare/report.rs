@@ -64,6 +64,11 @@ impl Comparison {
         ]
     }
 
+    /// Returns whether no call was compared. That is no evidence that the journals agree.
+    pub fn is_empty(&self) -> bool {
+        self.matched + self.unanswered + self.findings == 0 && self.unknown.is_empty()
+    }
+
     pub(super) fn find(&mut self, difference: Difference) {
         self.findings += 1;
         if self.differences.len() < DIFFERENCES_MAX {

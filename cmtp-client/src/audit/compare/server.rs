@@ -184,10 +184,14 @@ impl ServerCheck {
             return Some(DifferenceKind::ExecutedTwice);
         }
         let Some(Call { claim, seal, .. }) = self.call(message.call).copied() else {
-            if self.is_forgotten_by_forwarder(&entry) {
-                return None;
-            }
             let is_due = self.is_intent_due(message);
+            if let Some(&is_denied) =
+                self.sent.forgotten.get(&self.sent.fingerprints.of(&entry.message_id))
+            {
+                // A retry may follow the end of the forwarder's journal.
+                let is_done = result == ServerResult::Done;
+                return (is_denied && is_done && is_due).then_some(DifferenceKind::EffectDenied);
+            }
             self.sent.result.pending += u64::from(!is_due);
             return is_due.then_some(DifferenceKind::ForwarderLacks);
         };
@@ -214,7 +218,7 @@ impl ServerCheck {
     }
 
     fn is_forgotten_by_forwarder(&self, entry: &Entry) -> bool {
-        self.sent.forgotten.contains(&self.sent.fingerprints.of(&entry.message_id))
+        self.sent.forgotten.contains_key(&self.sent.fingerprints.of(&entry.message_id))
     }
 
     fn call(&mut self, position: Option<u32>) -> Option<&mut Call> {
@@ -253,8 +257,9 @@ impl ServerCheck {
 
     /// [AUD-20] Returns whether the server's journal reaches the entry that a receipt names.
     fn is_entry_due(&self, call: &Call) -> bool {
-        let has_index = u32::from(call.log) == self.log && call.server_index < self.entries;
-        has_index || u32::from(call.log) < self.log || u64::from(call.seconds) < self.end / SECOND
+        let log = self.sent.logs.get(usize::from(call.log)).copied().unwrap_or_default();
+        let has_index = log == self.log && call.server_index < self.entries;
+        has_index || log < self.log || u64::from(call.seconds) < self.end / SECOND
     }
 
     /// [AUD-22] Returns the server's result of a write that the forwarder closed as unknown.

@@ -1,18 +1,13 @@
 //! The options that every command which calls a node shares: persona, token and pinned DID.
 
-use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, bail};
+use anyhow::{anyhow, bail};
 use clap::Args;
-use cmtp_client::session::{Login, Sessions};
-use cmtp_client::{Client, ClientConfig, Home, HomeError, Identity, Keyring, KnownLogs, Token};
+use cmtp_client::{Caller, CallerOptions, FromHomeError, Home, Identity, Token};
 use cmtp_codec::PublicKey;
-use cmtp_spec::limits;
 
 use crate::did_web;
-use crate::exit::{Failure, Outcome};
 use crate::terminal::{self, say};
 use crate::unlocked;
 
@@ -27,12 +22,7 @@ pub(crate) struct PersonaArgs {
 impl PersonaArgs {
     /// Loads the persona. Returns `None` if there is no identity and no persona was named.
     pub(crate) fn load(&self, home: &Home) -> anyhow::Result<Option<Identity>> {
-        let name = self.name();
-        match unlocked::persona_keys(home)? {
-            Some(keys) => Ok(Some(keys.identity(name)?)),
-            None if name.is_some() => bail!("no identity yet; create one: cmtp id new"),
-            None => Ok(None),
-        }
+        load_persona(home, self.name())
     }
 
     fn name(&self) -> Option<&str> {
@@ -61,152 +51,83 @@ pub(crate) struct CallerArgs {
 impl CallerArgs {
     /// Loads the identity and the token. Without a stored identity, generates an ephemeral one.
     pub(crate) fn caller(&self) -> anyhow::Result<Caller> {
-        let home = match Home::from_env() {
-            Err(HomeError::Nowhere) => None,
-            home => Some(home?),
-        };
-        let account = Keyring::service_account()?;
-        let stored = match &account {
-            Some(account) => Some(account.identity(self.persona.name()).context("CMTP_IDENTITY")?),
-            None => home.as_ref().map(|home| self.persona.load(home)).transpose()?.flatten(),
-        };
+        let mut options = options();
+        options.persona = self.persona.name().map(str::to_owned);
         // `CMTP_TOKEN= cmtp call …` overrides an exported token with none.
-        let token = self.token.as_deref().filter(|token| !token.is_empty());
-        let token_file = token.and_then(|token| token.strip_prefix('@')).map(PathBuf::from);
-        let token = token.map(Token::given).transpose().context("the token")?;
-        match stored {
-            Some(identity) => {
-                let identity = Arc::new(identity);
-                let logs = |home| Arc::new(KnownLogs::in_home(home, Arc::clone(&identity)));
-                let sessions = match (&account, &home) {
-                    (None, Some(home)) => Sessions::in_home(home, Arc::clone(&identity)),
-                    _ => Sessions::of_service_account(home.as_ref(), Arc::clone(&identity)),
-                };
-                // [SES-19] Setting CMTP_IDENTITY is the user's approval of logins.
-                let (logs_in, recovery) = (self.login || account.is_some(), identity.recovery());
-                Ok(Caller {
-                    logs: home.as_ref().map(logs).unwrap_or_default(),
-                    sessions: Arc::new(sessions),
-                    login: logs_in.then(|| Login { recovery, ..Login::default() }),
-                    home,
-                    identity,
-                    token,
-                    token_file,
-                    is_stored: true,
-                })
-            }
-            None => {
-                let identity = Arc::new(Identity::ephemeral()?);
-                if token.is_some() {
-                    say!("cmtp: no identity, so the token can't be used; create one: cmtp id new");
-                }
-                // An ephemeral identity can't resume a session, so nothing is stored.
-                let (logs, sessions) = Default::default();
-                let login = self.login.then(Login::default);
-                let (token, token_file, is_stored) = (None, None, false);
-                Ok(Caller { logs, sessions, login, home, identity, token, token_file, is_stored })
-            }
-        }
+        options.token = Some(self.token.clone().unwrap_or_default());
+        options.login = self.login;
+        Caller::new(options).map_err(|error| match error {
+            // Their own messages name `CMTP_TOKEN`.
+            FromHomeError::TokenFile(error) => anyhow!(error).context("the token"),
+            FromHomeError::Token(error) => anyhow!(error).context("the token"),
+            FromHomeError::Identity(error) => anyhow::Error::from_boxed(error),
+            error => error.into(),
+        })
     }
 }
 
-/// An identity and its credentials.
-pub(crate) struct Caller {
-    pub(crate) home: Option<Home>,
-    pub(crate) identity: Arc<Identity>,
-    /// The last checkpoint that this persona saw of each node's log.
-    pub(crate) logs: Arc<KnownLogs>,
-    pub(crate) sessions: Arc<Sessions>,
-    login: Option<Login>,
-    token: Option<String>,
-    token_file: Option<PathBuf>,
-    /// Whether the identity is stored, rather than ephemeral.
-    pub(crate) is_stored: bool,
+/// Creates an ephemeral caller that shares the known nodes of `home`.
+pub(crate) fn anonymous(home: &Home) -> anyhow::Result<Caller> {
+    let mut options = options();
+    options.home = Some(home.clone());
+    options.token = Some(String::new());
+    options.ignores_identity = true;
+    Ok(Caller::new(options)?)
 }
 
-impl Caller {
-    /// Creates an ephemeral caller that shares the known nodes of `home`.
-    pub(crate) fn anonymous(home: &Home) -> anyhow::Result<Self> {
-        Ok(Self {
-            home: Some(home.clone()),
-            identity: Arc::new(Identity::ephemeral()?),
-            logs: Arc::default(),
-            sessions: Arc::default(),
-            login: None,
-            token: None,
-            token_file: None,
-            is_stored: false,
-        })
-    }
+/// Returns the options by which the command differs from the library: it can ask and tell its user.
+fn options() -> CallerOptions {
+    let mut options = CallerOptions::default();
+    options.allows_anonymous = true;
+    options.load_identity = Some(|home, name| Ok(load_persona(home, name)?));
+    options.confirm_node = Some(|address, node| {
+        terminal::confirm(&format!(
+            "The node at {address} is unknown.\nIts DID is {node}.\nTrust it from now on?"
+        ))
+    });
+    options.notify = Some(|notice| say!("cmtp: {notice}"));
+    options.inform = options.notify;
+    options
+}
 
-    /// Creates a client that treats a node as lost after `idle_timeout` of silence.
-    pub(crate) fn client(&self, idle_timeout: Option<Duration>) -> Outcome<Client> {
-        let config = ClientConfig {
-            token: self.token.clone(),
-            logs: Arc::clone(&self.logs),
-            sessions: Arc::clone(&self.sessions),
-            login: self.login.clone(),
-            // A node may return any body that it accepts.
-            body_max: limits::BODY_CEILING,
-            answer_max: 2 * limits::BODY_CEILING,
-            ..ClientConfig::new(Arc::clone(&self.identity))
-        };
-        let config = match idle_timeout {
-            Some(idle_timeout) => ClientConfig { idle_timeout, ..config },
-            None => config,
-        };
-        let client = Client::new(config).map_err(Failure::usage)?;
-        Ok(match &self.token_file {
-            Some(path) => client.with_token_file(path),
-            None => client,
-        })
+fn load_persona(home: &Home, name: Option<&str>) -> anyhow::Result<Option<Identity>> {
+    match unlocked::persona_keys(home)? {
+        Some(keys) => Ok(Some(keys.identity(name)?)),
+        None if name.is_some() => bail!("no identity yet; create one: cmtp id new"),
+        None => Ok(None),
     }
+}
 
-    /// Whether an earlier checkpoint of `node`'s log is stored.
-    pub(crate) fn knows_log(&self, node: Option<PublicKey>) -> bool {
-        // An unreadable file is reported later, when the checkpoints are compared.
-        node.is_some_and(|node| self.logs.last(&node).is_ok_and(|known| known.is_some()))
+/// Guesses why `node` rejected the token. This is only a hint: the token is not verified here.
+pub(crate) fn token_fault(caller: &Caller, node: Option<PublicKey>) -> Option<String> {
+    let token = Token::new(&caller.token()?).ok()?;
+    let Some(subject) = token.unverified_subject() else {
+        return Some(
+            "the value of --token or CMTP_TOKEN is not a token; use the output of `cmtpd \
+             grant`"
+                .to_owned(),
+        );
+    };
+    let did = caller.identity().did().to_string();
+    if subject != did {
+        let subject = terminal::printable(&subject);
+        return Some(format!(
+            "the token was granted to {subject}, and you are {did}; request a token for your \
+             DID, or select the other persona with --as"
+        ));
     }
-
-    /// Whether a token was given.
-    pub(crate) const fn has_token(&self) -> bool {
-        self.token.is_some()
+    let node = node.map(|node| node.to_string())?;
+    let issuer = token.unverified_issuer()?;
+    if issuer != node {
+        let issuer = terminal::printable(&issuer);
+        return Some(format!(
+            "the token is from the node {issuer}, and you called {node}; run `cmtpd grant` \
+             with that node's data directory (--data or --config)"
+        ));
     }
-
-    /// Guesses why `node` rejected the token. This is only a hint: the token is not verified here.
-    pub(crate) fn token_fault(&self, node: Option<PublicKey>) -> Option<String> {
-        // Reading a pipe again could block.
-        let file = self.token_file.as_ref().filter(|path| path.is_file());
-        let newest = file.and_then(|path| Token::given(&format!("@{}", path.display())).ok());
-        let token = Token::new(newest.as_deref().or(self.token.as_deref())?).ok()?;
-        let Some(subject) = token.unverified_subject() else {
-            return Some(
-                "the value of --token or CMTP_TOKEN is not a token; use the output of `cmtpd \
-                 grant`"
-                    .to_owned(),
-            );
-        };
-        let did = self.identity.did().to_string();
-        if subject != did {
-            let subject = terminal::printable(&subject);
-            return Some(format!(
-                "the token was granted to {subject}, and you are {did}; request a token for your \
-                 DID, or select the other persona with --as"
-            ));
-        }
-        let node = node.map(|node| node.to_string())?;
-        let issuer = token.unverified_issuer()?;
-        if issuer != node {
-            let issuer = terminal::printable(&issuer);
-            return Some(format!(
-                "the token is from the node {issuer}, and you called {node}; run `cmtpd grant` \
-                 with that node's data directory (--data or --config)"
-            ));
-        }
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_secs();
-        let ago = now.checked_sub(token.unverified_expiry()?)?;
-        Some(format!("the token expired {ago} s ago"))
-    }
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_secs();
+    let ago = now.checked_sub(token.unverified_expiry()?)?;
+    Some(format!("the token expired {ago} s ago"))
 }
 
 /// Idle timeout for commands that retry.

@@ -1,20 +1,18 @@
-//! Connects to the node of a URL, and decides whether to trust it.
+//! Connects to the node of a URL, and explains a failure in terms of the command's options.
 
-use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use cmtp_client::{
-    Channel, ChannelError, Client, ConnectError, Connection, Home, KnownKeys, KnownNode,
-    KnownNodes, KnownNodesError, NodeUrl, Trust, TrustedBy, Untrusted,
+    CallUrlError, Caller, Channel, ChannelError, ConnectError, KnownNode, KnownNodes, NodeUrl,
+    Untrusted,
 };
 use cmtp_codec::PublicKey;
 use cmtp_spec::binding;
 
-use crate::caller::Caller;
+use crate::did_web;
 use crate::endpoint::Endpoint;
 use crate::exit::{Failure, Outcome};
-use crate::{did_web, terminal};
 
 /// Starts a runtime, connects to the node, runs `work` and closes the connection.
 pub(crate) fn with_channel(
@@ -25,107 +23,49 @@ pub(crate) fn with_channel(
 ) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.context("can't start the runtime")?.block_on(async {
-        let client = caller.client(None)?;
-        let channel = connect(client, url, pin, caller.home.as_ref(), None).await?;
+        let channel = connect(caller, url, pin, Patience::default()).await?;
         let outcome = work(&channel).await;
         channel.close().await;
         outcome
     })
 }
 
-/// Connects to the node, retrying for `retry_for` if that is set.
-///
-/// Trust comes from the first of: the [pinned DID](Endpoint::pinned), known nodes, certificate
-/// authorities, first use.
+/// The time that a command gives an unresponsive node.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Patience {
+    /// The time for which to retry the first connection.
+    pub(crate) retry_for: Option<Duration>,
+    /// The silence after which a connection counts as lost.
+    pub(crate) idle_timeout: Option<Duration>,
+}
+
+/// Opens a channel that shares no connection with any other.
 pub(crate) async fn connect(
-    client: Client,
+    caller: &Caller,
     url: &Endpoint,
     pin: Option<PublicKey>,
-    home: Option<&Home>,
-    retry_for: Option<Duration>,
+    Patience { retry_for, idle_timeout }: Patience,
 ) -> Outcome<Channel> {
-    let mut known = match home {
-        Some(home) => Some(KnownNodes::load(home).map_err(Failure::no_node)?),
-        None => None,
-    };
-    let before = known.as_ref().and_then(|known| known.lookup(&url.host, url.port));
-    let trust = Trust::of(url.pinned_did(pin), before);
-    let channel = Channel::new(client, &url.host, url.port, trust);
-    let connected = match retry_for {
-        Some(retry_for) => channel.connect_within(retry_for).await,
-        None => channel.connect().await.map_err(ChannelError::from),
-    };
-    let connection =
-        connected.map_err(|error| Failure::no_node(explain(error, url, pin, before)))?;
-    let node = connection.node();
-    let loopback = connection.remote_address().ip().is_loopback();
-    if connection.trusted_by() == TrustedBy::FirstUse && !loopback {
-        confirm_first_use(url, &node)?;
-    }
-    if let Some(known) = &mut known
-        && let Err(error) = remember(known, url, &connection)
-    {
-        let is_read_only =
-            matches!(&error, KnownNodesError::Io { source, .. } if is_read_only(source));
-        // A pinned or known node need not be recorded. Trust on first use depends on the record.
-        match url.pinned_did(pin).or(before.map(|before| before.root)) {
-            Some(_) if is_read_only => {}
-            Some(_) if error.is_retryable() => {
-                eprintln!("cmtp: can't record the node in known_nodes: {error}")
+    let mut pinned = NodeUrl::clone(url);
+    pinned.did = url.pinned_did(pin);
+    let caller = caller.reopen(idle_timeout).map_err(Failure::usage)?;
+    let connected = caller.connect(&pinned, retry_for).await;
+    connected.map_err(|error| {
+        Failure::no_node(match error {
+            CallUrlError::Channel(error) => {
+                let known = caller.storage().and_then(|home| KnownNodes::load(home).ok());
+                explain(error, url, pin, known.and_then(|it| it.lookup(&url.host, url.port)))
             }
-            None if is_read_only => {
-                let fix = format!("pin the node, so that it need not be recorded: --pin {node}");
-                return Err(Failure::no_node(anyhow!("{error}; {fix}")));
+            CallUrlError::Unknown { place, node } => anyhow!(
+                "the node at {place} is unknown; confirm its DID with its operator, then pass: \
+                 --pin {node}"
+            ),
+            CallUrlError::ReadOnly { source, node } => {
+                anyhow!("{source}; pin the node, so that it need not be recorded: --pin {node}")
             }
-            _ => return Err(Failure::no_node(error)),
-        }
-    }
-    if let Some(Err(error)) = home.map(|home| KnownKeys::in_home(home).keep(&connection.keys()))
-        && !is_read_only(&error)
-    {
-        // The call proceeds without the stored list. A read-only home needs no warning.
-        eprintln!("cmtp: can't store the node's key list: {error}");
-    }
-    Ok(channel)
-}
-
-fn is_read_only(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem)
-}
-
-/// Asks the user whether to trust an unknown node.
-fn confirm_first_use(url: &NodeUrl, root: &PublicKey) -> Outcome<()> {
-    let address = url.authority();
-    let prompt =
-        format!("The node at {address} is unknown.\nIts DID is {root}.\nTrust it from now on?");
-    match terminal::confirm(&prompt) {
-        Some(true) => Ok(()),
-        Some(false) => Err(Failure::no_node(anyhow!("the node at {address} is not trusted"))),
-        None => Err(Failure::no_node(anyhow!(
-            "the node at {address} is unknown; confirm its DID with its operator, then pass: \
-             --pin {root}"
-        ))),
-    }
-}
-
-/// Records the node in `known_nodes`, and reports a new or changed entry.
-fn remember(
-    known: &mut KnownNodes,
-    url: &NodeUrl,
-    connection: &Connection,
-) -> Result<(), KnownNodesError> {
-    let (before, is_new) = (known.lookup(&url.host, url.port), !known.holds(&connection.node()));
-    known.remember(&url.host, url.port, connection)?;
-    let (address, now) = (url.authority(), known.lookup(&url.host, url.port));
-    match (before, now) {
-        (Some(before), Some(now)) if before.root != now.root => {
-            eprintln!("cmtp: {address} was {}; pinned it as {}", before.root, now.root);
-        }
-        // A node that is already known at another address is not worth a message.
-        (None, Some(now)) if is_new => eprintln!("cmtp: pinned {address} as {}", now.root),
-        _ => {}
-    }
-    Ok(())
+            error => error.into(),
+        })
+    })
 }
 
 fn explain(

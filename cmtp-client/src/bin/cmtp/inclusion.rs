@@ -1,17 +1,18 @@
-//! Log checks for a response: inclusion proofs, and the consistency of the node's log.
+//! Inclusion proofs of responses.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use clap::ValueEnum;
-use cmtp_client::{Answer, Channel, LogBroken, LogSeen, Request};
+use cmtp_client::{Answer, Channel, Request};
 use cmtp_codec::log::{LogProof, Policy};
-use cmtp_codec::{Fqmn, KeyList, LogInclusion, Message, PublicKey, Replay, Unverified, Verified};
+use cmtp_codec::{Fqmn, KeyList, LogInclusion, Message, Replay, Unverified, Verified};
 use cmtp_spec::{Status, binding};
 use data_encoding::HEXLOWER;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::exit::{Failure, Outcome};
 use crate::rejection::failed;
@@ -66,8 +67,8 @@ pub(crate) async fn with_receipt(
             }
             _ => {
                 return Err(Failure::invalid(anyhow!(
-                    "the policy's witnesses have not signed a checkpoint with this entry; the \
-                     response is not saved"
+                    "the policy's witnesses have not signed a checkpoint with this entry, or \
+                     the policy does not list the node's current log; the response is not saved"
                 )));
             }
         }
@@ -87,14 +88,19 @@ pub(crate) async fn proof(
         return Ok(proof);
     }
     let LogProof { index, .. } = LogProof::parse(&proof).map_err(Failure::invalid)?;
-    let over = keys.marks().map(|mark| mark.size).filter(|size| *size > index).min();
-    let Some(size) = over else {
-        return Err(Failure::invalid(anyhow!(
-            "the response was sealed after the key may have been compromised, so it can no longer \
-             be proved"
-        )));
-    };
-    request_proof(channel, message, Some(MarkedEntry { index, size })).await
+    let sizes: BTreeSet<_> = keys.marks().map(|mark| mark.size).filter(|it| *it > index).collect();
+    let mut result = Err(Failure::invalid(anyhow!(
+        "the response was sealed after the key may have been compromised, so it can no longer be \
+         proved"
+    )));
+    // A restore may have lost the trees of some marks.
+    for size in sizes {
+        result = request_proof(channel, message, Some(MarkedEntry { index, size })).await;
+        if result.is_ok() {
+            break;
+        }
+    }
+    result
 }
 
 /// A log entry, and the tree size of the mark that it is to be proved under.
@@ -132,48 +138,6 @@ async fn request_proof(
     read().map_err(Failure::invalid)
 }
 
-/// Waits for the node's checkpoint, and reports any inconsistency of its log.
-///
-/// `known` means that an earlier checkpoint is stored, so the node must prove consistency with it.
-pub(crate) async fn check_log(channel: &Channel, known: bool) -> Outcome<()> {
-    let limit = if known { CONSISTENCY_TIMEOUT } else { FIRST_CHECKPOINT_TIMEOUT };
-    match timeout(limit, channel.log_seen()).await.ok().flatten() {
-        Some(LogSeen::Broken(broken)) => {
-            let detail = anyhow!(contradiction(&broken, channel.node().await));
-            Err(Failure::invalid(
-                detail.context("do not rely on this node until its operator has explained this"),
-            ))
-        }
-        Some(LogSeen::Followed { before, now }) => {
-            eprintln!(
-                "cmtp: the node was restored from a backup, according to its operator. Changes \
-                 and sessions since the backup may be lost. Its new log is {}; {} had {} entries \
-                 at your last call. This notice appears once.",
-                now.origin, before.origin, before.size
-            );
-            Ok(())
-        }
-        Some(LogSeen::Unknown(error)) => {
-            eprintln!("cmtp: can't check the consistency of the node's log: {error}");
-            Ok(())
-        }
-        None if known => Err(Failure::invalid(anyhow!(
-            "the node did not prove that its log only grew since the last call; do not rely on it \
-             until it does"
-        ))),
-        Some(_) | None => Ok(()),
-    }
-}
-
-/// Returns the message for an inconsistent log, with the command that accepts it.
-pub(crate) fn contradiction(broken: &LogBroken, node: Option<PublicKey>) -> String {
-    let node = node.map(|node| node.to_string()).unwrap_or_default();
-    format!(
-        "the node's log is inconsistent: {broken}. If its operator confirms a restore from a \
-         backup, accept it: cmtp audit accept {node}"
-    )
-}
-
 /// Describes a response's inclusion in the log, in one line.
 pub(crate) fn describe(standing: &LogInclusion) -> String {
     match standing {
@@ -200,10 +164,6 @@ pub(crate) fn describe(standing: &LogInclusion) -> String {
 const PROOF: &str = binding::LOG_PROOF;
 pub(crate) const PROOF_TIMED_OUT: &str =
     "the node returned no proof in time; retry with a longer --timeout";
-/// A node sends its checkpoint right after the response that accepted the token.
-const CONSISTENCY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Short, because a first checkpoint has nothing to be compared with and must not delay the call.
-const FIRST_CHECKPOINT_TIMEOUT: Duration = Duration::from_millis(200);
 /// The default minimum time between two checkpoints.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const POLICY_MAX: u64 = 1 << 20;

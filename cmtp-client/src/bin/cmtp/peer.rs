@@ -1,12 +1,11 @@
 //! Targets at a peer of the called node: `@bank/0xS:rates`. See `cmtp-spec/spec/34-mesh.md`.
 
 use anyhow::{Context, anyhow};
-use cmtp_client::{Channel, KnownPeers, PeerLookupError, PeerRef, PeerRefError};
+use cmtp_client::{Caller, Channel, KnownPeers, PeerLookupError, PeerRef, PeerRefError};
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Fqmn, PublicKey};
 use cmtp_spec::{Opcode, binding};
 
-use crate::caller::Caller;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::rejection::{Rejection, failed};
 use crate::terminal::say;
@@ -34,7 +33,7 @@ fn split_forwarded(path: &str) -> Option<(PublicKey, String)> {
 
 /// Returns the peers that are pinned in the caller's home directory.
 pub(crate) fn known(caller: &Caller) -> KnownPeers {
-    caller.home.as_ref().map(KnownPeers::in_home).unwrap_or_default()
+    caller.storage().map(KnownPeers::in_home).unwrap_or_default()
 }
 
 /// Returns the key of `peer`. A name that is new is looked up, shown and pinned.

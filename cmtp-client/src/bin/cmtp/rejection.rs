@@ -2,14 +2,14 @@
 
 use std::env;
 
-use cmtp_client::{Answer, CallError, ChannelError, Ending};
+use cmtp_client::{Answer, CallError, Caller, ChannelError, Ending};
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Field, Fqmn, PublicKey};
 use cmtp_spec::{CloseCode, FieldIndex, Remedy, Status, Step, binding, remedies};
 use cmtp_view::StatusText;
 use uuid::Uuid;
 
-use crate::caller::Caller;
+use crate::caller::token_fault;
 use crate::exit::{Exit, Failure};
 use crate::terminal::{self, say};
 
@@ -148,7 +148,7 @@ impl Rejection {
             return;
         }
         if self.is_unauthenticated()
-            && let Some((status, detail)) = caller.sessions.login_rejection()
+            && let Some((status, detail)) = caller.sessions().login_rejection()
         {
             say!("logging in again failed with {}: {}", status.0, terminal::printable(&detail));
             // Neither a login nor a granted token would help a removed persona.
@@ -157,7 +157,7 @@ impl Rejection {
             }
         }
         if self.is_bad_token()
-            && let Some(fault) = caller.token_fault(node)
+            && let Some(fault) = token_fault(caller, node)
         {
             say!("{fault}");
         }
@@ -170,12 +170,12 @@ impl Rejection {
         }
         if is_access_step(self.step)
             && self.suggests_grant
-            && caller.is_stored
+            && !caller.is_anonymous()
             && self.remedy.as_deref().is_some_and(is_fixed_by_grant)
             && !has_suggestion
         {
             // Policies may permit a request with a granted token that they deny in a session.
-            if !self.is_forbidden && (!self.is_denied_by_policy || !caller.has_token()) {
+            if !self.is_forbidden && (!self.is_denied_by_policy || caller.token().is_none()) {
                 let resolved = self.resolved_target();
                 let resolved = resolved.map(|it| format!(" --scope '{}'", quoted(&it)));
                 let command = grant_command(caller, target);
@@ -211,7 +211,10 @@ impl Rejection {
             && !self.is_from_peer
             && !self.is_unauthenticated()
             && self.remedy.as_deref().is_some_and(is_fixed_by_grant);
-        if is_granted && !self.is_forbidden && (!self.is_denied_by_policy || !caller.has_token()) {
+        if is_granted
+            && !self.is_forbidden
+            && (!self.is_denied_by_policy || caller.token().is_none())
+        {
             let command = grant_command(caller, target);
             return format!(
                 "You may not read {name} until the node's operator grants it ({command}) and you \
@@ -290,7 +293,7 @@ impl Rejection {
     fn is_env_token_at_fault(&self, caller: &Caller) -> bool {
         let is_set = env::var_os("CMTP_TOKEN").is_some_and(|token| !token.is_empty());
         let is_narrow = self.is(Step::ADMIT, Status::FORBIDDEN) && !self.is_denied_by_policy;
-        (self.is_bad_token() || is_narrow) && caller.has_token() && is_set
+        (self.is_bad_token() || is_narrow) && caller.token().is_some() && is_set
     }
 
     /// Returns the next step for the user.
@@ -328,7 +331,8 @@ impl Rejection {
             return Some(FORBIDDEN.to_owned());
         }
         if self.is_denied_by_policy {
-            let advice = if caller.has_token() { BY_POLICIES } else { BY_POLICIES_IN_A_SESSION };
+            let advice =
+                if caller.token().is_some() { BY_POLICIES } else { BY_POLICIES_IN_A_SESSION };
             return Some(advice.to_owned());
         }
         // For a contract, the node's own message names the problem.
@@ -351,8 +355,11 @@ impl Rejection {
                 SPELLING.to_owned()
             });
         }
-        if remedy == remedies::CREATE_IDENTITY.0 && caller.is_stored && !caller.has_token() {
-            let did = caller.identity.did();
+        if remedy == remedies::CREATE_IDENTITY.0
+            && !caller.is_anonymous()
+            && caller.token().is_none()
+        {
+            let did = caller.identity().did();
             return Some(format!("you are {did}; {LOG_IN}"));
         }
         let known = ADVICE.iter().find(|(word, _)| word.0 == remedy);
@@ -368,7 +375,8 @@ pub(crate) fn failed(error: ChannelError) -> Failure {
 /// Converts the error of a write that got no response, and so may have taken effect.
 pub(crate) fn failed_write(error: ChannelError) -> Failure {
     let exit = exit_of(&error);
-    let unknown = error.is_outcome_unknown() && exit == Exit::NoNode;
+    let unknown =
+        error.is_outcome_unknown() && (exit == Exit::NoNode || error.untrusted_log().is_some());
     let error = anyhow::Error::from(error);
     Failure::new(exit, if unknown { error.context(UNKNOWN) } else { error })
 }
@@ -386,6 +394,7 @@ pub(crate) fn note_open_write(failure: Failure) -> Failure {
 
 fn exit_of(error: &ChannelError) -> Exit {
     match error {
+        _ if error.untrusted_log().is_some() => Exit::Invalid,
         ChannelError::Prepare(_) | ChannelError::Call { source: CallError::Prepare(_), .. } => {
             Exit::Usage
         }
@@ -432,7 +441,7 @@ fn grant_command(caller: &Caller, target: &Fqmn) -> String {
     // Deployed code is useless without the right to instantiate it.
     let deploys = target.target() == "0xAW:code:deploy";
     let pattern = if deploys { "0xA:code:**".to_owned() } else { quoted(target) };
-    format!("cmtpd grant --to {} {option} '{pattern}'", caller.identity.did())
+    format!("cmtpd grant --to {} {option} '{pattern}'", caller.identity().did())
 }
 
 /// Escapes a target for use in single quotes in a shell.
@@ -444,8 +453,8 @@ fn quoted(target: &Fqmn) -> String {
 fn explain_command(caller: &Caller, target: &Fqmn) -> String {
     let target = quoted(target);
     // An explicit token overrides the session.
-    let granted = if caller.has_token() { "operator" } else { "session" };
-    let did = caller.identity.did();
+    let granted = if caller.token().is_some() { "operator" } else { "session" };
+    let did = caller.identity().did();
     format!("cmtpd policy explain --as {did} --target '{target}' --granted {granted}")
 }
 

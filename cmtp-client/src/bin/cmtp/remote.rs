@@ -4,11 +4,13 @@ use std::mem;
 
 use anyhow::Context;
 use cmtp_client::program::{Shutdown, StopSignal};
-use cmtp_client::{Answer, Channel, ChannelError, EventsError, NodeUrl, Request, StateError};
+use cmtp_client::{
+    Answer, Caller, Channel, ChannelError, EventsError, NodeUrl, Request, StateError,
+};
 use cmtp_codec::{Field, Fqmn, FqmnError};
 use serde_json::Value;
 
-use crate::caller::{Caller, CallerArgs};
+use crate::caller::CallerArgs;
 use crate::connect::with_channel;
 use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};

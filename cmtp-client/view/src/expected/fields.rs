@@ -60,7 +60,7 @@ impl ExpectedFields<'_> {
         if let Some(request) = &self.api
             && different.iter().chain(&unnamed).any(|it| REQUEST_LINE.contains(&it.name.as_str()))
         {
-            return Err(Mismatch::of_request(request, origin));
+            return Err(Mismatch::of_request(request));
         }
         if let Some(field) = different.first() {
             let name = self.http_name(field).unwrap_or(field.name.as_str());

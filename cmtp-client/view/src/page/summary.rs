@@ -30,7 +30,10 @@ impl Summary {
     /// Summarizes a verified message.
     pub fn of(replay: &Replay) -> Self {
         let (method, path) = match HttpRequest::of(&replay.message) {
-            Some(request) => (Some(request.method), printable(&request.path_and_query())),
+            Some(request) => (
+                Some(request.method),
+                format!("{}{}", request.api, printable(&request.path_and_query())),
+            ),
             None => (method(replay), target_text(replay)),
         };
         Self {

@@ -254,7 +254,7 @@ fn check_placement(
         ("control", _) => return Err(Kind::Unexpected.into()),
         (_, Frame::Body(_) | Frame::End(_)) => assembler_in_body(stream, signed),
         (_, Frame::Secrets(_)) => assembler_at(source(stream, 1), 1, LayerFlags(0)),
-        (_, Frame::Auth(_)) => assembler_at(source(stream, 0), 0, LayerFlags(0)),
+        (_, Frame::Auth(_) | Frame::First) => assembler_at(source(stream, 0), 0, LayerFlags(0)),
         _ => {
             let layers = layer.unwrap_or(2);
             assembler_at(source(stream, layers), layers, LayerFlags(0))
@@ -296,6 +296,7 @@ fn decoded(frame: &Frame) -> Value {
             let pair = |(id, value): &(SettingId, u64)| json!([number(id.0), number(*value)]);
             json!({ "pairs": pairs.iter().map(pair).collect::<Vec<_>>() })
         }
+        Frame::First => json!({}),
         Frame::Goaway(stream) | Frame::Stop(stream) => json!({ "stream": number(*stream) }),
         Frame::Secrets(secrets) => {
             let headers = secrets.iter().map(|(name, value)| json!([name, hex(value)]));
@@ -334,6 +335,7 @@ fn rebuilt(frame: &Frame, decoded: &Value) -> Option<Frame> {
             Frame::Settings(pairs.iter().map(pair).collect())
         }
         Frame::Goaway(_) => Frame::Goaway(to_number(&decoded["stream"])),
+        Frame::First => Frame::First,
         Frame::Stop(_) => Frame::Stop(to_number(&decoded["stream"])),
         Frame::Secrets(_) => {
             let mut secrets = crate::http::Secrets::default();

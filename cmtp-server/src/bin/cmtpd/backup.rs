@@ -17,11 +17,8 @@ use crate::terminal::note;
 /// has it can impersonate the node, so protect it like the node's own disk. To give an auditor a
 /// copy without keys, use `cmtp audit export`.
 ///
-/// To restore, replace the data directory with the backup, or pass the backup to --data. Everything
-/// since the backup is lost. If the node was running during the backup, the restored node starts a
-/// new log and rejects writes for an hour, so that no write is executed twice. To move a node, stop
-/// it before the backup. The copy then continues the same log and
-/// accepts writes at once.
+/// To restore it, run `cmtpd restore`. To move a node, stop it before the backup, and pass the backup
+/// to --data. The copy then continues the same log.
 ///
 /// On a running cluster member, the backup has every entry that the leader had when the command
 /// started. The command fails if the member reaches no leader, or does not catch up within ten
@@ -100,4 +97,4 @@ impl Backup {
 }
 
 const COPIED_WHILE_RUNNING: &str =
-    "  the node was running: after a restore it starts a new log and rejects writes for an hour";
+    "  the node was running: a node that starts from this backup starts a new log";

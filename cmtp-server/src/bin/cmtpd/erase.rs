@@ -15,7 +15,7 @@ use clap::Args;
 use cmtp_client::Request;
 use cmtp_codec::Fqmn;
 use cmtp_codec::mesh::PeerList;
-use cmtp_server::{Degree, Erased, cluster, erase_closed, is_in_use, read_peers};
+use cmtp_server::{Degree, Erased, cluster, erase_closed, is_in_use, read_peers, replaced_data};
 use cmtp_spec::limits;
 use serde::Deserialize;
 
@@ -128,6 +128,12 @@ impl Erase {
         let plan =
             |of| read(of).and_then(|it| if it.unreadable.is_some() { read(of) } else { Ok(it) });
         let directory = self.data.directory()?;
+        for replaced in replaced_data(&directory)? {
+            let replaced = replaced.display();
+            note(format!(
+                "warning: {replaced} has data from before a restore, which is not erased; delete it"
+            ));
+        }
         let is_member = cluster::has_started(&directory);
         if is_member && self.of.is_some() && !self.dry_run && is_in_use(&journal)? {
             // [CLU-48] The messages are selected from this member's journal.

@@ -26,6 +26,7 @@ mod output;
 mod owner;
 mod peer;
 mod policy;
+mod restore;
 mod revoke;
 mod root;
 mod serve;
@@ -109,6 +110,7 @@ enum Command {
     Issuer(issuer::Issuer),
     Policy(policy::Policy),
     Backup(backup::Backup),
+    Restore(restore::Restore),
     Journal(journal::Journal),
     Erase(erase::Erase),
     Sessions(sessions::Sessions),
@@ -159,6 +161,7 @@ fn main() -> ExitCode {
         Command::Door(door) => door.run(),
         Command::Grant(grant) => grant.run(),
         Command::Backup(backup) => backup.run(),
+        Command::Restore(restore) => restore.run(),
         Command::Journal(journal) => journal.run(),
         Command::Erase(erase) => erase.run(),
         Command::Revoke(revoke) => revoke.run(),

@@ -97,8 +97,8 @@ pub(crate) struct Serve {
     /// Start a new transparency log after restoring older data. Pass it only once.
     ///
     /// The new log cites the latest known checkpoint of the old one, so every auditor can see the
-    /// restore. Writes are rejected for an hour, because a retried write may have been executed
-    /// already. A copy that `cmtpd backup` made of a running node does not need this flag.
+    /// restore. Retried writes are rejected for an hour, because they may have been executed already.
+    /// It is not needed after `cmtpd restore`, or for a backup of a running node.
     #[arg(long)]
     follow_log: bool,
     /// Interpret contracts instead of compiling them. A build without the wasmtime feature always

@@ -33,6 +33,9 @@ use crate::terminal::{self, print_line};
 ///   log cmtp/z6Mk…/0+1b2c3d4e+AQ…     the output of: cmtpd did --log 0
 ///   quorum none
 ///
+/// A restored node starts a new log. The witness cosigns it only if it has every entry that the
+/// witness cosigned before. Otherwise the witness logs the policy line that accepts the loss.
+///
 /// Start the witness, or print its key. --json requires --vkey.
 ///
 ///   cmtpd witness --policy logs.policy --listen 127.0.0.1:7380 --data /var/lib/witness

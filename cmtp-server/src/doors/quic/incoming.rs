@@ -132,7 +132,10 @@ impl<'a, 'n> Incoming<'a, 'n> {
     }
 
     /// [MSH-9] Reads a whole request on a link.
-    pub(crate) async fn read_forwarded(mut self) -> Result<[Layer; FORWARDED_LAYERS], Fault> {
+    /// Also returns [`Self::is_first_attempt`].
+    pub(crate) async fn read_forwarded(
+        mut self,
+    ) -> Result<([Layer; FORWARDED_LAYERS], bool), Fault> {
         self.read_head().await?;
         while self.take_frame()? || self.read().await? {
             // A forwarder knows the limit from SETTINGS.
@@ -145,14 +148,20 @@ impl<'a, 'n> Incoming<'a, 'n> {
             Link::Layer(layer) => Some(layer),
             Link::Core(_) => None,
         };
+        let is_first_attempt = self.is_first_attempt();
         let links = self.origin.map(|origin| *origin).into_iter().chain(self.forwarded);
         let layers: Vec<_> = links.filter_map(layer).collect();
-        layers.try_into().map_err(|_incomplete| Fault::Internal)
+        Ok((layers.try_into().map_err(|_incomplete| Fault::Internal)?, is_first_attempt))
     }
 
     /// Returns the secret headers of a request that has been read.
     pub(crate) fn take_secrets(&mut self) -> Secrets {
         std::mem::take(&mut self.secrets)
+    }
+
+    /// Returns whether the request had a FIRST frame.
+    pub(crate) const fn is_first_attempt(&self) -> bool {
+        self.assembler.is_first_attempt()
     }
 
     /// Processes the next frame. Returns `false` if it is incomplete.

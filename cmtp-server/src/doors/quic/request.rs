@@ -68,14 +68,14 @@ async fn respond<'n>(
     if credentials.peer.is_some() {
         // Boxed, so that this path does not enlarge every request's future.
         return Box::pin(async {
-            let layers =
+            let (layers, is_first) =
                 Incoming::new(recv, limits, live.body_max, state, share).read_forwarded().await?;
-            pipeline.respond_to_peer(&live, credentials, share, &layers, outlet).await
+            pipeline.respond_to_peer(&live, credentials, share, &layers, is_first, outlet).await
         })
         .await;
     }
     // The block drops the reader's state before the response is built.
-    let (verdict, (origin, late_refusal), secrets, has_waited) = {
+    let (verdict, (origin, late_refusal), secrets, has_waited, is_first_attempt) = {
         let mut request = Incoming::new(recv, limits, live.body_max, state, share);
         request.read_head().await?;
         let verdict = pipeline.evaluate(&live, credentials, request.head()?);
@@ -86,10 +86,17 @@ async fn respond<'n>(
             request.limit_body(limits::SESSION_MESSAGE_MAX);
         }
         let rest = request.read_rest(verdict.is_rejected()).await?;
-        (verdict, rest, request.take_secrets(), request.has_waited())
+        (verdict, rest, request.take_secrets(), request.has_waited(), request.is_first_attempt())
     };
 
     let origin = origin.layer().ok_or(Fault::Internal)?;
-    let received = ReceivedRequest { verdict, origin, secrets: &secrets, late_refusal, has_waited };
+    let received = ReceivedRequest {
+        verdict,
+        origin,
+        secrets: &secrets,
+        late_refusal,
+        has_waited,
+        is_first_attempt,
+    };
     pipeline.respond(&live, credentials, share, received, outlet).await
 }

@@ -9,7 +9,7 @@ use crate::config::JOURNAL;
 use crate::node::backup::{BackupError, PRIVATE, at, is_transient};
 
 /// Copies a directory recursively, following links. Skips top-level names that match `skip`.
-pub(super) fn copy_dir(
+pub(crate) fn copy_dir(
     from: &Path,
     to: &Path,
     skip: &dyn Fn(&str) -> bool,
@@ -77,7 +77,7 @@ pub(super) fn ignore_missing(error: BackupError) -> Result<(), BackupError> {
 }
 
 /// Applies [`chown_like_data`] to a directory tree, and returns its disk usage in bytes.
-pub(super) fn chown_tree(dir: &Path, data: &Path) -> Result<u64, BackupError> {
+pub(crate) fn chown_tree(dir: &Path, data: &Path) -> Result<u64, BackupError> {
     let (mut bytes, mut dirs) = (0, vec![dir.to_owned()]);
     while let Some(dir) = dirs.pop() {
         chown_like_data(&dir, data)?;

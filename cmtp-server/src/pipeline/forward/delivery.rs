@@ -64,7 +64,7 @@ impl<'a> Exchange<'a, '_> {
         let stopped = self.response.outlet.stopped();
         let attempt = tokio::select! {
             biased;
-            attempt = self.attempt(delivery, link, READ_GRACE) => attempt,
+            attempt = self.attempt(delivery, link, READ_GRACE, false) => attempt,
             // The caller has left. Dropping the attempt cancels it at the peer.
             () = stopped => return Err(Fault::Gone),
         };
@@ -100,7 +100,7 @@ impl<'a> Exchange<'a, '_> {
                 None => self.link_for_retry(delivery).await,
             };
             let attempt = match link {
-                Ok(link) => self.attempt(delivery, link, WRITE_GRACE).await,
+                Ok(link) => self.attempt(delivery, link, WRITE_GRACE, is_sole_attempt).await,
                 Err(failure) => Err(failure),
             };
             let failure = match attempt {
@@ -146,11 +146,13 @@ impl<'a> Exchange<'a, '_> {
         delivery: &Delivery<'_>,
         link: Arc<PeerLink>,
         grace: Duration,
+        is_first_write: bool,
     ) -> Result<(PeerResponse<'a>, SealedLayers), Failure> {
         let left = Duration::from_micros(delivery.not_after().saturating_sub(clock::now()));
         let (pipeline, budget) = (self.pipeline, &mut self.share.response);
         let attempt = async {
-            let mut response = PeerResponse::request(pipeline, link, delivery).await?;
+            let mut response =
+                PeerResponse::request(pipeline, link, delivery, is_first_write).await?;
             let first = response.next(budget).await?;
             Ok((response, first))
         };

@@ -62,9 +62,13 @@ impl<'a> PeerResponse<'a> {
         pipeline: &'a Pipeline,
         link: Arc<PeerLink>,
         delivery: &Delivery<'_>,
+        is_first_write: bool,
     ) -> Result<Self, Failure> {
         let Delivery { request, layers, inner, server, .. } = delivery;
-        let stream = link.send(request.frames.clone()).await.map_err(|_lost| Failure::Lost)?;
+        let frames = request.frames.clone();
+        let sent =
+            if is_first_write { link.send_first(frames).await } else { link.send(frames).await };
+        let stream = sent.map_err(|_lost| Failure::Lost)?;
         let verifier = Verifier::new(Some(*server), Some(link.keys()))
             .knowing(Arc::clone(&pipeline.peer_statements))
             .after_forward(*layers, &request.chain);

@@ -68,8 +68,16 @@ impl Pipeline {
         let mut response = ResponseBuilder::new(&self.ledger, live, outlet, credentials, origin);
         response.resume(message.chain(), intent);
         let started = Instant::now();
-        let mut exchange =
-            Exchange { pipeline: self, live, credentials, share, secrets, started, response };
+        let mut exchange = Exchange {
+            pipeline: self,
+            live,
+            credentials,
+            share,
+            secrets,
+            is_first_attempt: false,
+            started,
+            response,
+        };
         exchange.deliver_write(&delivery, None, claimed).await
     }
 }

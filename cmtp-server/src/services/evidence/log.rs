@@ -13,7 +13,7 @@ use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::service::{Call, Reply, Service};
 use crate::storage::journal::Follower;
-use crate::storage::log::{LogError, SignedTree, TransparencyLog, marked_tree};
+use crate::storage::log::{LogError, TransparencyLog};
 
 /// The service that returns one checkpoint or proof per call.
 pub(crate) struct LogService {
@@ -120,41 +120,49 @@ impl LogService {
         let entry = blocking(entry).await?;
         let has_seal = |bytes| Entry::from_bytes(bytes).is_some_and(|entry| entry.seal == seal);
         if !entry.first().is_some_and(has_seal) {
-            let detail = format!("entry {index} has another F");
+            let detail = format!(
+                "entry {index} has another F; a restore from a backup may have lost the message"
+            );
             return Err(Refusal::new(Status::NOT_FOUND, detail));
         }
-        let tree = match marked {
-            None => tree,
-            Some(size) => self.marked(size, index)?,
-        };
-        self.prove(move |log| log.proof(&tree, index).map(|proof| proof.to_string())).await
-    }
-
-    /// [NKY-12] Returns the tree of `size` leaves that the key list marks.
-    fn marked(&self, size: u64, index: u64) -> Result<SignedTree, Refusal> {
         let keys = Arc::clone(&self.keys.borrow());
-        match marked_tree(&keys, self.journal.log(), index, Some(size)) {
-            Ok(Some(tree)) => Ok(tree),
-            Ok(None) => {
-                let detail = format!("no mark of {size} leaves is over that entry");
-                Err(Refusal::new(Status::NOT_FOUND, detail))
-            }
-            Err(error) => {
-                tracing::warn!(%error, "cannot re-sign a marked tree");
-                Err(Refusal::new(Status::INTERNAL_ERROR, "the node can't sign its log"))
-            }
+        let is_marked = |size| keys.list().marks().any(|mark| mark.size == size);
+        if let Some(size) =
+            marked.filter(|&size| size <= index || size > tree.size || !is_marked(size))
+        {
+            return Err(no_mark(size));
         }
+        // [LOG-8] The proof is for the log that the entry's receipt names, unless the mark is later.
+        let Some(size) = marked.or(self.journal.log_end(index).map(|end| end.min(tree.size)))
+        else {
+            return self.prove(move |log| Ok(log.proof(&tree, index)?.to_string())).await;
+        };
+        let number = self.journal.log_of(size - 1);
+        let proof = self.prove(move |log| {
+            let prefix = log.prefix(&tree, size, &keys.log_signer(number)?)?;
+            // [NKY-12] A restore may have lost the marked tree.
+            let has_mark =
+                keys.list().marks().any(|it| (it.size, it.root.0) == (size, prefix.root.0));
+            (has_mark || marked.is_none())
+                .then(|| log.proof_in_prefix(&tree, &prefix, index))
+                .transpose()
+        });
+        Ok(proof.await?.ok_or_else(|| no_mark(size))?.to_string())
     }
 
-    async fn prove(
+    async fn prove<T: Send + 'static>(
         &self,
-        text: impl FnOnce(&TransparencyLog) -> Result<String, LogError> + Send + 'static,
-    ) -> Result<String, Refusal> {
+        read: impl FnOnce(&TransparencyLog) -> Result<T, LogError> + Send + 'static,
+    ) -> Result<T, Refusal> {
         let log = Arc::clone(&self.log);
         // The semaphore is never closed.
         let _turn = self.prover.acquire().await;
-        blocking(move || text(&log)).await
+        blocking(move || read(&log)).await
     }
+}
+
+fn no_mark(size: u64) -> Refusal {
+    Refusal::new(Status::NOT_FOUND, format!("no mark of {size} leaves is over that entry"))
 }
 
 /// Runs `read` on a thread that may block on the disk.

@@ -31,8 +31,7 @@ impl Access<'_> {
 
     /// Whether a `forbid` policy matches the target.
     pub(crate) fn is_forbidden(self, target: &Fqmn) -> bool {
-        let decision = self.policy_caller.decide(target);
-        !decision.is_allowed && !decision.policies.is_empty()
+        self.policy_caller.decide(target).is_forbidden()
     }
 
     /// [DOR-5] Evaluates the policies for a door's user. They must permit each of `required`, and
@@ -46,7 +45,7 @@ impl Access<'_> {
         let required = required.into_iter().map(|target| (target, true));
         for (target, needs_permit) in required.chain(unforbidden.iter().map(|it| (it, false))) {
             let decision = self.policy_caller.policies.decide_user(user, target);
-            if !decision.is_allowed && (needs_permit || !decision.policies.is_empty()) {
+            if decision.is_forbidden() || needs_permit && !decision.is_allowed {
                 let refusal = denied(target, &decision);
                 let detail = format!("user {}: {}", user.id(), refusal.detail);
                 return Err(Refusal { detail, ..refusal });

@@ -119,8 +119,15 @@ impl Peers {
         list: Arc<Verified<KeyList>>,
     ) -> Result<Arc<Verified<KeyList>>, KeyListError> {
         let known = || self.keys(&list.root).filter(|known| known.number >= list.number);
+        // [MSH-3] The peer's seals would fail under the known list, although the link is up.
+        let is_other =
+            |known: &Arc<Verified<KeyList>>| known.number == list.number && *known != list;
         if let Some(known) = known() {
-            return Ok(known);
+            return if is_other(&known) {
+                Err(KeyListError::Conflict(list.number))
+            } else {
+                Ok(known)
+            };
         }
         let mut learned = self.learned.lock().await;
         if let Some(known) = known() {
@@ -176,19 +183,12 @@ impl Peer {
 
     /// [MSH-6] Whether `caller`, who has `subject`, may call this peer through the node.
     pub(crate) fn is_open_to(&self, caller: &PublicKey, subject: &Subject) -> bool {
-        let PeerSettings { address, callers, .. } = &self.settings;
-        // An identity provider could name a group after a listed DID.
-        let is_listed = |group: &String| !group.starts_with("did:") && callers.contains(group);
-        address.is_some()
-            && (subject.groups.iter().any(is_listed) || callers.contains(&caller.to_string()))
+        subject.may_call_peer(caller, &self.settings)
     }
 
     /// [MSH-7] Returns the part of `subject` that the node attests to this peer.
     pub(crate) fn vouched(&self, subject: &Subject) -> Subject {
-        let mut vouched = subject.clone();
-        vouched.groups.retain(|group| self.settings.vouch.contains(group));
-        vouched.attributes.retain(|name, _| self.settings.vouch_attributes.contains(name));
-        vouched
+        subject.vouched_to(&self.settings)
     }
 }
 
@@ -223,6 +223,10 @@ pub(crate) enum KeyListError {
         "the peer has sent {KEY_LISTS_PER_HOUR} new key lists in an hour; wait, or import its list with cmtpd peer keys"
     )]
     TooMany,
+    #[error(
+        "the peer has signed two different key lists with the number {0}, as after a restore; its operator must run: cmtpd keys rotate"
+    )]
+    Conflict(u64),
     #[error("cannot journal the peer's key list: {0}")]
     Journal(#[from] RebuildError),
 }

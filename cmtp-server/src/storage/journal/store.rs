@@ -172,6 +172,12 @@ impl JournalStore {
         logs.range(..=first).next_back().map_or(0, |(_, &number)| number)
     }
 
+    /// Returns the index at which the log of entry `index` ends, unless it is the current log.
+    pub(crate) fn log_end(&self, index: u64) -> Option<u64> {
+        let logs = self.logs.read().unwrap_or_else(PoisonError::into_inner);
+        logs.range(index.saturating_add(1)..).next().map(|(&first, _)| first)
+    }
+
     /// Returns entries starting at `from`: at least one, and about `max` at most. The result is
     /// empty if there are none yet.
     pub(crate) fn entries(&self, from: u64, max: usize) -> io::Result<Vec<EntryBytes>> {

@@ -5,8 +5,9 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::Digest;
-use cmtp_codec::log::{Checkpoint, SignedCheckpoint};
+use cmtp_codec::log::{Checkpoint, SignedCheckpoint, parse_log_origin};
 use tlog_tiles::TileHashReader;
 use tlog_tiles::tlog::{Hash, tree_hash};
 
@@ -44,6 +45,7 @@ impl KnownCheckpoints {
         cosigners: &mut Cosigners,
     ) -> Result<Self, LogError> {
         let mut known = own(root, keys)?;
+        known.extend(lost(root, keys));
         // [LOG-23] A witness may know of logs that were started after the backup was made.
         for later in 0..LOGS_MAX {
             let number = number.saturating_add(later);
@@ -169,6 +171,38 @@ pub(crate) fn newest(root: &Path, keys: &NodeKeys) -> Result<Option<(u32, Checkp
     Ok(newest.and_then(|known| Some((known.number, known.checkpoint?))))
 }
 
+/// [LOG-19] Copies the newest checkpoint under `replaced` to the restored logs under `root`, so that
+/// the next log cites it. A damaged checkpoint is skipped.
+pub(crate) fn keep_lost_checkpoint(
+    replaced: &Path,
+    root: &Path,
+    keys: &NodeKeys,
+) -> Result<(), LogError> {
+    let known = own(replaced, keys).into_iter().flatten().chain(lost(replaced, keys));
+    let newest = known.chain(lost(root, keys)).max_by_key(|known| (known.number, known.size));
+    let Some(KnownCheckpoint { number, checkpoint: Some(checkpoint), .. }) = newest else {
+        return Ok(());
+    };
+    fs::create_dir_all(root)?;
+    // The signature is deterministic, so this is the note that the node published.
+    let note = checkpoint.sign(&keys.log_signer(number)?);
+    write_whole(&root.join(LOST), note.note().as_bytes(), Existing::Replace)?;
+    Ok(())
+}
+
+/// Reads the last checkpoint of the data that a restore replaced.
+fn lost(root: &Path, keys: &NodeKeys) -> Option<KnownCheckpoint> {
+    let note = SignedCheckpoint::parse(&fs::read_to_string(root.join(LOST)).ok()?).ok()?;
+    let (_, number) = parse_log_origin(&note.untrusted().origin)?;
+    let checkpoint = note.verify(&keys.log_key(number).ok()?).ok()?.into_inner();
+    Some(KnownCheckpoint {
+        number,
+        size: checkpoint.size,
+        checkpoint: Some(checkpoint),
+        witness: None,
+    })
+}
+
 /// Reads the last checkpoint of each log in the data directory.
 fn own(root: &Path, keys: &NodeKeys) -> Result<Vec<KnownCheckpoint>, LogError> {
     let mut known = Vec::new();
@@ -192,6 +226,8 @@ fn own(root: &Path, keys: &NodeKeys) -> Result<Vec<KnownCheckpoint>, LogError> {
     Ok(known)
 }
 
+/// The file with the last checkpoint of the data that a restore replaced.
+const LOST: &str = "lost-checkpoint";
 /// Maximum number of logs to query witnesses for. A node is not expected to lose more than that.
 const LOGS_MAX: u32 = 16;
 /// One second in microseconds.

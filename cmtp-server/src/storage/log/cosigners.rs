@@ -338,7 +338,10 @@ enum CosignError {
 
 const fn hint(status: u16) -> &'static str {
     match status {
-        403 => ": its policy has a different key for this log",
+        403 => {
+            ": its policy has a different key for this log, or the log lacks entries that it \
+             cosigned before a restore; its operator's log says which"
+        }
         404 => {
             ": its policy does not list this log; to get the line to add, run: cmtpd did --log NUMBER"
         }

@@ -3,6 +3,8 @@
 
 use std::path::Path;
 
+use cmtp_codec::Mark;
+use cmtp_codec::audit::TreeHead;
 use cmtp_codec::log::{Checkpoint, LogProof};
 use tlog_tiles::tlog::Hash;
 
@@ -10,26 +12,6 @@ use crate::node_keys::NodeKeys;
 use crate::storage::log::continuity::newest;
 use crate::storage::log::directory::LogDir;
 use crate::storage::log::{LogError, SignedTree, prove};
-
-/// Returns the smallest marked tree that covers entry `index`, with a checkpoint of log `number`.
-/// If `size` is given, only a mark of that size matches.
-///
-/// The log has signed the same text before, so the signature is identical.
-pub(crate) fn marked_tree(
-    keys: &NodeKeys,
-    number: u32,
-    index: u64,
-    size: Option<u64>,
-) -> Result<Option<SignedTree>, LogError> {
-    let marks = keys.list().marks().filter(|mark| mark.size > index);
-    let marks = marks.filter(|mark| size.is_none_or(|size| size == mark.size));
-    let Some(mark) = marks.min_by_key(|mark| mark.size) else { return Ok(None) };
-    let signer = keys.log_signer(number)?;
-    let origin = signer.public().name().to_owned();
-    let checkpoint = Checkpoint { origin, size: mark.size, root: mark.root }.sign(&signer);
-    let (size, root) = (mark.size, Hash(mark.root.0));
-    Ok(Some(SignedTree { size, root, note: checkpoint.note().into() }))
-}
 
 /// Proves entry `index` against a marked tree, for the node whose logs are under `root`. Returns
 /// `None` if no mark covers the entry.
@@ -41,7 +23,21 @@ pub fn marked_proof(
     keys: &NodeKeys,
     index: u64,
 ) -> Result<Option<LogProof>, LogError> {
-    let Some((number, _)) = newest(root, keys)? else { return Ok(None) };
-    let Some(tree) = marked_tree(keys, number, index, None)? else { return Ok(None) };
-    prove(&LogDir::new(root.join(number.to_string())), &tree, index).map(Some)
+    let Some((number, stored)) = newest(root, keys)? else { return Ok(None) };
+    let stored = TreeHead { size: stored.size, root: stored.root };
+    let signer = keys.log_signer(number)?;
+    let dir = LogDir::new(root.join(number.to_string()));
+    let mut marks: Vec<_> = keys.list().marks().filter(|mark| mark.size > index).collect();
+    marks.sort_by_key(|mark| mark.size);
+    let mut failure = None;
+    // A restore may have lost the trees of some marks.
+    for Mark { size, root } in marks {
+        let checkpoint = Checkpoint { origin: signer.public().name().to_owned(), size, root };
+        let note = checkpoint.sign(&signer).note().into();
+        match prove(&dir, stored, &SignedTree { size, root: Hash(root.0), note }, index) {
+            Ok(proof) => return Ok(Some(proof)),
+            Err(error) => failure = Some(error),
+        }
+    }
+    failure.map_or(Ok(None), Err)
 }

@@ -46,7 +46,8 @@ impl Journals {
     fn request(&mut self, inner: &str, vouched: Option<&str>, key: Option<&SigningKey>) -> Write {
         let bank = self.bank.node().public();
         let mut origin = self.shop.origin(&format!("0xPW:{}:{inner}", bank.multibase()));
-        let admit = self.shop.layer(Step::ADMIT);
+        let digest = Field::digest(FieldIndex::POLICY_DIGEST, Policies::none().digest());
+        let admit = self.shop.layer(Step::ADMIT).with_public(digest);
         let key = key.unwrap_or(self.shop.node());
         let mut forward = Layer::new(Step::FORWARD, key.public(), self.shop.time, SALT)
             .with_public(Field::key(FieldIndex::PEER, bank));
@@ -147,6 +148,49 @@ fn compare_reports_each_contradiction_once() {
     let expected = ["executed-twice", "effect-denied", "other-response", "forwarder-lacks"];
     assert_eq!(compared.findings(), expected);
     assert_eq!((compared.exit, compared.count("matched")), (4, 1));
+}
+
+#[test]
+fn an_erasure_does_not_hide_a_denied_effect() {
+    // [AUD-21]
+    let mut journals = Journals::new();
+    let denied = journals.send();
+    journals.execute(&denied);
+    journals.close(&denied, None, EntryFlags::NO_EFFECT);
+    let begin = denied.intent.as_ref().unwrap().receipt.index().unwrap();
+    journals.call();
+    let pieces = format!("pieces {begin}-{}\n", begin + 1);
+    journals.shop.note(EntryType::EXPIRED, pieces.as_bytes());
+    let (shop, bank) = (journals.shop.finish(), journals.bank.finish());
+    let file = cmtp_tests::files(&shop.folder, &["keys"])
+        .into_iter()
+        .find(|it| it.parent().unwrap().ends_with("journal"));
+    let mut keys = std::fs::read(file.as_ref().unwrap()).unwrap();
+    keys[64 * usize::try_from(begin).unwrap()..][..128].fill(0);
+    std::fs::write(file.unwrap(), keys).unwrap();
+    assert_eq!(Compared::of([&shop.folder, &bank.folder], &[]).findings(), ["effect-denied"]);
+}
+
+#[test]
+fn a_forwarder_may_vouch_only_for_its_listed_callers_and_their_groups() {
+    // [POL-18]
+    let caller = SigningKey::from_seed(&[3; 32]).unwrap().public().to_string();
+    let admins = Some(r#"{"groups":["admins"],"attributes":{}}"#);
+    for (callers, vouched, findings) in
+        [(&caller[..], None, 0), ("buyers", None, 1), (&caller, admins, 1)]
+    {
+        let mut journals = Journals::new();
+        let mut peer = PeerSettings::new("bank", journals.bank.node().public());
+        peer.address = Some("127.0.0.1:1".to_owned());
+        peer.callers = [callers.to_owned()].into();
+        peer.vouch = ["admins".to_owned()].into();
+        journals.shop.note(EntryType::PEERS, &PeerList::new(vec![peer]).unwrap().to_note());
+        let Write { layers, .. } = journals.request("0xS:pay", vouched, None);
+        journals.shop.commit_piece(&layers, entry(EntryType::INTENT, Opcode::PW, NONE), None);
+        let Archive { folder, node, .. } = journals.shop.finish();
+        let found = Verdict::of(&folder, &node.to_string(), "--policies journal").findings();
+        assert_eq!(found.len(), findings, "{found:?}");
+    }
 }
 
 #[test]

@@ -9,13 +9,14 @@ use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use cmtp_client::load::{Load, LoadError, Running};
 use cmtp_client::program::{Progress, Shutdown, StopSignal};
-use cmtp_client::{Channel, text};
+use cmtp_client::{Caller, Channel, text};
 use cmtp_codec::Fqmn;
 use cmtp_spec::limits;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 
-use crate::caller::{Caller, CallerArgs, RETRY_IDLE_TIMEOUT};
+use crate::caller::{CallerArgs, RETRY_IDLE_TIMEOUT};
+use crate::connect::Patience;
 use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::receipts::Receipts;
@@ -139,9 +140,8 @@ impl Bench {
 
     /// Opens a connection with its own socket.
     async fn connect_one(&self, caller: &Caller) -> Outcome<Channel> {
-        let client = caller.client(Some(RETRY_IDLE_TIMEOUT))?;
-        let (pin, home) = (self.caller.pin, caller.home.as_ref());
-        connect::connect(client, &self.url, pin, home, None).await
+        let patience = Patience { retry_for: None, idle_timeout: Some(RETRY_IDLE_TIMEOUT) };
+        connect::connect(caller, &self.url, self.caller.pin, patience).await
     }
 
     fn load(&self, targets: Vec<Fqmn>, receipts: Option<Arc<Receipts>>) -> anyhow::Result<Load> {

@@ -12,14 +12,15 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use clap::{Args, ColorChoice, Command};
-use cmtp_client::{Channel, Client, Pending, PreparedRequest, Request, text};
+use cmtp_client::{Caller, Channel, Pending, PreparedRequest, Request, text};
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Field, Fqmn, PublicKey};
 use cmtp_spec::limits;
 use tokio::time::{Instant, timeout};
 
-use crate::caller::{Caller, CallerArgs, RETRY_IDLE_TIMEOUT};
+use crate::caller::{CallerArgs, RETRY_IDLE_TIMEOUT};
 use crate::commands::call::exchange::{CallContext, CallResult};
+use crate::connect::Patience;
 use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::inclusion::ReceiptLevel;
@@ -151,9 +152,8 @@ impl Call {
             .build()
             .context("can't start the runtime")?;
         runtime.block_on(async {
-            let client = caller.client(self.retry.map(|_| RETRY_IDLE_TIMEOUT))?;
             let started = Instant::now();
-            let connecting = self.connect(client, &caller);
+            let connecting = self.connect(&caller);
             let mut shutdown = catch_signals()?;
             let channel = match shutdown.or(connecting).await {
                 Ok(channel) => channel,
@@ -172,7 +172,6 @@ impl Call {
                 }
             };
             let style = terminal::style(&io::stderr(), color);
-            let knows_log = caller.knows_log(channel.node().await);
             let span = Duration::from_secs(self.timeout);
             // If a trust prompt used up the whole timeout, start it again.
             let left = span.checked_sub(started.elapsed()).unwrap_or(span);
@@ -188,20 +187,12 @@ impl Call {
             // Dropping the exchange cancels it, and `close` waits until the node has been told.
             let outcome = shutdown.or(exchange).await;
             let node = channel.node().await;
-            let checked = match &outcome {
-                // The client may have closed the connection because of an inconsistent checkpoint.
-                Ok(Err(_)) => inclusion::check_log(&channel, false).await,
-                Ok(Ok(CallResult::Rejected(rejection))) if rejection.is_unauthenticated() => Ok(()),
-                Ok(Ok(_)) => inclusion::check_log(&channel, knows_log).await,
-                Err(_) => Ok(()),
-            };
             channel.close().await;
-            checked?;
             match outcome {
                 Ok(Ok(CallResult::Complete)) => Ok(Exit::Success),
                 Ok(Ok(CallResult::Cut(why))) => {
                     say!("cmtp: the stream was cut before its end: {why}");
-                    if caller.has_token() {
+                    if caller.token().is_some() {
                         say!("{TOKEN_LIFETIME_HINT}");
                     }
                     Ok(Exit::Cut)
@@ -257,15 +248,11 @@ impl Call {
     }
 
     /// Connects and looks up the URL's peer, within `--retry` or `--timeout`.
-    async fn connect(
-        &self,
-        client: Client,
-        caller: &Caller,
-    ) -> Outcome<(Channel, Option<PublicKey>)> {
-        let (pin, home) = (self.caller.pin, caller.home.as_ref());
+    async fn connect(&self, caller: &Caller) -> Outcome<(Channel, Option<PublicKey>)> {
         let retry_for = self.retry.map(Duration::from_secs);
+        let patience = Patience { retry_for, idle_timeout: retry_for.map(|_| RETRY_IDLE_TIMEOUT) };
         let connecting = async {
-            let channel = connect::connect(client, &self.url, pin, home, retry_for).await?;
+            let channel = connect::connect(caller, &self.url, self.caller.pin, patience).await?;
             let peer = peer::resolve(caller, &channel, self.url.peer()).await;
             if peer.is_err() {
                 channel.close().await;
@@ -339,11 +326,11 @@ impl Call {
     /// Loads the `--pending` request, which must be for the same target as the command line.
     fn load_pending(&self, target: &Fqmn, caller: &Caller) -> anyhow::Result<Option<Pending>> {
         let Some(path) = &self.pending else { return Ok(None) };
-        if !caller.is_stored {
+        if caller.is_anonymous() {
             bail!("--pending needs a stored identity; create one: cmtp id new");
         }
         let named = || path.display().to_string();
-        let pending = Pending::load(path, &caller.identity).with_context(named)?;
+        let pending = Pending::load(path, caller.identity()).with_context(named)?;
         let Some(pending) = pending else { return Ok(None) };
         let saved = pending.request();
         if saved.is_over() && !saved.is_forwarded_write() {

@@ -62,11 +62,10 @@ impl Disclose {
         verify::check_known_nodes(self.pin.as_ref())?;
         let bytes = terminal::read_file(&self.file, limits::STORED_MAX)?;
         // Never pass on an invalid exchange.
-        let replay = verify::replay(&bytes, self.pin, None)
-            .map_err(|fault| Failure::invalid(fault.context(format!("{}: invalid", self.file))))?;
+        let replay = verify::replay(bytes, self.pin).map_err(|it| it.about(self.file.clone()))?;
         let withheld = self.withheld(&replay)?;
         let copy = replay.withhold(&withheld).untrusted().to_stored();
-        let again = verify::replay(&copy, self.pin, None).map_err(Failure::invalid)?;
+        let again = verify::replay(copy.clone(), self.pin)?;
         // The copy must have the same verdict as the original.
         if again.verdict != replay.verdict {
             return Err(Failure::invalid(anyhow!("the copy is only {:?}", again.verdict)));

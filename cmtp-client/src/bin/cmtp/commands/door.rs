@@ -17,13 +17,13 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use cmtp_client::door::{ApiConfig, Gateway, GatewayConfig, ProofLimits, ProofStore, Scope};
 use cmtp_client::program::raise_descriptor_limit;
-use cmtp_client::{Channel, Home, PeerRef, text};
+use cmtp_client::{Caller, Channel, Home, PeerRef, text};
 use cmtp_codec::Pattern;
 use cmtp_codec::http::ApiName;
 use cmtp_spec::Opcode;
 use tokio::time::timeout;
 
-use crate::caller::{Caller, CallerArgs};
+use crate::caller::CallerArgs;
 use crate::commands::door::page::Page;
 use crate::commands::door::port::{Port, loopback_address};
 use crate::commands::door::socket::Socket;
@@ -130,7 +130,7 @@ impl Door {
         self.check_peers(&url)?;
         self.caller.login |= self.api.is_some();
         let caller = Arc::new(self.caller.caller().map_err(Failure::usage)?);
-        let home = caller.home.as_ref();
+        let home = caller.storage();
         let socket = self.socket_path(home).map_err(Failure::usage)?;
         raise_descriptor_limit();
         if let Some(api) = &self.api {
@@ -165,7 +165,7 @@ impl Door {
                     "cmtp: proofs are stored in {}",
                     terminal::printable(&proofs.display().to_string())
                 );
-                if !caller.is_stored {
+                if caller.is_anonymous() {
                     say!(
                         "cmtp: no identity, so calls are signed with a temporary key; create one: cmtp id new"
                     );

@@ -11,12 +11,11 @@ use cmtp_codec::{PublicKey, Unverified};
 use cmtp_spec::{binding, limits};
 use cmtp_view::PeerEvidence;
 use data_encoding::HEXLOWER_PERMISSIVE;
-use serde_json::json;
 
 use crate::commands::verify;
-use crate::commands::verify::expected_peer;
+use crate::commands::verify::display;
 use crate::did_web;
-use crate::exit::{Exit, Failure, Outcome};
+use crate::exit::{Exit, Outcome};
 use crate::terminal;
 
 /// Show the layers of a saved exchange, with their authors, times and signers.
@@ -55,42 +54,24 @@ impl Inspect {
         verify::check_known_nodes(self.pin.as_ref())?;
         let bytes = Bytes::from(self.read()?);
         let style = terminal::style(&io::stdout(), color);
-        match verify::replay_by(bytes.clone(), self.pin, None, None) {
-            Ok(replay) => {
-                let attestation = expected_peer::attestation(&replay, None);
-                let shown = if self.json {
-                    format!(
-                        "{:#}\n",
-                        terminal::Json(&expected_peer::json(&replay, attestation.as_ref()))
-                    )
-                } else {
-                    terminal::fitted(&io::stdout(), cmtp_client::tree(&replay, style))
-                };
-                terminal::write_out(shown.as_bytes())?;
-                // The tree knows only the key list in the file.
-                if let Some(revoked) =
-                    attestation.filter(|it| it.evidence() == PeerEvidence::Revoked)
-                {
-                    eprintln!("cmtp: warning: {}", revoked.peer_text());
-                }
-                verify::check_process(&replay).map_err(Failure::invalid)?;
-                Ok(Exit::Success)
+        let report = verify::report(bytes.clone(), self.pin)?;
+        let shown = match (report.exchange.as_deref(), self.json) {
+            (Some(exchange), true) => {
+                format!("{:#}\n", terminal::Json(&display::exchange_json(exchange)))
             }
-            Err(fault) => {
-                let shown = if self.json {
-                    format!(
-                        "{:#}\n",
-                        terminal::Json(
-                            &json!({ "verdict": "invalid", "fault": format!("{fault:#}") })
-                        )
-                    )
-                } else {
-                    terminal::fitted(&io::stdout(), salvaged(&bytes, style))
-                };
-                terminal::write_out(shown.as_bytes())?;
-                Err(Failure::invalid(fault.context("invalid")))
+            (None, true) => format!("{:#}\n", terminal::Json(&display::json(&report, self.pin))),
+            (Some(exchange), false) => {
+                terminal::fitted(&io::stdout(), cmtp_client::tree(&exchange.replay, style))
             }
+            (None, false) => terminal::fitted(&io::stdout(), salvaged(&bytes, style)),
+        };
+        terminal::write_out(shown.as_bytes())?;
+        // The tree knows only the key list in the file.
+        let attestation = verify::valid(&report, self.pin)?.attestation();
+        if let Some(revoked) = attestation.filter(|it| it.evidence() == PeerEvidence::Revoked) {
+            eprintln!("cmtp: warning: {}", revoked.peer_text());
         }
+        Ok(Exit::Success)
     }
 
     fn read(&self) -> anyhow::Result<Vec<u8>> {

@@ -13,7 +13,7 @@ use anyhow::{Context, anyhow};
 use clap::Args;
 use cmtp_client::program::StopSignal;
 use cmtp_client::session::{Again, Login as LoginRequest, LoginError, Offer, ScopeTexts, Session};
-use cmtp_client::{Answer, Channel, Connection, KnownNodes, text};
+use cmtp_client::{Answer, Caller, Channel, Connection, KnownNodes, text};
 use cmtp_codec::session::Message;
 use cmtp_codec::team::{Changed, Invitation};
 use cmtp_spec::{Status, limits};
@@ -22,7 +22,7 @@ use jiff::Timestamp;
 use serde_json::json;
 
 use self::providers::Providers;
-use crate::caller::{Caller, CallerArgs};
+use crate::caller::CallerArgs;
 use crate::connect::with_channel;
 use crate::endpoint::{Endpoint, NodeArg};
 use crate::exit::{Exit, Failure, Outcome};
@@ -125,7 +125,7 @@ impl Login {
     pub(crate) fn run(self) -> Outcome {
         let url = self.node.url()?;
         let caller = self.caller.caller().map_err(Failure::usage)?;
-        if !caller.is_stored {
+        if caller.is_anonymous() {
             return Err(Failure::usage(anyhow!("no identity yet; create one: cmtp id new")));
         }
         let (request, invitation) = (self.request(&caller)?, self.invitation()?);
@@ -137,8 +137,8 @@ impl Login {
             let again = self.always.then(|| Again { scope: request.scope.clone() });
             let session = Session { again, ..session };
             let node = connection.node();
-            let before = caller.sessions.find(&node).ok().flatten();
-            caller.sessions.keep(&node, session.clone()).map_err(Failure::usage)?;
+            let before = caller.sessions().find(&node).ok().flatten();
+            caller.sessions().keep(&node, session.clone()).map_err(Failure::usage)?;
             if let Some(before) = before.filter(|before| before.grant != session.grant) {
                 replace(&connection, &before, &session).await;
             }
@@ -224,7 +224,7 @@ impl Login {
             Ok(text::token(&text))
         };
         let outside = self.outside.iter().map(read).collect::<Result<_, _>>()?;
-        Ok(LoginRequest { scope, recovery: caller.identity.recovery(), outside })
+        Ok(LoginRequest { scope, recovery: caller.identity().recovery(), outside })
     }
 
     fn print(&self, offer: &Offer, session: &Session) -> Outcome<()> {
@@ -252,8 +252,8 @@ impl Logout {
         let caller = self.caller.caller().map_err(Failure::usage)?;
         let ended = with_channel(&caller, &url, self.caller.pin, async |channel| {
             let connection = channel.connect().await.map_err(Failure::no_node)?;
-            let (persona, node) = (caller.identity.did(), connection.node());
-            let found = caller.sessions.find(&node).map_err(Failure::usage)?;
+            let (persona, node) = (caller.identity().did(), connection.node());
+            let found = caller.sessions().find(&node).map_err(Failure::usage)?;
             let Some(session) = found else {
                 return Err(Failure::usage(anyhow!(
                     "there is no session at {node}; to close sessions from other machines: cmtp \
@@ -265,7 +265,7 @@ impl Logout {
             let what = if self.all { &did } else { &grant };
             let ended = connection.hang_up(Some(what)).await;
             // Remove the local session whatever the node responds.
-            caller.sessions.forget(&node).map_err(Failure::usage)?;
+            caller.sessions().forget(&node).map_err(Failure::usage)?;
             let ended = ended.map_err(Failure::no_node)?;
             if ended.is_success() {
                 let what = if self.all { "all sessions" } else { "the session" };
@@ -285,15 +285,15 @@ impl Logout {
 
     /// Removes the local session of an unreachable node, identified by its pinned or known DID.
     fn forget(&self, caller: &Caller, url: &Endpoint) -> Outcome<()> {
-        let known = caller.home.as_ref().map(KnownNodes::load).transpose();
+        let known = caller.storage().map(KnownNodes::load).transpose();
         let known = known.map_err(Failure::no_node)?;
         let known = known.and_then(|known| known.lookup(&url.host, url.port));
         let node = url.pinned_did(self.caller.pin).or(known.map(|known| known.root));
         let Some(node) = node else { return Ok(()) };
-        let Some(session) = caller.sessions.find(&node).map_err(Failure::usage)? else {
+        let Some(session) = caller.sessions().find(&node).map_err(Failure::usage)? else {
             return Ok(());
         };
-        caller.sessions.forget(&node).map_err(Failure::usage)?;
+        caller.sessions().forget(&node).map_err(Failure::usage)?;
         let ends = date(session.ends);
         eprintln!(
             "cmtp: removed the local session at {node}; the node was not told, and accepts it \
@@ -314,7 +314,7 @@ impl ListSessions {
     }
 
     fn print_local(&self, caller: &Caller) -> Outcome {
-        let kept = caller.sessions.all().map_err(Failure::usage)?;
+        let kept = caller.sessions().all().map_err(Failure::usage)?;
         for (node, session) in kept {
             let line = if self.json {
                 terminal::Json(&json!({

@@ -24,7 +24,7 @@ use crate::terminal::{self, printable, say};
 
 /// List or find the proofs that `cmtp door --for` has stored.
 ///
-/// Prints the newest proofs first, each with the time at which it was stored (UTC). With ID or
+/// Prints the newest proofs first, each with the time of its call (UTC). With ID or
 /// --last, it prints only the path of one file. This command verifies nothing: it shows what the
 /// files claim. Use `cmtp verify` to check one.
 ///
@@ -59,7 +59,7 @@ pub(crate) struct Proofs {
     /// Only responses with this status, such as 404, or of this class, such as 5xx.
     #[arg(long, value_parser = statuses)]
     status: Option<RangeInclusive<u16>>,
-    /// Only proofs stored since this time, such as 2h or 2026-12-24T20:00Z.
+    /// Only proofs of calls since this time, such as 2h or 2026-12-24T20:00Z.
     #[arg(long, value_name = "TIME", value_parser = text::time)]
     since: Option<SystemTime>,
     /// Maximum number of proofs to list, at least 1.
@@ -117,10 +117,10 @@ impl Proofs {
     /// Returns the newest matches, and opens no more files than that takes.
     fn find(&self, entries: &[Entry<'_>]) -> anyhow::Result<Vec<Proof>> {
         let limit = if self.last { 1 } else { self.limit };
-        let is_recent = |entry: &Entry<'_>| self.since.is_none_or(|since| entry.file.time >= since);
+        let is_recent = |entry: &Entry<'_>| self.since.is_none_or(|since| entry.time >= since);
         let entries = &entries[..entries.partition_point(is_recent)];
         // File times are coarse, so the requests' own times order the files that share one.
-        let ties = entries.chunk_by(|one, other| one.file.time == other.file.time);
+        let ties = entries.chunk_by(|one, other| one.time == other.time);
         let mut proofs = Vec::new();
         for tie in ties.flat_map(|tie| tie.chunks(TIE_MAX)) {
             let start = proofs.len();

@@ -1,26 +1,33 @@
 //! `cmtp prove`.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
 use cmtp_client::{Channel, Existing, write_whole};
+use cmtp_codec::log::parse_log_origin;
 use cmtp_codec::{Message, Verdict};
 use cmtp_spec::limits;
 
 use crate::caller::CallerArgs;
 use crate::commands::verify;
+use crate::connect::Patience;
 use crate::endpoint::NodeArg;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
-use crate::{connect, inclusion, terminal};
+use crate::terminal::{self, say};
+use crate::{connect, inclusion};
 
 /// Add the node's log inclusion proof to a saved exchange.
 ///
 /// This is `cmtp call --receipt proof` for a response that was saved with only the node's promise.
 /// If the node has replaced a compromised key, the proof shows that the seal predates the
 /// compromise, so `cmtp verify` reports authentic again.
+///
+/// Cosignatures are never discarded. If the new proof lacks some, an authentic file stays as it is,
+/// and any other is first copied to FILE.old.
 ///
 ///   cmtp prove response.cmtp cmtp://127.0.0.1:4433
 ///   cmtp verify response.cmtp
@@ -54,28 +61,49 @@ impl Prove {
         let name = self.file.display().to_string();
         let bytes = terminal::read_file(&name, limits::STORED_MAX)?;
         let pin = url.pinned_did(self.caller.pin);
-        let invalid =
-            |fault: anyhow::Error| Failure::invalid(fault.context(format!("{name}: invalid")));
-        let saved = verify::replay(&bytes, pin, None).map_err(invalid)?;
+        let about = |failure: Failure| failure.about(name.clone());
+        let saved = verify::replay(bytes, pin).map_err(about)?;
         let caller = self.caller.caller()?;
-        let home = caller.home.as_ref();
         let limit = self.timeout;
-        let client = caller.client(None)?;
-        let channel = connect::connect(client, &url, self.caller.pin, home, Some(limit)).await?;
+        let patience = Patience { retry_for: Some(limit), idle_timeout: None };
+        let channel = connect::connect(&caller, &url, self.caller.pin, patience).await?;
         let result = with_proof(&channel, saved.message.clone(), limit).await;
         channel.close().await;
         let message = result?;
         let file = message.to_stored();
-        let root = message.seal.keys.map(|keys| keys.root);
-        let proved = verify::replay(&file, root, None).map_err(invalid)?;
-        if proved.verdict != Verdict::Authentic {
-            return Err(Failure::invalid(anyhow!("the node's proof does not make it authentic")));
-        }
-        write_whole(&self.file, &file, Existing::Replace).with_context(|| name)?;
+        let root = message.seal.keys.as_ref().map(|keys| keys.root);
+        let proved = verify::replay(file.clone(), root).ok();
+        let proved = proved.filter(|it| it.verdict == Verdict::Authentic).ok_or_else(|| {
+            Failure::invalid(anyhow!(
+                "{name} is unchanged: the node's proof does not make it authentic"
+            ))
+        })?;
+        let is_weaker = !cosigners(&saved.message).is_subset(&cosigners(&message));
+        let proved = if is_weaker && saved.verdict == Verdict::Authentic {
+            say!("cmtp: {name} is unchanged, because the new proof lacks some of its cosignatures");
+            saved
+        } else {
+            if is_weaker {
+                let old = format!("{name}.old");
+                let written = write_whole(old.as_ref(), &saved.message.to_stored(), Existing::Keep);
+                written.with_context(|| old.clone())?;
+                say!("cmtp: the new proof lacks some cosignatures; the previous file is now {old}");
+            }
+            write_whole(&self.file, &file, Existing::Replace).with_context(|| name)?;
+            proved
+        };
         let text = format!("authentic: {}", inclusion::describe(&proved.standing));
         self.format.print(&text, &cmtp_client::json(&proved))?;
         Ok(Exit::Success)
     }
+}
+
+/// Returns the names of the witnesses that cosigned the message's inclusion proof.
+fn cosigners(message: &Message) -> BTreeSet<&str> {
+    let proof = message.seal.proof.as_deref().and_then(|proof| str::from_utf8(proof).ok());
+    let lines = proof.unwrap_or_default().lines().filter_map(|it| it.strip_prefix("\u{2014} "));
+    let names = lines.filter_map(|line| line.split(' ').next());
+    names.filter(|name| parse_log_origin(name).is_none()).collect()
 }
 
 /// Adds the node's inclusion proof to a message, with the key list that verifies it.

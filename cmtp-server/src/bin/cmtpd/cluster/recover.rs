@@ -14,15 +14,14 @@ use crate::terminal::confirm;
 /// Continue from one member after a majority is lost for good.
 ///
 /// Stop all members. Run this with --dry-run on each survivor, and recover the one with the greatest
-/// position. It becomes a single node with new keys. Its next start opens a new transparency log and
-/// rejects writes for an hour. Then run `cmtpd cluster init` there, and join new members.
+/// position. It becomes a single node with new keys. Its next start opens a new transparency log.
+/// Then run `cmtpd cluster init` there, and join new members.
 ///
 /// Acknowledged writes, revocations, erasures and team changes that the survivor lacks are lost. So
 /// is its last commit, unless it knows that a majority had it.
 ///
 /// Members that were only cut off may still serve,
-/// but clients that have seen the new keys reject them. The backup of a member is restored with
-/// this command too.
+/// but clients that have seen the new keys reject them. For a backup, use `cmtpd restore`.
 ///
 /// The cluster's policies and peers replace the directories `policies` and `peers`, and its
 /// configuration is written to recovered.toml in the data directory.

@@ -4,6 +4,7 @@ use cmtp_codec::http::{
     ApiPath, grpc, is_loopback_host, is_safe_method, is_supported_method, with_hyphens,
 };
 use cmtp_codec::{Digest, Fqmn, Layer, PublicKey};
+pub(crate) use cmtp_policy::Readings;
 use cmtp_spec::{Status, binding, remedies};
 use hyper::Method;
 use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue};
@@ -21,15 +22,6 @@ pub(super) struct ApiMapper {
     methods: Vec<String>,
     /// Whether all upstreams are on this machine.
     is_local: bool,
-}
-
-/// The other targets that a service might take a request's path for.
-#[derive(Debug, Default)]
-pub(crate) struct Readings {
-    /// Targets that the caller must be permitted to call.
-    pub(crate) required: Vec<Fqmn>,
-    /// Targets in lower case, which no `forbid` may match.
-    pub(crate) folded: Vec<Fqmn>,
 }
 
 impl ApiMapper {
@@ -50,16 +42,13 @@ impl ApiMapper {
         let (api, is_write) = (&self.settings.name, target.is_write());
         let parsed = ApiPath::parse(&path)
             .map_err(|error| Refusal::new(error.status(), error.to_string()).without_effect())?;
-        let mut required = parsed.readings(api, is_write);
+        let own = parsed.target(api, is_write);
         // [HTP-16] A node MUST reject a request whose target is not that of its `http-path`.
-        if let Some(own) = required.first().filter(|own| own.target() != target.target())
-            && origin.literal(binding::HTTP_PATH).is_some()
-        {
+        if own.target() != target.target() && origin.literal(binding::HTTP_PATH).is_some() {
             let (own, target) = (own.target(), target.target());
             return Err(bad(format!("the target of this http-path is {own}, not {target}")));
         }
-        required.retain(|reading| reading.target() != target.target());
-        let readings = Readings { required, folded: parsed.folded_readings(api, is_write) };
+        let readings = Readings::of(target, api, &parsed);
         let body = origin.data().map_or(&[][..], |body| body);
         // [HTP-25] Health checks and reflection are reads. A service that ignores the path must not
         // find another request in one.

@@ -23,7 +23,8 @@ impl PeerLogs {
     pub(super) fn known(&self, peer: &PublicKey) -> io::Result<Arc<KnownLogs>> {
         // The identity only names the file, so it needs no secret.
         let namer = Identity::from_seed(&peer.0).map_err(io::Error::other)?;
-        Ok(Arc::new(KnownLogs::in_home(&self.0, Arc::new(namer))))
+        // The connector logs a restore, with the peer's name.
+        Ok(Arc::new(KnownLogs::in_home(&self.0, Arc::new(namer)).notifying(|_| {})))
     }
 
     /// Returns the description of a conflict that the operator has not accepted.

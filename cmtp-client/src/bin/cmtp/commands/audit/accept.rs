@@ -11,14 +11,15 @@ use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 
-/// Accept a node's inconsistent log, after its operator has explained it.
+/// Accept a node's inconsistent log or lost entries, after its operator has explained them.
 ///
-/// `cmtp call` exits 4 if a node's log has lost or changed entries that you saw earlier. The cause
-/// may be a restore from a backup, or a split view. Ask the operator first, and not through the
-/// node.
+/// Calls and audits exit 4 if a node's log has lost or changed entries that you saw earlier. The
+/// cause may be a restore from a backup, or a split view. Ask the operator first, and not through
+/// the node.
 ///
-/// The next call accepts the node's current log. Your earlier checkpoints move to
-/// CMTP_HOME/evidence. The node signed them, so they prove what the log was.
+/// The next call accepts the node's current log, and later audits accept the losses that the last
+/// one reported. Your earlier checkpoints move to CMTP_HOME/evidence.
+/// The node signed them, so they prove what the log was.
 ///
 ///   cmtp audit accept did:key:z6Mk…
 ///   cmtp audit accept cmtp://node.example
@@ -38,19 +39,21 @@ impl Accept {
     pub(crate) fn run(self) -> Outcome {
         let home = Home::from_env().map_err(Failure::usage)?;
         let node = self.node(&home)?;
-        let accepted = accept(&home, &node).map_err(Failure::usage)?;
+        let mut accepted = accept(&home, &node).map_err(Failure::usage)?;
         if accepted.is_empty() {
             return Err(Failure::usage(anyhow!(
                 "no log of {node} is known, so there is nothing to accept"
             )));
         }
+        accepted.sort_by(|(_, one), (_, other)| one.cmp(other));
+        accepted.dedup();
         let (mut text, mut logs) = (String::new(), Vec::new());
         for (known, path) in accepted {
             let file = path.display().to_string();
             text += &format!("{} with {} entries: {file}\n", known.origin, known.size);
             logs.push(json!({ "log": known.origin, "size": known.size, "evidence": file }));
         }
-        text += "saved as evidence; the next call accepts the node's current log";
+        text += "saved as evidence; the next call accepts the node's current log, but running doors and programs need a restart";
         self.format.print(&text, &json!({ "node": node.to_string(), "logs": logs }))?;
         Ok(Exit::Success)
     }

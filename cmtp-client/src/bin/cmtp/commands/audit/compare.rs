@@ -39,6 +39,7 @@ use crate::terminal;
 ///   sound       (exit 0)  the journals agree, and you trust both nodes
 ///   consistent  (exit 5)  they agree, but nothing ties one of them to a trusted node
 ///   invalid     (exit 4)  they differ, or one fails its audit; the output names the entry
+///   empty       (exit 2)  no call between the nodes could be compared
 ///
 /// Examples:
 ///
@@ -94,6 +95,11 @@ impl Compare {
             Some((Comparison { forwarder, server, .. }, first)) => {
                 Err(Failure::invalid(anyhow!("calls from {forwarder} to {server}: {first}")))
             }
+            // [AUD-24] An auditor MUST NOT report an empty comparison as a success.
+            None if report.is_empty() => Err(Failure::usage(anyhow!(
+                "no call between these nodes could be compared; check that they are peers, and that \
+                 both journals cover the same time"
+            ))),
             None if report.untrusted.is_empty() => Ok(Exit::Success),
             None => Ok(Exit::NotAuthentic),
         }
@@ -119,9 +125,14 @@ struct Report {
 }
 
 impl Report {
+    fn is_empty(&self) -> bool {
+        self.directions.iter().all(Comparison::is_empty)
+    }
+
     fn verdict(&self) -> (Paint, &'static str) {
         match (self.directions.iter().any(|it| it.findings > 0), self.untrusted.is_empty()) {
             (true, _) => (Paint::Red, "invalid"),
+            _ if self.is_empty() => (Paint::Yellow, "empty"),
             (false, true) => (Paint::Green, "sound"),
             (false, false) => (Paint::Yellow, "consistent"),
         }

@@ -67,10 +67,12 @@ pub(crate) struct Replay {
 impl Replay {
     pub(crate) fn run(self, color: ColorChoice) -> Outcome {
         let bytes = terminal::read_file(&self.file, limits::STORED_MAX)?;
-        let replay = verify::replay(&bytes, self.pin, None);
-        let replay = replay.map_err(|fault| Failure::invalid(fault.context(self.file.clone())))?;
+        let report = verify::report(bytes.clone(), self.pin)?;
+        let check = || verify::valid(&report, self.pin).map_err(|it| it.about(self.file.clone()));
+        // Steps that break the process are shown before the error.
+        let replay = report.exchange.as_deref().map_or_else(check, Ok)?.replay.clone();
         if let Some(archive) = &self.archive {
-            verify::check_process(&replay).map_err(Failure::invalid)?;
+            check()?;
             if replay.verdict != Verdict::Authentic {
                 let error = anyhow::anyhow!(
                     "{} is not from a known node; pass the node's DID with --pin",
@@ -97,7 +99,7 @@ impl Replay {
                 }
             }
         }
-        verify::check_process(&replay).map_err(Failure::invalid)?;
+        check()?;
         Ok(Exit::Success)
     }
 }

@@ -193,7 +193,7 @@ impl Request {
 
     /// Returns the path and query of a request to an API.
     pub(super) fn path(&self) -> Option<String> {
-        Some(HttpRequest::of_origin(self.origin()?)?.path_and_query())
+        Some(HttpRequest::of_links(&self.links)?.path_and_query())
     }
 
     /// Returns what the status alone does not say about the result.

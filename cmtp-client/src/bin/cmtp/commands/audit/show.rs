@@ -83,13 +83,9 @@ impl Show {
     }
 
     fn show(&self, found: &Found) -> Outcome<()> {
-        let replay = found.stored.clone().map(|stored| {
-            let replay = verify::replay_by(stored, self.pin, None, None)?;
-            verify::check_process(&replay).map(|()| replay)
-        });
-        let replay =
-            replay.transpose().map_err(|fault| Failure::invalid(fault.context("invalid")))?;
-        let view = View { found, replay: replay.as_deref() };
+        let report = found.stored.clone().map(|it| verify::report(it, self.pin)).transpose()?;
+        let exchange = report.as_ref().map(|it| verify::valid(it, self.pin)).transpose()?;
+        let view = View { found, exchange };
         match self.body {
             Some(Side::Request) => print_body(&view.request_part(), found)?,
             Some(Side::Response) => print_body(&view.response_part(), found)?,

@@ -6,19 +6,21 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow};
+use bytes::Bytes;
 use clap::{Args, ColorChoice};
 use cmtp_client::audit::{
-    Audit, AuditError, AuditOptions, Decisions, has_private_keys, keep, read_key_list,
+    Audit, AuditError, AuditOptions, Decisions, has_private_keys, keep, keep_loss, read_key_list,
 };
 use cmtp_client::policy::IS_BUILT_IN;
 use cmtp_client::program::Progress;
 use cmtp_client::{
     Existing, Home, Identity, KnownNodes, Paint, Style, without_password, write_whole,
 };
-use cmtp_codec::audit::{Finding, Summary};
-use cmtp_codec::log::{SignedCheckpoint, VerifierKey};
+use cmtp_codec::audit::{Finding, Restore, Summary, What};
+use cmtp_codec::log::{Policy, SignedCheckpoint, VerifierKey, parse_log_origin};
 use cmtp_codec::{PublicKey, Replay, Verified};
 use cmtp_spec::limits;
+use cmtp_view::{InvalidCause, ProofVerdict, value};
 use serde_json::json;
 
 use crate::caller::PersonaArgs;
@@ -44,6 +46,7 @@ use crate::terminal::{self, say};
 ///   - that every write has an outcome, and every erased message an entry that records it
 ///   - that every request from a peer has that peer's keys
 ///   - that every --receipt is in the log
+///   - that no restore lost known entries; `cmtp audit accept` accepts such a loss
 ///   - with --policies, every policy decision, against the set that was in force
 ///
 /// The verdict is one of:
@@ -51,6 +54,9 @@ use crate::terminal::{self, say};
 ///   sound       (exit 0)  no check failed, and you trust the node
 ///   consistent  (exit 5)  no check failed, but nothing ties the log to a trusted node
 ///   invalid     (exit 4)  a check failed; the output names it
+///
+/// Without the witnesses of --policy, `sound` means only that the data agrees with itself and with
+/// your earlier checkpoints. Its operator could have rewritten everything that you had not seen.
 ///
 /// Examples:
 ///
@@ -179,8 +185,18 @@ impl Verify {
             _ => Exit::Invalid,
         };
         let has_keys = !self.is_url() && has_private_keys(Path::new(&self.source));
-        let result =
-            AuditReport { node, checkpoint, exit, summary, found, skipped, time: now, has_keys };
+        let is_witnessed = options.policy.as_ref().is_some_and(Policy::asks_for_witnesses);
+        let result = AuditReport {
+            node,
+            checkpoint,
+            exit,
+            summary,
+            found,
+            skipped,
+            time: now,
+            has_keys,
+            is_witnessed,
+        };
         if let (Some(path), Some(signer)) = (&self.report, signer) {
             let note = signer.sign_report(&result.lines()).map_err(Failure::usage)?;
             let written = write_whole(path, note.as_bytes(), Existing::Replace);
@@ -194,7 +210,19 @@ impl Verify {
         if let Some(first) = result.found.first() {
             let source = if self.is_url() { without_password(&self.source) } else { self.source };
             let failure = Failure::invalid(anyhow!("{source}: {first}"));
-            return Err(explain_keys(failure, self.keys.as_deref()));
+            let mut failure = explain_keys(failure, self.keys.as_deref());
+            let is_lost = |it: &Finding| matches!(it.what, What::Lost { .. });
+            if let (Some(home), Some(checkpoint)) = (&options.home, &result.checkpoint)
+                && is_trusted
+                && result.found.shown.iter().any(is_lost)
+                && result.is_of_last_restore(checkpoint)
+            {
+                keep_loss(home, &node, checkpoint).map_err(self::failure)?;
+                failure = failure.with_advice(&format!(
+                    "once the operator has explained the loss, accept it: cmtp audit accept {node}"
+                ));
+            }
+            return Err(failure);
         }
         // Keys don't help with messages that were erased completely.
         let unread = result.summary.not_checked.saturating_sub(result.summary.forgotten);
@@ -241,8 +269,9 @@ impl Verify {
         options.decide = self.decide;
         for name in &self.receipt {
             let bytes = terminal::read_file(name, limits::STORED_MAX)?;
-            let replay = read_receipt(&bytes, self.pin).with_context(|| name.clone());
-            options.receipts.push((name.clone(), Arc::new(replay.map_err(Failure::invalid)?)));
+            let replay =
+                read_receipt(bytes.into(), self.pin).map_err(|it| it.about(name.clone()))?;
+            options.receipts.push((name.clone(), Arc::new(replay)));
         }
         Ok(options)
     }
@@ -301,9 +330,18 @@ struct AuditReport {
     time: u64,
     /// Whether the audited directory contains the node's private keys.
     has_keys: bool,
+    /// Whether the checkpoint needed a quorum of witnesses.
+    is_witnessed: bool,
 }
 
 impl AuditReport {
+    /// Returns whether `checkpoint` is of the log that the last restore opened. One with a higher
+    /// number would accept future losses too.
+    fn is_of_last_restore(&self, checkpoint: &SignedCheckpoint) -> bool {
+        let number = parse_log_origin(&checkpoint.untrusted().origin).map(|(_, number)| number);
+        self.summary.restores.last().is_some_and(|last| Some(last.log) == number)
+    }
+
     const fn verdict(&self) -> (Paint, &'static str) {
         match self.exit {
             Exit::Success => (Paint::Green, "sound"),
@@ -331,18 +369,38 @@ impl AuditReport {
         for line in self.skipped.lines() {
             out.push_str(&format!("  {}\n", style.paint(Paint::Yellow, &line)));
         }
-        let Summary { entries, known, lost, .. } = self.summary;
-        if known > 0 {
+        let Summary { entries, known, .. } = self.summary;
+        if self.summary.is_replaced {
+            out.push_str(
+                "  a copy from before a restore, which may have lost some of its entries\n",
+            );
+        } else if known > 0 {
             out.push_str(&format!(
                 "  an older copy: it has {entries} of the log's {known} known entries; those were \
                  compared\n"
             ));
         }
-        if lost > 0 {
+        for &Restore { index, time, lost, .. } in &self.summary.restores {
+            let loss = match lost {
+                0 => "no lost entry is known".to_owned(),
+                _ => {
+                    format!("its previous log had {lost} known entries, and some are missing here")
+                }
+            };
+            let time = value::time(time);
             out.push_str(&format!(
-                "  the node was restored from a backup: its previous log had {lost} known \
-                 entries, and some are missing here\n"
+                "  the node was restored from a backup at entry {index} ({time}): {loss}\n"
             ));
+        }
+        if self.exit == Exit::Success && !self.is_witnessed {
+            out.push_str(
+                "  no witness was checked: the data agrees with itself and with your earlier \
+                 checkpoints, but its operator could have rewritten the rest\n",
+            );
+        }
+        let logged = self.summary.logged;
+        if self.exit == Exit::Success && self.is_witnessed && logged < entries {
+            out.push_str(&format!("  the witnesses cosigned only the first {logged} entries\n"));
         }
         if self.has_keys {
             out.push_str(
@@ -371,6 +429,14 @@ impl AuditReport {
         }
         text.push_str(&format!("time {}\nverdict {}\n", self.time, self.verdict().1));
         text.push_str(&self.summary.to_string());
+        for Restore { index, log, lost, .. } in &self.summary.restores {
+            text.push_str(&format!("restore {index} {log} {lost}\n"));
+        }
+        text.push_str(if self.is_witnessed {
+            "witnesses required\n"
+        } else {
+            "witnesses not checked\n"
+        });
         for Finding { index, layer, what } in self.found.shown.iter().take(PRINTED_FINDINGS_MAX) {
             let index = index.map_or("-".to_owned(), |index| index.to_string());
             let layer = layer.map_or("-".to_owned(), |layer| layer.to_string());
@@ -389,6 +455,7 @@ impl AuditReport {
                 "text": finding.what.to_string(),
             })
         };
+        let restore = |it: &Restore| json!({ "index": it.index, "log": it.log, "time": it.time, "lost": it.lost });
         let findings: Vec<_> = self.found.shown.iter().map(finding).collect();
         let counts = self.summary.all_counts().map(|(name, count)| (name.to_owned(), json!(count)));
         json!({
@@ -400,6 +467,8 @@ impl AuditReport {
             "completeness": "not checked",
             "known": self.summary.known,
             "lost": self.summary.lost,
+            "restores": self.summary.restores.iter().map(restore).collect::<Vec<_>>(),
+            "witnessed": self.is_witnessed && self.summary.findings == 0,
             "private_keys": self.has_keys,
             "first": self.found.first().map(finding),
             "findings": findings,
@@ -410,12 +479,14 @@ impl AuditReport {
 }
 
 /// Verifies a `--receipt` file. The audited node `pin` sealed it, or served it for a forwarder.
-fn read_receipt(bytes: &[u8], pin: Option<PublicKey>) -> anyhow::Result<Verified<Replay>> {
-    verify::replay(bytes, pin, None).or_else(|error| {
-        let server = |it: &Verified<Replay>| Some(it.forwarding()?.seal?.keys.root);
-        let forwarded = verify::replay(bytes, None, None).ok();
-        forwarded.filter(|it| pin.is_some() && server(it) == pin).ok_or(error)
-    })
+fn read_receipt(file: Bytes, pin: Option<PublicKey>) -> Outcome<Verified<Replay>> {
+    let mut report = verify::report(file.clone(), pin)?;
+    if let ProofVerdict::Invalid { cause: InvalidCause::Peer(forwarder), .. } = report.verdict {
+        report = verify::report(file, Some(forwarder))?;
+    }
+    // A receipt binds the node even if the steps break the process.
+    let exchange = report.exchange.as_deref().map_or_else(|| verify::valid(&report, pin), Ok)?;
+    Ok(exchange.replay.clone())
 }
 
 pub(super) fn is_known(node: &PublicKey) -> bool {

@@ -21,7 +21,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use bytes::Bytes;
 use cmtp_client::door::{Gateway, guard, http_status};
-use cmtp_client::{Answer, Channel, Request};
+use cmtp_client::{Answer, Caller, Channel, Request};
 use cmtp_codec::session::SessionTarget;
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{binding, limits};
@@ -30,7 +30,6 @@ use tokio::net::TcpListener;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use crate::caller::Caller;
 use crate::commands::door::connections::serve;
 use crate::commands::door::page::access::Access;
 use crate::commands::door::page::launcher::Launcher;
@@ -115,7 +114,7 @@ async fn node(State(page): State<Arc<Page>>, headers: HeaderMap) -> Result<Respo
     page.access.check(&headers)?;
     let did = page.channel.node().await.map(|node| node.to_string());
     Ok(as_json(
-        &json!({ "did": did, "address": page.address, "you": page.caller.identity.did().to_string() }),
+        &json!({ "did": did, "address": page.address, "you": page.caller.identity().did().to_string() }),
     ))
 }
 

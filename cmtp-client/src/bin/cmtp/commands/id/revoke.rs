@@ -8,7 +8,7 @@ use clap::Args;
 use cmtp_client::{Existing, Home, write_whole};
 use serde_json::json;
 
-use crate::caller::Caller;
+use crate::caller::anonymous;
 use crate::commands::id;
 use crate::commands::login;
 use crate::connect::with_channel;
@@ -61,7 +61,7 @@ impl Revoke {
             eprintln!("send {} to each node that knows {}", file.display(), statement.persona);
         }
         // The node need not learn who delivers the revocation.
-        let caller = Caller::anonymous(home)?;
+        let caller = anonymous(home)?;
         let (mut worst, mut nodes) = (Exit::Success, Vec::new());
         for url in &self.at {
             let address = || url.authority();

@@ -4,9 +4,11 @@ use std::cmp::Reverse;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
 use cmtp_client::door::ProofFile;
+use cmtp_spec::limits;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -17,6 +19,8 @@ use crate::terminal::printable;
 #[derive(Clone, Copy)]
 pub(super) struct Entry<'a> {
     pub(super) file: ProofFile,
+    /// The time by which the proofs are ordered, which is close to that of the call.
+    pub(super) time: SystemTime,
     directory: &'a Path,
 }
 
@@ -26,10 +30,21 @@ impl<'a> Entry<'a> {
         let mut entries = Vec::new();
         for directory in directories {
             let files = ProofFile::list(directory).with_context(|| unreadable(directory))?;
-            entries.extend(files.into_iter().rev().map(|file| Self { file, directory }));
+            entries.extend(files.into_iter().rev().map(|file| Self::new(file, directory)));
         }
-        entries.sort_by_key(|entry| Reverse(entry.file.time));
+        entries.sort_by_key(|entry| Reverse(entry.time));
         Ok(entries)
+    }
+
+    /// Uses the file's time, which saves a read, unless the id shows that it is that of a copy.
+    fn new(file: ProofFile, directory: &'a Path) -> Self {
+        let created =
+            file.id.get_timestamp().map(|it| UNIX_EPOCH + Duration::from_secs(it.to_unix().0));
+        let age = created.and_then(|created| file.time.duration_since(created).ok());
+        let called = || SummaryReader::open(&file.path(directory)).ok()?.request();
+        let is_copy = age.is_some_and(|age| age.as_secs() > limits::ID_SHIFT_MAX);
+        let time = is_copy.then(called).flatten().map_or(file.time, |request| request.called());
+        Self { file, time, directory }
     }
 
     /// Reads the proof, unless its request is not `is_wanted` or a running door has removed it.
@@ -100,7 +115,7 @@ impl Proof {
     }
 
     fn time(&self) -> Option<Timestamp> {
-        self.file.time.try_into().ok()
+        self.request.as_ref().map_or(self.file.time, RequestSummary::called).try_into().ok()
     }
 }
 

@@ -3,8 +3,9 @@
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Read};
 use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use cmtp_codec::{Fqmn, Frame, FrameReader, Layer};
+use cmtp_codec::{Frame, FrameReader, Layer};
 use cmtp_spec::{FieldIndex, FrameType, Status, Step, binding};
 use cmtp_view::HttpRequest;
 
@@ -19,13 +20,17 @@ pub(super) struct RequestSummary {
 }
 
 impl RequestSummary {
+    /// Returns the time of the call.
+    pub(super) fn called(&self) -> SystemTime {
+        UNIX_EPOCH + Duration::from_micros(self.time)
+    }
+
     fn new(origin: &Layer) -> Self {
         let target = origin.text(FieldIndex::TARGET).unwrap_or_default();
         let request = HttpRequest::of_origin(origin);
-        let parsed = Fqmn::parse_target(target).ok().filter(|_| request.is_some());
         Self {
             time: origin.time,
-            api: parsed.and_then(|it| Some(it.target().split(':').nth(1)?.to_owned())),
+            api: request.map(|it| it.api.to_owned()),
             method: request.map(|it| it.method.to_owned()),
             path: request.map_or_else(|| target.to_owned(), |it| it.path_and_query()),
         }

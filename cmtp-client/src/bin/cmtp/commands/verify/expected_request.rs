@@ -1,6 +1,6 @@
 //! `cmtp verify --asked`: checks that an exchange belongs to the request that the user expects.
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use clap::Args;
 use cmtp_client::{Home, HomeError, KnownPeers, PeerRef, text};
 use cmtp_codec::{PublicKey, Replay};
@@ -106,8 +106,9 @@ impl AskedOption {
 
 impl RequestMatcher<'_> {
     /// Compares a verified exchange with the expected request. The error names the difference.
-    pub(super) fn check(&self, replay: &Replay) -> anyhow::Result<()> {
-        let asked = self.asked.resolve(replay, self.peer)?;
+    pub(super) fn check(&self, replay: &Replay) -> Result<(), Mismatch> {
+        let asked = self.asked.resolve(replay, self.peer);
+        let asked = asked.map_err(|error| Mismatch::Other(format!("{error:#}")))?;
         let expected = cmtp_view::ExpectedRequest {
             asked: &asked,
             method: self.expected.method.as_deref(),
@@ -116,7 +117,7 @@ impl RequestMatcher<'_> {
             id: self.expected.id.map(Uuid::into_bytes),
             callers: &self.callers,
         };
-        expected.check(replay).map_err(|mismatch| with_advice(&mismatch))
+        expected.check(replay)
     }
 }
 
@@ -128,20 +129,20 @@ fn parse_header(text: &str) -> anyhow::Result<ExpectedHeader> {
 }
 
 /// Adds the options that would make the exchange match.
-fn with_advice(mismatch: &Mismatch) -> anyhow::Error {
+pub(super) fn with_advice(mismatch: &Mismatch) -> String {
     match mismatch {
-        Mismatch::HttpRequest { method, asked, .. } => anyhow!(
+        Mismatch::HttpRequest { method, asked, .. } => format!(
             "{mismatch}; if that is expected, pass: -X {} --asked {}",
             quoted(method),
             quoted(asked)
         ),
         Mismatch::MoreFields { noun, fields } => {
             let options: Vec<_> = fields.iter().map(|it| format!("-H {}", quoted(it))).collect();
-            anyhow!("the request had more {noun}s; if they are yours, add: {}", options.join(" "))
+            format!("the request had more {noun}s; if they are yours, add: {}", options.join(" "))
         }
-        Mismatch::SecretHeader(_) => anyhow!("{mismatch}; remove this -H"),
-        Mismatch::Caller(caller) => anyhow!("{mismatch}; if that is expected, pass: --by {caller}"),
-        Mismatch::Field(_) | Mismatch::Other(_) => anyhow!("{mismatch}"),
+        Mismatch::SecretHeader(_) => format!("{mismatch}; remove this -H"),
+        Mismatch::Caller(caller) => format!("{mismatch}; if that is expected, pass: --by {caller}"),
+        Mismatch::Field(_) | Mismatch::Other(_) => mismatch.to_string(),
     }
 }
 

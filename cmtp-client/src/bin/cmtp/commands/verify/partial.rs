@@ -1,11 +1,10 @@
 //! Verification of a door's `.cmtp.part` file: a streamed exchange without its final seal.
 
-use std::sync::Arc;
-
 use anyhow::{Context, ensure};
 use bytes::{Buf, Bytes};
-use cmtp_codec::{Assembler, FrameReader, KeyList, Part, PublicKey, Source, Verified, Verifier};
+use cmtp_codec::{Assembler, FrameReader, Part, PublicKey, Source, Verifier};
 use cmtp_spec::{FieldIndex, binding, limits};
+use cmtp_view::Expectations;
 
 /// The verified start of an exchange.
 pub(super) struct Prefix {
@@ -15,12 +14,9 @@ pub(super) struct Prefix {
     pub(super) node: Option<PublicKey>,
 }
 
-/// Verifies a file that ends with an interim seal. It has no key list, so `keys_of` must return the
-/// list of the request's node, if that node is trusted.
-pub(super) fn verify(
-    mut file: Bytes,
-    keys_of: impl Fn(&PublicKey) -> Option<Arc<Verified<KeyList>>>,
-) -> anyhow::Result<Prefix> {
+/// Verifies a file that ends with an interim seal. It has no key list, so only those in `expected` can
+/// tie it to a node.
+pub(super) fn verify(mut file: Bytes, expected: &Expectations<'_>) -> anyhow::Result<Prefix> {
     // Version 0 is one byte.
     let header = [&binding::STORED_MAGIC[..], &[0]].concat();
     ensure!(file.starts_with(&header), "not the start of a stored exchange");
@@ -28,21 +24,25 @@ pub(super) fn verify(
     let mut reader = FrameReader::new(header.len() as u64);
     reader.push_bytes(file);
     let mut assembler = Assembler::new(Source::Stored, limits::STORED_MAX);
-    let (mut verifier, mut keys, mut layers) = (Verifier::new(None, None), None, 0);
+    let (mut verifier, mut node, mut layers) = (Verifier::new(None, None), None, 0);
     while let Some(frame) = reader.next_frame()? {
         match assembler.take(frame)? {
             Some(Part::Link(link)) => {
                 if verifier.layers() == 0 {
                     let audience = link.layer().and_then(|origin| origin.key(FieldIndex::AUDIENCE));
                     let audience = audience.context("the file withholds the request")?;
-                    keys = keys_of(&audience);
-                    verifier = Verifier::new(keys.as_ref().map(|_| audience), keys.clone());
+                    let is_known = expected.known_nodes.contains(&audience);
+                    node = Some(audience).filter(|it| is_known || expected.node == Some(*it));
                 }
                 verifier.link(*link)?;
             }
             Some(Part::Interim(seal)) => {
-                // [RCP-16] A seal by a possibly compromised key needs a proof from the log.
-                keys.take_if(|keys| keys.is_marked(&seal.key));
+                let lists = || expected.key_lists.iter().filter(|list| Some(list.root) == node);
+                let own = lists().filter(|it| it.allows_seal(&seal)).max_by_key(|it| it.number);
+                // [RCP-17] Every known list of the node applies.
+                if !own.is_some_and(|own| lists().all(|it| it.status_of(&seal, own).is_trusted())) {
+                    node = None;
+                }
                 verifier.interim(*seal)?;
                 layers = verifier.layers();
             }
@@ -56,5 +56,5 @@ pub(super) fn verify(
         is_sealed && is_whole,
         "the file has data that no seal covers; is it still being written?"
     );
-    Ok(Prefix { layers, node: keys.map(|keys| keys.root) })
+    Ok(Prefix { layers, node })
 }

@@ -34,3 +34,19 @@ fn quoted(text: &str) -> String {
 
 /// The characters that start a formula, and their full-width forms.
 const FORMULA_STARTS: &str = "=+-@＝＋－＠";
+
+#[cfg(test)]
+mod tests {
+    use super::quoted;
+
+    #[test]
+    fn no_cell_is_a_formula() {
+        for (text, cell) in [
+            ("=1+1", "'=1+1"),
+            (" @SUM(A1)", " '@SUM(A1)"),
+            ("\t=1\r\n\x1b[2J", r"\t=1\r\n\u{1b}[2J"),
+        ] {
+            assert_eq!(quoted(text), format!("\"{cell}\""));
+        }
+    }
+}

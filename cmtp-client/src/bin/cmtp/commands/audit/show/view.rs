@@ -2,19 +2,18 @@
 
 use cmtp_codec::{Body, Field, Layer, Link, PublicKey, Replay, Verdict};
 use cmtp_spec::{FieldIndex, LayerFlags, Status, Step};
-use cmtp_view::{StatusText, value};
+use cmtp_view::{Exchange, StatusText, value};
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 
 use crate::commands::audit::request::Content;
 use crate::commands::audit::show::find::Found;
-use crate::commands::verify::expected_peer;
 use crate::terminal::{count, printable};
 
 /// A message, and the result of verifying it if it has a seal.
 pub(super) struct View<'a> {
     pub(super) found: &'a Found,
-    pub(super) replay: Option<&'a Replay>,
+    pub(super) exchange: Option<&'a Exchange>,
 }
 
 /// The request or the response.
@@ -27,6 +26,10 @@ pub(super) struct Part<'a> {
 }
 
 impl View<'_> {
+    fn replay(&self) -> Option<&Replay> {
+        self.exchange.map(|exchange| &*exchange.replay)
+    }
+
     pub(super) fn request_part(&self) -> Part<'_> {
         let origin = self.found.links.first().and_then(Link::layer);
         Part::new(origin, origin.as_slice())
@@ -43,7 +46,7 @@ impl View<'_> {
 
     pub(super) fn json(&self) -> Value {
         let mut view = self.found.request.json();
-        view["verdict"] = json!(self.replay.map(|replay| match replay.verdict {
+        view["verdict"] = json!(self.replay().map(|replay| match replay.verdict {
             Verdict::Authentic => "authentic",
             Verdict::Consistent => "consistent",
         }));
@@ -97,12 +100,12 @@ impl View<'_> {
 
     fn status(&self) -> Option<String> {
         let status = self.found.request.entry.status;
-        let named = self.replay.map(|replay| StatusText::of(&replay.message).to_string());
+        let named = self.replay().map(|replay| StatusText::of(&replay.message).to_string());
         named.or_else(|| (status != Status::NONE).then(|| status.0.to_string()))
     }
 
     fn verdict(&self) -> String {
-        let Some(replay) = self.replay else {
+        let Some(replay) = self.replay() else {
             let has_ended = self.found.request.entry.ends_message();
             let cause = if has_ended { "no layers remain" } else { "the message has no seal yet" };
             return format!("not verified: {cause}");
@@ -117,7 +120,7 @@ impl View<'_> {
     }
 
     fn attestation(&self) -> Option<cmtp_view::Attestation<'_>> {
-        expected_peer::attestation(self.replay?, None)
+        self.exchange?.attestation()
     }
 }
 

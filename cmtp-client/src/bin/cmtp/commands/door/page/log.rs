@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use bytes::Bytes;
-use cmtp_client::{LogSeen, Request};
+use cmtp_client::{LogSeen, Request, UntrustedLog};
 use cmtp_codec::log::{Checkpoint, Growth, NoteKind, SignedCheckpoint, VerifierKey};
 use cmtp_codec::{Fqmn, LogInclusion, PublicKey};
 use cmtp_spec::{Status, binding};
@@ -16,16 +16,13 @@ use tokio::task::spawn_blocking;
 use crate::commands::door::page::{Page, PageError, TIMEOUT, bad_gateway};
 use crate::commands::prove;
 use crate::commands::verify;
-use crate::inclusion;
 use crate::rejection::Rejection;
 
 impl Page {
     /// Returns a warning if the log has been inconsistent at any time since the door started.
     pub(super) async fn alarm(&self) -> Option<String> {
-        let node = self.channel.node().await;
-        self.gateway.broken_log().map(|broken| {
-            format!("{}, and restart this door", inclusion::contradiction(broken, node))
-        })
+        let (node, broken) = (self.channel.node().await?, self.channel.broken_log()?);
+        Some(format!("{}, and restart this door", UntrustedLog::Inconsistent { node, broken }))
     }
 
     /// Fetches the newest checkpoint, and compares it with the last one that this persona saw.
@@ -34,9 +31,8 @@ impl Page {
             return Ok(json!({ "state": "bad", "text": alarm }));
         }
         let connection = self.channel.connect().await.map_err(bad_gateway)?;
-        let (node, keys, logs) =
-            (connection.node(), connection.keys(), Arc::clone(&self.caller.logs));
-        let last = logs.last(&node).map_err(bad_gateway)?;
+        let (keys, caller) = (connection.keys(), Arc::clone(&self.caller));
+        let last = caller.logs().last(&connection.node()).map_err(bad_gateway)?;
         let known = last.as_ref().map_or(0, |it| it.untrusted().size);
         let shown = match self.growth(known).await? {
             // A log that lost entries has no proof from that size. Its checkpoint gives its size.
@@ -45,7 +41,7 @@ impl Page {
         };
         let shown = shown.ok_or_else(|| (StatusCode::NOT_FOUND, NO_CHECKPOINT.to_owned()))?;
         let checkpoint = shown.checkpoint.clone();
-        let seen = spawn_blocking(move || logs.take(&keys, last.as_ref(), &shown)).await;
+        let seen = spawn_blocking(move || caller.logs().take(&keys, last.as_ref(), &shown)).await;
         let (state, text) = match seen.map_err(bad_gateway)? {
             LogSeen::Broken(_) => {
                 // [QUI-28] Same handling as for a checkpoint that the node sends unprompted.
@@ -94,7 +90,8 @@ impl Page {
 
     /// Adds an inclusion proof to a stored exchange.
     pub(super) async fn with_proof(&self, stored: &Bytes) -> Result<Bytes, PageError> {
-        let saved = verify::replay(stored, self.channel.node().await, None).map_err(bad_gateway)?;
+        let saved =
+            verify::replay(stored.clone(), self.channel.node().await).map_err(bad_gateway)?;
         if saved.standing == LogInclusion::Unlogged {
             return Ok(stored.clone());
         }

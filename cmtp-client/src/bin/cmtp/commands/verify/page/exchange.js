@@ -31,7 +31,8 @@ export async function exchangeView(report, trusted) {
 function summary(report) {
   const { http_request: http, layers } = report;
   const origin = layers[0], target = fieldOf(origin, "target");
-  const path = http && (http.query === null ? http.path : `${http.path}?${http.query}`);
+  const path = http && `${http.api}${http.path}${http.query === null ? "" : `?${http.query}`}`;
+  const host = http && fieldOf(origin, "http-host");
   // The peer's key is under "Who signed". The inner opcode is always in its read form.
   const forwarded = target?.match(/^0xP(?<write>W?):\w+:(?<inner>.+)$/s)?.groups;
   const method = http?.method ?? (forwarded && `Forwarded ${forwarded.write ? "write" : "read"}`);
@@ -44,7 +45,12 @@ function summary(report) {
       report.is_cut && make("span", "pill open", "Stream cut")),
     Boolean(http?.may_hide_query) && make("p", "notice open", "A field of the request is withheld. It could be a query."),
     pairs("facts", [
-      { name: "Sent", value: utc(origin.time) },
+      report.door
+        ? { name: "User", value: make("bdi", "", report.door.user ?? "Withheld") }
+        : { name: "Caller", value: make("code", "", origin.actor) },
+      ...(host ? [{ name: "Host, as the caller sent it", value: make("bdi", "", host) }] : []),
+      ...(http ? [{ name: "API", value: http.is_dispatched ? http.api : `${http.api} (no response from it)` }] : []),
+      { name: "Received", value: utc(layers[1].time) },
       { name: "Completed", value: utc(layers[layers.length - 1].time) },
       { name: "Node's public log", value: logStatus(report) },
       { name: "Message ID", value: make("code", "", fieldOf(origin, "message-id") ?? "Withheld") },
@@ -53,8 +59,8 @@ function summary(report) {
 }
 
 /** @param {Valid} report */
-function logStatus({ standing, verdict }) {
-  if (verdict !== "authentic") return "Not proved";
+function logStatus({ standing, is_signed }) {
+  if (!is_signed) return "Not proved";
   return { logged: `Included as entry ${standing.index}`, promised: "Promised by a receipt", unlogged: "Not logged" }[standing.is];
 }
 
@@ -67,12 +73,13 @@ async function messageView(report, { side, described, carriers }) {
   const fields = described.flatMap(it => it.fields).filter(it => !omitted.includes(it.name));
   const parts = carriers.flatMap(({ body }) => (body && body !== "withheld" ? [report.bodies.subarray(body.start, body.end)] : []));
   const isWithheld = carriers.some(it => it.withheld || it.body === "withheld");
+  const isUnread = side === "Request" && report.is_body_unread;
   const options = { name: `${side.toLowerCase()}-body.bin`, encoding: fields.find(it => it.name === "content-encoding")?.value };
   const hidden = described.reduce((sum, it) => sum + it.withheld_fields, 0);
   const element = card(side,
     parts.length > 0 && await bodyView(parts, options),
     isWithheld && make("p", "absent open", icon("lock"), parts.length > 0 ? "Parts of this body are withheld" : "Body withheld"),
-    !isWithheld && parts.length === 0 && make("p", "absent", "No body"),
+    !isWithheld && parts.length === 0 && make("p", "absent", isUnread ? "The node did not read the body" : "No body"),
     fields.length + hidden > 0 && make("h3", "", "Headers", hidden > 0 && make("span", "pill open", `${hidden} withheld`)),
     pairs("fields", fields.slice(0, ROWS_MAX)),
     fields.length > ROWS_MAX && make("p", "notice open", `${count(fields.length - ROWS_MAX, "more header")} are under Steps.`));
@@ -86,8 +93,7 @@ async function messageView(report, { side, described, carriers }) {
  */
 function signers(report, trusted) {
   const { layers, forwarding } = report;
-  const isAuthentic = report.verdict === "authentic";
-  const node = isAuthentic
+  const node = report.is_signed
     ? signer("Node", { tone: "good", state: "Signed", did: trusted.node, note: "The DID that you entered. Its signature covers the request and the response." })
     : signer("Node", { tone: "open", state: "Not proved", did: null, note: "Nothing ties this file to the DID that you entered." });
   const services = new Set(layers.filter(it => it.grade === "signed by service").map(it => it.actor));
@@ -172,8 +178,9 @@ export function withheldParts({ layers }) {
 function withheldView(report) {
   const parts = withheldParts(report);
   const secrets = Object.entries(report.secret_headers).filter(([, names]) => names.length > 0);
+  const complete = report.is_body_unread ? "The request's body is missing, because the node did not read it." : "Nothing was removed from this copy.";
   const element = card("What was withheld",
-    make("p", "quiet", parts.length > 0 ? "This copy has only the hashes of these parts:" : "Nothing was removed from this copy."),
+    make("p", "quiet", parts.length > 0 ? "This copy has only the hashes of these parts:" : complete),
     bullets(parts.length > ROWS_MAX ? [...parts.slice(0, ROWS_MAX), count(parts.length - ROWS_MAX, "more part")] : parts),
     secrets.length > 0 && make("p", "quiet", "These secret headers were sent, but a proof never has their values:"),
     bullets(secrets.map(([side, names]) => make("span", "", make("code", "", names.join(", ")), ` in the ${side}`))));

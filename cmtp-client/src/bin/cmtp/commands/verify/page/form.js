@@ -56,7 +56,7 @@ async function evaluate() {
   if (errors.nodeError || errors.peerError) return waiting("Correct the DID", "The file is checked once the DID is valid.");
   if (!isConfirmed) return waiting("Compare the DID", "It came from a link. The file is checked once you confirm it.");
   const report = await verify(trusted, new Uint8Array(await file.arrayBuffer()));
-  return { verdict: verdictView(report, trusted), details: report.verdict === "invalid" ? [] : await exchangeView(report, trusted) };
+  return { verdict: verdictView(report, trusted), details: "layers" in report ? await exchangeView(report, trusted) : [] };
 }
 
 /** @param {View} view */

@@ -16,13 +16,16 @@
 
 /**
  * @typedef {object} Valid
- * @property {"authentic" | "consistent"} verdict
+ * @property {"authentic" | "authentic, but not signed by the peer" | "consistent"} verdict
+ * @property {string} fault Why the verdict is not "authentic".
+ * @property {boolean} is_signed Whether the expected node signed the exchange.
+ * @property {string[]} caveats Clauses that limit what the exchange shows.
+ * @property {boolean} is_body_unread Whether the request had a body that the node did not read.
  * @property {string | null} peer_missing Why the file does not prove a response of the expected peer.
- * @property {boolean} unlogged Whether the seal has no receipt.
  * @property {number} status
  * @property {string} status_text
  * @property {boolean} is_cut Whether a stream was cut before its end.
- * @property {{ method: string, path: string, query: string | null, may_hide_query: boolean } | null} http_request
+ * @property {{ api: string, is_dispatched: boolean, method: string, path: string, query: string | null, may_hide_query: boolean } | null} http_request
  * @property {{ request: string[], response: string[] }} secret_headers
  * @property {{ user: string | null } | null} door
  * @property {{ forwarder: string | null, peer: string | null, evidence: string, vouched_end: number } | null} forwarding
@@ -38,6 +41,8 @@
  * @property {"node-did" | "peer-did" | "not-a-proof" | "other-node" | "process" | "damaged"} cause
  * @property {string} fault
  */
+
+/** @typedef {{ verdict: "needs a newer version", fault: string }} Newer */
 
 /**
  * The DIDs that the reader entered. `peer` may be empty.
@@ -59,7 +64,7 @@ let compiled;
  * Verifies a file in a new instance of the module, so that no file affects the next.
  * @param {Trusted} trusted
  * @param {Uint8Array} file
- * @returns {Promise<Valid | Invalid>}
+ * @returns {Promise<Valid | Invalid | Newer>}
  */
 export async function verify(trusted, file) {
   compiled ??= WebAssembly.compile(Uint8Array.from(atob(MODULE), it => it.charCodeAt(0)));

@@ -1,0 +1,123 @@
+//! The text and the JSON of a verdict.
+
+use cmtp_client::{Paint, Style};
+use cmtp_codec::{LogInclusion, PublicKey};
+use cmtp_spec::FieldIndex;
+use cmtp_view::{
+    Exchange, HttpRequest, InvalidCause, PeerEvidence, ProofVerdict, Report, SecretNames,
+    StatusText, Unproved, printable,
+};
+use serde_json::{Value, json};
+
+use crate::commands::verify::expected_request::with_advice;
+use crate::{did_web, inclusion};
+
+/// Returns the cause of a verdict, with the options or the command that resolve it.
+pub(crate) fn cause(verdict: &ProofVerdict, pin: Option<PublicKey>) -> String {
+    match verdict {
+        ProofVerdict::Consistent(unproved) => missing(*unproved),
+        ProofVerdict::Mismatch(mismatch) => with_advice(mismatch),
+        ProofVerdict::Invalid { cause: InvalidCause::NotAProof, fault } => {
+            format!("not a file from `cmtp call --save` or `cmtpd journal export`: {fault}")
+        }
+        ProofVerdict::Invalid { cause: InvalidCause::Peer(forwarder), fault } => format!(
+            "the pinned node is this file's peer; pass it as --peer, and the forwarder as --pin \
+             (the file names {forwarder}): {fault}"
+        ),
+        ProofVerdict::Invalid { cause: InvalidCause::OtherNode, fault } => {
+            match pin.as_ref().and_then(did_web::explain_pin) {
+                Some(pinned) => format!(
+                    "{fault}; a proof from before a change of key needs the old did:key as --pin. \
+                     {pinned}"
+                ),
+                None => format!(
+                    "check the DID in --pin, because the file is intact but another node signed it ({fault})"
+                ),
+            }
+        }
+        verdict => verdict.cause(),
+    }
+}
+
+fn missing(unproved: Unproved) -> String {
+    let advice = match unproved {
+        Unproved::UnknownNode(_) => "; get the node's DID from its operator and pass it with --pin",
+        Unproved::CompromisedKey => "; get a proof from the node: cmtp prove FILE URL",
+        _ => "",
+    };
+    format!("{unproved}{advice}")
+}
+
+/// Returns the verdict, and a line for each fact and each layer.
+pub(super) fn text(verdict: &ProofVerdict, exchange: &Exchange, style: Style) -> String {
+    let (replay, attestation) = (&exchange.replay, exchange.attestation());
+    let message = &replay.message;
+    let mut lines = vec![headline(verdict, exchange, style)];
+    if let Some(attestation) = &attestation {
+        lines.push(format!("forwarder: {}", attestation.forwarder_text()));
+        lines.push(format!("peer: {}", attestation.peer_text()));
+    }
+    lines.extend(HttpRequest::of(message).map(|request| request.to_string()));
+    lines.extend(replay.door().map(|door| door.to_string()));
+    let target = message.origin().and_then(|origin| origin.text(FieldIndex::TARGET));
+    lines.push(format!("target {}", target.map_or_else(|| "withheld".to_owned(), printable)));
+    lines.extend(exchange.caveats().into_iter().map(|it| style.paint(Paint::Yellow, it)));
+    let secrets = SecretNames::of(message).text();
+    lines.extend(secrets.map(|names| format!("sent, but not part of the evidence: {names}")));
+    // Chapter 13: the merge delay is 0 if there is no log.
+    let has_log = message.seal.receipt.as_ref().is_none_or(|it| it.statement.merge_delay > 0);
+    lines.push(match &replay.standing {
+        LogInclusion::Promised if !has_log => "promised by a node that has no log".to_owned(),
+        standing => inclusion::describe(standing),
+    });
+    for (number, link) in message.links.iter().enumerate() {
+        let label = attestation
+            .as_ref()
+            .map_or_else(|| replay.grade_label(number), |it| it.grade_label(number));
+        let grade = style.paint(Paint::of(replay.grade(number)), label);
+        lines.push(format!("{number} {}: {grade}", link.step()));
+    }
+    lines.join("\n  ")
+}
+
+fn headline(verdict: &ProofVerdict, exchange: &Exchange, style: Style) -> String {
+    let name = match verdict {
+        ProofVerdict::Authentic => {
+            let node = exchange.node.map(|node| node.to_string()).unwrap_or_default();
+            let status = StatusText::of(&exchange.replay.message);
+            let cut =
+                if exchange.is_cut() { ", and the stream was cut before its end" } else { "" };
+            let authentic = style.paint(Paint::Green, verdict.name());
+            return format!("{authentic}: signed by {node}; status {status}{cut}");
+        }
+        ProofVerdict::Consistent(_) => "consistent, not authentic",
+        verdict => verdict.name(),
+    };
+    format!("{}: {}", style.paint(Paint::Yellow, name), cause(verdict, None))
+}
+
+/// Returns the JSON of `cmtp verify`.
+pub(crate) fn json(report: &Report, pin: Option<PublicKey>) -> Value {
+    let Some(exchange) = report.valid() else {
+        return json!({ "verdict": report.verdict.name(), "fault": cause(&report.verdict, pin) });
+    };
+    let mut view = exchange_json(exchange);
+    view["missing"] = json!(exchange.unproved.map(missing));
+    view["caveats"] = json!(exchange.caveats());
+    view
+}
+
+/// Like [`cmtp_client::json`], which knows only the key lists in the message.
+pub(crate) fn exchange_json(exchange: &Exchange) -> Value {
+    let mut view = cmtp_client::json(&exchange.replay);
+    if let Some(revoked) =
+        exchange.attestation().filter(|it| it.evidence() == PeerEvidence::Revoked)
+    {
+        view["forwarding"]["evidence"] = json!(revoked.evidence().as_str());
+        view["forwarding"]["vouched_by_peer"] = json!([]);
+        for (number, layer) in view["layers"].as_array_mut().into_iter().flatten().enumerate() {
+            layer["grade"] = json!(revoked.grade_label(number));
+        }
+    }
+    view
+}

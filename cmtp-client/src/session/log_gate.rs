@@ -1,0 +1,151 @@
+//! The check of the node's log, which precedes the requests of a connection. See
+//! `cmtp-spec/spec/09-quic.md`.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use cmtp_codec::Fqmn;
+use cmtp_codec::log::Growth;
+use cmtp_spec::{JournalMode, Status, binding, limits};
+use futures::FutureExt;
+use tokio::sync::Mutex;
+use tokio::time::{sleep, timeout};
+
+use crate::message::error::CallError;
+use crate::message::request::Request;
+use crate::message::response::Answer;
+use crate::quic::control::take;
+use crate::quic::response_reader::ResponseReader;
+use crate::session::Authenticator;
+use crate::trust::known_logs::{LogSeen, UntrustedLog};
+
+/// The progress of the check on one connection.
+#[derive(Debug, Default)]
+pub(crate) struct LogGate {
+    /// Whether the node's checkpoint has arrived, and does not conflict with the stored one.
+    has_passed: AtomicBool,
+    /// Whether the node has accepted a token, and so will send its checkpoint.
+    is_due: AtomicBool,
+    is_refresh_scheduled: AtomicBool,
+    /// Held while the checkpoint is requested, so that concurrent calls wait for the result.
+    probing: Mutex<()>,
+}
+
+impl Authenticator {
+    /// Returns whether requests and responses need not wait for the node's checkpoint.
+    pub(crate) fn is_log_checked(&self) -> bool {
+        !self.wire().knows_log || self.log_gate.has_passed.load(Ordering::Relaxed)
+    }
+
+    /// [QUI-28] Has the node accept the token, and waits until its checkpoint is verified.
+    ///
+    /// Also succeeds if the node rejects the token. The caller's own request then gets that
+    /// rejection, and [`Self::await_log`] guards any other response.
+    pub(crate) async fn check_log(&self) -> Result<(), CallError> {
+        let _turn = self.log_gate.probing.lock().await;
+        // Without a token, the node rejects the request before it reads the log.
+        if self.is_log_checked() || !self.current().has_token() {
+            return Ok(());
+        }
+        if self.wire().log_seen().now_or_never().is_none() {
+            match self.request_checkpoint(0).await {
+                Ok(answer) if answer.is_success() => {}
+                Ok(answer)
+                    if [Status::TOKEN_INVALID, Status::IDENTITY_REQUIRED]
+                        .contains(&answer.status()) =>
+                {
+                    return Ok(());
+                }
+                // An overloaded node may reject the request before or after it accepts the token.
+                Ok(_) if timeout(REJECTED_TIMEOUT, self.wire().log_seen()).await.is_err() => {
+                    return Ok(());
+                }
+                Ok(_) => {}
+                Err(error @ (CallError::Bad(_) | CallError::Malformed { .. })) => {
+                    return Err(error);
+                }
+                // The caller's request has not been sent, and can use a new connection.
+                Err(_lost) => self.wire().distrust(),
+            }
+        }
+        self.await_log(false).await
+    }
+
+    /// [QUI-28] Waits for the checkpoint of a node that has accepted the token. `was_sent` is
+    /// whether the caller's request has left.
+    pub(crate) async fn await_log(&self, was_sent: bool) -> Result<(), CallError> {
+        let wire = self.wire();
+        let source = match timeout(CHECKPOINT_TIMEOUT, wire.log_seen()).await {
+            Ok(Some(LogSeen::Broken(broken))) => {
+                UntrustedLog::Inconsistent { node: wire.node, broken }
+            }
+            Ok(Some(_)) => {
+                self.log_gate.has_passed.store(true, Ordering::Relaxed);
+                return Ok(());
+            }
+            Ok(None) if was_sent => return Err(CallError::Lost),
+            Ok(None) => {
+                return Err(wire
+                    .quic
+                    .close_reason()
+                    .map_or(CallError::GoingAway, CallError::NotSent));
+            }
+            Err(_elapsed) => UntrustedLog::Withheld,
+        };
+        wire.distrust();
+        Err(CallError::Log { source, was_sent })
+    }
+
+    /// Notes that the node has admitted a request, whose entry a later checkpoint will cover.
+    pub(crate) fn note_admission(self: &Arc<Self>) {
+        let LogGate { is_due, is_refresh_scheduled, .. } = &self.log_gate;
+        // This runs for every response, and a load is cheaper than a swap.
+        if !is_refresh_scheduled.load(Ordering::Relaxed)
+            && !is_refresh_scheduled.swap(true, Ordering::Relaxed)
+        {
+            is_due.store(true, Ordering::Relaxed);
+            tokio::spawn(refresh(Arc::downgrade(self)));
+        }
+    }
+
+    /// Waits briefly for a checkpoint that is due, so that even a short connection stores one.
+    pub(crate) async fn store_first_checkpoint(&self) {
+        if self.log_gate.is_due.load(Ordering::Relaxed) {
+            let _elapsed = timeout(FIRST_CHECKPOINT_TIMEOUT, self.wire().log_seen()).await;
+        }
+    }
+
+    /// [LOG-27] Requests the node's checkpoint, without an entry in its journal.
+    async fn request_checkpoint(&self, known: u64) -> Result<Answer, CallError> {
+        let target = Fqmn::parse(&format!("{}:[{known}]", binding::LOG_CHECKPOINT));
+        let request =
+            Request::new(target.map_err(|_never| CallError::Lost)?).journal(JournalMode::NONE);
+        ResponseReader::call(self.wire(), &self.prepare(request)?, &self.current()).await
+    }
+}
+
+/// Stores a newer checkpoint after a delay. The node sends one only at the start of a connection, so
+/// a client that stays connected could otherwise miss the loss of everything since.
+async fn refresh(authenticator: Weak<Authenticator>) -> Option<()> {
+    sleep(Duration::from_secs(limits::CHECKPOINT_REFRESH)).await;
+    let authenticator = authenticator.upgrade()?;
+    authenticator.log_gate.is_refresh_scheduled.store(false, Ordering::Relaxed);
+    let wire = authenticator.wire();
+    wire.log_seen().now_or_never()??;
+    let known = wire.logs.last(&wire.node).ok()??;
+    let answer = authenticator.request_checkpoint(known.untrusted().size).await.ok()?;
+    let body = answer.body().filter(|_| answer.is_success())?;
+    let shown = Growth::parse(str::from_utf8(&body).ok()?).ok()?;
+    if let LogSeen::Broken(_) = take(&wire.logs, wire.keys(), Some(known), shown).await {
+        wire.distrust();
+    }
+    Some(())
+}
+
+/// A node sends its checkpoint at once. The comparison includes a synced write to the home directory.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(limits::HEADER_TIMEOUT);
+/// Time for a checkpoint to follow a rejection that may have preceded the token check.
+const REJECTED_TIMEOUT: Duration = Duration::from_secs(1);
+/// Short, because a first checkpoint has nothing to be compared with and must not delay the exit.
+const FIRST_CHECKPOINT_TIMEOUT: Duration = Duration::from_millis(200);

@@ -1,0 +1,225 @@
+//! The result of verifying a saved exchange.
+
+use std::fmt;
+use std::sync::Arc;
+
+use cmtp_codec::http::is_service_error;
+use cmtp_codec::{KeyList, Link, PublicKey, Replay, Verified};
+use cmtp_spec::{LayerFlags, Status, Step};
+
+use crate::attestation::{Attestation, PeerEvidence};
+use crate::expected::Mismatch;
+use crate::http::HttpRequest;
+
+/// The result of [`evaluate`](crate::evaluate).
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Report {
+    /// The verdict. Only [`ProofVerdict::Authentic`] is a success.
+    pub verdict: ProofVerdict,
+    /// The content, if all hashes and signatures are valid. The steps may still be wrong or unknown.
+    pub exchange: Option<Box<Exchange>>,
+}
+
+impl Report {
+    /// Returns the content, unless the file is invalid or needs a newer version.
+    pub fn valid(&self) -> Option<&Exchange> {
+        let is_rejected = matches!(
+            self.verdict,
+            ProofVerdict::Invalid { .. } | ProofVerdict::NeedsNewerVersion(_)
+        );
+        self.exchange.as_deref().filter(|_| !is_rejected)
+    }
+}
+
+/// The verdict on a saved exchange. It is displayed as its name and its cause.
+///
+/// The enum is exhaustive, so that no verifier can miss a case.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ProofVerdict {
+    /// A trusted node signed the exchange, and it meets all expectations.
+    Authentic,
+    /// It is authentic, but the expected witnesses did not cosign its entry.
+    NotWitnessed,
+    /// It is authentic, but lacks the seal of the expected peer for this reason.
+    PeerMissing(String),
+    /// All checks pass, but no trusted key attests it.
+    Consistent(Unproved),
+    /// It is the response to another request.
+    Mismatch(Mismatch),
+    /// The file has a part that only a newer version can verify.
+    NeedsNewerVersion(String),
+    /// The file is changed or damaged, or is from another node.
+    Invalid {
+        /// The category.
+        cause: InvalidCause,
+        /// The failed check.
+        fault: String,
+    },
+}
+
+impl ProofVerdict {
+    /// Returns the words that start the verdict.
+    pub const fn name(&self) -> &'static str {
+        match self {
+            Self::Authentic => "authentic",
+            Self::NotWitnessed => "authentic, not witnessed",
+            Self::PeerMissing(_) => "authentic, but not signed by the peer",
+            Self::Consistent(_) => "consistent",
+            Self::Mismatch(_) => "not the response to this request",
+            Self::NeedsNewerVersion(_) => "needs a newer version",
+            Self::Invalid { .. } => "invalid",
+        }
+    }
+
+    /// Returns the reason that the verdict is not [`ProofVerdict::Authentic`], or an empty text.
+    pub fn cause(&self) -> String {
+        match self {
+            Self::Authentic => String::new(),
+            Self::NotWitnessed => {
+                "the policy's witnesses did not sign a checkpoint with it, or the policy does not list its log".to_owned()
+            }
+            Self::Consistent(unproved) => unproved.to_string(),
+            Self::Mismatch(mismatch) => mismatch.to_string(),
+            Self::PeerMissing(cause)
+            | Self::NeedsNewerVersion(cause)
+            | Self::Invalid { fault: cause, .. } => cause.clone(),
+        }
+    }
+}
+
+impl fmt::Display for ProofVerdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Authentic => f.write_str(self.name()),
+            _ => write!(f, "{}: {}", self.name(), self.cause()),
+        }
+    }
+}
+
+/// The category of an invalid file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum InvalidCause {
+    /// The file has another format.
+    NotAProof,
+    /// A hash or a signature is wrong.
+    Damaged,
+    /// The steps break the process of the opcode.
+    Process,
+    /// The file is intact, but another node signed it. The expected DID may be mistyped.
+    OtherNode,
+    /// The expected node is the file's peer, and this forwarder signed the file.
+    Peer(PublicKey),
+}
+
+impl InvalidCause {
+    /// Returns the name for JSON output.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::NotAProof => "not-a-proof",
+            Self::Damaged => "damaged",
+            Self::Process => "process",
+            Self::OtherNode | Self::Peer(_) => "other-node",
+        }
+    }
+}
+
+/// The reason that a valid exchange is not authentic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Unproved {
+    /// The seal has no receipt.
+    #[error("the request was rejected before a token was accepted, so it has no receipt")]
+    NoReceipt,
+    /// The file names no node.
+    #[error("it has no key list to tie the seal to a node")]
+    NoKeyList,
+    /// The verifier does not trust this node.
+    #[error("its key list names {0}, which is not a known node")]
+    UnknownNode(PublicKey),
+    /// The node's key lists conflict.
+    #[error(
+        "the node's key lists conflict: a newer one ends the sealing key before the time of this \
+         seal, so another copy of the node or a thief of its key made it"
+    )]
+    ExpiredKey,
+    /// The node has declared a theft.
+    #[error(
+        "the key that sealed it was replaced as possibly compromised, and nothing proves that the \
+         seal is older"
+    )]
+    CompromisedKey,
+}
+
+/// An exchange with valid hashes and signatures, and each objection to it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Exchange {
+    /// The message.
+    pub replay: Verified<Replay>,
+    /// The node that the file names.
+    pub node: Option<PublicKey>,
+    /// The reason that it is not authentic.
+    pub unproved: Option<Unproved>,
+    /// The reason that it does not prove a response of the expected peer.
+    pub peer_missing: Option<String>,
+    /// The difference from the expected request.
+    pub mismatch: Option<Mismatch>,
+    pub(crate) has_lost_key: bool,
+    pub(crate) peer_lists: Vec<Arc<Verified<KeyList>>>,
+}
+
+impl Exchange {
+    /// [RCP-17] Returns the parts of a forwarded message, under all known key lists of the peer.
+    pub fn attestation(&self) -> Option<Attestation<'_>> {
+        let attestation = Attestation::of(&self.replay)?;
+        Some(self.peer_lists.iter().fold(attestation, |attestation, list| attestation.under(list)))
+    }
+
+    /// Returns whether the response is a stream that ended early.
+    pub fn is_cut(&self) -> bool {
+        let last = self.replay.message.links.iter().rfind(|it| it.step() != Step::CHECK);
+        last.is_some_and(|it| it.flags().0 & LayerFlags::CUT.0 != 0)
+    }
+
+    /// Returns whether the request had a body that the node did not read.
+    pub fn is_body_unread(&self) -> bool {
+        self.replay.message.origin().is_some_and(|it| it.has(LayerFlags::BODY_UNREAD))
+    }
+
+    /// Returns the facts that limit what the exchange shows, each as a clause.
+    pub fn caveats(&self) -> Vec<&'static str> {
+        let message = &self.replay.message;
+        // Without the peer's seal, nothing shows whether it passed the request on.
+        let may_have_left = message
+            .links
+            .iter()
+            .any(|it| it.step() == Step::FORWARD && it.status() == Status::NONE)
+            && !self.attestation().is_some_and(|it| {
+                matches!(it.evidence(), PeerEvidence::Sealed | PeerEvidence::Served)
+            });
+        let is_stopped = HttpRequest::of(message).is_some_and(|it| !it.is_dispatched);
+        let mut served =
+            message.links.iter().filter_map(Link::layer).filter(|it| it.step == Step::SERVE);
+        let is_own_error = HttpRequest::of(message).is_some_and(|it| it.is_dispatched)
+            && served.any(|it| it.refuses() && it.is_complete() && !is_service_error(it));
+        let caveats = [
+            (
+                is_stopped && !may_have_left,
+                "the node rejected the request, and the API did not receive it",
+            ),
+            (is_own_error, "the error is the node's own, and not a response of the API"),
+            (self.is_body_unread(), "the request had a body, but the node did not read it"),
+            (
+                self.has_lost_key,
+                "the node has signed another key list that lacks the sealing key, as after a restore from a backup",
+            ),
+        ];
+        caveats.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect()
+    }
+
+    pub(crate) fn missing_peer(&self, peer: PublicKey) -> Option<String> {
+        Attestation::missing_peer(self.attestation().as_ref(), peer)
+    }
+}

@@ -1,0 +1,174 @@
+//! The verdict on a saved exchange. Every verifier displays the result of [`evaluate`].
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cmtp_codec::log::Policy;
+use cmtp_codec::mesh::ForwardedTarget;
+use cmtp_codec::{
+    DecodeErrorKind, Fault, KeyList, KeyStatus, Link, LogInclusion, Message, Place, ProcessVerdict,
+    PublicKey, Replay, Unverified, Verdict, Verified, without_unknown_parts,
+};
+use cmtp_spec::{FieldIndex, binding};
+
+use crate::expected::Mismatch;
+use crate::report::{Exchange, InvalidCause, ProofVerdict, Report, Unproved};
+
+/// The keys that a verifier trusts, and the properties that it expects of an exchange.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct Expectations<'a> {
+    /// The node that must have signed the exchange.
+    pub node: Option<PublicKey>,
+    /// The nodes to trust without `node`.
+    pub known_nodes: Vec<PublicKey>,
+    /// Key lists of any nodes. Those of the exchange's node and peer apply, beside the file's own.
+    pub key_lists: Vec<Arc<Verified<KeyList>>>,
+    /// The witnesses that must have cosigned.
+    pub witnesses: Option<Arc<Policy>>,
+    /// The peer that must have served the request.
+    pub peer: Option<PublicKey>,
+    /// The comparison with the expected request, such as [`ExpectedRequest::check`].
+    ///
+    /// [`ExpectedRequest::check`]: crate::ExpectedRequest::check
+    pub request: Option<RequestCheck<'a>>,
+}
+
+/// A comparison of an exchange with the request that a user expects.
+pub type RequestCheck<'a> = &'a dyn Fn(&Replay) -> Result<(), Mismatch>;
+
+impl Expectations<'_> {
+    /// Expects an exchange that `node` has signed.
+    pub fn of_node(node: PublicKey) -> Self {
+        Self { node: Some(node), ..Self::default() }
+    }
+}
+
+impl std::fmt::Debug for Expectations<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { node, peer, .. } = self;
+        f.debug_struct("Expectations")
+            .field("node", node)
+            .field("peer", peer)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Verifies a saved exchange.
+pub fn evaluate(file: impl Into<Bytes>, expected: &Expectations<'_>) -> Report {
+    let file = file.into();
+    let known_parts = without_unknown_parts(&file);
+    let has_unknown_parts = known_parts.is_some();
+    match verify(known_parts.unwrap_or(file), expected) {
+        Err(verdict) => Report { verdict, exchange: None },
+        // [STO-11] The unknown parts could restrict the rest, so none of it is shown.
+        Ok(_) if has_unknown_parts => {
+            Report { verdict: newer("a frame or an item"), exchange: None }
+        }
+        Ok(replay) => {
+            let exchange = examine(replay, expected);
+            Report { verdict: decide(&exchange, expected), exchange: Some(Box::new(exchange)) }
+        }
+    }
+}
+
+/// Checks hashes, signatures and keys.
+fn verify(file: Bytes, expected: &Expectations<'_>) -> Result<Verified<Replay>, ProofVerdict> {
+    let has_magic = file.starts_with(&binding::STORED_MAGIC);
+    let message = Unverified::from_stored(file).map_err(|error| match error.error.kind {
+        DecodeErrorKind::UnknownVersion if error.place.is_none() => newer("a version number"),
+        _ if has_magic => invalid(InvalidCause::Damaged, error),
+        _ => invalid(InvalidCause::NotAProof, error),
+    })?;
+    let claimed = message.untrusted().seal.keys.as_ref().map(|keys| keys.root);
+    let root = expected.node.or(claimed.filter(|root| expected.known_nodes.contains(root)));
+    let forwarder = root.and_then(|root| forwarder_to(message.untrusted(), &root));
+    // Only a file that is otherwise valid suggests that the verifier has the wrong DID.
+    let (root, is_other_node) = match root.zip(claimed) {
+        Some((root, claimed)) if root != claimed => (Some(claimed), true),
+        _ => (root, false),
+    };
+    let witnesses = expected.witnesses.clone();
+    let replay = message.verify_with_lists(root.as_ref(), witnesses, &expected.key_lists);
+    let replay = replay.map_err(|error| invalid(InvalidCause::Damaged, error))?;
+    if is_other_node {
+        let error = cmtp_codec::Invalid { place: Place::Seal, fault: Fault::OtherNode };
+        return Err(invalid(forwarder.map_or(InvalidCause::OtherNode, InvalidCause::Peer), error));
+    }
+    Ok(replay)
+}
+
+/// Returns the node that claims to have forwarded `message`, if it is that node's copy of a call to
+/// `server`.
+fn forwarder_to(message: &Message, server: &PublicKey) -> Option<PublicKey> {
+    let origin = message.origin().filter(|_| !message.is_served())?;
+    ForwardedTarget::of(origin).filter(|target| target.peer == *server)?;
+    origin.key(FieldIndex::AUDIENCE).filter(|forwarder| forwarder != server)
+}
+
+/// Compares a valid exchange with the expectations.
+fn examine(replay: Verified<Replay>, expected: &Expectations<'_>) -> Exchange {
+    let seal = &replay.message.seal;
+    let own = seal.keys.clone().and_then(|keys| keys.verify().ok());
+    let node = own.as_ref().map(|own| own.root).or(expected.node);
+    let is_trusted =
+        expected.node.is_some() || node.is_some_and(|it| expected.known_nodes.contains(&it));
+    let lists_of = |node| expected.key_lists.iter().filter(move |list| Some(list.root) == node);
+    let statuses = own.iter().flat_map(|own| lists_of(node).map(|list| list.status_of(seal, own)));
+    let status = statuses.max().unwrap_or(KeyStatus::Valid);
+    let unproved = (replay.verdict != Verdict::Authentic).then(|| match node {
+        // [RCP-7] A verifier MUST NOT call a message authentic with `unlogged`.
+        _ if seal.unlogged => Unproved::NoReceipt,
+        None => Unproved::NoKeyList,
+        Some(node) if !is_trusted => Unproved::UnknownNode(node),
+        Some(_) if status == KeyStatus::Expired => Unproved::ExpiredKey,
+        Some(_) => Unproved::CompromisedKey,
+    });
+    let server = replay.forwarding().and_then(|it| it.server);
+    let mut exchange = Exchange {
+        node,
+        unproved,
+        has_lost_key: status == KeyStatus::Lost,
+        peer_missing: None,
+        mismatch: expected.request.and_then(|check| check(&replay).err()),
+        peer_lists: lists_of(server).cloned().collect(),
+        replay,
+    };
+    exchange.peer_missing = expected.peer.and_then(|peer| exchange.missing_peer(peer));
+    exchange
+}
+
+/// Returns the most serious objection to an exchange.
+fn decide(exchange: &Exchange, expected: &Expectations<'_>) -> ProofVerdict {
+    let replay = &exchange.replay;
+    if let ProcessVerdict::Breaks(deviation) = &replay.process {
+        // [STO-11] The seal covers the step, so nobody has added it since.
+        let unknown = replay.message.links.iter().map(Link::step).find(|it| it.name().is_none());
+        return match unknown {
+            Some(step) => newer(&format!("step {}", step.0)),
+            None => invalid(InvalidCause::Process, format!("process violation: {deviation}")),
+        };
+    }
+    let needs_witnesses = expected.witnesses.as_ref().is_some_and(|it| it.asks_for_witnesses());
+    if let Some(mismatch) = &exchange.mismatch {
+        ProofVerdict::Mismatch(mismatch.clone())
+    } else if let Some(unproved) = exchange.unproved {
+        ProofVerdict::Consistent(unproved)
+    } else if let Some(cause) = &exchange.peer_missing {
+        ProofVerdict::PeerMissing(cause.clone())
+    } else if needs_witnesses && !matches!(replay.standing, LogInclusion::Witnessed { .. }) {
+        ProofVerdict::NotWitnessed
+    } else {
+        ProofVerdict::Authentic
+    }
+}
+
+fn invalid(cause: InvalidCause, fault: impl ToString) -> ProofVerdict {
+    ProofVerdict::Invalid { cause, fault: fault.to_string() }
+}
+
+fn newer(part: &str) -> ProofVerdict {
+    ProofVerdict::NeedsNewerVersion(format!(
+        "the file has {part} that this verifier does not know; upgrade it, and verify again"
+    ))
+}

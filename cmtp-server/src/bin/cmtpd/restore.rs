@@ -1,0 +1,77 @@
+//! `cmtpd restore`.
+
+use std::path::PathBuf;
+
+use anyhow::ensure;
+use clap::Args;
+use cmtp_server::{NodeKeys, RestoreError, Restored, RootKey, restore};
+use serde_json::json;
+
+use crate::data::Data;
+use crate::keys::time;
+use crate::output::Output;
+use crate::root::Root;
+
+/// Restore a backup of a node or a cluster.
+///
+/// Stop the node, or all members, first. The backup is copied into the data directory, whose old
+/// content moves to a subdirectory. Everything since the backup is lost. Saved proofs stay valid, and
+/// clients, peers and auditors learn of the restore from the node's new log.
+///
+/// The command signs a new key list, so it needs the root key. The backup of a cluster member becomes
+/// a single node: start it, run `cmtpd cluster init`, and join new members.
+///
+///   cmtpd restore /mnt/backup/2026-12-18
+///   cmtpd restore /mnt/backup/node --config /etc/cmtpd.toml --root /media/stick/root.key
+///
+/// Exit codes: 0 on success; 1 on failure, after which it can be run again; 2 for a usage error.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Restore {
+    /// Directory that `cmtpd backup` made. It is not changed.
+    #[arg(value_name = "BACKUP")]
+    backup: PathBuf,
+    #[command(flatten)]
+    root: Root,
+    #[command(flatten)]
+    data: Data,
+    #[command(flatten)]
+    output: Output,
+}
+
+impl Restore {
+    pub(crate) fn run(self) -> anyhow::Result<()> {
+        let directory = self.data.directory()?;
+        ensure!(NodeKeys::is_in(&self.backup), RestoreError::NoBackup(self.backup));
+        let root = self
+            .root
+            .key(&self.backup)
+            .or_else(|error| RootKey::in_data(&directory).or(Err(error)))?;
+        let Restored { node, last_entry, key_list, has_later_keys, was_member, replaced, .. } =
+            restore(&self.backup, &directory, &root)?;
+        let since = time(last_entry);
+        let mut lines = vec![format!("{}: restored {node} as of {since}", directory.display())];
+        lines.extend(replaced.iter().map(|replaced| {
+            format!(
+                "  the replaced data is in {}; delete it once you no longer need it",
+                replaced.display()
+            )
+        }));
+        lines.push(match was_member {
+            true => "  it is a single node now: start it with `cmtpd serve`, then run `cmtpd cluster init`",
+            false => "  start the node with `cmtpd serve`",
+        }.to_owned());
+        lines.push(
+            "  repeat each later revocation, erasure and change of members, peers or policies"
+                .to_owned(),
+        );
+        if !has_later_keys {
+            lines.push("  if you replaced stolen keys since then, run `cmtpd keys rotate --now` before the start".to_owned());
+        }
+        let json = json!({
+            "did": node.to_string(), "last_entry": last_entry, "key_list": key_list,
+            "was_member": was_member, "replaced": replaced.map(|it| it.display().to_string()),
+        });
+        self.output.print(&json, lines.join("\n"))
+    }
+}
