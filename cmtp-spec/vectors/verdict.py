@@ -53,7 +53,9 @@ def _without_unknown(file: bytes) -> bytes:
 
 
 def _trusts(other: KeyList, message: Message) -> bool:
-    seal, own = message.seal, message.seal.keys
+    seal = message.seal
+    assert seal and seal.keys and seal.receipt, "an authentic message has them"
+    own = seal.keys
     is_newer = other.number > own.number
     if seal.key in other.valid("layer", None):
         return other.believes(seal) and (not is_newer or seal.key in other.valid("layer", seal.receipt.time))
