@@ -122,6 +122,33 @@ test("only what the node signed for this service passes", async (t) => {
   rejected(await direct(service, request, '{"count":2}'), 403, /expired/);
 });
 
+// [HTP-19]
+test("an unsigned header can't override the method or the path", async () => {
+  await viaNode("/json", "{}");
+  const request = signed;
+  const methods = ["X-HTTP-Method-Override", "x-http-method", "x-method-override", "x_http_method_override", "x.http.method"];
+  for (const name of [...methods, "X-Original-URL", "x-rewrite-url", "script-name", "path-info", "SCRIPT_NAME", "PATH_INFO"]) {
+    const result = await direct(service, { ...request, headers: [...request.headers, name, "DELETE"] }, "{}");
+    rejected(result, 403, new RegExp(`does not cover ${name.toLowerCase()}`));
+  }
+});
+
+test("a signed override passes, but not with a second value or spelling", async () => {
+  assert.equal((await viaNode("/json", "{}", { "x-http-method-override": "PATCH" })).caller, me);
+  const request = signed;
+  assert(request.headers.includes("x-http-method-override"));
+  const replay = (name) => direct(service, { ...request, headers: [name, "DELETE", ...request.headers] }, "{}");
+  rejected(await replay("x-http-method-override"), 403, /was changed on its way/);
+  rejected(await replay("x_http_method_override"), 403, /does not cover x_http_method_override/);
+});
+
+test("a proxy can add its usual headers", async () => {
+  await viaNode("/json");
+  const added = ["x-forwarded-for", "x-forwarded-host", "x-real-ip", "x-request-id", "x-original-url-hash", "my-path-info"];
+  const headers = [...signed.headers, ...added.flatMap((name) => [name, "192.0.2.1"]), "forwarded", "for=192.0.2.1"];
+  assert.equal((await direct(service, { ...signed, headers })).caller, me);
+});
+
 // [HTP-7]
 test("the specification's vectors get their verdicts", async (t) => {
   const cases = vectors("http-signature", "http-check");

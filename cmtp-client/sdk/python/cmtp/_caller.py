@@ -122,7 +122,7 @@ class Verifier:
     def check_head(self, request: Request) -> Caller:
         """Verifies everything but the body. Refresh `key_set` first."""
         # [HTP-7] The signature MUST cover the method, path, query, digest and the node's headers.
-        present = (name for name in request.headers if _RESERVED.match(name))
+        present = (name for name in request.headers if _RESERVED.match(name) or _is_override(name))
         for name in (*_REQUIRED, *present):
             if name not in request.covered:
                 raise Rejection(f"the signature does not cover {name}")
@@ -174,6 +174,11 @@ class Verifier:
             raise Rejection("the signature is invalid")
 
 
+def _is_override(name: str) -> bool:
+    """[HTP-19] Whether a framework may replace the signed method or path with this header."""
+    return re.sub("[^a-z0-9]", "-", name) in _OVERRIDES
+
+
 def _join(lines: Lines, parameter: str) -> str:
     values = [line.strip(" \t") for line in lines]
     if parameter:
@@ -194,6 +199,10 @@ _REQUIRED = (
     *("@method", "@path", "@query", "content-digest"),
     *("cmtp-node", "cmtp-caller", "cmtp-message-id", "cmtp-target"),
     *("cmtp-action", "cmtp-deadline", "cmtp-service", "cmtp-origin"),
+)
+_OVERRIDES = (
+    *("x-http-method", "x-http-method-override", "x-method-override"),
+    *("x-original-url", "x-rewrite-url", "script-name", "path-info"),
 )
 # Frameworks read other punctuation as a hyphen.
 _RESERVED = re.compile(r"cmtp[^a-z0-9]|idempotency[^a-z0-9]key$")

@@ -170,6 +170,39 @@ def test_a_header_cannot_select_another_route(site):
     assert send(service.door, "POST", "/public/events", b'["a"]', headers) != (200, b"data: a\n\n")
 
 
+def test_an_unsigned_header_cannot_override_the_method_or_the_path(service):
+    # [HTP-19]
+    headers = signed_headers(accepted(service.door, "POST", "/a")).items()
+    methods = ["X-HTTP-Method-Override", "x-http-method", "x-method-override", "x.http.method"]
+    for name in [*methods, "X-Original-URL", "x-rewrite-url", "path-info"]:
+        assert f"does not cover {name.lower()}" in rejected(service.direct, "POST", "/a", headers=[*headers, (name, "DELETE")])
+    assert re.search("script.name", rejected(service.direct, "POST", "/a", headers=[*headers, ("script-name", "/a")]))
+
+
+@pytest.mark.parametrize(
+    ("name", "header"),
+    # The WSGI servers drop other names with an underscore.
+    [("fastapi-uvicorn", "x_http_method_override"), ("fastapi-uvicorn", "script_name"), ("flask-gunicorn", "path_info")],
+)
+def test_an_unsigned_override_with_underscores_is_rejected(site, name, header):
+    service = site.services[name]
+    headers = signed_headers(accepted(service.door, "POST", "/a")) | {header: "/b"}
+    assert "does not cover" in rejected(service.direct, "POST", "/a", headers=headers.items())
+
+
+def test_a_signed_override_passes_but_not_with_a_second_value_or_spelling(service):
+    headers = signed_headers(accepted(service.door, "POST", "/a", headers=[("x-http-method-override", "PATCH")]))
+    assert headers["x-http-method-override"] == "PATCH"
+    for name, cause in [("x-http-method-override", "is invalid"), ("x.http.method.override", "does not cover")]:
+        assert cause in rejected(service.direct, "POST", "/a", headers=[(name, "DELETE"), *headers.items()])
+
+
+def test_a_proxy_can_add_its_usual_headers(service):
+    headers = signed_headers(accepted(service.door, "GET", "/a")) | {"forwarded": "for=192.0.2.1"}
+    added = ["x-forwarded-for", "x-forwarded-host", "x-real-ip", "x-request-id", "x-original-url-hash", "my-path-info"]
+    accepted(service.direct, "GET", "/a", headers=(headers | dict.fromkeys(added, "192.0.2.1")).items())
+
+
 def test_a_request_for_another_service_is_rejected(site):
     headers = signed_headers(accepted(site.services["django-gunicorn"].door, "GET", "/a"))
     detail = rejected(site.services["flask-waitress"].direct, "GET", "/a", headers=headers.items())

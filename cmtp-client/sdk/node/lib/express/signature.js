@@ -83,7 +83,7 @@ export class SignedRequest {
     const covered = new Set(names);
     // A repeated component would multiply the size of the signed text.
     if (covered.size < names.length) throw forbidden("the signature is malformed");
-    const present = [...this.#headers.keys()].filter((name) => OF_NODE.test(name));
+    const present = [...this.#headers.keys()].filter((name) => OF_NODE.test(name) || OVERRIDES.has(name.replace(/[^a-z0-9]/g, "-")));
     const missing = [...REQUIRED, ...present].find((name) => !covered.has(name));
     if (missing) throw forbidden(`the signature does not cover ${missing}`);
   }
@@ -114,6 +114,11 @@ const INPUT = new RegExp(
 const SIGNATURE = /^cmtp=:([A-Za-z0-9+/]+={0,2}):$/;
 /** The headers that only the node may set. Some servers read other punctuation as `-`. */
 const OF_NODE = /^(cmtp[^a-z0-9]|idempotency[^a-z0-9]key$)/;
+/** [HTP-19] The headers by which a framework may replace the signed method or path. */
+const OVERRIDES = new Set([
+  ...["x-http-method", "x-http-method-override", "x-method-override"],
+  ...["x-original-url", "x-rewrite-url", "script-name", "path-info"],
+]);
 const REQUIRED = [
   ...["@method", "@path", "@query", "content-digest"],
   ...["node", "caller", "message-id", "target", "action", "deadline", "service", "origin"].map((name) => `cmtp-${name}`),
