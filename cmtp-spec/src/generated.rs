@@ -948,6 +948,10 @@ pub mod limits {
     ///
     /// Unit: streams.
     pub const DOOR_STREAMS: u64 = 4_096;
+    /// Maximum size of the denied requests of one user of a shared door that a node journals in an hour.
+    ///
+    /// Unit: bytes.
+    pub const DOOR_DENIALS_MAX: u64 = 262_144;
     /// Maximum length of the id of a shared door's user.
     ///
     /// Unit: bytes.
@@ -1132,6 +1136,8 @@ pub mod binding {
     pub const HTTP_SCHEME: &str = "http-scheme";
     /// Literal private field of an origin: the user of a shared door; also that user's tag in policies.
     pub const DOOR_USER: &str = "door-user";
+    /// Attribute of a grant, and literal private field of an admit layer: the account at an identity provider with which the caller logged in.
+    pub const LOGIN_USER: &str = "login-user";
     /// Literal public field of a dispatch layer: the policies that decided on a door's user.
     pub const USER_POLICIES: &str = "user-policies";
     /// Header with the id of a door's user in a request to an HTTP service.
