@@ -19,6 +19,7 @@ mod guard;
 mod headers;
 mod location;
 mod memory;
+mod pacing;
 mod problem;
 mod proofs;
 mod recent;

@@ -20,8 +20,9 @@ use tokio::io::{self, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::door::discard::{DiscardOnDrop, Upload};
+use crate::door::discard::{DiscardOnDrop, Discards, Upload};
 use crate::door::gateway::Gateway;
+use crate::door::pacing::{Paced, in_turns};
 
 /// The server side of one HTTP connection. It limits the size of request heads and the idle time.
 #[derive(Debug)]
@@ -78,23 +79,26 @@ impl<'a> HttpConnection<'a> {
         // A client may cancel all of its calls at once.
         http.max_pending_accept_reset_streams(STREAMS_MAX as usize);
         let (router, activity) = (TowerToHyperService::new(self.router), Arc::new(Activity::new()));
+        let discards = Discards::default();
         let service = service_fn(|request: Request<Incoming>| {
             let (head, body) = request.into_parts();
-            let (body, upload) = DiscardOnDrop::new(body);
+            let (body, upload) = DiscardOnDrop::new(body, &discards);
             let response = router.call(Request::from_parts(head, body));
             respond(response, upload, Activity::begin(&activity))
         });
         {
-            let mut connection = pin!(http.serve_connection(TokioIo::new(&mut stream), service));
+            let is_new_turn = AtomicBool::new(false);
+            let paced = Paced::new(&mut stream, PREFACE.len(), &is_new_turn);
+            let mut connection = pin!(http.serve_connection(TokioIo::new(paced), service));
             let is_open = tokio::select! {
-                _closed = &mut connection => false,
+                _closed = in_turns(&mut connection, &is_new_turn) => false,
                 () = self.stop.cancelled() => true,
                 () = Activity::idle_for(&activity, IDLE_TIMEOUT) => true,
             };
             if is_open && activity.was_used.load(Ordering::Relaxed) {
                 connection.as_mut().graceful_shutdown();
                 tokio::select! {
-                    _closed = connection => {}
+                    _closed = in_turns(connection, &is_new_turn) => {}
                     () = Activity::idle_for(&activity, FLUSH_TIMEOUT) => {}
                 }
             }

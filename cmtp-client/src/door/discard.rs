@@ -1,6 +1,7 @@
 //! Disposal of the unread rest of an HTTP/2 request.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use futures::FutureExt;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
@@ -22,17 +23,22 @@ pub(super) struct DiscardOnDrop {
     body: Option<Incoming>,
     /// Hands the discarding task to the [`Upload`].
     task: Option<oneshot::Sender<JoinHandle<()>>>,
+    discards: Discards,
 }
+
+/// The limit on the bodies that one connection discards at a time. Further streams are reset.
+#[derive(Clone)]
+pub(super) struct Discards(Arc<Semaphore>);
 
 /// A handle with which a response waits for the rest of its request.
 pub(super) struct Upload(Option<oneshot::Receiver<JoinHandle<()>>>);
 
 impl DiscardOnDrop {
-    pub(super) fn new(body: Incoming) -> (Self, Upload) {
+    pub(super) fn new(body: Incoming, discards: &Discards) -> (Self, Upload) {
         // A streaming client declares no length, and may wait for the response before it sends more.
         let is_short = body.size_hint().exact().is_some_and(|it| it <= BYTES_MAX as u64);
         let (task, upload) = (is_short && !body.is_end_stream()).then(oneshot::channel).unzip();
-        (Self { body: Some(body), task }, Upload(upload))
+        (Self { body: Some(body), task, discards: discards.clone() }, Upload(upload))
     }
 }
 
@@ -47,6 +53,12 @@ impl Upload {
         {
             let _cancelled = task.await;
         }
+    }
+}
+
+impl Default for Discards {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(DISCARDS_MAX)))
     }
 }
 
@@ -75,10 +87,11 @@ impl Drop for DiscardOnDrop {
     fn drop(&mut self) {
         if let Some(body) = self.body.take().filter(|body| !body.is_end_stream())
             && let Ok(runtime) = Handle::try_current()
+            && let Ok(slot) = Arc::clone(&self.discards.0).try_acquire_owned()
         {
             let mut rest = Limited::new(body, BYTES_MAX);
             let discarding = async move { while let Some(Ok(_)) = rest.frame().await {} };
-            let task = runtime.spawn(timeout(TIMEOUT, discarding).map(drop));
+            let task = runtime.spawn(timeout(TIMEOUT, discarding).map(|_| drop(slot)));
             if let Some(sender) = self.task.take() {
                 let _already_responded = sender.send(task);
             }
@@ -87,4 +100,5 @@ impl Drop for DiscardOnDrop {
 }
 
 const BYTES_MAX: usize = 1 << 20;
+const DISCARDS_MAX: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(5);
