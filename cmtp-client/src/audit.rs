@@ -33,7 +33,7 @@ use cmtp_spec::EntryType;
 
 pub use crate::audit::checkpoints::{accept, keep, keep_loss};
 pub use crate::audit::compare::{
-    Comparison, Difference, DifferenceKind, ServerResult, UnknownWrite, compare,
+    Comparison, Difference, DifferenceKind, LostCall, ServerResult, UnknownWrite, compare,
 };
 pub use crate::audit::decisions::Decisions;
 pub use crate::audit::error::AuditError;
@@ -41,7 +41,7 @@ pub use crate::audit::export::{Exported, export};
 pub use crate::audit::journal::{Journal, Next, RecordKeys};
 use crate::audit::log::LogReader;
 use crate::audit::order::WriteChecker;
-pub use crate::audit::rows::{Filter, Row, TeamChange, rows};
+pub use crate::audit::rows::{Filter, Row, TeamChange, request_user, rows};
 use crate::home::Home;
 
 /// Options for an [`Audit`].

@@ -4,6 +4,7 @@
 //! then checks the other journal against those records.
 
 mod forwarder;
+mod lost;
 mod report;
 mod server;
 
@@ -17,7 +18,7 @@ use cmtp_spec::{EntryFlags, EntryType, Step};
 
 use crate::audit::compare::forwarder::ForwardedCalls;
 pub use crate::audit::compare::report::{
-    Comparison, Difference, DifferenceKind, ServerResult, UnknownWrite,
+    Comparison, Difference, DifferenceKind, LostCall, ServerResult, UnknownWrite,
 };
 use crate::audit::compare::server::{Served, ServerCheck};
 use crate::audit::{Audit, AuditError, Journal};
@@ -25,8 +26,8 @@ use crate::audit::{Audit, AuditError, Journal};
 /// Compares the calls that two nodes forwarded to each other.
 ///
 /// Pass audits that have not taken a step. Each journal is audited while it is read. `progress`
-/// receives the number of entries read so far, which counts the first journal twice if the second
-/// node forwarded calls. The result has the calls from the first node, and then those from the
+/// receives the number of entries read so far, which counts a journal again if the second node
+/// forwarded calls, or if calls are lost. The result has the calls from the first node, and then those from the
 /// second.
 ///
 /// Time is linear in the size of the journals. Memory grows by about 90 bytes per forwarded call.
@@ -60,17 +61,20 @@ pub fn compare(
     })?;
     let (mut at_second, mut from_second) =
         (ServerCheck::new(from_first), ForwardedCalls::new(b, a));
-    read(second, &mut advance, |index, record| {
+    read(second.clone(), &mut advance, |index, record| {
         at_second.add(index, record);
         from_second.add(index, record);
     })?;
-    let forward = at_second.finish();
+    let mut forward = at_second.finish();
     let is_used = has_served || !from_second.calls.is_empty();
     let mut at_first = ServerCheck::new(from_second);
     if is_used {
-        read(first, &mut advance, |index, record| at_first.add(index, record))?;
+        read(first.clone(), &mut advance, |index, record| at_first.add(index, record))?;
     }
-    Ok([forward, at_first.finish()])
+    let mut back = at_first.finish();
+    lost::describe(&mut forward, first, &mut advance)?;
+    lost::describe(&mut back, second, &mut advance)?;
+    Ok([forward, back])
 }
 
 /// Runs an audit to its end, and passes each record to `add`.

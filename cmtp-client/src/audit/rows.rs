@@ -7,7 +7,7 @@ use cmtp_codec::journal::{Record, read_links};
 use cmtp_codec::mesh::{ForwardedTarget, PeerList};
 use cmtp_codec::team::{Change, Team, TeamEntry};
 use cmtp_codec::{Body, Entry, Layer, Link, PublicKey};
-use cmtp_spec::{EntryType, FieldIndex, Opcode, Step};
+use cmtp_spec::{EntryType, FieldIndex, Opcode, Step, binding};
 use cmtp_view::value;
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ pub struct Filter {
     pub caller: Option<String>,
     /// The caller's name in the node's team. Matches only readable messages.
     pub member: Option<String>,
-    /// The user that a shared door names, such as `corp/ada`. Matches only readable messages.
+    /// The user of a shared door or of a login, such as `corp/ada`. Matches only readable messages.
     pub user: Option<String>,
     /// The local name or the DID of a peer that a message was forwarded to or from. Matches only
     /// readable messages.
@@ -61,7 +61,7 @@ pub struct Row {
     pub caller: Option<PublicKey>,
     /// The caller's name in the node's team at that time, unless it was erased.
     pub name: Option<String>,
-    /// The user that the caller names, if the caller is a shared door.
+    /// The result of [`request_user`].
     pub user: Option<String>,
     /// The peer that the message was forwarded to or from. The entry's opcode is `0xP` or `0xPW` if
     /// this node is the forwarder.
@@ -192,7 +192,9 @@ impl Filter {
             |text: &String| request.caller.is_some_and(|it| it.to_string().contains(text));
         self.target.as_ref().is_none_or(has_target)
             && self.caller.as_ref().is_none_or(has_caller)
-            && self.user.as_ref().is_none_or(|user| request.user.as_ref() == Some(user))
+            && self.user.as_ref().is_none_or(|user| {
+                request.user.iter().flat_map(|all| all.split(' ')).any(|it| it == user)
+            })
             && self.text.as_ref().is_none_or(|text| {
                 links.iter().filter_map(Link::layer).any(|it| contains_text(it, text))
             })
@@ -305,7 +307,17 @@ fn request(entry: &Entry, links: &[Link]) -> Request {
         target: origin.and_then(|it| it.text(FieldIndex::TARGET)).map(str::to_owned),
         caller,
         peer: forwarded.map(|target| target.peer),
-        user: Door::of(links).and_then(|door| Some(door.user?.id)),
+        user: request_user(links),
+    }
+}
+
+/// Returns the user that a shared door names, or the accounts with which the caller logged in,
+/// separated by spaces. `links` are those of a request that no peer has forwarded.
+pub fn request_user(links: &[Link]) -> Option<String> {
+    match Door::of(links) {
+        Some(door) => Some(door.user?.id),
+        // [ISS-26] The admit layer names them.
+        None => Some(links.get(1)?.layer()?.literal(binding::LOGIN_USER)?.to_owned()),
     }
 }
 

@@ -184,7 +184,12 @@ async fn compare_names_the_call_that_one_journal_lacks() {
         Verdict::of(&old_bank, &mesh.bank.did, "").count("entries") > index
     })
     .await;
-    assert_lacks(Compared::pinned(&mesh, [mesh.shop.data(), &old_bank]), "server-lacks");
+    let compared = Compared::pinned(&mesh, [mesh.shop.data(), &old_bank]);
+    let findings = compared.json["directions"][0]["findings"].as_array().unwrap();
+    let lost = findings.iter().find(|it| it["server_index"] == index).unwrap();
+    assert_eq!(lost["target"], "0xSW:0x001:paid");
+    assert!(lost["message_id"].is_string() && lost["time"].is_string(), "{lost}");
+    assert_lacks(compared, "server-lacks");
 
     // The shop continues from its copy, and gets a later receipt.
     mesh.shop.kill();

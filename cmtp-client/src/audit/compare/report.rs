@@ -1,5 +1,6 @@
 //! The result of comparing two journals.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use cmtp_codec::PublicKey;
@@ -29,6 +30,20 @@ pub struct Comparison {
     pub findings: u64,
     /// The first 1,000 findings.
     pub differences: Vec<Difference>,
+    /// The calls among those that the server's journal lacks, by [`Difference::forwarder_index`].
+    pub lost: BTreeMap<u64, LostCall>,
+    /// The time of the server's last restore from a backup, in microseconds since 1970.
+    pub server_restored: Option<u64>,
+}
+
+/// A call that only the forwarder's journal has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LostCall {
+    /// The time of the forwarder's last entry, in microseconds since 1970.
+    pub time: u64,
+    /// The target at the server, unless the forwarder has erased it.
+    pub target: Option<String>,
 }
 
 impl Comparison {
@@ -44,6 +59,8 @@ impl Comparison {
             reads_at_server_only: 0,
             findings: 0,
             differences: Vec::new(),
+            lost: BTreeMap::new(),
+            server_restored: None,
         }
     }
 
@@ -88,7 +105,7 @@ pub struct Difference {
     /// Index of the call's entry in the server's journal. If that journal lacks the call, this is
     /// the index in the server's receipt.
     pub server_index: u64,
-    /// The message id, if the server's journal has the call.
+    /// The message id.
     pub message_id: Option<[u8; 16]>,
 }
 

@@ -252,7 +252,7 @@ impl ServerCheck {
                 (SealState::Absent | SealState::Awaited, _) => result.pending += 1,
             }
         }
-        self.sent.result
+        Comparison { server_restored: self.restored, ..self.sent.result }
     }
 
     /// [AUD-20] Returns whether the server's journal reaches the entry that a receipt names.

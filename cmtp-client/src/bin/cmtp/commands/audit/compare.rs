@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::anyhow;
 use clap::{Args, ColorChoice};
 use cmtp_client::audit::{
-    Audit, AuditError, AuditOptions, Comparison, Difference, UnknownWrite, compare, open_journal,
+    Audit, AuditError, AuditOptions, Comparison, Difference, LostCall, UnknownWrite, compare,
+    open_journal,
 };
 use cmtp_client::program::Progress;
 use cmtp_client::{Paint, Style};
@@ -175,13 +176,21 @@ fn direction_text(direction: &Comparison, style: Style) -> String {
         return out + "  none\n";
     }
     for difference in differences.iter().take(PRINTED_FINDINGS_MAX) {
-        let id = difference.message_id.map(|id| format!(" (message {})", value::message_id(id)));
+        let lost = lost_call(direction, difference).map_or_else(String::new, |it| {
+            let target = value::printable(it.target.as_deref().unwrap_or("erased"));
+            format!(", {}, {target}", value::time(it.time))
+        });
+        let id = difference.message_id.map(value::message_id);
+        let id = id.map(|id| format!(" (message {id}{lost})"));
         let line = format!("{difference}{}", id.unwrap_or_default());
         out += &format!("  {}\n", style.paint(Paint::Red, &line));
     }
     let more = direction.findings.saturating_sub(PRINTED_FINDINGS_MAX as u64);
     if more > 0 {
         out += &format!("  and {more} more\n");
+    }
+    if let Some(time) = direction.server_restored.filter(|_| !direction.lost.is_empty()) {
+        out += &format!("  the server was restored from a backup at {}\n", value::time(time));
     }
     for write in unknown.iter().take(PRINTED_FINDINGS_MAX) {
         let UnknownWrite { message_id, forwarder_index, result, server_entry, .. } = write;
@@ -204,6 +213,10 @@ fn direction_text(direction: &Comparison, style: Style) -> String {
     out
 }
 
+fn lost_call<'a>(direction: &'a Comparison, difference: &Difference) -> Option<&'a LostCall> {
+    direction.lost.get(&difference.forwarder_index?)
+}
+
 fn direction_json(direction: &Comparison) -> Value {
     let finding = |it: &Difference| {
         json!({
@@ -211,6 +224,8 @@ fn direction_json(direction: &Comparison) -> Value {
             "forwarder_index": it.forwarder_index,
             "server_index": it.server_index,
             "message_id": it.message_id.map(value::message_id),
+            "time": lost_call(direction, it).map(|it| value::time(it.time)),
+            "target": lost_call(direction, it).and_then(|it| it.target.as_deref()),
             "text": it.kind.to_string(),
         })
     };
@@ -227,6 +242,7 @@ fn direction_json(direction: &Comparison) -> Value {
     json!({
         "forwarder": direction.forwarder.to_string(),
         "server": direction.server.to_string(),
+        "server_restored": direction.server_restored.map(value::time),
         "counts": counts.into_iter().collect::<serde_json::Map<_, _>>(),
         "findings": direction.differences.iter().map(finding).collect::<Value>(),
         "unknown": direction.unknown.iter().map(unknown).collect::<Value>(),
