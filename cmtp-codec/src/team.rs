@@ -6,6 +6,7 @@
 mod entry;
 mod invitation;
 mod messages;
+mod user;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::journal::Record;
 use crate::key::PublicKey;
+pub use crate::team::user::user_key;
 
 pub use entry::{Change, Naming, TeamEntry};
 pub use invitation::{Invitation, NotAnInvitation};

@@ -42,7 +42,7 @@ pub use crate::config::http_route::{HttpRoute, HttpRouteError};
 pub use crate::config::irma::{IrmaId, IrmaSettings};
 use crate::config::issuer_table::IssuerTable;
 pub use crate::config::issuers::{
-    Binding, IssuerAlgorithm, IssuerSettings, IssuerSettingsError, KeySource,
+    Binding, IssuerAlgorithm, IssuerOptions, IssuerSettings, IssuerSettingsError, KeySource,
 };
 use crate::config::journal::{JournalSettings, JournalTable};
 use crate::config::log::LogTable;
@@ -116,6 +116,8 @@ pub struct Config {
     pub issuers: Vec<IssuerSettings>,
     /// The OAuth scopes of each such provider that offers the device flow, by its name.
     pub device_flows: BTreeMap<String, Vec<String>>,
+    /// The further settings of each such provider that has any, by its name.
+    pub issuer_options: BTreeMap<String, IssuerOptions>,
     /// The IRMA servers that are trusted for the groups and attributes of personas.
     pub irma: Vec<IrmaSettings>,
     /// Whether to start a new log because the journal no longer continues the old one.
@@ -158,6 +160,7 @@ impl Config {
             session: SessionSettings::default(),
             issuers: Vec::new(),
             device_flows: BTreeMap::new(),
+            issuer_options: BTreeMap::new(),
             irma: Vec::new(),
             follow_log: false,
             compiler: None,

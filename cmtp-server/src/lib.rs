@@ -42,9 +42,9 @@ pub use crate::cluster::backup::back_up;
 pub use crate::cluster::restore::{RestoreError, Restored, replaced_data, restore};
 pub use crate::config::{
     AuditSettings, Binding, Bus, Config, ConfigError, Destination, HttpRoute, HttpRouteError,
-    IrmaId, IrmaSettings, IssuerAlgorithm, IssuerSettings, IssuerSettingsError, JOURNAL, KeySource,
-    LOG, LogSettings, MINED, PEERS, PeersError, RetentionSettings, RouteConfig, SessionSettings,
-    StateSettings, WitnessSettings, read_peers, remove_peer, write_peer,
+    IrmaId, IrmaSettings, IssuerAlgorithm, IssuerOptions, IssuerSettings, IssuerSettingsError,
+    JOURNAL, KeySource, LOG, LogSettings, MINED, PEERS, PeersError, RetentionSettings, RouteConfig,
+    SessionSettings, StateSettings, WitnessSettings, read_peers, remove_peer, write_peer,
 };
 pub use crate::doors::http::Http;
 pub use crate::doors::quic::listener::{Bound, ListenError, Listener};

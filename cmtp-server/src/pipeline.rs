@@ -23,6 +23,7 @@ mod proxy;
 pub(crate) mod receipt;
 pub(crate) mod resolve;
 pub(crate) mod response;
+pub(crate) mod screen;
 mod served;
 mod signatures;
 pub(crate) mod stops;
@@ -49,6 +50,7 @@ use crate::pipeline::live::LiveConfig;
 use crate::pipeline::metrics::RequestMetrics;
 use crate::pipeline::outlet::Outlet;
 use crate::pipeline::response::ResponseBuilder;
+use crate::pipeline::screen::{DENIED_BODY_MAX, Denials, Screened};
 use crate::pipeline::signatures::SignatureCheck;
 use crate::pipeline::traffic::Traffic;
 use crate::pipeline::unauthenticated::Unauthenticated;
@@ -59,6 +61,7 @@ use crate::services::order::Order;
 use crate::services::upstream::peer::Links;
 use crate::storage::ledger::Ledger;
 use crate::storage::log::TransparencyLog;
+use crate::storage::quota::Payer;
 
 /// The state that requests from all doors share.
 pub(crate) struct Pipeline {
@@ -75,6 +78,7 @@ pub(crate) struct Pipeline {
     pub(crate) links: Links,
     /// The receipts of peers that were verified last.
     peer_statements: Arc<KnownStatements>,
+    denials: Denials,
     live: RwLock<Arc<LiveConfig>>,
 }
 
@@ -90,11 +94,13 @@ pub(crate) struct Subsystems {
 /// The result of evaluating a request's head.
 pub(crate) enum Verdict {
     /// A session handshake message, which needs no token.
-    Handshake { target: SessionTarget, checked: Result<(), HandshakeRejection> },
+    Handshake {
+        target: SessionTarget,
+        checked: Result<(), HandshakeRejection>,
+    },
     Request {
         admission: Admission,
-        /// The rejection, if the caller's network has used up its journal quota.
-        over_quota: Option<Refusal>,
+        screened: Screened,
     },
 }
 
@@ -116,9 +122,20 @@ impl Verdict {
     pub(crate) const fn is_rejected(&self) -> bool {
         match self {
             Self::Handshake { checked, .. } => checked.is_err(),
-            Self::Request { admission, over_quota } => {
-                admission.outcome.is_err() || over_quota.is_some()
+            Self::Request { admission, screened } => {
+                admission.outcome.is_err() || screened.unrecorded.is_some()
             }
+        }
+    }
+
+    /// Returns a limit for the body that is below the node's, if there is one.
+    pub(crate) const fn body_max(&self) -> Option<u64> {
+        match self {
+            Self::Handshake { .. } => Some(cmtp_spec::limits::SESSION_MESSAGE_MAX),
+            Self::Request { screened: Screened { denied: Some(_), .. }, .. } => {
+                Some(DENIED_BODY_MAX)
+            }
+            Self::Request { .. } => None,
         }
     }
 
@@ -138,6 +155,7 @@ impl Pipeline {
             log,
             links,
             peer_statements: Arc::default(),
+            denials: Denials::default(),
             unauthenticated: Unauthenticated::default(),
             traffic: Traffic::default(),
             budget: Budget::new(&limits),
@@ -171,8 +189,11 @@ impl Pipeline {
         let now = clock::now();
         let admission =
             Admission::evaluate(&self.iam, &self.unauthenticated, credentials, head, now);
-        let over_quota = self.over_quota(live, credentials, &admission, now);
-        Verdict::Request { admission, over_quota }
+        let mut screened = self.denials.screen(live, &self.iam, &admission, head.origin, now);
+        let payer = screened.payer.as_deref().unwrap_or(&credentials.payer);
+        screened.unrecorded =
+            screened.unrecorded.or_else(|| self.over_quota(live, payer, &admission, now));
+        Verdict::Request { admission, screened }
     }
 
     /// Responds to an evaluated request, once it is complete or rejected.
@@ -181,9 +202,20 @@ impl Pipeline {
         live: &'a LiveConfig,
         credentials: &'a Credentials,
         share: &'a mut RequestBudget<'n>,
-        ReceivedRequest { verdict, origin, secrets, late_refusal, has_waited, is_first_attempt }: ReceivedRequest<'a>,
+        ReceivedRequest {
+            mut verdict,
+            origin,
+            secrets,
+            late_refusal,
+            has_waited,
+            is_first_attempt,
+        }: ReceivedRequest<'a>,
         outlet: Outlet<'a>,
     ) -> Result<(), Fault> {
+        let payer = match &mut verdict {
+            Verdict::Request { screened, .. } => screened.payer.take(),
+            Verdict::Handshake { .. } => None,
+        };
         let mut exchange = Exchange {
             pipeline: self,
             live,
@@ -192,7 +224,8 @@ impl Pipeline {
             secrets,
             is_first_attempt,
             started: Instant::now(),
-            response: ResponseBuilder::new(&self.ledger, live, outlet, credentials, origin),
+            response: ResponseBuilder::new(&self.ledger, live, outlet, credentials, origin)
+                .paid_by(payer.as_deref()),
         };
         match verdict {
             Verdict::Handshake { target, checked } => {
@@ -207,11 +240,11 @@ impl Pipeline {
                 // Boxed, so that this rare path does not enlarge every request's future.
                 Box::pin(handshake::respond(&mut exchange, target, checked)).await
             }
-            Verdict::Request { mut admission, over_quota } => {
-                if let Some(refusal) = late_refusal {
-                    admission.reject(refusal);
+            Verdict::Request { mut admission, screened: Screened { unrecorded, denied, .. } } => {
+                if let Some(too_large) = late_refusal {
+                    admission.reject(denied.map_or(too_large, |it| *it));
                 }
-                let check = match (&admission.outcome, &over_quota) {
+                let check = match (&admission.outcome, &unrecorded) {
                     (Ok(_), None) => SignatureCheck::Queued,
                     _ => SignatureCheck::InPlace,
                 };
@@ -228,7 +261,7 @@ impl Pipeline {
                 }
                 admission.refine_denial(live, &self.iam, origin);
                 admission.acquire_slot(&self.traffic, exchange.share);
-                exchange.respond(&mut admission, over_quota).await
+                exchange.respond(&mut admission, unrecorded).await
             }
         }
     }
@@ -239,11 +272,11 @@ impl Pipeline {
     fn over_quota(
         &self,
         live: &LiveConfig,
-        credentials: &Credentials,
+        payer: &Payer,
         admission: &Admission,
         now: u64,
     ) -> Option<Refusal> {
-        let refusal = self.ledger.over_quota(&credentials.payer, now)?;
+        let refusal = self.ledger.over_quota(payer, now)?;
         let is_exempt = admission.outcome.as_ref().is_ok_and(|admitted| {
             let Some(route) = live.routes.find(&admitted.target) else { return false };
             if admitted.target.is_write() {

@@ -16,6 +16,7 @@ mod listener;
 mod metered;
 mod metrics;
 mod proofs;
+mod rejections;
 mod request;
 
 use std::path::PathBuf;
@@ -36,7 +37,9 @@ use self::limits::Limiter;
 pub use self::limits::UserLimits;
 use self::metrics::Metrics;
 use self::proofs::ProofLinks;
-use crate::services::iam::issuers::Issuers;
+use crate::clock;
+use crate::config::Config;
+use crate::services::iam::issuers::{IssuerOpenError, Issuers};
 
 /// Settings of a [`SharedDoor`].
 #[derive(Debug)]
@@ -119,6 +122,15 @@ impl SharedDoor {
         self.stop.cancel();
     }
 
+    /// Replaces the identity providers with those of `config`. The streams of a provider that was
+    /// changed or removed end.
+    ///
+    /// # Errors
+    /// [`IssuerOpenError`]. The previous providers then stay in use.
+    pub fn reload_issuers(&self, config: &Config) -> Result<(), IssuerOpenError> {
+        self.authenticator.reload_issuers(config)
+    }
+
     /// Checks that the node accepts this door, and updates the health check.
     ///
     /// # Errors
@@ -148,6 +160,10 @@ impl SharedDoor {
         }
     }
 
+    fn certificate_warning(&self) -> Option<String> {
+        self.certificate.as_ref()?.expiry_warning(clock::now() / 1_000_000)
+    }
+
     /// Follows the node, the API keys and the certificate. Never returns.
     async fn maintain(&self) {
         let node = async {
@@ -158,13 +174,21 @@ impl SharedDoor {
             }
         };
         let files = async {
+            let mut reported = None;
             loop {
-                sleep(INTERVAL).await;
                 self.authenticator.reload_keys();
                 self.limiter.forget_idle();
                 if let Some(certificate) = &self.certificate {
-                    self.metrics.certificate_current.set(certificate.reload().into());
+                    let (is_loaded, warning) = (certificate.reload(), self.certificate_warning());
+                    self.metrics.certificate_current.set((is_loaded && warning.is_none()).into());
+                    let expires = certificate.expires().and_then(|it| it.try_into().ok());
+                    self.metrics.certificate_expiry.set(expires.unwrap_or_default());
+                    if let Some(warning) = warning.as_ref().filter(|_| warning != reported) {
+                        tracing::warn!("{warning}");
+                    }
+                    reported = warning;
                 }
+                sleep(INTERVAL).await;
             }
         };
         tokio::join!(node, files);

@@ -5,6 +5,7 @@ mod calls;
 mod client;
 mod cluster;
 mod hostile;
+mod indirect;
 mod operator;
 mod rights;
 mod soak;

@@ -1,12 +1,14 @@
 //! The OAuth device flow, against npm's `oidc-provider`, with the configuration of the guide.
 
+use std::fs;
 use std::process::Command;
 
 use cmtp_tests::cluster::write_policies;
 use cmtp_tests::http::Service;
+use cmtp_tests::issuer::{issuer, keys_of, sign};
 use cmtp_tests::login::{Finished, Login, guide_block};
 use cmtp_tests::notes::refusals;
-use cmtp_tests::{Home, Node, root, stdout_of};
+use cmtp_tests::{Home, Node, OutputExt, binary, python, root, stdout_of};
 use serde_json::json;
 
 fn script(name: &str) -> Command {
@@ -66,4 +68,54 @@ fn an_unbound_token_is_sent_only_if_the_operator_allows_it() {
     let login = log_in(&home, &start(&provider, "bind = \"none\"\n"), "approve");
     assert_eq!(login.session["groups"], json!(["corp/editors"]), "{login:?}");
     assert!(login.stderr.contains("does not need it to be bound"), "{login:?}");
+}
+
+/// Starts a provider with the quirk `kind`, and returns it with its table.
+fn quirky(home: &Home, kind: &str) -> (Service, String) {
+    let mut script = python();
+    let provider = Service::start(
+        script.arg(root().join("tests/tests/oidc/quirks.py")).arg(kind).arg(home.file("token")),
+    );
+    let now = cmtp_tests::wire::now() / 1_000_000;
+    let claims = json!({ "iss": provider.place, "aud": "cmtp-node-1", "sub": "ada", "iat": now, "exp": now + 600 });
+    fs::write(home.file("token"), sign(1, &claims)).unwrap();
+    fs::write(home.file("jwks"), keys_of(1)).unwrap();
+    let table = issuer(&format!("{}/jwks", provider.place))
+        .replace("https://login.example", &provider.place);
+    (provider, table + "device-flow = true\nbind = \"none\"\n")
+}
+
+#[test]
+fn the_device_flow_works_with_the_quirks_of_common_providers() {
+    for (kind, secret, code, text) in [
+        ("keycloak", None, 0, ""),
+        ("google", Some("public"), 0, ""),
+        ("google", None, 1, "CMTP_CLIENT_SECRET"),
+        ("declined", None, 1, "was denied"),
+    ] {
+        let home = Home::new();
+        let (_provider, table) = quirky(&home, kind);
+        let (node, mut login) = (Node::start(&table), home.command());
+        login
+            .args(["login", &node.url(""), "--show", "corp", "--yes"])
+            .envs(secret.map(|it| ("CMTP_CLIENT_SECRET", it)));
+        assert!(login.output().unwrap().exited(code).err().contains(text), "{kind}");
+    }
+}
+
+#[test]
+fn issuer_check_compares_iss_and_says_what_it_has_not_checked() {
+    let home = Home::empty();
+    let (provider, table) = quirky(&home, "plain");
+    let check = |table: &str| {
+        fs::write(home.file("node.toml"), table).unwrap();
+        Command::new(binary("cmtpd"))
+            .args(["issuer", "check", "corp", "--config"])
+            .arg(home.file("node.toml"))
+            .output()
+            .unwrap()
+    };
+    assert!(check(&table).succeeded().err().contains("not checked: audience"));
+    let wrong = table.replacen(&provider.place, &format!("{}/", provider.place), 1);
+    assert!(check(&wrong).exited(1).err().contains("change iss"));
 }

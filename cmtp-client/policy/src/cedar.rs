@@ -31,6 +31,7 @@ struct EvaluatorInner {
     policies: PolicySet,
     ids: BTreeSet<String>,
     resources: BTreeSet<String>,
+    resources_by_id: HashMap<String, Vec<String>>,
     groups: BTreeSet<String>,
     doors: Vec<DoorPolicy>,
     misspelled: Vec<Misspelling>,
@@ -62,6 +63,7 @@ impl Evaluator {
             policies: builder.policies,
             ids: builder.ids,
             resources: builder.resources,
+            resources_by_id: builder.resources_by_id,
             groups: builder.groups,
             doors: builder.doors,
             misspelled: builder.misspelled,
@@ -89,6 +91,10 @@ impl Evaluator {
 
     pub(crate) fn resources(&self) -> impl Iterator<Item = &str> {
         self.inner.resources.iter().map(String::as_str)
+    }
+
+    pub(crate) fn resources_of(&self, id: &str) -> &[String] {
+        self.inner.resources_by_id.get(id).map_or(&[], Vec::as_slice)
     }
 
     pub(crate) fn is_named(&self, resource: &str) -> bool {
@@ -158,6 +164,7 @@ struct SetBuilder {
     ids: BTreeSet<String>,
     /// Targets and target prefixes that the policies name.
     resources: BTreeSet<String>,
+    resources_by_id: HashMap<String, Vec<String>>,
     groups: BTreeSet<String>,
     doors: Vec<DoorPolicy>,
     misspelled: Vec<Misspelling>,
@@ -225,6 +232,8 @@ impl SetBuilder {
                 found.push((format!("{kind}::{id:?}"), cure));
             } else if kind == "Fqmn" {
                 self.resources.insert(id.to_owned());
+                let own: &str = policy.id().as_ref();
+                self.resources_by_id.entry(own.to_owned()).or_default().push(id.to_owned());
             } else if kind == "Group" {
                 self.groups.insert(id.to_owned());
             }

@@ -27,6 +27,10 @@ impl Evaluator {
         std::iter::empty()
     }
 
+    pub(crate) fn resources_of(&self, _id: &str) -> &[String] {
+        match *self {}
+    }
+
     pub(crate) fn is_named(&self, _resource: &str) -> bool {
         match *self {}
     }

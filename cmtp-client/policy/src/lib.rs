@@ -124,6 +124,11 @@ impl Policies {
         self.evaluator.iter().flat_map(Evaluator::resources)
     }
 
+    /// Returns the targets and target prefixes that the policy `id` names.
+    fn resources_of(&self, id: &str) -> &[String] {
+        self.evaluator.as_ref().map_or(&[], |it| it.resources_of(id))
+    }
+
     /// Groups that the policies name, in ascending order.
     pub fn groups(&self) -> impl Iterator<Item = &str> {
         self.evaluator.iter().flat_map(Evaluator::groups)

@@ -1,19 +1,26 @@
-//! The other targets that an API might take a path for. See `cmtp-spec/spec/26-http.md`.
+//! The targets that a request reaches besides the one that it names. The node, a forwarder, an
+//! auditor and `cmtpd policy explain` all evaluate this list. See `cmtp-spec/spec/26-http.md`.
 
+use std::iter;
 use std::sync::Arc;
 
-use cmtp_codec::Fqmn;
-use cmtp_codec::http::{ApiName, ApiPath};
+use cmtp_codec::http::{ApiName, ApiPath, PathError};
+use cmtp_codec::mesh::ForwardedTarget;
+use cmtp_codec::{Fqmn, Layer, PolicyName, batch};
+use cmtp_spec::{Opcode, binding};
 
+use crate::Policies;
 use crate::question::Decision;
 
-/// The other targets that a service might take a request's path for.
-#[derive(Debug, Default)]
+/// The other targets that a service might take a request for.
+#[derive(Clone, Debug, Default)]
 pub struct Readings {
     /// Targets that the caller must be permitted to call.
     pub required: Vec<Fqmn>,
-    /// Targets in lower case, which no `forbid` may match.
+    /// Targets that no `forbid`, and no exception of a `permit`, may match.
     pub folded: Vec<Fqmn>,
+    /// Whether the targets are paths, whose case a server may ignore.
+    is_path: bool,
 }
 
 impl Readings {
@@ -21,17 +28,124 @@ impl Readings {
     pub fn of(target: &Fqmn, api: &ApiName, path: &ApiPath<'_>) -> Self {
         let mut required = path.readings(api, target.is_write());
         required.retain(|reading| reading.target() != target.target());
-        Self { required, folded: path.folded_readings(api, target.is_write()) }
+        Self { required, folded: path.folded_readings(api, target.is_write()), is_path: true }
     }
 
-    /// [HTP-17] Returns the first reading that `decide` rules out, and its decision.
+    /// Returns the readings that `target` has if it belongs to an API, or `None` if it cannot.
+    /// Without the `http-path` of `origin`, the path is that of the target.
+    pub fn if_api(target: &Fqmn, origin: Option<&Layer>) -> Option<Self> {
+        let mut elements = target.target().split(':').skip(1);
+        let api: ApiName = elements.next()?.parse().ok()?;
+        let own =
+            format!("/{}", elements.map(|it| it.replace('/', "%2F")).collect::<Vec<_>>().join("/"));
+        let path = origin.and_then(|it| it.literal(binding::HTTP_PATH)).unwrap_or(&own);
+        let path = ApiPath::parse(path).ok().filter(|_| is_service(target))?;
+        let mut readings = Self::of(target, &api, &path);
+        if let Some(origin) = origin {
+            // The route rejects an invalid one.
+            let _invalid = readings.add_destination(&api, origin);
+        }
+        Some(readings)
+    }
+
+    /// Returns the readings that follow from `target` alone, if it may belong to an API here or at a
+    /// peer.
+    pub fn of_target(target: &Fqmn) -> Option<Self> {
+        match ForwardedTarget::parse(target.target()) {
+            Ok(forwarded) => Some(Self::at_peer(&forwarded, None, Vec::new())),
+            Err(_local) => Self::if_api(target, None),
+        }
+    }
+
+    /// [MSH-28] Returns the targets at the peer that a forwarded request reaches, as the forwarder
+    /// names them. `methods` are those of a contract.
+    pub fn at_peer(target: &ForwardedTarget, origin: Option<&Layer>, methods: Vec<Fqmn>) -> Self {
+        let ForwardedTarget { peer, inner } = target;
+        let is_batch = inner.opcode() == Opcode::SW
+            && origin.and_then(|it| it.literal("verb")) == Some("batch");
+        let writes = origin
+            .and_then(Layer::data)
+            .filter(|_| is_batch)
+            .and_then(|it| batch::parse_recorded(inner, it).ok());
+        let keys = writes.into_iter().flatten().map(|write| write.target);
+        let followed =
+            inner.target().strip_prefix("0xE:").and_then(|it| Fqmn::parse_target(it).ok());
+        // The forwarder does not know whether the peer serves an API, so paths need no permit.
+        let paths = Self::if_api(inner, origin).unwrap_or_default();
+        let outer = |inner| ForwardedTarget { peer: *peer, inner }.to_fqmn().ok();
+        Self {
+            required: keys.chain(followed).chain(methods).filter_map(outer).collect(),
+            folded: paths.required.into_iter().chain(paths.folded).filter_map(outer).collect(),
+            is_path: paths.is_path && !is_batch,
+        }
+    }
+
+    /// [HTP-32] Adds the path in the header `destination`, to which WebDAV copies or moves.
+    ///
+    /// # Errors
+    /// The destination of a `COPY` or a `MOVE` is not a valid path.
+    pub fn add_destination(&mut self, api: &ApiName, origin: &Layer) -> Result<(), PathError> {
+        let is_webdav = matches!(origin.literal(binding::HTTP_METHOD), Some("COPY" | "MOVE"));
+        for field in origin.fields().filter(|it| it.name.as_str() == "destination") {
+            let url = String::from_utf8_lossy(&field.value);
+            let url = url.split(['?', '#']).next().unwrap_or_default().trim();
+            let path = match url.split_once("://").filter(|_| !url.starts_with('/')) {
+                Some((_, rest)) => rest.find('/').map_or("/", |at| &rest[at..]),
+                None => url,
+            };
+            // Other APIs may use the name for something else.
+            if is_webdav || path.starts_with('/') {
+                let path = ApiPath::parse(path)?;
+                self.required.extend(path.readings(api, true));
+                self.folded.extend(path.folded_readings(api, true));
+            }
+        }
+        Ok(())
+    }
+
+    /// [HTP-17] Returns the first reading of `target` that `decide` rules out, and its decision.
+    /// `policies` is the set whose permits `decide` names.
     pub fn denied(
         &self,
+        target: &Fqmn,
+        policies: &Policies,
         decide: impl Fn(&Fqmn) -> Arc<Decision>,
-    ) -> Option<(&Fqmn, Arc<Decision>)> {
-        let decided = |reading| (reading, decide(reading));
-        let denied = self.required.iter().map(decided).find(|(_, it)| !it.is_allowed);
-        denied.or_else(|| self.folded.iter().map(decided).find(|(_, it)| it.is_forbidden()))
+    ) -> Option<(Fqmn, Arc<Decision>)> {
+        let decided = |reading: Fqmn| (decide(&reading), reading);
+        let exceptions =
+            iter::once(target).chain(&self.required).filter(|_| self.is_path).flat_map(|reading| {
+                let permits = decide(reading);
+                let named = permits
+                    .policies
+                    .iter()
+                    .filter(|_| permits.is_allowed)
+                    .flat_map(|id| policies.resources_of(id));
+                named.flat_map(|name| self.respelled(reading, name)).collect::<Vec<_>>()
+            });
+        let mut required = self.required.iter().cloned().chain(exceptions).map(decided);
+        let mut folded = self.folded.iter().cloned().map(decided);
+        let denied = required.find(|(it, _)| !it.is_allowed);
+        denied
+            .or_else(|| folded.find(|(it, _)| it.is_forbidden()))
+            .map(|(it, reading)| (reading, it))
+    }
+
+    /// Returns `reading` as a policy that names the resource `name` spells it, if it is below that
+    /// resource only for a server that ignores case.
+    fn respelled(&self, reading: &Fqmn, name: &str) -> Option<Fqmn> {
+        let split = |target: &Fqmn| {
+            let own = PolicyName::of(target);
+            let (start, rest) = own.as_str().split_at_checked(name.len())?;
+            let is_below =
+                start.eq_ignore_ascii_case(name) && (rest.is_empty() || rest.starts_with(':'));
+            is_below.then(|| (start == name, rest.to_owned()))
+        };
+        let rest = match split(reading) {
+            Some((true, _)) => return None,
+            Some((false, rest)) => rest,
+            None => self.folded.iter().find_map(split)?.1,
+        };
+        Fqmn::parse_target(&format!("{}:{}{rest}", reading.opcode(), name.split_once(':')?.1)).ok()
     }
 }
 
@@ -40,4 +154,8 @@ impl Decision {
     pub const fn is_forbidden(&self) -> bool {
         !self.is_allowed && !self.policies.is_empty()
     }
+}
+
+fn is_service(target: &Fqmn) -> bool {
+    matches!(target.opcode(), Opcode::S | Opcode::SW)
 }

@@ -152,17 +152,18 @@ impl Decisions {
                 let principal = origin.actor;
                 decider.decide(&Question { principal, subject: &subject, granted, target })
             };
-            let evaluation = match self.compare(links, &target, &recorded, None, decide) {
-                Evaluation::Decision(None) => {
-                    let is_door = decider.policies().admits_door(&decide(&target), &target);
-                    let readings = self.indirect.readings(links);
-                    match self.peers.check_forward(links, &subject) {
-                        Some(found) => Evaluation::Decision(Some(found)),
-                        None => evaluate_user(links, &target, &readings, is_door, &decider),
+            let evaluation =
+                match self.compare(links, &target, &recorded, None, decider.policies(), decide) {
+                    Evaluation::Decision(None) => {
+                        let is_door = decider.policies().admits_door(&decide(&target), &target);
+                        let readings = self.indirect.readings(links, false);
+                        match self.peers.check_forward(links, &subject) {
+                            Some(found) => Evaluation::Decision(Some(found)),
+                            None => evaluate_user(links, &target, &readings, is_door, &decider),
+                        }
                     }
-                }
-                other => other,
-            };
+                    other => other,
+                };
             match evaluation {
                 finding @ Evaluation::Decision(Some(_)) => first = first.or(Some(finding)),
                 other => return other,
@@ -213,7 +214,14 @@ impl Decisions {
                     &Question { principal, subject: &subject, granted, target },
                 )
             };
-            match self.compare(links, &target.inner, &recorded, Some(&rights.scope), decide) {
+            match self.compare(
+                links,
+                &target.inner,
+                &recorded,
+                Some(&rights.scope),
+                rights.decider.policies(),
+                decide,
+            ) {
                 finding @ Evaluation::Decision(Some(_)) => first = first.or(Some(finding)),
                 other => return other,
             }
@@ -237,6 +245,7 @@ impl Decisions {
         target: &Fqmn,
         recorded: &Recorded,
         scope: Option<&Scope>,
+        permits: &Policies,
         decide: impl Fn(&Fqmn) -> Arc<Decision>,
     ) -> Evaluation {
         let admit = if scope.is_some() { SERVED_ADMIT } else { ADMIT };
@@ -264,12 +273,20 @@ impl Decisions {
         if found.is_some() {
             return Evaluation::Decision(found);
         }
-        // [POL-13] [HTP-17] So must each reading of an API's path.
-        let readings = self.indirect.readings(links);
-        let reading = readings.required.iter().find_map(|it| Some((it, outside(it)?)));
-        if let Some((target, judged)) = reading
-            .or_else(|| readings.denied(&decide).map(|(it, decision)| (it, decision.to_string())))
-        {
+        // [POL-13] [HTP-17] [MSH-28] So must each reading of the request.
+        let mut resolved =
+            links.iter().filter_map(Link::layer).filter_map(|it| it.text(FieldIndex::RESOLVED));
+        let last = resolved
+            .next_back()
+            .filter(|_| !ForwardedTarget::is_opcode(target.opcode()))
+            .and_then(|it| Fqmn::parse_target(it).ok());
+        let readings = self.indirect.readings(links, scope.is_some());
+        let reading = readings.required.iter().find_map(|it| Some((it.clone(), outside(it)?)));
+        if let Some((target, judged)) = reading.or_else(|| {
+            readings
+                .denied(last.as_ref().unwrap_or(target), permits, &decide)
+                .map(|(it, decision)| (it, decision.to_string()))
+        }) {
             let what = What::DeniedTarget { target: target.to_string(), judged };
             return Evaluation::Decision(Some((admit, what)));
         }
@@ -327,7 +344,9 @@ fn evaluate_user(
             false => finding(DISPATCH, "dispatched", "the door names no valid user".to_owned()),
         };
     };
-    if let Some((reading, decision)) = readings.denied(|it| decider.decide_user(&user, it)) {
+    if let Some((reading, decision)) =
+        readings.denied(target, decider.policies(), |it| decider.decide_user(&user, it))
+    {
         let what =
             What::DeniedTarget { target: reading.to_string(), judged: format!("user {decision}") };
         return Evaluation::Decision(Some((DISPATCH, what)));

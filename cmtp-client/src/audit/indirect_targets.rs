@@ -9,7 +9,7 @@ use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Fqmn, Layer, Link, batch};
 use cmtp_contract::{Changes, Recorded, RecordedError, rows};
 use cmtp_policy::Readings;
-use cmtp_spec::{FieldIndex, Opcode, Step, binding};
+use cmtp_spec::{FieldIndex, Opcode, Status, Step, binding};
 
 use crate::audit::order::is_batch;
 
@@ -40,9 +40,17 @@ impl IndirectTargets {
         self.apis = String::from_utf8_lossy(&content).lines().filter_map(name).collect();
     }
 
-    /// Returns the readings of the path that a message passed to an API, if it did.
-    pub(crate) fn readings(&self, links: &[Link]) -> Readings {
-        self.api_readings(links).unwrap_or_default()
+    /// Returns the readings of a message that was passed to an API or to a peer.
+    pub(crate) fn readings(&self, links: &[Link], is_served: bool) -> Readings {
+        let is_passed = |it: &Link| it.step() == Step::FORWARD && it.status() == Status::NONE;
+        let origin = links
+            .first()
+            .and_then(Link::layer)
+            .filter(|_| !is_served && links.iter().any(is_passed));
+        match origin.and_then(|it| Some((ForwardedTarget::of(it)?, it))) {
+            Some((target, origin)) => Readings::at_peer(&target, Some(origin), Vec::new()),
+            None => self.api_readings(links).unwrap_or_default(),
+        }
     }
 
     fn api_readings(&self, links: &[Link]) -> Option<Readings> {
@@ -64,7 +72,10 @@ impl IndirectTargets {
             Some(signed) if is_api || routed == Some(signed) => signed,
             _ => routed.filter(|_| is_api && subject.starts_with(&format!("0xS:{api}:** ")))?,
         };
-        Some(Readings::of(&target, &api, &ApiPath::parse(path).ok()?))
+        let mut readings = Readings::of(&target, &api, &ApiPath::parse(path).ok()?);
+        // Older nodes pass an invalid one.
+        let _invalid = readings.add_destination(&api, origin);
+        Some(readings)
     }
 
     /// Returns the targets for a request to `target`, or `None` if they can't be determined.

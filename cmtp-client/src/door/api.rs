@@ -8,21 +8,22 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use cmtp_codec::http::grpc::is_standard_read;
 use cmtp_codec::http::{
-    ApiName, ApiPath, Headers, is_reserved, is_safe_method, is_secret, is_service_error,
-    is_supported_method, strip_origin,
+    ApiName, ApiPath, Headers, is_dropped, is_reserved, is_safe_method, is_secret,
+    is_service_error, is_supported_method, strip_origin,
 };
-use cmtp_codec::{Field, Fqmn, Layer};
-use cmtp_spec::binding;
+use cmtp_codec::{Field, Fqmn, Layer, PublicKey};
+use cmtp_spec::{Status, Step, binding};
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use crate::door::body::read_body;
 use crate::door::gateway::Gateway;
+use crate::door::memory::Charge;
 use crate::door::problem::{Problem, http_status};
 use crate::door::proofs::ProofStore;
 use crate::door::recent::Exchange;
 use crate::door::relay::{NodeResponse, Relay, stream_head};
 use crate::door::response::complete_body;
-use crate::door::routes::ApiRoute;
+use crate::door::routes::Route;
 use crate::door::stream::{ResponseStream, announced_length};
 use crate::door::user::{Share, User};
 use crate::door::{grpc, headers};
@@ -37,14 +38,31 @@ pub struct ApiConfig {
     pub name: ApiName,
     /// The store for the proof of each exchange.
     pub proofs: Arc<ProofStore>,
+    /// The peer of the node that serves the API. Default: none. The [`Scope`](super::Scope) then names
+    /// that peer's own targets.
+    pub peer: Option<PublicKey>,
 }
 
 impl ApiConfig {
     /// Creates the settings for the API `name`.
     pub fn new(name: ApiName, proofs: ProofStore) -> Self {
-        Self { name, proofs: Arc::new(proofs) }
+        Self { name, proofs: Arc::new(proofs), peer: None }
     }
 }
+
+/// An HTTP request that has been read, and the resources that it holds.
+struct Call {
+    head: request::Parts,
+    body: Bytes,
+    _charge: Charge,
+    user: Option<User>,
+    share: Share,
+    is_grpc: bool,
+}
+
+/// Marks the rejection of a request that had no effect, and that newer routes may change.
+#[derive(Clone, Copy)]
+struct MayBeOutdated;
 
 /// An HTTP request without its body, in CMTP terms.
 struct ApiRequest {
@@ -68,13 +86,8 @@ impl Gateway {
         let (mut head, body) = http.into_parts();
         let deadline = if is_grpc { grpc::take_deadline(&mut head)? } else { None };
         let body_max = self.connect().await?;
-        let route = self.routes.api(&self.channel, &api.name, user.is_some()).await?;
-        let settings =
-            route.api.as_ref().ok_or_else(|| Problem::bad_gateway("not an API route"))?;
-        let ApiRequest { target, readings, mut headers, dropped } =
-            ApiRequest::read(&head, &api.name, settings, is_grpc)?;
-        readings.iter().try_for_each(|reading| self.scope.check_path(&api.name, reading))?;
-        headers.fields.extend(user.as_ref().map_or(Ok(Vec::new()), User::fields)?);
+        let mut route = self.route(api, user.is_some()).await?;
+        let mut request = self.read(&head, api, &route, is_grpc)?;
         let own_share = || Share { memory: Arc::clone(&self.memory), owner: 0 };
         let share = user.as_ref().map_or_else(own_share, |user| user.share.clone());
         let reading = read_body(body, body_max, &share.memory);
@@ -82,8 +95,52 @@ impl Gateway {
             true => grpc::read_request(reading, self, head.uri.path()).await?,
             false => reading.await?,
         };
-        deadline.map_or(Ok(()), |deadline| grpc::add_timeout(&mut headers, deadline))?;
         api.proofs.check_space(body.len())?;
+        let call = Arc::new(Call { head, body, _charge: charge, user, share, is_grpc });
+        let mut may_repeat = api.peer.is_none();
+        loop {
+            deadline.map_or(Ok(()), |it| grpc::add_timeout(&mut request.headers, it))?;
+            let response = self.send(api, &route, request, Arc::clone(&call)).await?;
+            if !may_repeat || response.extensions().get::<MayBeOutdated>().is_none() {
+                return Ok(response);
+            }
+            self.routes.forget(&route).await;
+            route = self.route(api, call.user.is_some()).await?;
+            request = self.read(&call.head, api, &route, is_grpc)?;
+            may_repeat = false;
+        }
+    }
+
+    async fn route(&self, api: &ApiConfig, as_door: bool) -> Result<Arc<Route>, Problem> {
+        match api.peer {
+            Some(_) => Ok(Arc::new(Route::at_peer(&api.name))),
+            None => Ok(self.routes.api(&self.channel, &api.name, as_door).await?),
+        }
+    }
+
+    /// Converts the head of a request, and checks it against the door's scope.
+    fn read(
+        &self,
+        head: &request::Parts,
+        api: &ApiConfig,
+        route: &Route,
+        is_grpc: bool,
+    ) -> Result<ApiRequest, Problem> {
+        let request = ApiRequest::read(head, &api.name, route, is_grpc)?;
+        request.readings.iter().try_for_each(|it| self.scope.check_path(&api.name, it))?;
+        Ok(request)
+    }
+
+    /// Signs and sends a request, and returns the response once its proof is stored.
+    async fn send(
+        self: &Arc<Self>,
+        api: &ApiConfig,
+        route: &Route,
+        ApiRequest { target, mut headers, dropped, .. }: ApiRequest,
+        call: Arc<Call>,
+    ) -> Result<Response, Problem> {
+        let Call { head, body, user, is_grpc, .. } = &*call;
+        headers.fields.extend(user.as_ref().map_or(Ok(Vec::new()), User::fields)?);
         let is_write = target.is_write();
         let request = Request::new(target).valid_for(route.validity());
         let mut request = headers.fields.into_iter().fold(request, Request::field);
@@ -91,18 +148,27 @@ impl Gateway {
             request = request.secrets(headers.secrets);
         }
         if !body.is_empty() {
-            request = request.body(body);
+            request = request.body(body.clone());
+        }
+        if let Some(peer) = api.peer {
+            request =
+                request.forwarded_to(peer).map_err(|it| Problem::bad_request(it.to_string()))?;
         }
         let request = self.channel.prepare(request).await;
         let request = request.map_err(|error| Problem::from_error(&error, false))?;
-        let relay = Relay { request, method: head.method, is_write, is_grpc, is_buffered: false };
+        let relay = Relay {
+            request,
+            method: head.method.clone(),
+            is_write,
+            is_grpc: *is_grpc,
+            is_buffered: false,
+        };
         let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
         let scheme = if user.as_ref().is_some_and(|it| it.is_https) { "https" } else { "http" };
         let origin = format!("{scheme}://{}", host.unwrap_or("localhost"));
         let (gateway, proofs) = (Arc::clone(self), Arc::clone(&api.proofs));
         let exchange = self.tasks.track_future(async move {
-            let _held = (charge, user);
-            let response = gateway.exchange(&relay, &proofs, &share, &origin).await;
+            let response = gateway.exchange(&relay, &proofs, &call.share, &origin).await;
             relay.identify(response.unwrap_or_else(IntoResponse::into_response))
         });
         let mut response = match is_write {
@@ -127,6 +193,17 @@ impl Gateway {
         origin: &str,
     ) -> Result<Response, Problem> {
         let (mut response, has_proof) = match self.relay(relay).await? {
+            // [HTP-33] The request may have a secret header as a field, so it must not be stored.
+            NodeResponse::Complete { answer, .. }
+                if answer.status() == Status::BAD_REQUEST
+                    && answer.refused_at() == Some(Step::ADMIT) =>
+            {
+                let mut response = Problem::from_response(&answer, relay.is_write).into_response();
+                if !answer.is_outcome_unknown() {
+                    response.extensions_mut().insert(MayBeOutdated);
+                }
+                (response, false)
+            }
             NodeResponse::Complete { answer, stored } => {
                 let response = Self::complete(&answer, relay, share, origin)
                     .unwrap_or_else(IntoResponse::into_response);
@@ -187,11 +264,12 @@ impl ApiRequest {
     fn read(
         head: &request::Parts,
         api: &ApiName,
-        route: &ApiRoute,
+        listed: &Route,
         is_grpc: bool,
     ) -> Result<Self, Problem> {
+        let route = listed.api.as_ref().ok_or_else(|| Problem::bad_gateway("not an API route"))?;
         if is_grpc && !route.grpc {
-            let detail = "the node does not support gRPC; ask its operator to upgrade it";
+            let detail = "gRPC does not pass to a peer or through an older node; ask the operator to upgrade the node";
             return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail));
         }
         let method = head.method.as_str();
@@ -218,7 +296,8 @@ impl ApiRequest {
         headers.fields.extend(headers::query_field(&head.uri)?);
         // [HTP-20] Every header passes, unless it is reserved.
         for (name, value) in headers::end_to_end(&head.headers) {
-            if is_reserved(name) && !["host", "idempotency-key"].contains(&name) {
+            let is_blocked = is_reserved(name) || is_dropped(name, &listed.headers);
+            if is_blocked && !["host", "idempotency-key"].contains(&name) {
                 dropped.extend((!headers::is_for_this_hop(name)).then(|| name.to_owned()));
             } else if is_secret(name, &route.secrets) {
                 headers.push_secret(name, value)?;

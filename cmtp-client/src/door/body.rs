@@ -40,9 +40,7 @@ pub(super) async fn read_body(
             if length as u64 > max {
                 return Err(too_large());
             }
-            if length > announced {
-                charge.grow(length)?;
-            }
+            charge.arrived(length).await?;
             body.extend_from_slice(&part);
         }
         Ok(body.freeze())

@@ -42,6 +42,7 @@ impl ErrorLog {
         if let Some(Cause { detail, .. }) = response.extensions().get()
             && !is_ordinary.contains(&response.status())
         {
+            let path = without_keys(path);
             let path = &path[..path.floor_char_boundary(PATH_MAX)];
             self.log(|| format!("{} {method} {path}: {detail}", response.status().as_u16()));
         }
@@ -57,11 +58,24 @@ impl ErrorLog {
         }
         window.count += 1;
         if window.count <= LINES_MAX {
-            (self.write)(&printable(&message()));
+            (self.write)(&printable(&without_keys(&message())));
         }
     }
 }
 
+/// Removes the digits of each API key. The key may be that of another door, or be mistyped.
+fn without_keys(text: &str) -> String {
+    let mut parts = text.split(KEY_PREFIX);
+    let start = parts.next().unwrap_or_default().to_owned();
+    parts.fold(start, |text, part| {
+        let rest = part.trim_start_matches(|it: char| it.is_ascii_hexdigit());
+        let is_key = part.len() - rest.len() >= KEY_DIGITS_MIN;
+        if is_key { text + KEY_PREFIX + "…" + rest } else { text + KEY_PREFIX + part }
+    })
+}
+
+const KEY_PREFIX: &str = "cmtp_";
+const KEY_DIGITS_MIN: usize = 16;
 /// At most `LINES_MAX` lines are logged in each `WINDOW`.
 const WINDOW: Duration = Duration::from_secs(10);
 const LINES_MAX: u64 = 50;

@@ -130,7 +130,7 @@ impl Gateway {
     /// # Errors
     /// [`RoutesError`] gives the cause and the fix. Requests fail with it too.
     pub async fn check_api(&self) -> Result<(), RoutesError> {
-        let Some(api) = &self.api else { return Ok(()) };
+        let Some(api) = self.api.as_ref().filter(|it| it.peer.is_none()) else { return Ok(()) };
         self.routes.api(&self.channel, &api.name, false).await.map(drop)
     }
 

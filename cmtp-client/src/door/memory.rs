@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use bytes::Bytes;
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 use tokio::time::timeout;
 
 use crate::door::problem::Problem;
@@ -23,6 +23,8 @@ pub(super) struct Memory {
     used: AtomicUsize,
     /// Only the root's is used.
     released: Notify,
+    /// Only the root's is used. Its holder may exceed the limit, or partial bodies could block each other.
+    overdraft: Arc<Mutex<()>>,
     parent: Option<Arc<Self>>,
 }
 
@@ -33,6 +35,7 @@ pub(super) struct Charge {
     bytes: usize,
     /// The part of `bytes` that does not count for the parent.
     excess: usize,
+    overdraft: Option<OwnedMutexGuard<()>>,
 }
 
 impl Memory {
@@ -51,9 +54,10 @@ impl Memory {
         before.ok().map(|before| before + bytes)
     }
 
-    /// Waits until `bytes` more fit, and charges them.
+    /// Waits until `bytes` more fit, and charges them. A user's charge counts for the door only as
+    /// the bytes [arrive](Charge::arrived).
     pub(super) async fn reserve(self: &Arc<Self>, bytes: usize) -> Result<Charge, Problem> {
-        let mut charge = Charge { memory: Arc::clone(self), bytes: 0, excess: 0 };
+        let mut charge = Charge { memory: Arc::clone(self), bytes: 0, excess: 0, overdraft: None };
         let waiting = async {
             loop {
                 let released = pin!(self.root().released.notified());
@@ -87,7 +91,7 @@ impl Memory {
         if let Some(parent) = &self.parent {
             parent.used.fetch_add(bytes - excess, Ordering::AcqRel);
         }
-        let _charge = Charge { memory: Arc::clone(self), bytes, excess };
+        let _charge = Charge { memory: Arc::clone(self), bytes, excess, overdraft: None };
         Bytes::from_owner(ChargedBody { body, _charge })
     }
 }
@@ -98,21 +102,40 @@ impl Charge {
     pub(super) fn grow(&mut self, bytes: usize) -> Result<(), Problem> {
         let more = bytes.saturating_sub(self.bytes);
         let memory = &self.memory;
-        let Some(parent) = &memory.parent else {
+        if memory.parent.is_none() {
             memory.try_add(more, |total| total <= BYTES_MAX).ok_or_else(exhausted)?;
             self.bytes += more;
             return Ok(());
-        };
-        // A user's only body may exceed their share.
-        let own = memory.try_add(more, |total| total <= USER_MAX.max(bytes));
-        let own = own.ok_or_else(user_exhausted)?;
-        // The large bodies of others do not delay a light user.
-        if parent.try_add(more, |total| total <= BYTES_MAX || own < UNCHARGED).is_none() {
-            memory.used.fetch_sub(more, Ordering::AcqRel);
-            return Err(exhausted());
         }
+        // A user's only body may exceed their share.
+        memory.try_add(more, |total| total <= USER_MAX.max(bytes)).ok_or_else(user_exhausted)?;
         self.bytes += more;
+        self.excess += more;
         Ok(())
+    }
+
+    /// Waits until the door has room for the first `bytes` of a user's body.
+    pub(super) async fn arrived(&mut self, bytes: usize) -> Result<(), Problem> {
+        self.grow(bytes)?;
+        let Some(parent) = self.memory.parent.clone() else { return Ok(()) };
+        let more = bytes.saturating_sub(self.bytes - self.excess);
+        // The large bodies of others do not delay a light user.
+        let is_light = self.memory.used.load(Ordering::Acquire) < LIGHT_MAX;
+        let waiting = async {
+            loop {
+                let released = pin!(parent.released.notified());
+                let is_exempt = is_light || self.overdraft.is_some();
+                if parent.try_add(more, |total| total <= BYTES_MAX || is_exempt).is_some() {
+                    self.excess -= more;
+                    return;
+                }
+                tokio::select! {
+                    () = released => {}
+                    turn = Arc::clone(&parent.overdraft).lock_owned() => self.overdraft = Some(turn),
+                }
+            }
+        };
+        timeout(WAIT, waiting).await.map_err(|_elapsed| exhausted())
     }
 }
 
@@ -160,6 +183,8 @@ const BYTES_MAX: usize = 2 * cmtp_spec::limits::BODY_CEILING as usize;
 const USER_MAX: usize = BYTES_MAX / 8;
 /// Smaller responses are bounded by the number of connections, and charged only to users.
 const UNCHARGED: usize = 64 << 10;
+/// The use below which a user's upload never waits for other users.
+const LIGHT_MAX: usize = 256 << 10;
 const WAIT: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
@@ -181,5 +206,21 @@ mod tests {
         assert!(ada.reserve(1).now_or_never().is_none());
         drop((unread, upload));
         assert!([door, eve, ada].iter().all(|memory| memory.used.load(Ordering::Acquire) == 0));
+    }
+
+    #[tokio::test]
+    async fn only_bytes_that_have_arrived_count_for_the_door() {
+        let door = Arc::<Memory>::default();
+        let reserve = || door.child().reserve(USER_MAX).now_or_never().unwrap().unwrap();
+        let mut uploads: Vec<_> = (0..100).map(|_| reserve()).collect();
+        assert_eq!(door.used.load(Ordering::Acquire), 0);
+        // One more than fit may finish, so that full memory is no deadlock.
+        let finish = |upload: &mut Charge| upload.arrived(USER_MAX).now_or_never().is_some();
+        assert_eq!(
+            uploads.iter_mut().map(finish).filter(|it| *it).count(),
+            BYTES_MAX / USER_MAX + 1
+        );
+        drop(uploads);
+        assert_eq!(door.used.load(Ordering::Acquire), 0);
     }
 }

@@ -42,6 +42,25 @@ pub(super) struct ApiRoute {
 }
 
 impl Route {
+    /// Returns the settings to assume for an API of a peer, which lists its routes to nobody.
+    pub(super) fn at_peer(name: &ApiName) -> Self {
+        let api = ApiRoute {
+            name: name.to_string(),
+            reads: Vec::new(),
+            secrets: Vec::new(),
+            grpc: false,
+        };
+        let timeout_ms = limits::SERVICE_DEADLINE * 1000;
+        Self {
+            target: String::new(),
+            http: true,
+            headers: Vec::new(),
+            timeout_ms,
+            api: Some(api),
+            door: false,
+        }
+    }
+
     /// Returns how long a request must stay valid, so that the route's timeout is the one that
     /// applies even if the clocks differ.
     pub(super) fn validity(&self) -> Duration {
@@ -109,6 +128,14 @@ impl RouteCache {
             Err(_stale) => find(self.listing(channel, AGE_IF_MISSING).await),
             found => found,
         }
+    }
+
+    /// Drops the listing, unless it has replaced the one that `outdated` is from.
+    pub(super) async fn forget(&self, outdated: &Arc<Route>) {
+        let has_route = |it: &mut Arc<Listing>| {
+            it.routes.iter().flatten().any(|it| Arc::ptr_eq(&it.route, outdated))
+        };
+        self.0.lock().await.take_if(has_route);
     }
 
     /// Returns the route for `target`, if the node lists one. The list is refreshed sooner if the

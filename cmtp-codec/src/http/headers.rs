@@ -107,6 +107,15 @@ pub fn is_reserved(name: &str) -> bool {
     RESERVED.contains(&&*name) || RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
+/// [HTP-34] Returns whether an API route that lists `trusted` under `headers` drops a request
+/// header, because services expect it only from their own proxy.
+pub fn is_dropped(name: &str, trusted: &[String]) -> bool {
+    let plain = with_hyphens(name);
+    let implies_trust = FROM_PROXY.contains(&&*plain)
+        || FROM_PROXY_PREFIXES.iter().any(|prefix| plain.starts_with(prefix));
+    implies_trust && !trusted.iter().any(|it| it == name)
+}
+
 /// Returns whether a header is secret on a route that lists the names `listed` under `secrets`.
 pub fn is_secret(name: &str, listed: &[String]) -> bool {
     let name = with_hyphens(name);
@@ -167,6 +176,21 @@ const RESERVED: [&str; 14] = [
     "trailer",
     "transfer-encoding",
     "upgrade",
+];
+const FROM_PROXY_PREFIXES: [&str; 6] =
+    ["remote-", "ssl-client-", "x-auth-request-", "x-remote-", "x-ssl-client-", "x-webauth-"];
+const FROM_PROXY: [&str; 11] = [
+    "cf-connecting-ip",
+    "client-ip",
+    "proxy",
+    "true-client-ip",
+    "x-client-ip",
+    "x-cluster-client-ip",
+    "x-forwarded",
+    "x-original-forwarded-for",
+    "x-original-method",
+    "x-original-uri",
+    "x-real-ip",
 ];
 const SECRET_WORDS: [&str; 8] =
     ["auth", "credential", "jwt", "key", "password", "secret", "session", "token"];

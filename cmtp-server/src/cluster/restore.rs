@@ -83,7 +83,7 @@ fn check(backup: &Path, data: &Path, node: PublicKey) -> Result<(), RestoreError
     if !NodeKeys::is_in(backup) || !backup.join(JOURNAL).is_dir() {
         return Err(RestoreError::NoBackup(backup.to_owned()));
     }
-    let resolved = fs::canonicalize(backup).map_err(at(backup))?;
+    let resolved = fs::canonicalize(backup).unwrap_or_else(|_hidden| backup.to_owned());
     if fs::canonicalize(data).is_ok_and(|data| resolved.starts_with(data)) {
         return Err(RestoreError::Inside(backup.to_owned()));
     }

@@ -1,6 +1,6 @@
 //! API routes, which act as a reverse proxy for a whole HTTP service.
 
-use cmtp_codec::http::{ApiName, ApiPath};
+use cmtp_codec::http::{ApiName, ApiPath, is_dropped};
 use hyper::http::uri::Authority;
 
 use super::route::{RouteEntry, is_passable};
@@ -32,8 +32,11 @@ impl ApiSettings {
             return set.map_or(Ok(None), |(key, _)| invalid(key, expected));
         };
         let [reads, secrets, hosts] = lists.map(|(_, list)| list.clone().unwrap_or_default());
-        if !entry.headers.is_empty() {
-            return invalid("headers", "an API route passes all headers; remove this key");
+        if !entry.headers.iter().all(|name| is_dropped(name, &[])) {
+            return invalid(
+                "headers",
+                "an API route passes all headers, except for those such as x-real-ip; list only those",
+            );
         }
         if !reads.iter().all(|path| is_read_path(path)) {
             let expected =

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::issuers::{AGE_MAX, IRMA_MAX, ISSUERS_MAX, NAME_MAX, TEXT_MAX, is_secure_url};
 use super::{
-    Binding, Config, ConfigError, IrmaSettings, IssuerSettings, IssuerSettingsError, KeySource,
+    Binding, Config, ConfigError, IrmaSettings, IssuerOptions, IssuerSettings, IssuerSettingsError,
+    KeySource,
 };
 
 /// An `[[issuer]]` table of either kind.
@@ -31,6 +32,10 @@ pub(super) struct IssuerTable {
     pub(super) max_age: Option<u64>,
     pub(super) device_flow: Option<bool>,
     pub(super) scopes: Option<Vec<String>>,
+    pub(super) door: Option<bool>,
+    pub(super) clients: Option<Vec<String>>,
+    pub(super) user: Option<String>,
+    pub(super) require_groups: Option<bool>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) attributes: BTreeMap<String, String>,
 }
@@ -51,6 +56,7 @@ impl IssuerTable {
     pub(super) fn all_of(config: &Config) -> impl Iterator<Item = Self> {
         let oidc = config.issuers.iter().map(|settings| {
             let scopes = config.device_flows.get(&settings.name).cloned();
+            let options = config.issuer_options.get(&settings.name).cloned().unwrap_or_default();
             Self {
                 name: settings.name.clone(),
                 iss: settings.iss.clone(),
@@ -62,6 +68,10 @@ impl IssuerTable {
                 max_age: Some(settings.max_age),
                 device_flow: scopes.is_some().then_some(true),
                 scopes,
+                door: options.is_for_door.then_some(true),
+                clients: Some(options.clients).filter(|it| !it.is_empty()),
+                user: options.user_claim,
+                require_groups: options.requires_groups.then_some(true),
                 attributes: settings.attributes.clone(),
                 ..Self::default()
             }
@@ -93,6 +103,7 @@ impl IssuerTable {
             return Ok(vec![("key", &mut irma.key), ("secret-file", &mut irma.secret_file)]);
         }
         config.device_flows.extend(self.device_scopes()?.map(|it| (self.name.clone(), it)));
+        config.issuer_options.insert(self.name.clone(), self.options()?);
         match &mut config.issuers.push_mut(self.oidc_settings()?).jwks {
             KeySource::File(path) => Ok(vec![("jwks", path)]),
             KeySource::Url(_) => Ok(Vec::new()),
@@ -109,6 +120,10 @@ impl IssuerTable {
             ("max-age", self.max_age.is_some()),
             ("device-flow", self.device_flow.is_some()),
             ("scopes", self.scopes.is_some()),
+            ("door", self.door.is_some()),
+            ("clients", self.clients.is_some()),
+            ("user", self.user.is_some()),
+            ("require-groups", self.require_groups.is_some()),
         ];
         let of_irma = [
             ("url", self.url.is_some()),
@@ -170,6 +185,28 @@ impl IssuerTable {
             scopes.insert(0, "openid".to_owned());
         }
         Ok(Some(scopes))
+    }
+
+    fn options(&self) -> Result<IssuerOptions, IssuerSettingsError> {
+        let invalid = |key, expected| Err(IssuerSettingsError::Value { key, expected });
+        if self.door == Some(true) && self.device_flow == Some(true) {
+            return invalid(
+                "door",
+                "a table without device-flow, because login tokens must not work at a door",
+            );
+        }
+        if self.require_groups == Some(true) && self.groups.is_none() {
+            return invalid("require-groups", "a table that names the claim under groups");
+        }
+        let clients = self.clients.clone().unwrap_or_default();
+        clients.iter().try_for_each(|client| check_text("clients", client).map(drop))?;
+        Ok(IssuerOptions {
+            is_for_door: self.door == Some(true),
+            clients,
+            user_claim: self.user.clone().map(|claim| check_text("user", claim)).transpose()?,
+            requires_groups: self.require_groups == Some(true),
+            has_max_age: self.max_age.is_some(),
+        })
     }
 
     fn oidc_settings(self) -> Result<IssuerSettings, IssuerSettingsError> {

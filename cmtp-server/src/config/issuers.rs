@@ -34,6 +34,22 @@ pub struct IssuerSettings {
     pub max_age: u64,
 }
 
+/// The settings of an OpenID Connect provider that say whose tokens count, and for what.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct IssuerOptions {
+    /// Whether the tokens are only for a shared door, which then accepts ID tokens too.
+    pub is_for_door: bool,
+    /// The clients, besides the audience, to which a token may have been issued.
+    pub clients: Vec<String>,
+    /// The claim that names the user. Default: `sub`.
+    pub user_claim: Option<String>,
+    /// Whether a token without the claim for groups is rejected.
+    pub requires_groups: bool,
+    /// Whether `max-age` is set. Only then does it apply at a shared door.
+    pub has_max_age: bool,
+}
+
 /// The location of an identity provider's key set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -122,7 +122,8 @@ pub(crate) fn settle(data: &Path) -> io::Result<()> {
 /// Creates `to`, or checks that it is empty. Returns whether it was created.
 fn prepare_destination(data: &Path, to: &Path) -> Result<bool, BackupError> {
     let dir = to.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let own = fs::canonicalize(data).map_err(at(data))?;
+    // The user may be unable to enter the parents of a backup that is restored.
+    let own = fs::canonicalize(data).unwrap_or_else(|_hidden| data.to_owned());
     match fs::canonicalize(dir) {
         Ok(dir) if dir.starts_with(own) => {
             return Err(BackupError::Inside { path: to.to_owned() });
@@ -233,7 +234,16 @@ fn publish(staging: &Path, to: &Path) -> Result<(), BackupError> {
     }
     fs::remove_dir(staging).map_err(at(staging))?;
     let above = to.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let synced = [to, above].into_iter().try_for_each(|dir| File::open(dir)?.sync_all());
+    let sync = |dir| File::open(dir)?.sync_all();
+    let synced = sync(to).and_then(|()| match sync(above) {
+        // Another user has created the directory for this one.
+        Err(error)
+            if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidInput) =>
+        {
+            Ok(())
+        }
+        synced => synced,
+    });
     synced.map_err(at(to))
 }
 

@@ -111,7 +111,16 @@ impl RootKey {
         passphrase: Option<&Passphrase>,
     ) -> Result<Self, RootKeyError> {
         let root = Self::in_data(data)?;
-        let plain = root.to_text();
+        root.write_to(to, passphrase)?;
+        root.remove_from(data, to).map(|()| root)
+    }
+
+    /// The first step of [`RootKey::export`]: writes the key to a new file, and reads it back.
+    ///
+    /// # Errors
+    /// As [`RootKey::export`].
+    pub fn write_to(&self, to: &Path, passphrase: Option<&Passphrase>) -> Result<(), RootKeyError> {
+        let plain = self.to_text();
         let text = match passphrase {
             None => plain,
             Some(passphrase) => {
@@ -124,22 +133,31 @@ impl RootKey {
                 })?
             }
         };
-        let io = |path: &Path, source| RootKeyError::Io { path: path.to_owned(), source };
-        write_whole(to, text.as_bytes(), Existing::Keep).map_err(|source| io(to, source))?;
+        write_whole(to, text.as_bytes(), Existing::Keep)
+            .map_err(|source| RootKeyError::Io { path: to.to_owned(), source })?;
         let again = Self::in_file(to, || passphrase.cloned().ok_or(io::ErrorKind::NotFound.into()));
-        if again.is_ok_and(|again| again.seed.0 == root.seed.0) {
-            let (path, note) = (data.join(FILE), data.join(NOTE));
-            let file = std::path::absolute(to).unwrap_or_else(|_nowhere| to.to_owned());
-            let note_text = format!("{NOTE_HEADER}{} {}\n", root.public(), file.display());
-            // Write the note first, so that a crash between the two steps leaves the key in place.
-            write_whole(&note, note_text.as_bytes(), Existing::Replace)
-                .map_err(|source| io(&note, source))?;
-            let removed =
-                fs::remove_file(&path).and_then(|()| File::open(data)).and_then(|it| it.sync_all());
-            removed.map_err(|source| io(&path, source))?;
-            return Ok(root);
+        match again.is_ok_and(|again| again.seed.0 == self.seed.0) {
+            true => Ok(()),
+            false => Err(RootKeyError::NotReadBack { path: to.to_owned() }),
         }
-        Err(RootKeyError::NotReadBack { path: to.to_owned() })
+    }
+
+    /// The second step of [`RootKey::export`]: replaces the key in `data` with a note that it is in
+    /// the file `exported`.
+    ///
+    /// # Errors
+    /// As [`RootKey::export`].
+    pub fn remove_from(&self, data: &Path, exported: &Path) -> Result<(), RootKeyError> {
+        let io = |path: &Path, source| RootKeyError::Io { path: path.to_owned(), source };
+        let (path, note) = (data.join(FILE), data.join(NOTE));
+        let file = std::path::absolute(exported).unwrap_or_else(|_nowhere| exported.to_owned());
+        let note_text = format!("{NOTE_HEADER}{} {}\n", self.public(), file.display());
+        // Write the note first, so that a crash between the two steps leaves the key in place.
+        write_whole(&note, note_text.as_bytes(), Existing::Replace)
+            .map_err(|source| io(&note, source))?;
+        let removed =
+            fs::remove_file(&path).and_then(|()| File::open(data)).and_then(|it| it.sync_all());
+        removed.map_err(|source| io(&path, source))
     }
 
     /// Returns the public key, which is the node's identity.

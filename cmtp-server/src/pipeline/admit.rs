@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cmtp_codec::http::DoorUser;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Auth, Digest, Field, Fqmn, Layer, PublicKey, Salt};
 use cmtp_policy::{Decider, for_every_caller};
@@ -66,6 +67,8 @@ struct PolicyDenial {
     decided: String,
     /// Whether a policy forbids the request, as opposed to none permitting it.
     is_forbidden: bool,
+    /// The account with which the caller logged in.
+    user: Option<String>,
 }
 
 impl Admission {
@@ -201,6 +204,22 @@ impl Admission {
         self.denied = None;
     }
 
+    /// Returns the user that a door names, or else the account with which the caller logged in.
+    pub(crate) fn user(&self, origin: &Layer) -> Option<String> {
+        if self.was_door || self.outcome.as_ref().is_ok_and(|it| it.is_door) {
+            return Some(DoorUser::read(origin).ok()??.id);
+        }
+        self.login_user().map(str::to_owned)
+    }
+
+    /// Returns the account with which the caller logged in, if the policies were evaluated.
+    pub(crate) fn login_user(&self) -> Option<&str> {
+        match &self.outcome {
+            Ok(admitted) => admitted.policy_caller.user(),
+            Err(_) => self.denied.as_ref()?.user.as_deref(),
+        }
+    }
+
     /// Builds the admit layer.
     pub(crate) fn layer(
         &self,
@@ -310,7 +329,8 @@ fn decide(
     if !decision.is_allowed {
         let (refusal, token) = (denied(&target, &decision), Arc::clone(token));
         let is_forbidden = !decision.policies.is_empty();
-        let denied = PolicyDenial { target, token, decided, is_forbidden };
+        let user = policy_caller.user().map(str::to_owned);
+        let denied = PolicyDenial { target, token, decided, is_forbidden, user };
         return Err((refusal, Some(Box::new(denied))));
     }
     let policy = policy_caller.policies.policies().digest();

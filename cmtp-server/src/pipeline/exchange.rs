@@ -5,7 +5,7 @@ use std::time::Instant;
 use cmtp_base::entropy;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::mesh::ForwardedTarget;
-use cmtp_codec::{Fqmn, Layer};
+use cmtp_codec::{Field, Fqmn, Layer};
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, Status, binding};
 use uuid::Uuid;
 
@@ -41,13 +41,13 @@ pub(crate) struct Exchange<'a, 'n> {
 }
 
 impl Exchange<'_, '_> {
-    /// Processes a request after admission. If `over_quota` is set, rejects it without journalling.
+    /// Processes a request after admission. If `unrecorded` is set, rejects it without journalling.
     pub(super) async fn respond(
         &mut self,
         admission: &mut Admission,
-        over_quota: Option<Refusal>,
+        unrecorded: Option<Refusal>,
     ) -> Result<(), Fault> {
-        if let Some(refusal) = over_quota {
+        if let Some(refusal) = unrecorded {
             let result = Box::pin(self.reject_without_journal(admission, refusal)).await;
             self.report(admission);
             return result;
@@ -98,10 +98,14 @@ impl Exchange<'_, '_> {
         self.pipeline.metrics.record_response(self.response.opcode(), status, took);
         // Without a token the actor is only a claim, so the address alone identifies the caller.
         let caller = admission.token_accepted.then_some(self.response.origin.actor);
+        let user = tracing::enabled!(target: "access", tracing::Level::DEBUG)
+            .then(|| admission.user(self.response.origin))
+            .flatten();
         tracing::debug!(
             target: "access",
             id = %Uuid::from_bytes(self.response.message_id()),
             caller = caller.map(tracing::field::display),
+            user = user.as_deref(),
             from = %self.credentials.address.to_canonical(),
             target = self.response.origin.text(FieldIndex::TARGET).unwrap_or_default(),
             status = status.0,
@@ -206,7 +210,14 @@ impl Exchange<'_, '_> {
 
     fn append_admit(&mut self, admission: &Admission) -> Result<Layer, Fault> {
         let (actor, time) = (self.response.actor, self.response.now());
-        let layer = admission.layer(self.credentials, actor, time, entropy::salt()?);
+        let mut layer = admission.layer(self.credentials, actor, time, entropy::salt()?);
+        // [ISS-26] A peer would see this layer, and gets only what the node vouches for.
+        let user =
+            admission.login_user().filter(|_| !ForwardedTarget::is_opcode(self.response.opcode()));
+        if let Some(user) = user.and_then(|it| Field::new(binding::LOGIN_USER, it.to_owned()).ok())
+        {
+            layer = layer.with_private(entropy::salt()?, user);
+        }
         self.response.append(&layer).map(|()| layer)
     }
 }

@@ -7,9 +7,11 @@ use cmtp_base::entropy;
 use cmtp_client::PeerLink;
 use cmtp_codec::http::DoorUser;
 use cmtp_codec::mesh::ForwardedTarget;
-use cmtp_codec::{Field, Layer};
-use cmtp_policy::Subject;
-use cmtp_spec::{EntryFlags, EntryType, FieldIndex, JournalMode, Status, Step, binding, limits};
+use cmtp_codec::{Field, Fqmn, Layer};
+use cmtp_policy::{Readings, Subject};
+use cmtp_spec::{
+    EntryFlags, EntryType, FieldIndex, JournalMode, Opcode, Status, Step, binding, limits,
+};
 
 use crate::clock;
 use crate::pipeline::admit;
@@ -44,7 +46,13 @@ impl Exchange<'_, '_> {
         claimed: Option<Claimed>,
     ) -> Result<(), Fault> {
         let target = ForwardedTarget::of(self.response.origin).ok_or(Fault::Internal)?;
-        let destination = self.destination(admitted, &target).await;
+        let readings = Readings::at_peer(
+            &target,
+            Some(self.response.origin),
+            methods(&target, self.response.origin),
+        );
+        let targets = Targets { readings: Some(&readings), ..Targets::new(admitted, &[]) };
+        let destination = self.destination(targets, &target).await;
         // [MSH-7] The forward layer MUST carry `peer`.
         let named = Field::key(FieldIndex::PEER, target.peer);
         let mut forward = self.response.layer(Step::FORWARD)?.with_public(named);
@@ -62,11 +70,7 @@ impl Exchange<'_, '_> {
             layers: [self.response.origin, admit, &forward],
             inner: target.inner.opcode(),
             server: target.peer,
-            caller: Some(Caller {
-                admitted,
-                rights: self.caller_rights(Targets::new(admitted, &[])),
-                peer,
-            }),
+            caller: Some(Caller { admitted, rights: self.caller_rights(targets), peer }),
         };
         let Some(mut claimed) = claimed else { return self.deliver_read(&delivery, link).await };
         let _open = slot.open_write();
@@ -81,9 +85,10 @@ impl Exchange<'_, '_> {
     /// Checks that the caller may use the peer, and that the request can be sent to it now.
     async fn destination(
         &self,
-        admitted: &Admitted,
+        targets: Targets<'_>,
         target: &ForwardedTarget,
     ) -> Result<Destination, Refusal> {
+        let admitted = targets.admitted;
         let (origin, subject) = (self.response.origin, &admitted.policy_caller.subject);
         // [MSH-6] Only the callers that the peer's settings list may speak in this node's name.
         let peer = self.pipeline.iam.peers.get(&target.peer);
@@ -100,6 +105,10 @@ impl Exchange<'_, '_> {
             let detail = "a request with secret headers or a door's user cannot be forwarded";
             return Err(Refusal::new(Status::BAD_REQUEST, detail));
         }
+        // [MSH-28] A forwarder MUST authorize each target that the request reaches at the peer.
+        targets
+            .readings
+            .map_or(Ok(()), |it| admitted.access().check_readings(&admitted.target, it))?;
         let vouched = vouched_field(&peer.vouched(subject))?;
 
         // [MSH-8] Without a link or with too many open writes, the forward layer rejects.
@@ -120,7 +129,7 @@ impl Exchange<'_, '_> {
             return Err(Refusal::new(Status::BODY_TOO_LARGE, detail));
         }
         // The caller's rights may have ended during the wait.
-        self.caller_rights(Targets::new(admitted, &[])).check(clock::now())?;
+        self.caller_rights(targets).check(clock::now())?;
         Ok(Destination { peer, link, vouched })
     }
 
@@ -140,6 +149,20 @@ impl Exchange<'_, '_> {
         self.response.finish(EntryType::REFUSAL, flags).await?;
         self.response.flush().await
     }
+}
+
+/// Returns the targets of the methods that a request calls, if it is for a contract.
+fn methods(target: &ForwardedTarget, origin: &Layer) -> Vec<Fqmn> {
+    let call = || {
+        let request = cmtp_contract::Request::read(
+            &target.inner,
+            origin.text(FieldIndex::ARGS),
+            origin.data(),
+        )
+        .ok()?;
+        request.authorized_as(&request.contract).ok()
+    };
+    matches!(target.inner.opcode(), Opcode::A | Opcode::AW).then(call).flatten().unwrap_or_default()
 }
 
 /// [MSH-7] Returns the field that attests `subject`, unless that is empty.

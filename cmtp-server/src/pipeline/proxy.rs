@@ -6,7 +6,6 @@ use std::time::Duration;
 use cmtp_base::text::format_duration;
 use cmtp_codec::Fqmn;
 use cmtp_policy::User;
-use cmtp_spec::Status;
 
 use crate::pipeline::admit;
 use crate::pipeline::admitted::Admitted;
@@ -16,6 +15,7 @@ use crate::pipeline::fault::Fault;
 use crate::pipeline::resolve::Targets;
 use crate::refusal::{Refusal, deadline_exceeded};
 use crate::services::handler::Handler;
+use crate::services::iam::access::{as_reading, check_not_removed};
 use crate::services::routes::Route;
 use crate::services::upstream::http::{HttpService, Readings, ReplyExtras};
 use crate::storage::writes::Claimed;
@@ -37,14 +37,13 @@ impl Exchange<'_, '_> {
             self.response.set_user_policies(&decision);
         }
         let prepared = route.service.check_fields(target, origin).and_then(|()| {
-            let (request, readings) =
+            let (mut request, readings) =
                 http.prepare(target, origin, self.secrets, user.map(User::id))?;
-            self.authorize(admitted, http, &readings)?;
+            request.name_user(admitted.policy_caller.user());
+            self.authorize(admitted, target, http, &readings)?;
+            user.map_or(Ok(()), |user| check_not_removed(&self.pipeline.iam.sessions, user))?;
             // [DOR-5] A node MUST evaluate the user, for the target and for each reading.
-            user.map_or(Ok(()), |user| {
-                let required = [target].into_iter().chain(&readings.required);
-                admitted.access().check_user(user, required, &readings.folded)
-            })?;
+            user.map_or(Ok(()), |user| admitted.access().check_user(user, target, &readings))?;
             // [NAT-6] A deadline is the earlier of the route's time and the origin's `not-after`.
             let time_left = route.timeout.min(admit::time_left(origin, now)?);
             // [HTP-28] `grpc-timeout` can only shorten it.
@@ -71,26 +70,18 @@ impl Exchange<'_, '_> {
     fn authorize(
         &self,
         admitted: &Admitted,
+        target: &Fqmn,
         http: &Arc<HttpService>,
         readings: &Readings,
     ) -> Result<(), Refusal> {
-        let access = admitted.access();
-        let forbidden = |reading: &Fqmn, cause: &str| {
-            let reading = reading.target();
-            let detail = format!("a server may read this path as {reading}, and {cause}");
-            Refusal::new(Status::FORBIDDEN, detail)
-        };
+        admitted.access().check_readings(target, readings)?;
         for reading in &readings.required {
-            access.check(reading).map_err(|refusal| forbidden(reading, &refusal.detail))?;
             let service = self.live.routes.find(reading).map(|route| &route.service);
             if !matches!(service, Some(Handler::Http(other)) if Arc::ptr_eq(other, http)) {
-                return Err(forbidden(reading, "that target has another route"));
+                return Err(as_reading(reading, "that target has another route"));
             }
         }
-        match readings.folded.iter().find(|reading| access.is_forbidden(reading)) {
-            Some(reading) => Err(forbidden(reading, "a policy forbids that")),
-            None => Ok(()),
-        }
+        Ok(())
     }
 }
 

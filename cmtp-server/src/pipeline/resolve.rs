@@ -79,8 +79,7 @@ impl Exchange<'_, '_> {
             .for_user(user)
             .with(resolved)
             .with(implied.map(slice::from_ref).unwrap_or_default())
-            .with(readings.map_or(&[], |readings| &readings.required))
-            .unless_forbidden(readings.map_or(&[], |readings| &readings.folded))
+            .with_readings(targets.last(), readings)
             .with_aliases(all.filter_map(|target| self.live.names.canonical(target)))
     }
 

@@ -115,6 +115,12 @@ impl<'a> ResponseBuilder<'a> {
         }
     }
 
+    /// Charges the entries to `payer`, if there is one, instead of the connection.
+    pub(super) fn paid_by(mut self, payer: Option<&'a Payer>) -> Self {
+        self.payer = payer.unwrap_or(self.payer);
+        self
+    }
+
     /// Adds the origin as layer 0 and verifies its signature. Returns whether that may have waited
     /// for another thread.
     pub(super) async fn begin(&mut self, check: SignatureCheck) -> Result<bool, Fault> {

@@ -79,6 +79,9 @@ pub struct NodeSession {
     /// The persona's name in the team.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
+    /// The accounts at identity providers with which it was opened, separated by spaces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
     /// Start time, in seconds since 1970.
     pub begun: u64,
     /// Expiry time, in seconds since 1970.
@@ -132,6 +135,7 @@ impl OperatorService {
             grant: name.to_string(),
             persona: session.persona.to_string(),
             name: self.sessions.with_team(|team| team.name(&session.persona).map(str::to_owned)),
+            user: session.user().map(str::to_owned),
             begun: session.begun,
             ends: session.ends,
             address: address.map(|address| address.to_canonical()),

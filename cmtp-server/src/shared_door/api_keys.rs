@@ -49,6 +49,11 @@ impl ApiKey {
         user
     }
 
+    pub(super) fn has_form(text: &[u8]) -> bool {
+        let digits = text.strip_prefix(Self::PREFIX.as_bytes());
+        text.len() == Self::LENGTH && digits.is_some_and(|it| it.iter().all(u8::is_ascii_hexdigit))
+    }
+
     pub(super) fn hash(secret: &[u8]) -> String {
         HEXLOWER.encode(&Digest::of(secret).0)
     }

@@ -113,6 +113,25 @@ pub(super) fn vary_by_user(headers: &mut HeaderMap) {
     headers.append(header::VARY, names);
 }
 
+/// Returns whether the service asks shared caches to store a response.
+pub(super) fn is_for_shared_caches(headers: &HeaderMap) -> bool {
+    let lines = headers.get_all(header::CACHE_CONTROL).iter().filter_map(|it| it.to_str().ok());
+    let directives: Vec<_> =
+        lines.flat_map(|line| line.split(',')).map(|it| it.trim().to_ascii_lowercase()).collect();
+    let has = |names: &[&str]| {
+        directives.iter().any(|it| names.contains(&it.split('=').next().unwrap_or_default()))
+    };
+    let has_own_header = headers.keys().any(|name| is_for_cdn(name.as_str()));
+    has_own_header
+        || !has(&["private", "no-store"])
+            && (has(&["public", "max-age", "s-maxage"]) || headers.contains_key(header::EXPIRES))
+}
+
+/// Returns whether a header takes precedence over `Cache-Control` in a CDN or in nginx.
+fn is_for_cdn(name: &str) -> bool {
+    name.ends_with("-cache-control") || ["surrogate-control", "x-accel-expires"].contains(&name)
+}
+
 /// Keeps shared caches from storing a response, which they could give to a caller that no policy
 /// permits. The service's rules for private caches stay.
 pub(super) fn make_private(headers: &mut HeaderMap) {
@@ -124,10 +143,7 @@ pub(super) fn make_private(headers: &mut HeaderMap) {
     let kept = lines.flat_map(|line| line.split(',')).map(str::trim).filter(is_for_all_caches);
     let value =
         HeaderValue::try_from(["private"].into_iter().chain(kept).collect::<Vec<_>>().join(", "));
-    // These take precedence in a CDN or in nginx.
-    remove_all(headers, |name| {
-        name.ends_with("-cache-control") || ["surrogate-control", "x-accel-expires"].contains(&name)
-    });
+    remove_all(headers, is_for_cdn);
     headers.insert(header::CACHE_CONTROL, value.unwrap_or(HeaderValue::from_static("private")));
 }
 

@@ -2,14 +2,16 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use cmtp_base::text::{self, TextError, TextFault};
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::aws_lc_rs::{Ticketer, default_provider};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{InconsistentKeys, ServerConfig};
+use rustls::{InconsistentKeys, RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 
 use crate::storage::lock;
@@ -53,6 +55,33 @@ impl Certificate {
             }
         }
         true
+    }
+
+    /// Returns the end of the certificate's validity, in seconds since 1970.
+    pub(super) fn expires(&self) -> Option<u64> {
+        let current = Arc::clone(&lock(&self.current));
+        let own = ParsedCertificate::try_from(current.cert.first()?).ok()?;
+        // rustls reveals the date only in this error.
+        let (never, roots) =
+            (UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX)), RootCertStore::empty());
+        match verify_server_cert_signed_by_trust_anchor(&own, &roots, &[], never, &[]) {
+            Err(rustls::Error::InvalidCertificate(rustls::CertificateError::ExpiredContext {
+                not_after,
+                ..
+            })) => Some(not_after.as_secs()),
+            _ => None,
+        }
+    }
+
+    /// Returns the warning for a certificate that has expired at `now`, in seconds since 1970.
+    pub(super) fn expiry_warning(&self, now: u64) -> Option<String> {
+        let end =
+            jiff::Timestamp::from_second(self.expires().filter(|end| *end < now)?.try_into().ok()?)
+                .ok()?;
+        Some(format!(
+            "the certificate in {} expired at {end}, so clients reject it; renew it",
+            self.chain.display()
+        ))
     }
 
     pub(super) fn acceptor(self: Arc<Self>) -> Result<TlsAcceptor, rustls::Error> {

@@ -1,5 +1,6 @@
 //! Authentication of a request by an API key or a bearer token.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::future::pending;
 use std::sync::{Arc, Mutex};
@@ -15,7 +16,8 @@ use quick_cache::sync::Cache;
 use tokio::sync::watch;
 
 use crate::clock;
-use crate::services::iam::issuers::{BearerError, Issuers};
+use crate::config::Config;
+use crate::services::iam::issuers::{BearerError, IssuerOpenError, Issuers};
 use crate::shared_door::api_keys::{ApiKey, ApiKeyFile, Stamp};
 use crate::storage::lock;
 
@@ -27,7 +29,7 @@ pub(super) struct Authenticator {
     loaded: Mutex<Option<Stamp>>,
     /// The users of the API keys, by the key's hash.
     keys: watch::Sender<HashMap<String, Arc<DoorUser>>>,
-    issuers: Issuers,
+    issuers: watch::Sender<Arc<Issuers>>,
     /// Verified tokens, each with the second at which it must be verified again.
     tokens: Cache<Digest, (Identity, u64)>,
     allows_anonymous: bool,
@@ -46,46 +48,90 @@ enum Credential {
     Key {
         hash: String,
     },
-    /// `expires` is in seconds since 1970.
+    /// `expires` is in seconds since 1970. `issuers` have verified the token.
     Token {
         expires: u64,
+        issuers: Arc<Issuers>,
     },
 }
 
 impl Authenticator {
     pub(super) fn new(file: ApiKeyFile, issuers: Issuers, allows_anonymous: bool) -> Self {
         let (loaded, keys) = Default::default();
+        let issuers = watch::Sender::new(Arc::new(issuers));
         Self { file, loaded, keys, issuers, tokens: Cache::new(TOKENS_MAX), allows_anonymous }
     }
 
     /// Returns the user of a request, and removes the door's own credentials from its headers.
     ///
-    /// `may_verify` is called before a signature is checked.
+    /// `may_verify` is called before any costly work, unless the request has a known credential.
     pub(super) async fn authenticate(
         &self,
         request: &mut Request,
-        may_verify: impl FnOnce() -> Result<(), Problem>,
+        may_verify: impl Fn() -> Result<(), Problem>,
     ) -> Result<Identity, Problem> {
         self.reload_keys();
         let mut keys = take_keys(request.headers_mut());
         keys.dedup();
-        self.check_misplaced_keys(request)?;
         let headers = request.headers();
-        let mut tokens = [header::PROXY_AUTHORIZATION, header::AUTHORIZATION]
-            .into_iter()
-            .filter(|name| headers.contains_key(name));
-        let token = tokens.next().map(|name| only_bearer(headers, &name)).transpose()?.flatten();
-        match (&keys[..], token) {
+        let names = [header::PROXY_AUTHORIZATION, header::AUTHORIZATION];
+        let identity = match (&keys[..], self.chosen_token(headers, &names)) {
             ([key], _) => self.key(key),
             ([_, _, ..], _) => Err(unauthorized("the request has several API keys; send one")),
-            ([], Some(token)) => self.token(token, may_verify).await,
-            ([], None) => self.anonymous(NO_CREDENTIALS),
+            ([], Ok(Some(token))) => self.token(token, &may_verify).await,
+            ([], Ok(None)) => self.anonymous(NO_CREDENTIALS),
+            ([], Err(problem)) => Err(problem),
+        };
+        match &identity {
+            Err(_) => may_verify()?,
+            Ok(Identity { credential: Credential::None, .. }) => {
+                self.check_no_token(headers, &names)?
+            }
+            Ok(_) => {}
+        }
+        self.check_misplaced_keys(request).and(identity)
+    }
+
+    /// Returns the first bearer token of a configured provider, or else the first of any kind.
+    fn chosen_token<'a>(
+        &self,
+        headers: &'a HeaderMap,
+        [first, second]: &[HeaderName; 2],
+    ) -> Result<Option<&'a str>, Problem> {
+        match only_bearer(headers, first)? {
+            Some(token)
+                if !headers.contains_key(second) || self.issuers.borrow().is_claimed_by(token) =>
+            {
+                Ok(Some(token))
+            }
+            other => Ok(only_bearer(headers, second)?.or(other)),
+        }
+    }
+
+    /// [DOR-18] Rejects a provider's token under another scheme. The API might accept it from a caller
+    /// whom the node takes for anonymous.
+    fn check_no_token(&self, headers: &HeaderMap, names: &[HeaderName]) -> Result<(), Problem> {
+        let values = names
+            .iter()
+            .flat_map(|name| headers.get_all(name))
+            .map(|it| String::from_utf8_lossy(it.as_bytes()));
+        let is_claimed = |value: &str| {
+            let words = value.split(|it: char| !it.is_ascii_alphanumeric() && !"-_.".contains(it));
+            let mut tokens =
+                words.filter(|it| it.starts_with("ey") && it.contains('.')).enumerate();
+            tokens.any(|(number, token)| {
+                number >= CANDIDATES_MAX || self.issuers.borrow().is_claimed_by(token)
+            })
+        };
+        match values.into_iter().any(|it| is_claimed(&it)) {
+            true => Err(unauthorized("send the token only as `Authorization: Bearer …`")),
+            false => Ok(()),
         }
     }
 
     /// Returns a future that ends once the credential of `identity` is no longer valid.
     pub(super) fn lapsed(&self, identity: Identity) -> impl Future<Output = &'static str> + use<> {
-        let mut keys = self.keys.subscribe();
+        let (mut keys, mut current) = (self.keys.subscribe(), self.issuers.subscribe());
         async move {
             match identity.credential {
                 Credential::None => pending().await,
@@ -94,12 +140,26 @@ impl Authenticator {
                         keys.wait_for(|it| it.get(&hash) != Some(&identity.user)).await;
                     "the API key was removed"
                 }
-                Credential::Token { expires } => {
-                    clock::sleep_until(expires.saturating_mul(1_000_000)).await;
-                    "the token has expired"
+                Credential::Token { expires, issuers } => {
+                    let name = identity.user.id.split('/').next().unwrap_or_default();
+                    let is_changed = |it: &Arc<Issuers>| {
+                        !Arc::ptr_eq(it, &issuers) && !issuers.is_unchanged_in(it, name)
+                    };
+                    let changed = async { drop(current.wait_for(is_changed).await) };
+                    tokio::select! {
+                        () = clock::sleep_until(expires.saturating_mul(1_000_000)) => "the token has expired",
+                        () = changed => "the settings of the token's issuer have changed",
+                    }
                 }
             }
         }
+    }
+
+    /// Replaces the identity providers with those of `config`.
+    pub(super) fn reload_issuers(&self, config: &Config) -> Result<(), IssuerOpenError> {
+        let issuers = Arc::clone(&self.issuers.borrow()).reopen(config)?;
+        self.issuers.send_replace(Arc::new(issuers));
+        Ok(())
     }
 
     /// Reads the file of API keys if it has changed.
@@ -124,10 +184,15 @@ impl Authenticator {
     /// [DOR-11] Rejects a request that has one of the door's keys in another place, from where it
     /// would reach the journal or the service.
     fn check_misplaced_keys(&self, request: &Request) -> Result<(), Problem> {
+        let hashed = Cell::new(0);
         let has_key = |text: &[u8]| {
             let starts = memmem::find_iter(text, ApiKey::PREFIX);
-            let mut candidates = starts.filter_map(|start| text.get(start..start + ApiKey::LENGTH));
-            candidates.any(|key| self.keys.borrow().contains_key(&ApiKey::hash(key)))
+            let candidates = starts.filter_map(|start| text.get(start..start + ApiKey::LENGTH));
+            candidates.filter(|it| ApiKey::has_form(it)).any(|key| {
+                // Hashing is costly, so a request with many counts as having one.
+                hashed.set(hashed.get() + 1);
+                hashed.get() > CANDIDATES_MAX || self.keys.borrow().contains_key(&ApiKey::hash(key))
+            })
         };
         let basic = request.headers().get_all(header::AUTHORIZATION).iter();
         let mut basic =
@@ -141,9 +206,9 @@ impl Authenticator {
     }
 
     fn key(&self, key: &[u8]) -> Result<Identity, Problem> {
-        let hash = ApiKey::hash(key);
-        let user = self.keys.borrow().get(&hash).cloned();
-        let user = user.ok_or_else(|| unauthorized("this door does not know the API key"))?;
+        let unknown = || invalid_token("this door does not know the API key");
+        let hash = ApiKey::has_form(key).then(|| ApiKey::hash(key)).ok_or_else(unknown)?;
+        let user = self.keys.borrow().get(&hash).cloned().ok_or_else(unknown)?;
         Ok(Identity { user, credential: Credential::Key { hash } })
     }
 
@@ -153,21 +218,26 @@ impl Authenticator {
         may_verify: impl FnOnce() -> Result<(), Problem>,
     ) -> Result<Identity, Problem> {
         let (digest, now) = (Digest::of(token.as_bytes()), clock::now() / 1_000_000);
-        if let Some((identity, _)) = self.tokens.get(&digest).filter(|(_, until)| now < *until) {
+        let issuers = Arc::clone(&self.issuers.borrow());
+        let is_current = |(identity, until): &(Identity, u64)| {
+            now < *until
+                && matches!(&identity.credential, Credential::Token { issuers: own, .. } if Arc::ptr_eq(own, &issuers))
+        };
+        if let Some((identity, _)) = self.tokens.get(&digest).filter(is_current) {
             return Ok(identity);
         }
         may_verify()?;
-        let fetches = self.issuers.fetch_count();
-        let mut verified = self.issuers.verify_bearer(token, now);
+        let fetches = issuers.fetch_count();
+        let mut verified = issuers.verify_bearer(token, now);
         // The provider may have replaced its keys.
         if matches!(verified, Err(BearerError::NoKeys | BearerError::Invalid(_)))
-            && self.issuers.wait_for_fetches_since(fetches).await
+            && issuers.wait_for_fetches_since(fetches).await
         {
-            verified = self.issuers.verify_bearer(token, now);
+            verified = issuers.verify_bearer(token, now);
         }
         match verified {
             Ok(bearer) => {
-                let credential = Credential::Token { expires: bearer.expires };
+                let credential = Credential::Token { expires: bearer.expires, issuers };
                 let identity = Identity { user: Arc::new(bearer.user), credential };
                 let until = bearer.expires.min(now + CACHE_SECONDS);
                 self.tokens.insert(digest, (identity.clone(), until));
@@ -178,7 +248,7 @@ impl Authenticator {
                 Err(Problem::unavailable("the door can't load the keys of the token's issuer"))
             }
             Err(BearerError::Invalid(cause)) => {
-                Err(unauthorized(format!("invalid token: {cause}")))
+                Err(invalid_token(format!("invalid token: {cause}")))
             }
         }
     }
@@ -233,6 +303,14 @@ pub(super) fn unauthorized(detail: impl Into<String>) -> Problem {
         .with_header(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))
 }
 
+/// Returns the error for a credential that was sent, but is not valid (RFC 6750 section 3.1).
+fn invalid_token(detail: impl Into<String>) -> Problem {
+    let challenge = HeaderValue::from_static("Bearer error=\"invalid_token\"");
+    unauthorized(detail).with_header(header::WWW_AUTHENTICATE, challenge)
+}
+
+/// Maximum number of strings in a request that look like API keys, and words that may be tokens.
+const CANDIDATES_MAX: usize = 16;
 const X_API_KEY: HeaderName = HeaderName::from_static("x-api-key");
 const NO_CREDENTIALS: &str =
     "no credentials; send an API key or a token as `Authorization: Bearer …`";

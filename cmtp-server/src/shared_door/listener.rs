@@ -18,6 +18,7 @@ use crate::share::networks::address_key;
 use crate::shared_door::SharedDoor;
 use crate::shared_door::certificate::HTTP2;
 use crate::shared_door::forwarded::is_proxy;
+use crate::shared_door::rejections::Rejections;
 use crate::weak_map::WeakMap;
 
 impl SharedDoor {
@@ -75,7 +76,13 @@ impl SharedDoor {
             let (door, tls) = (Arc::clone(self), tls.clone());
             connections.spawn(async move {
                 door.metrics.connections.inc();
-                door.serve_connection(stream, peer, tls).await;
+                let rejections = Rejections::default();
+                tokio::select! {
+                    () = door.serve_connection(stream, peer, tls, rejections.clone()) => {}
+                    () = rejections.stalled() => door.reject(&format!(
+                        "closed a connection from {peer}, which does not read its rejections"
+                    )),
+                }
                 door.metrics.connections.dec();
                 drop(address);
             });
@@ -87,13 +94,14 @@ impl SharedDoor {
         mut stream: TcpStream,
         peer: IpAddr,
         tls: Option<TlsAcceptor>,
+        rejections: Rejections,
     ) {
         // A failure only delays small chunks, or leaves a stalled peer to other timeouts.
         let _optional = stream.set_nodelay(true);
         #[cfg(target_os = "linux")]
         let _optional = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(STALL_TIMEOUT));
         let door = Arc::clone(self);
-        let router = Router::new().fallback(move |request| door.respond(peer, request));
+        let router = Router::new().fallback(move |request| door.respond(peer, rejections, request));
         let http = HttpConnection::new(&self.gateway, router).until(self.stop.clone());
         let end = match tls {
             None => http.serve(&mut stream).await,

@@ -27,6 +27,7 @@ pub(super) struct Metrics {
     pub(super) rejected_connections: Counter,
     pub(super) ready: Gauge,
     pub(super) certificate_current: Gauge,
+    pub(super) certificate_expiry: Gauge,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -40,7 +41,15 @@ impl Default for Metrics {
         let duration = Histogram::new(exponential_buckets(0.001, 2.0, 16));
         let certificate_current = Gauge::default();
         certificate_current.set(1);
-        Self { requests, duration, connections, rejected_connections, ready, certificate_current }
+        Self {
+            requests,
+            duration,
+            connections,
+            rejected_connections,
+            ready,
+            certificate_current,
+            certificate_expiry: Gauge::default(),
+        }
     }
 }
 
@@ -59,8 +68,16 @@ impl Metrics {
         let help = "Connections that exceeded a limit or failed the TLS handshake";
         registry.register("rejected_connections", help, self.rejected_connections.clone());
         registry.register("ready", "1 if the node accepts this door", self.ready.clone());
-        let help = "0 if the certificate's files can't be loaded";
+        let help = "0 if the certificate's files can't be loaded, or it has expired";
         registry.register("certificate_current", help, self.certificate_current.clone());
+        if self.certificate_expiry.get() > 0 {
+            let help = "End of the certificate's validity, in seconds since 1970";
+            registry.register(
+                "certificate_expiry_timestamp_seconds",
+                help,
+                self.certificate_expiry.clone(),
+            );
+        }
         let mut text = String::new();
         // Writing to a string does not fail.
         let _written = encode(&mut text, &registry);
@@ -83,7 +100,13 @@ impl SharedDoor {
     pub(super) fn health_response(&self, is_for_operator: bool) -> Response {
         let stopping = self.stop.is_cancelled().then(|| "the door is stopping".to_owned());
         let (status, text) = match stopping.or_else(|| self.health.borrow().clone().err()) {
-            None => (StatusCode::OK, "ok".to_owned()),
+            None => {
+                let warning = self.certificate_warning().filter(|_| is_for_operator);
+                (
+                    StatusCode::OK,
+                    warning.map_or_else(|| "ok".to_owned(), |it| format!("ok\nwarning: {it}")),
+                )
+            }
             Some(cause) if is_for_operator => (StatusCode::SERVICE_UNAVAILABLE, cause),
             Some(_) => (StatusCode::SERVICE_UNAVAILABLE, "not ready".to_owned()),
         };

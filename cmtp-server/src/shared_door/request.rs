@@ -12,18 +12,24 @@ use cmtp_client::door::{Problem, Responder, User};
 use cmtp_codec::http::DoorUser;
 use futures::FutureExt;
 
-use crate::shared_door::browser::{Cors, make_private, vary_by_user};
+use crate::shared_door::browser::{Cors, is_for_shared_caches, make_private, vary_by_user};
 use crate::shared_door::credentials::{Identity, unauthorized};
 use crate::shared_door::forwarded::Client;
 use crate::shared_door::limits::{Party, Permit};
 use crate::shared_door::metered::{Metered, Role};
+use crate::shared_door::rejections::Rejections;
 use crate::shared_door::{SharedDoor, proofs};
 
 impl SharedDoor {
     /// Responds to a request on a connection from `peer`.
-    pub(super) async fn respond(self: Arc<Self>, peer: IpAddr, mut request: Request) -> Response {
+    pub(super) async fn respond(
+        self: Arc<Self>,
+        peer: IpAddr,
+        rejections: Rejections,
+        mut request: Request,
+    ) -> Response {
         if request.uri().path() == HEALTH {
-            return self.health_response(false);
+            return rejections.limit(self.health_response(false));
         }
         let (started, responder) = (Instant::now(), Responder::begin(&mut request));
         let has_tls = self.certificate.is_some();
@@ -31,21 +37,25 @@ impl SharedDoor {
         let cors = Cors::of(request.headers(), client.is_https, &self.origins);
         let result = match cors.check(&request).transpose() {
             Some(result) => result,
-            None => self.call(client, request, responder.is_grpc()).await.map(|mut response| {
-                cors.remove_from(response.headers_mut());
-                response
-            }),
+            None => self.call(client, &rejections, request, responder.is_grpc()).await.map(
+                |mut response| {
+                    cors.remove_from(response.headers_mut());
+                    response
+                },
+            ),
         };
         let status = result.as_ref().map_or_else(Problem::status, Response::status);
         self.metrics.record(status, started.elapsed());
+        let is_rejected = result.is_err();
         let mut response = responder.finish(&self.gateway, result);
         cors.add_to(response.headers_mut());
-        response
+        if is_rejected { rejections.limit(response) } else { response }
     }
 
     async fn call(
         &self,
         client: Client,
+        rejections: &Rejections,
         mut request: Request,
         is_grpc: bool,
     ) -> Result<Response, Problem> {
@@ -57,6 +67,7 @@ impl SharedDoor {
         };
         let head = head_size(&request, &identity.user);
         let permit = Arc::new(self.limiter.account(party).enter(head)?);
+        rejections.accept();
         let user = &identity.user.id;
         let mut response = match proofs::requested(&request).map(str::to_owned) {
             Some(name) => {
@@ -71,11 +82,15 @@ impl SharedDoor {
                 self.gateway.call_for(self.user(&identity, &permit, client, head), request).await?
             }
         };
-        self.proofs.add_link(response.headers_mut(), user);
+        // [DOR-13] A shared cache would give one anonymous caller's link to all others.
+        let is_shared = is_anonymous && is_for_shared_caches(response.headers());
+        if !is_shared {
+            self.proofs.add_link(response.headers_mut(), user);
+        }
         if !is_grpc {
             vary_by_user(response.headers_mut());
         }
-        if !is_anonymous && !is_grpc {
+        if !is_shared && !is_grpc {
             make_private(response.headers_mut());
         }
         let role = if is_grpc { Role::GrpcResponse } else { Role::Response };

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
+use cmtp_codec::Digest;
 use cmtp_spec::{Status, limits};
 
 use crate::refusal::Refusal;
@@ -32,6 +33,8 @@ pub(crate) struct Quota {
 #[derive(Debug)]
 pub(crate) struct Payer {
     address: IpAddr,
+    /// The user of a shared door that `address` stands for.
+    user: Option<String>,
     networks: OnceLock<Vec<Arc<Mutex<Usage>>>>,
     /// The daily quota in bytes, or `u64::MAX` for the node's default.
     daily_max: AtomicU64,
@@ -40,7 +43,15 @@ pub(crate) struct Payer {
 impl Payer {
     /// Creates a payer with no cached counters.
     pub(crate) const fn new(address: IpAddr) -> Self {
-        Self { address, networks: OnceLock::new(), daily_max: AtomicU64::new(u64::MAX) }
+        Self { address, user: None, networks: OnceLock::new(), daily_max: AtomicU64::new(u64::MAX) }
+    }
+
+    /// Creates the payer for the user `id` of a shared door. No packet comes from its multicast
+    /// address, so it shares no network with a caller.
+    pub(crate) fn of_user(account: &Digest, id: &str) -> Self {
+        let mut address = [0xff; 16];
+        address[1..].copy_from_slice(&account.0[..15]);
+        Self { user: Some(id.to_owned()), ..Self::new(address.into()) }
     }
 
     /// Sets a daily quota in bytes. `None` restores the node's default.
@@ -77,8 +88,11 @@ impl Quota {
                 self.over(Network::of(payer.address).map(used), daily_max, now)
             }
         }?;
-        let address = payer.address;
-        *lock(&self.last_rejection) = Some((Instant::now(), format!("{address}: {detail}")));
+        let (name, detail) = match &payer.user {
+            Some(user) => (user.clone(), detail.replace("this network", "this user")),
+            None => (payer.address.to_string(), detail.to_owned()),
+        };
+        *lock(&self.last_rejection) = Some((Instant::now(), format!("{name}: {detail}")));
         Some(Refusal::new(Status::TOO_MANY_REQUESTS, detail).after(seconds))
     }
 

@@ -1,12 +1,15 @@
 //! `cmtpd door`. See `cmtp-spec/spec/33-shared-door.md`.
 
+mod costs;
 mod credentials;
 mod evidence;
 mod http2;
 mod limits;
 mod operation;
 mod policies;
+mod readings;
 mod search;
+mod tokens;
 
 use std::fs;
 

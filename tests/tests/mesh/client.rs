@@ -159,7 +159,7 @@ async fn commands_act_at_the_peer() {
     for (line, error) in [
         ("sub @bank/rates --group billing", "consumer groups can't be used through another node"),
         ("group list @bank/rates", "consumer groups can't be used through another node"),
-        ("door --for @bank/orders", "--for can't reach the API of a peer"),
+        ("door --for orders --write @bank/0xS:orders", "name the peer of an API in --for"),
         ("call @bank/0xI:session:list", "can be forwarded"),
         ("call @bank/@post/0xS:echo", "forwarded only once"),
         ("call @bank/0xS:echo -H authorization:x", "can't be sent to a peer"),

@@ -38,7 +38,7 @@ export interface Caller {
   caller: string;
   /** The node's DID. */
   node: string;
-  /** The user that a shared door authenticated. */
+  /** The user of a shared door or of a login, such as `corp/ada`. */
   user: string | undefined;
   /** The DID of the node that forwarded the call. */
   peer: string | undefined;

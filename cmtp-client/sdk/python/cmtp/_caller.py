@@ -30,7 +30,7 @@ class Caller:
     node: str
     """The node's DID."""
     user: str | None
-    """The user of a shared door, such as `api_key/dashboard`."""
+    """The user of a shared door or of a login, such as `api_key/dashboard`."""
     peer: str | None
     """The DID of the node that forwarded the call."""
     target: str

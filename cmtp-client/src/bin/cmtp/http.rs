@@ -14,13 +14,20 @@ pub(crate) fn method(typed: &str) -> anyhow::Result<String> {
 
 /// Rejects a method that does not match the target's form, and names the right target.
 pub(crate) fn check_form(method: &str, target: &Fqmn) -> anyhow::Result<()> {
+    let (opcode, rest) = target.target().split_once(':').unwrap_or_default();
     // [HTP-18] These are reads on an API route and writes on a target route, so the node decides.
     if ["OPTIONS", "QUERY"].contains(&method) {
         return Ok(());
     }
     // [HTP-2] `GET` and `HEAD` are reads; any other method is a write.
     let is_read = ["GET", "HEAD"].contains(&method);
-    let (opcode, rest) = target.target().split_once(':').unwrap_or_default();
+    if opcode == "0xR" && rest.contains('/') {
+        let opcode = if is_read { "0xS" } else { "0xSW" };
+        bail!(
+            "a target has colons where a path has slashes: call {opcode}:{}, or use cmtp door --for",
+            rest.replace('/', ":")
+        );
+    }
     if is_read && target.is_write() {
         bail!("{method} reads: call {}:{rest}", opcode.trim_end_matches('W'));
     }

@@ -9,6 +9,7 @@ macro_rules! eprintln {
 
 mod caller;
 mod channels;
+mod child;
 mod commands;
 mod connect;
 mod did_web;
@@ -133,6 +134,7 @@ Environment:
   CMTP_NEW_PASSPHRASE  Passphrase that `cmtp id passphrase` sets, instead of a prompt
   CMTP_UNLOCKED_FOR    Idle time after which the passphrase is needed again, such as 8h; 0 prompts
                        every time [default: 15m]
+  CMTP_CLIENT_SECRET   Client secret for `cmtp login --show`, if the identity provider requires one
   CMTP_BUS             NATS server for `cmtp services` and `cmtp jetstream`, like --bus
   CMTP_EVENT           Number of the current event; `cmtp sub --run` sets it for its command
   NO_COLOR             Disables colors if set and not empty; --color always overrides it

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use anyhow::Context;
 use clap::Args;
 use cmtp_server::{BackedUp, back_up};
 use serde_json::json;
@@ -9,6 +10,7 @@ use serde_json::json;
 use crate::data::Data;
 use crate::keys::time;
 use crate::output::Output;
+use crate::owner;
 use crate::terminal::note;
 
 /// Back up the data directory of a running or stopped node.
@@ -47,6 +49,12 @@ impl Backup {
         self.data.journal()?;
         let directory = self.data.directory()?;
         let policies = self.data.policies()?;
+        let is_provided =
+            owner::provide(&self.to).with_context(|| self.to.display().to_string())?;
+        let backed_up = back_up(&directory, &owner::reach(&self.to).path);
+        if backed_up.is_err() && is_provided {
+            let _not_empty = owner::as_operator(|| std::fs::remove_dir(&self.to));
+        }
         let BackedUp {
             node,
             entries,
@@ -57,7 +65,7 @@ impl Backup {
             may_be_behind,
             left_out,
             ..
-        } = back_up(&directory, &self.to)?;
+        } = backed_up?;
         if may_be_behind {
             note(format_args!(
                 "warning: this member is stopped, so it may be behind its cluster; the backup has {entries} entries, \

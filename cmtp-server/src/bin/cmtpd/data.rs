@@ -1,6 +1,6 @@
 //! The `--data` and `--config` flags, which locate a node's data directory.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use clap::Args;
@@ -66,28 +66,47 @@ impl Data {
 
     /// Returns the configuration of `--config`, or else the default one, with this data directory.
     pub(crate) fn config(&self) -> anyhow::Result<Config> {
-        let mut config = match &self.config {
-            Some(config) => Config::from_file(config)?,
-            None => Config::default(),
-        };
-        config.data = self.directory()?;
+        let config = self.foreign_config()?;
+        owner::assume(&config.data)?;
         Ok(config)
+    }
+
+    /// Like [`Data::config`], for a command that has another directory, and so keeps its user.
+    pub(crate) fn foreign_config(&self) -> anyhow::Result<Config> {
+        let mut config = self.read_config()?;
+        if let Some(data) = &self.data {
+            config.data = cmtp_client::text::path(data)?;
+        }
+        check_not_joining(&config.data).map(|()| config)
+    }
+
+    /// Returns the content of the configuration file, if it can be read.
+    pub(crate) fn config_bytes(&self) -> Option<Vec<u8>> {
+        owner::as_operator(|| std::fs::read(self.config.as_ref()?).ok())
     }
 
     pub(crate) const fn has_config(&self) -> bool {
         self.config.is_some()
     }
 
-    /// Returns the data directory.
+    /// Returns the data directory. Root becomes its owner.
     pub(crate) fn directory(&self) -> anyhow::Result<PathBuf> {
-        let directory = match (&self.data, &self.config) {
-            (Some(data), _) => cmtp_client::text::path(data)?,
-            (None, Some(config)) => Config::from_file(config)?.data,
-            (None, None) => Config::default().data,
+        let directory = match &self.data {
+            Some(data) => cmtp_client::text::path(data)?,
+            None => self.read_config()?.data,
         };
-        // A command that created keys now would keep the machine from joining.
-        ensure!(!is_joining(&directory), ClusterError::Joining(directory));
-        owner::track(&directory);
-        Ok(directory)
+        check_not_joining(&directory)?;
+        owner::assume(&directory).map(|()| directory)
     }
+
+    fn read_config(&self) -> anyhow::Result<Config> {
+        let read = |file| owner::as_operator(|| Config::from_file(file));
+        Ok(self.config.as_deref().map_or_else(|| Ok(Config::default()), read)?)
+    }
+}
+
+/// A command that created keys now would keep the machine from joining.
+fn check_not_joining(directory: &Path) -> anyhow::Result<()> {
+    ensure!(!is_joining(directory), ClusterError::Joining(directory.to_owned()));
+    Ok(())
 }

@@ -2,6 +2,7 @@
 
 mod enrol;
 mod key;
+mod reload;
 mod serve;
 mod state;
 
@@ -25,6 +26,7 @@ use crate::output::Output;
 ///   cmtpd door --for orders --listen 0.0.0.0:443 --cert chain.pem --key key.pem
 ///   curl "$DOOR_URL/v1/orders/7" -H "Authorization: Bearer cmtp_…"
 ///
+/// API keys, the certificate and the `[[issuer]]` tables are reloaded when their files change.
 /// SIGINT and SIGTERM stop the door after the requests in flight have finished. Logs go to standard
 /// error, filtered by RUST_LOG.
 ///

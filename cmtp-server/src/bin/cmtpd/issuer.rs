@@ -17,7 +17,7 @@ use cmtp_spec::limits;
 use serde_json::{Value, json};
 
 use crate::output::{Output, print_json};
-use crate::terminal::print_line;
+use crate::terminal::{note, print_line};
 
 /// Inspect the identity providers, OpenID Connect or IRMA, that supply groups and attributes.
 ///
@@ -37,7 +37,8 @@ enum Command {
 /// Fetch and list an identity provider's keys, and optionally verify a token.
 ///
 /// The keys are fetched as the node would fetch them, but the node is not contacted and need not be
-/// running. A key that is skipped is listed with the reason.
+/// running. A key that is skipped is listed with the reason. `iss` is compared with the provider's
+/// discovery document, if the host of the keys has one.
 ///
 /// A token is verified at the current time, and a rejection gives the full reason. Its nonce is
 /// checked only with --persona, which also prints the nonce that the persona must request from the
@@ -51,7 +52,7 @@ enum Command {
 ///   cmtpd issuer check corp --config /etc/cmtpd.toml --token token.jwt --persona did:key:z6Mk…
 ///   get-token | cmtpd issuer check corp --config /etc/cmtpd.toml --token - --json | jq .subject.groups
 ///
-/// Exit codes: 0 on success; 1 if the keys can't be fetched, no key is usable, an IRMA server
+/// Exit codes: 0 on success; 1 if the keys can't be fetched, no key is usable, iss is wrong, an IRMA server
 /// fails a check, or the token is rejected; 2 for a usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
@@ -92,7 +93,8 @@ impl Check {
         let token = self.token.as_deref().map(read_token).transpose()?;
         let name = &settings.name;
         let issuer = IssuerCheck::new(settings)
-            .with_context(|| format!("issuer {name:?}, {}", settings.jwks))?;
+            .with_context(|| format!("issuer {name:?}, {}", settings.jwks))?
+            .with_options(config.issuer_options.get(name).cloned().unwrap_or_default());
         let now = now()?;
         let verified = token.map(|token| issuer.judge(&token, self.persona.as_ref(), now));
         if self.output.is_json() {
@@ -105,7 +107,8 @@ impl Check {
             None if issuer.keys().iter().all(|key| key.trouble.is_some()) => {
                 bail!("issuer {name:?} has no usable key, so all of its tokens are rejected")
             }
-            _ => Ok(()),
+            None => check_discovery(settings, &issuer),
+            Some(Ok(_)) => Ok(()),
         }
     }
 
@@ -186,6 +189,19 @@ impl Check {
             "refusal": rejection.map(rejection_json),
         })
     }
+}
+
+/// Compares `iss` with the provider's own statement, and says what remains unchecked.
+fn check_discovery(settings: &IssuerSettings, issuer: &IssuerCheck) -> anyhow::Result<()> {
+    let unchecked = match issuer.discovered_issuer() {
+        Some(own) if own != settings.iss => {
+            bail!("the provider calls itself {own:?}, but iss is {:?}; change iss", settings.iss)
+        }
+        Some(_) => "audience and the claims",
+        None => "iss, audience and the claims",
+    };
+    note(format_args!("not checked: {unchecked}; pass a token with --token to check them"));
+    Ok(())
 }
 
 fn print_subject(subject: &Subject) -> anyhow::Result<()> {

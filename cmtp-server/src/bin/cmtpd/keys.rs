@@ -269,7 +269,6 @@ fn rotate_keys(
 /// Returns the names of the peers that may lack key list `number`.
 fn peers_without(data: &Path, number: u64) -> Vec<String> {
     // The node's user must be able to read the new keys.
-    owner::restore_ownership();
     peer::keys::not_reached(data, number).unwrap_or_else(|error| {
         note(format_args!("can't tell which peers have the new list: {error:#}"));
         Vec::new()
@@ -294,9 +293,9 @@ fn export(data: &Data, file: &Path, no_passphrase: bool, output: Output) -> anyh
     data.existing_keys()?;
     let directory = data.directory()?;
     // Check the key and the file before prompting for a passphrase.
-    RootKey::in_data(&directory)?;
+    let root = RootKey::in_data(&directory)?;
     ensure!(
-        !file.exists(),
+        !owner::as_operator(|| file.exists()),
         "root key {}: the file already exists; choose another name",
         file.display()
     );
@@ -308,7 +307,8 @@ fn export(data: &Data, file: &Path, no_passphrase: bool, output: Output) -> anyh
             anyhow!("no passphrase: {error}; set CMTP_PASSPHRASE, or pass --no-passphrase to write the key unencrypted")
         })?)
     };
-    let root = RootKey::export(&directory, file, passphrase.as_ref())?;
+    owner::as_operator(|| root.write_to(file, passphrase.as_ref()))?;
+    root.remove_from(&directory, file)?;
     let (did, file) = (root.public().to_string(), file.display().to_string());
     output.print(
         &json!({ "did": did, "file": file, "encrypted": passphrase.is_some() }),

@@ -181,14 +181,10 @@ fn main() -> ExitCode {
             return status.run().unwrap_or_else(|error| report_error(&error));
         }
         Command::Mine(mine) => {
-            let result = mine.run();
-            owner::restore_ownership();
-            return result.unwrap_or_else(|error| report_error(&error));
+            return mine.run().unwrap_or_else(|error| report_error(&error));
         }
         Command::Cluster(cluster) => {
-            let result = cluster.run();
-            owner::restore_ownership();
-            return result.unwrap_or_else(|error| report_error(&error));
+            return cluster.run().unwrap_or_else(|error| report_error(&error));
         }
         Command::Sessions(sessions) => {
             return sessions.run().unwrap_or_else(|error| report_error(&error));
@@ -202,7 +198,6 @@ fn main() -> ExitCode {
             completions.run(cmtp_client::manual::command::<Arguments>())
         }
     };
-    owner::restore_ownership();
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => report_error(&error),
@@ -210,7 +205,11 @@ fn main() -> ExitCode {
 }
 
 fn report_error(error: &anyhow::Error) -> ExitCode {
-    note(error_chain(error));
+    let text = error_chain(error).to_string();
+    note(&text);
+    if let Some(hint) = owner::permission_hint().filter(|_| text.contains("ermission denied")) {
+        note(hint);
+    }
     ExitCode::FAILURE
 }
 

@@ -1,11 +1,13 @@
 //! `cmtpd member`.
 
+mod user;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::{anyhow, bail, ensure};
 use clap::{Args, Subcommand};
 use cmtp_base::entropy;
 use cmtp_client::program::table;
@@ -55,10 +57,11 @@ enum Command {
 
 /// Add a member, or replace a member's name and groups.
 ///
-/// This also lets a removed persona log in again.
+/// This also lets a removed persona or user log in again.
 ///
 ///   cmtpd member add ada did:key:z6Mk… --group editors --group staff
 ///   cmtpd member add ada --group staff      # ada is no longer in editors
+///   cmtpd member add corp/ada               # a removed user can log in again
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 struct Add {
@@ -67,6 +70,9 @@ struct Add {
     /// DID of the persona, as printed by `cmtp id show` [default: that of the member with this name]
     #[arg(value_parser = text::did)]
     did: Option<PublicKey>,
+    /// Use the DID although the team lists it under another name, or as removed.
+    #[arg(long, requires = "did")]
+    replace: bool,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -108,15 +114,19 @@ struct List {
 /// Remove a member, or cancel an invitation.
 ///
 /// The node ends the persona's sessions, tokens and streams, and rejects its logins until you add it
-/// again. A DID need not be a member's, so this also blocks the user of an identity provider.
+/// again. A DID need not be a member's.
+///
+/// For the user of an identity provider, as `cmtpd sessions` shows it, this removes each of their
+/// personas, and blocks new logins and their calls through a shared door.
 ///
 ///   cmtpd member remove ada
+///   cmtpd member remove corp/ada
 ///   cmtpd member remove did:key:z6Mk…
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 struct Remove {
-    /// Name or DID.
-    #[arg(value_name = "NAME|DID", value_parser = Who::parse)]
+    /// Name, DID, or a user such as corp/ada.
+    #[arg(value_name = "NAME|DID", value_parser = who)]
     who: Who,
     #[command(flatten)]
     node: NodeArgs,
@@ -169,8 +179,15 @@ impl Member {
 impl Add {
     fn run(self, directory: &Path) -> anyhow::Result<()> {
         let Profile { name, groups } = self.profile;
+        if user::is_user(&name) {
+            ensure!(
+                self.did.is_none() && groups.is_empty(),
+                "a user has no DID, and gets groups from the identity provider"
+            );
+            return user::unblock(&self.node, directory, &name);
+        }
         let persona = match self.did {
-            Some(did) => did,
+            Some(did) => check_known(&fetch(directory)?, did, &name, self.replace).map(|()| did)?,
             None => {
                 let mut members = fetch(directory)?;
                 members.retain(|it| it.state == MemberState::Active);
@@ -205,7 +222,7 @@ impl Invite {
             self.node.send(directory, binding::TEAM_INVITE, &request)?;
         let secret = invitation.secret();
         note(format_args!(
-            "{} can join {} once within {}, with: cmtp login cmtp://{}@HOST --invite INVITATION",
+            "{} can join {} once within {}, with the invitation in a file: cmtp login cmtp://{}@HOST --invite @FILE",
             printable(&request.name),
             if groups.is_empty() { "the team".to_owned() } else { listed(&groups) },
             span(self.ttl),
@@ -234,6 +251,11 @@ impl List {
 
 impl Remove {
     fn run(self, directory: &Path) -> anyhow::Result<()> {
+        if let Who::Name(id) = &self.who
+            && user::is_user(id)
+        {
+            return user::remove(&self.node, directory, id);
+        }
         let members = fetch(directory)?;
         let persona = self.who.resolve(&members)?;
         let member = members.iter().find(|it| it.did == persona);
@@ -279,6 +301,40 @@ impl NodeArgs {
     }
 }
 
+/// Rejects a DID that the team lists under another name, unless `may_replace`. Says what changes.
+fn check_known(
+    team: &[ListedMember],
+    did: PublicKey,
+    name: &str,
+    may_replace: bool,
+) -> anyhow::Result<()> {
+    let Some(known) = team.iter().find(|it| it.did == did) else { return Ok(()) };
+    let (is_removed, is_same) =
+        (known.state == MemberState::Removed, known.name.as_deref() == Some(name));
+    let old =
+        known.name.as_deref().map_or_else(|| "a persona without a name".to_owned(), printable);
+    let state = if is_removed {
+        "was removed".to_owned()
+    } else {
+        format!("is in {}", listed(&known.groups))
+    };
+    if !is_same && !may_replace {
+        bail!(
+            "this DID belongs to {old}, who {state}; to make it {}, pass --replace",
+            printable(name)
+        );
+    }
+    if is_removed || !is_same {
+        note(format_args!("replacing {old}, who {state}"));
+    }
+    Ok(())
+}
+
+fn who(typed: &str) -> anyhow::Result<Who> {
+    let text = text::value(typed);
+    if user::is_user(text) { Ok(Who::Name(text.to_owned())) } else { Who::parse(typed) }
+}
+
 fn fetch(directory: &Path) -> anyhow::Result<Vec<ListedMember>> {
     team::fetch(directory)?.ok_or_else(|| anyhow!("the node has stopped"))
 }
@@ -304,7 +360,7 @@ fn listed(groups: &BTreeSet<String>) -> String {
 
 fn name(typed: &str) -> Result<String, &'static str> {
     let name = text::name(typed);
-    messages::check_name(&name).map(|()| name)
+    if user::is_user(&name) { Ok(name) } else { messages::check_name(&name).map(|()| name) }
 }
 
 fn lifetime(typed: &str) -> Result<u64, text::BadDuration> {

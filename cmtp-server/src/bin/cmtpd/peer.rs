@@ -16,6 +16,7 @@ use serde_json::json;
 
 use crate::data::Data;
 use crate::output::Output;
+use crate::owner;
 use crate::peer::apply::LocalNode;
 
 /// Manage peers: other organizations' nodes that this node calls, or is called by.
@@ -41,6 +42,7 @@ pub(crate) struct Peer {
 #[derive(Subcommand)]
 enum Command {
     Add(Box<add::Add>),
+    Set(Box<add::Set>),
     List(list::List),
     Remove(Remove),
     Keys(keys::Keys),
@@ -88,6 +90,7 @@ impl Peer {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         match self.command {
             Command::Add(add) => add.run(),
+            Command::Set(set) => set.run(),
             Command::List(list) => list.run(),
             Command::Remove(remove) => remove.run(),
             Command::Keys(keys) => keys.run(),
@@ -101,7 +104,9 @@ impl Remove {
         let (node, name) = (LocalNode::open(&self.data)?, &self.name);
         // The settings are not parsed, so that a peer with invalid files can be removed.
         ensure!(node.data.join(PEERS).join(name).is_dir(), "{}", no_such_peer(name));
-        policies::remove_callers_file(&node.config.policy_folder(), name)?;
+        owner::in_policy_folder(&node.config, || {
+            policies::remove_callers_file(&node.config.policy_folder(), name)
+        })?;
         remove_peer(&node.data, name)?;
         let effect = node.apply(&[name])?;
         self.output.print(

@@ -1,25 +1,28 @@
 //! `cmtpd policy`.
 
 mod doors;
+mod peers;
 mod source;
 
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use cmtp_client::policy::{
-    Action, Decider, Decision, GrantedBy, Policies, Question, Subject, User, is_judged,
+    Action, Decider, Decision, GrantedBy, Policies, Question, Readings, Subject, User, is_judged,
 };
 use cmtp_codec::http::DoorUser;
-use cmtp_codec::mesh::PeerList;
+use cmtp_codec::mesh::{ForwardedTarget, PeerList};
 use cmtp_codec::team::{ListedMember, MemberState};
 use cmtp_codec::{Fqmn, PolicyName};
-use cmtp_server::Config;
+use cmtp_server::{Config, Destination};
 use cmtp_spec::Opcode;
 use serde_json::json;
 
 use crate::output::{Output, print_json};
 use crate::policy::doors::door_warnings;
+use crate::policy::peers::name_warnings;
 use crate::policy::source::{Loaded, PolicySource};
 use crate::team::{self, Who};
 use crate::terminal::{note, print_line};
@@ -71,7 +74,8 @@ enum Command {
 /// Nothing is changed, and the node need not be running. An error gives the file, the line and the
 /// fix. A warning names each group that no caller can be in. The groups are compared with the
 /// members of the running node and, with --config, with its identity providers. Another names each
-/// `forbid` that stops a shared door although it has an exception for users.
+/// `forbid` that stops a shared door although it has an exception for users, or that a name at
+/// a peer evades.
 ///
 ///   cmtpd policy check
 ///   cmtpd policy check ./new-policies && cp ./new-policies/*.cedar /var/lib/cmtpd/policies/
@@ -155,8 +159,12 @@ impl Check {
         let has_local = policies.groups().any(|group| !group.contains('/'));
         let team = if has_local { team::fetch_if_possible(&data.directory()?) } else { None };
         let warning = |group: &str| group_warning(group, config.as_ref(), team.as_deref());
-        let warnings: Vec<String> =
-            policies.groups().filter_map(warning).chain(door_warnings(&policies)).collect();
+        let warnings: Vec<String> = policies
+            .groups()
+            .filter_map(warning)
+            .chain(door_warnings(&policies))
+            .chain(name_warnings(&policies))
+            .collect();
         if self.output.is_json() {
             let result =
                 json!({ "good": true, "digest": digest, "policies": ids, "warnings": warnings });
@@ -187,8 +195,19 @@ impl Explain {
         let Some(who) = &self.principal else {
             let mut user = DoorUser::with_id(self.user.clone().unwrap_or_default());
             (user.groups, user.attributes) = (subject.groups, subject.attributes);
-            let decision = policies.decide_user(&User::new(user)?, &self.target);
-            return self.print(&policies, &decision, false);
+            let (has_groups, user) = (!user.groups.is_empty(), User::new(user)?);
+            let code = self.print(
+                &policies,
+                &policies,
+                |it| policies.decide_user(&user, it).into(),
+                false,
+            )?;
+            if code != ExitCode::SUCCESS && !has_groups {
+                note(
+                    "this user has no groups here; pass each with --group, as `cmtpd door key list` or the user's token has it",
+                );
+            }
+            return Ok(code);
         };
         let team = team::fetch_if_possible(&self.source.data.directory()?);
         let (is_team_known, team) = (team.is_some(), team.unwrap_or_default());
@@ -219,7 +238,12 @@ impl Explain {
         subject.groups.extend(member.into_iter().flat_map(|it| it.groups.clone()));
         let question =
             Question { principal, subject: &subject, granted: self.granted, target: &self.target };
-        self.print(&policies, &policies.decide(&question), is_team_known)
+        self.print(
+            &policies,
+            &policies,
+            |target| policies.decide(&Question { target, ..question }).into(),
+            is_team_known,
+        )
     }
 
     /// [MSH-11] Explains the decision on a request that the peer `name` forwards.
@@ -244,15 +268,43 @@ impl Explain {
             return Ok(ExitCode::FAILURE);
         }
         let (own, peers) = (Decider::new(own), Decider::new(Policies::of(&peer.policy_files()?)?));
-        self.print(own.policies(), &own.decide_forwarded(&peers, question), is_team_known)
+        let decide =
+            |target: &Fqmn| own.decide_forwarded(&peers, &Question { target, ..*question });
+        self.print(own.policies(), peers.policies(), decide, is_team_known)
     }
 
+    /// Returns whether the configuration or a door's policy shows that the target is an API's.
+    fn is_api(&self, policies: &Policies) -> anyhow::Result<bool> {
+        let name = self.target.target().split(':').nth(1);
+        let routes = self.source.data.config()?.routes;
+        let routed = routes.iter().filter_map(|it| match it.service() {
+            Destination::Http(http) => http.api(),
+            _ => None,
+        });
+        Ok(routed
+            .chain(policies.doors().iter().map(|it| &it.api))
+            .any(|api| Some(api.as_str()) == name))
+    }
+
+    /// Prints the result of `decide`, whose permits are in `permits`.
     fn print(
         &self,
         policies: &Policies,
-        decision: &Decision,
+        permits: &Policies,
+        decide: impl Fn(&Fqmn) -> Arc<Decision>,
         is_team_known: bool,
     ) -> anyhow::Result<ExitCode> {
+        let mut decision = decide(&self.target);
+        let readings = Readings::of_target(&self.target).filter(|_| decision.is_allowed);
+        let reading = readings.and_then(|it| it.denied(&self.target, permits, &decide));
+        // Only an API has readings. A door serves nothing else, and a forwarder assumes one.
+        let is_api = self.user.is_some()
+            || ForwardedTarget::is_opcode(self.target.opcode())
+            || self.is_api(policies)?;
+        if let Some((_, denied)) = reading.as_ref().filter(|_| is_api) {
+            decision = Arc::clone(denied);
+        }
+        let reading = reading.map(|(reading, _)| reading.to_string());
         let is_judged = is_judged(&self.target);
         let (action, resource) = (Action::of(&self.target), PolicyName::of(&self.target));
         if self.output.is_json() {
@@ -261,6 +313,7 @@ impl Explain {
                 "action": action.name(),
                 "resource": resource.as_str(),
                 "policies": decision.policies,
+                "denied_reading": reading,
                 "judged": is_judged,
                 "team_known": is_team_known,
                 "digest": policies.digest().to_string(),
@@ -276,6 +329,11 @@ impl Explain {
                 print_line("  policies do not apply: this target is open to all callers")?;
             } else if decision.policies.is_empty() {
                 print_line("  no policy permits it, so it is denied by default")?;
+            }
+            if let Some(reading) = reading {
+                let condition =
+                    if is_api { "" } else { "if this is an API, the request is denied: " };
+                print_line(format_args!("  {condition}a server may read the path as {reading}"))?;
             }
             if decision.is_allowed && self.target.opcode() == Opcode::R {
                 print_line(

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use clap::Args;
 use cmtp_server::{NodeKeys, RestoreError, Restored, RootKey, restore};
 use serde_json::json;
@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::data::Data;
 use crate::keys::time;
 use crate::output::Output;
+use crate::owner;
 use crate::root::Root;
 
 /// Restore a backup of a node or a cluster.
@@ -42,13 +43,14 @@ pub(crate) struct Restore {
 impl Restore {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let directory = self.data.directory()?;
-        ensure!(NodeKeys::is_in(&self.backup), RestoreError::NoBackup(self.backup));
-        let root = self
-            .root
-            .key(&self.backup)
-            .or_else(|error| RootKey::in_data(&directory).or(Err(error)))?;
+        let backup = owner::reach(&self.backup);
+        let backup = &backup.path;
+        std::fs::read_dir(backup).with_context(|| self.backup.display().to_string())?;
+        ensure!(NodeKeys::is_in(backup), RestoreError::NoBackup(self.backup));
+        let root =
+            self.root.key(backup).or_else(|error| RootKey::in_data(&directory).or(Err(error)))?;
         let Restored { node, last_entry, key_list, has_later_keys, was_member, replaced, .. } =
-            restore(&self.backup, &directory, &root)?;
+            restore(backup, &directory, &root)?;
         let since = time(last_entry);
         let mut lines = vec![format!("{}: restored {node} as of {since}", directory.display())];
         lines.extend(replaced.iter().map(|replaced| {

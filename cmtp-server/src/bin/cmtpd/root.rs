@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use cmtp_server::{Passphrase, RootKey, RootKeyError};
 
+use crate::owner;
+
 /// The location of the node's root key.
 #[derive(Args)]
 pub(crate) struct Root {
@@ -18,7 +20,9 @@ impl Root {
     /// Loads the root key from `--root`, or else from the data directory `data`.
     pub(crate) fn key(&self, data: &Path) -> Result<RootKey, RootKeyError> {
         match &self.file {
-            Some(file) => RootKey::in_file(file, || passphrase(&file.display().to_string())),
+            Some(file) => owner::as_operator(|| {
+                RootKey::in_file(file, || passphrase(&file.display().to_string()))
+            }),
             None => RootKey::in_data(data),
         }
     }

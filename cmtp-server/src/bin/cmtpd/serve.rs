@@ -156,6 +156,8 @@ impl Serve {
         let filter = EnvFilter::try_new(format!("{raft}{filter}")).with_context(|| {
             format!("invalid filter RUST_LOG={filter} (example: cmtp_server=debug)")
         })?;
+        // This may change the user, which must precede all other threads.
+        owner::assume(&self.config()?.data)?;
         let lines = terminal::start_log();
         let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(lines.clone());
         match self.log {
@@ -235,9 +237,8 @@ impl Signals {
 async fn serve(options: Serve) -> anyhow::Result<()> {
     // Handle SIGHUP first, so that an early one is neither missed nor fatal.
     let hangup = signal(SignalKind::hangup()).context("can't install signal handlers")?;
-    let config = options.config()?;
-    owner::track(&config.data);
-    let member = options.member.config()?;
+    let config = owner::as_operator(|| options.config())?;
+    let member = owner::as_operator(|| options.member.config())?;
     if member.is_some() || cmtp_server::cluster::is_member(&config.data) {
         return member::serve(&options, &config, member, hangup).await;
     }
@@ -471,7 +472,7 @@ async fn reload(options: &Serve, node: &Node) {
     if let Err(error) = node.renew_keys().await {
         tracing::error!(%error, "can't reload the keys; the previous keys stay in use");
     }
-    let reloaded = match options.config() {
+    let reloaded = match owner::as_operator(|| options.config()) {
         Ok(config) => node.reload(&config).await.map_err(anyhow::Error::from),
         Err(error) => Err(error),
     };

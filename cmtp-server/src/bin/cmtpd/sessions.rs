@@ -1,5 +1,6 @@
 //! `cmtpd sessions`.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::UNIX_EPOCH;
 
@@ -17,8 +18,8 @@ use crate::terminal::print_line;
 
 /// List the open sessions of a running node.
 ///
-/// Sessions are grouped by persona, with a member's name. Each row has the session ID to pass to
-/// `cmtpd revoke`, the session's age, its remaining lifetime, and the address that opened it. The
+/// Sessions are grouped by persona, with a member's name and the user at an identity provider.
+/// Each row has the session ID to pass to `cmtpd revoke`, the session's age, its remaining lifetime, and the address that opened it. The
 /// address is unknown after a restart. Tokens from `cmtpd grant` are not sessions, and the node has
 /// no list of them.
 ///
@@ -64,7 +65,9 @@ fn table(sessions: &[NodeSession], own: &str) -> String {
     for group in sessions.chunk_by(|a, b| a.persona == b.persona) {
         let Some(NodeSession { persona, name, .. }) = group.first() else { continue };
         let name = if persona == own { Some("the node's own") } else { name.as_deref() };
-        let suffix = name.map(|name| format!(" ({})", printable(name))).unwrap_or_default();
+        let users: BTreeSet<_> = group.iter().filter_map(|it| it.user.as_deref()).collect();
+        let names = name.into_iter().chain(users).map(printable).collect::<Vec<_>>().join(", ");
+        let suffix = if names.is_empty() { names } else { format!(" ({names})") };
         lines.push(format!("{persona}{suffix}"));
         lines.extend(group.iter().map(|session| {
             let (opened, left) =
@@ -81,7 +84,7 @@ fn row([session, opened, left, address]: [&str; 4]) -> String {
     format!("{session:<24}{opened:<8}{left:<8}{address}")
 }
 
-async fn all_sessions(operator: &Operator) -> anyhow::Result<Vec<NodeSession>> {
+pub(crate) async fn all_sessions(operator: &Operator) -> anyhow::Result<Vec<NodeSession>> {
     let (mut sessions, mut next) = (Vec::new(), Some(Vec::<String>::new()));
     while let Some(after) = next {
         let target = Fqmn::parse(binding::NODE_SESSIONS)?;

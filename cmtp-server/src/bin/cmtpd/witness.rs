@@ -66,7 +66,7 @@ pub(crate) struct Witness {
 
 impl Witness {
     pub(crate) fn run(self) -> anyhow::Result<()> {
-        owner::track(&self.data);
+        owner::assume(&self.data)?;
         let signer = WitnessKey::load_or_create(&self.data, self.name.as_deref())?.into_signer();
         if self.vkey {
             let key = signer.public().to_string();
@@ -74,7 +74,7 @@ impl Witness {
         }
         let policy = self.policy.context("no logs to witness; pass --policy FILE")?;
         let policy_name = || policy.display().to_string();
-        let text = cmtp_client::text::read(&policy, 1 << 20)?;
+        let text = owner::as_operator(|| cmtp_client::text::read(&policy, 1 << 20))?;
         let policy: Policy = text.parse().with_context(policy_name)?;
         let log = terminal::start_log();
         tracing_subscriber::fmt()

@@ -1,6 +1,6 @@
 //! The life cycle of one request stream: `cmtp-spec/spec/09-quic.md`.
 
-use cmtp_spec::{CloseCode, limits};
+use cmtp_spec::CloseCode;
 use quinn::{RecvStream, SendStream, VarInt};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
@@ -9,7 +9,7 @@ use crate::doors::quic::state::ConnectionState;
 use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::fault::{Fault, code};
 use crate::pipeline::outlet::Outlet;
-use crate::pipeline::{Pipeline, ReceivedRequest, Verdict};
+use crate::pipeline::{Pipeline, ReceivedRequest};
 
 /// An accepted request stream.
 pub(crate) struct RequestStream {
@@ -82,8 +82,8 @@ async fn respond<'n>(
         if verdict.has_token() {
             state.raise_limits(limits);
         }
-        if matches!(verdict, Verdict::Handshake { .. }) {
-            request.limit_body(limits::SESSION_MESSAGE_MAX);
+        if let Some(body_max) = verdict.body_max() {
+            request.limit_body(body_max);
         }
         let rest = request.read_rest(verdict.is_rejected()).await?;
         (verdict, rest, request.take_secrets(), request.has_waited(), request.is_first_attempt())

@@ -2,11 +2,12 @@
 
 use cmtp_codec::Fqmn;
 use cmtp_codec::mesh::ForwardedTarget;
-use cmtp_policy::{User, for_every_caller};
+use cmtp_policy::{Readings, User, for_every_caller};
 use cmtp_spec::Status;
 
 use crate::refusal::Refusal;
 use crate::services::iam::policies::{PolicyCaller, denied};
+use crate::services::iam::sessions::Sessions;
 use crate::services::iam::token::{Token, TokenKind};
 
 /// One token under one set of policies.
@@ -34,24 +35,46 @@ impl Access<'_> {
         self.policy_caller.decide(target).is_forbidden()
     }
 
-    /// [DOR-5] Evaluates the policies for a door's user. They must permit each of `required`, and
-    /// forbid none of `unforbidden`.
-    pub(crate) fn check_user<'t>(
+    /// [HTP-17] Authorizes the other readings of a request to `target`.
+    pub(crate) fn check_readings(self, target: &Fqmn, readings: &Readings) -> Result<(), Refusal> {
+        let outside = readings.required.iter().find(|it| self.token.covering(it).is_none());
+        let outside = outside.map(|reading| (reading.clone(), not_covered(self.token, reading)));
+        let ruled_out = || {
+            let own = self
+                .policy_caller
+                .peer
+                .as_ref()
+                .map_or(&*self.policy_caller.policies, |it| &it.policies);
+            let (reading, decision) =
+                readings.denied(target, own.policies(), |it| self.policy_caller.decide(it))?;
+            let refusal = denied(&reading, &decision);
+            Some((reading, refusal))
+        };
+        outside
+            .or_else(ruled_out)
+            .map_or(Ok(()), |(reading, refusal)| Err(as_reading(&reading, &refusal.detail)))
+    }
+
+    /// [DOR-5] Evaluates the policies for a door's user, for `target` and its readings.
+    pub(crate) fn check_user(
         self,
         user: &User,
-        required: impl IntoIterator<Item = &'t Fqmn>,
-        unforbidden: &'t [Fqmn],
+        target: &Fqmn,
+        readings: &Readings,
     ) -> Result<(), Refusal> {
-        let required = required.into_iter().map(|target| (target, true));
-        for (target, needs_permit) in required.chain(unforbidden.iter().map(|it| (it, false))) {
-            let decision = self.policy_caller.policies.decide_user(user, target);
-            if decision.is_forbidden() || needs_permit && !decision.is_allowed {
-                let refusal = denied(target, &decision);
-                let detail = format!("user {}: {}", user.id(), refusal.detail);
-                return Err(Refusal { detail, ..refusal });
-            }
-        }
-        Ok(())
+        let decider = &self.policy_caller.policies;
+        let decide = |target: &Fqmn| decider.decide_user(user, target);
+        let own = Some((target.clone(), decide(target))).filter(|(_, it)| !it.is_allowed);
+        own.or_else(|| readings.denied(target, decider.policies(), decide)).map_or(
+            Ok(()),
+            |(target, decision)| {
+                let refusal = denied(&target, &decision);
+                Err(Refusal {
+                    detail: format!("user {}: {}", user.id(), refusal.detail),
+                    ..refusal
+                })
+            },
+        )
     }
 
     /// Whether the scope covers a requested target, which comes first, and those that follow from it.
@@ -62,6 +85,23 @@ impl Access<'_> {
                 || number == 0 && for_every_caller(target).is_some()
         })
     }
+}
+
+/// [TEM-9] Rejects a door's user whom the operator has removed.
+pub(crate) fn check_not_removed(sessions: &Sessions, user: &User) -> Result<(), Refusal> {
+    match sessions.has_removed(user.id()) {
+        true => Err(Refusal::new(
+            Status::FORBIDDEN,
+            format!("the node's operator has removed the user {}", user.id()),
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Returns the error for a request that a service may take for `reading`.
+pub(crate) fn as_reading(reading: &Fqmn, cause: &str) -> Refusal {
+    let detail = format!("a server may read this path as {}, and {cause}", reading.target());
+    Refusal::new(Status::FORBIDDEN, detail)
 }
 
 /// Returns the error for a target that the token does not cover.

@@ -11,6 +11,7 @@ mod error;
 mod irma;
 mod json;
 mod keys;
+mod purpose;
 mod source;
 mod token;
 
@@ -20,15 +21,16 @@ use cmtp_codec::PublicKey;
 use cmtp_codec::session::LoginText;
 use cmtp_codec::session::v1::{Ask, DeviceFlow};
 use cmtp_policy::Subject;
-use cmtp_spec::limits;
+use cmtp_spec::{binding, limits};
 
-use crate::config::{Binding, Config, IssuerSettings};
+use crate::config::{Binding, Config, IssuerOptions, IssuerSettings};
 pub(crate) use crate::services::iam::issuers::bearer::BearerError;
 pub use crate::services::iam::issuers::error::{IssuerError, IssuerRefusal};
 use crate::services::iam::issuers::irma::Irma;
 pub use crate::services::iam::issuers::irma::{ExpectedLogin, IrmaCheck, IrmaServerError};
 use crate::services::iam::issuers::keys::KeySet;
 pub use crate::services::iam::issuers::keys::{KeySetError, KeyTrouble, ListedJwk};
+use crate::services::iam::issuers::purpose::Purpose;
 use crate::services::iam::issuers::source::{FetchSchedule, Source};
 use crate::services::iam::issuers::token::OutsideToken;
 
@@ -42,6 +44,7 @@ pub struct Issuers {
 #[derive(Debug)]
 struct Issuer {
     settings: IssuerSettings,
+    options: IssuerOptions,
     source: Arc<Source>,
     device: Option<DeviceFlow>,
 }
@@ -54,6 +57,8 @@ pub(crate) struct Attested {
     pub(crate) grant_seconds: Option<u64>,
     /// The names of the providers.
     providers: Vec<String>,
+    /// The user at each OpenID Connect provider.
+    users: Vec<String>,
 }
 
 impl Issuers {
@@ -91,7 +96,8 @@ impl Issuers {
                 scope: scopes.join(" "),
                 bound: settings.bind == Binding::Nonce,
             });
-            Ok(Issuer { settings: settings.clone(), source, device })
+            let options = config.issuer_options.get(&settings.name).cloned().unwrap_or_default();
+            Ok(Issuer { settings: settings.clone(), options, source, device })
         };
         let irma = config.irma.iter().map(|settings| {
             Irma::open(settings)
@@ -111,7 +117,7 @@ impl Issuers {
     /// Returns an ask for each provider. `login` is `None` in version 0 of the handshake.
     pub(crate) fn asks(&self, login: Option<&LoginText>, now: u64) -> Vec<Ask> {
         let ask = |name: &str| Ask::new(format!("issuer:{name}"), false);
-        let oidc = self.oidc.iter().map(|issuer| Ask {
+        let oidc = self.oidc.iter().filter(|it| !it.options.is_for_door).map(|issuer| Ask {
             device: login.and_then(|_| issuer.device.clone()),
             ..ask(&issuer.settings.name)
         });
@@ -162,7 +168,18 @@ impl Issuers {
         now: u64,
     ) -> Result<Attested, IssuerError> {
         let persona = login.persona;
-        self.verify_tokens(tokens, &persona, Some(&login.into()), now)
+        let mut attested = self.verify_tokens(tokens, &persona, Some(&login.into()), now)?;
+        let attributes = &mut attested.subject.attributes;
+        attributes.remove(binding::LOGIN_USER);
+        // [ISS-26] A grant MUST name the accounts with which its persona logged in.
+        if !attested.users.is_empty() {
+            attributes.insert(binding::LOGIN_USER.to_owned(), attested.users.join(" "));
+        }
+        attested.subject.check().map_err(|error| {
+            tracing::warn!(%error, "rejected a login whose user does not fit in the grant; map fewer attributes, or a shorter claim under user");
+            IssuerError::Excess
+        })?;
+        Ok(attested)
     }
 
     /// Returns an operator warning for each issuer whose keys currently can't be loaded.
@@ -222,7 +239,18 @@ impl Issuers {
         });
         verified.map(|()| merged).map_err(|refusal| {
             // [ISS-15] The peer MUST NOT learn which check failed; the operator may.
-            tracing::debug!(%refusal, "rejected an identity provider token");
+            match refusal.error {
+                // The provider has signed the token, so the cause is probably a setting.
+                IssuerError::Audience
+                | IssuerError::Client
+                | IssuerError::Purpose
+                | IssuerError::User
+                | IssuerError::TooOld
+                | IssuerError::Groups => {
+                    tracing::info!(%refusal, "rejected an identity provider token");
+                }
+                _ => tracing::debug!(%refusal, "rejected an identity provider token"),
+            }
             refusal.error
         })
     }
@@ -236,11 +264,20 @@ impl Issuer {
         persona: &PublicKey,
         now: u64,
     ) -> Result<Attested, IssuerRefusal> {
-        Ok(Attested {
-            subject: self.subject(token, Some(persona), now)?,
-            grant_seconds: None,
-            providers: vec![self.settings.name.clone()],
-        })
+        let subject = self.subject(token, &self.settings, Some(persona), now)?;
+        self.purpose().check_login(&token.claims)?;
+        let user = self.purpose().user(&token.claims).map(|user| user.id);
+        if let (None, Some(claim)) = (&user, &self.options.user_claim) {
+            return Err(
+                IssuerError::User.with_detail(format_args!("{claim} is missing or too long"))
+            );
+        }
+        let providers = vec![self.settings.name.clone()];
+        Ok(Attested { subject, grant_seconds: None, providers, users: Vec::from_iter(user) })
+    }
+
+    const fn purpose(&self) -> Purpose<'_> {
+        Purpose { settings: &self.settings, options: &self.options }
     }
 
     /// Verifies a token and returns its groups and attributes. The nonce is checked only if
@@ -248,12 +285,12 @@ impl Issuer {
     fn subject(
         &self,
         token: &OutsideToken<'_>,
+        settings: &IssuerSettings,
         persona: Option<&PublicKey>,
         now: u64,
     ) -> Result<Subject, IssuerRefusal> {
         let keys = self.source.keys().ok_or(IssuerError::NoKeys.into());
-        let verified =
-            keys.and_then(|keys| claims::verify(token, &self.settings, &keys, persona, now));
+        let verified = keys.and_then(|keys| claims::verify(token, settings, &keys, persona, now));
         // [ISS-16] After a rotation, the new key may reuse the old `kid` or have none.
         if verified.as_ref().is_err_and(|refusal| refusal.error.depends_on_keys()) {
             self.source.request_fetch();
@@ -268,6 +305,7 @@ impl Attested {
     fn merge(&mut self, other: Self) -> Result<(), IssuerRefusal> {
         self.grant_seconds = self.grant_seconds.into_iter().chain(other.grant_seconds).min();
         self.providers.extend(other.providers);
+        self.users.extend(other.users);
         self.subject.groups.extend(other.subject.groups);
         for (attribute, value) in other.subject.attributes {
             match self.subject.attributes.insert(attribute, value.clone()) {
@@ -286,6 +324,7 @@ impl Attested {
 #[derive(Debug)]
 pub struct IssuerCheck {
     settings: IssuerSettings,
+    options: IssuerOptions,
     keys: KeySet,
 }
 
@@ -296,7 +335,19 @@ impl IssuerCheck {
     /// [`KeySetError`] if the key set can't be loaded.
     pub fn new(settings: &IssuerSettings) -> Result<Self, KeySetError> {
         let keys = source::load(&settings.jwks)?.for_algorithms(&settings.algorithms);
-        Ok(Self { settings: settings.clone(), keys })
+        Ok(Self { settings: settings.clone(), options: IssuerOptions::default(), keys })
+    }
+
+    /// Applies the issuer's further settings.
+    #[must_use]
+    pub fn with_options(self, options: IssuerOptions) -> Self {
+        Self { options, ..self }
+    }
+
+    /// Returns the `issuer` in the provider's discovery document, if one near the key set names that
+    /// set. Blocks on the network.
+    pub fn discovered_issuer(&self) -> Option<String> {
+        source::discovered_issuer(&self.settings.jwks, &self.settings.iss)
     }
 
     /// Returns all keys in key set order, including ignored ones.
@@ -320,7 +371,14 @@ impl IssuerCheck {
         if !token.is_issued_by(&self.settings.iss) {
             return Err(token.wrong_issuer(&self.settings.iss));
         }
-        claims::verify(&token, &self.settings, &self.keys, persona, now / 1_000_000)
+        let purpose = Purpose { settings: &self.settings, options: &self.options };
+        let settings = if self.options.is_for_door { &purpose.at_door() } else { &self.settings };
+        let subject = claims::verify(&token, settings, &self.keys, persona, now / 1_000_000)?;
+        match self.options.is_for_door {
+            true => purpose.check_door(&token.claims, false),
+            false => purpose.check_login(&token.claims),
+        }?;
+        Ok(subject)
     }
 }
 

@@ -15,7 +15,7 @@ use cmtp_policy::{
     DEFAULT_POLICIES, Decider, Decision, GrantedBy, IS_BUILT_IN, Policies, PolicyError, Question,
     Subject, is_policy_file, passed_over,
 };
-use cmtp_spec::{EntryType, Status, limits};
+use cmtp_spec::{EntryType, Status, binding, limits};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -48,6 +48,13 @@ pub(crate) struct PolicyCaller {
 }
 
 impl PolicyCaller {
+    /// [ISS-26] Returns the accounts with which the caller logged in at this node.
+    pub(crate) fn user(&self) -> Option<&str> {
+        let user = self.token_subject.attributes.get(binding::LOGIN_USER);
+        user.map(String::as_str)
+            .filter(|_| self.peer.is_none() && self.granted == GrantedBy::Session)
+    }
+
     /// Returns whether neither the policies nor the team have changed.
     pub(crate) fn is_current(&self, policies: &Arc<Decider>, team_version: u64) -> bool {
         Arc::ptr_eq(&self.policies, policies) && self.team_version == team_version

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::{future, iter};
 
 use cmtp_codec::{Fqmn, Pattern};
-use cmtp_policy::{Decider, User};
+use cmtp_policy::{Decider, Readings, User};
 use cmtp_spec::Status;
 use tokio::sync::watch;
 
 use crate::clock;
 use crate::node_keys::CurrentKeys;
 use crate::refusal::Refusal;
-use crate::services::iam::access::Access;
+use crate::services::iam::access::{Access, check_not_removed};
 use crate::services::iam::peers::Peer;
 use crate::services::iam::policies::PolicyCaller;
 use crate::services::iam::presented::PresentedTokens;
@@ -34,8 +34,8 @@ pub(crate) struct CallerRights {
     targets: Vec<Fqmn>,
     /// Canonical spellings of those targets. Policies apply to them; the scope does not, since it can't exclude anything.
     aliases: Vec<Fqmn>,
-    /// Targets that need no `permit`, but that no `forbid` may match.
-    unforbidden: Vec<Fqmn>,
+    /// The target that is dispatched, and its other readings.
+    readings: Option<Arc<(Fqmn, Readings)>>,
     /// The user on whose behalf a shared door calls.
     user: Option<Arc<User>>,
 }
@@ -74,7 +74,7 @@ impl CallerRights {
             presented,
             targets: vec![target.clone()],
             aliases: Vec::new(),
-            unforbidden: Vec::new(),
+            readings: None,
             user: None,
         }
     }
@@ -91,10 +91,11 @@ impl CallerRights {
         self
     }
 
-    /// Adds targets that no `forbid` policy may match.
-    pub(crate) fn unless_forbidden(mut self, targets: &[Fqmn]) -> Self {
-        self.unforbidden.extend_from_slice(targets);
-        self
+    /// Adds the other readings of `target`, which is dispatched.
+    pub(crate) fn with_readings(self, target: &Fqmn, readings: Option<&Readings>) -> Self {
+        let Some(readings) = readings else { return self };
+        let all = Arc::new((target.clone(), readings.clone()));
+        Self { readings: Some(all), ..self.with(&readings.required) }
     }
 
     /// Adds the user of a shared door, whom the policies must permit too.
@@ -216,15 +217,16 @@ impl CallerRights {
     }
 
     fn check_policies(&self, access: Access<'_>) -> Result<(), Refusal> {
-        let forbidden = self.unforbidden.iter().filter(|it| access.is_forbidden(it));
-        let mut all = self.targets.iter().chain(&self.aliases).chain(forbidden);
-        all.try_for_each(|it| access.check_policies(it))?;
+        self.targets.iter().chain(&self.aliases).try_for_each(|it| access.check_policies(it))?;
+        let Some((target, readings)) = self.readings.as_deref() else { return Ok(()) };
+        access.check_readings(target, readings)?;
         let Some(user) = &self.user else { return Ok(()) };
         // [DOR-6] A stream MUST end if its caller is no longer admitted as a door.
         if !self.targets.first().is_some_and(|target| access.policy_caller.is_door(target)) {
             return Err(Refusal::new(Status::FORBIDDEN, "the caller is no longer a door"));
         }
-        access.check_user(user, &self.targets, &self.unforbidden)
+        check_not_removed(&self.sessions, user)?;
+        access.check_user(user, target, readings)
     }
 
     /// Returns the caller under the current policies, if they or the team have changed since

@@ -72,11 +72,18 @@ impl Sessions {
             // belongs to another persona.
             TokenKind::Session(name) => {
                 let grant = grants.find(name, clock::now());
-                grant.is_none_or(|grant| grant.persona != token.holder)
+                grant.is_none_or(|grant| {
+                    grant.persona != token.holder || grants.has_removed(grant.user())
+                })
             }
             TokenKind::Operator => grants.is_revoked(token.id(), &token.holder, token.issued_at()),
             TokenKind::Peer => grants.is_stolen(&token.holder),
         }
+    }
+
+    /// [TEM-9] Returns whether the operator has removed the user `id` of a shared door.
+    pub(crate) fn has_removed(&self, id: &str) -> bool {
+        self.grants().has_removed(Some(id))
     }
 
     /// Returns the active grant of a session token, or `None` for an operator token.

@@ -8,6 +8,7 @@ mod grpc;
 mod headers;
 mod health;
 mod location;
+mod overrides;
 mod request;
 mod response;
 mod server;
@@ -17,7 +18,7 @@ use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use bytes::Bytes;
-use cmtp_codec::http::Secrets;
+use cmtp_codec::http::{Secrets, header_name, is_secret, with_hyphens};
 use cmtp_codec::{Digest, Fqmn, Layer, PublicKey};
 use cmtp_spec::{BusAuth, FieldIndex, binding, http_headers};
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
@@ -76,6 +77,15 @@ pub(crate) struct HttpRequest {
 }
 
 impl HttpRequest {
+    /// [ISS-26] Names the account with which the caller logged in, unless a door names a user.
+    pub(crate) fn name_user(&mut self, user: Option<&str>) {
+        if let Some(user) = user.and_then(|it| HeaderValue::from_str(it).ok()) {
+            self.headers.entry(binding::USER_HEADER).or_insert(user);
+        }
+    }
+}
+
+impl HttpRequest {
     /// Returns the time until the deadline that a gRPC caller has set.
     pub(crate) fn time_left(&self) -> Option<Duration> {
         self.grpc.and_then(GrpcCall::time_left)
@@ -108,7 +118,9 @@ impl HttpService {
         let name = ascii(&route.target.to_string());
         let servers = http.servers.iter().map(Server::new).collect::<Result<_, _>>()?;
         let filter = match &http.api {
-            Some(api) => HeaderFilter::Api { secrets: api.secrets.clone() },
+            Some(api) => {
+                HeaderFilter::Api { secrets: api.secrets.clone(), trusted: route.headers.clone() }
+            }
             None => HeaderFilter::Target { listed: route.headers.clone() },
         };
         Ok(Self {
@@ -136,6 +148,16 @@ impl HttpService {
 
     pub(crate) const fn is_api(&self) -> bool {
         self.api.is_some()
+    }
+
+    /// [HTP-33] Returns a header that the route lists as secret, and that `origin` has as a field.
+    pub(crate) fn exposed_secret<'a>(&self, origin: &'a Layer) -> Option<&'a str> {
+        let listed = self.api.as_ref().map(ApiMapper::secrets).filter(|it| !it.is_empty())?;
+        let is_listed = |name: &&str| {
+            listed.iter().any(|it| with_hyphens(it) == with_hyphens(name))
+                && is_secret(name, listed)
+        };
+        origin.fields().filter_map(header_name).find(is_listed)
     }
 
     /// Maps a request to HTTP, and returns it with the other targets that must be authorized for
@@ -209,8 +231,15 @@ impl HttpService {
         let is_callers_deadline =
             grpc.and_then(GrpcCall::time_left).is_some_and(|left| left <= call.time_left);
         let options = SendOptions { is_repeatable, is_of_door, deadline, is_callers_deadline };
-        let info =
-            RequestInfo { line: &line, is_write, is_grpc, has_path, hides_secrets, deadline };
+        let info = RequestInfo {
+            line: &line,
+            is_write,
+            is_of_door,
+            is_grpc,
+            has_path,
+            hides_secrets,
+            deadline,
+        };
         let reply = match self.connections.send(request, options, budget.account()).await {
             Ok(exchange) => self.responses.read(exchange, info, budget, extras).await,
             Err(failure) => Err(failure.refusal(is_repeatable)),

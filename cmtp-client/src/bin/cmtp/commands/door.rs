@@ -72,9 +72,10 @@ use crate::terminal::{self, say};
 pub(crate) struct Door {
     #[command(flatten)]
     node: NodeArg,
-    /// Name of the node's API to be a reverse proxy for, such as orders. Implies --login.
+    /// Name of the node's API to be a reverse proxy for, such as orders, or @bank/pay for
+    /// that of a peer. Implies --login.
     #[arg(long = "for", value_name = "API", value_parser = api_name)]
-    api: Option<ApiName>,
+    api: Option<Api>,
     /// Loopback address to listen on, such as 127.0.0.1:9000; port 0 picks a free port.
     #[arg(long, value_name = "ADDRESS", value_parser = loopback_address)]
     listen: Option<SocketAddr>,
@@ -100,6 +101,13 @@ pub(crate) struct Door {
     keep: KeepArgs,
     #[command(flatten)]
     caller: CallerArgs,
+}
+
+/// The value of `--for`.
+#[derive(Clone)]
+struct Api {
+    peer: Option<PeerRef>,
+    name: ApiName,
 }
 
 /// The value of `--scope` or `--write`.
@@ -133,7 +141,7 @@ impl Door {
         let home = caller.storage();
         let socket = self.socket_path(home).map_err(Failure::usage)?;
         raise_descriptor_limit();
-        if let Some(api) = &self.api {
+        if let Some(Api { name: api, .. }) = &self.api {
             for pattern in self.write.iter().map(|it| &it.pattern).filter(|it| !reaches(it, api)) {
                 say!(
                     "cmtp: --write {pattern} matches nothing in this API; did you mean '{}'?",
@@ -156,7 +164,11 @@ impl Door {
             };
             let (_socket, listener) = socket.as_deref().map(Socket::bind).transpose()?.unzip();
             let mut shutdown = catch_signals()?;
-            config.api = self.api.map(|name| self.keep.open(name, home)).transpose()?;
+            if let Some(Api { peer, name }) = self.api {
+                let mut api = self.keep.open(name, home)?;
+                api.peer = resolve_peer(&caller, channel, peer.as_ref()).await?;
+                config.api = Some(api);
+            }
             let proofs = config.api.as_ref().map(|api| api.proofs.path().to_owned());
             let gateway = Gateway::new(channel.clone(), config);
             gateway.check_api().await.map_err(Failure::no_node)?;
@@ -208,10 +220,15 @@ impl Door {
         })
     }
 
-    /// Rejects a peer in the URL, and any peer with `--for`.
-    fn check_peers(&self, url: &Endpoint) -> anyhow::Result<()> {
-        let has_peer = self.scope.iter().chain(&self.write).any(|it| it.peer.is_some());
-        ensure!(self.api.is_none() || !has_peer && url.peer().is_none(), NO_PEER_API);
+    /// Rejects a peer in the URL. With `--for`, the patterns can only be for the API's own node.
+    fn check_peers(&mut self, url: &Endpoint) -> anyhow::Result<()> {
+        if let Some(api) = &self.api {
+            let mut peers = self.scope.iter_mut().chain(&mut self.write).map(|it| it.peer.take());
+            ensure!(
+                url.peer().is_none() && peers.all(|it| it.is_none() || it == api.peer),
+                OTHER_PEER
+            );
+        }
         ensure!(
             url.peer().is_none(),
             "remove the peer from the door's URL; each request names it in its path: /@PEER/TARGET"
@@ -279,9 +296,9 @@ async fn resolve(
     Ok(resolved)
 }
 
-fn api_name(text: &str) -> anyhow::Result<ApiName> {
-    ensure!(!text.starts_with('@'), NO_PEER_API);
-    Ok(text.parse()?)
+fn api_name(text: &str) -> anyhow::Result<Api> {
+    let (peer, name) = PeerRef::split(text)?;
+    Ok(Api { peer, name: name.parse()? })
 }
 
 fn read_pattern(text: &str) -> anyhow::Result<ScopePattern> {
@@ -301,7 +318,6 @@ fn write_pattern(text: &str) -> anyhow::Result<ScopePattern> {
     Ok(ScopePattern { peer, pattern: pattern? })
 }
 
-const NO_PEER_API: &str = "--for can't reach the API of a peer; start the door without \
-     --for and call /@PEER/TARGET, or connect to the peer directly";
+const OTHER_PEER: &str = "name the peer of an API in --for, as in: --for @bank/pay";
 /// Time for the calls in flight to finish after a stop signal.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);

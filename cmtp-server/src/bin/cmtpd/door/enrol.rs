@@ -1,11 +1,11 @@
 //! A door's first start: its first API key, and its policy at the node.
 
 use std::io::ErrorKind;
-use std::path::Path;
 
 use anyhow::Context;
 use cmtp_client::{Existing, write_whole};
 use cmtp_codec::http::DoorUser;
+use cmtp_server::Config;
 
 use crate::door::state::State;
 use crate::owner;
@@ -35,9 +35,9 @@ pub(super) fn create_first_key(state: &State) -> anyhow::Result<()> {
     print_line(format_args!("API key of {}, shown only once: {secret}", key.user().id))
 }
 
-/// Writes the door's policy into `policies`, at most once in the door's life: if the operator
+/// Writes the door's policy at `node`, at most once in the door's life: if the operator
 /// removes the file, it stays removed. Returns whether it was written now.
-pub(super) fn install_policy(state: &State, policies: &Path) -> anyhow::Result<bool> {
+pub(super) fn install_policy(state: &State, node: &Config) -> anyhow::Result<bool> {
     let marker = state.directory.join("enrolled");
     if marker.exists() {
         return Ok(false);
@@ -45,8 +45,9 @@ pub(super) fn install_policy(state: &State, policies: &Path) -> anyhow::Result<b
     // The ids of its policies derive from the file's name, and must be short and unique.
     let (api, key) = (state.api.as_str(), state.identity.did().multibase());
     let name = format!("door-{}-{}.cedar", &api[..api.len().min(32)], &key[key.len() - 8..]);
-    let path = policies.join(name);
-    match write_whole(&path, policy(state).as_bytes(), Existing::Keep) {
+    let path = node.policy_folder().join(name);
+    let write = || write_whole(&path, policy(state).as_bytes(), Existing::Keep);
+    match owner::in_policy_folder(node, write) {
         Ok(()) => tracing::info!(file = %path.display(), "added the door's policy to the node"),
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
         Err(error) => {
@@ -54,7 +55,6 @@ pub(super) fn install_policy(state: &State, policies: &Path) -> anyhow::Result<b
             return Ok(false);
         }
     }
-    owner::give_to_owner(policies);
     write_whole(&marker, b"", Existing::Replace)
         .with_context(|| format!("can't write {}", marker.display()))?;
     Ok(true)

@@ -79,7 +79,7 @@ impl Key {
     pub(super) fn run(self) -> anyhow::Result<()> {
         match self.command {
             Command::Add { name, group, state, output } => {
-                let state = state.open()?;
+                let state = state.open_known()?;
                 let mut groups: BTreeSet<_> = group.iter().map(|it| local(it).to_owned()).collect();
                 if groups.is_empty() {
                     groups.insert(state.api.to_string());

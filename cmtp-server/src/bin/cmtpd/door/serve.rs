@@ -24,8 +24,8 @@ use tokio::time::sleep;
 use tracing_subscriber::EnvFilter;
 
 use crate::data::Data;
-use crate::door::enrol;
 use crate::door::state::{State, StateArgs};
+use crate::door::{enrol, reload};
 use crate::serve::socket_address;
 use crate::terminal::{self, note, print_line};
 use crate::{address_file, owner, service_manager};
@@ -91,25 +91,28 @@ impl Serve {
         let filter = text::variable("RUST_LOG")?.unwrap_or_else(|| "info".to_owned());
         let filter =
             EnvFilter::try_new(&filter).with_context(|| format!("invalid RUST_LOG={filter}"))?;
+        // This may change the user, which must precede all other threads.
+        let state = self.state.open()?;
         let log = terminal::start_log();
         let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(log.clone());
         subscriber.with_ansi(terminal::has_colours()).init();
         raise_descriptor_limit();
+        // Huge pages triple an idle door's memory, and make it grow in steps of 2 MiB.
+        #[cfg(target_os = "linux")]
+        let _optional = rustix::thread::disable_transparent_huge_pages(true);
         let served = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
             .build()?
-            .block_on(self.serve());
+            .block_on(self.serve(state));
         log.flush();
         served
     }
 
-    async fn serve(self) -> anyhow::Result<()> {
+    async fn serve(self, state: State) -> anyhow::Result<()> {
         let mut shutdown = Shutdown::listen_as_server()?;
-        // Everything is reloaded without a signal, but renewal hooks send this one.
-        let _ignored = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup())?;
+        let hangup = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup())?;
         let certificate = self.certificate()?;
-        let state = self.state.open()?;
-        let node = self.data.config()?;
+        let node = self.data.foreign_config()?;
         let config = self.config(&state, &node, certificate)?;
         let listener = listen(self.listen.context("--listen is required")?, "--listen")?;
         let monitoring = self.http.map(|address| listen(address, "--http")).transpose()?;
@@ -118,7 +121,6 @@ impl Serve {
         let Ok(door) = shutdown.or(starting).await else { return Ok(()) };
         let door = door?;
         enrol::create_first_key(&state)?;
-        owner::restore_ownership();
         if let Some(monitoring) = &monitoring {
             print_line(format_args!(
                 "/healthz and /metrics are on http://{}",
@@ -139,6 +141,7 @@ impl Serve {
         let is_finished = tokio::select! {
             served = door.serve(listener, monitoring) => served?,
             _second = signals => false,
+            never = reload::follow_issuers(&door, &self.data, hangup) => match never {},
         };
         if !is_finished {
             tracing::warn!("calls in flight were abandoned, and have no proof");
@@ -182,7 +185,7 @@ impl Serve {
         let channel = self.connect(node, caller).await?;
         let door = SharedDoor::new(self.gateway(state, &config, channel)?, config);
         let is_local = self.node.is_none() && !cluster::is_member(&node.data);
-        let is_new = is_local && enrol::install_policy(state, &node.policy_folder())?;
+        let is_new = is_local && enrol::install_policy(state, node)?;
         let started = Instant::now();
         loop {
             match door.check_node().await {
@@ -214,7 +217,12 @@ impl Serve {
     async fn connect(&self, node: &Config, caller: &Caller) -> anyhow::Result<Channel> {
         let (started, mut is_reported) = (Instant::now(), false);
         loop {
-            let local = || NodeUrl::of_node(&format!("cmtp://{}", address_file::read_or(node)));
+            let local = || {
+                NodeUrl::of_node(&format!(
+                    "cmtp://{}",
+                    owner::as_owner_of(&node.data, || address_file::read_or(node))
+                ))
+            };
             let mut url = self.node.clone().map_or_else(local, Ok)?;
             url.did = self.pin.or(url.did);
             match caller.channel(&url).await {

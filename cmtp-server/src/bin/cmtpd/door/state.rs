@@ -52,9 +52,20 @@ impl StateArgs {
         let seed = load_or_create_seed(&directory.join("door.key"))?;
         // A new directory is durable only once its parent is.
         fs::File::open(&parent)?.sync_all()?;
-        owner::track(&parent);
         let proof_secret = Digest::of(&[&b"cmtp door proof names"[..], &seed].concat()).0;
         Ok(State { api, directory, identity: Arc::new(Identity::from_seed(&seed)?), proof_secret })
+    }
+
+    /// Like [`StateArgs::open`], but creates no door beside others, because its name may be mistyped.
+    pub(super) fn open_known(&self) -> anyhow::Result<State> {
+        let (parent, api) = self.locate()?;
+        let doors = doors_in(&parent);
+        let names = doors.iter().map(ApiName::as_str).collect::<Vec<_>>().join(", ");
+        ensure!(
+            doors.is_empty() || doors.contains(&api),
+            "there is no door for {api}, only for {names}; to create one, start it, or run: cmtpd door policy --for {api}"
+        );
+        self.open()
     }
 
     /// Like [`StateArgs::open`], but fails if there is no such door.
@@ -74,17 +85,21 @@ impl StateArgs {
             Some(path) => text::path(path).context("--state")?,
             None => Config::default().data.with_file_name("cmtpd-door"),
         };
-        if let Some(api) = &self.api {
-            return Ok((parent, api.clone()));
-        }
-        let entries = fs::read_dir(&parent).into_iter().flatten().flatten();
-        let doors = entries.filter(|entry| entry.path().join("door.key").exists());
-        let mut apis = doors.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        match (apis.next(), apis.next()) {
-            (Some(api), None) => Ok((parent, api)),
+        owner::assume(&parent)?;
+        let api = match (&self.api, &doors_in(&parent)[..]) {
+            (Some(api), _) | (None, [api]) => api.clone(),
             _ => bail!("name the API with --for, such as --for orders"),
-        }
+        };
+        owner::assume(&parent.join(api.as_str()))?;
+        Ok((parent, api))
     }
+}
+
+/// Lists the APIs that have a door in `parent`.
+fn doors_in(parent: &Path) -> Vec<ApiName> {
+    let entries = fs::read_dir(parent).into_iter().flatten().flatten();
+    let doors = entries.filter(|entry| entry.path().join("door.key").exists());
+    doors.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }
 
 impl State {

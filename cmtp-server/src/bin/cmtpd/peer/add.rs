@@ -1,4 +1,4 @@
-//! `cmtpd peer add`.
+//! `cmtpd peer add` and `cmtpd peer set`.
 
 use anyhow::{bail, ensure};
 use clap::Args;
@@ -12,6 +12,7 @@ use serde_json::json;
 
 use crate::data::Data;
 use crate::output::Output;
+use crate::owner;
 use crate::peer::apply::LocalNode;
 use crate::peer::{advice, policies};
 use crate::terminal::note;
@@ -39,6 +40,20 @@ pub(super) struct Add {
     /// The peer's DID, or `cmtp://DID@HOST[:PORT]` to call it. For a cluster, list hosts with commas.
     #[arg(value_name = "DID|URL", value_parser = Location::parse)]
     peer: Location,
+    #[command(flatten)]
+    options: Options,
+    /// Replace the settings of the peer with this name or DID. Policy files that you added remain.
+    #[arg(long)]
+    replace: bool,
+    #[command(flatten)]
+    data: Data,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// The settings of a peer.
+#[derive(Args)]
+struct Options {
     /// Group or DID that may call the peer through this node.
     #[arg(long, value_name = "GROUP|DID", value_delimiter = ',', value_parser = caller)]
     callers: Vec<String>,
@@ -61,9 +76,25 @@ pub(super) struct Add {
     /// limits.address-journal-max]
     #[arg(long, value_name = "SIZE", value_parser = size)]
     journal_max: Option<u64>,
-    /// Replace the settings of the peer with this name or DID. Policy files that you added remain.
-    #[arg(long)]
-    replace: bool,
+}
+
+/// Change some settings of a peer, and keep the others.
+///
+/// An option replaces its whole list. To empty a list, use `cmtpd peer add --replace`.
+///
+///   cmtpd peer set bank --address bank.example:4500
+///   cmtpd peer set shop --write '0xS:pay:**' --write '0xS:refunds:**'
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(super) struct Set {
+    /// Name of the peer.
+    #[arg(value_parser = super::name)]
+    name: String,
+    /// Address at which to call the peer. For a cluster, list hosts with commas.
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = NodeUrl::of_node)]
+    address: Option<NodeUrl>,
+    #[command(flatten)]
+    options: Options,
     #[command(flatten)]
     data: Data,
     #[command(flatten)]
@@ -77,8 +108,43 @@ struct Location {
     address: Option<String>,
 }
 
+impl Set {
+    pub(super) fn run(self) -> anyhow::Result<()> {
+        let Self { name, address, mut options, data, output } = self;
+        let peers = read_peers(&data.directory()?)?;
+        let old = super::find(&peers, &name)?;
+        ensure!(
+            address
+                .as_ref()
+                .is_none_or(|url| url.did.is_none_or(|did| did == old.did) && url.path.is_empty()),
+            "--address takes only hosts and ports; for another DID, use `cmtpd peer add --replace`"
+        );
+        let keep = |list: &mut Vec<String>, old: Vec<&String>| {
+            if list.is_empty() {
+                list.extend(old.into_iter().cloned());
+            }
+        };
+        keep(&mut options.callers, old.callers.iter().collect());
+        keep(&mut options.vouch, old.vouch.iter().collect());
+        keep(&mut options.vouch_attribute, old.vouch_attributes.iter().collect());
+        keep(&mut options.read, old.read.iter().collect());
+        keep(&mut options.write, old.write.iter().collect());
+        options.journal_max = options.journal_max.or(old.journal_max);
+        let address = address.map(|url| url.authority()).or_else(|| old.address.clone());
+        let keeps_permit =
+            options.group.is_empty() && !(old.read.is_empty() && old.write.is_empty());
+        Add { name, peer: Location { did: old.did, address }, options, replace: true, data, output }
+            .apply(keeps_permit)
+    }
+}
+
 impl Add {
     pub(super) fn run(self) -> anyhow::Result<()> {
+        self.apply(false)
+    }
+
+    /// Writes the settings. With `keeps_permit`, the peer's own policy stays as it is.
+    fn apply(self, keeps_permit: bool) -> anyhow::Result<()> {
         self.check_roles()?;
         let own = self.data.keys()?.public();
         ensure!(
@@ -88,7 +154,10 @@ impl Add {
         let node = LocalNode::open(&self.data)?;
         let peers = read_peers(&node.data)?;
         let old = self.replaced(&peers)?;
-        let peer = self.settings(old);
+        let mut peer = self.settings(old);
+        if let Some(old) = old.filter(|_| keeps_permit) {
+            peer.policies.clone_from(&old.policies);
+        }
 
         // Validate everything before the first file changes.
         let others = peers.peers().iter().filter(|other| Some(*other) != old);
@@ -98,11 +167,13 @@ impl Add {
 
         let renamed = old.map(|old| old.name.as_str()).filter(|name| *name != peer.name);
         if let Some(name) = renamed {
-            policies::remove_callers_file(&node.config.policy_folder(), name)?;
+            owner::in_policy_folder(&node.config, || {
+                policies::remove_callers_file(&node.config.policy_folder(), name)
+            })?;
             remove_peer(&node.data, name)?;
         }
         write_peer(&node.data, &peer)?;
-        callers_file.write()?;
+        owner::in_policy_folder(&node.config, || callers_file.write())?;
         let names: Vec<_> = renamed.into_iter().chain([peer.name.as_str()]).collect();
         let effect = node.apply(&names)?;
 
@@ -121,28 +192,29 @@ impl Add {
 
     /// Rejects options that would have no effect.
     fn check_roles(&self) -> anyhow::Result<()> {
-        for pattern in &self.write {
+        for pattern in &self.options.write {
             let read_form = text::value(pattern).replacen("W:", ":", 1);
             ensure!(
                 Pattern::parse(text::value(pattern)).is_ok() || Pattern::parse(&read_form).is_err(),
                 "a pattern has the read opcode, also for writes; use --write '{read_form}'"
             );
         }
-        let calls = [&self.callers, &self.vouch, &self.vouch_attribute];
+        let calls = [&self.options.callers, &self.options.vouch, &self.options.vouch_attribute];
         ensure!(
             self.peer.address.is_some() || calls.iter().all(|list| list.is_empty()),
             "--callers, --vouch and --vouch-attribute are for a peer that this node calls; give its URL: cmtp://{}@HOST",
             self.peer.did
         );
         ensure!(
-            self.is_served() || (self.group.is_empty() && self.journal_max.is_none()),
+            self.is_served()
+                || (self.options.group.is_empty() && self.options.journal_max.is_none()),
             "--group and --journal-max are for a peer that calls this node; add --read or --write"
         );
         Ok(())
     }
 
     const fn is_served(&self) -> bool {
-        !self.read.is_empty() || !self.write.is_empty()
+        !self.options.read.is_empty() || !self.options.write.is_empty()
     }
 
     /// Returns the existing peer with the same name or DID, if it may be replaced.
@@ -156,7 +228,7 @@ impl Add {
                 second.name
             ),
             (Some(PeerSettings { name, did, .. }), None) if !self.replace => bail!(
-                "{name} is already a peer, with the DID {did}; to replace all its settings, pass --replace"
+                "{name} is already a peer, with the DID {did}; to change some settings, use `cmtpd peer set`; to replace all, pass --replace"
             ),
             (old, _) => Ok(old),
         }
@@ -166,11 +238,11 @@ impl Add {
         let mut peer = PeerSettings::new(&self.name, self.peer.did);
         let patterns = |list: &[String]| list.iter().map(|it| text::value(it).to_owned()).collect();
         peer.address.clone_from(&self.peer.address);
-        peer.callers = self.callers.iter().cloned().collect();
-        peer.vouch = self.vouch.iter().cloned().collect();
-        peer.vouch_attributes = self.vouch_attribute.iter().cloned().collect();
-        (peer.read, peer.write) = (patterns(&self.read), patterns(&self.write));
-        peer.journal_max = self.journal_max;
+        peer.callers = self.options.callers.iter().cloned().collect();
+        peer.vouch = self.options.vouch.iter().cloned().collect();
+        peer.vouch_attributes = self.options.vouch_attribute.iter().cloned().collect();
+        (peer.read, peer.write) = (patterns(&self.options.read), patterns(&self.options.write));
+        peer.journal_max = self.options.journal_max;
         if let Some(old) = old {
             // Dropping an operator's `forbid` would widen the peer's rights.
             peer.policies.clone_from(&old.policies);
@@ -178,7 +250,8 @@ impl Add {
         }
         peer.policies.remove(policies::PERMIT_FILE);
         if self.is_served() {
-            peer.policies.insert(policies::PERMIT_FILE.to_owned(), policies::permit(&self.group));
+            peer.policies
+                .insert(policies::PERMIT_FILE.to_owned(), policies::permit(&self.options.group));
         }
         peer
     }

@@ -13,7 +13,7 @@ use cmtp_server::{Config, JOURNAL, NodeStatus, cluster, is_in_use, read_peers};
 use crate::data::Data;
 use crate::peer::policies::callers_file_name;
 use crate::terminal::note;
-use crate::{operator, owner, status};
+use crate::{operator, status};
 
 /// The node on a data directory.
 pub(super) struct LocalNode {
@@ -62,7 +62,6 @@ impl LocalNode {
     /// of the peers in `names`.
     pub(super) fn apply(&self, names: &[&str]) -> anyhow::Result<Effect> {
         // The node's user must be able to read the new files.
-        owner::restore_ownership();
         if self.is_member {
             return Ok(Effect::Cluster);
         }
@@ -91,7 +90,6 @@ impl LocalNode {
         &self,
         is_done: impl Fn(&NodeStatus) -> anyhow::Result<bool>,
     ) -> anyhow::Result<bool> {
-        owner::restore_ownership();
         if self.status.is_none() {
             return Ok(false);
         }

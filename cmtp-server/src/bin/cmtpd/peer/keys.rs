@@ -15,6 +15,7 @@ use serde_json::json;
 
 use crate::data::Data;
 use crate::output::Output;
+use crate::owner;
 use crate::peer::apply::{self, LocalNode, POLL_INTERVAL};
 
 /// Print this node's key list, or import a peer's.
@@ -76,7 +77,9 @@ impl Keys {
 
 fn read_list(file: &Path) -> anyhow::Result<Verified<KeyList>> {
     // Mail programs wrap long lines.
-    let text: String = text::read(&text::path(file)?, FILE_MAX)?.split_whitespace().collect();
+    let file = text::path(file)?;
+    let text: String =
+        owner::as_operator(|| text::read(&file, FILE_MAX))?.split_whitespace().collect();
     let list = BASE64.decode(text.as_bytes()).ok().and_then(|it| KeyList::from_bytes(it).ok());
     list.and_then(|list| list.verify().ok()).with_context(|| {
         let file = file.display();

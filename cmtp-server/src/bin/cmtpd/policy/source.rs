@@ -10,6 +10,7 @@ use cmtp_server::cluster::AccessSettings;
 use cmtp_server::{PEERS, read_peers};
 
 use crate::data::Data;
+use crate::owner;
 use crate::terminal::note;
 
 /// The location of the policies.
@@ -43,7 +44,10 @@ impl PolicySource {
             None => (self.data.policies()?, AccessSettings::read(&self.data.directory()?)?),
         };
         let Some(AccessSettings { policies, peers, is_from_leader, .. }) = in_force else {
-            return Ok(Loaded { policies: read(&directory)?, peers: None, file_error: None });
+            let read = || read(&directory);
+            let policies =
+                if self.directory.is_some() { owner::as_operator(read) } else { read() }?;
+            return Ok(Loaded { policies, peers: None, file_error: None });
         };
         if !is_from_leader {
             note(

@@ -29,6 +29,20 @@ pub(crate) enum BearerError {
 }
 
 impl Issuers {
+    /// Returns whether a token claims to be from one of the providers.
+    pub(crate) fn is_claimed_by(&self, token: &str) -> bool {
+        claimed_issuer(token).is_some_and(|iss| self.oidc.iter().any(|it| it.settings.iss == iss))
+    }
+
+    /// Returns whether the provider `name` has the same settings in `other`.
+    pub(crate) fn is_unchanged_in(&self, other: &Self, name: &str) -> bool {
+        let rules = |issuers: &Self| {
+            let issuer = issuers.oidc.iter().find(|it| it.settings.name == name)?;
+            Some((issuer.settings.clone(), issuer.options.clone(), issuer.device.is_some()))
+        };
+        rules(self) == rules(other)
+    }
+
     /// [DOR-10] Verifies a token like that of a login, but without a nonce. `now` is in seconds
     /// since 1970.
     pub(crate) fn verify_bearer(&self, token: &str, now: u64) -> Result<Bearer, BearerError> {
@@ -39,18 +53,20 @@ impl Issuers {
         if !token.is_issued_by(&iss) {
             return Err(BearerError::Foreign);
         }
-        let subject = issuer.subject(&token, None, now).map_err(|refusal| match refusal.error {
+        let (purpose, settings) = (issuer.purpose(), issuer.purpose().at_door());
+        let subject = issuer.subject(&token, &settings, None, now).and_then(|subject| {
+            purpose.check_door(&token.claims, issuer.device.is_some()).map(|()| subject)
+        });
+        let subject = subject.map_err(|refusal| match refusal.error {
             IssuerError::NoKeys => BearerError::NoKeys,
             _ => BearerError::Invalid(refusal.to_string()),
         })?;
-        let name = token.claims.get("sub").and_then(Value::as_str).unwrap_or_default();
-        let mut user = DoorUser::of(&issuer.settings.name, name);
-        if !DoorUser::is_id(&user.id) {
-            return Err(BearerError::Invalid("sub is missing or too long".to_owned()));
-        }
+        let no_user =
+            || BearerError::Invalid(format!("{} is missing or too long", purpose.user_claim()));
+        let mut user = purpose.user(&token.claims).ok_or_else(no_user)?;
         (user.groups, user.attributes) = (subject.groups, subject.attributes);
         let time = |name| token.claims.get(name).and_then(|it| claims::seconds(it, f64::floor));
-        let too_old = time("iat").map(|iat| iat.saturating_add(issuer.settings.max_age + 1));
+        let too_old = time("iat").map(|iat| iat.saturating_add(settings.max_age).saturating_add(1));
         let end = time("exp").min(too_old).unwrap_or_default();
         Ok(Bearer { user, expires: end.saturating_add(limits::OUTSIDE_LEEWAY) })
     }

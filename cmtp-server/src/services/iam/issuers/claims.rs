@@ -91,9 +91,11 @@ pub(super) fn check_times(
         let since = now.saturating_sub(exp);
         return Err(IssuerError::Expired.with_detail(format_args!("{since} s ago")));
     }
-    let age = now.saturating_sub(iat);
+    // [ISS-11] Entra ID dates its tokens five minutes back, which shows in their lifetime.
+    let backdated = if exp.checked_sub(iat) == Some(ENTRA_LIFETIME) { ENTRA_BACKDATING } else { 0 };
+    let age = now.saturating_sub(iat).saturating_sub(backdated);
     if age > max_age.saturating_add(leeway) {
-        let detail = format_args!("issued {age} s ago, but the limit is {max_age} s");
+        let detail = format_args!("issued {age} s ago, but the limit is {max_age} s (max-age)");
         return Err(IssuerError::TooOld.with_detail(detail));
     }
     Ok(())
@@ -212,7 +214,7 @@ pub(super) fn seconds(time: &Value, round: fn(f64) -> f64) -> Option<u64> {
 /// Finds a claim by its literal name, or else by its dotted path.
 ///
 /// Member names may themselves contain dots; the longest match is tried first.
-fn find<'a>(claims: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
+pub(super) fn find<'a>(claims: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
     let nested = |(at, _): (usize, &str)| {
         let (first, rest) = path.split_at(at);
         find(claims.get(first)?.as_object()?, rest.strip_prefix('.')?)
@@ -239,5 +241,8 @@ fn check_length(text: String) -> Result<String, IssuerRefusal> {
 /// Maximum total bytes of groups and attributes. The rest of the handshake cookie is left for the
 /// scope.
 const SUBJECT_MAX: u64 = limits::SESSION_COOKIE_MAX / 4 * 3;
+/// Seconds.
+const ENTRA_BACKDATING: u64 = 300;
+const ENTRA_LIFETIME: u64 = 3600 + ENTRA_BACKDATING;
 /// Claims whose value is a space-separated list.
 const SCOPES: [&str; 2] = ["scope", "scp"];

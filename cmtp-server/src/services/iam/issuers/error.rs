@@ -48,6 +48,15 @@ pub enum IssuerError {
     /// `aud` does not include the configured audience.
     #[error("issued for another audience")]
     Audience,
+    /// The token was issued to a client that is neither the audience nor listed.
+    #[error("issued to another client")]
+    Client,
+    /// A token for a login was used at a shared door, or the reverse.
+    #[error("issued for another purpose")]
+    Purpose,
+    /// The claim that names the user is missing or too long.
+    #[error("it names no user")]
+    User,
     /// `iat` or `exp` is missing, or `iat`, `exp` or `nbf` is malformed.
     #[error("a time claim is missing or is not in seconds since 1970")]
     Times,
@@ -122,6 +131,9 @@ impl IssuerError {
             Self::KeyAmbiguous => "outside-key-ambiguous",
             Self::Signature => "outside-signature",
             Self::Audience => "outside-audience",
+            Self::Client => "outside-client",
+            Self::Purpose => "outside-purpose",
+            Self::User => "outside-user",
             Self::Times => "outside-times",
             Self::Expired => "outside-expired",
             Self::NotYet => "outside-not-yet",

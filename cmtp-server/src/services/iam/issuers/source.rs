@@ -299,6 +299,28 @@ pub(super) fn load(source: &KeySource) -> Result<KeySet, KeySetError> {
     }
 }
 
+/// Returns the `issuer` of the discovery document that names the key set. Only its host is asked.
+pub(super) fn discovered_issuer(source: &KeySource, iss: &str) -> Option<String> {
+    let KeySource::Url(url) = source else { return None };
+    let agent = agent(url, FetchSchedule::default().timeout);
+    let parents: Vec<_> = url
+        .rmatch_indices('/')
+        .map(|(at, _)| &url[..at])
+        .filter(|it| it.contains("://") && !it.ends_with('/'))
+        .collect();
+    let own = Some(iss.trim_end_matches('/'))
+        .filter(|it| parents.last().is_some_and(|origin| it.starts_with(&format!("{origin}/"))));
+    own.into_iter().chain(parents).find_map(|base| {
+        let mut response =
+            agent.get(format!("{base}/.well-known/openid-configuration")).call().ok()?;
+        let body = response.body_mut().with_config().limit(limits::JWKS_MAX).read_to_vec().ok()?;
+        let document: serde_json::Value = serde_json::from_slice(&body).ok()?;
+        // The document for all tenants of Entra ID has a placeholder.
+        let issuer = document["issuer"].as_str().filter(|it| !it.contains('{'))?;
+        (document["jwks_uri"] == **url).then(|| issuer.to_owned())
+    })
+}
+
 fn read(path: &Path) -> Result<KeySet, KeySetError> {
     let io = |source| KeySetError::Io { path: path.to_owned(), source };
     let file = File::open(path).map_err(io)?;

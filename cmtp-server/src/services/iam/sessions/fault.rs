@@ -116,9 +116,10 @@ impl SessionFault {
                 Status::NOT_IMPLEMENTED,
                 "this node opens no sessions; its operator grants tokens by hand",
             ),
-            Self::Removed => {
-                Refusal::new(Status::FORBIDDEN, "the node's operator has removed this persona")
-            }
+            Self::Removed => Refusal::new(
+                Status::FORBIDDEN,
+                "the node's operator has removed this persona, or its user",
+            ),
             Self::Auth => Refusal::new(Status::BAD_REQUEST, "a handshake shows no token"),
             Self::Malformed | Self::Scope | Self::Missing | Self::Origin => {
                 Refusal::new(Status::BAD_REQUEST, "the handshake's message is at fault")

@@ -4,13 +4,14 @@ use std::collections::{BTreeSet, HashMap};
 use std::fmt::Write;
 use std::net::IpAddr;
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use cmtp_codec::PublicKey;
 use cmtp_codec::session::GrantName;
-use cmtp_codec::team::{Change, Team, TeamEntry};
+use cmtp_codec::team::{Change, Team, TeamEntry, user_key};
 use cmtp_spec::limits;
+use quick_cache::sync::Cache;
 
 use crate::clock::steady::{ClockReading, SteadyClock};
 use crate::services::iam::sessions::commitments::Commitments;
@@ -126,6 +127,15 @@ impl Grants {
         self.commitments.is_stolen(persona)
     }
 
+    /// [TEM-9] Returns whether the operator has removed one of `users`, which spaces separate.
+    pub(super) fn has_removed(&self, users: Option<&str>) -> bool {
+        // Deriving a key takes microseconds, and this runs for every request.
+        let key = |id: &str| USER_KEYS.get_or_insert_with(id, || Ok::<_, ()>(user_key(id)));
+        let mut users =
+            users.filter(|_| self.team.size() > 0).into_iter().flat_map(|it| it.split(' '));
+        users.any(|id| key(id).is_ok_and(|key| self.team.is_removed(&key)))
+    }
+
     /// Returns a persona's active grants, oldest first.
     pub(crate) fn of(&self, persona: &PublicKey, now: u64) -> Vec<(GrantName, Arc<StoredGrant>)> {
         let names = self.personas.get(persona).into_iter().flat_map(|persona| &persona.grants);
@@ -225,7 +235,9 @@ impl Grants {
             return;
         }
         let ended_by = self.personas.get(&grant.persona).and_then(|persona| persona.ended_by);
-        let is_blocked = self.is_stolen(&grant.persona) || self.team.is_removed(&grant.persona);
+        let is_blocked = self.is_stolen(&grant.persona)
+            || self.team.is_removed(&grant.persona)
+            || self.has_removed(grant.user());
         if ended_by <= Some(index) && !is_blocked {
             self.personas.entry(grant.persona).or_default().grants.insert(name);
             self.ends.insert((grant.ends, name));
@@ -382,6 +394,8 @@ impl Revoked {
 
 const CLOCK_WAIT: Duration = Duration::from_secs(60 * 60);
 const TIME_END: u64 = 1 << 62;
+
+static USER_KEYS: LazyLock<Cache<String, PublicKey>> = LazyLock::new(|| Cache::new(4096));
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -138,6 +138,10 @@ impl Handshake<'_> {
             ends: begun.saturating_add(grant_seconds),
             token_seconds: self.settings.token_seconds,
         };
+        // [TEM-9] A removed user MUST NOT log in with any persona.
+        if self.sessions.grants().has_removed(grant.user()) {
+            return Err(SessionFault::Removed);
+        }
         // Mint a trial token, so that an oversized scope fails before the user consents.
         self.mint(GrantName([0; 16]), &grant, begun, None)?;
         let granted = grant.to_granted();
@@ -171,6 +175,9 @@ impl Handshake<'_> {
                 // says.
                 if !offered.is_within(self.settings) {
                     return Err(SessionFault::Offer);
+                }
+                if grants.has_removed(offered.user()) {
+                    return Err(SessionFault::Removed);
                 }
                 // The grant starts now, since the user may have taken a while to decide.
                 offered.starting_at(self.now / 1_000_000)

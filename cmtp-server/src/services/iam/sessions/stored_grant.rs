@@ -6,7 +6,7 @@ use cmtp_codec::journal::{Record, read_links};
 use cmtp_codec::session::{GrantName, Granted, Issued, Message, Random, ScopeTexts, granted_of};
 use cmtp_codec::{Entry, Link, Pattern, PublicKey, Scope};
 use cmtp_policy::Subject;
-use cmtp_spec::{EntryType, Opcode, Status, Step, limits};
+use cmtp_spec::{EntryType, Opcode, Status, Step, binding, limits};
 
 use crate::config::SessionSettings;
 use crate::services::iam::sessions::SessionFault;
@@ -37,6 +37,11 @@ impl StoredGrant {
             ends: self.ends,
             token_seconds: self.token_seconds,
         }
+    }
+
+    /// [ISS-26] Returns the accounts with which the persona logged in, separated by spaces.
+    pub(crate) fn user(&self) -> Option<&str> {
+        self.subject.attributes.get(binding::LOGIN_USER).map(String::as_str)
     }
 
     /// Converts from the journalled form.

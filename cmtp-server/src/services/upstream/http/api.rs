@@ -1,18 +1,16 @@
 //! Mapping of a CMTP request to HTTP, as an API route does it.
 
-use cmtp_codec::http::{
-    ApiPath, grpc, is_loopback_host, is_safe_method, is_supported_method, with_hyphens,
-};
+use cmtp_codec::http::{ApiPath, grpc, is_loopback_host, is_safe_method, is_supported_method};
 use cmtp_codec::{Digest, Fqmn, Layer, PublicKey};
 pub(crate) use cmtp_policy::Readings;
 use cmtp_spec::{Status, binding, remedies};
 use hyper::Method;
-use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{HOST, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::uri::Authority;
-use url::form_urlencoded;
 
 use crate::config::{ApiSettings, HttpRoute, HttpServer};
 use crate::refusal::Refusal;
+use crate::services::upstream::http::overrides::{check_method_parameter, check_overrides};
 use crate::services::upstream::http::request::{RequestLine, bad, literal};
 
 /// Maps the requests of one API route to HTTP.
@@ -28,6 +26,11 @@ impl ApiMapper {
     pub(super) fn new(settings: &ApiSettings, http: &HttpRoute) -> Self {
         let is_local = http.servers.iter().all(HttpServer::is_local);
         Self { settings: settings.clone(), methods: http.methods.clone(), is_local }
+    }
+
+    /// Returns the names that the route lists as secret.
+    pub(super) fn secrets(&self) -> &[String] {
+        &self.settings.secrets
     }
 
     /// Checks a request for `path`, and rewrites the caller's `host` in `headers`.
@@ -48,7 +51,10 @@ impl ApiMapper {
             let (own, target) = (own.target(), target.target());
             return Err(bad(format!("the target of this http-path is {own}, not {target}")));
         }
-        let readings = Readings::of(target, api, &parsed);
+        let mut readings = Readings::of(target, api, &parsed);
+        readings
+            .add_destination(api, origin)
+            .map_err(|error| bad(format!("destination: {error}")))?;
         let body = origin.data().map_or(&[][..], |body| body);
         // [HTP-25] Health checks and reflection are reads. A service that ignores the path must not
         // find another request in one.
@@ -61,11 +67,8 @@ impl ApiMapper {
         let line = RequestLine::new(method, path, target, origin)?;
         let is_method_fixed = !is_write || !self.methods.is_empty();
         check_overrides(headers, is_method_fixed)?;
-        if is_method_fixed
-            && line.method == Method::POST
-            && has_method_parameter(&line.query, headers, body)
-        {
-            return Err(bad("the parameter _method would change what was authorized; remove it"));
+        if is_method_fixed && line.method == Method::POST {
+            check_method_parameter(&line.query, headers, body)?;
         }
         self.filter_host(headers, literal(origin, binding::HTTP_SCHEME)? == Some("https"));
         Ok((line, readings))
@@ -120,41 +123,6 @@ impl ApiMapper {
     }
 }
 
-/// [HTP-19] Rejects a header by which a service might replace the path or, if `is_method_fixed`,
-/// the method.
-fn check_overrides(headers: &HeaderMap, is_method_fixed: bool) -> Result<(), Refusal> {
-    let is_override = |name: &&HeaderName| {
-        let name = with_hyphens(name.as_str());
-        PATH_OVERRIDES.contains(&&*name) || is_method_fixed && METHOD_OVERRIDES.contains(&&*name)
-    };
-    match headers.keys().find(is_override) {
-        Some(name) => {
-            Err(bad(format!("the header {name} would change what was authorized; remove it")))
-        }
-        None => Ok(()),
-    }
-}
-
-/// [HTP-19] Whether the query or a form has the parameter by which Rails, Laravel and others replace
-/// the method of a `POST`.
-fn has_method_parameter(query: &str, headers: &HeaderMap, body: &[u8]) -> bool {
-    // PHP reads `.method` and `[method` as `_method`.
-    let is_in = |form| {
-        form_urlencoded::parse(form).any(|(name, _)| with_hyphens(name.trim_start()) == "-method")
-    };
-    let is_in_body = |kind: &[u8]| match kind.to_ascii_lowercase() {
-        kind if kind.starts_with(b"multipart/") => {
-            let is_name = |it: &[u8]| matches!(it, [b'"' | b'=', name @ .., b'"' | b';' | b'\r' | b' '] if name == b"_method");
-            body.windows(9).any(is_name)
-        }
-        kind => (kind.is_empty() || kind.starts_with(FORM)) && is_in(body),
-    };
-    // Some servers take a body without a type for a form.
-    let mut kinds = headers.get_all(CONTENT_TYPE).iter().map(HeaderValue::as_bytes).peekable();
-    let has_no_type = kinds.peek().is_none();
-    is_in(query.as_bytes()) || has_no_type && is_in(body) || kinds.any(is_in_body)
-}
-
 /// [DOR-7] Names a door's user, and makes the caller's `idempotency-key` their own.
 pub(super) fn identify(
     headers: &mut HeaderMap,
@@ -181,11 +149,6 @@ fn idempotency_key(owner: &[u8], key: &[u8]) -> String {
 }
 
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-const FORM: &[u8] = b"application/x-www-form-urlencoded";
-/// gunicorn accepts the last two, with underscores, from a client on its own machine.
-const PATH_OVERRIDES: [&str; 4] = ["x-original-url", "x-rewrite-url", "script-name", "path-info"];
-const METHOD_OVERRIDES: [&str; 3] =
-    ["x-http-method", "x-http-method-override", "x-method-override"];
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -1,6 +1,6 @@
 //! Filtering of headers between caller and service.
 
-use cmtp_codec::http::{Headers, Secrets, header_name, is_reserved, is_secret};
+use cmtp_codec::http::{Headers, Secrets, header_name, is_dropped, is_reserved, is_secret};
 use cmtp_codec::{Field, Layer};
 use cmtp_spec::{FieldIndex, binding};
 use hyper::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue};
@@ -14,8 +14,9 @@ use crate::services::upstream::http::request::{bad, literal};
 pub(super) enum HeaderFilter {
     /// [HTP-5] The default headers and the listed ones.
     Target { listed: Vec<String> },
-    /// [HTP-20] All headers that are not reserved. `secrets` names further secret ones.
-    Api { secrets: Vec<String> },
+    /// [HTP-20] All headers that are not reserved. `secrets` names further secret ones, and `trusted`
+    /// those that pass although they imply trust.
+    Api { secrets: Vec<String>, trusted: Vec<String> },
 }
 
 impl HeaderFilter {
@@ -24,6 +25,10 @@ impl HeaderFilter {
         self.check_secrets(origin, secrets)?;
         let mut headers = HeaderMap::new();
         let mut append = |name: &str, value: &[u8]| {
+            // [HTP-34] A service may take such a header for the word of its proxy.
+            if matches!(self, Self::Api { trusted, .. } if is_dropped(name, trusted)) {
+                return Ok(());
+            }
             let invalid = || bad(format!("field {name}: a header is one line of text"));
             let value = HeaderValue::from_bytes(value).map_err(|_line| invalid())?;
             headers.append(HeaderName::try_from(name).map_err(|_name| invalid())?, value);
@@ -123,7 +128,7 @@ impl HeaderFilter {
     fn is_secret(&self, name: &str) -> bool {
         match self {
             Self::Target { .. } => is_secret(name, &[]),
-            Self::Api { secrets } => is_secret(name, secrets),
+            Self::Api { secrets, .. } => is_secret(name, secrets),
         }
     }
 }

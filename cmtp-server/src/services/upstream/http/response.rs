@@ -39,6 +39,7 @@ pub(super) struct ResponseReader {
 pub(super) struct RequestInfo<'a> {
     pub(super) line: &'a RequestLine,
     pub(super) is_write: bool,
+    pub(super) is_of_door: bool,
     pub(super) is_grpc: bool,
     /// Whether the caller sent `http-path`.
     pub(super) has_path: bool,
@@ -82,7 +83,10 @@ impl ResponseReader {
         let may_stream = error.is_none() && (!request.is_write || request.has_path);
         let has_length = body.size_hint().exact().is_some();
         let stream_at = request.stream_at(has_length).filter(|_| may_stream);
-        let (max_len, trailers) = (self.body_max, HeaderMap::new());
+        // [DOR-14] A door can neither reject a write's response nor leave it unread, unless it is a stream.
+        let is_limited = may_stream && request.is_write && request.is_of_door;
+        let max_len = if is_limited { self.body_max.min(DOOR_WRITE_MAX) } else { self.body_max };
+        let trailers = HeaderMap::new();
         let reader = BodyReader { body, lease, max_len, may_stream, stream_at, trailers };
         let body = match may_stream && !has_length && is_event_stream(&head.headers) {
             true => Ok(reader.stream([])),
@@ -245,5 +249,7 @@ fn is_event_stream(headers: &HeaderMap) -> bool {
 
 /// Time after which an incomplete response is treated as a stream.
 const STREAM_AFTER: Duration = Duration::from_secs(1);
+/// Maximum size of a complete response to a door's write. A user's 64 requests then fit in 32 MiB.
+const DOOR_WRITE_MAX: u64 = 512 << 10;
 /// The same for a response of unknown length to a gateway, whose clients expect no buffering.
 const STREAM_SOON: Duration = Duration::from_millis(50);

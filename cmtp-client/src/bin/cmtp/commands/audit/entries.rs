@@ -22,8 +22,8 @@ use crate::terminal;
 ///
 /// Each line has index, time, type, status, caller and target. Caller and target appear only if the
 /// records are readable: in a data directory, or in an archive with --keys. A member of the node's
-/// team appears by name, and --json has both name and DID. The user of a shared door follows the
-/// door in parentheses. A request from a peer shows CALLER@PEER and the target at this node.
+/// team appears by name, and --json has both name and DID. The user of a shared door or a login
+/// follows in parentheses. A request from a peer shows CALLER@PEER and the target at this node.
 ///
 ///   cmtp audit tail ~/.local/share/cmtpd
 ///   cmtp audit tail ~/.local/share/cmtpd -n 100 --status 400-599
@@ -93,7 +93,7 @@ pub(crate) struct Selection {
     /// Only readable messages from the team member with this name.
     #[arg(long, value_name = "NAME")]
     member: Option<String>,
-    /// Only readable messages that a shared door sent for this user, such as corp/ada.
+    /// Only readable messages of this user of a shared door or a login, such as corp/ada.
     #[arg(long, value_name = "ID")]
     user: Option<String>,
     /// Only readable messages forwarded to or from this peer: its name on this node, or its DID.

@@ -1,5 +1,6 @@
 //! One request of a journal, assembled from its entries. Nothing here is verified.
 
+use cmtp_client::audit::request_user;
 use cmtp_codec::batch::{self, BatchWrite};
 use cmtp_codec::http::Door;
 use cmtp_codec::journal::{Record, read_links};
@@ -133,11 +134,15 @@ impl Request {
         self.links.first().map(Link::actor)
     }
 
-    /// Returns the user that a shared door names.
+    /// Returns the user that a shared door names, or with whose account the caller logged in.
     pub(super) fn user(&self) -> Option<String> {
-        // [MSH-6] A peer cannot forward a door's user.
-        let door = Door::of(&self.links).filter(|_| self.direction != Some(Direction::From))?;
-        Some(door.user?.id)
+        // [MSH-6] A peer cannot forward a user.
+        request_user(&self.links).filter(|_| self.direction != Some(Direction::From))
+    }
+
+    /// Returns who attests [`Self::user`].
+    pub(super) fn user_source(&self) -> &'static str {
+        if Door::of(&self.links).is_some() { "the door" } else { "the node" }
     }
 
     pub(super) fn is_write(&self) -> bool {

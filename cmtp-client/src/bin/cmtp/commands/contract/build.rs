@@ -11,6 +11,7 @@ use cmtp_codec::Digest;
 use cmtp_spec::limits;
 use serde_json::{Value, json};
 
+use crate::child;
 use crate::commands::contract::{MODULE, culprit};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
@@ -106,7 +107,7 @@ fn assembly_script(directory: &Path, purpose: Purpose, out: PathBuf) -> Outcome<
     if !directory.join(COMPILER).exists() {
         let quietly = ["--include=dev", "--ignore-scripts", "--no-audit", "--loglevel=error"];
         output(
-            Command::new("npm").args(["install", "--no-update-notifier"]).args(quietly),
+            child::command("npm").args(["install", "--no-update-notifier"]).args(quietly),
             directory,
         )?;
     }
@@ -114,12 +115,12 @@ fn assembly_script(directory: &Path, purpose: Purpose, out: PathBuf) -> Outcome<
     let arguments = [COMPILER, "contract.ts", "--target", target, "--outFile"];
     // Without source maps, the compiler starts a second process to enable them.
     let options = ["--enable-source-maps", BASELINE_ONLY];
-    output(Command::new("node").args(options).args(arguments).arg(&out), directory)?;
+    output(child::command("node").args(options).args(arguments).arg(&out), directory)?;
     Ok(out)
 }
 
 fn rust(directory: &Path, purpose: Purpose) -> Outcome<PathBuf> {
-    let mut cargo = Command::new("cargo");
+    let mut cargo = child::command("cargo");
     cargo.args(["rustc", "--release", "--lib", "--target", "wasm32-unknown-unknown"]);
     // The host provides the symbols that cosmwasm-std leaves undefined.
     cargo.args(["--message-format=json-render-diagnostics", "--", "-Clink-arg=--allow-undefined"]);

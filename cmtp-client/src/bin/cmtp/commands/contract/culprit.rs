@@ -4,10 +4,11 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::process::Command;
 
 use addr2line::gimli::{Dwarf, EndianSlice, LittleEndian};
 use wasmparser::{Operator, Parser, Payload, TypeRef};
+
+use crate::child;
 
 /// Returns `FILE:LINE` from a module's source map. The build needs Node.js anyway, so it parses the
 /// map.
@@ -18,7 +19,8 @@ pub(super) fn by_source_map(module: &[u8], map: &Path) -> Option<String> {
         const own = offsets.map((it) => map.findEntry(0, +it)).find((it) => /^[^~]/.test(it.originalSource ?? ""));
         process.stdout.write(own ? `${own.originalSource}:${own.originalLine + 1}` : "");"#;
     let offsets = suspects(module).into_iter().take(10_000).map(|it| it.to_string());
-    let output = Command::new("node").args(["-e", SCRIPT]).arg(map).args(offsets).output().ok()?;
+    let output =
+        child::command("node").args(["-e", SCRIPT]).arg(map).args(offsets).output().ok()?;
     String::from_utf8(output.stdout).ok().filter(|it| !it.is_empty())
 }
 

@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
-use cmtp_client::{outside_nonce, printable};
-use cmtp_codec::PublicKey;
+use cmtp_client::{entropy, outside_nonce, printable, text};
 use cmtp_codec::session::v1::DeviceFlow;
+use cmtp_codec::{Digest, PublicKey};
+use data_encoding::BASE64URL_NOPAD;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -28,6 +29,8 @@ struct Discovery {
 struct Authorization {
     device_code: String,
     user_code: String,
+    /// Google uses the name from a draft of RFC 8628.
+    #[serde(alias = "verification_url")]
     verification_uri: String,
     verification_uri_complete: Option<String>,
     expires_in: u64,
@@ -55,7 +58,16 @@ pub(super) async fn obtain(
         ))
     })?;
     let nonce = outside_nonce(persona);
-    let request = [("client_id", &*flow.client), ("scope", &flow.scope), ("nonce", &nonce)];
+    // Keycloak may require PKCE (RFC 7636) here. Other providers ignore the parameters.
+    let verifier = BASE64URL_NOPAD.encode(&random()?);
+    let challenge = BASE64URL_NOPAD.encode(&Digest::of(verifier.as_bytes()).0);
+    let request = [
+        ("client_id", &*flow.client),
+        ("scope", &flow.scope),
+        ("nonce", &nonce),
+        ("code_challenge", &challenge),
+        ("code_challenge_method", "S256"),
+    ];
     let response = post_form(http, &endpoint, &request).await?;
     let authorization: Authorization = parse(response, "the device authorization request")?;
     let page =
@@ -73,7 +85,7 @@ pub(super) async fn obtain(
         );
     }
     say!("Open {} and confirm the code {}", printable(page), printable(&authorization.user_code));
-    let token = poll(http, &discovery.token_endpoint, flow, &authorization).await?;
+    let token = poll(http, &discovery.token_endpoint, flow, &authorization, &verifier).await?;
     // [ISS-19] An unbound token would be a bearer credential, so it never leaves this process.
     if flow.bound && unverified_claims(&token)["nonce"] != *nonce {
         return Err(rejected(format!(
@@ -90,14 +102,18 @@ async fn poll(
     endpoint: &str,
     flow: &DeviceFlow,
     authorization: &Authorization,
+    verifier: &str,
 ) -> Outcome<String> {
     let deadline = Instant::now() + Duration::from_secs(authorization.expires_in.min(WAIT_MAX));
     let mut interval = authorization.interval.unwrap_or(INTERVAL).clamp(1, INTERVAL_MAX);
-    let request = [
+    let secret = text::variable(CLIENT_SECRET).map_err(Failure::usage)?;
+    let mut request = vec![
         ("grant_type", GRANT_TYPE),
         ("device_code", &authorization.device_code),
         ("client_id", &flow.client),
+        ("code_verifier", verifier),
     ];
+    request.extend(secret.as_deref().map(|secret| ("client_secret", secret)));
     let mut failures = 0;
     while Instant::now() < deadline {
         tokio::time::sleep(Duration::from_secs(interval)).await;
@@ -114,10 +130,19 @@ async fn poll(
         match response.json()["error"].as_str() {
             Some("authorization_pending") => {}
             Some("slow_down") => interval += INTERVAL,
-            Some("access_denied") => {
+            // The second is Entra ID's name.
+            Some("access_denied" | "authorization_declined") => {
                 return Err(rejected("the login at the identity provider was denied".to_owned()));
             }
             Some("expired_token") => break,
+            Some(error)
+                if secret.is_none()
+                    && (error == "invalid_client" || response.body.contains("client_secret")) =>
+            {
+                return Err(rejected(format!(
+                    "the identity provider requires a client secret; get it from the node's operator, and set {CLIENT_SECRET}"
+                )));
+            }
             _ => {
                 let token = response.success("the token request")?.json()["id_token"]
                     .as_str()
@@ -146,10 +171,17 @@ fn parse<T: DeserializeOwned>(response: Response, step: &str) -> Outcome<T> {
     })
 }
 
+fn random() -> Outcome<[u8; 32]> {
+    let mut bytes = [0; 32];
+    entropy::fill(&mut bytes).map_err(Failure::usage)?;
+    Ok(bytes)
+}
+
 fn rejected(message: String) -> Failure {
     Failure::new(Exit::Rejected, anyhow!(message))
 }
 
+const CLIENT_SECRET: &str = "CMTP_CLIENT_SECRET";
 const GRANT_TYPE: &str = "urn:ietf:params:oauth:grant-type:device_code";
 /// Seconds between polls, and their increase after `slow_down`: RFC 8628 sections 3.2 and 3.5.
 const INTERVAL: u64 = 5;

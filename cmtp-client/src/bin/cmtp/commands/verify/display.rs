@@ -2,7 +2,7 @@
 
 use cmtp_client::{Paint, Style};
 use cmtp_codec::{LogInclusion, PublicKey};
-use cmtp_spec::FieldIndex;
+use cmtp_spec::{FieldIndex, binding};
 use cmtp_view::{
     Exchange, HttpRequest, InvalidCause, PeerEvidence, ProofVerdict, Report, SecretNames,
     StatusText, Unproved, printable,
@@ -59,6 +59,11 @@ pub(super) fn text(verdict: &ProofVerdict, exchange: &Exchange, style: Style) ->
     }
     lines.extend(HttpRequest::of(message).map(|request| request.to_string()));
     lines.extend(replay.door().map(|door| door.to_string()));
+    let user = message.links.get(1).and_then(|it| it.layer()?.literal(binding::LOGIN_USER));
+    let user = user.filter(|_| attestation.is_none());
+    lines.extend(
+        user.map(|it| format!("the node says that the caller logged in as {}", printable(it))),
+    );
     let target = message.origin().and_then(|origin| origin.text(FieldIndex::TARGET));
     lines.push(format!("target {}", target.map_or_else(|| "withheld".to_owned(), printable)));
     lines.extend(exchange.caveats().into_iter().map(|it| style.paint(Paint::Yellow, it)));

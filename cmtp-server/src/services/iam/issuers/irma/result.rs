@@ -50,6 +50,7 @@ pub(in crate::services::iam::issuers) fn verify<'a>(
                 let grant_seconds = Some(irma.settings.grant_seconds);
                 let providers = vec![irma.settings.name.clone()];
                 attested.get_or_insert_default().merge(Attested {
+                    users: Vec::new(),
                     subject,
                     grant_seconds,
                     providers,

@@ -129,7 +129,10 @@ fn issuers(server: &Server, schedule: FetchSchedule) -> Issuers {
     );
     let settings = Config::from_toml(&text).unwrap().issuers.remove(0);
     let source = Arc::new(Source::open("corp", &settings.jwks, schedule).unwrap());
-    Issuers { oidc: vec![Issuer { settings, source, device: None }], irma: Vec::new() }
+    Issuers {
+        oidc: vec![Issuer { options: Default::default(), settings, source, device: None }],
+        irma: Vec::new(),
+    }
 }
 
 fn check(issuers: &Issuers, seed: u8, kid: &str) -> Result<(), IssuerError> {

@@ -41,7 +41,7 @@ pub(super) struct Filter {
     /// Only requests from this caller: a whole DID, or the part that a line shows.
     #[arg(long, value_name = "DID")]
     caller: Option<String>,
-    /// Only requests that a shared door sent for this user, such as corp/ada.
+    /// Only requests of this user of a shared door or a login, such as corp/ada.
     #[arg(long, value_name = "ID")]
     user: Option<String>,
     /// Only requests forwarded to or from this peer. --target then also matches the peer's targets.
@@ -138,7 +138,9 @@ impl Filter {
 
     fn matches_user(&self, request: &Request) -> Option<bool> {
         let Some(user) = &self.user else { return Some(true) };
-        request.origin().map(|_| request.user().as_ref() == Some(user))
+        request
+            .origin()
+            .map(|_| request.user().is_some_and(|all| all.split(' ').any(|it| it == user)))
     }
 
     fn matches_peer(&self, request: &Request) -> Option<bool> {

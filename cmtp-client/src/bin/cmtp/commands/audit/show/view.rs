@@ -83,7 +83,12 @@ impl View<'_> {
             ("time", Some(value::time(request.time))),
             ("id", Some(value::message_id(request.entry.message_id))),
             ("caller", request.caller().map(|did| named(request.name.as_deref(), did))),
-            ("user", request.user().map(|user| format!("{user}, according to the door"))),
+            (
+                "user",
+                request
+                    .user()
+                    .map(|user| format!("{user}, according to {}", request.user_source())),
+            ),
             ("forward", peer),
             ("method", request.method().map(str::to_owned)),
             ("opcode", opcode.filter(|_| request.target.is_none())),

@@ -2,10 +2,12 @@
 //! read it.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::{fs, io};
 
 use cmtp_client::{Existing, write_whole};
+
+use crate::child;
 
 /// An HTML file of mode 0600 that redirects to the link. Dropping it removes the file.
 pub(crate) struct Launcher(PathBuf);
@@ -25,7 +27,7 @@ impl Launcher {
         );
         write_whole(&launcher.0, page.as_bytes(), Existing::Keep)?;
         // Without a browser, the user opens the link that the terminal shows.
-        let _opened = Command::new(OPENER)
+        let _opened = child::command(OPENER)
             .arg(&launcher.0)
             .stdin(Stdio::null())
             .stdout(Stdio::null())

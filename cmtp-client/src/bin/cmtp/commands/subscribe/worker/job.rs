@@ -7,6 +7,7 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process_gro
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStderr, Command};
 
+use crate::child;
 use crate::terminal::{printable, say};
 
 /// Runs `command` with `input`. If it fails, returns the reason: its last line on standard error,
@@ -19,7 +20,7 @@ pub(super) async fn run(
     input: Vec<u8>,
 ) -> anyhow::Result<Option<String>> {
     let group = ProcessGroup::new().context("can't start sh")?;
-    let mut shell = Command::new("sh");
+    let mut shell = Command::from(child::command("sh"));
     shell.args(["-c", command]).env("CMTP_EVENT", event.to_string());
     shell.stdin(Stdio::piped()).stderr(Stdio::piped()).process_group(group.id.as_raw_pid());
     let mut shell = shell.spawn().context("can't start sh")?;
@@ -66,7 +67,7 @@ struct ProcessGroup {
 
 impl ProcessGroup {
     fn new() -> anyhow::Result<Self> {
-        let mut watchdog = Command::new("sh");
+        let mut watchdog = Command::from(child::command("sh"));
         watchdog.args(["-c", WATCHDOG, "cmtp-watchdog"]).process_group(0);
         let watchdog =
             watchdog.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;

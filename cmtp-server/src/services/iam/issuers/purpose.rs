@@ -1,0 +1,96 @@
+//! The purpose of a provider's token, and its user. A token serves either a login or a shared door.
+
+use cmtp_codec::http::DoorUser;
+use serde_json::{Map, Value};
+
+use super::claims::find;
+use super::error::{IssuerError, IssuerRefusal};
+use crate::config::{IssuerOptions, IssuerSettings};
+
+/// The rules of one provider.
+#[derive(Clone, Copy)]
+pub(super) struct Purpose<'a> {
+    pub(super) settings: &'a IssuerSettings,
+    pub(super) options: &'a IssuerOptions,
+}
+
+impl Purpose<'_> {
+    /// [ISS-25] Checks that a verified token is one for a login.
+    pub(super) fn check_login(self, claims: &Map<String, Value>) -> Result<(), IssuerRefusal> {
+        if self.options.is_for_door {
+            return Err(IssuerError::Purpose
+                .with_detail("the issuer has door = true, so it is not for logins"));
+        }
+        self.check_client(claims)?;
+        self.check_groups(claims)
+    }
+
+    /// [DOR-17] Checks that a verified token is one for a shared door.
+    pub(super) fn check_door(
+        self,
+        claims: &Map<String, Value>,
+        has_device_flow: bool,
+    ) -> Result<(), IssuerRefusal> {
+        if self.options.is_for_door {
+            if !self.options.clients.is_empty() {
+                self.check_client(claims)?;
+            }
+        } else if self.check_client(claims).is_ok() && (has_device_flow || is_id_token(claims)) {
+            return Err(IssuerError::Purpose.with_detail(
+                "this is a token for a login; send an access token, or ask the operator for an [[issuer]] with door = true",
+            ));
+        }
+        self.check_groups(claims)
+    }
+
+    /// Returns the settings for a shared door, where a token lasts until its `exp` by default.
+    pub(super) fn at_door(self) -> IssuerSettings {
+        let max_age = if self.options.has_max_age { self.settings.max_age } else { u64::MAX };
+        IssuerSettings { max_age, ..self.settings.clone() }
+    }
+
+    /// Returns the user, such as `corp/ada`, or `None` if the token names none.
+    pub(super) fn user(self, claims: &Map<String, Value>) -> Option<DoorUser> {
+        let name = find(claims, self.user_claim())?.as_str()?;
+        Some(DoorUser::of(&self.settings.name, name)).filter(|user| DoorUser::is_id(&user.id))
+    }
+
+    pub(super) fn user_claim(&self) -> &str {
+        self.options.user_claim.as_deref().unwrap_or("sub")
+    }
+
+    fn check_client(self, claims: &Map<String, Value>) -> Result<(), IssuerRefusal> {
+        let is_ours = |client: &str| {
+            client == self.settings.audience || self.options.clients.iter().any(|it| it == client)
+        };
+        match CLIENT_CLAIMS.iter().find_map(|name| Some((name, claims.get(*name)?))) {
+            Some((name, client)) if !client.as_str().is_some_and(is_ours) => {
+                Err(IssuerError::Client.with_detail(format_args!(
+                    "{name} is {client}; to accept it, list it under clients"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A user whose groups are missing would evade the policies that forbid one of them.
+    fn check_groups(self, claims: &Map<String, Value>) -> Result<(), IssuerRefusal> {
+        let required = self.settings.groups.as_ref().filter(|_| self.options.requires_groups);
+        match required.filter(|path| find(claims, path).is_none_or(Value::is_null)) {
+            Some(path) => Err(IssuerError::Groups
+                .with_detail(format_args!("{path} is missing, and require-groups is set"))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// No claim marks every ID token, so this knows those of OpenID Connect, Keycloak and Cognito.
+fn is_id_token(claims: &Map<String, Value>) -> bool {
+    let has = |name: &str, value: &str| claims.get(name).is_some_and(|it| it == value);
+    ["nonce", "at_hash", "c_hash"].iter().any(|name| claims.contains_key(*name))
+        || has("typ", "ID")
+        || has("token_use", "id")
+}
+
+/// The client's claim in OpenID Connect, RFC 9068, Entra ID's version 1 and Okta.
+const CLIENT_CLAIMS: [&str; 4] = ["azp", "client_id", "appid", "cid"];

@@ -1,0 +1,158 @@
+//! The purpose and the lifetime of tokens, and the settings that an operator changes later.
+
+use std::fs;
+
+use cmtp_tests::OutputExt;
+use cmtp_tests::issuer::{issuer, keys_of, sign};
+use cmtp_tests::witness::until;
+use serde_json::{Value, json};
+
+use super::super::client::Call;
+use super::super::scene::{SHOP, Scene};
+use super::{DoorState, OPERATOR, STAFF, Shared, claims, token, with};
+
+/// Returns a request of `corp/ada` whose token also has the claims `more`.
+fn call_with(more: Value) -> Call {
+    let mut all = claims("ada", &["staff"]);
+    all.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    with(&sign(1, &all), "GET /")
+}
+
+/// Appends a line to the provider's table, and waits until `call` gets `status`.
+fn configure(shared: &Shared, line: &str, call: &Call, status: u16) {
+    let file = shared.state.file("door.toml");
+    fs::write(&file, fs::read_to_string(&file).unwrap() + line + "\n").unwrap();
+    until("the door reloads", || (call.to(&shared.door).status() == status).then_some(()));
+    shared.scene.upstream.take();
+}
+
+#[test]
+fn a_login_token_is_no_password() {
+    // [DOR-17]
+    let shared = Shared::new(STAFF, &[]);
+    for marker in [
+        json!({ "nonce": "n" }),
+        json!({ "typ": "ID" }),
+        json!({ "at_hash": "h", "azp": "cmtp-node-1" }),
+    ] {
+        assert!(shared.rejects(&call_with(marker), 401).contains("door = true"));
+    }
+    // Older versions of Keycloak copy the nonce into an application's access token.
+    let of_application = call_with(json!({ "nonce": "n", "azp": "web" }));
+    shared.passes(&of_application);
+    configure(&shared, "door = true", &call_with(json!({ "nonce": "n" })), 200);
+    configure(&shared, "clients = [\"mobile\"]", &of_application, 401);
+}
+
+#[test]
+fn an_access_token_lasts_until_it_expires() {
+    // [DOR-10]
+    let shared = Shared::new(STAFF, &[]);
+    let now = claims("", &[])["iat"].as_u64().unwrap();
+    let old = call_with(json!({ "iat": now - 7200 }));
+    shared.passes(&old);
+    configure(&shared, "max-age = 3600", &old, 401);
+    assert_eq!(old.to(&shared.door).header("www-authenticate"), "Bearer error=\"invalid_token\"");
+}
+
+#[test]
+fn a_removed_provider_ends_its_tokens_and_streams() {
+    let shared = Shared::new(STAFF, &[]);
+    let ada = token("ada", &["staff"]);
+    let stream = shared.stream(&ada);
+    let file = shared.state.file("door.toml");
+    fs::write(&file, "[[issuer").unwrap();
+    until("the door reports the file", || shared.door.log().contains("stay in use").then_some(()));
+    shared.passes(&with(&ada, "GET /"));
+    fs::write(&file, "").unwrap();
+    stream.client.assert_broken();
+    shared.rejects(&with(&ada, "GET /"), 401);
+}
+
+#[test]
+fn a_user_cannot_pass_as_anonymous_with_their_token() {
+    // [DOR-18]
+    let shared = Shared::new(
+        r#"permit (principal == Persona::"anonymous", action, resource);"#,
+        &["--anonymous"],
+    );
+    let mallory = token("mallory", &[]);
+    for first in ["x", "Bearer x"] {
+        let call = with(&mallory, "GET /").header("proxy-authorization", first);
+        assert!(shared.rejects(&call, 403).contains("corp/mallory"));
+    }
+    for value in [format!("JWT {mallory}"), format!("Bearer \"{mallory}\"")] {
+        shared.rejects(&Call::new("GET /").header("authorization", &value), 401);
+    }
+    shared.passes(&with("a token of the API", "GET /"));
+}
+
+#[test]
+fn a_removed_user_is_rejected_until_added_again() {
+    // [TEM-9]
+    let shared = Shared::new(&format!("{STAFF}{OPERATOR}"), &[]);
+    let ada = token("ada", &["staff"]);
+    let stream = shared.stream(&ada);
+    shared.scene.node.cmtpd(&["member", "remove", "corp/ada"]).succeeded();
+    stream.client.assert_broken();
+    assert!(shared.rejects(&with(&ada, "GET /"), 403).contains("removed"));
+    shared.passes(&with(&token("bob", &["staff"]), "GET /"));
+    shared.scene.node.cmtpd(&["member", "add", "corp/ada"]).succeeded();
+    shared.passes(&with(&ada, "GET /"));
+    shared.scene.audit();
+}
+
+#[test]
+fn the_api_gets_the_user_of_a_login_too() {
+    // [ISS-26]
+    let state = DoorState::new("shop");
+    let [jwks, file] = ["jwks", "token"].map(|it| state.file(it).to_str().unwrap().to_owned());
+    fs::write(&jwks, keys_of(1)).unwrap();
+    fs::write(&file, token("ada", &["staff"])).unwrap();
+    let scene =
+        Scene::with_policy(&format!("{}bind = \"none\"\n{SHOP}", issuer(&jwks)), STAFF, &[]);
+    scene.home.cmtp(["login", &scene.node.url(""), "--yes", "--outside", &file]).succeeded();
+    scene.home.cmtp(["call", &scene.node.url("0xS:shop")]).succeeded();
+    assert_eq!(scene.upstream.take_one().header("cmtp-user"), "corp/ada");
+}
+
+#[test]
+fn a_key_for_an_unknown_api_is_rejected() {
+    let state = DoorState::new("shop");
+    state.add_key("ada", &[]);
+    let mut add = std::process::Command::new(cmtp_tests::binary("cmtpd"));
+    add.args(["door", "key", "add", "bob", "--for", "shpo", "--state"]).arg(state.file(""));
+    assert!(add.output().unwrap().exited(1).err().contains("only for shop"));
+    assert!(!state.file("shpo").exists());
+}
+
+#[test]
+fn an_expired_certificate_is_reported() {
+    let (shared, state) = (Shared::new("", &[]), DoorState::new("shop"));
+    let mut parameters = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+    parameters.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    let key = rcgen::KeyPair::generate().unwrap();
+    let pem = |label, der: &[u8]| {
+        format!(
+            "-----BEGIN {label}-----\n{}\n-----END {label}-----\n",
+            data_encoding::BASE64.encode(der)
+        )
+    };
+    fs::write(
+        state.file("cert.pem"),
+        pem("CERTIFICATE", parameters.self_signed(&key).unwrap().der()),
+    )
+    .unwrap();
+    fs::write(state.file("key.pem"), pem("PRIVATE KEY", &key.serialize_der())).unwrap();
+    let address = format!("127.0.0.1:{}", cmtp_tests::reserve_port());
+    let door = state.start(&shared.scene.node, &["--http", &address]);
+    until("the door warns", || door.log().contains("expired at 2020-01-01").then_some(()));
+    let page = |path| Call::new(path).try_to(&address).unwrap().text();
+    assert!(page("GET /healthz").contains("warning: the certificate"));
+    let metrics = page("GET /metrics");
+    assert!(
+        metrics.contains("certificate_current 0")
+            && metrics.contains("timestamp_seconds 1577836800"),
+        "{metrics}"
+    );
+}

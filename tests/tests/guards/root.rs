@@ -1,0 +1,112 @@
+//! Commands that root runs on the directory of a service user, who has planted links there.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use cmtp_tests::{Node, OutputExt, binary, stdout_of};
+
+const USER: u32 = 65_534;
+
+struct Machine {
+    folder: tempfile::TempDir,
+}
+
+impl Machine {
+    /// Creates the user's `data` and `state`, and `root/secret`, which only root can reach.
+    fn new() -> Self {
+        let machine = Self { folder: tempfile::tempdir().unwrap() };
+        fs::set_permissions(machine.path(""), fs::Permissions::from_mode(0o755)).unwrap();
+        fs::create_dir(machine.path("data")).unwrap();
+        Node::start_in(&machine.path("data"), "", &[]).kill();
+        machine.run("door key add first --for shop --state state").succeeded();
+        let owner = format!("{USER}:{USER}");
+        stdout_of(
+            Command::new("chown")
+                .args(["-R", &owner, "data", "state"])
+                .current_dir(machine.path("")),
+        );
+        fs::create_dir(machine.path("root")).unwrap();
+        fs::set_permissions(machine.path("root"), fs::Permissions::from_mode(0o700)).unwrap();
+        fs::write(machine.path("root/secret"), "secret").unwrap();
+        machine
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn plant(&self, link: &str, target: &str) {
+        let _missing = fs::remove_file(self.path(link));
+        symlink(self.path(target), self.path(link)).unwrap();
+        lchown(self.path(link), Some(USER), Some(USER)).unwrap();
+    }
+
+    fn run(&self, line: &str) -> Output {
+        let mut command = Command::new(binary("cmtpd"));
+        command
+            .args(line.split(' '))
+            .current_dir(self.path(""))
+            .env("CMTPD_DATA", self.path("data"));
+        command.output().unwrap()
+    }
+
+    #[track_caller]
+    fn assert_untouched(&self) {
+        assert_eq!(fs::read_to_string(self.path("root/secret")).unwrap(), "secret");
+        assert_eq!(fs::read_dir(self.path("root")).unwrap().count(), 1);
+        assert_eq!(owner(&self.path("root")), 0);
+    }
+}
+
+fn owner(path: &Path) -> u32 {
+    path.metadata().unwrap().uid()
+}
+
+#[test]
+fn no_command_follows_a_planted_link() {
+    let machine = Machine::new();
+    for (link, target, command) in [
+        ("data/online.keys.lock", "root/secret", "keys rotate"),
+        ("state/shop/api-keys.json", "root/new", "door key add second --for shop --state state"),
+        ("data/node.key.offline", "root/secret", "keys export-root exported --no-passphrase"),
+        ("state/other", "root", "door policy --for other --state state"),
+        ("state/backup", "root", "backup state/backup"),
+    ] {
+        machine.plant(link, target);
+        machine.run(command);
+        machine.assert_untouched();
+        fs::remove_file(machine.path(link)).unwrap();
+    }
+    machine.plant("data/notes", "root/secret");
+    machine.run("backup monday").succeeded();
+    assert!(!machine.path("monday/notes").exists());
+}
+
+#[test]
+fn a_node_that_root_starts_runs_as_the_owner() {
+    let machine = Machine::new();
+    let node = Node::start_in(&machine.path("data"), "", &[]);
+    let tasks = fs::read_dir(format!("/proc/{}/task", node.id())).unwrap();
+    for status in tasks.filter_map(|task| fs::read_to_string(task.ok()?.path().join("status")).ok())
+    {
+        assert!(status.contains(&format!("Uid:\t{USER}\t{USER}\t0\t{USER}")), "{status}");
+    }
+}
+
+#[test]
+fn the_operators_own_files_may_be_private() {
+    let machine = Machine::new();
+    fs::write(machine.path("root/node.toml"), "").unwrap();
+    for command in [
+        "keys export-root root/root.key --no-passphrase",
+        "keys rotate --root root/root.key --config root/node.toml",
+        "backup root/monday",
+        "restore root/monday --root root/root.key",
+    ] {
+        machine.run(command).succeeded();
+    }
+    let owners = ["root/root.key", "root/monday/online.keys", "data/online.keys"];
+    assert_eq!(owners.map(|it| owner(&machine.path(it))), [0, USER, USER]);
+}

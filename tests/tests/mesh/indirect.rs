@@ -1,0 +1,83 @@
+//! The targets that a forwarded request reaches without naming them, and a peer's API through a door.
+
+use std::fs;
+
+use cmtp_codec::Field;
+use cmtp_spec::{Status, Step};
+use cmtp_tests::OutputExt;
+use cmtp_tests::door::ApiDoor;
+use cmtp_tests::mesh::{Counter, Mesh};
+
+use crate::restore::post;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forwarders_forbid_holds_for_keys_paths_feeds_and_methods() {
+    // [MSH-28]
+    let counter = Counter::start();
+    let mesh = Mesh::with_bank(&(counter.api("orders") + "peers = true\n")).await;
+    let forbid = |inner: &str| {
+        format!("forbid (principal, action, resource in Fqmn::\"{}\");\n", mesh.target(inner))
+    };
+    let policies = ["0xS:0x001:limit", "0xS:orders:admin", "0xA:token:mint"].map(forbid).concat();
+    fs::write(mesh.shop.data().join("policies/limits.cedar"), policies).unwrap();
+    mesh.until_status("0xS:0x001:limit", Status::FORBIDDEN).await;
+    let with = |inner, name, value| mesh.request(inner).field(Field::new(name, value).unwrap());
+    for request in [
+        with("0xSW:0x001", "verb", "batch").body(r#"[{"key": "limit", "value": "1"}]"#),
+        with("0xS:orders:admin/users", "http-path", "/admin%2Fusers"),
+        mesh.request("0xS:orders:ADMIN"),
+        mesh.request("0xE:0xS:0x001:limit"),
+        mesh.request("0xAW:token").body(r#"{"mint": {}}"#),
+    ] {
+        let answer = mesh.send(request).await;
+        assert_eq!(
+            (answer.status(), answer.refused_at()),
+            (Status::FORBIDDEN, Some(Step::FORWARD))
+        );
+    }
+    let other = with("0xSW:0x001", "verb", "batch").body(r#"[{"key": "Limit", "value": "1"}]"#);
+    assert!(mesh.send(other).await.is_success());
+    let explain =
+        ["policy", "explain", "--as", &mesh.ada.did, "--target", &mesh.target("0xS:orders:ADMIN")];
+    mesh.shop.cmtpd(&explain).exited(1);
+    let warnings = mesh.shop.cmtpd(&["policy", "check"]).succeeded().err();
+    assert_eq!(warnings.matches("a name that the peer resolves").count(), 3, "{warnings}");
+    let data = mesh.shop.data().to_str().unwrap();
+    mesh.ada
+        .cmtp(["audit", "verify", data, "--pin", &mesh.shop.did, "--policies", "journal"])
+        .succeeded();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_http_client_reaches_the_api_of_a_peer() {
+    let counter = Counter::start();
+    let mesh = Mesh::with_bank(&(counter.api("orders") + "peers = true\n")).await;
+    let mut command = mesh.ada.command();
+    command.args(["door", &mesh.shop.url(""), "--token", &mesh.token, "--for", "@bank/orders"]);
+    let door = ApiDoor::spawn(command.args(["--write", "@bank/0xS:orders:**"]));
+    assert_eq!((post(&door, "paid"), counter.count("paid")), (200, 1));
+    let proof = mesh.ada.cmtp(["proofs", "--last"]).succeeded().out();
+    let shown = mesh.ada.cmtp(["verify", proof.trim(), "--peer", &mesh.bank.did]).succeeded().out();
+    assert!(shown.contains("POST orders/pay"), "{shown}");
+    let url = mesh.shop.url("@bank/orders/v1/pay");
+    let advice =
+        mesh.ada.cmtp(["call", &url, "-X", "POST", "--token", &mesh.token]).exited(2).err();
+    assert!(advice.contains("0xSW:orders:v1:pay"), "{advice}");
+}
+
+#[test]
+fn peer_set_changes_one_option() {
+    let (node, bank) = (cmtp_tests::Node::start(""), cmtp_tests::Home::new());
+    let url = format!("cmtp://{}@127.0.0.1:1", bank.did);
+    let options =
+        ["--callers", "buyers", "--vouch", "buyers", "--read", "0xS:rates", "--group", "staff"];
+    node.cmtpd(&[&["peer", "add", "bank", &url], &options[..]].concat()).succeeded();
+    let files = || {
+        ["peer.toml", "permit.cedar"]
+            .map(|it| fs::read_to_string(node.data().join("peers/bank").join(it)).unwrap())
+    };
+    let before = files();
+    node.cmtpd(&["peer", "set", "bank", "--address", "127.0.0.1:2"]).succeeded();
+    assert_eq!(files(), before.map(|it| it.replace("127.0.0.1:1", "127.0.0.1:2")));
+    node.cmtpd(&["peer", "set", "other", "--read", "0xS:a"]).exited(1);
+}
