@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 ///
 /// hyper decodes every head that it can read before any is handled, and header compression makes
 /// one of 64 KiB as short as 2 KiB. With pacing, a rejected request is gone before many more are
-/// decoded. A client that reads nothing can start no more requests.
+/// decoded.
 pub(super) struct Paced<'a, S> {
     stream: S,
     /// Set by [`in_turns`].
@@ -21,7 +21,6 @@ pub(super) struct Paced<'a, S> {
     heads: Heads,
     /// Bytes that were read after the last head of a turn.
     held: Bytes,
-    is_write_blocked: bool,
 }
 
 /// A scanner of frames, which counts those that begin a head.
@@ -38,17 +37,7 @@ impl<'a, S> Paced<'a, S> {
     pub(super) const fn new(stream: S, preface: usize, is_new_turn: &'a AtomicBool) -> Self {
         let heads =
             Heads { allowed: PER_TURN, header: [0; FRAME_HEADER_SIZE], filled: 0, skip: preface };
-        Self { stream, is_new_turn, heads, held: Bytes::new(), is_write_blocked: false }
-    }
-
-    /// Notes the result of a write. A slow reader gets a turn whenever it makes room.
-    fn wrote<T>(&mut self, result: Poll<T>, context: &Context<'_>) -> Poll<T> {
-        if self.is_write_blocked && result.is_ready() {
-            self.heads.allowed = PER_TURN;
-            context.waker().wake_by_ref();
-        }
-        self.is_write_blocked = result.is_pending();
-        result
+        Self { stream, is_new_turn, heads, held: Bytes::new() }
     }
 }
 
@@ -94,13 +83,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Paced<'_, S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if !this.is_write_blocked && this.is_new_turn.swap(false, Ordering::Relaxed) {
+        if this.is_new_turn.swap(false, Ordering::Relaxed) {
             this.heads.allowed = PER_TURN;
         }
         if this.heads.allowed == 0 {
-            if !this.is_write_blocked {
-                context.waker().wake_by_ref();
-            }
+            context.waker().wake_by_ref();
             return Poll::Pending;
         }
         if !this.held.is_empty() {
@@ -123,8 +110,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Paced<'_, S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let result = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.wrote(result, context)
+        Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
     fn poll_write_vectored(
@@ -132,8 +118,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Paced<'_, S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let result = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
-        self.wrote(result, context)
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -157,7 +142,7 @@ const HEADERS: u8 = 0x01;
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+    use tokio::io::AsyncReadExt;
 
     use super::*;
 
@@ -187,20 +172,5 @@ mod tests {
             assert_eq!([turns[0].len(), turns[1].len()], [3 + FIRST_TURN, TURN]);
             assert_eq!(turns.concat(), sent);
         }
-    }
-
-    #[test]
-    fn a_client_gets_no_turn_until_it_reads() {
-        let ((mut client, server), turn) = (duplex(4096), AtomicBool::new(false));
-        let sent = client.write_all(&REQUEST.repeat(3 * PER_TURN)).now_or_never();
-        assert!(matches!(sent, Some(Ok(()))));
-        let mut paced = Paced::new(server, 0, &turn);
-        assert_eq!(readable(&mut paced, 4096).len(), FIRST_TURN);
-        assert!(paced.write_all(&[0; 8192]).now_or_never().is_none());
-        turn.store(true, Ordering::Relaxed);
-        assert_eq!(readable(&mut paced, 4096).len(), 0);
-        readable(&mut client, 4096);
-        assert!(paced.write_all(&[0; 8192]).now_or_never().is_none());
-        assert_eq!(readable(&mut paced, 4096).len(), TURN);
     }
 }
