@@ -112,22 +112,42 @@ impl Readings {
         decide: impl Fn(&Fqmn) -> Arc<Decision>,
     ) -> Option<(Fqmn, Arc<Decision>)> {
         let decided = |reading: Fqmn| (decide(&reading), reading);
-        let exceptions =
-            iter::once(target).chain(&self.required).filter(|_| self.is_path).flat_map(|reading| {
-                let permits = decide(reading);
-                let named = permits
-                    .policies
-                    .iter()
-                    .filter(|_| permits.is_allowed)
-                    .flat_map(|id| policies.resources_of(id));
-                named.flat_map(|name| self.respelled(reading, name)).collect::<Vec<_>>()
-            });
+        let exceptions = self.exceptions(target, policies, &decide);
         let mut required = self.required.iter().cloned().chain(exceptions).map(decided);
         let mut folded = self.folded.iter().cloned().map(decided);
         let denied = required.find(|(it, _)| !it.is_allowed);
         denied
             .or_else(|| folded.find(|(it, _)| it.is_forbidden()))
             .map(|(it, reading)| (reading, it))
+    }
+
+    /// Returns the spellings in which the satisfied permits name the request. Another permit may allow
+    /// such a spelling, and have exceptions too.
+    fn exceptions(
+        &self,
+        target: &Fqmn,
+        policies: &Policies,
+        decide: impl Fn(&Fqmn) -> Arc<Decision>,
+    ) -> Vec<Fqmn> {
+        let mut found = Vec::new();
+        if !self.is_path {
+            return found;
+        }
+        let add = |reading: &Fqmn, found: &mut Vec<Fqmn>| {
+            let permits = decide(reading);
+            let ids = permits.policies.iter().filter(|_| permits.is_allowed);
+            for name in ids.flat_map(|id| policies.resources_of(id)) {
+                let respelled = self.respelled(reading, name).filter(|it| !found.contains(it));
+                found.extend(respelled);
+            }
+        };
+        iter::once(target).chain(&self.required).for_each(|reading| add(reading, &mut found));
+        let mut next = 0;
+        while let Some(reading) = found.get(next).cloned() {
+            add(&reading, &mut found);
+            next += 1;
+        }
+        found
     }
 
     /// Returns `reading` as a policy that names the resource `name` spells it, if it is below that
