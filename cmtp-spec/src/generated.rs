@@ -1138,6 +1138,8 @@ pub mod binding {
     pub const DOOR_USER: &str = "door-user";
     /// Attribute of a grant, and literal private field of an admit layer: the account at an identity provider with which the caller logged in.
     pub const LOGIN_USER: &str = "login-user";
+    /// Attribute of a door's user: the claim of their token that names them, unless it is `sub`.
+    pub const USER_CLAIM: &str = "user-claim";
     /// Literal public field of a dispatch layer: the policies that decided on a door's user.
     pub const USER_POLICIES: &str = "user-policies";
     /// Header with the id of a door's user in a request to an HTTP service.

@@ -210,7 +210,7 @@ fn proofs_are_listed_and_found() {
     hostile[start..start + 6].copy_from_slice(b"\x1b[2J\na");
     fs::write(name("2.cmtp"), hostile).unwrap();
     fs::write(name("3.cmtp"), "text").unwrap();
-    let marked = ["200 incomplete", "200 damaged", r"/a?\u{1b}[2J\na", "  damaged"];
+    let marked = ["200 incomplete", "0xS:shop:a  200 damaged", "  damaged"];
     scene.cmtp("proofs").expect(0, &marked).lacks(&["\x1b"]);
     for (options, index) in [
         ("--last", 4),

@@ -44,6 +44,11 @@ impl User {
         &self.id
     }
 
+    /// Returns the value of an attribute.
+    pub fn attribute(&self, name: &str) -> Option<&str> {
+        self.subject.attributes.get(name).map(String::as_str)
+    }
+
     pub(crate) const fn subject(&self) -> &Subject {
         &self.subject
     }

@@ -204,6 +204,13 @@ impl Admission {
         self.denied = None;
     }
 
+    /// Returns whether the caller was admitted as a door, or is one that was rejected.
+    pub(crate) fn is_from_door(&self, origin: &Layer) -> bool {
+        let is_enrolled =
+            || self.policies.policies().doors().iter().any(|it| it.door == origin.actor);
+        self.outcome.as_ref().map_or_else(|_| self.token_accepted && is_enrolled(), |it| it.is_door)
+    }
+
     /// Returns the user that a door names, or else the account with which the caller logged in.
     pub(crate) fn user(&self, origin: &Layer) -> Option<String> {
         if self.was_door || self.outcome.as_ref().is_ok_and(|it| it.is_door) {

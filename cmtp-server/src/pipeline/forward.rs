@@ -98,11 +98,13 @@ impl Exchange<'_, '_> {
                     format!("{} is not a peer that you may call through this node", target.peer);
                 Refusal::new(Status::FORBIDDEN, detail)
             })?;
-        if admitted.is_door
-            || !self.secrets.is_empty()
-            || !matches!(DoorUser::read(origin), Ok(None))
-        {
-            let detail = "a request with secret headers or a door's user cannot be forwarded";
+        if let Some((name, _)) = self.secrets.iter().next() {
+            let detail =
+                format!("a request with secret headers cannot be forwarded; remove {name}");
+            return Err(Refusal::new(Status::BAD_REQUEST, detail));
+        }
+        if admitted.is_door || !matches!(DoorUser::read(origin), Ok(None)) {
+            let detail = "a request with a door's user cannot be forwarded";
             return Err(Refusal::new(Status::BAD_REQUEST, detail));
         }
         // [MSH-28] A forwarder MUST authorize each target that the request reaches at the peer.

@@ -42,6 +42,7 @@ impl Exchange<'_, '_> {
             request.name_user(admitted.policy_caller.user());
             self.authorize(admitted, target, http, &readings)?;
             user.map_or(Ok(()), |user| check_not_removed(&self.pipeline.iam.sessions, user))?;
+            user.map_or(Ok(()), |user| self.live.issuers.check_naming(user))?;
             // [DOR-5] A node MUST evaluate the user, for the target and for each reading.
             user.map_or(Ok(()), |user| admitted.access().check_user(user, target, &readings))?;
             // [NAT-6] A deadline is the earlier of the route's time and the origin's `not-after`.

@@ -50,19 +50,27 @@ impl Denials {
         now: u64,
     ) -> Screened {
         let unrecorded = exposed_secret(live, admission, origin);
-        let admitted = admission.outcome.as_ref().ok().filter(|it| it.is_door);
-        let Some((admitted, user)) = admitted.and_then(|it| Some((it, user_of(origin)?))) else {
+        let Some(user) = admission.is_from_door(origin).then(|| user_of(origin)).flatten() else {
             return Screened { unrecorded, ..Screened::default() };
         };
-        let account = Digest::of(&[&admitted.caller.0, user.id().as_bytes()].concat());
+        let account = Digest::of(&[&origin.actor.0, user.id().as_bytes()].concat());
         // [DOR-15] A door's requests count against the quota of their user.
         let payer = Some(Box::new(Payer::of_user(&account, user.id())));
-        let denied = check_not_removed(&iam.sessions, &user)
-            .and_then(|()| check_user(admitted, &user, origin))
-            .err();
+        let denied = match &admission.outcome {
+            Ok(admitted) => check_not_removed(&iam.sessions, &user)
+                .and_then(|()| live.issuers.check_naming(&user))
+                .and_then(|()| check_user(admitted, &user, origin))
+                .err(),
+            // A `forbid` for every principal denies the door itself.
+            Err(refusal) => Some(refusal.clone()),
+        };
         let unrecorded = unrecorded
             .or_else(|| denied.clone().filter(|_| !self.may_record(account, origin, now)));
-        Screened { unrecorded, denied: denied.map(Box::new), payer }
+        Screened {
+            unrecorded,
+            denied: denied.filter(|_| admission.outcome.is_ok()).map(Box::new),
+            payer,
+        }
     }
 
     /// [DOR-16] Charges a denied request to its user, unless their allowance is used up.
@@ -103,14 +111,7 @@ fn exposed_secret(live: &LiveConfig, admission: &Admission, origin: &Layer) -> O
     let detail = format!(
         "the header {name} is secret on this route; send it through a door, which does not store it"
     );
-    Some(
-        admission
-            .outcome
-            .as_ref()
-            .err()
-            .cloned()
-            .unwrap_or_else(|| Refusal::new(Status::BAD_REQUEST, detail)),
-    )
+    Some(Refusal::new(Status::BAD_REQUEST, detail))
 }
 
 /// Maximum size of a body that is read although its user is denied, so that the proof has the

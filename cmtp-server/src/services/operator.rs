@@ -1,7 +1,7 @@
 //! Node status for the operator: `0xI:status` and `0xI:status:sessions`. See
 //! `cmtp-spec/spec/25-node-keys.md`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
@@ -82,6 +82,9 @@ pub struct NodeSession {
     /// The accounts at identity providers with which it was opened, separated by spaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
+    /// If it has no user, the identity providers that gave it groups.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unnamed_at: BTreeSet<String>,
     /// Start time, in seconds since 1970.
     pub begun: u64,
     /// Expiry time, in seconds since 1970.
@@ -136,6 +139,7 @@ impl OperatorService {
             persona: session.persona.to_string(),
             name: self.sessions.with_team(|team| team.name(&session.persona).map(str::to_owned)),
             user: session.user().map(str::to_owned),
+            unnamed_at: session.unnamed_at(),
             begun: session.begun,
             ends: session.ends,
             address: address.map(|address| address.to_canonical()),

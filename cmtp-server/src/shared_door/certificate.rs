@@ -21,10 +21,14 @@ use crate::storage::lock;
 pub struct Certificate {
     chain: PathBuf,
     key: PathBuf,
+    read_file: ReadFile,
     current: Mutex<Arc<CertifiedKey>>,
     /// The error of the last reload.
     trouble: Mutex<Option<String>>,
 }
+
+/// A function that reads a text file of at most the given size.
+type ReadFile = fn(&Path, u64) -> Result<String, TextError>;
 
 impl Certificate {
     /// Loads the files. `chain` begins with the door's own certificate.
@@ -32,14 +36,27 @@ impl Certificate {
     /// # Errors
     /// [`CertificateError`] names the file and the cause.
     pub fn load(chain: PathBuf, key: PathBuf) -> Result<Self, CertificateError> {
-        let current = Mutex::new(Arc::new(read(&chain, &key)?));
-        Ok(Self { chain, key, current, trouble: Mutex::default() })
+        Self::load_with(chain, key, text::read)
+    }
+
+    /// Like [`Certificate::load`], with a function that reads each file, such as with other rights.
+    ///
+    /// # Errors
+    /// [`CertificateError`] names the file and the cause.
+    pub fn load_with(
+        chain: PathBuf,
+        key: PathBuf,
+        read_file: ReadFile,
+    ) -> Result<Self, CertificateError> {
+        let current = Mutex::new(Arc::new(read(&chain, &key, read_file)?));
+        Ok(Self { chain, key, read_file, current, trouble: Mutex::default() })
     }
 
     /// Loads the files again, and returns whether they are in use. Invalid ones change nothing, so a
     /// renewal may replace one file after the other.
     pub(super) fn reload(&self) -> bool {
-        let result = read(&self.chain, &self.key).map_err(|error| error.to_string());
+        let result =
+            read(&self.chain, &self.key, self.read_file).map_err(|error| error.to_string());
         let before = std::mem::replace(&mut *lock(&self.trouble), result.as_ref().err().cloned());
         match result {
             Ok(new) if new.cert == lock(&self.current).cert => {}
@@ -118,16 +135,20 @@ pub enum CertificateError {
     },
 }
 
-fn read(chain_path: &Path, key_path: &Path) -> Result<CertifiedKey, CertificateError> {
+fn read(
+    chain_path: &Path,
+    key_path: &Path,
+    read_file: ReadFile,
+) -> Result<CertifiedKey, CertificateError> {
     let invalid = |path: &Path, cause| CertificateError::Invalid { path: path.to_owned(), cause };
-    let chain = read_pem(chain_path)?;
+    let chain = read_pem(chain_path, read_file)?;
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
     let chain = chain.map_err(|error| invalid(chain_path, format!("invalid PEM: {error}")))?;
     if chain.is_empty() {
         let cause = "there is no certificate in it; expected a line BEGIN CERTIFICATE";
         return Err(invalid(chain_path, cause.to_owned()));
     }
-    let key = read_pem(key_path)?;
+    let key = read_pem(key_path, read_file)?;
     if key.contains("BEGIN ENCRYPTED") || key.contains("Proc-Type: 4,ENCRYPTED") {
         let cause = "the key is encrypted; decrypt it: openssl pkey -in FILE -out key.pem";
         return Err(invalid(key_path, cause.to_owned()));
@@ -148,8 +169,8 @@ fn read(chain_path: &Path, key_path: &Path) -> Result<CertifiedKey, CertificateE
 
 /// Reads a PEM file. It may be indented, as in a YAML file, or joined from files that lack a final
 /// line break.
-fn read_pem(path: &Path) -> Result<String, CertificateError> {
-    let text = text::read(path, FILE_MAX).map_err(|error| match error.fault {
+fn read_pem(path: &Path, read_file: ReadFile) -> Result<String, CertificateError> {
+    let text = read_file(path, FILE_MAX).map_err(|error| match error.fault {
         TextFault::NotText(_) => {
             let cause = "it is not PEM; convert a DER or PKCS #12 file with openssl".to_owned();
             CertificateError::Invalid { path: path.to_owned(), cause }

@@ -114,12 +114,14 @@ impl Authenticator {
         let values = names
             .iter()
             .flat_map(|name| headers.get_all(name))
-            .map(|it| String::from_utf8_lossy(it.as_bytes()));
-        let is_claimed = |value: &str| {
+            .map(|value| basic_credentials(value).unwrap_or_else(|| value.as_bytes().to_vec()));
+        let is_claimed = |value: &[u8]| {
+            let value = String::from_utf8_lossy(value);
             let words = value.split(|it: char| !it.is_ascii_alphanumeric() && !"-_.".contains(it));
-            let mut tokens =
-                words.filter(|it| it.starts_with("ey") && it.contains('.')).enumerate();
-            tokens.any(|(number, token)| {
+            // A JWT's first two parts begin with `{"`, and anything may be glued before it.
+            let tokens =
+                words.flat_map(|word| word.match_indices("eyJ").map(|(at, _)| &word[at..]));
+            tokens.enumerate().any(|(number, token)| {
                 number >= CANDIDATES_MAX || self.issuers.borrow().is_claimed_by(token)
             })
         };
@@ -195,8 +197,7 @@ impl Authenticator {
             })
         };
         let basic = request.headers().get_all(header::AUTHORIZATION).iter();
-        let mut basic =
-            basic.filter_map(|it| BASE64.decode(it.as_bytes().get("Basic ".len()..)?).ok());
+        let mut basic = basic.filter_map(basic_credentials);
         let target = request.uri().path_and_query().map(|target| target.as_str().as_bytes());
         let mut texts = request.headers().values().map(HeaderValue::as_bytes).chain(target);
         match texts.any(has_key) || basic.any(|text| has_key(&text)) {
@@ -260,6 +261,12 @@ impl Authenticator {
         let user = Arc::new(DoorUser::with_id(DoorUser::ANONYMOUS.to_owned()));
         Ok(Identity { user, credential: Credential::None })
     }
+}
+
+/// Returns the decoded name and password of `Basic` authentication.
+fn basic_credentials(value: &HeaderValue) -> Option<Vec<u8>> {
+    let (scheme, encoded) = value.as_bytes().split_at_checked("Basic ".len())?;
+    BASE64.decode(encoded.trim_ascii()).ok().filter(|_| scheme.eq_ignore_ascii_case(b"Basic "))
 }
 
 /// [DOR-11] Removes the door's API keys from `headers`, which must not reach the service.

@@ -63,7 +63,14 @@ fn a_user_is_listed_audited_and_removed_with_all_personas() {
     let proof = bob.cmtp(["verify", bob.file("proof").to_str().unwrap()]).succeeded().out();
     assert!(proof.contains("logged in as corp/bob"), "{proof}");
 
-    assert!(node.cmtpd(&["member", "remove", "corp/ada"]).succeeded().out().contains("2 personas"));
+    let unnamed = Home::new();
+    let groups = json!({ "sub": null, "realm_access": { "roles": ["staff"] } });
+    log_in(&node, &unnamed, "", groups).succeeded();
+    assert!(node.cmtpd(&["member", "remove", "crop/Ada"]).succeeded().err().contains("corp/ada"));
+    let removed = node.cmtpd(&["member", "remove", "corp/ada"]);
+    assert!(
+        removed.succeeded().out().contains("2 personas") && removed.err().contains(&unnamed.did)
+    );
     node.kill();
     node.restart();
     for home in [&first, &second] {
@@ -74,6 +81,9 @@ fn a_user_is_listed_audited_and_removed_with_all_personas() {
     assert!(node.cmtpd(&["member", "list"]).succeeded().out().contains("ada@corp"));
     node.cmtpd(&["member", "add", "corp/ada"]).succeeded();
     log_in(&node, &later, "ada", json!({})).succeeded();
+    assert!(node.cmtpd(&["member", "remove", "ada@corp"]).succeeded().out().contains("1 persona"));
+    log_in(&node, &unnamed, "Zoë", json!({})).succeeded();
+    assert!(node.cmtpd(&["member", "remove", "corp/Zoë"]).succeeded().out().contains("1 persona"));
     bob.cmtp(["audit", "verify", node.data().to_str().unwrap(), "--policies", "journal"])
         .succeeded();
 }
@@ -118,6 +128,7 @@ fn a_backdated_token_of_entra_id_is_new() {
 fn member_add_replaces_nobody_by_accident() {
     let (node, [ada, mallory]) = (Node::start(""), [(); 2].map(|()| Home::new()));
     node.cmtpd(&["member", "add", "ada", &ada.did, "--group", "readers"]).succeeded();
+    node.cmtpd(&["member", "add", "mallory", &mallory.did]).succeeded();
     node.cmtpd(&["member", "remove", &mallory.did]).succeeded();
     for (did, cause) in [(&ada.did, "ada, who is in readers"), (&mallory.did, "was removed")] {
         assert!(node.cmtpd(&["member", "add", "nightly", did]).exited(1).err().contains(cause));

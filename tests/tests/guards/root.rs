@@ -82,6 +82,13 @@ fn no_command_follows_a_planted_link() {
     machine.plant("data/notes", "root/secret");
     machine.run("backup monday").succeeded();
     assert!(!machine.path("monday/notes").exists());
+
+    fs::write(machine.path("sudoers"), "secret").unwrap();
+    fs::set_permissions(machine.path("sudoers"), fs::Permissions::from_mode(0o640)).unwrap();
+    machine.plant("data/notes", "sudoers");
+    lchown(machine.path("data"), None, Some(0)).unwrap();
+    machine.run("backup tuesday").succeeded();
+    assert!(!machine.path("tuesday/notes").exists());
 }
 
 #[test]
@@ -103,10 +110,57 @@ fn the_operators_own_files_may_be_private() {
         "keys export-root root/root.key --no-passphrase",
         "keys rotate --root root/root.key --config root/node.toml",
         "backup root/monday",
+        "journal check --data root/monday",
         "restore root/monday --root root/root.key",
     ] {
         machine.run(command).succeeded();
     }
+    machine.plant("state/cert", "root/secret");
+    for (file, cause) in
+        [("root/secret", "no certificate in it"), ("state/cert", "ermission denied")]
+    {
+        let door = format!("door --state state --listen 127.0.0.1:0 --cert {file} --key {file}");
+        assert!(machine.run(&door).exited(1).err().contains(cause), "{file}");
+    }
     let owners = ["root/root.key", "root/monday/online.keys", "data/online.keys"];
     assert_eq!(owners.map(|it| owner(&machine.path(it))), [0, USER, USER]);
+}
+
+#[test]
+fn a_link_or_a_setting_leads_root_to_no_directory_of_its_own() {
+    let machine = Machine::new();
+    machine.plant("state/link", "root");
+    let config = format!("data = {:?}\n", machine.path("root"));
+    fs::write(machine.path("state/data.toml"), config).unwrap();
+    let config = format!("[policy]\nfolder = {:?}\n", machine.path("root"));
+    fs::write(machine.path("state/policy.toml"), config).unwrap();
+    for file in ["state/data.toml", "state/policy.toml"] {
+        lchown(machine.path(file), Some(USER), Some(USER)).unwrap();
+    }
+    let bank = cmtp_tests::Home::new().did;
+    for command in [
+        "did --data state/link",
+        "did --data state/link/below",
+        "backup state/link/monday",
+        &format!("peer add bank cmtp://{bank}@127.0.0.1:1 --callers a --config state/policy.toml"),
+    ] {
+        assert!(machine.run(command).exited(1).err().contains("ermission denied"), "{command}");
+        machine.assert_untouched();
+    }
+    let mut did = Command::new(binary("cmtpd"));
+    did.args(["did", "--config"]).arg(machine.path("state/data.toml"));
+    assert!(did.output().unwrap().exited(1).err().contains("to confirm, pass --data"));
+    machine.assert_untouched();
+}
+
+#[test]
+fn a_restore_reads_a_backup_as_its_owner() {
+    let machine = Machine::new();
+    machine.run("backup monday").succeeded();
+    machine.plant("monday/notes", "root/secret");
+    machine.run("restore monday --data disk/new").succeeded();
+    assert_eq!(owner(&machine.path("disk/new/online.keys")), USER);
+    assert!(!machine.path("disk/new/notes").exists());
+    assert!(machine.run("restore monday --data root").exited(1).err().contains("give both"));
+    machine.assert_untouched();
 }

@@ -284,14 +284,15 @@ fn root_follows_no_link_among_the_peers_of_another_user() {
         let moved = moved.with_extension(link.extension().unwrap_or_default());
         fs::rename(&link, &moved).unwrap();
         symlink(&moved, &link).unwrap();
-        let (before, error) = (contents(), format!("{name} is a symbolic link"));
-        assert_has(&cmtpd(&node, &replace).exited(1).both(), &[&error]);
-        if moved.is_dir() {
-            assert_has(&cmtpd(&node, "peer remove bank").exited(1).both(), &[&error]);
+        cmtp_tests::stdout_of(Command::new("chown").args(["-R", "0:0"]).arg(&moved));
+        let before = contents();
+        for command in [&replace, "peer remove bank"] {
+            cmtpd(&node, command);
+            assert!(!before.is_empty() && contents() == before, "{name}: {command}");
         }
-        assert!(!before.is_empty() && contents() == before, "{name}");
-        fs::remove_file(&link).unwrap();
-        fs::rename(&moved, &link).unwrap();
+        let _removed = fs::remove_file(&link).and_then(|()| fs::remove_dir_all(data.join("peers")));
+        fs::remove_dir_all(&moved).or_else(|_| fs::remove_file(&moved)).unwrap();
+        cmtpd(&node, &format!("{add} 0xS:a --group buyers")).succeeded();
     }
 
     // The owner's own commands follow links.

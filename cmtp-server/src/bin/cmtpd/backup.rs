@@ -51,7 +51,7 @@ impl Backup {
         let policies = self.data.policies()?;
         let is_provided =
             owner::provide(&self.to).with_context(|| self.to.display().to_string())?;
-        let backed_up = back_up(&directory, &owner::reach(&self.to).path);
+        let backed_up = back_up(&directory, &owner::reach(&self.to));
         if backed_up.is_err() && is_provided {
             let _not_empty = owner::as_operator(|| std::fs::remove_dir(&self.to));
         }

@@ -66,8 +66,9 @@ impl Data {
 
     /// Returns the configuration of `--config`, or else the default one, with this data directory.
     pub(crate) fn config(&self) -> anyhow::Result<Config> {
-        let config = self.foreign_config()?;
+        let mut config = self.foreign_config()?;
         owner::assume(&config.data)?;
+        config.data = owner::reach(&config.data);
         Ok(config)
     }
 
@@ -91,17 +92,22 @@ impl Data {
 
     /// Returns the data directory. Root becomes its owner.
     pub(crate) fn directory(&self) -> anyhow::Result<PathBuf> {
+        let directory = self.path()?;
+        owner::assume(&directory).map(|()| owner::reach(&directory))
+    }
+
+    /// Like [`Data::directory`], but keeps the user.
+    pub(crate) fn path(&self) -> anyhow::Result<PathBuf> {
         let directory = match &self.data {
             Some(data) => cmtp_client::text::path(data)?,
             None => self.read_config()?.data,
         };
-        check_not_joining(&directory)?;
-        owner::assume(&directory).map(|()| directory)
+        check_not_joining(&directory).map(|()| directory)
     }
 
     fn read_config(&self) -> anyhow::Result<Config> {
-        let read = |file| owner::as_operator(|| Config::from_file(file));
-        Ok(self.config.as_deref().map_or_else(|| Ok(Config::default()), read)?)
+        let read = |file| owner::read_config(file, self.data.is_none());
+        self.config.as_deref().map_or_else(|| Ok(Config::default()), read)
     }
 }
 

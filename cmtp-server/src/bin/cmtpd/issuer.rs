@@ -42,7 +42,8 @@ enum Command {
 ///
 /// A token is verified at the current time, and a rejection gives the full reason. Its nonce is
 /// checked only with --persona, which also prints the nonce that the persona must request from the
-/// provider. The token is read from a file or standard input, because other users of this machine
+/// provider. The rules are those of a login, or with `door = true` those of a shared door. The token
+/// is read from a file or standard input, because other users of this machine
 /// can see the command line.
 ///
 /// For an IRMA provider, the command checks that the server has the configured key, accepts the
@@ -96,13 +97,23 @@ impl Check {
             .with_context(|| format!("issuer {name:?}, {}", settings.jwks))?
             .with_options(config.issuer_options.get(name).cloned().unwrap_or_default());
         let now = now()?;
-        let verified = token.map(|token| issuer.judge(&token, self.persona.as_ref(), now));
+        let verified = token.as_ref().map(|token| issuer.judge(token, self.persona.as_ref(), now));
+        let has_device_flow = config.device_flows.contains_key(name);
+        let is_for_door = token.as_ref().map(|it| issuer.is_for_door(it, has_device_flow, now));
+        let is_valid = is_for_door == Some(true) || matches!(verified, Some(Ok(_)));
+        let user = token.filter(|_| is_valid).and_then(|it| issuer.user(&it));
         if self.output.is_json() {
-            print_json(&self.to_json(settings, issuer.keys(), verified.as_ref()))?;
+            let mut json = self.to_json(settings, issuer.keys(), verified.as_ref());
+            (json["user"], json["door"]) = (json!(user), json!(is_for_door));
+            print_json(&json)?;
         } else {
             self.print(settings, issuer.keys(), verified.as_ref())?;
+            user.map_or(Ok(()), |user| print_line(format_args!("  user {user}")))?;
         }
         match verified {
+            Some(Err(rejection)) if is_valid => {
+                bail!("a shared door accepts the token, but a login rejects it: {rejection}")
+            }
             Some(Err(rejection)) => Err(anyhow!("the token is rejected: {rejection}")),
             None if issuer.keys().iter().all(|key| key.trouble.is_some()) => {
                 bail!("issuer {name:?} has no usable key, so all of its tokens are rejected")

@@ -205,7 +205,7 @@ fn main() -> ExitCode {
 }
 
 fn report_error(error: &anyhow::Error) -> ExitCode {
-    let text = error_chain(error).to_string();
+    let text = owner::with_named_paths(error_chain(error));
     note(&text);
     if let Some(hint) = owner::permission_hint().filter(|_| text.contains("ermission denied")) {
         note(hint);

@@ -70,7 +70,7 @@ struct Add {
     /// DID of the persona, as printed by `cmtp id show` [default: that of the member with this name]
     #[arg(value_parser = text::did)]
     did: Option<PublicKey>,
-    /// Use the DID although the team lists it under another name, or as removed.
+    /// Use the DID although the team lists it under another name.
     #[arg(long, requires = "did")]
     replace: bool,
     #[command(flatten)]
@@ -179,7 +179,7 @@ impl Member {
 impl Add {
     fn run(self, directory: &Path) -> anyhow::Result<()> {
         let Profile { name, groups } = self.profile;
-        if user::is_user(&name) {
+        if let Some(name) = user::id(&name).or(user::listed_as(&name, &fetch(directory)?)) {
             ensure!(
                 self.did.is_none() && groups.is_empty(),
                 "a user has no DID, and gets groups from the identity provider"
@@ -251,12 +251,12 @@ impl List {
 
 impl Remove {
     fn run(self, directory: &Path) -> anyhow::Result<()> {
-        if let Who::Name(id) = &self.who
-            && user::is_user(id)
-        {
-            return user::remove(&self.node, directory, id);
-        }
         let members = fetch(directory)?;
+        if let Who::Name(name) = &self.who
+            && let Some(id) = user::id(name).or_else(|| user::listed_as(name, &members))
+        {
+            return user::remove(&self.node, directory, &id);
+        }
         let persona = self.who.resolve(&members)?;
         let member = members.iter().find(|it| it.did == persona);
         // The request has only the DID, so that the name is not journalled again.
@@ -318,7 +318,8 @@ fn check_known(
     } else {
         format!("is in {}", listed(&known.groups))
     };
-    if !is_same && !may_replace {
+    let is_only_blocked = is_removed && known.name.is_none();
+    if !(is_same || may_replace || is_only_blocked) {
         bail!(
             "this DID belongs to {old}, who {state}; to make it {}, pass --replace",
             printable(name)
@@ -332,7 +333,7 @@ fn check_known(
 
 fn who(typed: &str) -> anyhow::Result<Who> {
     let text = text::value(typed);
-    if user::is_user(text) { Ok(Who::Name(text.to_owned())) } else { Who::parse(typed) }
+    user::id(text).map_or_else(|| Who::parse(typed), |id| Ok(Who::Name(id)))
 }
 
 fn fetch(directory: &Path) -> anyhow::Result<Vec<ListedMember>> {
@@ -360,7 +361,7 @@ fn listed(groups: &BTreeSet<String>) -> String {
 
 fn name(typed: &str) -> Result<String, &'static str> {
     let name = text::name(typed);
-    if user::is_user(&name) { Ok(name) } else { messages::check_name(&name).map(|()| name) }
+    user::id(&name).map_or_else(|| messages::check_name(&name).map(|()| name), Ok)
 }
 
 fn lifetime(typed: &str) -> Result<u64, text::BadDuration> {

@@ -4,22 +4,26 @@
 //! links in its directory, so root becomes that user before it opens anything there. It returns to
 //! root only for the files that the operator has named.
 
+mod path;
+
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown};
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use cmtp_server::Config;
 use rustix::fs::{Access, AtFlags, Dir, FileType, Mode, OFlags, access, openat, statat};
+use rustix::io::Errno;
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{
     CapabilitySet, capabilities, set_capabilities, set_thread_groups, set_thread_res_gid,
     set_thread_res_uid,
 };
 
+use crate::owner::path::{controller, has_planted_link, is_open_to};
 use crate::terminal::note;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,19 +32,14 @@ struct User {
     gid: u32,
 }
 
-/// A directory that the operator has named, and a path by which the current user reaches it.
-pub(crate) struct Reachable {
-    pub(crate) path: PathBuf,
-    _open: Option<File>,
-}
-
-/// Becomes the owner of `directory`, if this process is root and the owner is not. Only threads
-/// that start afterwards change too.
+/// Becomes the user who controls `directory`, if this process is root. Only threads that start
+/// afterwards change too.
 pub(crate) fn assume(directory: &Path) -> anyhow::Result<()> {
-    let Some(owner) = owner_of(directory).filter(|it| geteuid().is_root() && *it != ROOT) else {
+    let Some(owner) = geteuid().is_root().then(|| controller(directory)).filter(|it| *it != ROOT)
+    else {
         return Ok(());
     };
-    give_to_owner(directory);
+    give_to(owner, directory);
     switch_to(owner).with_context(|| {
         format!(
             "can't become the owner of {}; run the command as user {}",
@@ -58,45 +57,101 @@ pub(crate) fn as_operator<T>(work: impl FnOnce() -> T) -> T {
     run_as(ROOT, work)
 }
 
-/// Runs `work` as the owner of `directory`, if the command has started as root.
-pub(crate) fn as_owner_of<T>(directory: &Path, work: impl FnOnce() -> T) -> T {
-    run_as(as_operator(|| owner_of(directory)).unwrap_or(ROOT), work)
+/// Runs `work` as the user who controls `path`, if the command has started as root.
+pub(crate) fn as_owner_of<T>(path: &Path, work: impl FnOnce() -> T) -> T {
+    run_as(as_operator(|| controller(path)), work)
 }
 
-/// Runs `work` as the user who controls the node's policy directory.
+/// Runs `read` on a file that the operator has named: as root, unless a user has planted a link.
+pub(crate) fn read_named<T>(file: &Path, read: impl FnOnce() -> T) -> T {
+    let (owner, target) = as_operator(|| (controller(file), fs::metadata(file)));
+    let is_planted = target.is_ok_and(|it| it.uid() != owner.uid);
+    run_as(if is_planted { owner } else { ROOT }, read)
+}
+
+/// Reads the configuration file.
+///
+/// Another user's file must not direct root to a directory of root. `is_data_used` is false if the
+/// command line overrides that setting.
+pub(crate) fn read_config(file: &Path, is_data_used: bool) -> anyhow::Result<Config> {
+    let config = read_named(file, || Config::from_file(file))?;
+    let author = as_operator(|| controller(file));
+    let _first = AUTHOR.set(author);
+    let is_steered = is_data_used && author != ROOT && config.data != Config::default().data;
+    ensure!(
+        !(is_steered && geteuid().is_root() && controller(&config.data) == ROOT),
+        "{} belongs to user {}, but names root's directory {2}; to confirm, pass --data {2}",
+        file.display(),
+        author.uid,
+        config.data.display()
+    );
+    Ok(config)
+}
+
+/// Runs `work` as the user who controls the node's policy directory, or who has chosen it.
 pub(crate) fn in_policy_folder<T>(config: &Config, work: impl FnOnce() -> T) -> T {
     let folder = config.policy_folder();
-    as_owner_of(if folder.starts_with(&config.data) { &config.data } else { &folder }, work)
+    if folder.starts_with(&config.data) {
+        return as_owner_of(&config.data, work);
+    }
+    let owner = Some(as_operator(|| controller(&folder))).filter(|it| *it != ROOT);
+    run_as(owner.or(AUTHOR.get().copied()).unwrap_or(ROOT), work)
 }
 
-/// Lets the current user reach a directory whose parents only root may enter.
-pub(crate) fn reach(directory: &Path) -> Reachable {
-    let is_hidden = ASSUMED.get().is_some() && access(directory, Access::EXISTS).is_err();
-    let open = is_hidden.then(|| as_operator(|| File::open(directory).ok())).flatten();
-    let path = open.as_ref().map(|it| PathBuf::from(format!("/proc/self/fd/{}", it.as_raw_fd())));
-    Reachable { path: path.unwrap_or_else(|| directory.to_owned()), _open: open }
+/// Gives an empty or missing `directory` to the user who controls `source`, so that root does not
+/// copy from there with its own rights.
+pub(crate) fn inherit(directory: &Path, source: &Path) -> anyhow::Result<()> {
+    let owner = controller(source);
+    if !geteuid().is_root() || owner == ROOT || controller(directory) != ROOT {
+        return Ok(());
+    }
+    let created = fs::create_dir_all(parent_of(directory)).and_then(|()| create(directory, owner));
+    created.with_context(|| directory.display().to_string())?;
+    ensure!(
+        controller(directory) != ROOT,
+        "{} belongs to user {}, and {} to root; give both to the node's user",
+        source.display(),
+        owner.uid,
+        directory.display()
+    );
+    Ok(())
+}
+
+/// Returns a path by which the current user reaches `directory`, even if only root may enter its
+/// parents.
+pub(crate) fn reach(directory: &Path) -> PathBuf {
+    let mut reached = REACHED.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some((_, file)) = reached.iter().find(|(known, _)| known == directory) {
+        return descriptor_path(file);
+    }
+    let is_hidden =
+        ASSUMED.get().is_some() && access(directory, Access::EXISTS) == Err(Errno::ACCESS);
+    let open = || (!has_planted_link(directory)).then(|| open_directory(directory).ok()).flatten();
+    match is_hidden.then(|| as_operator(open)).flatten() {
+        Some(file) => descriptor_path(&reached.push_mut((directory.to_owned(), file)).1),
+        None => directory.to_owned(),
+    }
+}
+
+/// Replaces the results of [`reach`] in a message with the operator's paths.
+pub(crate) fn with_named_paths(message: String) -> String {
+    let reached = REACHED.lock().unwrap_or_else(PoisonError::into_inner);
+    reached.iter().rev().fold(message, |message, (named, file)| {
+        message.replace(&*descriptor_path(file).to_string_lossy(), &named.to_string_lossy())
+    })
 }
 
 /// Gives the current user an empty directory at `path`, if only root could create it. Returns whether
 /// it is new. The command that fills it reports any other obstacle.
 pub(crate) fn provide(path: &Path) -> io::Result<bool> {
-    let parent = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
     // In a directory that the user can change, `path` may be their link.
-    let is_theirs = |user: &User| {
-        access(parent, Access::WRITE_OK).is_ok()
-            || owner_of(parent).is_some_and(|it| it.uid == user.uid)
+    let is_theirs = |user: User| {
+        access(parent_of(path), Access::WRITE_OK).is_ok() || as_operator(|| is_open_to(path, user))
     };
-    let Some((user, _)) = ASSUMED.get().filter(|(user, _)| !is_theirs(user)) else {
-        return Ok(false);
-    };
-    as_operator(|| {
-        let is_new = fs::DirBuilder::new().mode(0o700).create(path).is_ok();
-        let Ok(mut entries) = fs::read_dir(path) else { return Ok(false) };
-        if entries.all(|it| it.is_ok_and(|it| it.file_name() == "lost+found")) {
-            fchown(File::open(path)?, Some(user.uid), Some(user.gid))?;
-        }
-        File::open(parent)?.sync_all().map(|()| is_new)
-    })
+    match ASSUMED.get().filter(|(user, _)| !is_theirs(*user)) {
+        Some((user, _)) => as_operator(|| create(path, *user)),
+        None => Ok(false),
+    }
 }
 
 /// Explains a lack of permission to someone who has started the command as root.
@@ -104,13 +159,31 @@ pub(crate) fn permission_hint() -> Option<String> {
     let (user, directory) = ASSUMED.get()?;
     let (uid, directory) = (user.uid, directory.display());
     Some(format!(
-        "the command runs as user {uid}, who owns {directory}; give that user access to the file"
+        "the command runs as user {uid}, who controls {directory}; give that user access to the file"
     ))
 }
 
-fn owner_of(path: &Path) -> Option<User> {
-    let found = fs::metadata(path).ok()?;
-    Some(if found.uid() == 0 { ROOT } else { User { uid: found.uid(), gid: found.gid() } })
+/// Creates a directory, and gives it to `user` if it is empty. Returns whether it is new.
+fn create(path: &Path, user: User) -> io::Result<bool> {
+    let is_new = fs::DirBuilder::new().mode(0o700).create(path).is_ok();
+    let Ok(mut entries) = fs::read_dir(path) else { return Ok(false) };
+    if entries.all(|it| it.is_ok_and(|it| it.file_name() == "lost+found")) {
+        fchown(File::open(path)?, Some(user.uid), Some(user.gid))?;
+    }
+    File::open(parent_of(path))?.sync_all().map(|()| is_new)
+}
+
+fn open_directory(path: &Path) -> io::Result<File> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
+}
+
+fn descriptor_path(file: &File) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
+}
+
+fn parent_of(path: &Path) -> &Path {
+    path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn run_as<T>(user: User, work: impl FnOnce() -> T) -> T {
@@ -142,13 +215,13 @@ fn switch_to(user: User) -> io::Result<()> {
     Ok(set_capabilities(None, sets)?)
 }
 
-/// Gives the files that root has left in `data` to the directory's owner.
-fn give_to_owner(data: &Path) {
+/// Gives the files that root has left in `data` to `user`, who must own that directory.
+fn give_to(user: User, data: &Path) {
     // A missing directory has nothing to fix.
-    let Ok(directory) = File::open(data) else { return };
-    let result = directory.metadata().and_then(|owner| match owner.uid() {
-        0 => Ok(()),
-        _ => chown_tree(&directory, &owner),
+    let Ok(directory) = open_directory(data) else { return };
+    let result = directory.metadata().and_then(|owner| match owner.uid() == user.uid {
+        true => chown_tree(&directory, &owner),
+        false => Ok(()),
     });
     if let Err(error) = result {
         let data = data.display();
@@ -171,7 +244,7 @@ fn chown_tree(directory: &File, owner: &Metadata) -> io::Result<()> {
         }
         let file_type = match statat(directory, name, AtFlags::SYMLINK_NOFOLLOW) {
             // A running node may have removed the file.
-            Err(rustix::io::Errno::NOENT) => continue,
+            Err(Errno::NOENT) => continue,
             file_type => FileType::from_raw_mode(file_type?.st_mode),
         };
         if !matches!(file_type, FileType::RegularFile | FileType::Directory) {
@@ -179,7 +252,7 @@ fn chown_tree(directory: &File, owner: &Metadata) -> io::Result<()> {
         }
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let file = match openat(directory, name, flags, Mode::empty()) {
-            Err(rustix::io::Errno::NOENT) => continue,
+            Err(Errno::NOENT) => continue,
             file => File::from(file?),
         };
         let metadata = file.metadata()?;
@@ -194,5 +267,9 @@ fn chown_tree(directory: &File, owner: &Metadata) -> io::Result<()> {
 }
 
 const ROOT: User = User { uid: 0, gid: 0 };
+/// The directories that root has opened for the user.
+static REACHED: Mutex<Vec<(PathBuf, File)>> = Mutex::new(Vec::new());
+/// The user who controls the configuration file.
+static AUTHOR: OnceLock<User> = OnceLock::new();
 /// The user that root has become, and their directory.
 static ASSUMED: OnceLock<(User, PathBuf)> = OnceLock::new();

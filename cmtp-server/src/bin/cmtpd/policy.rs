@@ -14,7 +14,7 @@ use cmtp_client::policy::{
 };
 use cmtp_codec::http::DoorUser;
 use cmtp_codec::mesh::{ForwardedTarget, PeerList};
-use cmtp_codec::team::{ListedMember, MemberState};
+use cmtp_codec::team::{ListedMember, MemberState, user_key};
 use cmtp_codec::{Fqmn, PolicyName};
 use cmtp_server::{Config, Destination};
 use cmtp_spec::Opcode;
@@ -192,8 +192,15 @@ impl Explain {
         };
         subject.check()?;
         let Loaded { policies, peers, .. } = self.source.load()?;
+        let team = team::fetch_if_possible(&self.source.data.directory()?);
+        let (is_team_known, team) = (team.is_some(), team.unwrap_or_default());
+        let is_removed =
+            |key| team.iter().any(|it| it.did == key && it.state == MemberState::Removed);
         let Some(who) = &self.principal else {
             let mut user = DoorUser::with_id(self.user.clone().unwrap_or_default());
+            if is_removed(user_key(&user.id)) {
+                return self.print_removed("user");
+            }
             (user.groups, user.attributes) = (subject.groups, subject.attributes);
             let (has_groups, user) = (!user.groups.is_empty(), User::new(user)?);
             let code = self.print(
@@ -209,8 +216,6 @@ impl Explain {
             }
             return Ok(code);
         };
-        let team = team::fetch_if_possible(&self.source.data.directory()?);
-        let (is_team_known, team) = (team.is_some(), team.unwrap_or_default());
         let principal = match who.resolve(&team) {
             Ok(principal) => principal,
             Err(error) => {
@@ -219,11 +224,8 @@ impl Explain {
             }
         };
         let member = team.iter().find(|it| it.did == principal);
-        if member.is_some_and(|it| it.state == MemberState::Removed) {
-            let result = json!({ "allowed": false, "removed": true, "policies": [] });
-            self.output
-                .print(&result, "denied: this persona was removed; see `cmtpd member list`")?;
-            return Ok(ExitCode::FAILURE);
+        if is_removed(principal) {
+            return self.print_removed("persona");
         }
         if let Some(name) = &self.peer {
             let question = Question {
@@ -244,6 +246,12 @@ impl Explain {
             |target| policies.decide(&Question { target, ..question }).into(),
             is_team_known,
         )
+    }
+
+    fn print_removed(&self, noun: &str) -> anyhow::Result<ExitCode> {
+        let result = json!({ "allowed": false, "removed": true, "policies": [] });
+        let text = format!("denied: this {noun} was removed; see `cmtpd member list`");
+        self.output.print(&result, text).map(|()| ExitCode::FAILURE)
     }
 
     /// [MSH-11] Explains the decision on a request that the peer `name` forwards.

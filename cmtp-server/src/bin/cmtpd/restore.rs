@@ -1,8 +1,9 @@
 //! `cmtpd restore`.
 
+use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use cmtp_server::{NodeKeys, RestoreError, Restored, RootKey, restore};
 use serde_json::json;
@@ -42,10 +43,19 @@ pub(crate) struct Restore {
 
 impl Restore {
     pub(crate) fn run(self) -> anyhow::Result<()> {
+        if NodeKeys::is_in(&self.backup) {
+            owner::inherit(&self.data.path()?, &self.backup)?;
+        }
         let directory = self.data.directory()?;
-        let backup = owner::reach(&self.backup);
-        let backup = &backup.path;
-        std::fs::read_dir(backup).with_context(|| self.backup.display().to_string())?;
+        let backup = &owner::reach(&self.backup);
+        match std::fs::read_dir(backup) {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => bail!(
+                "the owner of {0} can't read the backup; run: chown -R --reference={0} {1}",
+                directory.display(),
+                self.backup.display()
+            ),
+            listed => listed.with_context(|| self.backup.display().to_string())?,
+        };
         ensure!(NodeKeys::is_in(backup), RestoreError::NoBackup(self.backup));
         let root =
             self.root.key(backup).or_else(|error| RootKey::in_data(&directory).or(Err(error)))?;
@@ -74,6 +84,6 @@ impl Restore {
             "did": node.to_string(), "last_entry": last_entry, "key_list": key_list,
             "was_member": was_member, "replaced": replaced.map(|it| it.display().to_string()),
         });
-        self.output.print(&json, lines.join("\n"))
+        self.output.print(&json, owner::with_named_paths(lines.join("\n")))
     }
 }

@@ -178,7 +178,7 @@ impl Serve {
 
     fn config(&self) -> anyhow::Result<Config> {
         let mut config = match &self.config {
-            Some(path) => Config::from_file(path)?,
+            Some(path) => owner::read_config(path, self.data.is_none())?,
             None => Config::default(),
         };
         config.listen = self.listen.unwrap_or(config.listen);
@@ -237,7 +237,7 @@ impl Signals {
 async fn serve(options: Serve) -> anyhow::Result<()> {
     // Handle SIGHUP first, so that an early one is neither missed nor fatal.
     let hangup = signal(SignalKind::hangup()).context("can't install signal handlers")?;
-    let config = owner::as_operator(|| options.config())?;
+    let config = options.config()?;
     let member = owner::as_operator(|| options.member.config())?;
     if member.is_some() || cmtp_server::cluster::is_member(&config.data) {
         return member::serve(&options, &config, member, hangup).await;
@@ -472,7 +472,7 @@ async fn reload(options: &Serve, node: &Node) {
     if let Err(error) = node.renew_keys().await {
         tracing::error!(%error, "can't reload the keys; the previous keys stay in use");
     }
-    let reloaded = match owner::as_operator(|| options.config()) {
+    let reloaded = match options.config() {
         Ok(config) => node.reload(&config).await.map_err(anyhow::Error::from),
         Err(error) => Err(error),
     };

@@ -267,11 +267,6 @@ impl Issuer {
         let subject = self.subject(token, &self.settings, Some(persona), now)?;
         self.purpose().check_login(&token.claims)?;
         let user = self.purpose().user(&token.claims).map(|user| user.id);
-        if let (None, Some(claim)) = (&user, &self.options.user_claim) {
-            return Err(
-                IssuerError::User.with_detail(format_args!("{claim} is missing or too long"))
-            );
-        }
         let providers = vec![self.settings.name.clone()];
         Ok(Attested { subject, grant_seconds: None, providers, users: Vec::from_iter(user) })
     }
@@ -379,6 +374,22 @@ impl IssuerCheck {
             false => purpose.check_login(&token.claims),
         }?;
         Ok(subject)
+    }
+
+    /// Returns the user that `token` names, such as `corp/ada`. The token is not verified.
+    pub fn user(&self, token: &str) -> Option<String> {
+        let purpose = Purpose { settings: &self.settings, options: &self.options };
+        Some(purpose.user(&OutsideToken::read(token).ok()?.claims)?.id)
+    }
+
+    /// Returns whether a shared door with these settings accepts `token` at `now`.
+    pub fn is_for_door(&self, token: &str, has_device_flow: bool, now: u64) -> bool {
+        let Ok(token) = OutsideToken::read(token) else { return false };
+        let purpose = Purpose { settings: &self.settings, options: &self.options };
+        token.is_issued_by(&self.settings.iss)
+            && claims::verify(&token, &purpose.at_door(), &self.keys, None, now / 1_000_000).is_ok()
+            && purpose.check_door(&token.claims, has_device_flow).is_ok()
+            && purpose.user(&token.claims).is_some()
     }
 }
 

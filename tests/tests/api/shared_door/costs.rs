@@ -3,7 +3,6 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use cmtp_tests::witness::until;
 use cmtp_tests::{OutputExt, peak_memory, python, root, size};
 
 use super::super::client::Call;
@@ -33,7 +32,8 @@ fn nobody(shared: &Shared) -> String {
 #[test]
 fn denied_requests_add_little_to_the_journal() {
     // [DOR-16]
-    let shared = Shared::new("", &["--rate", "1000"]);
+    let forbid = r#"forbid (principal, action, resource in Fqmn::"0xS:shop:internal");"#;
+    let shared = Shared::new(forbid, &["--rate", "1000"]);
     let (key, before) = (nobody(&shared), journal_bytes(&shared, "before"));
     let small = with(&key, "POST /").body("a small body");
     assert!(shared.rejects(&small, 403).contains("user api_key/nobody"));
@@ -43,8 +43,8 @@ fn denied_requests_add_little_to_the_journal() {
             .rejects(&with(&key, "POST /").body(vec![7; 2_000_000]), 403)
             .contains("user api_key/nobody")
     );
-    for _ in 0..100 {
-        shared.rejects(&with(&key, "GET /").header("x-large", &"a".repeat(15_000)), 403);
+    for line in ["GET /", "GET /internal"].repeat(50) {
+        shared.rejects(&with(&key, line).header("x-large", &"a".repeat(15_000)), 403);
     }
     let grown = journal_bytes(&shared, "after") - before;
     assert!(grown < 400_000, "{grown}");
@@ -157,5 +157,4 @@ fn unread_rejections_hold_no_streams() {
     let counts: Vec<u32> = counts.split_whitespace().map(|it| it.parse().unwrap()).collect();
     let [ended, answered] = counts[..] else { panic!("{counts:?}") };
     assert!(answered < 256 && answered - ended < 16, "{ended} of {answered} streams have ended");
-    until("the door logs it", || shared.door.log().contains("does not read its").then_some(()));
 }

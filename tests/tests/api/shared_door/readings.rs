@@ -16,6 +16,8 @@ use super::{OPERATOR, Shared, token, with};
 const EXCEPTIONS: &str = r#"
     permit (principal in Group::"corp/staff", action, resource in Fqmn::"0xS:shop")
     unless { resource in Fqmn::"0xS:shop:admin" || resource in Fqmn::"0xS:shop:v1:Billing" };
+    permit (principal in Group::"corp/admins", action, resource in Fqmn::"0xS:shop:admin")
+    unless { resource in Fqmn::"0xS:shop:admin:keys" };
     permit (principal in Group::"corp/guests", action, resource in Fqmn::"0xS:shop:Docs")
     when { !(resource in Fqmn::"0xS:shop:Docs:drafts") };"#;
 
@@ -24,7 +26,10 @@ fn the_exception_of_a_permit_holds_in_any_case() {
     // [HTP-17]
     let shared = Shared::new(EXCEPTIONS, &[]);
     let [staff, guest] = ["staff", "guests"].map(|group| token("ada", &[group]));
+    let admin = token("ada", &["staff", "admins"]);
+    shared.passes(&with(&admin, "GET /ADMIN/users"));
     for (token, path) in [
+        (&admin, "/ADMIN/KEYS"),
         (&staff, "/ADMIN/users"),
         (&staff, "/%41dmin%2Fusers"),
         (&staff, "/v1/billing/7"),
@@ -88,6 +93,16 @@ fn the_method_parameter_is_found_in_every_body() {
     ] {
         assert!(scene.rejects(&door, &call, 400).text().contains("_method"));
     }
+    let part = |name: &str| {
+        let body = format!("--b\r\ncontent-disposition: form-data; {name}\r\n\r\n_method\r\n--b--");
+        post("multipart/form-data; boundary=b", body.as_bytes())
+    };
+    for name in
+        ["name='_method'", "NAME = _method", r#"name=" _me\thod""#, "name*=utf-8''%5Fmethod"]
+    {
+        scene.rejects(&door, &part(name), 400);
+    }
+    scene.passes(&door, &part("name=\"payment_method\""));
     scene.passes(&door, &gzip(json, r#"{"payment_method":"card"}"#));
     scene.passes(&door, &post(json, br#"{"a":{"_method":"x"},"b":"_method \u00e9"}"#));
     scene.passes(&door, &post(form, b"payment_method=card&a[_method]=x"));

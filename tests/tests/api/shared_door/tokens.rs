@@ -40,6 +40,7 @@ fn a_login_token_is_no_password() {
     // Older versions of Keycloak copy the nonce into an application's access token.
     let of_application = call_with(json!({ "nonce": "n", "azp": "web" }));
     shared.passes(&of_application);
+    configure(&shared, "bind = \"none\"", &call_with(json!({})), 401);
     configure(&shared, "door = true", &call_with(json!({ "nonce": "n" })), 200);
     configure(&shared, "clients = [\"mobile\"]", &of_application, 401);
 }
@@ -81,7 +82,13 @@ fn a_user_cannot_pass_as_anonymous_with_their_token() {
         let call = with(&mallory, "GET /").header("proxy-authorization", first);
         assert!(shared.rejects(&call, 403).contains("corp/mallory"));
     }
-    for value in [format!("JWT {mallory}"), format!("Bearer \"{mallory}\"")] {
+    let basic = data_encoding::BASE64.encode(format!("x:{mallory}").as_bytes());
+    for value in [
+        format!("JWT {mallory}"),
+        format!("Bearer \"{mallory}\""),
+        format!("Bearer_{mallory}"),
+        format!("basic {basic}"),
+    ] {
         shared.rejects(&Call::new("GET /").header("authorization", &value), 401);
     }
     shared.passes(&with("a token of the API", "GET /"));
@@ -96,6 +103,17 @@ fn a_removed_user_is_rejected_until_added_again() {
     shared.scene.node.cmtpd(&["member", "remove", "corp/ada"]).succeeded();
     stream.client.assert_broken();
     assert!(shared.rejects(&with(&ada, "GET /"), 403).contains("removed"));
+    let explain = [
+        "policy",
+        "explain",
+        "--user",
+        "corp/ada",
+        "--group",
+        "corp/staff",
+        "--target",
+        "0xS:shop",
+    ];
+    assert!(shared.scene.node.cmtpd(&explain).exited(1).out().contains("removed"));
     shared.passes(&with(&token("bob", &["staff"]), "GET /"));
     shared.scene.node.cmtpd(&["member", "add", "corp/ada"]).succeeded();
     shared.passes(&with(&ada, "GET /"));
@@ -155,4 +173,33 @@ fn an_expired_certificate_is_reported() {
             && metrics.contains("timestamp_seconds 1577836800"),
         "{metrics}"
     );
+}
+
+#[test]
+fn the_door_and_the_node_name_users_alike() {
+    // [DOR-19]
+    let shared = Shared::new(STAFF, &[]);
+    let table = fs::read_to_string(shared.state.file("door.toml")).unwrap();
+    let config = shared.scene.node.data().join("cmtpd.toml");
+    let own = fs::read_to_string(&config).unwrap() + &table + "user = \"login\"\n";
+    fs::write(&config, own).unwrap();
+    shared.scene.node.signal("HUP");
+    let call = call_with(json!({ "login": "lovelace" }));
+    configure(&shared, "", &call, 403);
+    assert!(shared.rejects(&call, 403).contains("must set user = "));
+    configure(&shared, "user = \"login\"", &call, 200);
+    assert_eq!(shared.passes(&call).header("cmtp-user"), "corp/lovelace");
+
+    let check = |claims: serde_json::Value| {
+        let mut all = super::claims("ada", &[]);
+        all.as_object_mut().unwrap().extend(claims.as_object().unwrap().clone());
+        let file = shared.state.file("token");
+        fs::write(&file, sign(1, &all)).unwrap();
+        let mut check = std::process::Command::new(cmtp_tests::binary("cmtpd"));
+        check.args(["issuer", "check", "corp", "--config"]).arg(&config);
+        check.arg("--token").arg(file).output().unwrap()
+    };
+    assert!(check(json!({})).exited(1).err().contains("login is missing"));
+    assert!(check(json!({ "login": "l" })).succeeded().out().contains("user corp/l"));
+    assert!(check(json!({ "login": "l", "azp": "web" })).exited(1).err().contains("door accepts"));
 }

@@ -192,7 +192,7 @@ impl Login {
         }
         if self.outside.is_empty() {
             let message = "the node rejected the identity provider's token; its operator can test the setup with \
-                           `cmtpd issuer check`, and the node logs the reason with RUST_LOG=cmtp_server=debug";
+                           `cmtpd issuer check`, and the node logs the reason, at the latest with RUST_LOG=cmtp_server=debug";
             return Failure::new(Exit::Rejected, anyhow!(message));
         }
         Failure::new(

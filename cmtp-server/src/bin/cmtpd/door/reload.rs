@@ -17,6 +17,7 @@ pub(super) async fn follow_issuers(
 ) -> Infallible {
     // The file may have changed since the start.
     let (mut applied, mut seen) = (None, data.config_bytes());
+    let mut last_error = None;
     loop {
         let is_signalled = timeout(INTERVAL, hangup.recv()).await.is_ok();
         let (before, now) = (seen, data.config_bytes());
@@ -24,14 +25,18 @@ pub(super) async fn follow_issuers(
         if data.has_config() && (is_signalled || now == before && applied.as_ref() != Some(&now)) {
             let reloaded =
                 data.foreign_config().and_then(|config| Ok(door.reload_issuers(&config)?));
-            match reloaded {
-                Ok(()) if applied.is_none() && !is_signalled => {}
-                Ok(()) => tracing::info!("reloaded the identity providers"),
-                Err(error) => {
-                    tracing::error!("the previous identity providers stay in use: {error:#}")
+            let error = reloaded.err().map(|error| crate::error_chain(&error));
+            match &error {
+                None if applied.is_none() && last_error.is_none() && !is_signalled => {}
+                None => tracing::info!("reloaded the identity providers"),
+                Some(_) if error == last_error && !is_signalled => {}
+                Some(error) => {
+                    tracing::error!("the previous identity providers stay in use: {error}");
                 }
             }
-            applied = Some(now.clone());
+            // A failure is retried, because a file of keys may be missing only for now.
+            applied = error.is_none().then(|| now.clone());
+            last_error = error;
         }
         seen = now;
     }

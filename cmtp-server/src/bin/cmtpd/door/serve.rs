@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::num::{NonZeroU32, NonZeroU64};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -152,7 +152,8 @@ impl Serve {
 
     fn certificate(&self) -> anyhow::Result<Option<Arc<Certificate>>> {
         let Some((chain, key)) = self.cert.as_ref().zip(self.key.as_ref()) else { return Ok(None) };
-        Ok(Some(Arc::new(Certificate::load(text::path(chain)?, text::path(key)?)?)))
+        let read = |file: &Path, max| owner::read_named(file, || text::read(file, max));
+        Ok(Some(Arc::new(Certificate::load_with(text::path(chain)?, text::path(key)?, read)?)))
     }
 
     fn config(

@@ -6,7 +6,7 @@ use std::path::Path;
 use cmtp_client::printable;
 use cmtp_codec::PublicKey;
 use cmtp_codec::http::DoorUser;
-use cmtp_codec::team::{self as messages, MemberState, user_key};
+use cmtp_codec::team::{self as messages, ListedMember, MemberState, user_key};
 use cmtp_spec::binding;
 use serde_json::json;
 
@@ -14,10 +14,19 @@ use crate::amounts::count;
 use crate::member::{NodeArgs, fetch};
 use crate::operator;
 use crate::sessions::all_sessions;
+use crate::terminal::note;
 
-/// Returns whether `text` is the id of a user, and not a member's name or a DID.
-pub(super) fn is_user(text: &str) -> bool {
-    text.contains('/') && DoorUser::is_id(text)
+/// Returns the id of the user that `text` names, unless it is a member's name or a DID.
+pub(super) fn id(text: &str) -> Option<String> {
+    let (source, name) = text.split_once('/')?;
+    [text.to_owned(), DoorUser::of(source, name).id].into_iter().find(|it| DoorUser::is_id(it))
+}
+
+/// Returns the id of the user for whom `members` has a row with the name `listed`.
+pub(super) fn listed_as(listed: &str, members: &[ListedMember]) -> Option<String> {
+    let (name, source) = listed.rsplit_once('@')?;
+    let id = format!("{source}/{name}");
+    members.iter().any(|it| it.did == user_key(&id)).then_some(id)
 }
 
 /// [TEM-9] Blocks a user, and removes each persona that has a session with their account.
@@ -45,9 +54,22 @@ pub(super) fn remove(node: &NodeArgs, directory: &Path, id: &str) -> anyhow::Res
         node.send(directory, binding::TEAM_REMOVE, &messages::Remove { persona })?;
     }
     let shown = printable(id);
+    let others: BTreeSet<_> =
+        sessions.iter().flat_map(|it| it.user.iter().flat_map(|all| all.split(' '))).collect();
+    let name = |id: &str| id.split_once('/').map(|(_, name)| name.to_lowercase());
+    for similar in others.into_iter().filter(|it| personas.is_empty() && name(it) == name(id)) {
+        note(format_args!("warning: {} is another user, and still has access", printable(similar)));
+    }
+    let source = id.split('/').next().unwrap_or_default();
+    let unnamed = sessions.iter().filter(|it| it.unnamed_at.iter().any(|it| it == source));
+    for persona in unnamed.map(|it| &it.persona).collect::<BTreeSet<_>>() {
+        note(format_args!(
+            "warning: {persona} has groups of {source}, but its session names no user; if it is theirs, remove that DID"
+        ));
+    }
     let text = match personas.len() {
         0 => format!(
-            "blocked {shown}, who has no session; if you expected one, check `cmtpd sessions`"
+            "blocked {shown} at logins and shared doors, but found no session; to check the spelling, run: cmtp audit search DATA --user {shown}"
         ),
         number => format!(
             "removed {shown} and {}: sessions and streams have ended, and logins are blocked",
@@ -74,7 +96,7 @@ pub(super) fn unblock(node: &NodeArgs, directory: &Path, id: &str) -> anyhow::Re
     let add = messages::Add { persona: key, name, groups: BTreeSet::new(), update: false };
     let changed = node.send(directory, binding::TEAM_ADD, &add)?;
     let text = format!(
-        "{} can log in again; their removed personas stay blocked until you add each",
+        "{} can log in again with a new persona; to unblock an old one, run: cmtpd member add NAME DID",
         printable(id)
     );
     node.print(

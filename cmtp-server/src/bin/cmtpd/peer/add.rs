@@ -131,6 +131,11 @@ impl Set {
         keep(&mut options.write, old.write.iter().collect());
         options.journal_max = options.journal_max.or(old.journal_max);
         let address = address.map(|url| url.authority()).or_else(|| old.address.clone());
+        let calls = [&options.callers, &options.vouch, &options.vouch_attribute];
+        ensure!(
+            address.is_some() || calls.iter().all(|list| list.is_empty()),
+            "this node does not call {name} yet; also pass --address"
+        );
         let keeps_permit =
             options.group.is_empty() && !(old.read.is_empty() && old.write.is_empty());
         Add { name, peer: Location { did: old.did, address }, options, replace: true, data, output }

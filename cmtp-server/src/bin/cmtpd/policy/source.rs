@@ -45,8 +45,10 @@ impl PolicySource {
         };
         let Some(AccessSettings { policies, peers, is_from_leader, .. }) = in_force else {
             let read = || read(&directory);
-            let policies =
-                if self.directory.is_some() { owner::as_operator(read) } else { read() }?;
+            let policies = match &self.directory {
+                Some(directory) => owner::as_owner_of(directory, read)?,
+                None => owner::in_policy_folder(&self.data.config()?, read)?,
+            };
             return Ok(Loaded { policies, peers: None, file_error: None });
         };
         if !is_from_leader {

@@ -1,13 +1,16 @@
 //! Bearer tokens of the users of a shared door: `cmtp-spec/spec/33-shared-door.md`.
 
 use cmtp_codec::http::DoorUser;
-use cmtp_spec::limits;
+use cmtp_policy::User;
+use cmtp_spec::{Status, binding, limits};
 use data_encoding::BASE64URL_NOPAD;
 use serde_json::Value;
 
 use super::error::IssuerError;
+use super::purpose::SUBJECT;
 use super::token::OutsideToken;
 use super::{Issuers, claims};
+use crate::refusal::Refusal;
 
 /// A verified bearer token.
 #[derive(Debug)]
@@ -43,6 +46,24 @@ impl Issuers {
         rules(self) == rules(other)
     }
 
+    /// [DOR-19] Checks that a door names a provider's user as a login would.
+    pub(crate) fn check_naming(&self, user: &User) -> Result<(), Refusal> {
+        let name = user.id().split('/').next();
+        let Some(issuer) = self.oidc.iter().find(|it| Some(&*it.settings.name) == name) else {
+            return Ok(());
+        };
+        let (name, purpose) = (&issuer.settings.name, issuer.purpose());
+        let own = purpose.user_claim();
+        if user.attribute(binding::USER_CLAIM).unwrap_or(SUBJECT) == own {
+            return Ok(());
+        }
+        let detail = format!(
+            "the door and the node name the users of {name} by different claims; its operator \
+             must set user = {own:?} in the door's [[issuer]]"
+        );
+        Err(Refusal::new(Status::FORBIDDEN, detail))
+    }
+
     /// [DOR-10] Verifies a token like that of a login, but without a nonce. `now` is in seconds
     /// since 1970.
     pub(crate) fn verify_bearer(&self, token: &str, now: u64) -> Result<Bearer, BearerError> {
@@ -65,6 +86,11 @@ impl Issuers {
             || BearerError::Invalid(format!("{} is missing or too long", purpose.user_claim()));
         let mut user = purpose.user(&token.claims).ok_or_else(no_user)?;
         (user.groups, user.attributes) = (subject.groups, subject.attributes);
+        user.attributes.remove(binding::USER_CLAIM);
+        // [DOR-19] The node compares the claim with its own.
+        if purpose.user_claim() != SUBJECT {
+            user.attributes.insert(binding::USER_CLAIM.to_owned(), purpose.user_claim().to_owned());
+        }
         let time = |name| token.claims.get(name).and_then(|it| claims::seconds(it, f64::floor));
         let too_old = time("iat").map(|iat| iat.saturating_add(settings.max_age).saturating_add(1));
         let end = time("exp").min(too_old).unwrap_or_default();

@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 
 use super::claims::find;
 use super::error::{IssuerError, IssuerRefusal};
-use crate::config::{IssuerOptions, IssuerSettings};
+use crate::config::{Binding, IssuerOptions, IssuerSettings};
 
 /// The rules of one provider.
 #[derive(Clone, Copy)]
@@ -22,6 +22,11 @@ impl Purpose<'_> {
                 .with_detail("the issuer has door = true, so it is not for logins"));
         }
         self.check_client(claims)?;
+        if let (None, Some(claim)) = (self.user(claims), &self.options.user_claim) {
+            return Err(
+                IssuerError::User.with_detail(format_args!("{claim} is missing or too long"))
+            );
+        }
         self.check_groups(claims)
     }
 
@@ -31,11 +36,14 @@ impl Purpose<'_> {
         claims: &Map<String, Value>,
         has_device_flow: bool,
     ) -> Result<(), IssuerRefusal> {
+        // Without a nonce, every token of the client opens a session.
+        let is_for_login =
+            has_device_flow || self.settings.bind == Binding::None || is_id_token(claims);
         if self.options.is_for_door {
             if !self.options.clients.is_empty() {
                 self.check_client(claims)?;
             }
-        } else if self.check_client(claims).is_ok() && (has_device_flow || is_id_token(claims)) {
+        } else if self.check_client(claims).is_ok() && is_for_login {
             return Err(IssuerError::Purpose.with_detail(
                 "this is a token for a login; send an access token, or ask the operator for an [[issuer]] with door = true",
             ));
@@ -56,7 +64,7 @@ impl Purpose<'_> {
     }
 
     pub(super) fn user_claim(&self) -> &str {
-        self.options.user_claim.as_deref().unwrap_or("sub")
+        self.options.user_claim.as_deref().unwrap_or(SUBJECT)
     }
 
     fn check_client(self, claims: &Map<String, Value>) -> Result<(), IssuerRefusal> {
@@ -92,5 +100,7 @@ fn is_id_token(claims: &Map<String, Value>) -> bool {
         || has("token_use", "id")
 }
 
+/// The claim that names a user by default.
+pub(super) const SUBJECT: &str = "sub";
 /// The client's claim in OpenID Connect, RFC 9068, Entra ID's version 1 and Okta.
 const CLIENT_CLAIMS: [&str; 4] = ["azp", "client_id", "appid", "cid"];

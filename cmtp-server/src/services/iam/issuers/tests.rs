@@ -129,7 +129,7 @@ fn accepts_valid_tokens() {
         ("certificates", plain().header("x5c", json!(["MII"]))),
         // [ISS-10]
         ("several audiences", plain().claim("aud", json!(["a", "cmtp-node-1"]))),
-        ("for another client", plain().claim("azp", "app")),
+        ("for this client", plain().claim("azp", "cmtp-node-1")),
         // [ISS-11] Boundary values.
         ("a clock that is ahead", plain().claim("iat", NOW + 60).claim("nbf", NOW + 60)),
         ("maximum age", plain().claim("iat", NOW - 660)),

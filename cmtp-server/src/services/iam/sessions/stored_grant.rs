@@ -1,5 +1,6 @@
 //! The node's representation of a grant.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cmtp_codec::journal::{Record, read_links};
@@ -42,6 +43,12 @@ impl StoredGrant {
     /// [ISS-26] Returns the accounts with which the persona logged in, separated by spaces.
     pub(crate) fn user(&self) -> Option<&str> {
         self.subject.attributes.get(binding::LOGIN_USER).map(String::as_str)
+    }
+
+    /// Returns the identity providers of the groups, if the login has no user, as in older releases.
+    pub(crate) fn unnamed_at(&self) -> BTreeSet<String> {
+        let groups = self.subject.groups.iter().filter(|_| self.user().is_none());
+        groups.filter_map(|it| Some(it.split_once('/')?.0.to_owned())).collect()
     }
 
     /// Converts from the journalled form.

@@ -9,6 +9,7 @@ use cmtp_spec::limits;
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName};
 use memchr::memmem;
+use percent_encoding::percent_decode;
 use serde::de::IgnoredAny;
 use url::form_urlencoded;
 
@@ -101,11 +102,19 @@ fn is_method(name: &str) -> bool {
     [Some(name), first].into_iter().flatten().any(|it| with_hyphens(it) == "-method")
 }
 
+/// Parsers disagree about quotes, escapes and spaces in a part's name, so this ignores them.
 fn is_in_multipart(body: &[u8]) -> bool {
-    memmem::find_iter(body, b"method").any(|at| {
-        let before = at.checked_sub(2).map(|start| &body[start..at]);
-        matches!(before, Some([b'"' | b'\'' | b'=' | b'[', b'_' | b'.']))
-            && matches!(body.get(at + 6), Some(b'"' | b';' | b'\r' | b'\n' | b' ' | b'[' | b']'))
+    memchr::memchr_iter(b'=', body).any(|at| {
+        let key = body[..at].trim_ascii_end();
+        let key = key.strip_suffix(b"*").unwrap_or(key);
+        if !key.last_chunk::<4>().is_some_and(|it| it.eq_ignore_ascii_case(b"name")) {
+            return false;
+        }
+        let value = body[at + 1..].trim_ascii_start().split(|it| b"=;\r\n".contains(it)).next();
+        let value: Vec<u8> =
+            percent_decode(value.unwrap_or_default()).filter(|it| *it != b'\\').collect();
+        let mut words = value.split(|it| b"\"' \t".contains(it));
+        words.any(|word| word.len() >= "_method".len() && is_method(&String::from_utf8_lossy(word)))
     })
 }
 
