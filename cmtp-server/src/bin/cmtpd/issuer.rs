@@ -43,8 +43,8 @@ enum Command {
 /// A token is verified at the current time, and a rejection gives the full reason. Its nonce is
 /// checked only with --persona, which also prints the nonce that the persona must request from the
 /// provider. The rules are those of a login, or with `door = true` those of a shared door. The token
-/// is read from a file or standard input, because other users of this machine
-/// can see the command line.
+/// is read from a file or standard input, because other users of this machine can see the command
+/// line.
 ///
 /// For an IRMA provider, the command checks that the server has the configured key, accepts the
 /// node's requests, and rejects unsigned ones. With --token, it verifies a session's result instead.

@@ -19,9 +19,9 @@ use crate::terminal::print_line;
 /// List the open sessions of a running node.
 ///
 /// Sessions are grouped by persona, with a member's name and the user at an identity provider.
-/// Each row has the session ID to pass to `cmtpd revoke`, the session's age, its remaining lifetime, and the address that opened it. The
-/// address is unknown after a restart. Tokens from `cmtpd grant` are not sessions, and the node has
-/// no list of them.
+/// Each row has the session ID to pass to `cmtpd revoke`, the session's age, its remaining lifetime,
+/// and the address that opened it. The address is unknown after a restart. Tokens from `cmtpd grant`
+/// are not sessions, and the node has no list of them.
 ///
 ///   cmtpd sessions
 ///   cmtpd sessions --json | jq -r 'select(.address == "192.0.2.7").grant'

@@ -141,11 +141,11 @@ fn a_permitted_user_is_served_during_a_flood() {
     let grown = (journal_bytes(&shared, "after") - before).saturating_sub(own);
     let peak = peak_memory(shared.door.id());
     println!(
-        "rejected {rejected} bytes, journalled {grown}, door's peak {peak}, node's {}",
+        "rejected {rejected} bytes, journalled {grown} + {own}; peaks of {peak} and {} MiB",
         shared.scene.node.peak_memory()
     );
     assert!(grown < rejected / 100 + size(300_000, 0), "{grown} of {rejected}");
-    assert!(peak < 400 << 20, "{peak}");
+    assert!(peak < 400, "{peak} MiB");
 }
 
 #[test]
