@@ -15,8 +15,8 @@ mod user;
 use cmtp_spec::{FieldIndex, Step, binding};
 
 pub use self::headers::{
-    Headers, HeadersTooLarge, header_name, is_dropped, is_reserved, is_secret, link_urls,
-    with_hyphens,
+    Headers, HeadersTooLarge, header_name, is_dropped, is_reserved, is_secret, is_signature,
+    link_urls, with_hyphens,
 };
 pub use self::name::{ApiName, ApiNameError};
 pub use self::path::{ApiPath, PathError};

@@ -568,7 +568,7 @@ pub mod limits {
     ///
     /// Unit: bytes.
     pub const ENVELOPE_OVERHEAD_MAX: u64 = 1_048_576;
-    /// Highest value that an operator may set for `body-max`; half of `body-memory-max`, so one body leaves as much for others; needs 2.1 MiB/s to arrive within `body-timeout`.
+    /// Highest value that an operator may set for `body-max`; half of `body-memory-max`, so one body leaves as much for others.
     ///
     /// Unit: bytes.
     pub const BODY_CEILING: u64 = 134_217_728;
@@ -592,7 +592,7 @@ pub mod limits {
     ///
     /// Unit: seconds.
     pub const HEADER_TIMEOUT: u64 = 10;
-    /// Time allowed from the origin's LAYER frame to its END and FIN; a body of `body-max` needs 273 KiB/s.
+    /// Time allowed after the origin's LAYER frame for each `segment-bytes-max` of its body, and for the rest with END and FIN.
     ///
     /// Unit: seconds.
     pub const BODY_TIMEOUT: u64 = 60;
@@ -604,7 +604,7 @@ pub mod limits {
     ///
     /// Unit: bytes/second.
     pub const BODY_RATE_MIN: u64 = 4_096;
-    /// Time allowed for a client to read a response, or each write of a streamed response; the counterpart of `body-timeout`.
+    /// Time allowed for a client to read each `segment-bytes-max` of a response; the counterpart of `body-timeout`.
     ///
     /// Unit: seconds.
     pub const ANSWER_TIMEOUT: u64 = 60;
@@ -1128,12 +1128,16 @@ pub mod binding {
     pub const HTTP_PATH: &str = "http-path";
     /// Literal private field of an origin or a serve layer: the names of the headers in SECRETS.
     pub const HTTP_SECRETS: &str = "http-secrets";
-    /// Literal private field of a serve layer: the upstream's origin, if a header links to it.
+    /// Literal private field of a serve layer: the upstream's origin and base path, as a header links to them.
     pub const HTTP_BASE: &str = "http-base";
     /// Literal private field of a serve or segment layer: one trailer of a gRPC response, as `name: value`.
     pub const HTTP_TRAILER: &str = "http-trailer";
     /// Literal private field of an origin: `https` if the HTTP client of a gateway uses TLS.
     pub const HTTP_SCHEME: &str = "http-scheme";
+    /// Literal private field of an origin: the IP address of a shared door's HTTP client.
+    pub const HTTP_CLIENT: &str = "http-client";
+    /// Start of the name under which a secret trailer travels in SECRETS.
+    pub const SECRET_TRAILER_PREFIX: &str = "cmtp-trailer-";
     /// Literal private field of an origin: the user of a shared door; also that user's tag in policies.
     pub const DOOR_USER: &str = "door-user";
     /// Attribute of a grant, and literal private field of an admit layer: the account at an identity provider with which the caller logged in.

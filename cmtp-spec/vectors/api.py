@@ -12,6 +12,7 @@ from urllib.parse import unquote_to_bytes
 from base import FIELD, LIMIT, OWN_FIELDS, require
 
 RESERVED_PREFIXES = ("cmtp-", "nats-", "proxy-", "signature", "x-forwarded-")
+SIGNATURE_NAMES = ("content-digest", "signature", "signature-agent", "signature-input")
 RESERVED_NAMES = (
     "connection", "content-digest", "content-length", "expect", "forwarded", "host", "http-method", "http-query",
     "idempotency-key", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade",
@@ -62,8 +63,8 @@ def is_listed_read(path: bytes, reads: list[str]) -> bool:
 
 
 def field_name(header: str) -> str | None:
-    """Returns the field that carries a header, or None if the header does not pass (HTP-5, HTP-20)."""
-    if header in ("host", "idempotency-key", "door-user"):
+    """Returns the field that carries a header, or None if the header does not pass (HTP-5, HTP-20, HTP-41)."""
+    if header in ("host", "idempotency-key", "door-user", *SIGNATURE_NAMES):
         return f"http-{header}"
     dashed = re.sub(r"[^0-9A-Za-z]", "-", header)
     if dashed in RESERVED_NAMES or dashed.startswith(RESERVED_PREFIXES):

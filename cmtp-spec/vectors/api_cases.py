@@ -42,7 +42,7 @@ CLIMBING = r"""/. /.. /a/./b /a/../b /a/.. /%2e /%2E%2e/a /.%2e /%252e%252e /a%2
 HEADERS = """x-tenant x_tenant content-type path method subject target journal retry-after message_id http-path http-secrets
     http-base http-host http-x http_x host idempotency-key idempotency_key connection content-digest expect forwarded
     http-method http_query keep-alive te trailer transfer_encoding upgrade cmtp-caller cmtp_caller cmtp nats-msg-id
-    proxy-authorization signature signature-input x-forwarded-for x_forwarded_host x-forwarded"""
+    proxy-authorization signature signature-input x-forwarded-for x_forwarded_host x-forwarded signature_input"""
 SECRET_HEADERS = """cookie set-cookie set_cookie x-cookie-banner authorization www-authenticate x-author x-credentials
     x-jwt-assertion x-api-key x-password client_secret mcp-session-id x-csrftoken idempotency-key idempotency_key
     x-idempotency-key x-tenant x-pin x_pin x-pin-2 x-otp"""

@@ -3,7 +3,8 @@
 use bytes::BytesMut;
 
 use cmtp_codec::http::{
-    ApiName, ApiPath, Headers, Secrets, header_name, is_reserved, is_secret, link_urls,
+    ApiName, ApiPath, Headers, Secrets, header_name, is_reserved, is_secret, is_signature,
+    link_urls,
 };
 use cmtp_codec::{Field, Fqmn, Frame, FrameReader};
 
@@ -113,7 +114,9 @@ fn check_header(name: &str, value: &[u8]) {
     assert_eq!(is_reserved(name), is_reserved(&underscored));
     assert_eq!(is_secret(name, &[]), is_secret(&underscored, &[]));
 
-    let passes = |name: &str| !is_reserved(name) || RESERVED_WITH_FIELD.contains(&name);
+    let passes = |name: &str| {
+        !is_reserved(name) || is_signature(name) || RESERVED_WITH_FIELD.contains(&name)
+    };
     let field_of = |header: &str| {
         let mut headers = Headers::default();
         headers.push(header, value).ok().and_then(|()| headers.fields.pop())

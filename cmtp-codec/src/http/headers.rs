@@ -38,7 +38,7 @@ impl Headers {
     /// If the header does not fit in a layer.
     pub fn push(&mut self, name: &str, value: &[u8]) -> Result<(), HeadersTooLarge> {
         // [HTP-20] A header that is named like one of CMTP's own fields travels with a prefix.
-        let is_escaped = needs_prefix(name) || name == "content-length";
+        let is_escaped = needs_prefix(name) || is_signature(name) || name == "content-length";
         let field = if is_escaped { Cow::Owned(format!("{PREFIX}{name}")) } else { name.into() };
         self.count(name, FIELD_OVERHEAD + field.len() + value.len())?;
         let field = Field::new(&field, Bytes::copy_from_slice(value));
@@ -90,12 +90,15 @@ pub struct HeadersTooLarge(String);
 /// Returns the name of the header that a field carries, or `None` for a field of CMTP itself.
 ///
 /// This reverses [`Headers::push`]. A field with a [reserved](is_reserved) name carries no header,
-/// but `http-host`, `http-idempotency-key` and `http-content-length` do.
+/// but `http-host`, `http-idempotency-key`, `http-content-length` and the fields of a
+/// [signature](is_signature) do.
 pub fn header_name(field: &Field) -> Option<&str> {
     let name = field.name.as_str();
     match name.strip_prefix(PREFIX) {
         Some(name @ ("host" | "idempotency-key" | "content-length")) => Some(name),
-        Some(name) => (needs_prefix(name) && !is_reserved(name)).then_some(name),
+        Some(name) => {
+            (is_signature(name) || needs_prefix(name) && !is_reserved(name)).then_some(name)
+        }
         None => (!is_own(name) && !is_reserved(name)).then_some(name),
     }
 }
@@ -105,6 +108,12 @@ pub fn is_reserved(name: &str) -> bool {
     // [HTP-5] A node MUST pass none of these in either direction, with any punctuation for `-`.
     let name = with_hyphens(name);
     RESERVED.contains(&&*name) || RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// [HTP-41] Returns whether a header is part of an HTTP message signature (RFC 9421). Although it is
+/// [reserved](is_reserved), an API route passes it unless the node signs.
+pub fn is_signature(name: &str) -> bool {
+    ["content-digest", "signature", "signature-agent", "signature-input"].contains(&name)
 }
 
 /// [HTP-34] Returns whether an API route that lists `trusted` under `headers` drops a request

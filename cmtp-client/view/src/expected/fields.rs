@@ -90,9 +90,13 @@ impl ExpectedFields<'_> {
                 self.api.is_some() && plain_path(self.target).is_some_and(|it| field.value == it)
             }
             // A door adds these, and the verdict names its user.
-            (None, name) => {
-                [binding::HTTP_SECRETS, binding::HTTP_SCHEME, binding::DOOR_USER].contains(&name)
-            }
+            (None, name) => [
+                binding::HTTP_SECRETS,
+                binding::HTTP_SCHEME,
+                binding::HTTP_CLIENT,
+                binding::DOOR_USER,
+            ]
+            .contains(&name),
         }
     }
 
