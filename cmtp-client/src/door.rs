@@ -9,6 +9,7 @@
 //! [`Gateway::call_for`].
 
 mod api;
+mod authority;
 mod body;
 mod connection;
 mod discard;
@@ -16,7 +17,10 @@ mod error_log;
 mod gateway;
 mod grpc;
 mod guard;
+mod half_close;
 mod headers;
+mod hop;
+mod http2;
 mod location;
 mod memory;
 mod pacing;
@@ -46,4 +50,4 @@ pub use self::recent::{Exchange, Recent};
 pub use self::responder::Responder;
 pub use self::routes::RoutesError;
 pub use self::scope::Scope;
-pub use self::user::{Share, User};
+pub use self::user::{ClientAddress, Share, User};

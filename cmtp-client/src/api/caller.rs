@@ -121,7 +121,7 @@ impl Client {
             logs: Arc::new(KnownLogs::in_home(&home, Arc::clone(&identity))),
             sessions: Arc::new(Sessions::of_service_account(Some(&home), Arc::clone(&identity))),
             login: Some(login),
-            ..ClientConfig::new(identity)
+            ..ClientConfig::for_any_node(identity)
         };
         Ok(Caller {
             home,
@@ -135,6 +135,17 @@ impl Client {
             inform: None,
             channels: Mutex::default(),
         })
+    }
+}
+
+impl ClientConfig {
+    /// Returns the defaults, with limits for any body that a node's operator can allow.
+    fn for_any_node(identity: Arc<Identity>) -> Self {
+        Self {
+            body_max: limits::BODY_CEILING,
+            answer_max: 2 * limits::BODY_CEILING,
+            ..Self::new(identity)
+        }
     }
 }
 
@@ -180,7 +191,7 @@ impl Caller {
         let logs =
             store.map(|home| KnownLogs::in_home(home, Arc::clone(&identity))).unwrap_or_default();
         let recovery = identity.recovery();
-        let defaults = ClientConfig::new(identity);
+        let defaults = ClientConfig::for_any_node(identity);
         let config = ClientConfig {
             token: token.filter(|_| !is_anonymous),
             logs: Arc::new(notify.into_iter().fold(logs, KnownLogs::notifying)),
@@ -188,9 +199,6 @@ impl Caller {
             // [SES-19] Setting CMTP_IDENTITY is the user's approval of logins.
             login: (login || account.is_some()).then(|| Login { recovery, ..Login::default() }),
             idle_timeout: idle_timeout.unwrap_or(defaults.idle_timeout),
-            // A node may return any body that it accepts.
-            body_max: limits::BODY_CEILING,
-            answer_max: 2 * limits::BODY_CEILING,
             ..defaults
         };
         let token_file =

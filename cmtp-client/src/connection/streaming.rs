@@ -185,6 +185,11 @@ impl Streaming {
             && self.ending.as_ref().is_some_and(|it| it.refused_at().is_some())
     }
 
+    /// Returns whether the node may have the whole request. Until then a drop has no effect.
+    pub(crate) const fn is_sent(&self) -> bool {
+        self.reader.is_sent()
+    }
+
     /// Returns whether the node has passed the request to a backing service.
     pub(crate) const fn is_dispatched(&self) -> bool {
         self.reader.is_dispatched()

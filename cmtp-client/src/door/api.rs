@@ -9,11 +9,12 @@ use bytes::Bytes;
 use cmtp_codec::http::grpc::is_standard_read;
 use cmtp_codec::http::{
     ApiName, ApiPath, Headers, is_dropped, is_reserved, is_safe_method, is_secret,
-    is_service_error, is_supported_method, strip_origin,
+    is_service_error, is_signature, is_supported_method, strip_origin,
 };
 use cmtp_codec::{Field, Fqmn, Layer, PublicKey};
 use cmtp_spec::{Status, Step, binding};
 use percent_encoding::{CONTROLS, utf8_percent_encode};
+use tokio_util::sync::CancellationToken;
 
 use crate::door::body::read_body;
 use crate::door::gateway::Gateway;
@@ -25,7 +26,7 @@ use crate::door::relay::{NodeResponse, Relay, stream_head};
 use crate::door::response::complete_body;
 use crate::door::routes::Route;
 use crate::door::stream::{ResponseStream, announced_length};
-use crate::door::user::{Share, User};
+use crate::door::user::{ClientAddress, Share, User};
 use crate::door::{grpc, headers};
 use crate::message::request::Request;
 use crate::message::response::Answer;
@@ -41,12 +42,15 @@ pub struct ApiConfig {
     /// The peer of the node that serves the API. Default: none. The [`Scope`](super::Scope) then names
     /// that peer's own targets.
     pub peer: Option<PublicKey>,
+    /// Whether [`Gateway::router`] passes requests from other sites' pages if the API's route has
+    /// `cors`. Any page can then call the API with the door's identity. Default: `false`.
+    pub allows_cors: bool,
 }
 
 impl ApiConfig {
     /// Creates the settings for the API `name`.
     pub fn new(name: ApiName, proofs: ProofStore) -> Self {
-        Self { name, proofs: Arc::new(proofs), peer: None }
+        Self { name, proofs: Arc::new(proofs), peer: None, allows_cors: false }
     }
 }
 
@@ -111,6 +115,13 @@ impl Gateway {
         }
     }
 
+    /// Returns whether the API's route leaves requests from other sites' pages to the API.
+    pub async fn leaves_cors_to_api(&self) -> bool {
+        let Some(api) = &self.api else { return false };
+        let route = self.route(api, false).await;
+        route.is_ok_and(|route| route.api.as_ref().is_some_and(|api| api.cors))
+    }
+
     async fn route(&self, api: &ApiConfig, as_door: bool) -> Result<Arc<Route>, Problem> {
         match api.peer {
             Some(_) => Ok(Arc::new(Route::at_peer(&api.name))),
@@ -141,8 +152,15 @@ impl Gateway {
     ) -> Result<Response, Problem> {
         let Call { head, body, user, is_grpc, .. } = &*call;
         headers.fields.extend(user.as_ref().map_or(Ok(Vec::new()), User::fields)?);
+        let address = head.extensions.get::<ClientAddress>().filter(|_| user.is_some());
+        let address = address.filter(|_| route.api.as_ref().is_some_and(|api| api.address));
+        headers.fields.extend(address.and_then(|it| it.field()));
         let is_write = target.is_write();
-        let request = Request::new(target).valid_for(route.validity());
+        let is_cancellable = is_write && route.api.as_ref().is_some_and(|api| api.cancel);
+        let departure = is_cancellable.then(CancellationToken::new);
+        // The server drops this future once the client has left.
+        let _client = departure.clone().map(CancellationToken::drop_guard);
+        let request = Request::new(target).valid_for(route.validity(body.len()));
         let mut request = headers.fields.into_iter().fold(request, Request::field);
         if !headers.secrets.is_empty() {
             request = request.secrets(headers.secrets);
@@ -162,6 +180,7 @@ impl Gateway {
             is_write,
             is_grpc: *is_grpc,
             is_buffered: false,
+            departure,
         };
         let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
         let scheme = if user.as_ref().is_some_and(|it| it.is_https) { "https" } else { "http" };
@@ -296,7 +315,9 @@ impl ApiRequest {
         headers.fields.extend(headers::query_field(&head.uri)?);
         // [HTP-20] Every header passes, unless it is reserved.
         for (name, value) in headers::end_to_end(&head.headers) {
-            let is_blocked = is_reserved(name) || is_dropped(name, &listed.headers);
+            let is_own_signature = route.signatures && is_signature(name);
+            let is_blocked =
+                is_reserved(name) && !is_own_signature || is_dropped(name, &listed.headers);
             if is_blocked && !["host", "idempotency-key"].contains(&name) {
                 dropped.extend((!headers::is_for_this_hop(name)).then(|| name.to_owned()));
             } else if is_secret(name, &route.secrets) {

@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use bytes::{Bytes, BytesMut};
 use cmtp_spec::limits;
 use futures::StreamExt;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use crate::door::memory::{Charge, Memory};
 use crate::door::problem::Problem;
@@ -32,24 +32,32 @@ pub(super) async fn read_body(
     let announced = announced.and_then(|it| usize::try_from(it).ok()).ok_or_else(too_large)?;
     let mut charge = memory.reserve(announced).await?;
     let mut parts = body.into_data_stream();
-    let read = async {
-        let mut body = BytesMut::with_capacity(announced);
-        while let Some(part) = parts.next().await {
-            let part = part.map_err(|error| unreadable(&error))?;
-            let length = body.len() + part.len();
-            if length as u64 > max {
-                return Err(too_large());
-            }
-            charge.arrived(length).await?;
-            body.extend_from_slice(&part);
-        }
-        Ok(body.freeze())
+    let stalled = |_elapsed| {
+        let detail = format!(
+            "less than {} KiB of the body arrived within {} s",
+            PROGRESS >> 10,
+            TIMEOUT.as_secs()
+        );
+        Problem::new(StatusCode::REQUEST_TIMEOUT, detail)
     };
-    let body = timeout(TIMEOUT, read).await.unwrap_or_else(|_elapsed| {
-        let detail = format!("the body did not arrive within {} s", TIMEOUT.as_secs());
-        Err(Problem::new(StatusCode::REQUEST_TIMEOUT, detail))
-    })?;
-    Ok((body, charge))
+    let mut body = BytesMut::with_capacity(announced);
+    let mut deadline = Instant::now() + TIMEOUT;
+    while let Some(part) = timeout_at(deadline, parts.next()).await.map_err(stalled)? {
+        let part = part.map_err(|error| unreadable(&error))?;
+        let length = body.len() + part.len();
+        if length as u64 > max {
+            return Err(too_large());
+        }
+        // The wait for memory is not the client's fault.
+        let left = match length / PROGRESS > body.len() / PROGRESS {
+            true => TIMEOUT,
+            false => deadline - Instant::now(),
+        };
+        charge.arrived(length).await?;
+        deadline = Instant::now() + left;
+        body.extend_from_slice(&part);
+    }
+    Ok((body.freeze(), charge))
 }
 
 /// Returns the problem with which the listener ended the body, or else reports a broken one.
@@ -59,5 +67,6 @@ fn unreadable(error: &(dyn Error + 'static)) -> Problem {
     own.unwrap_or_else(|| Problem::bad_request(format!("can't read the body: {error}")))
 }
 
-/// Equal to the node's own timeout for a request body.
+/// The bytes that must arrive within [`TIMEOUT`]. Both are the node's own limits (LIM-3).
+const PROGRESS: usize = limits::SEGMENT_BYTES_MAX as usize;
 const TIMEOUT: Duration = Duration::from_secs(limits::BODY_TIMEOUT);

@@ -1,28 +1,24 @@
 //! One HTTP/1.1 or HTTP/2 connection of a door, with its limits.
 
-use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
 use axum::http::{Request, Version};
-use axum::response::Response;
-use bytes::Bytes;
-use http_body_util::BodyExt;
-use hyper::body::{Body, Incoming};
-use hyper::server::conn::{http1, http2};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{self, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::door::discard::{DiscardOnDrop, Discards, Upload};
+use crate::door::authority::without_socket_path;
 use crate::door::gateway::Gateway;
-use crate::door::pacing::{Paced, in_turns};
+use crate::door::half_close::HalfClose;
+use crate::door::http2::{self, HEAD_MAX, IDLE_TIMEOUT, PREFACE};
 
 /// The server side of one HTTP connection. It limits the size of request heads and the idle time.
 #[derive(Debug)]
@@ -30,6 +26,7 @@ pub struct HttpConnection<'a> {
     gateway: &'a Gateway,
     router: Router,
     stop: CancellationToken,
+    is_unix_socket: bool,
 }
 
 /// The way in which a connection must be closed. Exhaustive, like the ways that TCP has.
@@ -45,7 +42,13 @@ pub enum ConnectionEnd {
 impl<'a> HttpConnection<'a> {
     /// Creates a connection whose requests go to `router`. Invalid ones are logged by `gateway`.
     pub fn new(gateway: &'a Gateway, router: Router) -> Self {
-        Self { gateway, router, stop: CancellationToken::new() }
+        Self { gateway, router, stop: CancellationToken::new(), is_unix_socket: false }
+    }
+
+    /// Accepts a path as the authority of an HTTP/2 request, as gRPC clients send it on a Unix socket.
+    #[must_use]
+    pub fn on_unix_socket(self) -> Self {
+        Self { is_unix_socket: true, ..self }
     }
 
     /// Closes the connection once `stop` is cancelled and the requests in flight have finished.
@@ -73,35 +76,16 @@ impl<'a> HttpConnection<'a> {
         self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
     ) -> ConnectionEnd {
-        let mut http = http2::Builder::new(TokioExecutor::new());
-        http.timer(TokioTimer::new()).keep_alive_interval(IDLE_TIMEOUT);
-        http.max_header_list_size(HEAD_MAX as u32).max_concurrent_streams(STREAMS_MAX);
-        // A client may cancel all of its calls at once.
-        http.max_pending_accept_reset_streams(STREAMS_MAX as usize);
-        let (router, activity) = (TowerToHyperService::new(self.router), Arc::new(Activity::new()));
-        let discards = Discards::default();
-        let service = service_fn(|request: Request<Incoming>| {
-            let (head, body) = request.into_parts();
-            let (body, upload) = DiscardOnDrop::new(body, &discards);
-            let response = router.call(Request::from_parts(head, body));
-            respond(response, upload, Activity::begin(&activity))
-        });
-        {
-            let is_new_turn = AtomicBool::new(false);
-            let paced = Paced::new(&mut stream, PREFACE.len(), &is_new_turn);
-            let mut connection = pin!(http.serve_connection(TokioIo::new(paced), service));
-            let is_open = tokio::select! {
-                _closed = in_turns(&mut connection, &is_new_turn) => false,
-                () = self.stop.cancelled() => true,
-                () = Activity::idle_for(&activity, IDLE_TIMEOUT) => true,
-            };
-            if is_open && activity.was_used.load(Ordering::Relaxed) {
-                connection.as_mut().graceful_shutdown();
-                tokio::select! {
-                    _closed = in_turns(connection, &is_new_turn) => {}
-                    () = Activity::idle_for(&activity, FLUSH_TIMEOUT) => {}
-                }
-            }
+        if self.is_unix_socket {
+            let (reader, writer) = io::split(&mut stream);
+            http2::serve(
+                io::join(pin!(without_socket_path(reader)), writer),
+                self.router,
+                &self.stop,
+            )
+            .await;
+        } else {
+            http2::serve(&mut stream, self.router, &self.stop).await;
         }
         self.stop.run_until_cancelled(Self::linger(stream)).await;
         ConnectionEnd::Close
@@ -123,12 +107,14 @@ impl<'a> HttpConnection<'a> {
         http.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
         http.max_buf_size(HEAD_MAX).max_header_size(HEAD_MAX).max_headers(HEADERS_MAX);
         let (router, is_http_10) = (TowerToHyperService::new(self.router), AtomicBool::new(false));
-        let service = service_fn(|request| {
+        let half_close = HalfClose::default();
+        let service = service_fn(|request: Request<Incoming>| {
             is_http_10.store(request.version() == Version::HTTP_10, Ordering::Relaxed);
-            router.call(request)
+            router.call(half_close.watch(request))
         });
         let result = {
-            let mut connection = pin!(http.serve_connection(TokioIo::new(&mut stream), service));
+            let mut connection =
+                pin!(http.serve_connection(TokioIo::new(half_close.wrap(&mut stream)), service));
             match self.stop.run_until_cancelled(&mut connection).await {
                 Some(result) => result,
                 None => {
@@ -151,17 +137,6 @@ impl<'a> HttpConnection<'a> {
     }
 }
 
-/// Returns an HTTP/2 response once it may be sent. Its body holds `active` until it is dropped.
-async fn respond(
-    response: impl Future<Output = Result<Response, Infallible>>,
-    upload: Upload,
-    active: Arc<Activity>,
-) -> Result<Response<impl Body<Data = Bytes, Error = axum::Error> + Send>, Infallible> {
-    let response = response.await?;
-    upload.ready_for(response.status()).await;
-    Ok(response.map(|body| body.map_err(move |error| (error, &active).0)))
-}
-
 /// Reads until the bytes are HTTP/2's preface, or cannot become it.
 async fn read_start(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let mut start = Vec::with_capacity(PREFACE.len());
@@ -174,47 +149,6 @@ async fn read_start(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>
     Ok(start)
 }
 
-/// The use of an HTTP/2 connection. Each request in flight holds a reference.
-struct Activity {
-    was_used: AtomicBool,
-    /// Whether a request has begun since the last check.
-    is_recent: AtomicBool,
-}
-
-impl Activity {
-    const fn new() -> Self {
-        Self { was_used: AtomicBool::new(false), is_recent: AtomicBool::new(false) }
-    }
-
-    fn begin(this: &Arc<Self>) -> Arc<Self> {
-        this.was_used.store(true, Ordering::Relaxed);
-        this.is_recent.store(true, Ordering::Relaxed);
-        Arc::clone(this)
-    }
-
-    /// Waits until there has been no request for `time`.
-    async fn idle_for(this: &Arc<Self>, time: Duration) {
-        let mut idle = Duration::ZERO;
-        while idle < time {
-            sleep(CHECK_INTERVAL).await;
-            let is_busy =
-                this.is_recent.swap(false, Ordering::Relaxed) || Arc::strong_count(this) > 1;
-            idle = if is_busy { Duration::ZERO } else { idle + CHECK_INTERVAL };
-        }
-    }
-}
-
-/// RFC 9113 section 3.4.
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Maximum size of a request head, in bytes.
-const HEAD_MAX: usize = 64 << 10;
 /// As many as a layer has fields, so that the gateway's own error explains its lower limit.
 const HEADERS_MAX: usize = cmtp_spec::limits::FIELDS_MAX as usize;
-/// Maximum concurrent requests on an HTTP/2 connection.
-const STREAMS_MAX: u32 = 256;
-/// Time to wait for the next request's head, as in nginx.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
-/// Time for a slow client to read the responses that an HTTP/2 connection still buffers.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(300);
-const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 const LINGER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -9,18 +9,20 @@ use axum::http::StatusCode;
 use bytes::Bytes;
 use futures::FutureExt;
 use http_body_util::{BodyExt, Limited};
-use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::body::{Body, Frame, SizeHint};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
+
+use crate::door::http2::RequestBody;
 
 /// A request body whose short rest is read and discarded when it is dropped.
 ///
 /// Otherwise a rejection is followed by a reset of the stream, and some clients, such as curl 7,
 /// report that instead of the response.
 pub(super) struct DiscardOnDrop {
-    body: Option<Incoming>,
+    body: Option<RequestBody>,
     /// Hands the discarding task to the [`Upload`].
     task: Option<oneshot::Sender<JoinHandle<()>>>,
     discards: Discards,
@@ -34,7 +36,7 @@ pub(super) struct Discards(Arc<Semaphore>);
 pub(super) struct Upload(Option<oneshot::Receiver<JoinHandle<()>>>);
 
 impl DiscardOnDrop {
-    pub(super) fn new(body: Incoming, discards: &Discards) -> (Self, Upload) {
+    pub(super) fn new(body: RequestBody, discards: &Discards) -> (Self, Upload) {
         // A streaming client declares no length, and may wait for the response before it sends more.
         let is_short = body.size_hint().exact().is_some_and(|it| it <= BYTES_MAX as u64);
         let (task, upload) = (is_short && !body.is_end_stream()).then(oneshot::channel).unzip();
@@ -64,12 +66,12 @@ impl Default for Discards {
 
 impl Body for DiscardOnDrop {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = h2::Error;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
         let body = self.get_mut().body.as_mut();
         body.map_or(Poll::Ready(None), |it| Pin::new(it).poll_frame(context))
     }

@@ -22,7 +22,7 @@ use crate::door::routes::{RouteCache, RoutesError};
 use crate::door::scope::Scope;
 use crate::door::user::User;
 use crate::door::warnings::Warnings;
-use crate::door::{grpc, reflection};
+use crate::door::{grpc, hop, reflection};
 use crate::trust::known_logs::LogBroken;
 use crate::trust::known_peers::KnownPeers;
 
@@ -179,7 +179,13 @@ impl Gateway {
 
     async fn respond(self: Arc<Self>, mut http: Request, policy: Policy) -> Response {
         let responder = Responder::begin(&mut http);
-        let result = match guard::check(http.uri(), http.headers(), policy) {
+        let checked = match guard::check(http.uri(), http.headers(), policy) {
+            Err(foreign) if foreign.status() == StatusCode::FORBIDDEN => {
+                self.check_cors(foreign).await
+            }
+            checked => checked,
+        };
+        let result = match checked {
             Ok(()) => self.forward(None, http).await,
             Err(problem) => Err(problem),
         };
@@ -190,12 +196,32 @@ impl Gateway {
         response
     }
 
+    /// Overrules the rejection of another site's page if both the route and the door's user agree.
+    /// The page calls with that user's identity, so the node's operator cannot decide alone.
+    async fn check_cors(&self, foreign: Problem) -> Result<(), Problem> {
+        let Some(api) = &self.api else { return Err(foreign) };
+        if api.allows_cors && self.leaves_cors_to_api().await {
+            return Ok(());
+        }
+        let detail = format!(
+            "{foreign}; to leave that to the API, its route needs cors = true, and the door --cors"
+        );
+        Err(Problem::new(foreign.status(), detail))
+    }
+
     pub(super) async fn forward(
         self: &Arc<Self>,
         user: Option<User>,
-        http: Request,
+        mut http: Request,
     ) -> Result<Response, Problem> {
+        if user.is_some() {
+            hop::check_host(&http)?;
+        }
+        hop::check_transfer_coding(http.headers())?;
         guard::check_upgrade(http.headers())?;
+        if let Some(response) = self.api.as_ref().and_then(|_| hop::answer_options(&mut http)) {
+            return Ok(response);
+        }
         if self.closing.is_cancelled() {
             return Err(Problem::unavailable("the door is stopping"));
         }

@@ -12,13 +12,14 @@ use axum::response::Response;
 use cmtp_codec::http::Headers;
 use cmtp_codec::http::grpc::{self, Code};
 use cmtp_codec::{Layer, Link};
-use cmtp_spec::{Status, Step, limits};
+use cmtp_spec::{Status, Step, binding, limits};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use tokio::time::Instant;
 
 use crate::door::error_log::Cause;
 use crate::door::gateway::Gateway;
+use crate::door::headers::DROPPED;
 use crate::door::problem::Problem;
 use crate::message::response::Answer;
 
@@ -90,7 +91,16 @@ impl Drop for OpenRequest<'_> {
 /// Adds the trailers of `answer` to its response, and restores the HTTP status that gRPC uses.
 pub(super) fn complete(mut response: Response, answer: &Answer) -> Response {
     let mut layers = answer.replay().message.links.iter().rev().filter_map(Link::layer);
-    let trailers = trailers(layers.find(|it| matches!(it.step, Step::SERVE | Step::SEGMENT)));
+    let mut trailers = trailers(layers.find(|it| matches!(it.step, Step::SERVE | Step::SEGMENT)));
+    for (name, value) in answer.secrets() {
+        if let Some(Ok(name)) =
+            name.strip_prefix(binding::SECRET_TRAILER_PREFIX).map(HeaderName::try_from)
+            && let Ok(value) = HeaderValue::from_maybe_shared(value.clone())
+        {
+            trailers.remove(DROPPED);
+            trailers.append(name, value);
+        }
+    }
     if trailers.contains_key(grpc::STATUS) || response.headers().contains_key(grpc::STATUS) {
         *response.status_mut() = StatusCode::OK;
     }

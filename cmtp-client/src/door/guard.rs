@@ -68,14 +68,16 @@ pub(super) fn check(uri: &Uri, headers: &HeaderMap, policy: Policy) -> Result<()
         let detail = format!("this door serves only localhost, not {foreign}");
         return Err(Problem::new(StatusCode::MISDIRECTED_REQUEST, detail));
     }
+    // Fetch Metadata: a browser sends no Origin with an image or a link.
+    let site = single(headers, &SEC_FETCH_SITE)?;
     let is_own_page = |origin: &str| {
-        origin.strip_prefix("http://").is_some_and(|it| it.eq_ignore_ascii_case(host))
+        // A page with `Referrer-Policy: no-referrer` hides its origin even from its own site.
+        origin == "null" && site == Some("same-origin")
+            || origin.strip_prefix("http://").is_some_and(|it| it.eq_ignore_ascii_case(host))
     };
     if single(headers, &header::ORIGIN)?.is_some_and(|origin| !is_own_page(origin)) {
         return Err(Problem::new(StatusCode::FORBIDDEN, FOREIGN_PAGE));
     }
-    // Fetch Metadata: a browser sends no Origin with an image or a link.
-    let site = single(headers, &SEC_FETCH_SITE)?;
     // The browser treats the file that `--open` launches as another site. The page at `/` is static
     // and contains no data.
     let opens_page = policy.has_page

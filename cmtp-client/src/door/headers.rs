@@ -3,22 +3,27 @@
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, Version, header};
 use bytes::Bytes;
-use cmtp_codec::http::{HeadersTooLarge, header_name, is_reserved, link_urls};
+use cmtp_codec::http::{HeadersTooLarge, header_name, is_reserved, is_signature, link_urls};
 use cmtp_codec::{Field, Layer};
 use cmtp_spec::{binding, limits};
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use crate::door::problem::Problem;
 
-/// Gives an HTTP/2 request the headers that it would have in HTTP/1.1.
+/// Gives a request the headers that it would have in HTTP/1.1 with a relative target.
 pub(super) fn normalize(request: &mut Request) {
-    if request.version() != Version::HTTP_2 {
-        return;
-    }
-    // RFC 9113 section 8.3.1
+    let is_http2 = request.version() == Version::HTTP_2;
     let host = request.uri().authority().and_then(|it| HeaderValue::from_str(it.as_str()).ok());
     let headers = request.headers_mut();
-    headers.extend(host.map(|host| (header::HOST, host)));
+    // RFC 9113 section 8.3.1 and RFC 9112 section 3.2.2. A missing or repeated `Host` stays an error.
+    if let Some(host) =
+        host.filter(|_| is_http2 || headers.get_all(header::HOST).iter().count() == 1)
+    {
+        headers.insert(header::HOST, host);
+    }
+    if !is_http2 {
+        return;
+    }
     // RFC 9113 section 8.2.3
     let cookies: Vec<_> = headers.get_all(header::COOKIE).iter().map(|it| it.as_bytes()).collect();
     if cookies.len() > 1
@@ -57,7 +62,9 @@ pub(super) fn of_service<'a>(
 ) -> HeaderMap {
     let fields = layer.fields().filter_map(|field| Some((header_name(field)?, &field.value)));
     let mut headers = HeaderMap::new();
-    for (name, value) in fields.chain(secrets.filter(|(name, _)| !is_reserved(name))) {
+    for (name, value) in
+        fields.chain(secrets.filter(|(name, _)| !is_reserved(name) || is_signature(name)))
+    {
         // Invalid values are dropped, which prevents header injection.
         if let (Ok(name), Ok(value)) =
             (HeaderName::try_from(name), HeaderValue::from_maybe_shared(value.clone()))
@@ -117,7 +124,7 @@ impl From<HeadersTooLarge> for Problem {
     }
 }
 
-const DROPPED: HeaderName = HeaderName::from_static("cmtp-dropped");
+pub(super) const DROPPED: HeaderName = HeaderName::from_static("cmtp-dropped");
 const HOP_BY_HOP: [&str; 8] = [
     "connection",
     "content-length",

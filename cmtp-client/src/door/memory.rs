@@ -21,9 +21,11 @@ use crate::door::problem::Problem;
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     used: AtomicUsize,
+    /// The part of `used` that is in responses.
+    unread: AtomicUsize,
     /// Only the root's is used.
     released: Notify,
-    /// Only the root's is used. Its holder may exceed the limit, or partial bodies could block each other.
+    /// Its holder may exceed the limit, or partial bodies could block each other.
     overdraft: Arc<Mutex<()>>,
     parent: Option<Arc<Self>>,
 }
@@ -35,7 +37,9 @@ pub(super) struct Charge {
     bytes: usize,
     /// The part of `bytes` that does not count for the parent.
     excess: usize,
+    is_response: bool,
     overdraft: Option<OwnedMutexGuard<()>>,
+    parents_overdraft: Option<OwnedMutexGuard<()>>,
 }
 
 impl Memory {
@@ -57,7 +61,7 @@ impl Memory {
     /// Waits until `bytes` more fit, and charges them. A user's charge counts for the door only as
     /// the bytes [arrive](Charge::arrived).
     pub(super) async fn reserve(self: &Arc<Self>, bytes: usize) -> Result<Charge, Problem> {
-        let mut charge = Charge { memory: Arc::clone(self), bytes: 0, excess: 0, overdraft: None };
+        let mut charge = Charge::new(self);
         let waiting = async {
             loop {
                 let released = pin!(self.root().released.notified());
@@ -75,8 +79,11 @@ impl Memory {
 
     /// Fails if a user has too many unread responses to be sent another of `bytes`.
     pub(super) fn check_share(&self, bytes: usize) -> Result<(), Problem> {
-        let is_over = self.parent.is_some() && self.used.load(Ordering::Acquire) > USER_MAX;
-        if is_over && bytes >= UNCHARGED { Err(user_exhausted()) } else { Ok(()) }
+        if self.is_unread_full() && bytes >= UNCHARGED { Err(user_exhausted()) } else { Ok(()) }
+    }
+
+    fn is_unread_full(&self) -> bool {
+        self.parent.is_some() && self.unread.load(Ordering::Acquire) > USER_MAX
     }
 
     /// Charges a response's body until its last copy is dropped.
@@ -91,32 +98,72 @@ impl Memory {
         if let Some(parent) = &self.parent {
             parent.used.fetch_add(bytes - excess, Ordering::AcqRel);
         }
-        let _charge = Charge { memory: Arc::clone(self), bytes, excess, overdraft: None };
-        Bytes::from_owner(ChargedBody { body, _charge })
+        self.unread.fetch_add(bytes, Ordering::AcqRel);
+        let mut charge = Charge::new(self);
+        charge.bytes = bytes;
+        charge.excess = excess;
+        charge.is_response = true;
+        Bytes::from_owner(ChargedBody { body, _charge: charge })
     }
 }
 
 impl Charge {
-    /// Grows the charge to `bytes` in total. It does not wait, because two growing bodies could
-    /// wait for each other.
-    pub(super) fn grow(&mut self, bytes: usize) -> Result<(), Problem> {
+    fn new(memory: &Arc<Memory>) -> Self {
+        let memory = Arc::clone(memory);
+        Self {
+            memory,
+            bytes: 0,
+            excess: 0,
+            is_response: false,
+            overdraft: None,
+            parents_overdraft: None,
+        }
+    }
+
+    /// Grows the charge to `bytes` in total, if they fit.
+    fn grow(&mut self, bytes: usize) -> Result<(), Problem> {
         let more = bytes.saturating_sub(self.bytes);
         let memory = &self.memory;
+        // The holder of the parent's overdraft must not wait for a body that waits for it.
+        let is_exempt = self.overdraft.is_some() || self.parents_overdraft.is_some();
         if memory.parent.is_none() {
-            memory.try_add(more, |total| total <= BYTES_MAX).ok_or_else(exhausted)?;
+            memory.try_add(more, |total| total <= BYTES_MAX || is_exempt).ok_or_else(exhausted)?;
             self.bytes += more;
             return Ok(());
         }
-        // A user's only body may exceed their share.
-        memory.try_add(more, |total| total <= USER_MAX.max(bytes)).ok_or_else(user_exhausted)?;
+        // A small request does not wait for its user's uploads, and their only body may exceed the share.
+        let is_exempt = is_exempt || bytes < UNCHARGED && !memory.is_unread_full();
+        memory
+            .try_add(more, |total| total <= USER_MAX.max(bytes) || is_exempt)
+            .ok_or_else(user_exhausted)?;
         self.bytes += more;
         self.excess += more;
         Ok(())
     }
 
-    /// Waits until the door has room for the first `bytes` of a user's body.
+    /// Waits until a body of unknown length may have `bytes`.
+    async fn extend(&mut self, bytes: usize) -> Result<(), Problem> {
+        let memory = Arc::clone(&self.memory);
+        let waiting = async {
+            loop {
+                let released = pin!(memory.root().released.notified());
+                if self.grow(bytes).is_ok() {
+                    return;
+                }
+                tokio::select! {
+                    () = released => {}
+                    turn = Arc::clone(&memory.overdraft).lock_owned() => self.overdraft = Some(turn),
+                }
+            }
+        };
+        timeout(WAIT, waiting).await.or_else(|_elapsed| self.grow(bytes))
+    }
+
+    /// Waits until the user and the door have room for the first `bytes` of a body.
     pub(super) async fn arrived(&mut self, bytes: usize) -> Result<(), Problem> {
-        self.grow(bytes)?;
+        if bytes > self.bytes {
+            self.extend(bytes).await?;
+        }
         let Some(parent) = self.memory.parent.clone() else { return Ok(()) };
         let more = bytes.saturating_sub(self.bytes - self.excess);
         // The large bodies of others do not delay a light user.
@@ -124,14 +171,14 @@ impl Charge {
         let waiting = async {
             loop {
                 let released = pin!(parent.released.notified());
-                let is_exempt = is_light || self.overdraft.is_some();
+                let is_exempt = is_light || self.parents_overdraft.is_some();
                 if parent.try_add(more, |total| total <= BYTES_MAX || is_exempt).is_some() {
                     self.excess -= more;
                     return;
                 }
                 tokio::select! {
                     () = released => {}
-                    turn = Arc::clone(&parent.overdraft).lock_owned() => self.overdraft = Some(turn),
+                    turn = Arc::clone(&parent.overdraft).lock_owned() => self.parents_overdraft = Some(turn),
                 }
             }
         };
@@ -141,6 +188,9 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
+        if self.is_response {
+            self.memory.unread.fetch_sub(self.bytes, Ordering::AcqRel);
+        }
         if self.bytes > 0 {
             self.memory.used.fetch_sub(self.bytes, Ordering::AcqRel);
             if let Some(parent) = &self.memory.parent {
@@ -185,7 +235,8 @@ const USER_MAX: usize = BYTES_MAX / 8;
 const UNCHARGED: usize = 64 << 10;
 /// The use below which a user's upload never waits for other users.
 const LIGHT_MAX: usize = 256 << 10;
-const WAIT: Duration = Duration::from_secs(30);
+/// Time to wait for memory. At 1 Mbit/s, it frees a user's share.
+const WAIT: Duration = Duration::from_secs(300);
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -203,9 +254,25 @@ mod tests {
         assert!(eve.reserve(0).now_or_never().is_none() && eve.check_share(UNCHARGED).is_err());
         // A single body may exceed the share.
         let upload = ada.reserve(2 * USER_MAX).now_or_never().unwrap().unwrap();
-        assert!(ada.reserve(1).now_or_never().is_none());
+        assert!(ada.reserve(UNCHARGED).now_or_never().is_none());
+        assert!(ada.reserve(1).now_or_never().is_some() && ada.check_share(UNCHARGED).is_ok());
         drop((unread, upload));
         assert!([door, eve, ada].iter().all(|memory| memory.used.load(Ordering::Acquire) == 0));
+    }
+
+    #[tokio::test]
+    async fn bodies_of_unknown_length_take_turns() {
+        let door = Arc::<Memory>::default();
+        for (memory, max) in [(door.child(), USER_MAX), (door, BYTES_MAX)] {
+            let mut parts = [(); 3].map(|()| memory.reserve(0).now_or_never().unwrap().unwrap());
+            let mut grow =
+                |bytes| parts.each_mut().map(|it| it.arrived(bytes).now_or_never().is_some());
+            assert_eq!(grow(max / 3), [true; 3]);
+            assert_eq!(grow(max / 2), [true, false, false]);
+            let [first, mut second, _third] = parts;
+            drop(first);
+            second.arrived(max).now_or_never().unwrap().unwrap();
+        }
     }
 
     #[tokio::test]

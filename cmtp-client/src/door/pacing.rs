@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The stream of an HTTP/2 server, which yields a few request heads at a time.
 ///
-/// hyper decodes every head that it can read before any is handled, and header compression makes
+/// h2 decodes every head that it can read before any is handled, and header compression makes
 /// one of 64 KiB as short as 2 KiB. With pacing, a rejected request is gone before many more are
 /// decoded.
 pub(super) struct Paced<'a, S> {
@@ -136,8 +136,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Paced<'_, S> {
 
 const PER_TURN: usize = 4;
 /// RFC 9113 section 4.1: the length in three bytes, then the type.
-const FRAME_HEADER_SIZE: usize = 9;
-const HEADERS: u8 = 0x01;
+pub(super) const FRAME_HEADER_SIZE: usize = 9;
+pub(super) const HEADERS: u8 = 0x01;
 
 #[cfg(test)]
 mod tests {

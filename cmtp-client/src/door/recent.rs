@@ -19,7 +19,7 @@ pub struct Recent {
 }
 
 /// A request that the door forwarded, and the node's response.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Exchange {
     /// The message id.
     pub id: Uuid,

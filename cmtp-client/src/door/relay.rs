@@ -1,14 +1,16 @@
 //! One exchange with the node, up to the head of its response.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::{HeaderName, HeaderValue, Method};
+use axum::http::{HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
 use cmtp_codec::{Layer, Link};
 use cmtp_spec::{FieldIndex, limits};
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::connection::channel::ChannelError;
@@ -28,6 +30,8 @@ pub(super) struct Relay {
     pub(super) is_grpc: bool,
     /// Whether a streamed response is collected, and returned as a complete one.
     pub(super) is_buffered: bool,
+    /// Set for a write that ends with its client. It is cancelled once that client has left.
+    pub(super) departure: Option<CancellationToken>,
 }
 
 /// A complete response, or a streamed one whose head is verified.
@@ -56,6 +60,14 @@ impl NodeResponse {
 impl Relay {
     pub(super) const fn id(&self) -> Uuid {
         Uuid::from_bytes(self.request.message_id())
+    }
+
+    /// Waits until the client of a write has left.
+    async fn departed(&self) {
+        match &self.departure {
+            Some(departure) => departure.cancelled().await,
+            None => pending().await,
+        }
     }
 
     /// Adds the header by which the exchange can be found.
@@ -100,9 +112,19 @@ impl Gateway {
         };
         loop {
             let left = retry_until.map_or(CONNECT_TIMEOUT, |until| until - Instant::now());
-            let connection = self.channel.connect_within(left).await;
-            let connection = connection.map_err(|error| failed(error, is_unknown))?;
-            let opened = timeout(OPEN_TIMEOUT, connection.open_prepared(&relay.request)).await;
+            let opening = async {
+                let connection = self.channel.connect_within(left).await;
+                let connection = connection.map_err(|error| failed(error, is_unknown))?;
+                Ok::<_, Problem>(
+                    timeout(OPEN_TIMEOUT, connection.open_prepared(&relay.request)).await,
+                )
+            };
+            let opened = tokio::select! {
+                biased;
+                // After an attempt that may have arrived, only the node knows the outcome.
+                () = relay.departed(), if !is_unknown => return Err(unsent()),
+                opened = opening => opened?,
+            };
             let Ok(opened) = opened else {
                 let detail =
                     "the node accepts no more concurrent requests and streams from this door";
@@ -111,7 +133,7 @@ impl Gateway {
                 );
             };
             let error = match async { self.read_head(opened?, relay, is_unknown).await }.await {
-                Ok(received) => return Ok(received),
+                Ok(received) => return received.ok_or_else(unsent),
                 Err(error) => error,
             };
             // [IDM-2] The node recognizes a repeated write. [HTP-14] It would send a read again.
@@ -130,21 +152,29 @@ impl Gateway {
     }
 
     /// Reads until the response is over, or turns out to be a stream. `is_unknown` is whether an
-    /// earlier attempt has an unknown outcome.
+    /// earlier attempt has an unknown outcome. Returns `None` if the client left before the request was
+    /// sent.
     async fn read_head(
         &self,
         streaming: Streaming,
         relay: &Relay,
         is_unknown: bool,
-    ) -> Result<NodeResponse, CallError> {
+    ) -> Result<Option<NodeResponse>, CallError> {
         let mut streaming = streaming.keeping();
         if self.api.is_some() || self.recent.is_enabled() {
             streaming = streaming.recording();
         }
-        streaming.wait_for_head().await?;
+        tokio::select! {
+            biased;
+            head = streaming.wait_for_head() => head?,
+            () = relay.departed() => match streaming.is_sent() || is_unknown {
+                true => Box::pin(cancel(&mut streaming)).await?,
+                false => return Ok(None),
+            },
+        }
         if !streaming.is_over() && !relay.is_buffered {
             streaming.forget();
-            return Ok(NodeResponse::Streamed(Box::new(streaming)));
+            return Ok(Some(NodeResponse::Streamed(Box::new(streaming))));
         }
         let mut bytes = 0;
         while let Some(chunk) = streaming.next().await? {
@@ -156,8 +186,24 @@ impl Gateway {
         let stored = streaming.take_recorded();
         let answer = streaming.finish().await?.into_answer().ok_or(CallError::Lost)?;
         let answer = Box::new(answer.with_unknown_attempt(is_unknown));
-        Ok(NodeResponse::Complete { answer, stored })
+        Ok(Some(NodeResponse::Complete { answer, stored }))
     }
+}
+
+/// [HTP-37] Cancels a write, and waits for the head of its response, which has the outcome.
+async fn cancel(streaming: &mut Streaming) -> Result<(), CallError> {
+    loop {
+        // STOP may overtake the request, and the node then ignores it.
+        streaming.stop();
+        if let Ok(head) = timeout(STOP_INTERVAL, streaming.wait_for_head()).await {
+            return head;
+        }
+    }
+}
+
+/// Returns the error for a client that has left, which only the log sees.
+fn unsent() -> Problem {
+    Problem::new(StatusCode::REQUEST_TIMEOUT, "the client left before the request was sent")
 }
 
 /// Returns the layer with the status and the headers of a streamed response.
@@ -169,8 +215,10 @@ pub(super) fn stream_head(streaming: &Streaming) -> Result<&Layer, Problem> {
 /// The header with the message id, for finding the exchange in the node's journal or with
 /// `cmtp proofs`.
 const MESSAGE_ID: HeaderName = HeaderName::from_static("cmtp-message-id");
-/// Time to reach the node, both at first and after a connection was lost.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(limits::SERVICE_DEADLINE);
+/// Time to reach the node, both at first and after a connection was lost: its longest stop, and
+/// a start.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(limits::DRAIN_TIMEOUT + 20);
+const STOP_INTERVAL: Duration = Duration::from_millis(250);
 /// Time to wait for one of the connection's request streams.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(limits::SERVICE_DEADLINE / 2);
 /// Maximum size of a stream that is buffered to be returned as one exchange, in bytes.

@@ -86,9 +86,10 @@ impl HttpRequest {
         if !passed.secrets.is_empty() || route.is_some_and(lists_secrets) {
             request = request.secrets(passed.secrets);
         }
+        let length = single(headers, &header::CONTENT_LENGTH)?.and_then(|it| it.parse().ok());
         let request = match (id, route) {
             (Some(id), _) => request.repeatable(id).valid_for(VALIDITY_MAX),
-            (None, Some(route)) => request.valid_for(route.validity()),
+            (None, Some(route)) => request.valid_for(route.validity(length.unwrap_or_default())),
             (None, None) => request,
         };
         let if_none_match = single(headers, &header::IF_NONE_MATCH)?.map(str::to_owned);

@@ -31,7 +31,7 @@ pub(super) struct Route {
 }
 
 /// The settings of an API route.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 pub(super) struct ApiRoute {
     name: String,
     pub(super) reads: Vec<String>,
@@ -39,17 +39,24 @@ pub(super) struct ApiRoute {
     /// Whether the node can forward gRPC.
     #[serde(default)]
     pub(super) grpc: bool,
+    /// Whether the node needs the address of a shared door's client.
+    #[serde(default)]
+    pub(super) address: bool,
+    /// Whether STOP cancels a write.
+    #[serde(default)]
+    pub(super) cancel: bool,
+    /// Whether the API decides on requests from other sites' pages.
+    #[serde(default)]
+    pub(super) cors: bool,
+    /// Whether a client's own message signature passes.
+    #[serde(default)]
+    pub(super) signatures: bool,
 }
 
 impl Route {
     /// Returns the settings to assume for an API of a peer, which lists its routes to nobody.
     pub(super) fn at_peer(name: &ApiName) -> Self {
-        let api = ApiRoute {
-            name: name.to_string(),
-            reads: Vec::new(),
-            secrets: Vec::new(),
-            grpc: false,
-        };
+        let api = ApiRoute { name: name.to_string(), ..ApiRoute::default() };
         let timeout_ms = limits::SERVICE_DEADLINE * 1000;
         Self {
             target: String::new(),
@@ -62,9 +69,10 @@ impl Route {
     }
 
     /// Returns how long a request must stay valid, so that the route's timeout is the one that
-    /// applies even if the clocks differ.
-    pub(super) fn validity(&self) -> Duration {
-        (Duration::from_millis(self.timeout_ms) + CLOCK_MARGIN).min(VALIDITY_MAX)
+    /// applies even if the clocks differ, the node restarts or a body of `bytes` is slow to send.
+    pub(super) fn validity(&self, bytes: usize) -> Duration {
+        let upload = Duration::from_secs(bytes as u64 / limits::BODY_RATE_MIN);
+        (Duration::from_millis(self.timeout_ms) + MARGIN + upload).min(VALIDITY_MAX)
     }
 
     /// Returns the pattern in its read form, and whether the route is for writes.
@@ -245,6 +253,7 @@ const AGE_MAX: Duration = Duration::from_secs(60);
 /// Maximum age of a list that lacks what a request needs.
 const AGE_IF_MISSING: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(limits::SERVICE_DEADLINE);
-const CLOCK_MARGIN: Duration = Duration::from_secs(30);
+/// Thirty seconds for the clocks, after a wait for a node that stops.
+const MARGIN: Duration = Duration::from_secs(30 + limits::DRAIN_TIMEOUT);
 /// Maximum validity of a request. It is below the node's limit to allow for clock skew.
 pub(super) const VALIDITY_MAX: Duration = Duration::from_secs(limits::NOT_AFTER_MAX - 600);

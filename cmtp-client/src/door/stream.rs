@@ -107,7 +107,7 @@ impl ResponseStream {
         if let (Some(cause), Some(_)) = (ending.cut_because(), &client) {
             gateway.errors.log(|| ended_early(&exchange, cause));
         }
-        gateway.recent.add(|| exchange.with(recent.map(BytesMut::freeze)));
+        gateway.recent.add(|| exchange.clone().with(recent.map(BytesMut::freeze)));
         let end = match (is_grpc, ending.is_cut()) {
             (true, true) => {
                 Part::Trailers(grpc::cut(ending.cut_because().unwrap_or(CUT), is_write))
@@ -117,9 +117,9 @@ impl ResponseStream {
             (false, false) => Part::End,
         };
         if let Some(client) = client
-            && (last.is_empty() || send(&client, Part::Data(last)).await)
+            && (last.is_empty() || send(&client, Part::Data(last), &gateway, &exchange).await)
         {
-            send(&client, end).await;
+            send(&client, end, &gateway, &exchange).await;
         }
     }
 
@@ -151,7 +151,7 @@ impl ResponseStream {
                 continue;
             }
             let is_sent = tokio::select! {
-                is_sent = send(client, Part::Data(chunk.data)) => is_sent,
+                is_sent = send(client, Part::Data(chunk.data), &self.gateway, &self.exchange) => is_sent,
                 () = self.gateway.closing.cancelled() => false,
             };
             if !is_sent {
@@ -216,8 +216,18 @@ pub(super) fn announced_length(streaming: &Streaming) -> Option<u64> {
 }
 
 /// Passes a part to the HTTP client. Returns `false` if the client has left or stopped reading.
-async fn send(client: &mpsc::Sender<Part>, part: Part) -> bool {
-    matches!(timeout(READ_TIMEOUT, client.send(part)).await, Ok(Ok(())))
+async fn send(
+    client: &mpsc::Sender<Part>,
+    part: Part,
+    gateway: &Gateway,
+    exchange: &Exchange,
+) -> bool {
+    let Ok(sent) = timeout(READ_TIMEOUT, client.send(part)).await else {
+        let cause = format!("the client read nothing for {} s", READ_TIMEOUT.as_secs());
+        gateway.errors.log(|| ended_early(exchange, &cause));
+        return false;
+    };
+    sent.is_ok()
 }
 
 fn ended_early(Exchange { method, target, id, .. }: &Exchange, cause: &str) -> String {

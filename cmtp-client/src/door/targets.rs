@@ -47,6 +47,7 @@ impl Gateway {
             is_write: target.is_write(),
             is_grpc: false,
             is_buffered: http_request.wants_exchange,
+            departure: None,
         };
         let received = self.relay(&relay).await?;
         self.check_log_after(&relay)?;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::hash::{BuildHasher, Hash};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::extract::Request;
@@ -43,6 +44,17 @@ pub struct User {
     /// Called before each message of a gRPC reflection call, which is an exchange of its own. It is
     /// dropped when the last exchange is over, even if the client has left earlier.
     pub admit: Arc<dyn Fn() -> Result<(), Problem> + Send + Sync>,
+}
+
+/// The address of a user's HTTP client. Add it to the extensions of a request for
+/// [`Gateway::call_for`]. The node gets it only if the API's route needs it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientAddress(pub IpAddr);
+
+impl ClientAddress {
+    pub(super) fn field(self) -> Option<Field> {
+        Field::new(binding::HTTP_CLIENT, self.0.to_string()).ok()
+    }
 }
 
 impl User {

@@ -37,6 +37,11 @@ impl Exchange {
         self.outgoing.id()
     }
 
+    /// Returns whether QUIC has the whole request, or the node wants no more of it.
+    pub(crate) const fn is_sent(&self) -> bool {
+        self.outgoing.is_done()
+    }
+
     /// Continues sending while it waits for the next part of the response. The seal is returned
     /// only after the stream has ended cleanly.
     ///

@@ -123,6 +123,10 @@ impl ResponseReader {
         self.wire.stop(self.exchange.id());
     }
 
+    pub(crate) const fn is_sent(&self) -> bool {
+        self.exchange.is_sent()
+    }
+
     pub(crate) const fn keeps(&self) -> bool {
         self.verifier.keeps()
     }

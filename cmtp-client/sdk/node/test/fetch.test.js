@@ -5,7 +5,7 @@ import { randomBytes } from "node:crypto";
 import { EventEmitter, once } from "node:events";
 import { buffer } from "node:stream/consumers";
 import { test } from "node:test";
-import { gzipSync } from "node:zlib";
+import { deflateRawSync, deflateSync, gzipSync } from "node:zlib";
 
 import { chat } from "./chat.js";
 import { identity, install, local, run, script, serve, Server } from "./world.js";
@@ -13,6 +13,7 @@ import { identity, install, local, run, script, serve, Server } from "./world.js
 const load = await install();
 const [{ connect, proofOf, UsageError, verify }, { default: OpenAI }] = await Promise.all([load("cmtp"), load("openai")]);
 
+const CODINGS = { "/gzip": ["gzip", gzipSync], "/x": ["x-gzip", gzipSync], "/zlib": ["deflate", deflateSync], "/raw": ["deflate", deflateRawSync] };
 const signals = new EventEmitter();
 let latestHeaders;
 const service = await serve(async (request, response) => {
@@ -21,7 +22,8 @@ const service = await serve(async (request, response) => {
   const { pathname, searchParams } = new URL(request.url, "http://a");
   if (pathname === "/v1/chat/completions") return chat(request, response, () => once(signals, "resume"));
   const body = await buffer(request);
-  if (pathname === "/gzip") return response.setHeader("content-encoding", "gzip").end(gzipSync("packed"));
+  const [coding, pack] = CODINGS[pathname] ?? [];
+  if (pack) return response.setHeader("content-encoding", coding).end(pack("packed"));
   if (pathname === "/events") return response.setHeader("content-type", "text/event-stream").write("one", () => signals.emit("stream", response));
   if (pathname === "/hang") return signals.emit("hang");
   if (searchParams.has("to")) response.setHeader("location", searchParams.get("to"));
@@ -77,7 +79,7 @@ test("methods, paths, headers and bodies pass unchanged", async () => {
   const form = new FormData();
   form.set("file", new Blob(["content"]), "a.txt");
   assert.match(await (await fetch("http://llm/", { method: "POST", body: form })).text(), /filename="a.txt".*content/s);
-  assert.equal(await (await fetch("http://llm/gzip", { headers: { "accept-encoding": "gzip" } })).text(), "packed");
+  for (const path of Object.keys(CODINGS)) assert.equal(await (await fetch(`http://llm${path}`)).text(), "packed");
   for (const empty of [await fetch("http://llm/?status=204"), await fetch("http://llm/", { method: "HEAD" })]) {
     assert.deepEqual([empty.body, (await proven(empty)).status], [null, empty.status]);
   }

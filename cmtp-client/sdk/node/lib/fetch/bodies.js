@@ -1,7 +1,7 @@
 // Request and response bodies as web streams.
 
-import { Duplex } from "node:stream";
-import { createBrotliDecompress, createGunzip, createInflate } from "node:zlib";
+import { Duplex, pipeline } from "node:stream";
+import zlib from "node:zlib";
 
 import { UsageError } from "../errors.js";
 import { Feed } from "../feed.js";
@@ -55,7 +55,28 @@ export function streamOf(body, encoding, signal) {
   return stream.pipeThrough(/** @type {TransformStream} */ (/** @type {unknown} */ (Duplex.toWeb(decoder()))));
 }
 
-/** @type {Map<string, () => Duplex>} */
-const DECODERS = new Map([["gzip", createGunzip], ["deflate", createInflate], ["br", createBrotliDecompress]]);
+/** Decodes `deflate`, which some servers send without zlib's header. */
+function createAnyInflate() {
+  return Duplex.from(async function* (/** @type {AsyncIterable<Uint8Array>} */ source) {
+    const chunks = source[Symbol.asyncIterator]();
+    const first = await chunks.next();
+    if (first.done) return;
+    const inflate = (first.value[0] & 0x0f) === 8 ? zlib.createInflate() : zlib.createInflateRaw();
+    inflate.write(first.value);
+    yield* pipeline({ [Symbol.asyncIterator]: () => chunks }, inflate, () => {});
+  });
+}
+
+/**
+ * Older versions of Node.js have no zstd, and their `fetch` does not decode it either.
+ * @type {Map<string, (() => Duplex) | undefined>}
+ */
+const DECODERS = new Map([
+  ["gzip", zlib.createGunzip],
+  ["x-gzip", zlib.createGunzip],
+  ["deflate", createAnyInflate],
+  ["br", zlib.createBrotliDecompress],
+  ["zstd", Reflect.get(zlib, "createZstdDecompress")],
+]);
 /** The protocol's `body-ceiling`. */
 const BODY_CEILING = 128 * 1024 * 1024;

@@ -82,6 +82,10 @@ pub(crate) struct Door {
     /// Let programs of all users call through the port, as in a pod with a sidecar.
     #[arg(long, requires = "listen")]
     any_user: bool,
+    /// Pass requests from other sites' web pages, if the API's route has cors = true. Any page that
+    /// you open can then call the API as you.
+    #[arg(long, requires = "api")]
+    cors: bool,
     /// Unix socket to listen on, in a private directory [default without --listen: door/socket in
     /// CMTP_HOME]
     #[arg(long, value_name = "PATH")]
@@ -167,6 +171,7 @@ impl Door {
             if let Some(Api { peer, name }) = self.api {
                 let mut api = self.keep.open(name, home)?;
                 api.peer = resolve_peer(&caller, channel, peer.as_ref()).await?;
+                api.allows_cors = self.cors;
                 config.api = Some(api);
             }
             let proofs = config.api.as_ref().map(|api| api.proofs.path().to_owned());
@@ -202,8 +207,10 @@ impl Door {
             };
             let on_socket = async {
                 let Some(listener) = listener else { return pending().await };
-                connections::serve(listener, gateway.router(), Arc::clone(&gateway), |_peer| Ok(()))
-                    .await
+                connections::serve(listener, gateway.router(), Arc::clone(&gateway), |_peer| {
+                    Ok(true)
+                })
+                .await
             };
             let serving = async {
                 tokio::select! {

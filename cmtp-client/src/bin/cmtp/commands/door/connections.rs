@@ -14,11 +14,15 @@ use tokio::sync::Semaphore;
 
 /// An accepted connection.
 pub(super) trait Connection: AsyncRead + AsyncWrite + Unpin + Send + Sized {
+    const IS_UNIX_SOCKET: bool = false;
+
     /// Closes the connection with an error, if the transport has one.
     fn reset(self) {}
 }
 
-impl Connection for UnixStream {}
+impl Connection for UnixStream {
+    const IS_UNIX_SOCKET: bool = true;
+}
 
 impl Connection for TcpStream {
     fn reset(self) {
@@ -28,12 +32,12 @@ impl Connection for TcpStream {
 }
 
 /// Serves requests until the future is dropped. A connection for which `check_peer` returns an
-/// error gets 403.
+/// error gets 403. It returns `false` for one that is already closed.
 pub(super) async fn serve<L: Listener>(
     mut listener: L,
     router: Router,
     gateway: Arc<Gateway>,
-    check_peer: impl Fn(&L::Addr) -> Result<(), String>,
+    check_peer: impl Fn(&L::Addr) -> Result<bool, String>,
 ) -> Infallible
 where
     L::Io: Connection,
@@ -42,15 +46,18 @@ where
         (Arc::new(Semaphore::new(CONNECTIONS)), Arc::new(Semaphore::new(REJECTIONS)));
     loop {
         let (stream, peer) = listener.accept().await;
-        let permit =
-            check_peer(&peer).map_err(|cause| (StatusCode::FORBIDDEN, cause)).and_then(|()| {
-                Arc::clone(&permits).try_acquire_owned().map_err(|_full| {
-                    let cause = format!(
-                        "the door has its limit of {CONNECTIONS} open connections; close idle ones"
-                    );
-                    (StatusCode::SERVICE_UNAVAILABLE, cause)
-                })
-            });
+        let checked = check_peer(&peer);
+        if checked == Ok(false) {
+            continue;
+        }
+        let permit = checked.map_err(|cause| (StatusCode::FORBIDDEN, cause)).and_then(|_open| {
+            Arc::clone(&permits).try_acquire_owned().map_err(|_full| {
+                let cause = format!(
+                    "the door has its limit of {CONNECTIONS} open connections; close idle ones"
+                );
+                (StatusCode::SERVICE_UNAVAILABLE, cause)
+            })
+        });
         match permit {
             Ok(permit) => {
                 let (router, gateway) = (router.clone(), Arc::clone(&gateway));
@@ -73,8 +80,10 @@ where
     }
 }
 
-async fn serve_connection(mut stream: impl Connection, router: Router, gateway: &Gateway) {
-    if HttpConnection::new(gateway, router).serve(&mut stream).await == ConnectionEnd::Reset {
+async fn serve_connection<S: Connection>(mut stream: S, router: Router, gateway: &Gateway) {
+    let http = HttpConnection::new(gateway, router);
+    let http = if S::IS_UNIX_SOCKET { http.on_unix_socket() } else { http };
+    if http.serve(&mut stream).await == ConnectionEnd::Reset {
         stream.reset();
     }
 }

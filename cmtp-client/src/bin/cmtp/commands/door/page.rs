@@ -65,7 +65,7 @@ impl Page {
         let link = page.link()?;
         // Access needs a link from the terminal, so any user may connect.
         let (router, gateway) = (Arc::clone(&page).router(), Arc::clone(&page.gateway));
-        tokio::spawn(serve(listener, router, gateway, |_peer| Ok(())));
+        tokio::spawn(serve(listener, router, gateway, |_peer| Ok(true)));
         Launcher::open(socket, &link).context("--open")
     }
 

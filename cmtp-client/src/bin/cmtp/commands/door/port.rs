@@ -30,7 +30,7 @@ impl Port {
             let own = TcpStream::connect(probe.local_addr()?).await.context("--listen")?;
             let checked = check_user(own.local_addr()?, own.peer_addr()?);
             ensure!(
-                checked.is_ok(),
+                checked == Ok(true),
                 "--listen: this system does not tell which user owns a connection; pass \
                  --any-user if every program on this machine may call as you, or use --socket"
             );
@@ -44,7 +44,7 @@ impl Port {
         // A failure only delays small chunks of a stream.
         let listener = listener.tap_io(|stream| _ = stream.set_nodelay(true));
         let check_peer =
-            |peer: &_| if allows_any_user { Ok(()) } else { check_user(*peer, address) };
+            |peer: &_| if allows_any_user { Ok(true) } else { check_user(*peer, address) };
         connections::serve(listener, gateway.loopback_router(), Arc::clone(gateway), check_peer)
             .await
     }
@@ -66,18 +66,22 @@ pub(super) fn loopback_address(text: &str) -> Result<SocketAddr, &'static str> {
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_reuseaddr(true)?;
+    // The kernel's own choice is several megabytes, which hide a slow reader's progress for minutes.
+    socket.set_send_buffer_size(SEND_BUFFER)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }
 
-/// Checks that the door's own user made the connection from `peer` to `door`.
-fn check_user(peer: SocketAddr, door: SocketAddr) -> Result<(), String> {
+/// Checks that the door's own user made the connection from `peer` to `door`. Returns `false`
+/// if its other end is closed, as after a health check.
+fn check_user(peer: SocketAddr, door: SocketAddr) -> Result<bool, String> {
     match owner(peer, door) {
-        Ok(user) if user == rustix::process::geteuid().as_raw() => Ok(()),
+        Ok(user) if user == rustix::process::geteuid().as_raw() => Ok(true),
         Ok(user) => Err(format!(
             "the door serves only programs of its own user, not of user {user}; to allow all \
              users, restart it with --any-user"
         )),
+        Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(false),
         Err(error) => Err(format!("can't tell which user made the connection: {error}")),
     }
 }
@@ -89,3 +93,4 @@ fn owner(_peer: SocketAddr, _door: SocketAddr) -> io::Result<u32> {
 
 /// Enough for a client that opens a whole connection pool at once.
 const BACKLOG: u32 = 1024;
+const SEND_BUFFER: u32 = 128 << 10;

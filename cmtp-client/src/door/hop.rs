@@ -1,0 +1,47 @@
+//! The rules of HTTP that every server and proxy must follow for its own hop.
+
+use axum::extract::Request;
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, Method, StatusCode, Version, header};
+use axum::response::{IntoResponse, Response};
+
+use crate::door::guard::single;
+use crate::door::problem::Problem;
+
+/// RFC 9112 section 3.2: rejects a request without exactly one valid `Host`, which only HTTP/1.0 may
+/// omit.
+pub(super) fn check_host(request: &Request) -> Result<(), Problem> {
+    match single(request.headers(), &header::HOST)? {
+        None if request.version() == Version::HTTP_10 => Ok(()),
+        None => Err(Problem::bad_request("the request has no Host header; add one")),
+        Some(host) if host.parse::<Authority>().is_ok() && !host.contains('@') => Ok(()),
+        Some(_) => Err(Problem::bad_request("the Host header is not a host and a port")),
+    }
+}
+
+/// RFC 9112 section 6.1: rejects a coding that the server does not remove, because its header does
+/// not pass.
+pub(super) fn check_transfer_coding(headers: &HeaderMap) -> Result<(), Problem> {
+    let mut codings = headers.get_all(header::TRANSFER_ENCODING).iter();
+    if codings.all(|it| it.as_bytes().eq_ignore_ascii_case(b"chunked")) {
+        return Ok(());
+    }
+    let detail =
+        "the only supported Transfer-Encoding is chunked; use Content-Encoding to compress";
+    Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail))
+}
+
+/// Returns the response to an `OPTIONS` request that is meant for the door, or else counts this hop
+/// in `Max-Forwards` (RFC 9110 sections 7.6.2 and 9.3.7).
+pub(super) fn answer_options(request: &mut Request) -> Option<Response> {
+    if request.method() != Method::OPTIONS {
+        return None;
+    }
+    let forwards = request.headers().get(header::MAX_FORWARDS);
+    let forwards = forwards.and_then(|it| it.to_str().ok()?.parse::<u64>().ok());
+    if request.uri().path() == "*" || forwards == Some(0) {
+        return Some(StatusCode::OK.into_response());
+    }
+    request.headers_mut().insert(header::MAX_FORWARDS, (forwards? - 1).into());
+    None
+}
