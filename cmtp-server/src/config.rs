@@ -19,6 +19,7 @@ mod session;
 mod shared;
 mod state;
 mod upstream;
+mod upstream_tls;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -60,7 +61,8 @@ pub use crate::config::session::SessionSettings;
 use crate::config::session::SessionTable;
 pub(crate) use crate::config::shared::shared_part;
 pub use crate::config::state::StateSettings;
-pub(crate) use crate::config::upstream::HttpServer;
+pub(crate) use crate::config::upstream::{HttpServer, UpstreamSettings};
+pub(crate) use crate::config::upstream_tls::{TlsFiles, TlsSettings};
 use crate::limits::Limits;
 
 /// A node's configuration.

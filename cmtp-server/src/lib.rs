@@ -20,6 +20,7 @@ mod doors;
 mod limits;
 mod node;
 mod node_keys;
+mod pem;
 mod pipeline;
 mod pool;
 mod refusal;

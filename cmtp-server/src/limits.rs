@@ -70,13 +70,13 @@ limits! {
     /// Time from the opening of a request stream to its origin's LAYER frame. Also limits a
     /// handshake.
     header_timeout: Duration = Duration::from_millis, "header-timeout-ms", 1..=limits::HEADER_TIMEOUT * 1000;
-    /// Time from the origin's LAYER frame to its END and FIN.
+    /// Time for each 64 KiB of a request's body, and for its END and FIN.
     body_timeout: Duration = Duration::from_millis, "body-timeout-ms", 1..=limits::BODY_TIMEOUT * 1000;
     /// Time after the origin's LAYER frame before `body_rate_min` is enforced.
     body_rate_grace: Duration = Duration::from_millis, "body-rate-grace-ms", 1..=limits::BODY_RATE_GRACE * 1000;
     /// Minimum average rate of a body after the grace period, in bytes per second. 0 disables it.
     body_rate_min: u64 = u64::from, "body-rate-min", 0..=limits::BODY_RATE_MIN;
-    /// Time for a client to read a response, or each write of a streamed response.
+    /// Time for a client to read each 64 KiB of a response.
     answer_timeout: Duration = Duration::from_millis, "answer-timeout-ms", 1..=limits::ANSWER_TIMEOUT * 1000;
     /// Time after which a connection without packets is closed.
     idle_timeout: Duration = Duration::from_millis, "idle-timeout-ms", 1..=limits::IDLE_TIMEOUT * 1000;

@@ -139,6 +139,11 @@ impl Verdict {
         }
     }
 
+    /// Whether the request is an admitted write.
+    pub(crate) fn is_write(&self) -> bool {
+        matches!(self, Self::Request { admission: Admission { outcome: Ok(it), .. }, .. } if it.target.is_write())
+    }
+
     /// Whether the request's token was accepted.
     pub(crate) const fn has_token(&self) -> bool {
         matches!(self, Self::Request { admission: Admission { token_accepted: true, .. }, .. })

@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::api_keys::{ApiKey, ApiKeyError, ApiKeyFile};
 pub use self::browser::{WebOrigin, WebOriginError};
-pub use self::certificate::{Certificate, CertificateError};
+pub use self::certificate::Certificate;
 use self::credentials::Authenticator;
 use self::limits::Limiter;
 pub use self::limits::UserLimits;
@@ -39,6 +39,7 @@ use self::metrics::Metrics;
 use self::proofs::ProofLinks;
 use crate::clock;
 use crate::config::Config;
+pub use crate::pem::CertificateError;
 use crate::services::iam::issuers::{IssuerOpenError, Issuers};
 
 /// Settings of a [`SharedDoor`].

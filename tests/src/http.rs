@@ -47,6 +47,11 @@ impl Service {
         Self { child, place }
     }
 
+    /// Returns the process id.
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Returns the last number in that line that is not part of an address.
     ///
     /// # Panics

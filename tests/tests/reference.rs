@@ -123,8 +123,9 @@ async fn metrics() {
     // A node exports the metrics of the features that it has turned on.
     let (server, site) = (NatsServer::start_with(&["-js"]), Site::new());
     let witness = Witness::start(&site.logs());
-    let config =
-        format!("bus = \"{}\"\n{}\n[audit]\nstream = true\n", server.url, site.config(&[&witness]));
+    let route = "[[route]]\napi = \"shop\"\nto = \"http://127.0.0.1:1\"";
+    let config = site.config(&[&witness]);
+    let config = format!("bus = \"{}\"\n{config}\n[audit]\nstream = true\n{route}\n", server.url);
     let peer = format!("cmtp://{}@127.0.0.1:{}", Home::new().did, reserve_port());
     run("cmtpd", &["peer", "add", "bank", &peer, "--data", site.data().to_str().unwrap()]);
     let node = Node::start_in(&site.data(), &config, &[]);
@@ -150,7 +151,7 @@ async fn metrics() {
         [code(name), kind.to_owned(), Vec::from_iter(labels).join(", "), help.to_owned()]
     });
     let page = format!(
-        "# Metrics\n\nA node serves these at `/metrics`. Those for NATS, the audit stream, \
+        "# Metrics\n\nA node serves these at `/metrics`. Those for upstreams, NATS, the audit stream, \
          witnesses and peers appear only\nif the feature is configured. See \
          [Monitoring](../operations/monitoring.md), which also lists the metrics of a cluster.\n\n{}",
         table(["Name", "Type", "Labels", "Meaning"], BTreeSet::from_iter(rows))

@@ -17,6 +17,16 @@ pub(crate) struct ApiSettings {
     pub(crate) secrets: Vec<String>,
     /// Values of a caller's `host` header that the service may get.
     pub(crate) hosts: Vec<String>,
+    /// Whether the service gets the client's address.
+    pub(crate) passes_address: bool,
+    /// Whether doors leave requests from other sites' pages to the service.
+    pub(crate) handles_cors: bool,
+    /// Whether a write continues after its client has left.
+    pub(crate) finishes_writes: bool,
+    /// Whether a write without `idempotency-key` gets one. By default it does if the route signs.
+    pub(crate) adds_idempotency_key: Option<bool>,
+    /// Maximum bytes of the response to a read that the journal stores. It has hashes of the rest.
+    pub(crate) journal_body_max: Option<u64>,
     /// Whether the route comes from [`Config::add_api`] and not from a file.
     is_added: bool,
 }
@@ -25,13 +35,12 @@ impl ApiSettings {
     /// Returns `None` for a target route.
     pub(super) fn from_entry(entry: &RouteEntry) -> Result<Option<Self>, HttpRouteError> {
         let invalid = |key, expected| Err(HttpRouteError::ApiKey { key, expected });
-        let lists = [("reads", &entry.reads), ("secrets", &entry.secrets), ("hosts", &entry.hosts)];
         let Some(name) = &entry.api else {
-            let set = lists.into_iter().find(|(_, list)| list.is_some());
             let expected = "only a route with `api` in place of `target` has this key";
-            return set.map_or(Ok(None), |(key, _)| invalid(key, expected));
+            return first_api_key(entry).map_or(Ok(None), |key| invalid(key, expected));
         };
-        let [reads, secrets, hosts] = lists.map(|(_, list)| list.clone().unwrap_or_default());
+        let [reads, secrets, hosts] = [&entry.reads, &entry.secrets, &entry.hosts]
+            .map(|list| list.clone().unwrap_or_default());
         if !entry.headers.iter().all(|name| is_dropped(name, &[])) {
             return invalid(
                 "headers",
@@ -50,7 +59,18 @@ impl ApiSettings {
         if !hosts.iter().all(|host| host.parse::<Authority>().is_ok() && !host.contains('@')) {
             return invalid("hosts", "expected hosts such as \"localhost\" or \"127.0.0.1:9000\"");
         }
-        Ok(Some(Self { name: name.parse()?, reads, secrets, hosts, is_added: false }))
+        Ok(Some(Self {
+            name: name.parse()?,
+            reads,
+            secrets,
+            hosts,
+            passes_address: entry.client_address.unwrap_or(false),
+            handles_cors: entry.cors.unwrap_or(false),
+            finishes_writes: entry.finish_writes.unwrap_or(false),
+            adds_idempotency_key: entry.idempotency_key,
+            journal_body_max: entry.journal_body_max,
+            is_added: false,
+        }))
     }
 
     pub(super) fn fill(&self, entry: &mut RouteEntry) {
@@ -58,7 +78,27 @@ impl ApiSettings {
         (entry.api, entry.target) = (Some(self.name.to_string()), String::new());
         (entry.reads, entry.secrets) = (list(&self.reads), list(&self.secrets));
         entry.hosts = list(&self.hosts);
+        entry.client_address = self.passes_address.then_some(true);
+        entry.cors = self.handles_cors.then_some(true);
+        entry.finish_writes = self.finishes_writes.then_some(true);
+        entry.idempotency_key = self.adds_idempotency_key;
+        entry.journal_body_max = self.journal_body_max;
     }
+}
+
+/// Returns the first key of `entry` that applies only to an API route.
+pub(super) fn first_api_key(entry: &RouteEntry) -> Option<&'static str> {
+    let keys = [
+        ("reads", entry.reads.is_some()),
+        ("secrets", entry.secrets.is_some()),
+        ("hosts", entry.hosts.is_some()),
+        ("client-address", entry.client_address.is_some()),
+        ("cors", entry.cors.is_some()),
+        ("finish-writes", entry.finish_writes.is_some()),
+        ("idempotency-key", entry.idempotency_key.is_some()),
+        ("journal-body-max", entry.journal_body_max.is_some()),
+    ];
+    keys.into_iter().find_map(|(key, is_set)| is_set.then_some(key))
 }
 
 impl Config {
@@ -147,7 +187,9 @@ mod tests {
     #[test]
     fn an_api_route_survives_serialization() {
         let text = "[[route]]\napi = \"shop\"\nto = [\"http://127.0.0.1:1\", \"unix:/run/b\"]\n\
-                    reads = [\"/search*\"]\nsecrets = [\"X-Pin\"]\nhosts = [\"localhost:9000\"]";
+                    reads = [\"/search*\"]\nsecrets = [\"X-Pin\"]\nhosts = [\"localhost:9000\"]\n\
+                    client-address = true\ncors = true\nfinish-writes = true\nidempotency-key = false\n\
+                    journal-body-max = 9\nhealth = \"/up\"\nhttp2 = true\nkeepalive = false\nsticky = true";
         let config = Config::from_toml(text).unwrap();
         let again = Config::from_toml(&config.to_toml()).unwrap();
         assert_eq!(again.routes[0].to, config.routes[0].to);
@@ -159,7 +201,12 @@ mod tests {
     fn an_invalid_api_route_reports_its_cause() {
         let with = |from, to| SHOP.replace(from, to);
         for (text, expected) in [
-            (with("8080", "8080/v1"), "must have no path"),
+            (with("8080", "8080/v1/../a"), "base path"),
+            (format!("{SHOP}health = \"up\""), "expected a path"),
+            (format!("{SHOP}tls = {{ ca = \"a\" }}"), "only for https"),
+            (with("http:", "https:") + "tls = { cert = \"a\" }", "both cert and key"),
+            (with("http:", "https:") + "tls = { server-name = \"a b\" }", "expected a host name"),
+            (with("api = \"", "cors = true\ntarget = \"0xS:"), "only a route with `api`"),
             (with("shop", "0xS:shop"), "expected the name of an API"),
             (with("api = \"shop\"", ""), "needs either `target` or `api`"),
             (with("http://127.0.0.1:8080", "nats"), "api is for an HTTP service"),

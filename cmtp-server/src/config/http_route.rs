@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 
 use cmtp_base::text::{self, BadPath, TextError};
 use cmtp_codec::SignatureError;
-use cmtp_codec::http::{ApiName, ApiNameError, is_reserved, is_supported_method};
+use cmtp_codec::http::{ApiName, ApiNameError, ApiPath, is_reserved, is_supported_method};
 use cmtp_spec::BusAuth;
 use serde::{Deserialize, Serialize};
 
-use super::api::ApiSettings;
+use super::api::{ApiSettings, first_api_key};
 use super::route::{RouteEntry, is_passable};
-use super::upstream::{HttpServer, read_url};
+use super::upstream::{HttpServer, UpstreamSettings, read_url};
+use crate::pem::CertificateError;
 
 /// An HTTP service, and the settings for calling it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,9 +24,10 @@ pub struct HttpRoute {
     pub other_upstreams: Vec<String>,
     /// The server part of each URL. There is at least one.
     pub(crate) servers: Vec<HttpServer>,
+    pub(crate) upstreams: UpstreamSettings,
     /// The settings of an API route, or `None` for a target route.
     pub(crate) api: Option<ApiSettings>,
-    /// The path part of the URL, to which a target's elements are appended.
+    /// The path part of the URL, to which a target's elements or an API's paths are appended.
     pub(crate) path: String,
     /// The methods that the route accepts. Empty for an API route that accepts all.
     pub methods: Vec<String>,
@@ -59,7 +61,7 @@ impl HttpRoute {
     ) -> Result<Self, HttpRouteError> {
         let api = ApiSettings::from_entry(entry)?;
         let (first, path) = read_url(&entry.to.first)?;
-        if api.is_some() && path != "/" {
+        if api.is_some() && ApiPath::parse(&path).is_err() {
             return Err(HttpRouteError::ApiPath);
         }
         let mut servers = vec![first];
@@ -99,6 +101,7 @@ impl HttpRoute {
         let route = Self {
             to: entry.to.first.clone(),
             other_upstreams: entry.to.others.clone(),
+            upstreams: UpstreamSettings::from_entry(entry, &servers)?,
             servers,
             api,
             path,
@@ -124,11 +127,12 @@ impl HttpRoute {
         self.api.as_ref().map(|api| &api.name)
     }
 
-    /// Checks that the route's secret files are readable and valid.
+    /// Checks that the route's secrets and certificates are readable and valid.
     ///
     /// # Errors
     /// [`HttpRouteError`] names the file.
     pub fn check_files(&self) -> Result<(), HttpRouteError> {
+        self.upstreams.tls.read()?;
         self.secrets().map(|_secrets| ())
     }
 
@@ -144,7 +148,7 @@ impl HttpRoute {
 
     /// The paths of the files that the route reads.
     pub(super) fn files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
-        self.secret.iter_mut().chain(self.send.values_mut())
+        self.secret.iter_mut().chain(self.send.values_mut()).chain(self.upstreams.tls.files())
     }
 
     pub(super) fn fill(&self, entry: &mut RouteEntry) {
@@ -153,6 +157,7 @@ impl HttpRoute {
         if let Some(api) = &self.api {
             api.fill(entry);
         }
+        self.upstreams.fill(entry);
         entry.methods = (!self.methods.is_empty()).then(|| self.methods.clone());
         entry.plain = self.plain.then_some(true);
         entry.refusals = self.refusals_have_no_effect.then(|| NO_EFFECT.to_owned());
@@ -237,9 +242,12 @@ pub enum HttpRouteError {
     /// `api` is not a valid name.
     #[error("api: {0}")]
     ApiName(#[from] ApiNameError),
-    /// The URL of an API route has a path.
+    /// A certificate or key of `tls` is unusable.
+    #[error("tls: {0}")]
+    Certificate(#[from] CertificateError),
+    /// The URL of an API route has an invalid path.
     #[error(
-        "the URL of an API must have no path, because callers send the whole path; keep only the part such as http://127.0.0.1:8080, and add the path to the caller's base URL"
+        "the base path in `to` must not start with // or have a segment . or ..; expected a URL such as http://127.0.0.1:8080/v1"
     )]
     ApiPath,
     /// A key of an API route is invalid, or a key of the other kind of route is set.
@@ -268,16 +276,20 @@ pub(super) fn first_http_key(entry: &RouteEntry) -> Option<&'static str> {
     let keys = [
         ("a list in `to`", !entry.to.others.is_empty()),
         ("api", entry.api.is_some()),
-        ("hosts", entry.hosts.is_some()),
-        ("reads", entry.reads.is_some()),
-        ("secrets", entry.secrets.is_some()),
+        ("health", entry.health.is_some()),
+        ("http2", entry.http2.is_some()),
+        ("keepalive", entry.keepalive.is_some()),
+        ("sticky", entry.sticky.is_some()),
+        ("tls", entry.tls.is_some()),
         ("methods", entry.methods.is_some()),
         ("plain", entry.plain.is_some()),
         ("refusals", entry.refusals.is_some()),
         ("secret", entry.secret.is_some()),
         ("send", entry.send.is_some()),
     ];
-    keys.into_iter().find_map(|(key, is_set)| is_set.then_some(key))
+    keys.into_iter()
+        .find_map(|(key, is_set)| is_set.then_some(key))
+        .or_else(|| first_api_key(entry))
 }
 
 /// Returns the methods that a route accepts, in upper case.

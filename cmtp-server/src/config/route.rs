@@ -12,6 +12,7 @@ use super::ConfigError;
 use super::http_route::{HttpRoute, HttpRouteError, InFile, first_http_key};
 use super::journal::journal_mode;
 use super::upstream::To;
+use super::upstream_tls::TlsSettings;
 
 /// A route from a pattern of targets to a service.
 #[derive(Clone, Debug)]
@@ -221,6 +222,16 @@ pub(super) struct RouteEntry {
     pub(super) reads: Option<Vec<String>>,
     pub(super) secrets: Option<Vec<String>>,
     pub(super) hosts: Option<Vec<String>>,
+    pub(super) client_address: Option<bool>,
+    pub(super) cors: Option<bool>,
+    pub(super) finish_writes: Option<bool>,
+    pub(super) idempotency_key: Option<bool>,
+    pub(super) journal_body_max: Option<u64>,
+    pub(super) health: Option<String>,
+    pub(super) http2: Option<bool>,
+    pub(super) keepalive: Option<bool>,
+    pub(super) sticky: Option<bool>,
+    pub(super) tls: Option<TlsSettings>,
 }
 
 impl RouteEntry {
@@ -246,6 +257,16 @@ impl RouteEntry {
             reads: None,
             secrets: None,
             hosts: None,
+            client_address: None,
+            cors: None,
+            finish_writes: None,
+            idempotency_key: None,
+            journal_body_max: None,
+            health: None,
+            http2: None,
+            keepalive: None,
+            sticky: None,
+            tls: None,
         }
     }
 

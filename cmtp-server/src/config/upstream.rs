@@ -1,4 +1,4 @@
-//! The `to` key of a route: one destination, or several URLs of one HTTP service.
+//! The `to` key of a route, and the settings for connecting to the upstreams of an HTTP service.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -6,11 +6,13 @@ use std::path::PathBuf;
 use cmtp_codec::http::is_loopback_host;
 use cmtp_spec::BusAuth;
 use hyper::Uri;
+use hyper::http::uri::PathAndQuery;
 use serde::de::value::SeqAccessDeserializer;
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::HttpRouteError;
+use super::route::RouteEntry;
+use super::{HttpRouteError, TlsSettings};
 
 /// The value of `to`: a string, or a non-empty list of strings.
 #[derive(Clone, Debug)]
@@ -57,6 +59,52 @@ impl<'de> Visitor<'de> for ToVisitor {
         let mut urls = Vec::<String>::deserialize(SeqAccessDeserializer::new(list))?.into_iter();
         let first = urls.next().ok_or_else(|| de::Error::invalid_length(0, &self))?;
         Ok(To { first, others: urls.collect() })
+    }
+}
+
+/// The settings that all upstreams of a route share.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct UpstreamSettings {
+    /// The path of the active health check.
+    pub(crate) health: Option<PathAndQuery>,
+    /// Whether every request uses HTTP/2, and not only gRPC calls.
+    pub(crate) is_http2: bool,
+    /// Whether a connection may carry several requests.
+    pub(crate) keepalive: bool,
+    /// Whether a caller always gets the same upstream.
+    pub(crate) is_sticky: bool,
+    pub(crate) tls: TlsSettings,
+}
+
+impl UpstreamSettings {
+    pub(super) fn from_entry(
+        entry: &RouteEntry,
+        servers: &[HttpServer],
+    ) -> Result<Self, HttpRouteError> {
+        let path = |text: &String| {
+            let expected = "expected a path such as \"/healthz\"";
+            let path = text.parse().ok().filter(|_| text.starts_with('/'));
+            path.ok_or(HttpRouteError::ApiKey { key: "health", expected })
+        };
+        if entry.tls.is_some() && servers.iter().any(|it| it.bus_auth() != BusAuth::HTTPS) {
+            let expected = "this key is only for https; change the URL in `to`";
+            return Err(HttpRouteError::ApiKey { key: "tls", expected });
+        }
+        Ok(Self {
+            health: entry.health.as_ref().map(path).transpose()?,
+            is_http2: entry.http2.unwrap_or(false),
+            keepalive: entry.keepalive.unwrap_or(true),
+            is_sticky: entry.sticky.unwrap_or(false),
+            tls: entry.tls.clone().unwrap_or_default().checked()?,
+        })
+    }
+
+    pub(super) fn fill(&self, entry: &mut RouteEntry) {
+        entry.health = self.health.as_ref().map(PathAndQuery::to_string);
+        entry.http2 = self.is_http2.then_some(true);
+        entry.keepalive = (!self.keepalive).then_some(false);
+        entry.sticky = self.is_sticky.then_some(true);
+        entry.tls = Some(self.tls.clone()).filter(|it| *it != TlsSettings::default());
     }
 }
 

@@ -149,6 +149,7 @@ impl Monitor {
             self.counters.journal.register(registry);
             self.register_log(registry);
             peers::register(registry, &self.peers());
+            self.pipeline.live().routes.metrics.register(registry);
             self.counters.bus.register(registry);
             if self.publishes {
                 self.counters.audit.register(registry, ledger.journal.follow().durable());

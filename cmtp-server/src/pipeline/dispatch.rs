@@ -20,7 +20,7 @@ use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::outlet::Outlet;
 use crate::pipeline::resolve::Targets;
-use crate::pipeline::stream::{Stream, StreamedWrite};
+use crate::pipeline::stream::{Stream, StreamedWrite, is_open_ended};
 use crate::refusal::{Refusal, deadline_exceeded, mark_dispatched};
 use crate::services::assembly::Invocation;
 use crate::services::events::implied::Implied;
@@ -167,6 +167,7 @@ impl<'a> Exchange<'a, '_> {
                 }
             };
         }
+        let is_open_ended = reply.as_ref().is_ok_and(is_open_ended);
         if let Ok(Reply { segments, .. }) = &mut reply
             && let Some(segments) = segments.take()
         {
@@ -179,7 +180,7 @@ impl<'a> Exchange<'a, '_> {
                 self.response.append_reply(reply).await?;
             }
             let (caller_rights, budget) = (self.caller_rights(targets), &mut self.share.response);
-            let stream = Stream { caller_rights, segments, seals_head, budget };
+            let stream = Stream { caller_rights, segments, seals_head, is_open_ended, budget };
             return Box::pin(stream.send(&mut self.response, &self.pipeline.traffic, write)).await;
         }
         if let Some(body) = reply.as_ref().ok().and_then(Reply::data) {

@@ -17,6 +17,8 @@ pub(crate) enum Fault {
     Timeout,
     #[error("cancelled by the caller")]
     Gone,
+    #[error("the node is stopping")]
+    Stopping,
     #[error("{0}")]
     Journal(#[from] JournalError),
     #[error("internal error")]
@@ -30,6 +32,7 @@ impl Fault {
             Self::BadChain(_) => CloseCode::BAD_CHAIN,
             Self::Timeout => CloseCode::TIMEOUT,
             Self::Gone => CloseCode::CANCELLED,
+            Self::Stopping => CloseCode::NOT_PROCESSED,
             Self::Journal(_) | Self::Internal => CloseCode::INTERNAL,
         })
     }

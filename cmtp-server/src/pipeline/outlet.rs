@@ -1,9 +1,10 @@
 //! The path of a response to its caller: `cmtp-spec/spec/15-limits.md`.
 
+use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cmtp_spec::CloseCode;
+use cmtp_spec::{CloseCode, limits};
 use quinn::{SendStream, VarInt};
 use tokio::time::Instant;
 
@@ -17,7 +18,7 @@ use crate::refusal::Refusal;
 pub(crate) struct Outlet<'a> {
     /// `None` if the request has no caller any more.
     pub(crate) stream: Option<&'a mut SendStream>,
-    /// Time for the caller to read a response, or one piece of a streamed response.
+    /// Time for the caller to read each [`PIECE`] of a response.
     pub(crate) answer_timeout: Duration,
     /// Tells the door that the request has started waiting.
     pub(crate) on_wait: &'a (dyn Fn() + Send + Sync),
@@ -40,14 +41,19 @@ impl<'a> Outlet<'a> {
     /// # Errors
     /// [`Fault::Timeout`] if the caller is too slow, which resets the stream. [`Fault::Gone`] if
     /// the caller has left.
-    pub(crate) async fn write(&mut self, bytes: Bytes) -> Result<(), Fault> {
+    pub(crate) async fn write(&mut self, mut bytes: Bytes) -> Result<(), Fault> {
         let Some(stream) = self.stream.as_deref_mut() else { return Ok(()) };
         let ends = || Instant::now() + self.answer_timeout;
-        match in_time(ends, stream.write_chunk(bytes)).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(_stopped_or_lost)) => Err(Fault::Gone),
-            Err(_elapsed) => Err(reset_on_timeout(stream)),
+        while !bytes.is_empty() {
+            let piece =
+                if bytes.len() < 2 * PIECE { mem::take(&mut bytes) } else { bytes.split_to(PIECE) };
+            match in_time(ends, stream.write_chunk(piece)).await {
+                Ok(Ok(())) => {}
+                Ok(Err(_stopped_or_lost)) => return Err(Fault::Gone),
+                Err(_elapsed) => return Err(reset_on_timeout(stream)),
+            }
         }
+        Ok(())
     }
 
     /// Waits until the caller stops the stream.
@@ -77,3 +83,6 @@ pub(crate) fn reset_on_timeout(stream: &mut SendStream) -> Fault {
     let _closed = stream.reset(VarInt::from(code(CloseCode::TIMEOUT)));
     Fault::Timeout
 }
+
+/// The bytes that count as progress.
+const PIECE: usize = limits::SEGMENT_BYTES_MAX as usize;

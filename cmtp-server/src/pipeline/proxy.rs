@@ -6,6 +6,7 @@ use std::time::Duration;
 use cmtp_base::text::format_duration;
 use cmtp_codec::Fqmn;
 use cmtp_policy::User;
+use cmtp_spec::Status;
 
 use crate::pipeline::admit;
 use crate::pipeline::admitted::Admitted;
@@ -13,11 +14,12 @@ use crate::pipeline::dispatch::await_reply;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::resolve::Targets;
+use crate::pipeline::stream::is_open_ended;
 use crate::refusal::{Refusal, deadline_exceeded};
 use crate::services::handler::Handler;
 use crate::services::iam::access::{as_reading, check_not_removed};
 use crate::services::routes::Route;
-use crate::services::upstream::http::{HttpService, Readings, ReplyExtras};
+use crate::services::upstream::http::{HttpService, Readings, ReplyExtras, Source};
 use crate::storage::writes::Claimed;
 
 impl Exchange<'_, '_> {
@@ -37,8 +39,9 @@ impl Exchange<'_, '_> {
             self.response.set_user_policies(&decision);
         }
         let prepared = route.service.check_fields(target, origin).and_then(|()| {
-            let (mut request, readings) =
-                http.prepare(target, origin, self.secrets, user.map(User::id))?;
+            let address = self.credentials.peer.is_none().then_some(self.credentials.address);
+            let source = Source { user: user.map(User::id), address };
+            let (mut request, readings) = http.prepare(target, origin, self.secrets, source)?;
             request.name_user(admitted.policy_caller.user());
             self.authorize(admitted, target, http, &readings)?;
             user.map_or(Ok(()), |user| check_not_removed(&self.pipeline.iam.sessions, user))?;
@@ -57,10 +60,28 @@ impl Exchange<'_, '_> {
         };
         let subject = http.subject(&request);
         self.response.append_dispatch(&subject, now, time_left, http.bus_auth)?;
+        let is_cancellable =
+            target.is_write() && http.api().is_some_and(|api| !api.finishes_writes);
+        let stop = is_cancellable.then(|| self.response.outlet.stop_signal());
+        let mut in_flight = self.pipeline.traffic.http_call();
         self.record_intent(claimed.as_mut()).await?;
         let (call, mut extras) = (self.call(targets, &subject, time_left), ReplyExtras::default());
         let calling = http.call(request, &call, &mut self.share.response, &mut extras);
-        let reply = await_reply(&self.response.outlet, &call, calling).await?;
+        let replying = await_reply(&self.response.outlet, &call, calling);
+        let reply = match stop {
+            // [HTP-37] STOP closes the request to the service. A reset does not, because its sender
+            // may ask for the outcome again.
+            Some(stop) => {
+                stop.run_until_received(replying).await.unwrap_or_else(|| Ok(Err(cancelled())))?
+            }
+            None => replying.await?,
+        };
+        in_flight.take_if(|_| reply.as_ref().is_ok_and(is_open_ended));
+        if let Some(max) =
+            http.api().and_then(|api| api.journal_body_max).filter(|_| !target.is_write())
+        {
+            self.response.withhold_bodies_above(max);
+        }
         let reply = reply.map_err(|refusal| name_time_limit(refusal, route.timeout, time_left));
         self.response.set_extras(extras);
         let targets = Targets { readings: Some(&readings), ..targets };
@@ -86,6 +107,10 @@ impl Exchange<'_, '_> {
     }
 }
 
+fn cancelled() -> Refusal {
+    Refusal::new(CLIENT_CLOSED_REQUEST, "the client left before the service responded")
+}
+
 /// Adds to a missed deadline whether it was the route's or the caller's.
 fn name_time_limit(mut refusal: Refusal, timeout: Duration, time_left: Duration) -> Refusal {
     if refusal == deadline_exceeded() {
@@ -97,3 +122,6 @@ fn name_time_limit(mut refusal: Refusal, timeout: Duration, time_left: Duration)
     }
     refusal
 }
+
+/// The status that nginx logs, and that gRPC's `CANCELLED` maps to.
+const CLIENT_CLOSED_REQUEST: Status = Status(499);

@@ -214,6 +214,11 @@ impl<'a> ResponseBuilder<'a> {
         self.message.withhold_bodies();
     }
 
+    /// [HTP-42] Journals only hashes once the bodies from now on exceed `bytes`.
+    pub(crate) const fn withhold_bodies_above(&mut self, bytes: u64) {
+        self.message.allowance = Some(bytes);
+    }
+
     /// [HTP-13] Sets the secret headers and the trailers of the service's response.
     pub(crate) fn set_extras(&mut self, extras: ReplyExtras) {
         self.extras = extras;

@@ -1,4 +1,4 @@
-//! STOP frames, by which a client ends a streamed response: `cmtp-spec/spec/09-quic.md`.
+//! STOP frames, by which a client ends a streamed response or cancels a write: `cmtp-spec/spec/09-quic.md`.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -38,6 +38,11 @@ impl StopSignal<'_> {
     /// Waits until the client sends STOP.
     pub(crate) async fn received(&self) {
         self.token.cancelled().await;
+    }
+
+    /// Runs `future`, unless the client sends STOP first.
+    pub(crate) async fn run_until_received<F: Future>(self, future: F) -> Option<F::Output> {
+        self.token.run_until_cancelled(future).await
     }
 }
 

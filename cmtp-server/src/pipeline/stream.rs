@@ -18,7 +18,7 @@ use crate::pipeline::response::ResponseBuilder;
 use crate::pipeline::traffic::Traffic;
 use crate::refusal::{Refusal, mark_cut_write, mark_dispatched};
 use crate::services::iam::recheck::{CallerRights, Unauthorized};
-use crate::services::service::Segments;
+use crate::services::service::{Reply, Segments};
 use crate::share::pool::Portion;
 use crate::storage::writes::Claimed;
 
@@ -29,6 +29,7 @@ pub(super) struct Stream<'a, 'p> {
     /// [EVT-4] Whether to seal the serve layer with an empty segment if the service has nothing to
     /// send yet.
     pub(super) seals_head: bool,
+    pub(super) is_open_ended: bool,
     /// The charge for the bytes that the service had read before it returned the stream.
     pub(super) budget: &'a mut Portion<'p>,
 }
@@ -133,7 +134,7 @@ impl Stream<'_, '_> {
         ends: Option<u64>,
     ) -> Result<StreamEnd, Fault> {
         let stop = response.outlet.stop_signal();
-        let Self { caller_rights, segments, seals_head, budget } = self;
+        let Self { caller_rights, segments, seals_head, is_open_ended, budget } = self;
         let mut source = SegmentSource { segments, rest: Bytes::new(), end: None };
         let mut was_full = false;
         // The first bytes are sent without delay.
@@ -163,7 +164,7 @@ impl Stream<'_, '_> {
                 // [POL-12] [QUI-26] The stream MUST be cut if it loses authorization or the node
                 // stops.
                 why = &mut lapsed => return Ok(why.into()),
-                () = traffic.draining() => return Ok(StreamEnd::Cut(STOPPING)),
+                () = traffic.ending_streams(is_open_ended) => return Ok(StreamEnd::Cut(STOPPING)),
                 () = source.ready_at(sealed + pause) => {}
                 () = sleep(GATHER_INTERVAL), if seals_head && count == 1 => {}
             }
@@ -269,6 +270,12 @@ impl From<Unauthorized> for StreamEnd {
     fn from(why: Unauthorized) -> Self {
         Self::Cut(cut_reason(why))
     }
+}
+
+/// Whether a reply is a stream without an announced length, which may never end.
+pub(super) fn is_open_ended(reply: &Reply) -> bool {
+    reply.segments.is_some()
+        && !reply.fields.iter().any(|it| it.name.as_str() == "http-content-length")
 }
 
 /// Returns the detail for a stream that has lost its authorization.

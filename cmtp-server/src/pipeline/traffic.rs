@@ -3,14 +3,21 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 /// The requests of all doors.
 #[derive(Debug)]
 pub(crate) struct Traffic {
     /// Cancelled when the node stops accepting requests.
     drain: CancellationToken,
+    /// Cancelled just before the node closes its connections.
+    last_moment: CancellationToken,
+    /// The calls to HTTP services that a stop waits for before it stops accepting reads. Closed when
+    /// the stop begins.
+    http_calls: TaskTracker,
     /// The requests in progress.
     pub(crate) exchanges: TaskTracker,
     /// False while only IAM is available.
@@ -20,7 +27,13 @@ pub(crate) struct Traffic {
 impl Default for Traffic {
     fn default() -> Self {
         let serves = AtomicBool::new(true);
-        Self { drain: CancellationToken::new(), exchanges: TaskTracker::new(), serves }
+        Self {
+            drain: CancellationToken::new(),
+            last_moment: CancellationToken::new(),
+            http_calls: TaskTracker::new(),
+            exchanges: TaskTracker::new(),
+            serves,
+        }
     }
 }
 
@@ -39,15 +52,32 @@ impl Traffic {
     ///
     /// Returns the number that did not finish.
     pub(crate) async fn drain(&self, timeout: Duration) -> usize {
+        let start = Instant::now();
+        // [QUI-31] A long call must not make all reads wait for the next start.
+        self.http_calls.close();
+        let _elapsed = timeout_at(start + timeout / 6 * 5, self.http_calls.wait()).await;
         self.drain.cancel();
         self.exchanges.close();
+        let _elapsed = timeout_at(start + timeout / 30 * 29, self.exchanges.wait()).await;
+        self.last_moment.cancel();
         // Requests that outlast the timeout are counted, and cut off by the shutdown.
-        let _elapsed = tokio::time::timeout(timeout, self.exchanges.wait()).await;
+        let _elapsed = timeout_at(start + timeout, self.exchanges.wait()).await;
         self.exchanges.len()
     }
 
+    /// Whether the node has begun to stop. It then accepts no connections and no writes.
     pub(crate) fn is_draining(&self) -> bool {
-        self.drain.is_cancelled()
+        self.http_calls.is_closed()
+    }
+
+    /// Registers a call to an HTTP service, unless the node has begun to stop.
+    pub(crate) fn http_call(&self) -> Option<TaskTrackerToken> {
+        (!self.is_draining()).then(|| self.http_calls.token())
+    }
+
+    /// Waits until a stream must be cut. A download may finish first.
+    pub(crate) async fn ending_streams(&self, is_open_ended: bool) {
+        if is_open_ended { &self.drain } else { &self.last_moment }.cancelled().await;
     }
 
     /// Waits until the node stops accepting requests.

@@ -15,12 +15,15 @@ use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::handler::Handler;
 use crate::services::service::{BoxFuture, Call, Reply, Service};
-use crate::services::upstream::http::{HttpService, reject_http_fields};
+use crate::services::upstream::http::{HttpService, UpstreamMetrics, reject_http_fields};
 use crate::services::upstream::nats;
 use crate::services::{Local, Services};
 
 /// The route table. The first route that matches a target wins.
-pub(crate) struct Routes(Vec<Route>);
+pub(crate) struct Routes {
+    table: Vec<Route>,
+    pub(crate) metrics: UpstreamMetrics,
+}
 
 /// The destination that the dispatch layer records.
 #[derive(Clone)]
@@ -69,12 +72,20 @@ impl GatewaySettings {
     fn of(route: &RouteConfig) -> Option<Self> {
         let (http, api) = match route.service() {
             Destination::Nats(_) => (false, None),
-            Destination::Http(http) => (true, http.api.as_ref()),
+            Destination::Http(http) => (true, http.api.as_ref().map(|api| (http, api))),
             _ => return None,
         };
-        let api = api.map(|api| {
-            let (name, reads, secrets) = (api.name.as_str(), &api.reads, &api.secrets);
-            json!({ "name": name, "reads": reads, "secrets": secrets, "grpc": true })
+        let api = api.map(|(http, api)| {
+            json!({
+                "name": api.name.as_str(),
+                "reads": api.reads,
+                "secrets": api.secrets,
+                "grpc": true,
+                "address": api.passes_address || http.upstreams.is_sticky,
+                "cancel": !api.finishes_writes,
+                "cors": api.handles_cors,
+                "signatures": !route.signs && http.secret.is_none(),
+            })
         });
         let timeout_ms = route.timeout.as_millis();
         Some(Self { http, headers: route.headers.clone(), timeout_ms, api })
@@ -160,8 +171,9 @@ impl Routes {
                 routes.push(built_in((target, false), service, default_timeout, mode)?);
             }
         }
+        let metrics = UpstreamMetrics::default();
         for route in &config.routes {
-            let opened = match Route::open(route, bus, config, local, keys) {
+            let opened = match Route::open(route, bus, config, local, keys, &metrics) {
                 // [CLU-25] The route comes from the journal, and must not keep a member from leading.
                 Err(error) if local.shared.consensus.is_some() => {
                     tracing::error!(route = %route.target, ?error, "this member cannot open a route, and rejects its requests");
@@ -169,6 +181,9 @@ impl Routes {
                 }
                 opened => opened?,
             };
+            if let Handler::Http(http) = &opened.service {
+                http.start_checks();
+            }
             let api = if let Destination::Http(http) = route.service() { http.api() } else { None };
             let Some(api) = api else {
                 routes.push(opened);
@@ -185,7 +200,7 @@ impl Routes {
             let target = (pattern.as_str(), serves_writes);
             routes.push(built_in(target, service.clone(), default_timeout, mode)?);
         }
-        Ok(Self(routes))
+        Ok(Self { table: routes, metrics })
     }
 
     /// Checks that this machine has what the configured routes need, without connecting to anything.
@@ -204,7 +219,13 @@ impl Routes {
                     return Err(RouteError::NoBus { target });
                 }
                 Destination::Http(http) => {
-                    let opened = HttpService::open(route, http, config.body_max, keys);
+                    let opened = HttpService::open(
+                        route,
+                        http,
+                        config.body_max,
+                        keys,
+                        &UpstreamMetrics::default(),
+                    );
                     opened.map_err(|error| RouteError::Http { target, error })?;
                 }
                 _ => {}
@@ -216,13 +237,13 @@ impl Routes {
     /// Returns each route's pattern and whether it serves writes, except for the protocol's own
     /// `0xI` routes.
     pub(crate) fn patterns(&self) -> impl Iterator<Item = (&Pattern, bool)> {
-        let patterns = self.0.iter().map(|route| (&route.pattern, route.serves_writes));
+        let patterns = self.table.iter().map(|route| (&route.pattern, route.serves_writes));
         patterns.filter(|(pattern, _)| pattern.opcode() != Opcode::I)
     }
 
     /// Whether all upstreams of some HTTP route have failed recently.
     pub(crate) fn has_failing_service(&self) -> bool {
-        self.0
+        self.table
             .iter()
             .any(|route| matches!(&route.service, Handler::Http(http) if http.is_failing()))
     }
@@ -240,7 +261,7 @@ impl Routes {
     /// Returns the route for `target`.
     pub(crate) fn find(&self, target: &Fqmn) -> Option<&Route> {
         let serves = |route: &&Route| route.serves_writes == target.is_write();
-        self.0.iter().filter(serves).find(|route| route.pattern.covers(target))
+        self.table.iter().filter(serves).find(|route| route.pattern.covers(target))
     }
 }
 
@@ -251,6 +272,7 @@ impl Route {
         config: &Config,
         local: &Local,
         keys: &Arc<NodeKeys>,
+        metrics: &UpstreamMetrics,
     ) -> Result<Self, RouteError> {
         let (service, subject) = match route.service() {
             Destination::Local(name) => {
@@ -270,8 +292,9 @@ impl Route {
             }
             Destination::Http(http) => {
                 let invalid = |error| RouteError::Http { target: route.target.to_string(), error };
-                let service = HttpService::open(route, http, config.body_max, keys);
-                (Handler::Http(Arc::new(service.map_err(invalid)?)), Subject::Local)
+                let service = HttpService::open(route, http, config.body_max, keys, metrics)
+                    .map_err(invalid)?;
+                (Handler::Http(Arc::new(service)), Subject::Local)
             }
             // `service` never returns this.
             Destination::ForPeers(_) => (Handler::generic(Unopened), Subject::Local),

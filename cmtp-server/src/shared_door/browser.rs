@@ -42,14 +42,19 @@ pub(super) enum Cors {
     /// The value of `Access-Control-Allow-Origin`.
     Allowed(HeaderValue),
     Forbidden,
+    /// The request is from another site's page, and the route leaves that to the service.
+    LeftToApi,
 }
 
 impl Cors {
     pub(super) fn of(headers: &HeaderMap, is_https: bool, origins: &[WebOrigin]) -> Self {
         let scheme: &[u8] = if is_https { b"https://" } else { b"http://" };
+        let is_same_origin = headers.get("sec-fetch-site").is_some_and(|it| it == "same-origin");
         let is_own = |origin: &&HeaderValue| {
             let hosts = origin.as_bytes().strip_prefix(scheme).zip(headers.get(header::HOST));
-            hosts.is_some_and(|(origin, host)| origin.eq_ignore_ascii_case(host.as_bytes()))
+            // A page with `Referrer-Policy: no-referrer` hides its origin even from its own site.
+            is_same_origin && *origin == "null"
+                || hosts.is_some_and(|(origin, host)| origin.eq_ignore_ascii_case(host.as_bytes()))
         };
         let is_listed = |origin: &[u8]| origins.iter().any(|listed| listed.0.as_bytes() == origin);
         match headers.get(header::ORIGIN).filter(|origin| !is_own(origin)) {
@@ -61,10 +66,13 @@ impl Cors {
         }
     }
 
+    pub(super) const fn is_cross_origin(&self) -> bool {
+        !matches!(self, Self::Off | Self::SameOrigin)
+    }
+
     /// Rejects a request from a foreign page, and returns the response to a preflight.
     pub(super) fn check(&self, request: &Request) -> Result<Option<Response>, Problem> {
-        let method = request.headers().get(header::ACCESS_CONTROL_REQUEST_METHOD);
-        match (self, method.filter(|_| request.method() == Method::OPTIONS)) {
+        match (self, preflight_method(request)) {
             (Self::Forbidden, _) => Err(Problem::new(StatusCode::FORBIDDEN, FOREIGN_PAGE)),
             (Self::Allowed(_), Some(method)) => {
                 let mut headers = HeaderMap::new();
@@ -79,16 +87,27 @@ impl Cors {
         }
     }
 
+    /// Returns the treatment of a foreign page's request if the route leaves that to the service.
+    ///
+    /// A preflight has no credentials, so it reaches the service only as the anonymous user's.
+    /// Otherwise the door permits a request without cookies, and the service decides on its response.
+    pub(super) fn left_to_api(request: &Request, allows_anonymous: bool) -> Self {
+        match preflight_method(request).is_some() && !allows_anonymous {
+            true => Self::Allowed(HeaderValue::from_static(ANY)),
+            false => Self::LeftToApi,
+        }
+    }
+
     /// Removes the CORS headers from a service's response, if the door sets its own.
     pub(super) fn remove_from(&self, headers: &mut HeaderMap) {
-        if !matches!(self, Self::Off) {
+        if !matches!(self, Self::Off | Self::LeftToApi) {
             remove_all(headers, |name| name.starts_with("access-control-"));
         }
     }
 
     /// Adds the door's CORS headers.
     pub(super) fn add_to(self, headers: &mut HeaderMap) {
-        if matches!(self, Self::Off) {
+        if matches!(self, Self::Off | Self::LeftToApi) {
             return;
         }
         headers.append(header::VARY, HeaderValue::from_static("origin"));
@@ -105,6 +124,11 @@ impl Cors {
         }
         headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     }
+}
+
+fn preflight_method(request: &Request) -> Option<&HeaderValue> {
+    let method = request.headers().get(header::ACCESS_CONTROL_REQUEST_METHOD);
+    method.filter(|_| request.method() == Method::OPTIONS)
 }
 
 /// Tells caches that the response depends on the door's credentials, which the service may never see.
@@ -156,8 +180,7 @@ fn remove_all(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
 
 const ANY: &str = "*";
 const PREFLIGHT_SECONDS: u32 = 600;
-const FOREIGN_PAGE: &str =
-    "pages of this origin may not call the API; the door's operator can allow them with --cors";
+const FOREIGN_PAGE: &str = "pages of this origin may not call the API; the door's operator can allow them with --cors, or with cors = true in the route";
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -32,7 +32,7 @@ pub(super) struct Authenticator {
     issuers: watch::Sender<Arc<Issuers>>,
     /// Verified tokens, each with the second at which it must be verified again.
     tokens: Cache<Digest, (Identity, u64)>,
-    allows_anonymous: bool,
+    pub(super) allows_anonymous: bool,
 }
 
 /// An authenticated user, and the credential that their request depends on.
@@ -269,11 +269,37 @@ fn basic_credentials(value: &HeaderValue) -> Option<Vec<u8>> {
     BASE64.decode(encoded.trim_ascii()).ok().filter(|_| scheme.eq_ignore_ascii_case(b"Basic "))
 }
 
+/// [DOR-20] Returns the API key that is the password of `Basic` authentication, or the name of one
+/// without a password.
+fn basic_key(value: &HeaderValue) -> Option<Vec<u8>> {
+    let credentials = basic_credentials(value)?;
+    let (name, rest) = credentials.split_at(memchr::memchr(b':', &credentials)?);
+    let key = if rest.len() > 1 { &rest[1..] } else { name };
+    key.starts_with(ApiKey::PREFIX.as_bytes()).then(|| key.to_vec())
+}
+
+/// [DOR-20] Rejects a key as a password from another site's page. A browser adds a password that it
+/// remembers to the requests of any page.
+pub(super) fn check_no_password(headers: &HeaderMap) -> Result<(), Problem> {
+    if headers.get_all(header::AUTHORIZATION).iter().any(|it| basic_key(it).is_some()) {
+        let detail = "another site's page cannot send the API key as a password; send it as `Authorization: Bearer …`";
+        return Err(Problem::new(StatusCode::FORBIDDEN, detail));
+    }
+    Ok(())
+}
+
+/// Adds the challenge without which git and browsers send no password.
+pub(super) fn offer_basic(headers: &mut HeaderMap) {
+    headers.append(header::WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"API key\""));
+}
+
 /// [DOR-11] Removes the door's API keys from `headers`, which must not reach the service.
 fn take_keys(headers: &mut HeaderMap) -> Vec<Vec<u8>> {
     let key_in = |value: &HeaderValue| {
         let key = bearer(value).map_or(value.as_bytes(), str::as_bytes);
-        key.starts_with(ApiKey::PREFIX.as_bytes()).then(|| key.to_vec())
+        key.starts_with(ApiKey::PREFIX.as_bytes())
+            .then(|| key.to_vec())
+            .or_else(|| basic_key(value))
     };
     let mut keys = Vec::new();
     for name in [header::PROXY_AUTHORIZATION, header::AUTHORIZATION, X_API_KEY] {
@@ -321,7 +347,8 @@ const CANDIDATES_MAX: usize = 16;
 const X_API_KEY: HeaderName = HeaderName::from_static("x-api-key");
 const NO_CREDENTIALS: &str =
     "no credentials; send an API key or a token as `Authorization: Bearer …`";
-const MISPLACED_KEY: &str = "send the API key only as `Authorization: Bearer …` or `X-Api-Key: …`";
+const MISPLACED_KEY: &str =
+    "send the API key only as `Authorization: Bearer …`, as `X-Api-Key: …` or as a password";
 const FOREIGN_TOKEN: &str = "the bearer token is neither an API key nor a JWT of an identity provider that this door trusts";
 /// Time for which a verified token is not verified again, so also the delay after a provider has
 /// withdrawn a key.

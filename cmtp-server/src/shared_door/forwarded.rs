@@ -10,6 +10,7 @@ use crate::share::networks::address_key;
 /// The HTTP client of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Client {
+    pub(super) ip: IpAddr,
     /// The address that limits count by. For IPv6 it is the /64.
     pub(super) address: IpAddr,
     pub(super) is_https: bool,
@@ -24,7 +25,7 @@ impl Client {
         proxies: &[IpNet],
     ) -> Self {
         if !is_proxy(peer, proxies) {
-            return Self { address: address_key(peer), is_https: has_tls };
+            return Self { ip: peer, address: address_key(peer), is_https: has_tls };
         }
         let from_last = |name| {
             let lines = headers.get_all(name).iter().rev().map(|line| line.as_bytes());
@@ -44,7 +45,7 @@ impl Client {
         for name in [FOR, PROTO, "x-forwarded-host", "x-forwarded-port", "forwarded"] {
             headers.remove(name);
         }
-        Self { address: address_key(address), is_https }
+        Self { ip: address.to_canonical(), address: address_key(address), is_https }
     }
 }
 

@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::num::{NonZeroU32, NonZeroU64};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use cmtp_client::door::{Gateway, Problem, Share};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{sleep, timeout};
 
 use crate::storage::lock;
 
@@ -54,13 +55,18 @@ pub(super) struct Account {
     limits: UserLimits,
     requests: Mutex<Bucket>,
     bytes: Mutex<Bucket>,
-    in_flight: AtomicU32,
+    in_flight: Arc<Semaphore>,
+    /// Limits the requests that wait for `in_flight` to as many again.
+    waiting: Semaphore,
     pub(super) share: Share,
 }
 
 /// One of a party's requests in flight.
 #[derive(Debug)]
-pub(super) struct Permit(pub(super) Arc<Account>);
+pub(super) struct Permit {
+    pub(super) account: Arc<Account>,
+    _slot: OwnedSemaphorePermit,
+}
 
 /// A token bucket that can go into debt, because the size of a response is known only afterwards.
 #[derive(Debug)]
@@ -79,12 +85,14 @@ impl Limiter {
     pub(super) fn account(&self, party: Party) -> Arc<Account> {
         let (limits, now) = (self.limits, Instant::now());
         let (rate, daily) = (f64::from(limits.rate.get()), limits.daily_bytes.get() as f64);
+        let slots = Semaphore::MAX_PERMITS.min(limits.in_flight.get() as usize);
         let new = |party: &Party| {
             Arc::new(Account {
                 limits,
                 requests: Mutex::new(Bucket::new(2.0 * rate, rate, now)),
                 bytes: Mutex::new(Bucket::new(daily, daily / 86_400.0, now)),
-                in_flight: AtomicU32::new(0),
+                in_flight: Arc::new(Semaphore::new(slots)),
+                waiting: Semaphore::new(slots),
                 share: self.gateway.share(party),
             })
         };
@@ -105,27 +113,47 @@ impl Limiter {
 }
 
 impl Account {
-    /// Admits a request whose head costs `bytes`.
-    pub(super) fn enter(self: Arc<Self>, bytes: usize) -> Result<Permit, Problem> {
-        let (before, permit) = (self.in_flight.fetch_add(1, Ordering::Relaxed), Permit(self));
-        let max = permit.0.limits.in_flight;
-        if before >= max.get() {
-            let detail =
-                format!("you have {max} requests and streams in flight, which is the limit");
-            return Err(too_many(detail, Duration::ZERO));
+    /// Admits a request whose head costs `bytes`, after a short wait if it exceeds a limit.
+    pub(super) async fn enter(self: Arc<Self>, bytes: usize) -> Result<Permit, Problem> {
+        let slot = match Arc::clone(&self.in_flight).try_acquire_owned() {
+            Ok(slot) => slot,
+            Err(_full) => self.wait_for_slot().await.ok_or_else(|| {
+                let max = self.limits.in_flight;
+                too_many(
+                    format!("you have {max} requests and streams in flight, which is the limit"),
+                    Duration::ZERO,
+                )
+            })?,
+        };
+        let delay = self.take_request(bytes, RATE_WAIT)?;
+        if !delay.is_zero() {
+            sleep(delay).await;
         }
-        permit.0.take_request(bytes).map(|()| permit)
+        Ok(Permit { account: self, _slot: slot })
     }
 
-    /// Charges one request whose head costs `bytes`.
-    pub(super) fn take_request(&self, bytes: usize) -> Result<(), Problem> {
+    async fn wait_for_slot(&self) -> Option<OwnedSemaphorePermit> {
+        let _place = self.waiting.try_acquire().ok()?;
+        timeout(SLOT_WAIT, Arc::clone(&self.in_flight).acquire_owned()).await.ok()?.ok()
+    }
+
+    /// Charges one request whose head costs `bytes`. Returns the delay that keeps the rate, and
+    /// fails if that exceeds `delay_max`.
+    pub(super) fn take_request(
+        &self,
+        bytes: usize,
+        delay_max: Duration,
+    ) -> Result<Duration, Problem> {
         let now = Instant::now();
         lock(&self.bytes).check(bytes as f64, now).map_err(|wait| self.no_bytes(wait))?;
         let mut requests = lock(&self.requests);
-        requests.check(1.0, now).map_err(|wait| self.too_fast(wait))?;
+        let delay = requests.check(1.0, now).err().unwrap_or_default();
+        if delay > delay_max {
+            return Err(self.too_fast(delay));
+        }
         requests.charge(1.0, now);
         lock(&self.bytes).charge(bytes as f64, now);
-        Ok(())
+        Ok(delay)
     }
 
     /// Charges one request to the rate alone, unless that is exceeded.
@@ -152,12 +180,6 @@ impl Account {
 
     fn no_bytes(&self, wait: Duration) -> Problem {
         too_many(format!("you have used your {} bytes a day", self.limits.daily_bytes), wait)
-    }
-}
-
-impl Drop for Permit {
-    fn drop(&mut self) {
-        self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -188,6 +210,11 @@ impl Bucket {
 fn too_many(detail: String, wait: Duration) -> Problem {
     Problem::new(StatusCode::TOO_MANY_REQUESTS, detail).after(wait.as_secs().saturating_add(1))
 }
+
+/// Time for which a request waits for one in flight to end.
+const SLOT_WAIT: Duration = Duration::from_secs(10);
+/// Time for which a request is delayed to keep the rate. With the defaults, no request needs more.
+const RATE_WAIT: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {

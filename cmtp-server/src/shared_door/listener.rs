@@ -100,6 +100,9 @@ impl SharedDoor {
         let _optional = stream.set_nodelay(true);
         #[cfg(target_os = "linux")]
         let _optional = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(STALL_TIMEOUT));
+        // Megabytes of unsent data would hide a slow reader's progress for minutes.
+        #[cfg(target_os = "linux")]
+        let _optional = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_MAX);
         let door = Arc::clone(self);
         let router = Router::new().fallback(move |request| door.respond(peer, rejections, request));
         let http = HttpConnection::new(&self.gateway, router).until(self.stop.clone());
@@ -152,6 +155,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for which a client may read nothing of a response.
 #[cfg(target_os = "linux")]
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+#[cfg(target_os = "linux")]
+const UNSENT_MAX: u32 = 128 << 10;
 /// The three waits of a stop. Together they are below the unit's `TimeoutStopSec`.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(50);

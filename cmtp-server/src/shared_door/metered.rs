@@ -68,7 +68,7 @@ impl HttpBody for Metered {
         let frame = ready!(polled);
         this.frames += 1;
         let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
-        if let Some(Err(problem)) = data.map(|data| this.permit.0.take_bytes(data.len()))
+        if let Some(Err(problem)) = data.map(|data| this.permit.account.take_bytes(data.len()))
             && is_stream
         {
             return Poll::Ready(Some(

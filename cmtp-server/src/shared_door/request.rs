@@ -2,18 +2,18 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::Response;
-use cmtp_client::door::{Problem, Responder, User};
+use cmtp_client::door::{ClientAddress, Problem, Responder, User};
 use cmtp_codec::http::DoorUser;
 use futures::FutureExt;
 
 use crate::shared_door::browser::{Cors, is_for_shared_caches, make_private, vary_by_user};
-use crate::shared_door::credentials::{Identity, unauthorized};
+use crate::shared_door::credentials::{Identity, check_no_password, offer_basic, unauthorized};
 use crate::shared_door::forwarded::Client;
 use crate::shared_door::limits::{Party, Permit};
 use crate::shared_door::metered::{Metered, Role};
@@ -34,8 +34,17 @@ impl SharedDoor {
         let (started, responder) = (Instant::now(), Responder::begin(&mut request));
         let has_tls = self.certificate.is_some();
         let client = Client::of(peer, has_tls, request.headers_mut(), &self.proxies);
-        let cors = Cors::of(request.headers(), client.is_https, &self.origins);
-        let result = match cors.check(&request).transpose() {
+        request.extensions_mut().insert(ClientAddress(client.ip));
+        let mut cors = Cors::of(request.headers(), client.is_https, &self.origins);
+        if cors.is_cross_origin()
+            && self.origins.is_empty()
+            && self.gateway.leaves_cors_to_api().await
+        {
+            cors = Cors::left_to_api(&request, self.authenticator.allows_anonymous);
+        }
+        let checked =
+            if cors.is_cross_origin() { check_no_password(request.headers()) } else { Ok(()) };
+        let result = match checked.and_then(|()| cors.check(&request)).transpose() {
             Some(result) => result,
             None => self.call(client, &rejections, request, responder.is_grpc()).await.map(
                 |mut response| {
@@ -48,6 +57,9 @@ impl SharedDoor {
         self.metrics.record(status, started.elapsed());
         let is_rejected = result.is_err();
         let mut response = responder.finish(&self.gateway, result);
+        if is_rejected && response.status() == StatusCode::UNAUTHORIZED {
+            offer_basic(response.headers_mut());
+        }
         cors.add_to(response.headers_mut());
         if is_rejected { rejections.limit(response) } else { response }
     }
@@ -66,7 +78,11 @@ impl SharedDoor {
             false => Party::User(identity.user.id.clone()),
         };
         let head = head_size(&request, &identity.user);
-        let permit = Arc::new(self.limiter.account(party).enter(head)?);
+        let permit = tokio::select! {
+            biased;
+            permit = self.limiter.account(party).enter(head) => Arc::new(permit?),
+            reason = async { self.authenticator.lapsed(identity.clone()).await } => return Err(unauthorized(reason)),
+        };
         rejections.accept();
         let user = &identity.user.id;
         let mut response = match proofs::requested(&request).map(str::to_owned) {
@@ -115,10 +131,10 @@ impl SharedDoor {
 
     fn user(&self, identity: &Identity, permit: &Arc<Permit>, client: Client, head: usize) -> User {
         let lapsed = self.authenticator.lapsed(identity.clone()).boxed().shared();
-        let (share, permit) = (permit.0.share.clone(), Arc::clone(permit));
+        let (share, permit) = (permit.account.share.clone(), Arc::clone(permit));
         let admit = Arc::new(move || match lapsed.clone().now_or_never() {
             Some(reason) => Err(unauthorized(reason)),
-            None => permit.0.take_request(head),
+            None => permit.account.take_request(head, Duration::ZERO).map(drop),
         });
         User { identity: Arc::clone(&identity.user), share, is_https: client.is_https, admit }
     }

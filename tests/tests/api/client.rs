@@ -1,7 +1,7 @@
 //! An HTTP client that sends a request exactly as it is written.
 
 use std::io::{self, BufReader, ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 
 use cmtp_tests::door::ApiDoor;
 
@@ -63,6 +63,17 @@ pub struct Sent {
 }
 
 impl Sent {
+    /// Closes the sending side of the connection.
+    pub fn half_close(self) -> Self {
+        self.reader.get_ref().shutdown(Shutdown::Write).unwrap();
+        self
+    }
+
+    /// Sends more of the request.
+    pub fn write(&mut self, bytes: &[u8]) {
+        self.reader.get_mut().write_all(bytes).unwrap();
+    }
+
     /// Waits for the head of the response.
     pub fn response(mut self) -> io::Result<Response> {
         let head = Message::read_head(&mut self.reader)?;

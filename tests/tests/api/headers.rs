@@ -145,7 +145,7 @@ async fn links_to_the_upstream_lead_back_to_the_door() {
 #[test]
 fn an_idempotency_key_depends_only_on_the_caller_and_its_key() {
     // [HTP-6] [HTP-21]
-    let scene = Scene::new(SHOP);
+    let scene = Scene::new(&format!("{SHOP}idempotency-key = true"));
     let arriving = |door: &ApiDoor, key: Option<&str>| {
         let headers = Vec::from_iter(key.map(|key| ("idempotency-key", key)));
         let arrived = scene.passes(door, &Call::new("POST /orders").headers(&headers));

@@ -11,6 +11,8 @@ pub struct Message {
     /// The names are in lower case.
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
+    /// The client's port, which tells the connections of an upstream apart.
+    pub port: u16,
 }
 
 impl Message {

@@ -9,7 +9,7 @@ use cmtp_codec::{Field, Fqmn, Layer, Link, Unverified};
 use cmtp_spec::{EntryFlags, FieldIndex, LayerFlags, Status};
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::load::entries;
-use cmtp_tests::{Home, Node, stdout_of, until};
+use cmtp_tests::{Home, Node, reserve_port, stdout_of, until};
 use serde_json::Value;
 
 use super::client::{Call, Response};
@@ -46,6 +46,13 @@ impl Scene {
         fs::write(data.join("policies/test.cedar"), policy).unwrap();
         let node = Node::start_in(&data, &config.replace("UPSTREAM", &upstream.url()), wrapper);
         Self { node, upstream, home }
+    }
+
+    /// Starts the node with the lines `keys` in its route, and with `/metrics` on the returned port.
+    pub fn monitored(to: &str, keys: &str) -> (Self, u16) {
+        let port = reserve_port();
+        let route = SHOP.replace("\"UPSTREAM\"", to);
+        (Self::new(&format!("{route}{keys}\n[http]\nlisten = \"127.0.0.1:{port}\"\n")), port)
     }
 
     pub fn add_policy(&self, policy: &str) {
@@ -172,6 +179,15 @@ impl Stream {
         self.upstream.chunk(event);
         assert_eq!(self.client.part().unwrap(), event.as_bytes());
     }
+}
+
+/// Returns the value of the series `cmtpd_upstream_NAME` that has all of these `labels`.
+pub fn upstream_metric(port: u16, name: &str, labels: &[&str]) -> u64 {
+    let text = String::from_utf8(cmtp_tests::http::get(port, "/metrics").unwrap().1).unwrap();
+    let start = format!("cmtpd_upstream_{name}{{api=\"shop\",");
+    let mut lines = text.lines().filter(|line| line.starts_with(&start));
+    let line = lines.find(|line| labels.iter().all(|label| line.contains(label)));
+    line.unwrap_or_else(|| panic!("{text}")).rsplit(' ').next().unwrap().parse().unwrap()
 }
 
 /// Returns a request for the client library.

@@ -1,5 +1,6 @@
 //! `cmtpd door`. See `cmtp-spec/spec/33-shared-door.md`.
 
+mod clients;
 mod costs;
 mod credentials;
 mod evidence;
@@ -46,7 +47,13 @@ impl Shared {
 
     /// Uses TLS unless `options` has `--plain`.
     fn with_tls(policy: &str, options: &[&str]) -> Self {
-        let scene = Scene::with_policy(&format!("{SHOP}timeout-ms = 120000\n"), policy, &[]);
+        Self::with_route("", policy, options)
+    }
+
+    /// `keys` are further lines of the route.
+    fn with_route(keys: &str, policy: &str, options: &[&str]) -> Self {
+        let scene =
+            Scene::with_policy(&format!("{SHOP}timeout-ms = 120000\n{keys}\n"), policy, &[]);
         let state = DoorState::new("shop");
         fs::write(state.file("corp.jwks"), keys_of(1)).unwrap();
         let config = state.file("door.toml");

@@ -29,6 +29,7 @@ struct State {
     requests: Mutex<Vec<Message>>,
     held: Sender<Held>,
     is_stopped: AtomicBool,
+    is_sick: AtomicBool,
 }
 
 impl Upstream {
@@ -36,8 +37,8 @@ impl Upstream {
         let address = format!("127.0.0.1:{}", reserve_port());
         let listener = TcpListener::bind(&address).unwrap();
         let (sender, held) = mpsc::channel();
-        let (requests, is_stopped) = Default::default();
-        let state = Arc::new(State { requests, held: sender, is_stopped });
+        let (requests, is_stopped, is_sick) = Default::default();
+        let state = Arc::new(State { requests, held: sender, is_stopped, is_sick });
         let shared = Arc::clone(&state);
         let acceptor = Some(thread::spawn(move || shared.accept(&listener)));
         Self { address, state, held, acceptor }
@@ -64,6 +65,11 @@ impl Upstream {
     #[track_caller]
     pub fn held(&self) -> Held {
         self.held.recv_timeout(PATIENCE.unwrap()).unwrap()
+    }
+
+    /// Makes `/health` respond with 503, or with 200 again.
+    pub fn set_sick(&self, is_sick: bool) {
+        self.state.is_sick.store(is_sick, Ordering::SeqCst);
     }
 
     /// Closes the port and all connections, as a process that exits does.
@@ -94,6 +100,7 @@ impl State {
         let mut reader = BufReader::new(stream);
         loop {
             let mut request = Message::read_head(&mut reader)?;
+            request.port = stream.peer_addr()?.port();
             request.body = vec![0; request.length().unwrap_or(0)];
             reader.read_exact(&mut request.body)?;
             self.requests.lock().unwrap().push(request.clone());
@@ -104,7 +111,9 @@ impl State {
                 return stream.shutdown(Shutdown::Both);
             }
             let body = if request.line.starts_with("HEAD ") { "" } else { "ok" };
-            let response = format!("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{body}");
+            let is_sick = request.line.contains("/health") && self.is_sick.load(Ordering::SeqCst);
+            let status = if is_sick { 503 } else { 200 };
+            let response = format!("HTTP/1.1 {status} OK\r\ncontent-length: 2\r\n\r\n{body}");
             stream.write_all(response.as_bytes())?;
         }
     }

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use cmtp_spec::limits::SEGMENT_BYTES_MAX;
 use tokio::time::Instant;
 
 use crate::limits::Limits;
@@ -14,24 +15,39 @@ pub(crate) struct ReadDeadline {
     timeout: Instant,
     /// The time at which the body falls below the minimum rate, unless more arrives.
     rate: Option<Instant>,
+    /// Bytes of the body since `timeout` was set, or `None` before the body.
+    progress: Option<u64>,
 }
 
 impl ReadDeadline {
     /// Creates the deadline for a request stream that was opened at `now`.
     pub(crate) fn new(now: Instant, limits: &Limits) -> Self {
-        Self { timeout: now + limits.header_timeout, rate: None }
+        Self { timeout: now + limits.header_timeout, rate: None, progress: None }
     }
 
     /// Starts the body's deadline, once the origin's LAYER frame is complete.
     pub(crate) fn head_received(&mut self, now: Instant, limits: &Limits) {
         self.timeout = now + limits.body_timeout;
+        self.progress = Some(0);
         if limits.body_rate_min > 0 {
             self.rate = Some(now + limits.body_rate_grace);
         }
     }
 
     /// Credits `bytes` received after the LAYER frame.
-    pub(crate) fn received(&mut self, bytes: usize, limits: &Limits) {
+    pub(crate) fn received(
+        &mut self,
+        bytes: usize,
+        now: impl FnOnce() -> Instant,
+        limits: &Limits,
+    ) {
+        if let Some(progress) = &mut self.progress {
+            *progress += bytes as u64;
+            if *progress >= SEGMENT_BYTES_MAX {
+                *progress = 0;
+                self.timeout = now() + limits.body_timeout;
+            }
+        }
         if let Some(rate) = &mut self.rate {
             let micros = bytes as u64 * 1_000_000 / limits.body_rate_min.max(1);
             *rate += Duration::from_micros(micros);
@@ -68,13 +84,13 @@ mod tests {
         assert_eq!(deadline.expires_at(false), after(10));
         deadline.head_received(after(1), &limits);
         assert_eq!(deadline.expires_at(true), after(6));
-        deadline.received(3000, &limits);
+        deadline.received(3000, || after(2), &limits);
         assert_eq!(deadline.expires_at(true), after(9));
         deadline.paused(Duration::from_secs(2));
         assert_eq!(deadline.expires_at(true), after(11));
         // Once the body is closed, only the end of the stream is awaited.
         assert_eq!(deadline.expires_at(false), after(61));
-        deadline.received(1_000_000, &limits);
-        assert_eq!(deadline.expires_at(true), after(61));
+        deadline.received(1_000_000, || after(50), &limits);
+        assert_eq!(deadline.expires_at(true), after(110));
     }
 }

@@ -197,7 +197,7 @@ impl<'a, 'n> Incoming<'a, 'n> {
         };
         match in_time(ends, self.recv.read_chunk(READ_MAX, true)).await {
             Ok(Ok(Some(chunk))) => {
-                self.deadline.received(chunk.bytes.len(), self.limits);
+                self.deadline.received(chunk.bytes.len(), Instant::now, self.limits);
                 self.reader.push_bytes(chunk.bytes);
                 Ok(true)
             }

@@ -1,5 +1,7 @@
 //! The life cycle of one request stream: `cmtp-spec/spec/09-quic.md`.
 
+use std::time::{Duration, Instant};
+
 use cmtp_spec::CloseCode;
 use quinn::{RecvStream, SendStream, VarInt};
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -26,13 +28,19 @@ pub(crate) async fn serve(
     RequestStream { mut send, mut recv, exchange }: RequestStream,
 ) {
     let mut share = pipeline.budget.share(&state.credentials.account);
+    let opened = Instant::now();
     let result = respond(pipeline, state, &mut share, &mut send, &mut recv).await;
     if share.is_waiting {
         state.end_wait();
     }
     if let Err(fault) = result {
         tracing::debug!(%fault, "request stream closed without a response");
-        state.stream_failed();
+        // [LIM-8] A caller that waited before it gave up causes no more work than any other.
+        match fault {
+            Fault::Gone if opened.elapsed() >= ORDINARY_WAIT => state.stream_ended(),
+            Fault::Stopping => state.stream_ended(),
+            _ => state.stream_failed(),
+        }
         // [QUI-8] An error closes the request stream in both directions, with the error's code.
         let code = VarInt::from(fault.code());
         // Either direction may be closed already.
@@ -56,7 +64,8 @@ async fn respond<'n>(
     recv: &mut RecvStream,
 ) -> Result<(), Fault> {
     // A request uses the configuration that was in force when it arrived.
-    let live = pipeline.live();
+    let mut live = pipeline.live();
+    let arrived = Instant::now();
     let (limits, credentials) = (&pipeline.limits, &state.credentials);
     let on_wait = || state.begin_wait(limits);
     let outlet = Outlet {
@@ -66,10 +75,14 @@ async fn respond<'n>(
         stops: &state.stops,
     };
     if credentials.peer.is_some() {
+        if pipeline.traffic.is_draining() {
+            return Err(Fault::Stopping);
+        }
         // Boxed, so that this path does not enlarge every request's future.
         return Box::pin(async {
             let (layers, is_first) =
                 Incoming::new(recv, limits, live.body_max, state, share).read_forwarded().await?;
+            let live = if arrived.elapsed() > limits.body_timeout { pipeline.live() } else { live };
             pipeline.respond_to_peer(&live, credentials, share, &layers, is_first, outlet).await
         })
         .await;
@@ -82,13 +95,20 @@ async fn respond<'n>(
         if verdict.has_token() {
             state.raise_limits(limits);
         }
+        // [QUI-31] A write that begins now might not finish in time.
+        if verdict.is_write() && pipeline.traffic.is_draining() {
+            return Err(Fault::Stopping);
+        }
         if let Some(body_max) = verdict.body_max() {
             request.limit_body(body_max);
         }
         let rest = request.read_rest(verdict.is_rejected()).await?;
         (verdict, rest, request.take_secrets(), request.has_waited(), request.is_first_attempt())
     };
-
+    // [NKY-6] The keys from before a slow upload may have expired.
+    if has_waited && arrived.elapsed() > limits.body_timeout {
+        live = pipeline.live();
+    }
     let origin = origin.layer().ok_or(Fault::Internal)?;
     let received = ReceivedRequest {
         verdict,
@@ -100,3 +120,6 @@ async fn respond<'n>(
     };
     pipeline.respond(&live, credentials, share, received, outlet).await
 }
+
+/// The age of a stream from which its cancellation is taken for a client's timeout.
+const ORDINARY_WAIT: Duration = Duration::from_millis(100);

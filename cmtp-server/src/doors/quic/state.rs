@@ -95,10 +95,15 @@ impl ConnectionState {
         (*self.failed_streams() > limits.stream_resets_max).then_some(CloseCode::LIMIT_EXCEEDED)
     }
 
-    /// Registers a new request stream. [`ConnectionState::sent`] or
-    /// [`ConnectionState::stream_failed`] must follow.
+    /// Registers a new request stream. [`ConnectionState::sent`], [`ConnectionState::stream_ended`]
+    /// or [`ConnectionState::stream_failed`] must follow.
     pub(crate) fn stream_opened(&self) {
         self.outbox.begin();
+    }
+
+    /// Records a request stream that ended without a response, through no fault of the peer.
+    pub(crate) fn stream_ended(&self) {
+        self.outbox.end();
     }
 
     /// Counts a request stream that ended without a response.

@@ -30,6 +30,8 @@ pub(super) struct MessageBuffer {
     cores: BytesMut,
     /// The journal's copy of the frames, if bodies are withheld from it.
     withheld: Option<BytesMut>,
+    /// The bytes of further bodies that the journal gets before they are withheld, if limited.
+    pub(super) allowance: Option<u64>,
     after_dispatch: Option<Box<RewindPoint>>,
 }
 
@@ -63,6 +65,7 @@ impl MessageBuffer {
             unsent: 0,
             after_dispatch: None,
             withheld: None,
+            allowance: None,
         }
     }
 
@@ -203,6 +206,7 @@ impl MessageBuffer {
         self.frames.truncate(point.frames);
         self.cores.truncate(point.cores);
         self.withheld = None;
+        self.allowance = None;
     }
 
     fn store_origin(&mut self, origin: &Layer) {
@@ -212,6 +216,12 @@ impl MessageBuffer {
 
     /// Encodes the frames and the core of the layer that was last added to the chain.
     fn store(&mut self, layer: &Layer) {
+        if let Some(allowance) = self.allowance {
+            self.allowance = allowance.checked_sub(layer.data().map_or(0, |it| it.len() as u64));
+            if self.allowance.is_none() {
+                self.withhold_bodies();
+            }
+        }
         // Reserve once, for the body and the seal after it.
         self.frames.reserve(layer.data().map_or(0, |data| data.len() + OVERHEAD));
         layer.encode(&mut self.frames);

@@ -2,23 +2,29 @@
 
 mod api;
 mod body;
+mod check;
 mod connections;
 mod failure;
 mod grpc;
 mod headers;
 mod health;
 mod location;
+mod metrics;
 mod overrides;
+mod pool;
 mod request;
 mod response;
 mod server;
 mod signature;
+mod socket;
+mod tls;
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use bytes::Bytes;
-use cmtp_codec::http::{Secrets, header_name, is_secret, with_hyphens};
+use cmtp_codec::http::{DoorUser, Secrets, header_name, is_secret, with_hyphens};
 use cmtp_codec::{Digest, Fqmn, Layer, PublicKey};
 use cmtp_spec::{BusAuth, FieldIndex, binding, http_headers};
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
@@ -30,10 +36,11 @@ use hyper::{Method, Request, Version};
 use tokio::time::Instant;
 
 pub(crate) use self::api::Readings;
+pub(crate) use self::metrics::UpstreamMetrics;
 pub(crate) use self::request::reject_http_fields;
 pub(crate) use self::response::ReplyExtras;
 use crate::clock;
-use crate::config::{HttpRoute, HttpRouteError, RouteConfig};
+use crate::config::{ApiSettings, HttpRoute, HttpRouteError, RouteConfig};
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::service::{Call, Reply};
@@ -44,7 +51,6 @@ use crate::services::upstream::http::grpc::GrpcCall;
 use crate::services::upstream::http::headers::HeaderFilter;
 use crate::services::upstream::http::request::{RequestLine, RequestMapper, bad, literal};
 use crate::services::upstream::http::response::{RequestInfo, ResponseReader};
-use crate::services::upstream::http::server::Server;
 use crate::services::upstream::http::signature::Signer;
 use crate::share::pool::Portion;
 
@@ -74,6 +80,17 @@ pub(crate) struct HttpRequest {
     hides_secrets: bool,
     grpc: Option<GrpcCall>,
     is_of_door: bool,
+    /// The identity that selects the upstream of a sticky route.
+    affinity: Option<Vec<u8>>,
+}
+
+/// The source of a request, as far as the origin does not name it.
+#[derive(Clone, Copy)]
+pub(crate) struct Source<'a> {
+    /// The id of a shared door's user.
+    pub(crate) user: Option<&'a str>,
+    /// The address of the caller's connection, unless a peer has forwarded the request.
+    pub(crate) address: Option<IpAddr>,
 }
 
 impl HttpRequest {
@@ -99,6 +116,7 @@ impl HttpService {
         http: &HttpRoute,
         body_max: u64,
         keys: &NodeKeys,
+        metrics: &UpstreamMetrics,
     ) -> Result<Self, HttpRouteError> {
         let node = keys.public();
         let secrets = http.secrets()?;
@@ -116,11 +134,12 @@ impl HttpService {
             secret => secret.map(by_secret),
         };
         let name = ascii(&route.target.to_string());
-        let servers = http.servers.iter().map(Server::new).collect::<Result<_, _>>()?;
         let filter = match &http.api {
-            Some(api) => {
-                HeaderFilter::Api { secrets: api.secrets.clone(), trusted: route.headers.clone() }
-            }
+            Some(api) => HeaderFilter::Api {
+                secrets: api.secrets.clone(),
+                trusted: route.headers.clone(),
+                is_signed: signer.is_some(),
+            },
             None => HeaderFilter::Target { listed: route.headers.clone() },
         };
         Ok(Self {
@@ -136,14 +155,24 @@ impl HttpService {
                 refusals_have_no_effect: http.refusals_have_no_effect,
             },
             bus_auth: http.bus_auth(),
-            connections: Connections::new(servers, &name),
+            connections: Connections::open(http, &name, metrics)?,
             name,
         })
     }
 
+    /// Starts the route's health checks, if it has any.
+    pub(crate) fn start_checks(&self) {
+        self.connections.start_checks();
+    }
+
+    /// Returns the settings of an API route.
+    pub(crate) fn api(&self) -> Option<&ApiSettings> {
+        self.api.as_ref().map(|api| &api.settings)
+    }
+
     /// Whether all upstreams have failed recently.
     pub(crate) fn is_failing(&self) -> bool {
-        self.connections.are_all_paused()
+        self.connections.are_all_unusable()
     }
 
     pub(crate) const fn is_api(&self) -> bool {
@@ -152,7 +181,7 @@ impl HttpService {
 
     /// [HTP-33] Returns a header that the route lists as secret, and that `origin` has as a field.
     pub(crate) fn exposed_secret<'a>(&self, origin: &'a Layer) -> Option<&'a str> {
-        let listed = self.api.as_ref().map(ApiMapper::secrets).filter(|it| !it.is_empty())?;
+        let listed = self.api().map(|api| &api.secrets).filter(|it| !it.is_empty())?;
         let is_listed = |name: &&str| {
             listed.iter().any(|it| with_hyphens(it) == with_hyphens(name))
                 && is_secret(name, listed)
@@ -161,14 +190,16 @@ impl HttpService {
     }
 
     /// Maps a request to HTTP, and returns it with the other targets that must be authorized for
-    /// it. `user` is the id of a shared door's user.
+    /// it.
     pub(crate) fn prepare(
         &self,
         target: &Fqmn,
         origin: &Layer,
         secrets: &Secrets,
-        user: Option<&str>,
+        source: Source<'_>,
     ) -> Result<(HttpRequest, Readings), Refusal> {
+        let user = source.user;
+        let address = api::client_address(origin, source)?;
         let mut headers = self.responses.filter.request(origin, secrets)?;
         let path = literal(origin, binding::HTTP_PATH)?;
         let mut grpc = None;
@@ -176,6 +207,7 @@ impl HttpService {
             Some(api) => {
                 grpc = GrpcCall::of(&headers)?;
                 api::identify(&mut headers, &origin.actor, user)?;
+                api.pass_address(&mut headers, address);
                 let path = path.map_or_else(|| self.mapper.path(target), |it| Ok(it.to_owned()))?;
                 api.map(target, origin, path, &mut headers, grpc.is_some())?
             }
@@ -185,8 +217,17 @@ impl HttpService {
         };
         let hides_secrets = self.api.is_some() || origin.literal(binding::HTTP_SECRETS).is_some();
         let grpc = grpc.filter(|_| line.method == Method::POST);
-        let (has_path, is_of_door) = (path.is_some(), user.is_some());
-        Ok((HttpRequest { line, headers, has_path, hides_secrets, grpc, is_of_door }, readings))
+        let affinity = self.connections.settings.is_sticky.then(|| match (user, address) {
+            (Some(DoorUser::ANONYMOUS), Some(address)) => address.to_string().into_bytes(),
+            (Some(user), _) => user.as_bytes().to_vec(),
+            (None, _) => origin.actor.0.to_vec(),
+        });
+        let has_path = path.is_some();
+        let is_of_door = user.is_some();
+        Ok((
+            HttpRequest { line, headers, has_path, hides_secrets, grpc, is_of_door, affinity },
+            readings,
+        ))
     }
 
     /// Returns the subject for the dispatch layer: the route, method and path.
@@ -202,7 +243,18 @@ impl HttpService {
         budget: &mut Portion<'_>,
         extras: &mut ReplyExtras,
     ) -> Result<Reply, Refusal> {
-        let HttpRequest { line, mut headers, has_path, hides_secrets, grpc, is_of_door } = request;
+        let HttpRequest {
+            mut line,
+            mut headers,
+            has_path,
+            hides_secrets,
+            grpc,
+            is_of_door,
+            affinity,
+        } = request;
+        if let Some(api) = &self.api {
+            api.add_base_path(&mut line, &mut headers)?;
+        }
         let body = call.origin.data().cloned().unwrap_or_default();
         if let Some(grpc) = grpc {
             grpc.update_timeout(&mut headers);
@@ -213,15 +265,19 @@ impl HttpService {
             headers.entry(ACCEPT_ENCODING).or_insert(HeaderValue::from_static("identity"));
         }
         let is_grpc = grpc.is_some();
+        let settings = &self.connections.settings;
+        // [HTP-25] A node MUST send a gRPC call over HTTP/2.
+        let is_http2 = is_grpc || settings.is_http2;
         if is_grpc {
             headers.insert(TE, HeaderValue::from_static("trailers"));
-        } else if may_be_read_as_request(&line.method, &body) {
+        }
+        if !is_http2 && (!settings.keepalive || may_be_read_as_request(&line.method, &body)) {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
+        let host = headers.get(HOST).cloned();
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = line.method.clone();
-        // [HTP-25] A node MUST send a gRPC call over HTTP/2, and any other request over HTTP/1.1.
-        *request.version_mut() = if is_grpc { Version::HTTP_2 } else { Version::HTTP_11 };
+        *request.version_mut() = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
         *request.uri_mut() = line.uri.clone();
         *request.headers_mut() = headers;
         let is_write = call.target.is_write();
@@ -230,11 +286,17 @@ impl HttpService {
         let deadline = Instant::now() + call.time_left;
         let is_callers_deadline =
             grpc.and_then(GrpcCall::time_left).is_some_and(|left| left <= call.time_left);
-        let options = SendOptions { is_repeatable, is_of_door, deadline, is_callers_deadline };
+        let options = SendOptions {
+            is_repeatable,
+            is_of_door,
+            deadline,
+            is_callers_deadline,
+            affinity: affinity.as_deref(),
+        };
         let info = RequestInfo {
             line: &line,
+            host: host.as_ref().and_then(|host| host.to_str().ok()),
             is_write,
-            is_of_door,
             is_grpc,
             has_path,
             hides_secrets,
@@ -242,12 +304,29 @@ impl HttpService {
         };
         let reply = match self.connections.send(request, options, budget.account()).await {
             Ok(exchange) => self.responses.read(exchange, info, budget, extras).await,
-            Err(failure) => Err(failure.refusal(is_repeatable)),
+            Err(failure) => Err(failure.refusal(!is_write)),
         };
         reply.map_err(|refusal| match grpc {
             Some(grpc) => grpc.explain(refusal),
             None => refusal,
         })
+    }
+
+    /// [HTP-6] Returns the key by which the service recognizes a repeated write, if it expects one.
+    ///
+    /// Go's HTTP client, and so many a proxy, takes the header as permission to repeat a request.
+    fn idempotency_key(&self, call: &Call<'_>) -> Option<String> {
+        // With the caller in it, two callers with the same message id get different keys.
+        let id = call.origin.fixed::<16>(FieldIndex::MESSAGE_ID).unwrap_or_default();
+        let digest = || BASE64URL_NOPAD.encode(&Digest::of(&[&call.caller.0[..], &id].concat()).0);
+        match self.api().map(|api| api.adds_idempotency_key) {
+            None => Some(digest()),
+            // A service that verifies signatures needs the key against replays.
+            Some(None) => self.signer.is_some().then(digest),
+            Some(Some(adds)) => {
+                adds.then(|| api::idempotency_key(&call.caller.0, HEXLOWER.encode(&id).as_bytes()))
+            }
+        }
     }
 
     /// Adds the caller's identity, the signature and the service's credentials.
@@ -271,7 +350,7 @@ impl HttpService {
             }
         }
         if caller.is_write
-            && let Ok(key) = HeaderValue::from_str(&idempotency_key(call))
+            && let Some(Ok(key)) = self.idempotency_key(call).map(HeaderValue::try_from)
         {
             headers.entry(api::IDEMPOTENCY_KEY).or_insert(key);
         }
@@ -302,13 +381,6 @@ impl HttpService {
 fn may_be_read_as_request(method: &Method, body: &[u8]) -> bool {
     let has_request_line = || body.windows(5).any(|bytes| bytes == b"HTTP/");
     !body.is_empty() && (!METHODS_WITH_BODY.contains(method) || has_request_line())
-}
-
-/// Returns the key by which a service recognizes a retried write. It includes the caller, so two
-/// callers with the same message id get different keys.
-fn idempotency_key(call: &Call<'_>) -> String {
-    let id = call.origin.fixed::<16>(FieldIndex::MESSAGE_ID).unwrap_or_default();
-    BASE64URL_NOPAD.encode(&Digest::of(&[&call.caller.0[..], &id].concat()).0)
 }
 
 /// The node's entry in the header `via`.

@@ -24,7 +24,7 @@ fn an_api_key_names_its_user_and_goes_no_further() {
         assert!(!arrived.to_string().contains(key), "{arrived}");
         assert_eq!(arrived.values("door-user"), call.0.values("door-user"));
     }
-    let basic = format!("Basic {}", data_encoding::BASE64.encode(format!("x:{key}").as_bytes()));
+    let basic = format!("Basic {}", data_encoding::BASE64.encode(format!("{key}:x").as_bytes()));
     for call in [
         Call::new(&format!("GET /?key={key}")),
         Call::new("GET /").header("authorization", &basic),
@@ -62,7 +62,7 @@ fn bad_credentials_get_401_before_the_body_and_never_reach_the_node() {
         assert!(text.contains(cause), "{text}");
     }
     let response = Call::new("GET /marked").to(&shared.door);
-    assert_eq!((response.status(), response.header("www-authenticate")), (401, "Bearer"));
+    assert_eq!((response.status(), response.values("www-authenticate")[0]), (401, "Bearer"));
     assert!(!shared.scene.journal_has("marked"));
     let good = token("ada lovelace", &["staff"]);
     shared.rejects(&with(&good, "GET /").header("authorization", "Bearer other"), 401);

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import http2 from "node:http2";
+import { setTimeout } from "node:timers/promises";
 
 const [url, key] = process.argv.slice(2);
 const authorization = `Bearer ${key}`;
@@ -29,9 +30,13 @@ assert.equal(await outcome(unannounced), 413);
 
 // Together these uploads would need 800 MiB.
 const stalled = connect();
+await once(stalled, "connect");
 const uploads = Array.from({ length: 200 }, () => post(stalled));
 const part = Buffer.alloc(4 << 20);
-await Promise.all(uploads.map((stream) => Promise.race([outcome(stream), new Promise((done) => stream.write(part, done))])));
+const sent = uploads.map((stream) => Promise.race([outcome(stream), new Promise((done) => stream.write(part, done))]));
+// Most of them wait for memory, so the door has all that it accepts once none has moved for a second.
+for (let before = -1; stalled.socket.bytesWritten > before; await setTimeout(1000)) before = stalled.socket.bytesWritten;
+await Promise.any(sent);
 stalled.destroy();
 
 for (let round = 0; round < 10; round++) {

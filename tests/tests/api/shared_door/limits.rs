@@ -21,7 +21,10 @@ fn exhaust(shared: &Shared, call: &Call) -> String {
 #[test]
 fn the_rate_counts_by_user_and_for_strangers_by_address() {
     let shared = Shared::new("", &["--rate", "1", "--proxy", "127.0.0.1"]);
-    assert!(exhaust(&shared, &shared.call("GET /")).contains("1 requests a second"));
+    let burst = [(); 30].map(|()| shared.call("GET /").send(&shared.door.address).unwrap());
+    let mut responses = burst.map(|sent| sent.response().unwrap().finish().unwrap()).into_iter();
+    assert!(responses.any(|it| it.status() == 429 && it.text().contains("1 requests a second")));
+    shared.scene.upstream.take();
     let from = |address, credential| with(credential, "GET /").header("x-forwarded-for", address);
     exhaust(&shared, &from("192.0.2.1", "cmtp_0000"));
     shared.rejects(&from("192.0.2.2", "cmtp_0000"), 401);

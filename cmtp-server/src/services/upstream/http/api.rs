@@ -1,5 +1,7 @@
 //! Mapping of a CMTP request to HTTP, as an API route does it.
 
+use std::net::IpAddr;
+
 use cmtp_codec::http::{ApiPath, grpc, is_loopback_host, is_safe_method, is_supported_method};
 use cmtp_codec::{Digest, Fqmn, Layer, PublicKey};
 pub(crate) use cmtp_policy::Readings;
@@ -10,12 +12,15 @@ use hyper::http::uri::Authority;
 
 use crate::config::{ApiSettings, HttpRoute, HttpServer};
 use crate::refusal::Refusal;
+use crate::services::upstream::http::Source;
 use crate::services::upstream::http::overrides::{check_method_parameter, check_overrides};
 use crate::services::upstream::http::request::{RequestLine, bad, literal};
 
 /// Maps the requests of one API route to HTTP.
 pub(super) struct ApiMapper {
-    settings: ApiSettings,
+    pub(super) settings: ApiSettings,
+    /// The path in the route's URL, without a final `/`.
+    base_path: String,
     /// The accepted methods, or none if all are accepted.
     methods: Vec<String>,
     /// Whether all upstreams are on this machine.
@@ -25,12 +30,42 @@ pub(super) struct ApiMapper {
 impl ApiMapper {
     pub(super) fn new(settings: &ApiSettings, http: &HttpRoute) -> Self {
         let is_local = http.servers.iter().all(HttpServer::is_local);
-        Self { settings: settings.clone(), methods: http.methods.clone(), is_local }
+        let base_path = http.path.trim_end_matches('/').to_owned();
+        Self { settings: settings.clone(), base_path, methods: http.methods.clone(), is_local }
     }
 
-    /// Returns the names that the route lists as secret.
-    pub(super) fn secrets(&self) -> &[String] {
-        &self.settings.secrets
+    /// [HTP-39] Tells the service the client's address, if the route asks for it.
+    pub(super) fn pass_address(&self, headers: &mut HeaderMap, address: Option<IpAddr>) {
+        if !self.settings.passes_address {
+            return;
+        }
+        for name in ["x-forwarded-for", "x-real-ip"] {
+            match address.and_then(|it| HeaderValue::try_from(it.to_string()).ok()) {
+                Some(address) => headers.insert(name, address),
+                None => headers.remove(name),
+            };
+        }
+    }
+
+    /// [HTP-40] Puts the route's base path before the paths that were authorized.
+    pub(super) fn add_base_path(
+        &self,
+        line: &mut RequestLine,
+        headers: &mut HeaderMap,
+    ) -> Result<(), Refusal> {
+        let base = &self.base_path;
+        if base.is_empty() {
+            return Ok(());
+        }
+        line.path.insert_str(0, base);
+        let uri = format!("{base}{}", line.uri).parse();
+        line.uri = uri.map_err(|error| bad(format!("path and query make no URL: {error}")))?;
+        for (_, value) in headers.iter_mut().filter(|(name, _)| *name == "destination") {
+            if let Some(below) = below_base(value.as_bytes(), base) {
+                *value = below;
+            }
+        }
+        Ok(())
     }
 
     /// Checks a request for `path`, and rewrites the caller's `host` in `headers`.
@@ -123,6 +158,37 @@ impl ApiMapper {
     }
 }
 
+/// [HTP-39] Returns the client's address: the one that a shared door names, or that of any other
+/// caller's connection.
+pub(super) fn client_address(
+    origin: &Layer,
+    source: Source<'_>,
+) -> Result<Option<IpAddr>, Refusal> {
+    match (literal(origin, binding::HTTP_CLIENT)?, source.user) {
+        (Some(named), Some(_)) => {
+            named.parse().map(Some).map_err(|_syntax| bad("http-client is not an IP address"))
+        }
+        (Some(_), None) => Err(bad("only a shared door may send http-client")),
+        (None, Some(_)) => Ok(None),
+        (None, None) => Ok(source.address.map(|it| it.to_canonical())),
+    }
+}
+
+/// Returns the value of `destination` with `base` before its path, if it has one (HTP-32).
+fn below_base(destination: &[u8], base: &str) -> Option<HeaderValue> {
+    let url = String::from_utf8_lossy(destination);
+    let url = url.trim();
+    let before_query = url.split(['?', '#']).next().unwrap_or_default();
+    let start = match url.starts_with('/') {
+        true => 0,
+        false => {
+            let (_, rest) = before_query.split_once("://")?;
+            before_query.len() - rest.find('/').map_or(0, |at| rest.len() - at)
+        }
+    };
+    HeaderValue::try_from(format!("{}{base}{}", &url[..start], &url[start..])).ok()
+}
+
 /// [DOR-7] Names a door's user, and makes the caller's `idempotency-key` their own.
 pub(super) fn identify(
     headers: &mut HeaderMap,
@@ -141,7 +207,7 @@ pub(super) fn identify(
 }
 
 /// [HTP-21] Returns a UUID that depends on a key and on its owner.
-fn idempotency_key(owner: &[u8], key: &[u8]) -> String {
+pub(super) fn idempotency_key(owner: &[u8], key: &[u8]) -> String {
     let digest = Digest::of(&[owner, &[0], key].concat());
     let random = digest.0.first_chunk().copied().unwrap_or_default();
     let uuid = uuid::Builder::from_random_bytes(random).into_uuid();

@@ -1,23 +1,29 @@
-//! Load balancing and connection pooling for the upstreams of one route.
+//! Load balancing and failover among the upstreams of one route.
 
-use std::io;
+use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use cmtp_codec::Digest;
+use cmtp_codec::http::ApiName;
 use cmtp_spec::limits;
 use hyper::body::{Body, Incoming};
-use hyper::header::{CONNECTION, HOST};
+use hyper::header::{AUTHORIZATION, CONNECTION, HOST, HeaderMap, HeaderName, WWW_AUTHENTICATE};
 use hyper::{Response, Version};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
+use crate::config::{HttpRoute, HttpRouteError, UpstreamSettings};
+use crate::services::upstream::http::check::Check;
 use crate::services::upstream::http::failure::HttpFailure;
-use crate::services::upstream::http::health::Health;
+use crate::services::upstream::http::metrics::UpstreamMetrics;
+use crate::services::upstream::http::pool::{Attempt, FailedAttempt, Upstream};
 use crate::services::upstream::http::server::{HttpRequest, Sender, Server};
 use crate::share::pool::{Account, Kind, Portion, ResourcePool};
 
-/// The upstreams of one route, which take turns.
+/// The upstreams of one route.
 pub(super) struct Connections {
+    pub(super) settings: UpstreamSettings,
     upstreams: Vec<Arc<Upstream>>,
     turn: AtomicUsize,
     slots: ResourcePool,
@@ -25,31 +31,17 @@ pub(super) struct Connections {
     door_slots: ResourcePool,
 }
 
-/// One server and its idle connections.
-struct Upstream {
-    server: Server,
-    /// The route's pattern, for log messages.
-    route: String,
-    idle: Mutex<Vec<IdleConnection>>,
-    health: Mutex<Health>,
-}
-
-/// An idle connection.
-struct IdleConnection {
-    sender: Sender,
-    /// The time at which its last response ended.
-    since: Instant,
-}
-
 /// The limits on sending one request.
 #[derive(Clone, Copy)]
-pub(super) struct SendOptions {
+pub(super) struct SendOptions<'a> {
     /// Whether the request may be sent again after it reached a server.
     pub(super) is_repeatable: bool,
     pub(super) is_of_door: bool,
     pub(super) deadline: Instant,
     /// Whether the caller chose the deadline, so that missing it says nothing about the server.
     pub(super) is_callers_deadline: bool,
+    /// The caller's identity, if the route is sticky.
+    pub(super) affinity: Option<&'a [u8]>,
 }
 
 /// A response whose body has not been read yet, and its connection.
@@ -66,22 +58,35 @@ pub(super) struct Lease {
     _permit: Portion<'static>,
 }
 
-/// An attempt that got no response.
-struct FailedAttempt {
-    failure: HttpFailure,
-    /// The request, if it may be sent again.
-    retry: Option<Box<HttpRequest>>,
-}
-
 impl Connections {
-    pub(super) fn new(servers: Vec<Server>, route: &str) -> Self {
-        let upstreams = servers.into_iter().map(|server| {
-            let (idle, health) = Default::default();
-            Arc::new(Upstream { server, route: route.to_owned(), idle, health })
+    /// Reads the route's certificates. `pattern` is its target.
+    pub(super) fn open(
+        route: &HttpRoute,
+        pattern: &str,
+        metrics: &UpstreamMetrics,
+    ) -> Result<Self, HttpRouteError> {
+        let upstreams = Server::all_of(route)?.into_iter().map(|server| {
+            let meters = metrics.add(route.api().map_or(pattern, ApiName::as_str), &server.name);
+            Arc::new(Upstream::new(server, pattern, meters))
         });
-        let slots = ResourcePool::new(Kind::Service, limits::ROUTE_CONNECTIONS);
-        let door_slots = ResourcePool::new(Kind::Service, limits::DOOR_STREAMS);
-        Self { upstreams: upstreams.collect(), turn: AtomicUsize::new(0), slots, door_slots }
+        Ok(Self {
+            settings: route.upstreams.clone(),
+            upstreams: upstreams.collect(),
+            turn: AtomicUsize::new(0),
+            slots: ResourcePool::new(Kind::Service, limits::ROUTE_CONNECTIONS),
+            door_slots: ResourcePool::new(Kind::Service, limits::DOOR_STREAMS),
+        })
+    }
+
+    /// Starts the route's health checks, if it has any. They end with the route.
+    pub(super) fn start_checks(&self) {
+        let Some(path) = &self.settings.health else { return };
+        let version = if self.settings.is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
+        for upstream in &self.upstreams {
+            tokio::spawn(
+                Check { path: Some(path.clone()), version }.repeat(Arc::downgrade(upstream)),
+            );
+        }
     }
 
     /// Sends a request and waits for the head of its response. A request without `host` gets that
@@ -89,160 +94,82 @@ impl Connections {
     pub(super) async fn send(
         &self,
         mut request: HttpRequest,
-        options: SendOptions,
+        options: SendOptions<'_>,
         account: &Arc<Account>,
     ) -> Result<HttpExchange, HttpFailure> {
+        let SendOptions { deadline, is_callers_deadline, .. } = options;
         // Giving up after half of the time left lets the caller learn that nothing was sent.
-        let half = || options.deadline.saturating_duration_since(Instant::now()) / 2;
+        let half = || deadline.saturating_duration_since(Instant::now()) / 2;
         // [LIM-15] An address gets its share of the connections.
         let slots = if options.is_of_door { &self.door_slots } else { &self.slots };
         let permit = timeout(half(), slots.acquire_slot(account)).await;
         let permit = permit.map_err(|_elapsed| HttpFailure::Full)?;
         let has_host = request.headers().contains_key(HOST);
-        let is_last = request.headers().contains_key(CONNECTION);
+        let is_last = !self.settings.keepalive
+            || request.headers().contains_key(CONNECTION)
+            || logs_in_connection(request.headers(), &AUTHORIZATION);
         let has_body = !request.body().is_end_stream();
+        let mut untried = self.in_order(options.affinity);
         let mut last = HttpFailure::Unreachable;
-        for upstream in self.in_order() {
+        while let Some(upstream) = untried.pop_front() {
             if !has_host {
                 request.headers_mut().insert(HOST, upstream.server.host.clone());
             }
-            match upstream.send(request, options, CONNECT_TIMEOUT.min(half())).await {
+            // [HTP-36] A read that was sent is repeated at most once, on a new connection.
+            let was_sent = !last.is_unsent();
+            let attempt = Attempt {
+                is_repeatable: options.is_repeatable && !was_sent,
+                needs_new_connection: was_sent,
+                connect_timeout: CONNECT_TIMEOUT.min(half()),
+                deadline,
+                is_callers_deadline,
+            };
+            match upstream.send(request, attempt).await {
                 Ok((response, sender)) => {
                     // A server that rejects a request often leaves its body unread.
-                    let is_reusable = !is_last && (!has_body || response.status().is_success());
-                    let lease = Lease {
-                        sender,
-                        upstream: Arc::clone(upstream),
-                        is_reusable,
-                        _permit: permit,
-                    };
+                    let is_reusable = !is_last
+                        && (!has_body || response.status().is_success())
+                        && !logs_in_connection(response.headers(), &WWW_AUTHENTICATE);
+                    let upstream = Arc::clone(upstream);
+                    let lease = Lease { sender, upstream, is_reusable, _permit: permit };
                     return Ok(HttpExchange { response, lease });
                 }
                 // [HTP-14] If a connection fails, a node MUST try the other upstreams.
-                Err(FailedAttempt { failure, retry }) => {
-                    (request, last) = (*retry.ok_or(failure)?, failure);
+                Err(FailedAttempt { failure, retry, was_idle }) => {
+                    request = *retry.ok_or(failure)?;
+                    last = if was_sent { last } else { failure };
+                    if was_idle {
+                        untried.push_front(upstream);
+                    }
                 }
             }
         }
         Err(last)
     }
 
-    pub(super) fn are_all_paused(&self) -> bool {
-        self.upstreams.iter().all(|upstream| upstream.health().is_paused(Instant::now()))
+    pub(super) fn are_all_unusable(&self) -> bool {
+        self.upstreams.iter().all(|upstream| upstream.health().is_unusable(Instant::now()))
     }
 
     /// Returns the upstreams in the order in which to try them. Paused ones come last.
-    fn in_order(&self) -> Vec<&Arc<Upstream>> {
-        let (now, turn) = (Instant::now(), self.turn.fetch_add(1, Ordering::Relaxed));
-        let (paused, mut order): (Vec<_>, Vec<_>) =
-            self.upstreams.iter().partition(|upstream| upstream.health().is_paused(now));
+    fn in_order(&self, affinity: Option<&[u8]>) -> VecDeque<&Arc<Upstream>> {
+        let now = Instant::now();
+        let mut order: Vec<_> = self.upstreams.iter().collect();
+        if let Some(caller) = affinity {
+            // Rendezvous hashing: the order survives a restart, and a failure moves only the callers
+            // of that upstream. Timeouts alone move nobody.
+            order.sort_by_cached_key(|upstream| {
+                let rank = Digest::of(&[upstream.server.name.as_bytes(), &[0], caller].concat());
+                (upstream.health().is_unusable(now), rank.0)
+            });
+            return order.into();
+        }
+        let paused: Vec<_> = order.extract_if(.., |it| it.health().is_paused(now)).collect();
+        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let first = turn.checked_rem(order.len()).unwrap_or_default();
         order.rotate_left(first);
         order.extend(paused);
-        order
-    }
-}
-
-impl Upstream {
-    /// Sends a request on an idle connection, or else on a new one.
-    async fn send(
-        &self,
-        mut request: HttpRequest,
-        options: SendOptions,
-        connect_timeout: Duration,
-    ) -> Result<(Response<Incoming>, Sender), FailedAttempt> {
-        // [HTP-9] A write uses a new connection, or one that responded very recently.
-        let max_idle = if options.is_repeatable { READ_IDLE } else { WRITE_IDLE };
-        let version = request.version();
-        while let Some(mut sender) = self.take(version, max_idle) {
-            match self.send_on(&mut sender, request, options).await {
-                Ok(response) => return Ok((response, sender)),
-                // The server may just have closed an idle connection.
-                Err(FailedAttempt { retry: Some(retry), .. }) => request = *retry,
-                Err(failed) => return Err(self.count_lost(failed, options)),
-            }
-        }
-        let Some(mut sender) = self.connect(version, connect_timeout).await else {
-            return Err(FailedAttempt {
-                failure: HttpFailure::Unreachable,
-                retry: Some(request.into()),
-            });
-        };
-        let response = self.send_on(&mut sender, request, options).await;
-        Ok((response.map_err(|failed| self.count_lost(failed, options))?, sender))
-    }
-
-    async fn send_on(
-        &self,
-        sender: &mut Sender,
-        request: HttpRequest,
-        options: SendOptions,
-    ) -> Result<Response<Incoming>, FailedAttempt> {
-        let may_retry = options.is_repeatable || request.version() == Version::HTTP_2;
-        let copy = may_retry.then(|| request.clone());
-        let Ok(sent) = timeout_at(options.deadline, sender.send(request)).await else {
-            return Err(FailedAttempt { failure: HttpFailure::TimedOut, retry: None });
-        };
-        let mut error = match sent {
-            Ok(response) => {
-                if self.health().responded() {
-                    let (route, upstream) = (&self.route, &self.server.origin);
-                    tracing::info!(route, upstream, "the service is reachable again");
-                }
-                return Ok(response);
-            }
-            Err(error) => error,
-        };
-        // A returned request was never sent.
-        if let Some(unsent) = error.take_message() {
-            return Err(FailedAttempt {
-                failure: HttpFailure::Unreachable,
-                retry: Some(copy.unwrap_or(unsent).into()),
-            });
-        }
-        let failure = HttpFailure::from(error.into_error());
-        let is_safe = failure == HttpFailure::Unreachable
-            || failure == HttpFailure::Lost && options.is_repeatable;
-        Err(FailedAttempt { failure, retry: copy.filter(|_| is_safe).map(Box::new) })
-    }
-
-    fn count_lost(&self, failed: FailedAttempt, options: SendOptions) -> FailedAttempt {
-        // A caller must not be able to pause a healthy upstream.
-        let is_callers_fault = failed.failure == HttpFailure::NotHttp2
-            || failed.failure == HttpFailure::TimedOut && options.is_callers_deadline;
-        if !is_callers_fault && self.health().lost(Instant::now()) {
-            let (route, upstream) = (&self.route, &self.server.origin);
-            tracing::warn!(route, upstream, "the service does not respond");
-        }
-        failed
-    }
-
-    async fn connect(&self, version: Version, limit: Duration) -> Option<Sender> {
-        let connected = timeout(limit, self.server.connect(version)).await;
-        let connected = connected.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()));
-        if let Err(error) = &connected
-            && self.health().pause(Instant::now())
-        {
-            let (route, upstream) = (&self.route, &self.server.origin);
-            tracing::warn!(route, upstream, %error, "the service is unreachable");
-        }
-        connected.ok()
-    }
-
-    fn health(&self) -> MutexGuard<'_, Health> {
-        self.health.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Takes the most recently used connection, if it has been idle for less than `max_idle`.
-    fn take(&self, version: Version, max_idle: Duration) -> Option<Sender> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        // The list is sorted oldest first, which is also the order in which services close them.
-        let is_stale =
-            |idle: &&IdleConnection| idle.sender.is_closed() || idle.since.elapsed() >= READ_IDLE;
-        let stale = idle.iter().take_while(is_stale).count();
-        idle.drain(..stale);
-        let latest = idle.iter().rposition(|idle| idle.sender.version() == version)?;
-        (idle[latest].since.elapsed() < max_idle).then(|| idle.remove(latest).sender)
+        order.into()
     }
 }
 
@@ -253,27 +180,25 @@ impl Lease {
     }
 
     /// Returns the connection to the pool. Its response must have been read to the end.
-    pub(super) async fn release(mut self) {
-        if !self.is_reusable {
-            return;
-        }
-        let since = Instant::now();
-        // A server may respond without reading the whole request, and never accept another.
-        if !matches!(timeout(READY_TIMEOUT, self.sender.ready()).await, Ok(Ok(()))) {
-            return;
-        }
-        let mut idle = self.upstream.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        // Responses leave in batches, so the next burst of requests is as large as the last one.
-        if (idle.len() as u64) < limits::ROUTE_CONNECTIONS {
-            idle.push(IdleConnection { sender: self.sender, since });
+    pub(super) async fn release(self) {
+        if self.is_reusable {
+            self.upstream.put(self.sender).await;
         }
     }
 }
 
-/// Maximum idle time before a write: half of what HTP-9 allows, to leave time for transit. Services
-/// close idle connections after one second or more.
-const WRITE_IDLE: Duration = Duration::from_millis(500);
-const READ_IDLE: Duration = Duration::from_secs(30);
+/// [HTP-35] Whether the header `name` mentions a scheme that logs in the connection, so that the
+/// next request on it would be served as the same user.
+fn logs_in_connection(headers: &HeaderMap, name: &HeaderName) -> bool {
+    let values = headers.get_all(name).into_iter();
+    let mut words = values.flat_map(|it| it.as_bytes().split(|byte| b" \t,".contains(byte)));
+    // Some servers compare only the start of a scheme's name.
+    words.any(|word| {
+        let starts_with =
+            |it: &&[u8]| word.get(..it.len()).is_some_and(|own| own.eq_ignore_ascii_case(it));
+        CONNECTION_SCHEMES.iter().any(starts_with)
+    })
+}
+
+const CONNECTION_SCHEMES: [&[u8]; 3] = [b"ntlm", b"nego", b"kerberos"];
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum wait for a connection to become ready again, which is normally immediate.
-const READY_TIMEOUT: Duration = Duration::from_millis(20);

@@ -1,26 +1,30 @@
 //! Failures of a request to an HTTP service.
 
 use std::error::Error;
+use std::io;
 
 use cmtp_spec::Status;
 use h2::Reason;
 
 use crate::refusal::{Refusal, deadline_exceeded};
+use crate::services::upstream::http::tls;
 
 /// The reason that there is no response to forward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HttpFailure {
     /// Not sent: too many requests are in flight.
     Full,
-    /// Not sent: the connection failed or the certificate is invalid.
+    /// Not sent: the connection failed.
     Unreachable,
+    /// Not sent: the TLS handshake failed for this reason.
+    Tls(&'static str),
     /// The connection was lost before the response.
     Lost,
     /// No response arrived by the deadline.
     TimedOut,
     /// The response is not valid HTTP.
     NotHttp,
-    /// The response to a gRPC call is not valid HTTP/2.
+    /// The response to an HTTP/2 request is not valid HTTP/2.
     NotHttp2,
     /// The response body is truncated.
     Truncated,
@@ -32,30 +36,60 @@ pub(super) enum HttpFailure {
     ForeignRedirect,
     /// The status is outside the range 200 to 599.
     InvalidStatus,
+    /// The response has a transfer coding other than `chunked`.
+    TransferCoding,
 }
 
 impl HttpFailure {
-    /// Returns the error that is sent to the caller. `is_repeatable` is whether the caller may
-    /// retry a request that reached the service.
-    pub(super) fn refusal(self, is_repeatable: bool) -> Refusal {
-        let wait = |detail| Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER);
+    /// Classifies the failure to open a connection.
+    pub(super) fn of_connect(error: &io::Error) -> Self {
+        tls::handshake_failure(error).map_or(Self::Unreachable, Self::Tls)
+    }
+
+    /// Describes the failure to open a connection, for the log.
+    pub(super) fn describe_connect(error: &io::Error) -> String {
+        match Self::of_connect(error) {
+            failure @ Self::Tls(_) => format!("{} ({error})", failure.refusal(false).detail),
+            _ => error.to_string(),
+        }
+    }
+
+    /// Whether the service has certainly not processed the request.
+    pub(super) const fn is_unsent(self) -> bool {
+        matches!(self, Self::Full | Self::Unreachable | Self::Tls(_))
+    }
+
+    /// Returns the error that is sent to the caller, who may retry a read that reached the service.
+    pub(super) fn refusal(self, is_read: bool) -> Refusal {
+        let wait = |detail: &str| Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER);
         let unusable = |detail| Refusal::new(Status::BAD_SERVICE_ANSWER, detail);
         match self {
             Self::Full => wait("too many requests wait for this service").without_effect(),
             Self::Unreachable => wait("the service can't be reached").without_effect(),
-            Self::Lost if is_repeatable => wait(LOST),
-            Self::Lost => unusable(LOST),
-            Self::HeadersTooLarge => unusable("the response's headers exceed the size of a layer"),
-            Self::TimedOut => deadline_exceeded(),
-            Self::NotHttp => unusable("the service's answer is no HTTP"),
-            Self::NotHttp2 => {
-                unusable("gRPC needs HTTP/2, but the service's response is not HTTP/2")
+            Self::Tls(cause) => {
+                wait(&format!("TLS to the service failed: {cause}")).without_effect()
             }
-            Self::Truncated => unusable("the service's answer ended before its end"),
+            Self::Lost if is_read => wait(LOST),
+            Self::Truncated if is_read => wait(TRUNCATED),
+            Self::Lost => unusable(LOST),
+            Self::HeadersTooLarge => unusable(
+                "the response's headers exceed the size of a layer: about 110 headers, or 60 KiB",
+            ),
+            Self::TimedOut => deadline_exceeded(),
+            Self::NotHttp => unusable(
+                "the service's answer is no HTTP; if it speaks only HTTP/2, its route needs http2 = true",
+            ),
+            Self::NotHttp2 => unusable(
+                "gRPC needs HTTP/2, as does a route with http2, but the service's response is not HTTP/2",
+            ),
+            Self::Truncated => unusable(TRUNCATED),
             Self::TooLarge => unusable("the service's answer is larger than this node takes"),
             Self::ForeignRedirect => unusable(
                 "the service redirects to where its route does not lead, and the node follows no redirects",
             ),
+            Self::TransferCoding => {
+                unusable("the response has a transfer coding other than chunked")
+            }
             Self::InvalidStatus => unusable("the service's status is none of HTTP's"),
         }
     }
@@ -63,6 +97,12 @@ impl HttpFailure {
 
 impl From<hyper::Error> for HttpFailure {
     fn from(error: hyper::Error) -> Self {
+        if let Some(cause) = tls::late_handshake_failure(&error) {
+            return Self::Tls(cause);
+        }
+        if error.is_parse_too_large() {
+            return Self::HeadersTooLarge;
+        }
         let Some(h2) = error.source().and_then(|it| it.downcast_ref::<h2::Error>()) else {
             return if error.is_parse() { Self::NotHttp } else { Self::Lost };
         };
@@ -77,5 +117,6 @@ impl From<hyper::Error> for HttpFailure {
 }
 
 const LOST: &str = "the service closed the connection before it answered";
+const TRUNCATED: &str = "the service's answer ended before its end";
 /// Retry delay in seconds: about the time that a service takes to restart.
 const RETRY_AFTER: u64 = 1;

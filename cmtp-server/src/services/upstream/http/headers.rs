@@ -1,6 +1,8 @@
 //! Filtering of headers between caller and service.
 
-use cmtp_codec::http::{Headers, Secrets, header_name, is_dropped, is_reserved, is_secret};
+use cmtp_codec::http::{
+    Headers, Secrets, header_name, is_dropped, is_reserved, is_secret, is_signature,
+};
 use cmtp_codec::{Field, Layer};
 use cmtp_spec::{FieldIndex, binding};
 use hyper::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue};
@@ -15,8 +17,8 @@ pub(super) enum HeaderFilter {
     /// [HTP-5] The default headers and the listed ones.
     Target { listed: Vec<String> },
     /// [HTP-20] All headers that are not reserved. `secrets` names further secret ones, and `trusted`
-    /// those that pass although they imply trust.
-    Api { secrets: Vec<String>, trusted: Vec<String> },
+    /// those that pass although they imply trust. `is_signed` is whether the node signs requests.
+    Api { secrets: Vec<String>, trusted: Vec<String>, is_signed: bool },
 }
 
 impl HeaderFilter {
@@ -27,6 +29,10 @@ impl HeaderFilter {
         let mut append = |name: &str, value: &[u8]| {
             // [HTP-34] A service may take such a header for the word of its proxy.
             if matches!(self, Self::Api { trusted, .. } if is_dropped(name, trusted)) {
+                return Ok(());
+            }
+            // [HTP-41] The node's own signature takes the place of the caller's.
+            if matches!(self, Self::Api { is_signed: true, .. }) && is_signature(name) {
                 return Ok(());
             }
             let invalid = || bad(format!("field {name}: a header is one line of text"));
@@ -40,7 +46,7 @@ impl HeaderFilter {
             }
         }
         for (name, value) in secrets.iter() {
-            if !is_reserved(name) && self.passes(name, &REQUEST_HEADERS) {
+            if !self.is_reserved(name) && self.passes(name, &REQUEST_HEADERS) {
                 append(name, value)?;
             }
         }
@@ -59,7 +65,12 @@ impl HeaderFilter {
         for (name, value) in headers {
             let (name, value) = (name.as_str(), value.as_bytes());
             let is_hop_by_hop = named.iter().any(|named| named.eq_ignore_ascii_case(name));
-            if is_hop_by_hop || is_reserved(name) || !self.passes(name, &RESPONSE_HEADERS) {
+            // RFC 7838: a client would apply `alt-svc` to the gateway's origin.
+            if is_hop_by_hop
+                || name == "alt-svc"
+                || self.is_reserved(name)
+                || !self.passes(name, &RESPONSE_HEADERS)
+            {
                 continue;
             }
             // [HTP-13] A node MUST send the secret headers in SECRETS and not as fields.
@@ -85,6 +96,20 @@ impl HeaderFilter {
         all.filter(|(name, _)| !is_reserved(name) && !self.is_secret(name))
             .chain((!dropped.is_empty()).then_some(("cmtp-dropped", dropped.as_bytes())))
             .try_for_each(|(name, value)| passed.push_trailer(name, value))
+            .map_err(|_too_large| HttpFailure::HeadersTooLarge)
+    }
+
+    /// [HTP-26] Adds the secret trailers of a complete response to its secrets.
+    pub(super) fn secret_trailers(
+        &self,
+        trailers: &HeaderMap,
+        passed: &mut Headers,
+    ) -> Result<(), HttpFailure> {
+        let all = trailers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
+        all.filter(|(name, _)| !is_reserved(name) && self.is_secret(name))
+            .try_for_each(|(name, value)| {
+                passed.push_secret(&format!("{}{name}", binding::SECRET_TRAILER_PREFIX), value)
+            })
             .map_err(|_too_large| HttpFailure::HeadersTooLarge)
     }
 
@@ -117,6 +142,10 @@ impl HeaderFilter {
         Ok(())
     }
 
+    fn is_reserved(&self, name: &str) -> bool {
+        is_reserved(name) && !(matches!(self, Self::Api { .. }) && is_signature(name))
+    }
+
     fn passes(&self, name: &str, usual: &[&str]) -> bool {
         let Self::Target { listed } = self else { return true };
         name.starts_with("content-")
@@ -134,7 +163,8 @@ impl HeaderFilter {
 }
 
 /// The fields of an origin that chapters 26 and 33 define.
-const ORIGIN_FIELDS: [&str; 5] = [
+const ORIGIN_FIELDS: [&str; 6] = [
+    binding::HTTP_CLIENT,
     binding::HTTP_METHOD,
     binding::HTTP_PATH,
     binding::HTTP_QUERY,

@@ -40,15 +40,28 @@ impl RouteBase<'_> {
     }
 }
 
-/// Returns the spelling of the upstream's `origin` that one of the headers links to, if any.
-pub(super) fn linked_origin<'a>(headers: &HeaderMap, origin: &'a str) -> Option<&'a str> {
+/// Returns the start of the first URL in `headers` that leads to the upstream, below `base_path`.
+/// `host` is the caller's, if the upstream got it.
+pub(super) fn linked_base(
+    headers: &HeaderMap,
+    origin: &str,
+    base_path: &str,
+    host: Option<&str>,
+) -> Option<String> {
     let default_port = if origin.starts_with("https:") { ":443" } else { ":80" };
+    let mut origins: Vec<_> =
+        [origin].into_iter().chain(origin.strip_suffix(default_port)).map(str::to_owned).collect();
+    if !base_path.is_empty() {
+        origins.push(String::new());
+        origins.extend(
+            host.into_iter().flat_map(|it| [format!("http://{it}"), format!("https://{it}")]),
+        );
+    }
+    let bases: Vec<_> = origins.into_iter().map(|origin| origin + base_path).collect();
     let text = |name| headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     let links = text(LINK).flat_map(|value| link_urls(value).into_iter().map(|url| &value[url]));
-    text(LOCATION).chain(text(CONTENT_LOCATION)).chain(links).find_map(|url| {
-        let spellings = [Some(origin), origin.strip_suffix(default_port)];
-        spellings.into_iter().flatten().find(|origin| strip_origin(url, origin).is_some())
-    })
+    let mut urls = text(LOCATION).chain(text(CONTENT_LOCATION)).chain(links);
+    urls.find_map(|url| bases.iter().find(|base| strip_origin(url, base).is_some()).cloned())
 }
 
 #[cfg(test)]

@@ -60,7 +60,9 @@ impl RequestMapper {
     pub(super) fn new(pattern: &Pattern, http: &HttpRoute) -> Self {
         let pattern = pattern.to_string();
         let fixed = pattern.split(':').take_while(|element| !["*", "**"].contains(element));
-        Self { path: http.path.clone(), fixed: fixed.count(), methods: http.methods.clone() }
+        // An API's base path is added after the request is authorized.
+        let path = if http.api.is_some() { "/".to_owned() } else { http.path.clone() };
+        Self { path, fixed: fixed.count(), methods: http.methods.clone() }
     }
 
     /// Maps a request, or rejects it if any part can't be forwarded.

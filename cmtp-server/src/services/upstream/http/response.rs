@@ -8,7 +8,7 @@ use cmtp_codec::Field;
 use cmtp_codec::http::{Headers, Secrets};
 use cmtp_spec::{Remedy, Status, binding, remedies};
 use hyper::body::Body;
-use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, RETRY_AFTER};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, RETRY_AFTER, TRANSFER_ENCODING};
 use hyper::http::response::Parts;
 use hyper::{Method, StatusCode};
 use tokio::sync::oneshot;
@@ -21,7 +21,7 @@ use crate::services::upstream::http::connections::HttpExchange;
 use crate::services::upstream::http::failure::HttpFailure;
 use crate::services::upstream::http::grpc;
 use crate::services::upstream::http::headers::HeaderFilter;
-use crate::services::upstream::http::location::{RouteBase, linked_origin};
+use crate::services::upstream::http::location::{RouteBase, linked_base};
 use crate::services::upstream::http::request::RequestLine;
 use crate::share::pool::Portion;
 
@@ -38,8 +38,9 @@ pub(super) struct ResponseReader {
 #[derive(Clone, Copy)]
 pub(super) struct RequestInfo<'a> {
     pub(super) line: &'a RequestLine,
+    /// The caller's `host`, if the service got it.
+    pub(super) host: Option<&'a str>,
     pub(super) is_write: bool,
-    pub(super) is_of_door: bool,
     pub(super) is_grpc: bool,
     /// Whether the caller sent `http-path`.
     pub(super) has_path: bool,
@@ -73,7 +74,7 @@ impl ResponseReader {
         budget: &mut Portion<'_>,
         extras: &mut ReplyExtras,
     ) -> Result<Reply, Refusal> {
-        let failed = |failure: HttpFailure| failure.refusal(false);
+        let failed = |failure: HttpFailure| failure.refusal(!request.is_write);
         let (mut head, body) = response.into_parts();
         let mut headers = self.headers(&mut head, lease.origin(), request).map_err(failed)?;
         let status = Status(head.status.as_u16());
@@ -83,9 +84,9 @@ impl ResponseReader {
         let may_stream = error.is_none() && (!request.is_write || request.has_path);
         let has_length = body.size_hint().exact().is_some();
         let stream_at = request.stream_at(has_length).filter(|_| may_stream);
-        // [DOR-14] A door can neither reject a write's response nor leave it unread, unless it is a stream.
-        let is_limited = may_stream && request.is_write && request.is_of_door;
-        let max_len = if is_limited { self.body_max.min(DOOR_WRITE_MAX) } else { self.body_max };
+        // [DOR-14] A gateway forwards nothing before its seal, so a large body would hide all progress.
+        let is_limited = may_stream && request.has_path;
+        let max_len = if is_limited { self.body_max.min(STREAM_ABOVE) } else { self.body_max };
         let trailers = HeaderMap::new();
         let reader = BodyReader { body, lease, max_len, may_stream, stream_at, trailers };
         let body = match may_stream && !has_length && is_event_stream(&head.headers) {
@@ -104,6 +105,7 @@ impl ResponseReader {
             && let Ok(ResponseBody::Complete { data, trailers }) = &body
         {
             self.filter.trailers(trailers, &mut headers).map_err(failed)?;
+            self.filter.secret_trailers(trailers, &mut headers).map_err(failed)?;
             let is_trailers_only = data.is_empty() && trailers.is_empty();
             let last = if is_trailers_only { &head.headers } else { trailers };
             error = error.or_else(|| grpc::error_in(last));
@@ -147,20 +149,24 @@ impl ResponseReader {
         if !(200..600).contains(&head.status.as_u16()) {
             return Err(HttpFailure::InvalidStatus);
         }
+        let mut codings = head.headers.get_all(TRANSFER_ENCODING).iter();
+        // RFC 9112 section 6.1: hyper removes only the chunks, and the header does not pass.
+        if !codings.all(|it| it.as_bytes().eq_ignore_ascii_case(b"chunked")) {
+            return Err(HttpFailure::TransferCoding);
+        }
+        let is_api = matches!(self.filter, HeaderFilter::Api { .. });
         let base = RouteBase { origin, path: &self.path, request: &request.line.uri };
-        if matches!(self.filter, HeaderFilter::Target { .. })
-            && base.confine(&mut head.headers)
-            && head.status.is_redirection()
-        {
+        if !is_api && base.confine(&mut head.headers) && head.status.is_redirection() {
             return Err(HttpFailure::ForeignRedirect);
         }
         let mut headers = self.filter.response(&head.headers, request.hides_secrets)?;
         let has_urls =
             |field: &Field| ["location", "content-location", "link"].contains(&field.name.as_str());
+        let base_path = if is_api { self.path.trim_end_matches('/') } else { "" };
         if headers.fields.iter().any(has_urls)
-            && let Some(origin) = linked_origin(&head.headers, origin)
+            && let Some(base) = linked_base(&head.headers, origin, base_path, request.host)
         {
-            headers.fields.extend(Field::new(binding::HTTP_BASE, origin.to_owned()).ok());
+            headers.fields.extend(Field::new(binding::HTTP_BASE, base).ok());
         }
         Ok(headers)
     }
@@ -249,7 +255,8 @@ fn is_event_stream(headers: &HeaderMap) -> bool {
 
 /// Time after which an incomplete response is treated as a stream.
 const STREAM_AFTER: Duration = Duration::from_secs(1);
-/// Maximum size of a complete response to a door's write. A user's 64 requests then fit in 32 MiB.
-const DOOR_WRITE_MAX: u64 = 512 << 10;
 /// The same for a response of unknown length to a gateway, whose clients expect no buffering.
 const STREAM_SOON: Duration = Duration::from_millis(50);
+/// Maximum size of a complete response to a gateway. It takes 4 seconds at 1 Mbit/s, and the 64
+/// requests of a shared door's user fit in 32 MiB.
+const STREAM_ABOVE: u64 = 512 << 10;

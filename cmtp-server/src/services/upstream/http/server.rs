@@ -2,24 +2,26 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use cmtp_spec::limits;
+use cmtp_spec::{BusAuth, limits};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper::header::{HOST, HeaderValue};
 use hyper::http::uri::Scheme;
 use hyper::{Request, Response, Uri, Version};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, RootCertStore};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use rustls::pki_types::{InvalidDnsNameError, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
+use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 
-use crate::config::HttpServer;
+use crate::config::{HttpRoute, HttpRouteError, HttpServer};
+use crate::services::upstream::http::socket::{self, ReadAfterReset};
+use crate::services::upstream::http::tls;
 
 pub(super) type HttpRequest = Request<Full<Bytes>>;
 
@@ -79,44 +81,76 @@ pub(super) struct Server {
     pub(super) host: HeaderValue,
     /// The scheme and authority, such as `http://127.0.0.1:8080`.
     pub(super) origin: String,
+    /// The origin, or the path of a Unix socket, for logs and metrics.
+    pub(super) name: String,
 }
 
 enum ServerAddress {
-    Tcp { host: String, port: u16, tls: Option<TlsConnector> },
+    Tcp { host: String, port: u16, tls: Option<(TlsConnector, ServerName<'static>)> },
     Unix(PathBuf),
 }
 
 impl Server {
-    pub(super) fn new(server: &HttpServer) -> Result<Self, rustls::Error> {
-        let (address, scheme, authority) = match server {
-            HttpServer::Tcp { host, port, is_tls, authority } => {
-                let (host, port) = (host.clone(), *port);
-                let address = ServerAddress::Tcp { host, port, tls: is_tls.then(tls).transpose()? };
-                (address, if *is_tls { "https" } else { "http" }, authority.as_str())
+    /// Returns the upstreams of a route. Reads its certificates.
+    pub(super) fn all_of(route: &HttpRoute) -> Result<Vec<Self>, HttpRouteError> {
+        let settings = &route.upstreams.tls;
+        let is_tls = route.bus_auth() == BusAuth::HTTPS;
+        let tls = if is_tls { Some(tls::connector(settings.read()?)?) } else { None };
+        route.servers.iter().map(|it| Self::new(it, tls.as_ref(), settings.server_name())).collect()
+    }
+
+    fn new(
+        server: &HttpServer,
+        tls: Option<&TlsConnector>,
+        server_name: Option<&str>,
+    ) -> Result<Self, HttpRouteError> {
+        let (address, authority) = match server {
+            HttpServer::Tcp { host, port, authority, .. } => {
+                let name = ServerName::try_from(server_name.unwrap_or(host).to_owned());
+                let tls = tls.map(|tls| Ok((tls.clone(), name?))).transpose();
+                let tls = tls.map_err(|_: InvalidDnsNameError| HttpRouteError::Url)?;
+                (ServerAddress::Tcp { host: host.clone(), port: *port, tls }, authority.as_str())
             }
-            HttpServer::Unix(path) => (ServerAddress::Unix(path.clone()), "http", LOCALHOST),
+            HttpServer::Unix(path) => (ServerAddress::Unix(path.clone()), LOCALHOST),
+        };
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let name = match &address {
+            ServerAddress::Tcp { .. } => format!("{scheme}://{authority}"),
+            ServerAddress::Unix(path) => format!("unix:{}", path.display()),
+        };
+        // A server with several certificates rejects a `host` that differs from the requested name.
+        let authority = match (server_name, &address) {
+            (Some(name), ServerAddress::Tcp { port: 443, .. }) => name.to_owned(),
+            (Some(name), ServerAddress::Tcp { port, .. }) => format!("{name}:{port}"),
+            _ => authority.to_owned(),
         };
         // The authority was parsed from a URL, so it is a valid value.
         let host = authority.parse().unwrap_or(HeaderValue::from_static(LOCALHOST));
-        Ok(Self { address, host, origin: format!("{scheme}://{authority}") })
+        Ok(Self { address, host, origin: format!("{scheme}://{authority}"), name })
     }
 
-    /// Opens a connection. Without TLS, HTTP/2 starts with prior knowledge.
-    pub(super) async fn connect(&self, version: Version) -> io::Result<Sender> {
-        match &self.address {
-            ServerAddress::Tcp { host, port, tls } => {
-                let stream = TcpStream::connect((host.as_str(), *port)).await?;
-                stream.set_nodelay(true)?;
-                let Some(tls) = tls else { return handshake(stream, version, Scheme::HTTP).await };
-                let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
-                let alpn: &[u8] = if version == Version::HTTP_2 { b"h2" } else { b"http/1.1" };
-                let stream = tls.with_alpn(vec![alpn.to_vec()]).connect(name, stream).await?;
-                handshake(stream, version, Scheme::HTTPS).await
+    /// Opens a connection within `limit`. Without TLS, HTTP/2 starts with prior knowledge.
+    pub(super) async fn connect(&self, version: Version, limit: Duration) -> io::Result<Sender> {
+        let deadline = Instant::now() + limit;
+        let connecting = async {
+            match &self.address {
+                ServerAddress::Tcp { host, port, tls } => {
+                    let stream = ReadAfterReset::new(socket::connect(host, *port, deadline).await?);
+                    let Some((tls, name)) = tls else {
+                        return handshake(stream, version, Scheme::HTTP).await;
+                    };
+                    let alpn: &[u8] = if version == Version::HTTP_2 { b"h2" } else { b"http/1.1" };
+                    let stream =
+                        tls.with_alpn(vec![alpn.to_vec()]).connect(name.clone(), stream).await?;
+                    handshake(stream, version, Scheme::HTTPS).await
+                }
+                ServerAddress::Unix(path) => {
+                    let stream = ReadAfterReset::new(UnixStream::connect(path).await?);
+                    handshake(stream, version, Scheme::HTTP).await
+                }
             }
-            ServerAddress::Unix(path) => {
-                handshake(UnixStream::connect(path).await?, version, Scheme::HTTP).await
-            }
-        }
+        };
+        timeout_at(deadline, connecting).await?
     }
 }
 
@@ -129,12 +163,17 @@ async fn handshake(
 ) -> io::Result<Sender> {
     let stream = TokioIo::new(stream);
     if version != Version::HTTP_2 {
-        let (sender, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
+        let mut builder = http1::Builder::new();
+        builder.max_headers(limits::FIELDS_MAX as usize);
+        // RFC 9112 section 5.1: a proxy removes such spaces.
+        builder.allow_spaces_after_header_name_in_responses(true);
+        let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
         tokio::spawn(async move { connection.await.ok() });
         return Ok(Sender::Http1(sender));
     }
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.max_header_list_size(limits::LAYER_FRAME_MAX as u32);
+    builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL);
     // [LIM-10] The window is memory that no budget covers.
     builder.initial_stream_window_size(limits::STREAM_WINDOW as u32);
     let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
@@ -142,15 +181,7 @@ async fn handshake(
     Ok(Sender::Http2 { sender, scheme })
 }
 
-/// Builds a TLS connector that trusts the system's certificate authorities, or those in
-/// `SSL_CERT_FILE`.
-fn tls() -> Result<TlsConnector, rustls::Error> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let config =
-        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    Ok(TlsConnector::from(Arc::new(config.with_root_certificates(roots).with_no_client_auth())))
-}
-
 const LOCALHOST: &str = "localhost";
+/// Silence on an HTTP/2 request after which the server is pinged. By default, gRPC servers close a
+/// connection that pings more often than every five minutes.
+const PING_INTERVAL: Duration = Duration::from_secs(310);

@@ -1,0 +1,270 @@
+//! One upstream: its idle connections, its health, and the attempt to send it a request.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use cmtp_spec::limits;
+use hyper::body::Incoming;
+use hyper::{Response, Version};
+use tokio::runtime::Handle;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::services::upstream::http::check::Check;
+use crate::services::upstream::http::failure::HttpFailure;
+use crate::services::upstream::http::health::Health;
+use crate::services::upstream::http::metrics::Meters;
+use crate::services::upstream::http::server::{HttpRequest, Sender, Server};
+use crate::storage::lock;
+
+/// One server and its idle connections.
+pub(super) struct Upstream {
+    pub(super) server: Server,
+    /// The route's pattern, for log messages.
+    route: String,
+    idle: Mutex<Vec<IdleConnection>>,
+    health: Mutex<Health>,
+    meters: Meters,
+}
+
+/// An idle connection.
+struct IdleConnection {
+    sender: Sender,
+    /// The time at which its last response ended.
+    since: Instant,
+}
+
+/// The limits on one attempt.
+#[derive(Clone, Copy)]
+pub(super) struct Attempt {
+    /// Whether the request may be sent again after it reached the server.
+    pub(super) is_repeatable: bool,
+    pub(super) needs_new_connection: bool,
+    pub(super) connect_timeout: Duration,
+    pub(super) deadline: Instant,
+    /// Whether the caller chose the deadline, so that missing it says nothing about the server.
+    pub(super) is_callers_deadline: bool,
+}
+
+/// An attempt that got no response.
+pub(super) struct FailedAttempt {
+    pub(super) failure: HttpFailure,
+    /// The request, if it may be sent again.
+    pub(super) retry: Option<Box<HttpRequest>>,
+    /// Whether the server may only have closed an idle connection.
+    pub(super) was_idle: bool,
+}
+
+/// A request that waits for its response. Dropping it counts the request as unanswered.
+struct Waiting<'a> {
+    /// `None` once the server has reacted.
+    upstream: Option<&'a Arc<Upstream>>,
+    version: Version,
+    since: Instant,
+    has_timed_out: bool,
+}
+
+impl Upstream {
+    pub(super) fn new(server: Server, route: &str, meters: Meters) -> Self {
+        Self {
+            server,
+            route: route.to_owned(),
+            idle: Mutex::default(),
+            health: Mutex::default(),
+            meters,
+        }
+    }
+
+    /// Sends a request on an idle connection, or else on a new one.
+    pub(super) async fn send(
+        self: &Arc<Self>,
+        mut request: HttpRequest,
+        attempt: Attempt,
+    ) -> Result<(Response<Incoming>, Sender), FailedAttempt> {
+        let max_idle = match (attempt.needs_new_connection, attempt.is_repeatable) {
+            (true, _) => Duration::ZERO,
+            (false, true) => READ_IDLE,
+            // [HTP-9] A write uses a new connection, or one that responded very recently.
+            (false, false) => WRITE_IDLE,
+        };
+        let version = request.version();
+        while let Some(mut sender) = self.take(version, max_idle) {
+            match self.send_on(&mut sender, request, attempt).await {
+                Ok(response) => return Ok((response, sender)),
+                Err(FailedAttempt {
+                    failure: HttpFailure::Unreachable,
+                    retry: Some(unsent),
+                    ..
+                }) => request = *unsent,
+                Err(failed) if failed.retry.is_some() => {
+                    return Err(FailedAttempt { was_idle: true, ..failed });
+                }
+                Err(failed) => return Err(self.count(failed, attempt)),
+            }
+        }
+        let mut sender = match self.server.connect(version, attempt.connect_timeout).await {
+            Ok(sender) => sender,
+            Err(error) => {
+                self.count_unreachable(&HttpFailure::describe_connect(&error));
+                return Err(FailedAttempt::new(HttpFailure::of_connect(&error), Some(request)));
+            }
+        };
+        let response = self.send_on(&mut sender, request, attempt).await;
+        Ok((response.map_err(|failed| self.count(failed, attempt))?, sender))
+    }
+
+    async fn send_on(
+        self: &Arc<Self>,
+        sender: &mut Sender,
+        request: HttpRequest,
+        attempt: Attempt,
+    ) -> Result<Response<Incoming>, FailedAttempt> {
+        let version = request.version();
+        let copy = (attempt.is_repeatable || version == Version::HTTP_2).then(|| request.clone());
+        let mut waiting =
+            Waiting { upstream: Some(self), version, since: Instant::now(), has_timed_out: false };
+        let Ok(sent) = timeout_at(attempt.deadline, sender.send(request)).await else {
+            waiting.has_timed_out = true;
+            return Err(FailedAttempt::new(HttpFailure::TimedOut, None));
+        };
+        waiting.upstream = None;
+        let mut error = match sent {
+            Ok(response) => {
+                self.meters.responded(response.status(), waiting.since.elapsed());
+                self.update(Health::responded);
+                return Ok(response);
+            }
+            Err(error) => error,
+        };
+        // A returned request was never sent.
+        if let Some(unsent) = error.take_message() {
+            return Err(FailedAttempt::new(HttpFailure::Unreachable, Some(copy.unwrap_or(unsent))));
+        }
+        let failure = HttpFailure::from(error.into_error());
+        let is_safe = failure.is_unsent() || failure == HttpFailure::Lost && attempt.is_repeatable;
+        Err(FailedAttempt::new(failure, copy.filter(|_| is_safe)))
+    }
+
+    fn count(&self, failed: FailedAttempt, attempt: Attempt) -> FailedAttempt {
+        let now = Instant::now();
+        match failed.failure {
+            HttpFailure::Tls(_) => {
+                self.count_unreachable(&failed.failure.refusal(false).detail);
+                return failed;
+            }
+            // A caller must not be able to pause a healthy upstream.
+            HttpFailure::NotHttp2 | HttpFailure::HeadersTooLarge => {}
+            HttpFailure::TimedOut if attempt.is_callers_deadline => {}
+            HttpFailure::TimedOut => self.health().timed_out(now),
+            failure => {
+                if self.update(|health| health.lost(now)) {
+                    let error = failure.refusal(false).detail;
+                    tracing::warn!(
+                        route = self.route,
+                        upstream = self.server.name,
+                        error,
+                        "the service does not respond"
+                    );
+                }
+            }
+        }
+        self.meters.failed();
+        failed
+    }
+
+    fn count_unreachable(&self, error: &str) {
+        self.meters.failed();
+        if self.update(|health| health.unreachable(Instant::now())) {
+            tracing::warn!(route = self.route, upstream = self.server.name, %error, "the service is unreachable");
+        }
+    }
+
+    /// Records the result of a [`Check`].
+    pub(super) fn checked(&self, result: Result<(), String>, is_last: bool) {
+        if self.update(|health| health.checked(result.is_ok(), is_last, Instant::now()))
+            && let Err(error) = result
+        {
+            tracing::warn!(route = self.route, upstream = self.server.name, %error, "the service fails its health check");
+        }
+    }
+
+    /// Changes the health and reports a recovery. Returns whether the upstream now starts failing.
+    fn update(&self, change: impl FnOnce(&mut Health)) -> bool {
+        let mut health = self.health();
+        let was_failing = health.is_failing();
+        change(&mut health);
+        if health.is_failing() == was_failing {
+            return false;
+        }
+        self.meters.up.set(was_failing.into());
+        if was_failing {
+            tracing::info!(
+                route = self.route,
+                upstream = self.server.name,
+                "the service is reachable again"
+            );
+        }
+        !was_failing
+    }
+
+    pub(super) fn health(&self) -> MutexGuard<'_, Health> {
+        lock(&self.health)
+    }
+
+    /// Takes the most recently used connection, if it has been idle for less than `max_idle`.
+    fn take(&self, version: Version, max_idle: Duration) -> Option<Sender> {
+        let mut idle = lock(&self.idle);
+        // The list is sorted oldest first, which is also the order in which services close them.
+        let is_stale =
+            |idle: &&IdleConnection| idle.sender.is_closed() || idle.since.elapsed() >= READ_IDLE;
+        let stale = idle.iter().take_while(is_stale).count();
+        idle.drain(..stale);
+        let latest = idle.iter().rposition(|idle| idle.sender.version() == version)?;
+        (idle[latest].since.elapsed() < max_idle).then(|| idle.remove(latest).sender)
+    }
+
+    /// Adds a connection whose response has been read to the idle ones.
+    pub(super) async fn put(&self, mut sender: Sender) {
+        let since = Instant::now();
+        // A server may respond without reading the whole request, and never accept another.
+        if !matches!(timeout(READY_TIMEOUT, sender.ready()).await, Ok(Ok(()))) {
+            return;
+        }
+        let mut idle = lock(&self.idle);
+        // Responses leave in batches, so the next burst of requests is as large as the last one.
+        if (idle.len() as u64) < limits::ROUTE_CONNECTIONS {
+            idle.push(IdleConnection { sender, since });
+        }
+    }
+}
+
+impl FailedAttempt {
+    fn new(failure: HttpFailure, retry: Option<HttpRequest>) -> Self {
+        Self { failure, retry: retry.map(Box::new), was_idle: false }
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        let Some(upstream) = self.upstream else { return };
+        if !self.has_timed_out {
+            upstream.meters.cancelled();
+        }
+        if self.since.elapsed() >= UNANSWERED_AFTER
+            && let Ok(runtime) = Handle::try_current()
+            && upstream.health().unanswered()
+        {
+            runtime.spawn(
+                Check { path: None, version: self.version }.repeat(Arc::downgrade(upstream)),
+            );
+        }
+    }
+}
+
+/// Maximum idle time before a write: half of what HTP-9 allows, to leave time for transit. Services
+/// close idle connections after one second or more.
+const WRITE_IDLE: Duration = Duration::from_millis(500);
+const READ_IDLE: Duration = Duration::from_secs(30);
+/// Maximum wait for a connection to become ready again, which is normally immediate.
+const READY_TIMEOUT: Duration = Duration::from_millis(20);
+/// The shortest wait that says anything about the server.
+const UNANSWERED_AFTER: Duration = Duration::from_millis(250);

@@ -1,0 +1,102 @@
+//! TLS to an upstream.
+
+use std::fs;
+use std::process::Command;
+
+use cmtp_tests::http::Service;
+use cmtp_tests::{Home, root, stdout_of};
+
+use super::client::Call;
+use super::scene::Scene;
+
+/// Makes `NAME.pem` and `NAME.key` in the usual way, which marks the certificate as an authority.
+fn self_signed(home: &Home, name: &str, is_expired: bool) {
+    let mut params = rcgen::CertificateParams::new(["shop.internal".to_owned()]).unwrap();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    params.distinguished_name.push(rcgen::DnType::CommonName, name);
+    if is_expired {
+        params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    }
+    let key = rcgen::KeyPair::generate().unwrap();
+    let certificate = params.self_signed(&key).unwrap();
+    for (extension, label, der) in [
+        ("pem", "CERTIFICATE", &certificate.der()[..]),
+        ("key", "PRIVATE KEY", &key.serialize_der()),
+    ] {
+        let text = data_encoding::BASE64_MIME.encode(der);
+        let pem = format!("-----BEGIN {label}-----\n{text}-----END {label}-----\n");
+        fs::write(home.file(&format!("{name}.{extension}")), pem).unwrap();
+    }
+}
+
+#[test]
+fn a_route_has_its_own_trust_name_and_certificate_and_errors_name_their_cause() {
+    let files = Home::empty();
+    for name in ["server", "client", "other", "expired"] {
+        self_signed(&files, name, name == "expired");
+    }
+    let start = |name: &str| {
+        let mut server = Command::new("node");
+        server.arg(root().join("tests/tests/api/tls.mjs"));
+        Service::start(server.args(
+            [&format!("{name}.pem"), &format!("{name}.key"), "client.pem"].map(|it| files.file(it)),
+        ))
+    };
+    let servers = [start("server"), start("expired")];
+    let file = |name: &str| format!("{:?}", files.file(name));
+    let trust = |name: &str| {
+        format!("server-name = \"shop.internal\", ca = {}", file(&format!("{name}.pem")))
+    };
+    let with = |name: &str| {
+        format!(
+            "{}, cert = {}, key = {}",
+            trust("server"),
+            file(&format!("{name}.pem")),
+            file(&format!("{name}.key"))
+        )
+    };
+    let cases = [
+        (0, with("client"), "hello shop.internal"),
+        (0, trust("server"), "requires a client certificate"),
+        (0, trust("other"), "is not trusted"),
+        (0, format!("ca = {}", file("server.pem")), "is for another name"),
+        (1, trust("expired"), "has expired"),
+    ];
+    let routes = cases.iter().enumerate().map(|(number, (server, tls, _))| {
+        let port = servers[*server].port();
+        format!(
+            "[[route]]\napi = \"a{number}\"\nto = \"https://127.0.0.1:{port}\"\ntls = {{ {tls} }}\n"
+        )
+    });
+    let scene = Scene::new(&routes.collect::<String>());
+    for (number, (.., expected)) in cases.iter().enumerate() {
+        let door =
+            cmtp_tests::door::ApiDoor::start(&scene.node, &scene.home, &format!("a{number}"), &[]);
+        let response = Call::new("POST /").to(&door);
+        assert_eq!(response.status(), if number == 0 { 200 } else { 503 }, "{response}");
+        assert!(response.text().contains(expected), "{response}");
+    }
+    stdout_of(
+        scene
+            .home
+            .command()
+            .args(["audit", "verify", "--pin", &scene.node.did])
+            .arg(scene.node.data()),
+    );
+}
+
+#[test]
+fn a_self_signed_certificate_in_ssl_cert_file_is_trusted() {
+    let files = Home::empty();
+    self_signed(&files, "server", false);
+    let mut server = Command::new("node");
+    server.arg(root().join("tests/tests/api/tls.mjs"));
+    let server = Service::start(server.args(["server.pem", "server.key"].map(|it| files.file(it))));
+    let route = format!(
+        "[[route]]\napi = \"shop\"\nto = \"https://127.0.0.1:{}\"\ntls.server-name = \"shop.internal\"",
+        server.port()
+    );
+    let trust = format!("SSL_CERT_FILE={}", files.file("server.pem").display());
+    let scene = Scene::wrapped(&route, &["env", &trust]);
+    assert_eq!(Call::new("GET /").to(&scene.door(&[])).status(), 200);
+}
