@@ -22,6 +22,13 @@ shared_door() {
     RUST_LOG=warn cargo test --workspace --test all --locked -- shared_door:: grpc:: --ignored --show-output
 }
 
+long_suite apps "git, boto3 with SeaweedFS, and Temporal, called directly and through both doors"
+apps() {
+    tests/install apps
+    cargo build --profile test --workspace --locked --bins --test all
+    RUST_LOG=warn cargo test --workspace --test all --locked -- apps:: --ignored --show-output 9>&-
+}
+
 long_suite mirror "cmtp-mirror with a real node and Hypercore peers, under kills, forked logs and a restore"
 mirror() {
     tests/install mirror

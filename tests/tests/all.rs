@@ -1,6 +1,7 @@
 //! Every integration test, in one program, so that it is linked once. `tests/run MODULE::` runs one module.
 
 mod api;
+mod apps;
 mod attacks;
 mod audit;
 mod audit_stream;
