@@ -21,6 +21,7 @@ mod request;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cmtp_client::door::{Gateway, RoutesError};
@@ -93,6 +94,8 @@ pub struct SharedDoor {
     limiter: Limiter,
     proofs: ProofLinks,
     origins: Vec<WebOrigin>,
+    /// Whether the route had `cors` when the node was last checked. A stranger must not wait for that.
+    leaves_cors: AtomicBool,
     proxies: Vec<IpNet>,
     certificate: Option<Arc<Certificate>>,
     metrics: Metrics,
@@ -109,6 +112,7 @@ impl SharedDoor {
             limiter: Limiter::new(config.limits, Arc::clone(&gateway)),
             proofs: ProofLinks::new(config.proofs, &config.proof_secret),
             origins: config.origins,
+            leaves_cors: AtomicBool::new(false),
             proxies: config.proxies,
             certificate: config.certificate,
             metrics: Metrics::default(),
@@ -146,6 +150,9 @@ impl SharedDoor {
                 checking.await
             }
         };
+        if result.is_ok() {
+            self.leaves_cors.store(self.gateway.leaves_cors_to_api().await, Ordering::Relaxed);
+        }
         let broken =
             self.gateway.broken_log().map(|it| format!("the node's log is inconsistent: {it}"));
         self.set_health(broken.map_or_else(|| result.clone().map_err(|it| it.to_string()), Err));

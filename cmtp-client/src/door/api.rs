@@ -156,8 +156,8 @@ impl Gateway {
         let address = address.filter(|_| route.api.as_ref().is_some_and(|api| api.address));
         headers.fields.extend(address.and_then(|it| it.field()));
         let is_write = target.is_write();
-        let is_cancellable = is_write && route.api.as_ref().is_some_and(|api| api.cancel);
-        let departure = is_cancellable.then(CancellationToken::new);
+        let cancel = route.api.as_ref().and_then(|api| api.cancel).filter(|_| is_write);
+        let departure = (cancel == Some(true)).then(CancellationToken::new);
         // The server drops this future once the client has left.
         let _client = departure.clone().map(CancellationToken::drop_guard);
         let request = Request::new(target).valid_for(route.validity(body.len()));
@@ -181,6 +181,7 @@ impl Gateway {
             is_grpc: *is_grpc,
             is_buffered: false,
             departure,
+            must_finish: cancel == Some(false),
         };
         let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
         let scheme = if user.as_ref().is_some_and(|it| it.is_https) { "https" } else { "http" };

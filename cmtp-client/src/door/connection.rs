@@ -63,6 +63,11 @@ impl<'a> HttpConnection<'a> {
         let Some(Ok(Ok(start))) = self.stop.run_until_cancelled(reading).await else {
             return ConnectionEnd::Close;
         };
+        if start.first() == Some(&TLS_HANDSHAKE) {
+            self.gateway
+                .log_rejection("a client speaks TLS to a plain port; use http:// in its URL");
+            return ConnectionEnd::Close;
+        }
         let (reader, writer) = io::split(stream);
         let stream = io::join((&start[..]).chain(reader), writer);
         match start == PREFACE {
@@ -151,4 +156,6 @@ async fn read_start(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>
 
 /// As many as a layer has fields, so that the gateway's own error explains its lower limit.
 const HEADERS_MAX: usize = cmtp_spec::limits::FIELDS_MAX as usize;
+/// The first byte that a TLS client sends.
+const TLS_HANDSHAKE: u8 = 0x16;
 const LINGER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -91,7 +91,7 @@ impl Drop for DiscardOnDrop {
             && let Ok(runtime) = Handle::try_current()
             && let Ok(slot) = Arc::clone(&self.discards.0).try_acquire_owned()
         {
-            let mut rest = Limited::new(body, BYTES_MAX);
+            let mut rest = Limited::new(body.unwanted(), BYTES_MAX);
             let discarding = async move { while let Some(Ok(_)) = rest.frame().await {} };
             let task = runtime.spawn(timeout(TIMEOUT, discarding).map(|_| drop(slot)));
             if let Some(sender) = self.task.take() {

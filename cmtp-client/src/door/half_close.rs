@@ -26,14 +26,22 @@ pub(super) struct HalfClose {
 pub(super) struct HalfClosable<'a, S> {
     stream: S,
     request: &'a HalfClose,
-    last_read: Instant,
-    /// Set after a half-close: the time for the body to turn out complete.
-    grace: Option<Pin<Box<Sleep>>>,
+    /// The time of the last read, unless a response has begun since.
+    last_read: Option<Instant>,
+    last_write: Instant,
+    /// Set after a half-close: the time of the next check.
+    check: Option<Pin<Box<Sleep>>>,
 }
 
 impl HalfClose {
     pub(super) fn wrap<S>(&self, stream: S) -> HalfClosable<'_, S> {
-        HalfClosable { stream, request: self, last_read: Instant::now(), grace: None }
+        HalfClosable {
+            stream,
+            request: self,
+            last_read: None,
+            last_write: Instant::now(),
+            check: None,
+        }
     }
 
     /// Notes a request on the connection.
@@ -61,31 +69,40 @@ impl<S: AsyncRead + Unpin> AsyncRead for HalfClosable<'_, S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.grace.is_none() {
+        if this.check.is_none() {
             let space = buffer.remaining();
             ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
             if buffer.remaining() < space {
-                this.last_read = Instant::now();
+                this.last_read = Some(Instant::now());
                 return Poll::Ready(Ok(()));
             }
-            if this.request.unread_body.get().is_none() || this.last_read.elapsed() > DIRECTLY {
+            if this.request.unread_body.get().is_none()
+                || this.last_read.is_none_or(|it| it.elapsed() > DIRECTLY)
+            {
                 return Poll::Ready(Ok(()));
             }
+            this.last_write = Instant::now();
         }
-        ready!(this.grace.get_or_insert_with(|| Box::pin(sleep(GRACE))).as_mut().poll(context));
-        let is_truncated = this.request.unread_body.get().is_some_and(|it| it.strong_count() > 0);
-        // Otherwise the server closes the connection after the response.
-        if is_truncated { Poll::Ready(Ok(())) } else { Poll::Pending }
+        let check = this.check.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
+        loop {
+            ready!(check.as_mut().poll(context));
+            let is_truncated =
+                this.request.unread_body.get().is_some_and(|it| it.strong_count() > 0);
+            if is_truncated || this.last_write.elapsed() > SILENCE_MAX {
+                return Poll::Ready(Ok(()));
+            }
+            check.as_mut().reset(Instant::now() + CHECK_INTERVAL);
+        }
     }
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for HalfClosable<'_, S> {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -93,6 +110,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for HalfClosable<'_, S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.last_read = None;
+        self.last_write = Instant::now();
         Pin::new(&mut self.stream).poll_write_vectored(context, slices)
     }
 
@@ -111,4 +130,29 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for HalfClosable<'_, S> {
 
 /// Shorter than any timeout of a client.
 const DIRECTLY: Duration = Duration::from_millis(250);
-const GRACE: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Silence after which the client counts as gone. Only a write could tell otherwise.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, join, sink};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_end_is_delayed_only_before_a_response_and_not_for_ever() {
+        for has_responded in [false, true] {
+            let half_close = HalfClose { unread_body: Weak::new().into() };
+            let mut stream = half_close.wrap(join(&b"x"[..], sink()));
+            stream.read_u8().await.unwrap();
+            if has_responded {
+                stream.write_all(b"head").await.unwrap();
+            }
+            let start = Instant::now();
+            assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
+            assert_eq!(start.elapsed() < SILENCE_MAX, has_responded);
+        }
+    }
+}

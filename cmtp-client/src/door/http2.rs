@@ -31,14 +31,20 @@ pub(super) async fn serve(
 ) {
     let is_new_turn = AtomicBool::new(false);
     let paced = Paced::new(stream, PREFACE.len(), &is_new_turn);
-    let requests =
-        Requests { router, discards: Discards::default(), activity: Arc::new(Activity::new()) };
+    let requests = Requests {
+        router,
+        reading: CancellationToken::new(),
+        discards: Discards::default(),
+        activity: Arc::new(Activity::new()),
+    };
     in_turns(pin!(requests.serve(paced, stop)), &is_new_turn).await;
 }
 
 /// The state that the requests of one connection share.
 struct Requests {
     router: Router,
+    /// Cancelled once a handler reads a body, which it does not do for a stranger.
+    reading: CancellationToken,
     discards: Discards,
     activity: Arc<Activity>,
 }
@@ -49,10 +55,7 @@ impl Requests {
         builder.max_header_list_size(HEAD_MAX as u32).max_concurrent_streams(STREAMS_MAX);
         // A client may cancel all of its calls at once.
         builder.max_pending_accept_reset_streams(STREAMS_MAX as usize);
-        // The uploads that wait for memory can then never fill the connection's window.
-        builder
-            .initial_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(STREAMS_MAX * STREAM_WINDOW);
+        builder.initial_window_size(STREAM_WINDOW).initial_connection_window_size(STREAM_WINDOW);
         let handshake = stop.run_until_cancelled(timeout(IDLE_TIMEOUT, builder.handshake(stream)));
         let Some(Ok(Ok(mut connection))) = handshake.await else { return };
         let mut dead = pin!(until_dead(connection.ping_pong()));
@@ -77,10 +80,21 @@ impl Requests {
         &self,
         connection: &mut Connection<impl AsyncRead + AsyncWrite + Unpin, Bytes>,
     ) {
-        while let Some(Ok((request, sender))) = connection.accept().await {
+        let mut is_window_open = false;
+        loop {
+            let accepted = tokio::select! {
+                biased;
+                () = self.reading.cancelled(), if !is_window_open => {
+                    // The uploads that wait for memory can now never fill the connection's window.
+                    connection.set_target_window_size(STREAMS_MAX * STREAM_WINDOW);
+                    is_window_open = true;
+                    continue;
+                }
+                accepted = connection.accept() => accepted,
+            };
+            let Some(Ok((request, sender))) = accepted else { return };
             let active = Activity::begin(&self.activity);
-            let responding =
-                exchange::respond(self.router.clone(), request, sender, &self.discards);
+            let responding = exchange::respond(self, request, sender);
             tokio::spawn(async move {
                 // An error means that the client has reset the stream or is gone.
                 let _gone = responding.await;

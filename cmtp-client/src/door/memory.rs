@@ -23,6 +23,8 @@ pub(super) struct Memory {
     used: AtomicUsize,
     /// The part of `used` that is in responses.
     unread: AtomicUsize,
+    /// Only the root's is used. Each body that waits for the door's memory holds a reference.
+    waiters: Arc<()>,
     /// Only the root's is used.
     released: Notify,
     /// Its holder may exceed the limit, or partial bodies could block each other.
@@ -75,6 +77,11 @@ impl Memory {
             charge.grow(bytes)?;
         }
         Ok(charge)
+    }
+
+    /// Returns whether bodies are waiting for the memory of a shared door.
+    pub(super) fn is_scarce(&self) -> bool {
+        Arc::strong_count(&self.root().waiters) > 1
     }
 
     /// Fails if a user has too many unread responses to be sent another of `bytes`.
@@ -176,6 +183,7 @@ impl Charge {
                     self.excess -= more;
                     return;
                 }
+                let _waiting = Arc::clone(&parent.waiters);
                 tokio::select! {
                     () = released => {}
                     turn = Arc::clone(&parent.overdraft).lock_owned() => self.parents_overdraft = Some(turn),

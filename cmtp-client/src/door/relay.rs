@@ -32,6 +32,8 @@ pub(super) struct Relay {
     pub(super) is_buffered: bool,
     /// Set for a write that ends with its client. It is cancelled once that client has left.
     pub(super) departure: Option<CancellationToken>,
+    /// Whether the response is read to its end even if the client has left.
+    pub(super) must_finish: bool,
 }
 
 /// A complete response, or a streamed one whose head is verified.

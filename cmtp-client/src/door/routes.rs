@@ -42,9 +42,8 @@ pub(super) struct ApiRoute {
     /// Whether the node needs the address of a shared door's client.
     #[serde(default)]
     pub(super) address: bool,
-    /// Whether STOP cancels a write.
-    #[serde(default)]
-    pub(super) cancel: bool,
+    /// Whether STOP cancels a write. Older nodes do not say.
+    pub(super) cancel: Option<bool>,
     /// Whether the API decides on requests from other sites' pages.
     #[serde(default)]
     pub(super) cors: bool,

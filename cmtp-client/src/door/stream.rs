@@ -1,6 +1,7 @@
 //! Forwarding of a streamed response, and the recording of its proof.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use futures::stream;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::connection::streaming::Streaming;
 use crate::door::gateway::Gateway;
@@ -28,6 +29,7 @@ pub(super) struct ResponseStream {
     exchange: Exchange,
     is_write: bool,
     is_grpc: bool,
+    must_finish: bool,
     /// The number of bytes that the HTTP client still expects, if the service announced a length.
     remaining: Option<u64>,
     proof: Option<PartialProof>,
@@ -50,6 +52,7 @@ impl ResponseStream {
             exchange: Exchange::new(&relay.request, relay.method.as_str(), status),
             is_write: relay.is_write,
             is_grpc: relay.is_grpc,
+            must_finish: relay.must_finish,
             remaining: announced_length(&streaming),
             streaming,
             proof: None,
@@ -88,7 +91,7 @@ impl ResponseStream {
             Ok(Some(last)) => (Some(client), last),
             Ok(None) => {
                 drop(client);
-                if self.proof.is_none() || !self.await_seal().await {
+                if self.proof.is_none() && !self.must_finish || !self.await_seal().await {
                     return self.abandon().await;
                 }
                 (None, Bytes::new())
@@ -164,20 +167,25 @@ impl ResponseStream {
     async fn await_seal(&mut self) -> bool {
         // Some clients leave after their API's own end marker, just before the stream ends. Cutting
         // a write there would make its outcome unknown.
-        if self.is_write && self.record_until(Instant::now() + WRITE_GRACE).await {
+        if self.is_write && self.record_until(sleep(WRITE_GRACE)).await {
+            return true;
+        }
+        let closing = self.gateway.closing.clone().cancelled_owned();
+        if self.must_finish && self.record_until(closing).await {
             return true;
         }
         self.streaming.stop();
-        self.record_until(Instant::now() + SEAL_TIMEOUT).await
+        self.record_until(sleep(SEAL_TIMEOUT)).await
     }
 
-    /// Records without forwarding, and returns whether the response was over by `deadline`.
-    async fn record_until(&mut self, deadline: Instant) -> bool {
+    /// Records without forwarding, and returns whether the response was over before `end`.
+    async fn record_until(&mut self, end: impl Future<Output = ()>) -> bool {
+        let mut end = pin!(end);
         loop {
             self.record().await;
             tokio::select! {
                 biased;
-                () = sleep_until(deadline) => return false,
+                () = &mut end => return false,
                 chunk = self.streaming.next() => match chunk {
                     Ok(Some(_)) => {}
                     end => return end.is_ok(),

@@ -48,6 +48,7 @@ impl Gateway {
             is_grpc: false,
             is_buffered: http_request.wants_exchange,
             departure: None,
+            must_finish: false,
         };
         let received = self.relay(&relay).await?;
         self.check_log_after(&relay)?;

@@ -138,6 +138,9 @@ impl Exchange<'_, '_> {
                 with_suggestion(no_route(target), self.live, iam, &admitted.token, target);
             return self.reject_undispatched(admitted, refusal).await;
         };
+        if let Err(refusal) = route.check_open() {
+            return self.reject_undispatched(admitted, refusal).await;
+        }
         if admitted.token.peer().is_some()
             && let Err(refusal) = served::check_route(route, self.response.origin)
         {

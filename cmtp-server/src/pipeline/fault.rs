@@ -19,6 +19,8 @@ pub(crate) enum Fault {
     Gone,
     #[error("the node is stopping")]
     Stopping,
+    #[error("interrupted, because the node is stopping")]
+    Interrupted,
     #[error("{0}")]
     Journal(#[from] JournalError),
     #[error("internal error")]
@@ -30,7 +32,7 @@ impl Fault {
         code(match self {
             Self::Malformed(kind) => kind.close_code(),
             Self::BadChain(_) => CloseCode::BAD_CHAIN,
-            Self::Timeout => CloseCode::TIMEOUT,
+            Self::Timeout | Self::Interrupted => CloseCode::TIMEOUT,
             Self::Gone => CloseCode::CANCELLED,
             Self::Stopping => CloseCode::NOT_PROCESSED,
             Self::Journal(_) | Self::Internal => CloseCode::INTERNAL,

@@ -63,7 +63,9 @@ impl Exchange<'_, '_> {
         let is_cancellable =
             target.is_write() && http.api().is_some_and(|api| !api.finishes_writes);
         let stop = is_cancellable.then(|| self.response.outlet.stop_signal());
-        let mut in_flight = self.pipeline.traffic.http_call();
+        let traffic = &self.pipeline.traffic;
+        let is_repeatable = http.is_api() && !target.is_write() && request.is_repeatable();
+        let mut in_flight = traffic.http_call().filter(|_| !is_repeatable);
         self.record_intent(claimed.as_mut()).await?;
         let (call, mut extras) = (self.call(targets, &subject, time_left), ReplyExtras::default());
         let calling = http.call(request, &call, &mut self.share.response, &mut extras);
@@ -74,8 +76,14 @@ impl Exchange<'_, '_> {
             Some(stop) => {
                 stop.run_until_received(replying).await.unwrap_or_else(|| Ok(Err(cancelled())))?
             }
-            None => replying.await?,
+            None => tokio::select! {
+                biased;
+                reply = replying => reply?,
+                // [QUI-31] The caller repeats it after the start.
+                () = traffic.ending_long_reads(), if is_repeatable => return Err(Fault::Interrupted),
+            },
         };
+        in_flight = in_flight.or_else(|| traffic.http_call());
         in_flight.take_if(|_| reply.as_ref().is_ok_and(is_open_ended));
         if let Some(max) =
             http.api().and_then(|api| api.journal_body_max).filter(|_| !target.is_write())

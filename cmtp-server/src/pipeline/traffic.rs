@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -65,7 +65,7 @@ impl Traffic {
         self.exchanges.len()
     }
 
-    /// Whether the node has begun to stop. It then accepts no connections and no writes.
+    /// Whether the node has begun to stop. It then accepts no writes.
     pub(crate) fn is_draining(&self) -> bool {
         self.http_calls.is_closed()
     }
@@ -73,6 +73,17 @@ impl Traffic {
     /// Registers a call to an HTTP service, unless the node has begun to stop.
     pub(crate) fn http_call(&self) -> Option<TaskTrackerToken> {
         (!self.is_draining()).then(|| self.http_calls.token())
+    }
+
+    /// Waits until a read that can be repeated must not delay the stop any longer.
+    pub(crate) async fn ending_long_reads(&self) {
+        self.draining().await;
+        sleep(READ_GRACE).await;
+    }
+
+    /// Whether the node has stopped accepting connections and requests.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.drain.is_cancelled()
     }
 
     /// Waits until a stream must be cut. A download may finish first.
@@ -85,3 +96,5 @@ impl Traffic {
         self.drain.cancelled().await;
     }
 }
+
+const READ_GRACE: Duration = Duration::from_secs(3);

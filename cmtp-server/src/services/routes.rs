@@ -23,6 +23,8 @@ use crate::services::{Local, Services};
 pub(crate) struct Routes {
     table: Vec<Route>,
     pub(crate) metrics: UpstreamMetrics,
+    /// One for each route that a cluster member cannot open.
+    pub(crate) warnings: Vec<String>,
 }
 
 /// The destination that the dispatch layer records.
@@ -55,6 +57,7 @@ pub(crate) struct Route {
     pub(crate) accepts_peers: bool,
     /// Set if the service is outside the node.
     pub(crate) gateway: Option<Arc<GatewaySettings>>,
+    is_unopened: bool,
 }
 
 /// [SES-22] The settings of a route that an HTTP gateway needs.
@@ -116,6 +119,7 @@ impl Routes {
                 prefixes,
                 accepts_peers: true,
                 gateway: None,
+                is_unopened: false,
             })
         };
         let (default_timeout, mode) =
@@ -171,13 +175,23 @@ impl Routes {
                 routes.push(built_in((target, false), service, default_timeout, mode)?);
             }
         }
+        let mut warnings = Vec::new();
         let metrics = UpstreamMetrics::default();
         for route in &config.routes {
             let opened = match Route::open(route, bus, config, local, keys, &metrics) {
                 // [CLU-25] The route comes from the journal, and must not keep a member from leading.
                 Err(error) if local.shared.consensus.is_some() => {
-                    tracing::error!(route = %route.target, ?error, "this member cannot open a route, and rejects its requests");
-                    Route::new(route, config, Handler::generic(Unopened), Subject::Local)
+                    let warning = format!(
+                        "this member rejects the requests of a route: {}; fix that, and move the \
+                         leadership with `cmtpd cluster transfer`",
+                        error.describe()
+                    );
+                    tracing::error!("{warning}");
+                    warnings.push(warning);
+                    Route {
+                        is_unopened: true,
+                        ..Route::new(route, config, Handler::generic(Unopened), Subject::Local)
+                    }
                 }
                 opened => opened?,
             };
@@ -200,7 +214,7 @@ impl Routes {
             let target = (pattern.as_str(), serves_writes);
             routes.push(built_in(target, service.clone(), default_timeout, mode)?);
         }
-        Ok(Self { table: routes, metrics })
+        Ok(Self { table: routes, metrics, warnings })
     }
 
     /// Checks that this machine has what the configured routes need, without connecting to anything.
@@ -314,7 +328,13 @@ impl Route {
             prefixes: None,
             accepts_peers: route.accepts_peers(),
             gateway: GatewaySettings::of(route).map(Arc::new),
+            is_unopened: false,
         }
+    }
+
+    /// [CLU-25] Rejects any request if this member cannot open the route.
+    pub(crate) fn check_open(&self) -> Result<(), Refusal> {
+        if self.is_unopened { Err(Unopened::refusal()) } else { Ok(()) }
     }
 
     /// Returns the pattern with the opcode that callers use.
@@ -351,10 +371,16 @@ impl Route {
 /// Stands in for the service of a route that a cluster member cannot open.
 struct Unopened;
 
+impl Unopened {
+    fn refusal() -> Refusal {
+        let detail = "the cluster's leader cannot open this route; its log has the cause";
+        Refusal::new(Status::UNAVAILABLE, detail).without_effect()
+    }
+}
+
 impl Service for Unopened {
     fn call<'a>(&'a self, _call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
-        let detail = "the cluster's leader cannot open this route; its log has the cause";
-        Box::pin(async move { Err(Refusal::new(Status::UNAVAILABLE, detail).without_effect()) })
+        Box::pin(async move { Err(Self::refusal()) })
     }
 
     fn bus_auth(&self) -> BusAuth {
@@ -374,6 +400,14 @@ pub(crate) enum RouteError {
 }
 
 impl RouteError {
+    fn describe(&self) -> String {
+        match self {
+            Self::NoBus { target } => format!("{target} needs NATS"),
+            Self::NoService { name, .. } => format!("there is no local service {name}"),
+            Self::Http { target, error } => format!("{target}: {error}"),
+        }
+    }
+
     pub(crate) fn no_service(name: &str, services: &Services) -> Self {
         Self::NoService { name: name.to_owned(), known: services.names() }
     }

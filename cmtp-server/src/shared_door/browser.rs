@@ -126,6 +126,12 @@ impl Cors {
     }
 }
 
+/// Returns whether a browser says that another site has caused the request. It sends no `Origin` for
+/// a script, an image or a link.
+pub(super) fn is_cross_site(headers: &HeaderMap) -> bool {
+    headers.get("sec-fetch-site").is_some_and(|it| it != "same-origin" && it != "none")
+}
+
 fn preflight_method(request: &Request) -> Option<&HeaderValue> {
     let method = request.headers().get(header::ACCESS_CONTROL_REQUEST_METHOD);
     method.filter(|_| request.method() == Method::OPTIONS)

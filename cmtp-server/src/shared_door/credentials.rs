@@ -290,7 +290,14 @@ pub(super) fn check_no_password(headers: &HeaderMap) -> Result<(), Problem> {
 
 /// Adds the challenge without which git and browsers send no password.
 pub(super) fn offer_basic(headers: &mut HeaderMap) {
-    headers.append(header::WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"API key\""));
+    let basic = HeaderValue::from_static("Basic realm=\"API key\"");
+    // Clients of container registries try only the first challenge. Those of OAuth look there for
+    // the fault of their token.
+    let second = match headers.get(header::WWW_AUTHENTICATE).is_some_and(|it| it == "Bearer") {
+        true => headers.insert(header::WWW_AUTHENTICATE, basic),
+        false => Some(basic),
+    };
+    headers.extend(second.map(|value| (header::WWW_AUTHENTICATE, value)));
 }
 
 /// [DOR-11] Removes the door's API keys from `headers`, which must not reach the service.

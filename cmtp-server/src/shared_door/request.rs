@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
@@ -12,7 +13,9 @@ use cmtp_client::door::{ClientAddress, Problem, Responder, User};
 use cmtp_codec::http::DoorUser;
 use futures::FutureExt;
 
-use crate::shared_door::browser::{Cors, is_for_shared_caches, make_private, vary_by_user};
+use crate::shared_door::browser::{
+    Cors, is_cross_site, is_for_shared_caches, make_private, vary_by_user,
+};
 use crate::shared_door::credentials::{Identity, check_no_password, offer_basic, unauthorized};
 use crate::shared_door::forwarded::Client;
 use crate::shared_door::limits::{Party, Permit};
@@ -38,12 +41,15 @@ impl SharedDoor {
         let mut cors = Cors::of(request.headers(), client.is_https, &self.origins);
         if cors.is_cross_origin()
             && self.origins.is_empty()
-            && self.gateway.leaves_cors_to_api().await
+            && self.leaves_cors.load(Ordering::Relaxed)
         {
             cors = Cors::left_to_api(&request, self.authenticator.allows_anonymous);
         }
-        let checked =
-            if cors.is_cross_origin() { check_no_password(request.headers()) } else { Ok(()) };
+        let checked = if cors.is_cross_origin() || is_cross_site(request.headers()) {
+            check_no_password(request.headers())
+        } else {
+            Ok(())
+        };
         let result = match checked.and_then(|()| cors.check(&request)).transpose() {
             Some(result) => result,
             None => self.call(client, &rejections, request, responder.is_grpc()).await.map(

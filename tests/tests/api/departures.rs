@@ -4,7 +4,7 @@ use std::io::Write;
 use std::thread;
 use std::time::Duration;
 
-use cmtp_spec::{FieldIndex, Status};
+use cmtp_spec::{FieldIndex, Status, Step};
 use cmtp_tests::until;
 
 use super::client::Call;
@@ -47,15 +47,19 @@ async fn a_route_can_finish_its_writes() {
     let send = |line| {
         (Call::new(line).header(HOLD, "1").send(&door.address).unwrap(), scene.upstream.held())
     };
-    let (write, held) = send("POST /orders");
+    let (write, mut held) = send("POST /orders");
     let id = arrived_id(&scene);
     drop(write);
     // The node has then had the time to learn of the first departure too.
     let (read, other) = send("GET /orders");
     drop(read);
     other.assert_closed();
-    held.respond(201, &[], b"done");
-    assert!(scene.proof(&door, &id).await.iter().any(|layer| layer.status == Status(201)));
+    held.begin_events(&[]);
+    // Longer than the door waits for the end of other writes.
+    thread::sleep(Duration::from_secs(2));
+    held.chunk("done");
+    held.chunk("");
+    assert_eq!(scene.proof(&door, &id).await.pop().unwrap().step, Step::COMMIT);
 }
 
 #[test]
@@ -92,6 +96,20 @@ fn a_client_may_close_its_sending_side_after_its_last_request() {
     );
 }
 
+#[test]
+fn a_long_poll_does_not_delay_a_stop_and_is_repeated_after_the_start() {
+    // [QUI-31]
+    let mut scene = Scene::new(&format!("{SHOP}{PATIENT}"));
+    let door = scene.door(&[]);
+    let poll = Call::new("GET /poll").header(HOLD, "1").send(&door.address).unwrap();
+    let _first = scene.upstream.held();
+    scene.node.signal("TERM");
+    scene.node.wait();
+    scene.node.restart();
+    scene.upstream.held().respond(200, &[], b"news");
+    assert_eq!(poll.response().unwrap().finish().unwrap().text(), "news");
+}
+
 #[tokio::test]
 async fn a_stopping_node_serves_reads_until_its_long_calls_end() {
     // [QUI-31]
@@ -109,7 +127,7 @@ async fn a_stopping_node_serves_reads_until_its_long_calls_end() {
     let is_stopping = async || cmtp_tests::http::get(port, "/healthz").unwrap().0.contains("503");
     until("the node is stopping", is_stopping).await;
     let late = Call::new("POST /late").send(&door.address).unwrap();
-    assert_eq!(Call::new("GET /a").to(&door).status(), 200);
+    assert_eq!(Call::new("GET /a").to(&scene.door(&[])).status(), 200);
     held.respond(201, &[], b"done");
     assert_eq!(long.response().unwrap().head.status(), 201);
     thread::spawn(move || file.0.write_all(&vec![7; 1_000_000]).unwrap());

@@ -81,6 +81,9 @@ fn a_base_path_is_added_to_requests_and_removed_from_links() {
             expected
         );
     }
+    for unclear in ["http:///admin/x", "http://h\\admin/x", "../admin/://h/x"] {
+        scene.rejects(&door, &Call::new("MOVE /a").header("destination", unclear), 400);
+    }
     for (location, expected) in [
         ("/v1/b".to_owned(), door.url("/b")),
         (scene.upstream.url() + "/v1/b", door.url("/b")),

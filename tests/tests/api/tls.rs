@@ -4,10 +4,11 @@ use std::fs;
 use std::process::Command;
 
 use cmtp_tests::http::Service;
-use cmtp_tests::{Home, root, stdout_of};
+use cmtp_tests::load::Caller;
+use cmtp_tests::{Home, reserve_port, root, stdout_of};
 
 use super::client::Call;
-use super::scene::Scene;
+use super::scene::{Scene, request, upstream_metric};
 
 /// Makes `NAME.pem` and `NAME.key` in the usual way, which marks the certificate as an authority.
 fn self_signed(home: &Home, name: &str, is_expired: bool) {
@@ -85,8 +86,8 @@ fn a_route_has_its_own_trust_name_and_certificate_and_errors_name_their_cause() 
     );
 }
 
-#[test]
-fn a_self_signed_certificate_in_ssl_cert_file_is_trusted() {
+#[tokio::test]
+async fn a_self_signed_certificate_in_ssl_cert_file_is_trusted() {
     let files = Home::empty();
     self_signed(&files, "server", false);
     let mut server = Command::new("node");
@@ -97,6 +98,17 @@ fn a_self_signed_certificate_in_ssl_cert_file_is_trusted() {
         server.port()
     );
     let trust = format!("SSL_CERT_FILE={}", files.file("server.pem").display());
+    let port = reserve_port();
+    let route = format!("{route}\n[http]\nlisten = \"127.0.0.1:{port}\"");
     let scene = Scene::wrapped(&route, &["env", &trust]);
-    assert_eq!(Call::new("GET /").to(&scene.door(&[])).status(), 200);
+    let door = scene.door(&[]);
+    assert_eq!(Call::new("GET /").to(&door).status(), 200);
+    // A handshake that fails after the request has arrived says nothing about its effect.
+    assert_eq!(Call::new("POST /late").to(&door).problem()["outcome-unknown"], true);
+    // A caller's wrong protocol is not the upstream's fault.
+    let grpc = [("http-path", "/a"), ("content-type", "application/grpc")];
+    let answer =
+        Caller::new(&scene.node).connect().await.call(request("0xSW:shop:a", &grpc)).await.unwrap();
+    assert!(answer.detail().unwrap().contains("version of HTTP"), "{answer:?}");
+    assert_eq!(upstream_metric(port, "up", &[]), 1);
 }

@@ -4,7 +4,6 @@ use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
-use axum::Router;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
@@ -18,8 +17,10 @@ use hyper_util::service::TowerToHyperService;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
 use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 
-use crate::door::discard::{DiscardOnDrop, Discards};
+use crate::door::discard::DiscardOnDrop;
+use crate::door::http2::Requests;
 
 /// The body of a request. A reset is an error, so that a part of an upload never looks complete.
 pub(in crate::door) struct RequestBody {
@@ -28,14 +29,22 @@ pub(in crate::door) struct RequestBody {
     remaining: Option<u64>,
     /// Signals the first read, if the client waits for `100 Continue`.
     wanted: Option<oneshot::Sender<()>>,
+    /// Tells the connection of the first read.
+    reading: Option<CancellationToken>,
 }
 
-/// Passes a request to `router` and sends the response. A reset drops the handler.
+impl RequestBody {
+    /// Keeps further reads from inviting the client to send more.
+    pub(in crate::door) fn unwanted(self) -> Self {
+        Self { wanted: None, reading: None, ..self }
+    }
+}
+
+/// Passes a request to the router and sends the response. A reset drops the handler.
 pub(super) fn respond(
-    router: Router,
+    connection: &Requests,
     request: Request<RecvStream>,
     mut sender: SendResponse<Bytes>,
-    discards: &Discards,
 ) -> impl Future<Output = Result<(), h2::Error>> + use<> {
     let (head, stream) = request.into_parts();
     let text = |name| head.headers.get(name).and_then(|it: &HeaderValue| it.to_str().ok());
@@ -43,8 +52,11 @@ pub(super) fn respond(
     let (wanted, want) = oneshot::channel();
     let remaining = text(header::CONTENT_LENGTH).and_then(|it| it.parse().ok());
     let wanted = (expects && !stream.is_end_stream()).then_some(wanted);
-    let (body, upload) = DiscardOnDrop::new(RequestBody { stream, remaining, wanted }, discards);
-    let handling = TowerToHyperService::new(router).call(Request::from_parts(head, body));
+    let reading = (!stream.is_end_stream()).then(|| connection.reading.clone());
+    let body = RequestBody { stream, remaining, wanted, reading };
+    let (body, upload) = DiscardOnDrop::new(body, &connection.discards);
+    let handling =
+        TowerToHyperService::new(connection.router.clone()).call(Request::from_parts(head, body));
     async move {
         let mut handling = pin!(async {
             let Ok(response) = handling.await;
@@ -135,6 +147,9 @@ impl Body for RequestBody {
         let this = self.get_mut();
         if let Some(wanted) = this.wanted.take() {
             let _already_responded = wanted.send(());
+        }
+        if let Some(reading) = this.reading.take() {
+            reading.cancel();
         }
         let Some(data) = ready!(this.stream.poll_data(context)?) else { return Poll::Ready(None) };
         this.stream.flow_control().release_capacity(data.len())?;

@@ -157,7 +157,7 @@ impl Listener {
                 }
             };
             let Some(incoming) = incoming else { return };
-            if pipeline.traffic.is_draining() {
+            if pipeline.traffic.is_closed() {
                 incoming.refuse();
                 continue;
             }

@@ -38,7 +38,7 @@ pub(crate) async fn serve(
         // [LIM-8] A caller that waited before it gave up causes no more work than any other.
         match fault {
             Fault::Gone if opened.elapsed() >= ORDINARY_WAIT => state.stream_ended(),
-            Fault::Stopping => state.stream_ended(),
+            Fault::Stopping | Fault::Interrupted => state.stream_ended(),
             _ => state.stream_failed(),
         }
         // [QUI-8] An error closes the request stream in both directions, with the error's code.

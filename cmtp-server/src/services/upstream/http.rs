@@ -63,6 +63,8 @@ pub(crate) struct HttpService {
     /// Set for an API route.
     api: Option<ApiMapper>,
     connections: Connections,
+    /// The route's time for a response. A shorter one is the caller's choice.
+    timeout: Duration,
     /// Headers with the service's own credentials.
     credentials: Vec<(HeaderName, HeaderValue)>,
     signer: Option<Signer>,
@@ -103,6 +105,11 @@ impl HttpRequest {
 }
 
 impl HttpRequest {
+    /// [HTP-14] Whether a read may be sent again. A node MUST NOT repeat a `POST`, even as a read.
+    pub(crate) fn is_repeatable(&self) -> bool {
+        self.line.method != Method::POST
+    }
+
     /// Returns the time until the deadline that a gRPC caller has set.
     pub(crate) fn time_left(&self) -> Option<Duration> {
         self.grpc.and_then(GrpcCall::time_left)
@@ -148,6 +155,7 @@ impl HttpService {
             api: http.api.as_ref().map(|api| ApiMapper::new(api, http)),
             credentials: credentials.collect(),
             signer,
+            timeout: route.timeout,
             responses: ResponseReader {
                 filter,
                 path: http.path.clone(),
@@ -243,6 +251,8 @@ impl HttpService {
         budget: &mut Portion<'_>,
         extras: &mut ReplyExtras,
     ) -> Result<Reply, Refusal> {
+        let is_write = call.target.is_write();
+        let is_repeatable = !is_write && request.is_repeatable();
         let HttpRequest {
             mut line,
             mut headers,
@@ -280,12 +290,8 @@ impl HttpService {
         *request.version_mut() = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
         *request.uri_mut() = line.uri.clone();
         *request.headers_mut() = headers;
-        let is_write = call.target.is_write();
-        // [HTP-14] A node MUST NOT send a `POST` again, even if it is a read.
-        let is_repeatable = !is_write && line.method != Method::POST;
         let deadline = Instant::now() + call.time_left;
-        let is_callers_deadline =
-            grpc.and_then(GrpcCall::time_left).is_some_and(|left| left <= call.time_left);
+        let is_callers_deadline = call.time_left < self.timeout;
         let options = SendOptions {
             is_repeatable,
             is_of_door,

@@ -23,11 +23,9 @@ fn an_api_key_works_as_a_password() {
     // [DOR-20]
     let shared = Shared::new("", &["--cors", "*"]);
     let key = &shared.key;
-    assert!(
-        Call::new("GET /")
-            .to(&shared.door)
-            .values("www-authenticate")
-            .contains(&"Basic realm=\"API key\"")
+    assert_eq!(
+        Call::new("GET /").to(&shared.door).values("www-authenticate"),
+        ["Basic realm=\"API key\"", "Bearer"]
     );
     for credentials in [format!("git:{key}"), format!(":{key}"), format!("{key}:")] {
         let arrived = shared.passes(&basic("GET /", &credentials));
@@ -39,6 +37,7 @@ fn an_api_key_works_as_a_password() {
     shared.rejects(&basic("GET /", "git:cmtp_0000"), 401);
     shared.rejects(&basic("GET /", &format!("{key}:password")), 401);
     shared.rejects(&basic("POST /", &format!(":{key}")).header("origin", "https://a.example"), 403);
+    shared.rejects(&basic("GET /", &format!(":{key}")).header("sec-fetch-site", "cross-site"), 403);
     // The API's own password passes beside a key.
     shared.passes(&basic("GET /", "ada:secret").header("x-api-key", key)).header("authorization");
 }

@@ -62,7 +62,7 @@ fn bad_credentials_get_401_before_the_body_and_never_reach_the_node() {
         assert!(text.contains(cause), "{text}");
     }
     let response = Call::new("GET /marked").to(&shared.door);
-    assert_eq!((response.status(), response.values("www-authenticate")[0]), (401, "Bearer"));
+    assert_eq!((response.status(), response.values("www-authenticate")[1]), (401, "Bearer"));
     assert!(!shared.scene.journal_has("marked"));
     let good = token("ada lovelace", &["staff"]);
     shared.rejects(&with(&good, "GET /").header("authorization", "Bearer other"), 401);

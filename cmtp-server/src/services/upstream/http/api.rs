@@ -8,7 +8,7 @@ pub(crate) use cmtp_policy::Readings;
 use cmtp_spec::{Status, binding, remedies};
 use hyper::Method;
 use hyper::header::{HOST, HeaderMap, HeaderName, HeaderValue};
-use hyper::http::uri::Authority;
+use hyper::http::uri::{Authority, Scheme};
 
 use crate::config::{ApiSettings, HttpRoute, HttpServer};
 use crate::refusal::Refusal;
@@ -86,6 +86,7 @@ impl ApiMapper {
             let (own, target) = (own.target(), target.target());
             return Err(bad(format!("the target of this http-path is {own}, not {target}")));
         }
+        check_destination(headers)?;
         let mut readings = Readings::of(target, api, &parsed);
         readings
             .add_destination(api, origin)
@@ -171,6 +172,24 @@ pub(super) fn client_address(
         (Some(_), None) => Err(bad("only a shared door may send http-client")),
         (None, Some(_)) => Ok(None),
         (None, None) => Ok(source.address.map(|it| it.to_canonical())),
+    }
+}
+
+/// [HTP-32] Rejects a URL in which parsers disagree on the start of the path.
+fn check_destination(headers: &HeaderMap) -> Result<(), Refusal> {
+    let is_clear = |value: &HeaderValue| {
+        let url = String::from_utf8_lossy(value.as_bytes());
+        let url = url.trim().split(['?', '#']).next().unwrap_or_default();
+        url.split_once("://").filter(|_| !url.starts_with('/')).is_none_or(|(scheme, rest)| {
+            let host = rest.split('/').next().unwrap_or_default();
+            scheme.starts_with(|it: char| it.is_ascii_alphabetic())
+                && scheme.parse::<Scheme>().is_ok()
+                && host.parse::<Authority>().is_ok()
+        })
+    };
+    match headers.get_all("destination").iter().all(is_clear) {
+        true => Ok(()),
+        false => Err(bad("destination: expected a path, or a URL with a scheme and a host")),
     }
 }
 

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::services::upstream::http::failure::HttpFailure;
 use crate::services::upstream::http::pool::Upstream;
-use crate::services::upstream::http::server::{HttpRequest, Server};
+use crate::services::upstream::http::server::{HttpRequest, NewConnection, Server};
 
 /// [HTP-38] A request that tells whether an upstream works.
 pub(super) struct Check {
@@ -38,7 +38,8 @@ impl Check {
     /// Sends the request on a new connection, and returns the cause of a failure.
     async fn send(&self, server: &Server) -> Result<(), String> {
         let connected = server.connect(self.version, TIMEOUT).await;
-        let mut sender = connected.map_err(|error| HttpFailure::describe_connect(&error))?;
+        let NewConnection { mut sender, is_unconfirmed } =
+            connected.map_err(|error| HttpFailure::describe_connect(&error))?;
         let mut request = HttpRequest::default();
         (*request.method_mut(), *request.uri_mut()) = match self.path.clone() {
             Some(path) => (Method::GET, path.into()),
@@ -52,7 +53,9 @@ impl Check {
             _ if self.path.is_none() => Ok(()),
             Ok(response) if response.status().as_u16() < 400 => Ok(()),
             Ok(response) => Err(format!("status {}", response.status())),
-            Err(error) => Err(HttpFailure::from(error.into_error()).refusal(false).detail),
+            Err(error) => Err(HttpFailure::of_request(error.into_error(), is_unconfirmed)
+                .refusal(false)
+                .detail),
         }
     }
 }

@@ -83,6 +83,7 @@ impl Connections {
         let Some(path) = &self.settings.health else { return };
         let version = if self.settings.is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
         for upstream in &self.upstreams {
+            upstream.health().await_first_check(Instant::now());
             tokio::spawn(
                 Check { path: Some(path.clone()), version }.repeat(Arc::downgrade(upstream)),
             );
@@ -121,6 +122,7 @@ impl Connections {
                 is_repeatable: options.is_repeatable && !was_sent,
                 needs_new_connection: was_sent,
                 connect_timeout: CONNECT_TIMEOUT.min(half()),
+                is_callers_connect_timeout: is_callers_deadline && half() < CONNECT_TIMEOUT,
                 deadline,
                 is_callers_deadline,
             };
@@ -160,7 +162,7 @@ impl Connections {
             // of that upstream. Timeouts alone move nobody.
             order.sort_by_cached_key(|upstream| {
                 let rank = Digest::of(&[upstream.server.name.as_bytes(), &[0], caller].concat());
-                (upstream.health().is_unusable(now), rank.0)
+                (upstream.health().loses_sessions(now), rank.0)
             });
             return order.into();
         }

@@ -46,6 +46,15 @@ impl HttpFailure {
         tls::handshake_failure(error).map_or(Self::Unreachable, Self::Tls)
     }
 
+    /// Classifies the failure of a request. `is_unconfirmed` is that of its [`NewConnection`], if it
+    /// is the first one.
+    ///
+    /// [`NewConnection`]: super::server::NewConnection
+    pub(super) fn of_request(error: hyper::Error, is_unconfirmed: bool) -> Self {
+        let rejection = tls::late_handshake_failure(&error).filter(|_| is_unconfirmed);
+        rejection.map_or_else(|| error.into(), Self::Tls)
+    }
+
     /// Describes the failure to open a connection, for the log.
     pub(super) fn describe_connect(error: &io::Error) -> String {
         match Self::of_connect(error) {
@@ -97,9 +106,6 @@ impl HttpFailure {
 
 impl From<hyper::Error> for HttpFailure {
     fn from(error: hyper::Error) -> Self {
-        if let Some(cause) = tls::late_handshake_failure(&error) {
-            return Self::Tls(cause);
-        }
         if error.is_parse_too_large() {
             return Self::HeadersTooLarge;
         }

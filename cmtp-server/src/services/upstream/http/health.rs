@@ -14,6 +14,8 @@ pub(super) struct Health {
     /// Whether the latest check failed.
     is_down: bool,
     is_being_checked: bool,
+    /// The start of a route's first check, until it has a result.
+    unchecked_since: Option<Instant>,
 }
 
 /// The failures since the last response.
@@ -42,7 +44,17 @@ impl Health {
 
     /// Whether other upstreams should be tried first.
     pub(super) fn is_paused(&self, now: Instant) -> bool {
-        self.is_down || self.recent.is_paused(now)
+        self.is_down || self.unchecked_since.is_some() || self.recent.is_paused(now)
+    }
+
+    /// Whether a sticky route moves the upstream's callers. A reload alone must not do that.
+    pub(super) fn loses_sessions(&self, now: Instant) -> bool {
+        self.is_unusable(now) || self.unchecked_since.is_some_and(|it| now > it + FIRST_CHECK_TIME)
+    }
+
+    /// Pauses the upstream until it is checked. It may have been down before a reload.
+    pub(super) const fn await_first_check(&mut self, now: Instant) {
+        self.unchecked_since = Some(now);
     }
 
     pub(super) fn responded(&mut self) {
@@ -76,6 +88,7 @@ impl Health {
     /// Records the result of a check, and whether more follow.
     pub(super) fn checked(&mut self, is_up: bool, is_last: bool, now: Instant) {
         self.is_down = !is_up;
+        self.unchecked_since = None;
         self.is_being_checked = !is_last;
         self.recent.unanswered = 0;
         self.recent.is_broken &= !is_up || self.recent.is_paused(now);
@@ -106,6 +119,7 @@ impl Failures {
 }
 
 const LOST_MAX: u32 = 3;
+const FIRST_CHECK_TIME: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
@@ -127,6 +141,17 @@ mod tests {
         health.responded();
         health.lost(now);
         assert!(!health.is_paused(now) && !health.is_failing());
+    }
+
+    #[test]
+    fn an_unchecked_upstream_comes_last() {
+        let mut health = Health::default();
+        let now = Instant::now();
+        health.await_first_check(now);
+        assert!(health.is_paused(now) && !health.is_failing() && !health.loses_sessions(now));
+        assert!(health.loses_sessions(now + 2 * FIRST_CHECK_TIME));
+        health.checked(true, false, now);
+        assert!(!health.is_paused(now));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! One upstream: its idle connections, its health, and the attempt to send it a request.
 
+use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use crate::services::upstream::http::check::Check;
 use crate::services::upstream::http::failure::HttpFailure;
 use crate::services::upstream::http::health::Health;
 use crate::services::upstream::http::metrics::Meters;
-use crate::services::upstream::http::server::{HttpRequest, Sender, Server};
+use crate::services::upstream::http::server::{HttpRequest, NewConnection, Sender, Server};
+use crate::services::upstream::http::tls;
 use crate::storage::lock;
 
 /// One server and its idle connections.
@@ -40,6 +42,8 @@ pub(super) struct Attempt {
     pub(super) is_repeatable: bool,
     pub(super) needs_new_connection: bool,
     pub(super) connect_timeout: Duration,
+    /// Whether the caller's deadline has shortened `connect_timeout`.
+    pub(super) is_callers_connect_timeout: bool,
     pub(super) deadline: Instant,
     /// Whether the caller chose the deadline, so that missing it says nothing about the server.
     pub(super) is_callers_deadline: bool,
@@ -88,7 +92,7 @@ impl Upstream {
         };
         let version = request.version();
         while let Some(mut sender) = self.take(version, max_idle) {
-            match self.send_on(&mut sender, request, attempt).await {
+            match self.send_on(&mut sender, false, request, attempt).await {
                 Ok(response) => return Ok((response, sender)),
                 Err(FailedAttempt {
                     failure: HttpFailure::Unreachable,
@@ -101,20 +105,30 @@ impl Upstream {
                 Err(failed) => return Err(self.count(failed, attempt)),
             }
         }
-        let mut sender = match self.server.connect(version, attempt.connect_timeout).await {
-            Ok(sender) => sender,
-            Err(error) => {
-                self.count_unreachable(&HttpFailure::describe_connect(&error));
-                return Err(FailedAttempt::new(HttpFailure::of_connect(&error), Some(request)));
-            }
-        };
-        let response = self.send_on(&mut sender, request, attempt).await;
+        let NewConnection { mut sender, is_unconfirmed } =
+            match self.server.connect(version, attempt.connect_timeout).await {
+                Ok(connection) => connection,
+                Err(error) => {
+                    let failure = HttpFailure::of_connect(&error);
+                    // A caller must not be able to pause a healthy upstream.
+                    let is_callers_fault = failure == HttpFailure::Tls(tls::OTHER_PROTOCOL)
+                        || error.kind() == ErrorKind::TimedOut
+                            && attempt.is_callers_connect_timeout;
+                    match is_callers_fault {
+                        true => self.meters.failed(),
+                        false => self.count_unreachable(&HttpFailure::describe_connect(&error)),
+                    }
+                    return Err(FailedAttempt::new(failure, Some(request)));
+                }
+            };
+        let response = self.send_on(&mut sender, is_unconfirmed, request, attempt).await;
         Ok((response.map_err(|failed| self.count(failed, attempt))?, sender))
     }
 
     async fn send_on(
         self: &Arc<Self>,
         sender: &mut Sender,
+        is_unconfirmed: bool,
         request: HttpRequest,
         attempt: Attempt,
     ) -> Result<Response<Incoming>, FailedAttempt> {
@@ -139,7 +153,7 @@ impl Upstream {
         if let Some(unsent) = error.take_message() {
             return Err(FailedAttempt::new(HttpFailure::Unreachable, Some(copy.unwrap_or(unsent))));
         }
-        let failure = HttpFailure::from(error.into_error());
+        let failure = HttpFailure::of_request(error.into_error(), is_unconfirmed);
         let is_safe = failure.is_unsent() || failure == HttpFailure::Lost && attempt.is_repeatable;
         Err(FailedAttempt::new(failure, copy.filter(|_| is_safe)))
     }

@@ -13,6 +13,7 @@ use hyper::header::{HOST, HeaderValue};
 use hyper::http::uri::Scheme;
 use hyper::{Request, Response, Uri, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use rustls::ProtocolVersion;
 use rustls::pki_types::{InvalidDnsNameError, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
@@ -74,6 +75,14 @@ impl Sender {
     }
 }
 
+/// A connection that has carried no request.
+pub(super) struct NewConnection {
+    pub(super) sender: Sender,
+    /// Whether the server may still reject the handshake, as in TLS 1.3. Otherwise the same alert may
+    /// follow a request that was executed.
+    pub(super) is_unconfirmed: bool,
+}
+
 /// An upstream server. Connections are direct; proxy variables are ignored.
 pub(super) struct Server {
     address: ServerAddress,
@@ -130,8 +139,13 @@ impl Server {
     }
 
     /// Opens a connection within `limit`. Without TLS, HTTP/2 starts with prior knowledge.
-    pub(super) async fn connect(&self, version: Version, limit: Duration) -> io::Result<Sender> {
+    pub(super) async fn connect(
+        &self,
+        version: Version,
+        limit: Duration,
+    ) -> io::Result<NewConnection> {
         let deadline = Instant::now() + limit;
+        let mut is_unconfirmed = false;
         let connecting = async {
             match &self.address {
                 ServerAddress::Tcp { host, port, tls } => {
@@ -142,6 +156,8 @@ impl Server {
                     let alpn: &[u8] = if version == Version::HTTP_2 { b"h2" } else { b"http/1.1" };
                     let stream =
                         tls.with_alpn(vec![alpn.to_vec()]).connect(name.clone(), stream).await?;
+                    is_unconfirmed =
+                        stream.get_ref().1.protocol_version() == Some(ProtocolVersion::TLSv1_3);
                     handshake(stream, version, Scheme::HTTPS).await
                 }
                 ServerAddress::Unix(path) => {
@@ -150,7 +166,8 @@ impl Server {
                 }
             }
         };
-        timeout_at(deadline, connecting).await?
+        let sender = timeout_at(deadline, connecting).await??;
+        Ok(NewConnection { sender, is_unconfirmed })
     }
 }
 

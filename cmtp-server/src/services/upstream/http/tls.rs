@@ -126,9 +126,7 @@ pub(super) fn handshake_failure(error: &io::Error) -> Option<&'static str> {
             _ => "its certificate is invalid",
         },
         rustls::Error::InvalidMessage(_) => "it does not speak TLS; use http:// in the route",
-        rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol) => {
-            "it does not offer this version of HTTP; check the route's http2"
-        }
+        rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol) => OTHER_PROTOCOL,
         _ => client_rejection(error).unwrap_or("it rejects the handshake"),
     })
 }
@@ -164,3 +162,6 @@ fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> 
     let mut causes = iter::successors(Some(error), |&error| error.source());
     causes.find_map(|cause| cause.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref())
 }
+
+pub(super) const OTHER_PROTOCOL: &str =
+    "it does not offer this version of HTTP; gRPC and a route with http2 need HTTP/2";
