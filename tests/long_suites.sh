@@ -26,7 +26,7 @@ long_suite apps "git, boto3 with SeaweedFS, and Temporal, called directly and th
 apps() {
     tests/install apps
     cargo build --profile test --workspace --locked --bins --test all
-    RUST_LOG=warn cargo test --workspace --test all --locked -- apps:: --ignored --show-output 9>&-
+    RUST_LOG=warn cargo test --workspace --test all --locked -- apps:: --ignored 9>&-
 }
 
 long_suite mirror "cmtp-mirror with a real node and Hypercore peers, under kills, forked logs and a restore"

@@ -51,7 +51,7 @@ fn compare(client: &str, port: u16) {
         stdout_of(client.envs(options.iter().copied()))
     };
     let direct = run("direct", &format!("http://127.0.0.1:{port}"), &[]);
-    println!("{direct}");
+    assert!(!direct.is_empty());
     assert_eq!(run("own", &own.url(""), &[]), direct);
     let options = [("CERTIFICATE", &*state.file("cert.pem")), ("API_KEY", Path::new(&key))];
     assert_eq!(run("shared", &format!("https://localhost:{}", shared.port()), &options), direct);

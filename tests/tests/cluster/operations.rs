@@ -63,6 +63,23 @@ fn settings_come_from_the_journal() {
     assert_eq!(settings(&cluster[2]), before);
 }
 
+#[test]
+fn a_leader_that_lacks_the_file_of_a_route_says_so() {
+    // [CLU-25]
+    let secret = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&secret, "0123456789abcdef0123456789abcdef").unwrap();
+    let route =
+        format!("api = \"shop\"\nto = \"http://127.0.0.1:1\"\nsecret.file = {:?}", secret.path());
+    let cluster = Cluster::start(&format!("{CONFIG}[[route]]\n{route}"), 2);
+    let user = User::new(cluster.any());
+    drop(secret);
+    cluster.command(&["cluster", "transfer", "2"]);
+    let rejected = user.call(&cluster.url("0xS:shop:a"), &["-H", "http-path: /a"]);
+    assert!(rejected.err().contains("cannot open this route"), "{rejected:?}");
+    let status = cluster[2].cmtpd(&["status"]).out();
+    assert!(status.contains("rejects the requests of a route"), "{status}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_revocation_commits_while_two_disks_are_full() {
     // [CLU-21]
