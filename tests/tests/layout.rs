@@ -15,7 +15,7 @@ const SERVER: &[&[&str]] = &[
     &["storage"],
     &["config", "node_keys"],
     &["share"],
-    &["clock", "descriptors", "limits", "pool", "refusal", "weak_map"],
+    &["clock", "descriptors", "limits", "pem", "pool", "refusal", "weak_map"],
 ];
 
 /// The client's modules. Each may import only those in later rows.
