@@ -40,7 +40,7 @@ pub use crate::cluster::member_config::MemberConfig;
 pub use crate::cluster::progress::{unconfirmed_members, wait_for_catch_up};
 pub use crate::cluster::recover::{Recovered, Survivor};
 pub use crate::cluster::setup::{Enrolled, init, join};
-pub use crate::doors::quic::client_port::ClientPort;
+pub use crate::listeners::quic::client_port::ClientPort;
 pub use crate::storage::cluster::{
     ClusterStatus, MemberProblem, MemberRole, MemberStatus, ProblemKind,
 };

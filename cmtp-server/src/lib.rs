@@ -16,8 +16,8 @@ mod clock;
 pub mod cluster;
 mod config;
 mod descriptors;
-mod doors;
 mod limits;
+mod listeners;
 mod node;
 mod node_keys;
 mod pem;
@@ -47,9 +47,9 @@ pub use crate::config::{
     JOURNAL, KeySource, LOG, LogSettings, MINED, PEERS, PeersError, RetentionSettings, RouteConfig,
     SessionSettings, StateSettings, WitnessSettings, read_peers, remove_peer, write_peer,
 };
-pub use crate::doors::http::Http;
-pub use crate::doors::quic::listener::{Bound, ListenError, Listener};
 pub use crate::limits::{LimitError, Limits};
+pub use crate::listeners::http::Http;
+pub use crate::listeners::quic::listener::{Bound, ListenError, Listener};
 pub use crate::node::backup::{BackedUp, BackupError};
 pub use crate::node::erase_closed::erase_closed;
 pub use crate::node::keys::rotate;

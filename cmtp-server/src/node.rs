@@ -50,7 +50,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Returns the pipeline that the doors pass requests to.
+    /// Returns the pipeline that the listeners pass requests to.
     pub(crate) const fn pipeline(&self) -> &Arc<Pipeline> {
         &self.pipeline
     }

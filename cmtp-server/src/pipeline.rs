@@ -63,7 +63,7 @@ use crate::storage::ledger::Ledger;
 use crate::storage::log::TransparencyLog;
 use crate::storage::quota::Payer;
 
-/// The state that requests from all doors share.
+/// The state that requests from all listeners share.
 pub(crate) struct Pipeline {
     pub(crate) iam: Iam,
     pub(crate) ledger: Ledger,

@@ -8,7 +8,7 @@ use cmtp_tests::{files, root};
 /// The node's modules. Each may import only those in later rows.
 const SERVER: &[&[&str]] = &[
     &["cluster", "shared_door", "witness"],
-    &["doors"],
+    &["listeners"],
     &["node"],
     &["pipeline"],
     &["services"],
@@ -51,10 +51,10 @@ fn cli_helpers_import_no_command() {
 }
 
 #[test]
-fn quic_stays_in_its_door() {
+fn quic_stays_in_its_listener() {
     let mut users = users_of("cmtp-server/src", "quinn::");
-    users.retain(|path| !path.starts_with("doors/quic"));
-    // The outlet writes responses. It becomes a trait when there is a second door.
+    users.retain(|path| !path.starts_with("listeners/quic"));
+    // The outlet writes responses. It becomes a trait when there is a second transport.
     assert_eq!(users, [PathBuf::from("pipeline/outlet.rs")]);
 }
 

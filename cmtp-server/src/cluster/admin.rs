@@ -18,7 +18,7 @@ use crate::cluster::control::{Control, LeaderCommand, LeaderKeys};
 use crate::cluster::error::{ClusterError, at};
 use crate::cluster::identity::MemberFile;
 use crate::config::{Config, PEERS, shared_part};
-use crate::doors::quic::member::MemberPort;
+use crate::listeners::quic::member::MemberPort;
 use crate::node::epoch::SharedSettings;
 use crate::node::replica::Digests;
 use crate::node_keys::{NodeKeys, RootKey, Rotation, RotationTime, Succession};

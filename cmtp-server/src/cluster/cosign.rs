@@ -16,7 +16,7 @@ use crate::clock;
 use crate::cluster::control::Control;
 use crate::cluster::member::MemberState;
 use crate::config::LOG;
-use crate::doors::quic::member::MemberPort;
+use crate::listeners::quic::member::MemberPort;
 use crate::storage::cluster::{Consensus, Differs, MemberId, Peer, REPLACE};
 use crate::storage::log::{LogError, MemberCosigners};
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use crate::cluster::join_secret::SECRET_MIN;
-use crate::doors::quic::listener::ListenError;
+use crate::listeners::quic::listener::ListenError;
 use crate::node::NodeError;
 use crate::node_keys::{NodeKeysError, RotateError};
 use crate::storage::cluster::MEMBERS_MAX;

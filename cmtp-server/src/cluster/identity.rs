@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::error::{ClusterError, at};
 use crate::cluster::setup::check_free;
 use crate::config::CLUSTER;
-use crate::doors::quic::member::MemberTls;
+use crate::listeners::quic::member::MemberTls;
 use crate::storage::cluster::{MemberId, Origin, Peer};
 
 /// The content of the file.

@@ -14,7 +14,7 @@ use crate::cluster::cosign::Followers;
 use crate::cluster::error::ClusterError;
 use crate::cluster::invitation::Invitations;
 use crate::cluster::member::MemberState;
-use crate::doors::quic::listener::Entrance;
+use crate::listeners::quic::listener::Entrance;
 use crate::node::Node;
 use crate::storage::cluster::{BetterLeader, Epoch, MemberId, MemberRole, Peer, Role};
 use crate::storage::lock;

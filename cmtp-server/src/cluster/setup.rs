@@ -12,7 +12,7 @@ use crate::cluster::error::{ClusterError, at};
 use crate::cluster::identity::{MemberAddress, MemberFile, MemberKey, is_member};
 use crate::cluster::invitation::{Invitation, JoinRequest, Welcome};
 use crate::config::JOURNAL;
-use crate::doors::quic::member::MemberPort;
+use crate::listeners::quic::member::MemberPort;
 use crate::node::backup::is_copy;
 use crate::node_keys::NodeKeys;
 use crate::storage::cluster::message::{decode_response, encode};

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::clock::now;
 use crate::config::{Config, INDEX, JOURNAL};
-use crate::doors::quic::listener::Listener;
+use crate::listeners::quic::listener::Listener;
 use crate::node::lost_entries::FailOn;
 use crate::node::recovery::RecoveredState;
 use crate::node_keys::{NodeKeys, RootKey, Rotation};

@@ -20,7 +20,7 @@ pub(crate) struct Outlet<'a> {
     pub(crate) stream: Option<&'a mut SendStream>,
     /// Time for the caller to read each [`PIECE`] of a response.
     pub(crate) answer_timeout: Duration,
-    /// Tells the door that the request has started waiting.
+    /// Tells the listener that the request has started waiting.
     pub(crate) on_wait: &'a (dyn Fn() + Send + Sync),
     pub(crate) stops: &'a Stops,
 }

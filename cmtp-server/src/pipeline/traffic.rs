@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-/// The requests of all doors.
+/// The requests of all listeners.
 #[derive(Debug)]
 pub(crate) struct Traffic {
     /// Cancelled when the node stops accepting requests.

@@ -16,7 +16,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-use crate::doors::http::metrics_response;
+use crate::listeners::http::metrics_response;
 use crate::shared_door::SharedDoor;
 
 #[derive(Debug)]

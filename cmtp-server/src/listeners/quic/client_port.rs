@@ -13,11 +13,13 @@ use quinn::{AsyncUdpSocket, Endpoint, EndpointConfig, Runtime, ServerConfig, Tok
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::doors::quic::connection_ids::ID_LENGTH;
-use crate::doors::quic::epoch_socket::EpochSocket;
-use crate::doors::quic::listener::{Entrance, ListenError, enlarge_buffers, resetting, sockets};
-use crate::doors::quic::member::MemberPort;
-use crate::doors::quic::relay::{Datagram, RelayHub};
+use crate::listeners::quic::connection_ids::ID_LENGTH;
+use crate::listeners::quic::epoch_socket::EpochSocket;
+use crate::listeners::quic::listener::{
+    Entrance, ListenError, enlarge_buffers, resetting, sockets,
+};
+use crate::listeners::quic::member::MemberPort;
+use crate::listeners::quic::relay::{Datagram, RelayHub};
 use crate::node_keys::NodeKeys;
 use crate::storage::cluster::{Epoch, Peer};
 

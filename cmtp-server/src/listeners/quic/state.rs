@@ -9,9 +9,9 @@ use quinn::{Connection, SendStream, VarInt};
 use tokio::sync::watch;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::doors::quic::fair_queue::FairQueue;
-use crate::doors::quic::outbox::{Deliveries, Outbox};
 use crate::limits::Limits;
+use crate::listeners::quic::fair_queue::FairQueue;
+use crate::listeners::quic::outbox::{Deliveries, Outbox};
 use crate::pipeline::budget::{Budget, ConnectionMemory};
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::stops::Stops;

@@ -10,12 +10,12 @@ use quinn::{Connection, RecvStream, SendStream, VarInt};
 use tokio::io::AsyncReadExt;
 use tokio::time::{interval, timeout};
 
-use crate::doors::quic::member::strangers::{Slot, Strangers};
-use crate::doors::quic::member::tls::{STRANGER_WINDOW, peer_key};
-use crate::doors::quic::member::{
+use crate::listeners::quic::member::strangers::{Slot, Strangers};
+use crate::listeners::quic::member::tls::{STRANGER_WINDOW, peer_key};
+use crate::listeners::quic::member::{
     MESSAGE_MAX, MemberPort, StreamKind, exporter, read_message, write_message,
 };
-use crate::doors::quic::relay::RelayHub;
+use crate::listeners::quic::relay::RelayHub;
 use crate::storage::cluster::message::encode_response;
 use crate::storage::cluster::{MemberId, NOT_A_MEMBER};
 

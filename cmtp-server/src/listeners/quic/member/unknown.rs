@@ -4,8 +4,10 @@ use std::io;
 
 use bytes::Bytes;
 
-use crate::doors::quic::member::tls::peer_key;
-use crate::doors::quic::member::{MemberPort, StreamKind, exporter, read_message, write_message};
+use crate::listeners::quic::member::tls::peer_key;
+use crate::listeners::quic::member::{
+    MemberPort, StreamKind, exporter, read_message, write_message,
+};
 
 impl MemberPort {
     /// Returns the key that the process at `address` proves in a new handshake, as a DID.

@@ -24,9 +24,9 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use crate::doors::quic::listener::enlarge_buffers;
-pub(crate) use crate::doors::quic::member::accept::{MemberHandler, MemberRequest};
-pub(crate) use crate::doors::quic::member::tls::MemberTls;
+use crate::listeners::quic::listener::enlarge_buffers;
+pub(crate) use crate::listeners::quic::member::accept::{MemberHandler, MemberRequest};
+pub(crate) use crate::listeners::quic::member::tls::MemberTls;
 use crate::storage::cluster::{Lane, Peer, Transport};
 use crate::storage::lock;
 

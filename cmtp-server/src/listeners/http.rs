@@ -21,7 +21,7 @@ use tower_http::compression::CompressionLayer;
 use tower_http::compression::predicate::SizeAbove;
 use tower_http::services::ServeDir;
 
-use crate::doors::http::server::{Bounds, serve};
+use crate::listeners::http::server::{Bounds, serve};
 use crate::node::Node;
 use crate::node_keys::NodeKeys;
 use crate::pipeline::metrics::plain;

@@ -21,11 +21,11 @@ use rustls::server::ProducesTickets;
 use socket2::{Domain, SockRef, Socket, Type};
 use tokio::time::timeout;
 
-use crate::doors::quic::connection;
-use crate::doors::quic::connection_ids::EpochIds;
-use crate::doors::quic::fair_queue::FairQueue;
-use crate::doors::quic::gate::Gate;
-use crate::doors::quic::state::window;
+use crate::listeners::quic::connection;
+use crate::listeners::quic::connection_ids::EpochIds;
+use crate::listeners::quic::fair_queue::FairQueue;
+use crate::listeners::quic::gate::Gate;
+use crate::listeners::quic::state::window;
 use crate::node::Node;
 use crate::node_keys::NodeKeys;
 use crate::pipeline::fault::code;

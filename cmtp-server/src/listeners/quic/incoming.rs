@@ -8,9 +8,9 @@ use quinn::RecvStream;
 use tokio::time::Instant;
 
 use crate::clock::in_time;
-use crate::doors::quic::deadline::ReadDeadline;
-use crate::doors::quic::state::ConnectionState;
 use crate::limits::Limits;
+use crate::listeners::quic::deadline::ReadDeadline;
+use crate::listeners::quic::state::ConnectionState;
 use crate::pipeline::admit::RequestHead;
 use crate::pipeline::budget::{MemoryPermit, RequestBudget};
 use crate::pipeline::fault::Fault;

@@ -20,7 +20,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, PeerIncompatible, SignatureScheme};
 
-use crate::doors::quic::listener::resetting;
+use crate::listeners::quic::listener::resetting;
 use crate::node_keys::keyed_hash;
 
 /// A member's TLS identity.

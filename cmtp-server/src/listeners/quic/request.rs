@@ -6,8 +6,8 @@ use cmtp_spec::CloseCode;
 use quinn::{RecvStream, SendStream, VarInt};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::doors::quic::incoming::Incoming;
-use crate::doors::quic::state::ConnectionState;
+use crate::listeners::quic::incoming::Incoming;
+use crate::listeners::quic::state::ConnectionState;
 use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::fault::{Fault, code};
 use crate::pipeline::outlet::Outlet;

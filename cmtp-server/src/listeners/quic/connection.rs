@@ -19,11 +19,11 @@ use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::clock::now;
-use crate::doors::quic::control::Control;
-use crate::doors::quic::fair_queue::FairQueue;
-use crate::doors::quic::link::{InboundLink, is_link};
-use crate::doors::quic::request::{self, RequestStream};
-use crate::doors::quic::state::ConnectionState;
+use crate::listeners::quic::control::Control;
+use crate::listeners::quic::fair_queue::FairQueue;
+use crate::listeners::quic::link::{InboundLink, is_link};
+use crate::listeners::quic::request::{self, RequestStream};
+use crate::listeners::quic::state::ConnectionState;
 use crate::node_keys::NodeKeys;
 use crate::pipeline::Pipeline;
 use crate::pipeline::fault::code;

@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 
-use crate::doors::quic::relay::{Datagram, RelayHub};
+use crate::listeners::quic::relay::{Datagram, RelayHub};
 use crate::storage::cluster::Epoch;
 use crate::storage::lock;
 
