@@ -17,11 +17,11 @@ use crate::pipeline::directory::{no_route, with_suggestion};
 use crate::pipeline::door_user::read_user;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::live::LiveConfig;
-use crate::pipeline::misrouted::check_misrouted;
 use crate::pipeline::resolve::Targets;
 use crate::pipeline::response::ResponseBuilder;
 use crate::pipeline::{Pipeline, served};
 use crate::refusal::Refusal;
+use crate::services::routes::misrouted::check_misrouted;
 use crate::storage::journal::JournalError;
 use crate::storage::writes::Claimed;
 

@@ -1,6 +1,6 @@
 //! Literal fields of a request's origin, which carry options for the service.
 
-use cmtp_codec::{Field, Layer};
+use cmtp_codec::{Field, Fqmn, Layer};
 use cmtp_spec::{Status, binding};
 
 use crate::refusal::Refusal;
@@ -37,6 +37,41 @@ pub(crate) fn check_unique(origin: &Layer) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// [STT-11] A node MUST reject a request with `cmtp-expect: state` whose target leads to another
+/// service.
+pub(crate) fn check_not_expected(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
+    if !values(origin, binding::EXPECTED_SERVICE).any(|value| value == b"state") {
+        return Ok(());
+    }
+    let detail = format!(
+        "{} is routed to a service, not to State; nothing was sent to it. Use `cmtp call` to call the service",
+        target.target()
+    );
+    Err(Refusal::new(Status::BAD_REQUEST, detail))
+}
+
+/// [HTP-4] Rejects a request with fields that only an HTTP service would use.
+pub(crate) fn reject_http_fields(origin: &Layer) -> Result<(), Refusal> {
+    let detail = origin.fields().find_map(|field| match field.name.as_str() {
+        binding::HTTP_QUERY => {
+            Some("the text after ? is a query, but this target is not routed to an HTTP service")
+        }
+        binding::HTTP_SECRETS => {
+            Some("the request has secret headers, but its target is not routed to an HTTP service")
+        }
+        binding::HTTP_PATH => Some(NOT_AN_API),
+        _ => None,
+    });
+    detail.map_or(Ok(()), |detail| Err(Refusal::new(Status::BAD_REQUEST, detail)))
+}
+
+pub(crate) fn values<'a>(origin: &'a Layer, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
+    let fields = origin.fields().filter(move |field| field.name.as_str() == name);
+    fields.map(|field| field.value.trim_ascii())
+}
+
+pub(crate) const NOT_AN_API: &str =
+    "the request has http-path, but its target is not routed to an API";
 /// The literal fields of chapters 27 and 29.
 const UNIQUE: [&str; 17] = [
     AFTER,

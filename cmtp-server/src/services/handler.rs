@@ -99,8 +99,8 @@ impl Handler {
                 fields::check_unique(origin).and_then(|()| state::check_whole(target, origin))
             }
             Self::Channels(_) => fields::check_unique(origin)
-                .and_then(|()| state::check_not_expected(target, origin)),
-            _ => state::check_not_expected(target, origin),
+                .and_then(|()| fields::check_not_expected(target, origin)),
+            _ => fields::check_not_expected(target, origin),
         }
     }
 

@@ -1,5 +1,7 @@
 //! The route table, which maps targets to services.
 
+pub(crate) mod misrouted;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,9 +15,10 @@ use crate::config::{
 };
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
+use crate::services::fields::reject_http_fields;
 use crate::services::handler::Handler;
 use crate::services::service::{BoxFuture, Call, Reply, Service};
-use crate::services::upstream::http::{HttpService, UpstreamMetrics, reject_http_fields};
+use crate::services::upstream::http::{HttpService, UpstreamMetrics};
 use crate::services::upstream::nats;
 use crate::services::{Local, Services};
 

@@ -28,7 +28,7 @@ use crate::services::iam::recheck::CallerRights;
 use crate::services::order::{Command, View, key};
 use crate::services::service::{Call, Reply};
 use crate::services::state::batch::Batch;
-pub(crate) use crate::services::state::checks::{check_not_expected, check_whole};
+pub(crate) use crate::services::state::checks::check_whole;
 use crate::services::state::list::Verb;
 use crate::services::state::rows::Version;
 pub(crate) use crate::services::state::rows::{KeyState, Rows};

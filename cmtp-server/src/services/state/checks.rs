@@ -4,19 +4,7 @@ use cmtp_codec::{Fqmn, Layer};
 use cmtp_spec::{Status, binding};
 
 use crate::refusal::Refusal;
-
-/// [STT-11] A node MUST reject a request with `cmtp-expect: state` whose target leads to another
-/// service.
-pub(crate) fn check_not_expected(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
-    if !values(origin, binding::EXPECTED_SERVICE).any(|value| value == b"state") {
-        return Ok(());
-    }
-    let detail = format!(
-        "{} is routed to a service, not to State; nothing was sent to it. Use `cmtp call` to call the service",
-        target.target()
-    );
-    Err(Refusal::new(Status::BAD_REQUEST, detail))
-}
+use crate::services::fields::values;
 
 /// [STT-14] A node MUST reject a write with `content-range`, or with a `content-encoding` other
 /// than `identity`.
@@ -43,11 +31,6 @@ pub(crate) fn check_whole(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> 
         return Err(Refusal::new(Status::UNSUPPORTED_MEDIA_TYPE, detail));
     }
     Ok(())
-}
-
-fn values<'a>(origin: &'a Layer, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
-    let fields = origin.fields().filter(move |field| field.name.as_str() == name);
-    fields.map(|field| field.value.trim_ascii())
 }
 
 const PATCHES: [&str; 2] = ["application/merge-patch+json", "application/json-patch+json"];

@@ -37,12 +37,12 @@ use tokio::time::Instant;
 
 pub(crate) use self::api::Readings;
 pub(crate) use self::metrics::UpstreamMetrics;
-pub(crate) use self::request::reject_http_fields;
 pub(crate) use self::response::ReplyExtras;
 use crate::clock;
 use crate::config::{ApiSettings, HttpRoute, HttpRouteError, RouteConfig};
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
+use crate::services::fields::NOT_AN_API;
 use crate::services::service::{Call, Reply};
 use crate::services::upstream::caller::{CallerHeaders, ascii};
 use crate::services::upstream::http::api::ApiMapper;
@@ -220,7 +220,7 @@ impl HttpService {
                 api.map(target, origin, path, &mut headers, grpc.is_some())?
             }
             // [HTP-4]
-            None if path.is_some() => return Err(bad(request::NOT_AN_API)),
+            None if path.is_some() => return Err(bad(NOT_AN_API)),
             None => (self.mapper.map(target, origin)?, Readings::default()),
         };
         let hides_secrets = self.api.is_some() || origin.literal(binding::HTTP_SECRETS).is_some();

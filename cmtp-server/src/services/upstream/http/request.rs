@@ -124,21 +124,6 @@ impl RequestMapper {
     }
 }
 
-/// [HTP-4] Rejects a request with fields that only an HTTP service would use.
-pub(crate) fn reject_http_fields(origin: &Layer) -> Result<(), Refusal> {
-    let detail = origin.fields().find_map(|field| match field.name.as_str() {
-        binding::HTTP_QUERY => {
-            Some("the text after ? is a query, but this target is not routed to an HTTP service")
-        }
-        binding::HTTP_SECRETS => {
-            Some("the request has secret headers, but its target is not routed to an HTTP service")
-        }
-        binding::HTTP_PATH => Some(NOT_AN_API),
-        _ => None,
-    });
-    detail.map_or(Ok(()), |detail| Err(bad(detail)))
-}
-
 /// [HTP-1] Returns the value of a literal field, which must appear at most once and in its default
 /// class (public or private).
 pub(super) fn literal<'a>(origin: &'a Layer, name: &str) -> Result<Option<&'a str>, Refusal> {
@@ -158,9 +143,6 @@ pub(super) fn literal<'a>(origin: &'a Layer, name: &str) -> Result<Option<&'a st
 pub(super) fn bad(detail: impl Into<String>) -> Refusal {
     Refusal::new(Status::BAD_REQUEST, detail).without_effect()
 }
-
-pub(super) const NOT_AN_API: &str =
-    "the request has http-path, but its target is not routed to an API";
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
