@@ -2,12 +2,12 @@
 
 pub(crate) mod admit;
 mod admitted;
-mod assemble;
+mod authorize;
 pub(crate) mod budget;
 pub(crate) mod claim;
 pub(crate) mod credentials;
 pub(crate) mod directory;
-pub(crate) mod dispatch;
+mod dispatch;
 mod door_user;
 pub(crate) mod exchange;
 pub(crate) mod fault;
@@ -15,11 +15,9 @@ mod forward;
 pub(crate) mod handshake;
 pub(crate) mod live;
 pub(crate) mod metrics;
-mod order;
 pub(crate) mod outlet;
-mod proxy;
 pub(crate) mod receipt;
-pub(crate) mod resolve;
+mod resolve;
 pub(crate) mod response;
 pub(crate) mod screen;
 mod seal;
@@ -57,6 +55,7 @@ use crate::refusal::Refusal;
 use crate::services::iam::Iam;
 use crate::services::iam::sessions::SessionFault;
 use crate::services::order::Order;
+use crate::services::plan::Role;
 use crate::services::upstream::peer::Links;
 use crate::storage::ledger::Ledger;
 use crate::storage::log::TransparencyLog;
@@ -284,10 +283,10 @@ impl Pipeline {
         let is_exempt = admission.outcome.as_ref().is_ok_and(|admitted| {
             let Some(route) = live.routes.find(&admitted.target) else { return false };
             if admitted.target.is_write() {
-                return route.service.is_repeatable();
+                return route.has_role(Role::Repeatable);
             }
             // [NKY-15] The operator can always read the node's status.
-            route.service.is_for_operator() && self.iam.keys.is_operator(&admitted.caller)
+            route.has_role(Role::Operator) && self.iam.keys.is_operator(&admitted.caller)
         });
         (admission.token_accepted && !is_exempt).then_some(refusal)
     }

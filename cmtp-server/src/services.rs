@@ -1,14 +1,15 @@
 //! Services: the built-in ones, and those added by a program that embeds the node.
 
+mod adapter;
 pub(crate) mod assembly;
 pub(crate) mod consensus;
 pub(crate) mod events;
 pub(crate) mod evidence;
 mod fields;
-pub(crate) mod handler;
 pub(crate) mod iam;
 pub(crate) mod operator;
 pub(crate) mod order;
+pub(crate) mod plan;
 pub(crate) mod registrar;
 pub(crate) mod routes;
 mod samples;
@@ -19,16 +20,17 @@ pub(crate) mod upstream;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::services::adapter::Adapter;
 use crate::services::assembly::Assembly;
 use crate::services::consensus::ConsensusService;
 use crate::services::events::audit::Audit;
 use crate::services::events::channels::Channels;
 use crate::services::evidence::erase::Eraser;
 use crate::services::evidence::log::LogService;
-use crate::services::handler::Handler;
 use crate::services::iam::sessions::SessionService;
 use crate::services::iam::team::TeamService;
 use crate::services::operator::OperatorService;
+use crate::services::plan::{Planner, Role};
 use crate::services::registrar::Registrar;
 use crate::services::service::Service;
 use crate::services::state::State;
@@ -38,20 +40,20 @@ use crate::storage::journal::Follower;
 /// and its constructor.
 ///
 /// A target with a write opcode matches writes. If two targets overlap, the first one wins.
-type BuiltIn = (&'static str, &'static [&'static str], fn(&BuiltIns) -> Handler);
+type BuiltIn = (&'static str, &'static [&'static str], fn(&BuiltIns) -> Arc<dyn Planner>);
 
 const TABLE: &[BuiltIn] = &[
-    ("echo", &["0xS:echo"], |_| Handler::generic(samples::Echo)),
-    ("time", &["0xS:time"], |_| Handler::generic(samples::Time)),
-    ("ticks", &["0xS:time:ticks"], |_| Handler::generic(samples::Ticks)),
-    ("hello", &[], |_| Handler::generic(samples::Hello)),
-    ("whoami", &["0xS:whoami"], |_| Handler::generic(samples::Whoami)),
-    ("state", &["0xS:*:**", "0xSW:*:**"], |shared| Handler::State(shared.state.clone())),
-    ("registrar", REGISTRAR, |shared| Handler::Registrar(shared.registrar.clone())),
-    ("log", &["0xI:log:*"], |shared| Handler::Log(Arc::clone(&shared.log))),
-    ("audit", &["0xE:audit"], |shared| Handler::generic(Audit::new(shared.journal.clone()))),
-    ("channels", &["0xE:**", "0xEW:**"], |shared| Handler::Channels(shared.channels.clone())),
-    ("assembly", &["0xA:**", "0xAW:**"], |shared| Handler::Assembly(shared.assembly.clone())),
+    ("echo", &["0xS:echo"], |_| Adapter::plain(samples::Echo)),
+    ("time", &["0xS:time"], |_| Adapter::plain(samples::Time)),
+    ("ticks", &["0xS:time:ticks"], |_| Adapter::plain(samples::Ticks)),
+    ("hello", &[], |_| Adapter::plain(samples::Hello)),
+    ("whoami", &["0xS:whoami"], |_| Adapter::plain(samples::Whoami)),
+    ("state", &["0xS:*:**", "0xSW:*:**"], |shared| Arc::new(shared.state.clone())),
+    ("registrar", REGISTRAR, |shared| Arc::new(shared.registrar.clone())),
+    ("log", &["0xI:log:*"], |shared| shared.log.clone()),
+    ("audit", &["0xE:audit"], |shared| Adapter::plain(Audit::new(shared.journal.clone()))),
+    ("channels", &["0xE:**", "0xEW:**"], |shared| Arc::new(shared.channels.clone())),
+    ("assembly", &["0xA:**", "0xAW:**"], |shared| Arc::new(shared.assembly.clone())),
 ];
 
 const REGISTRAR: &[&str] = &["0xR:list", "0xR:whois:*", "0xRW:*:**"];
@@ -76,7 +78,7 @@ pub(crate) struct BuiltIns {
 /// All in-process services, each opened once.
 pub(crate) struct Local {
     pub(crate) shared: BuiltIns,
-    built_in: Vec<Handler>,
+    built_in: Vec<Arc<dyn Planner>>,
     pub(crate) own: Services,
 }
 
@@ -87,8 +89,8 @@ impl Local {
     }
 
     /// Looks up a service by its name in a route. Custom services take precedence.
-    pub(crate) fn find(&self, name: &str) -> Option<Handler> {
-        let own = self.own.0.get(name).cloned().map(Handler::Generic);
+    pub(crate) fn find(&self, name: &str) -> Option<Arc<dyn Planner>> {
+        let own = self.own.0.get(name).cloned().map(|it| Adapter::of(it, Role::Plain));
         let mut built_in = TABLE.iter().zip(&self.built_in);
         own.or_else(|| {
             built_in.find(|((built_in, ..), _)| *built_in == name).map(|(_, it)| it.clone())
@@ -96,7 +98,7 @@ impl Local {
     }
 
     /// Returns the default routes, which apply to targets that no configured route matches.
-    pub(crate) fn targets(&self) -> impl Iterator<Item = (&'static str, &Handler)> {
+    pub(crate) fn targets(&self) -> impl Iterator<Item = (&'static str, &Arc<dyn Planner>)> {
         let built_in = TABLE.iter().zip(&self.built_in);
         built_in.flat_map(|((_, targets, _), it)| targets.iter().map(move |target| (*target, it)))
     }

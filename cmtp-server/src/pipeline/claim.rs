@@ -10,9 +10,13 @@ use crate::clock;
 use crate::pipeline::Pipeline;
 use crate::pipeline::admit::{self, Admission};
 use crate::pipeline::admitted::Admitted;
-use crate::pipeline::exchange::{Exchange, RETRY_AFTER, unrecorded};
+use crate::pipeline::credentials::Credentials;
+use crate::pipeline::exchange::{RETRY_AFTER, unrecorded};
+use crate::pipeline::live::LiveConfig;
+use crate::pipeline::response::ResponseBuilder;
 use crate::refusal::Refusal;
 use crate::services::order::unreadable;
+use crate::services::plan::Role;
 use crate::storage::journal::JournalError;
 use crate::storage::writes::{Claim, Claimed};
 
@@ -25,7 +29,16 @@ pub(crate) enum IdClaim {
     Rejected(Refusal),
 }
 
-impl Exchange<'_, '_> {
+/// The lookup of one request's message id.
+pub(super) struct IdClaims<'a> {
+    pub(super) pipeline: &'a Pipeline,
+    pub(super) live: &'a LiveConfig,
+    pub(super) credentials: &'a Credentials,
+    pub(super) response: &'a ResponseBuilder<'a>,
+    pub(super) is_first_attempt: bool,
+}
+
+impl IdClaims<'_> {
     /// Claims the message id if the request is an admitted write.
     pub(super) async fn claim_id(&self, admission: &Admission) -> IdClaim {
         let admitted = match &admission.outcome {
@@ -39,7 +52,7 @@ impl Exchange<'_, '_> {
             return IdClaim::NoWrite;
         }
         let route = self.live.routes.find(target);
-        let is_repeatable = route.is_some_and(|route| route.service.is_repeatable());
+        let is_repeatable = route.is_some_and(|route| route.has_role(Role::Repeatable));
         // [LOG-19] A write that is safe to repeat, such as a revocation, need not wait.
         let check_lost = || if is_repeatable { Ok(()) } else { self.check_lost() };
         if is_repeatable && let Err(refusal) = self.check_reserve(*caller) {

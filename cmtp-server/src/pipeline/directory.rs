@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Fqmn, Pattern};
-use cmtp_spec::{FieldIndex, Status, limits};
+use cmtp_spec::{FieldIndex, Status, Step, limits};
 use serde::Serialize;
 use serde_json::json;
 
 use crate::config::spelled;
-use crate::pipeline::admitted::Admitted;
-use crate::pipeline::exchange::Exchange;
+use crate::pipeline::authorize::Targets;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::live::LiveConfig;
+use crate::pipeline::response::ResponseBuilder;
 use crate::refusal::Refusal;
 use crate::services::iam::Iam;
 use crate::services::iam::peers::Peer;
@@ -50,31 +50,32 @@ struct Candidate<'a> {
     resolves_to: Option<&'a Fqmn>,
 }
 
-impl Exchange<'_, '_> {
-    /// Responds with the list of targets that the caller may call.
-    pub(super) async fn list_callables(&mut self, admitted: &Admitted) -> Result<(), Fault> {
-        let (live, iam, token) = (self.live, &self.pipeline.iam, &admitted.token);
-        let found = permitted(live, iam, token, candidates(live, iam, token));
-        let mut list = json!({ "targets": describe(&found) });
-        let is_open =
-            |peer: &Arc<Peer>| peer.is_open_to(&admitted.caller, &admitted.policy_caller.subject);
-        let describe = |peer: Arc<Peer>| json!({ "name": peer.settings.name, "did": peer.settings.did.to_string() });
-        let peers: Vec<_> = iam.peers.all().into_iter().filter(is_open).map(describe).collect();
-        if !peers.is_empty() {
-            list["peers"] = json!(peers);
-        }
-        // [SES-22] If the arguments are `["http"]`, a node MUST add the member `routes`.
-        let args = arguments(self.response.origin.text(FieldIndex::ARGS)).unwrap_or_default();
-        if args == ["http"] {
-            let routes = gateway_routes(&found, |target| admitted.policy_caller.is_door(target));
-            if routes.iter().any(|route| route.door) {
-                self.credentials.mark_door(admitted.caller, iam);
-            }
-            list["routes"] = json!(routes);
-        }
-        self.response.append_reply(Reply::ok("application/json", list.to_string())).await?;
-        self.response.finish_read().await
+/// Responds with the list of targets that the caller may call.
+pub(super) async fn list_callables(
+    &Targets { live, iam, credentials, admitted, .. }: &Targets<'_>,
+    response: &mut ResponseBuilder<'_>,
+) -> Result<(), Fault> {
+    let token = &admitted.token;
+    let found = permitted(live, iam, token, candidates(live, iam, token));
+    let mut list = json!({ "targets": describe(&found) });
+    let is_open =
+        |peer: &Arc<Peer>| peer.is_open_to(&admitted.caller, &admitted.policy_caller.subject);
+    let describe = |peer: Arc<Peer>| json!({ "name": peer.settings.name, "did": peer.settings.did.to_string() });
+    let peers: Vec<_> = iam.peers.all().into_iter().filter(is_open).map(describe).collect();
+    if !peers.is_empty() {
+        list["peers"] = json!(peers);
     }
+    // [SES-22] If the arguments are `["http"]`, a node MUST add the member `routes`.
+    let args = arguments(response.origin.text(FieldIndex::ARGS)).unwrap_or_default();
+    if args == ["http"] {
+        let routes = gateway_routes(&found, |target| admitted.policy_caller.is_door(target));
+        if routes.iter().any(|route| route.door) {
+            credentials.mark_door(admitted.caller, iam);
+        }
+        list["routes"] = json!(routes);
+    }
+    response.append_reply(Step::SERVE, Reply::ok("application/json", list.to_string())).await?;
+    response.finish_read().await
 }
 
 fn describe(found: &[(Candidate<'_>, &Route)]) -> Vec<Callable> {
@@ -219,14 +220,6 @@ pub(crate) fn missing(live: &LiveConfig, target: &Fqmn) -> Option<Refusal> {
 pub(crate) fn no_route(target: &Fqmn) -> Refusal {
     let detail = format!("this node has no route for {}", target.target());
     Refusal::new(Status::NOT_FOUND, detail)
-}
-
-/// Whether `target` is routed to State and starts with a word instead of a `0x…` address.
-///
-/// Such a target may be a misspelled service.
-pub(crate) fn is_named_state_key(live: &LiveConfig, target: &Fqmn) -> bool {
-    let is_of_state = live.routes.find(target).is_some_and(|it| it.service.is_state());
-    is_of_state && !target.target().split(':').nth(1).is_some_and(|it| it.starts_with("0x"))
 }
 
 /// Appends the most similar target that the caller may call to an error's detail.

@@ -1,134 +1,158 @@
-//! Dispatches a request to its service and forwards the reply.
-//!
-//! See `cmtp-spec/spec/07-processes.md` and `11-nats.md`.
+//! The plan, dispatch and run steps: `cmtp-spec/spec/07-processes.md`.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use cmtp_codec::{DecodeErrorKind, Fqmn};
-use cmtp_spec::{
-    BusAuth, EntryFlags, EntryType, FieldIndex, JournalMode, Opcode, Status, Step, binding,
-};
+use cmtp_base::text::format_duration;
+use cmtp_policy::User;
+use cmtp_spec::Status;
 use tokio::time::Instant;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::clock::in_time;
 use crate::pipeline::admit;
-use crate::pipeline::admitted::Admitted;
-use crate::pipeline::assemble::ContractInvocation;
-use crate::pipeline::directory::{is_named_state_key, with_suggestion};
+use crate::pipeline::authorize::Targets;
+use crate::pipeline::directory::{no_route, with_suggestion};
+use crate::pipeline::door_user::read_user;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
-use crate::pipeline::outlet::Outlet;
-use crate::pipeline::resolve::Targets;
-use crate::pipeline::stream::{Stream, StreamedWrite, is_open_ended};
-use crate::refusal::{Refusal, deadline_exceeded, mark_dispatched};
-use crate::services::assembly::Invocation;
-use crate::services::events::implied::Implied;
-use crate::services::handler::Handler;
+use crate::pipeline::stops::StopSignal;
+use crate::pipeline::stream::is_open_ended;
+use crate::refusal::{Refusal, deadline_exceeded};
+use crate::services::plan::{Context, Handling, OnStop, Outcome, Plan, Request, Role, Work};
 use crate::services::routes::Route;
-use crate::services::service::{Call, Reply};
+use crate::services::service::{Call, Dispatched};
 use crate::storage::writes::Claimed;
 
+/// An authorized request on its way to the service.
+pub(super) struct Job<'a> {
+    pub(super) route: &'a Route,
+    pub(super) handling: Handling,
+    /// The time of the dispatch, in microseconds since 1970.
+    pub(super) time: u64,
+    time_left: Duration,
+    /// The request's layers, for a layered service.
+    layers: Option<Box<Dispatched>>,
+    stop: Option<StopSignal<'a>>,
+    /// Makes a stopping node wait for this request.
+    in_flight: Option<TaskTrackerToken>,
+}
+
 impl<'a> Exchange<'a, '_> {
-    /// Calls the service of `route` and responds with its reply.
-    pub(super) async fn serve(
+    /// Finds the route, and asks its service for a plan. Adds a door's user to `targets`.
+    pub(super) fn plan(
         &mut self,
-        targets: Targets<'_>,
-        route: &Route,
-        mut claimed: Option<Claimed>,
-    ) -> Result<(), Fault> {
-        let admitted = targets.admitted;
-        if let Handler::Http(http) = &route.service {
-            return Box::pin(self.proxy(targets, route, http, claimed)).await;
-        }
+        targets: &mut Targets<'_>,
+    ) -> Result<(&'a Route, Plan<'a>), Refusal> {
+        let (live, origin, admitted) = (self.live, self.response.origin, targets.admitted);
         let target = targets.last();
-        let subject = match route.subject(target, self.response.origin) {
-            Ok(subject) => subject.unwrap_or_default(),
-            Err(refusal) => return self.reject_undispatched(admitted, refusal).await,
-        };
-        let now = self.response.now();
-        // [NAT-6] A deadline is the earlier of the route's time and the origin's `not-after`.
-        let time_left = match admit::time_left(self.response.origin, now) {
-            Ok(left) => route.timeout.min(left),
-            Err(refusal) => return self.reject_undispatched(admitted, refusal).await,
-        };
-        let is_dispatched = route.service.bus_auth() != BusAuth::LOCAL;
-        if is_dispatched {
-            self.response.append_dispatch(&subject, now, time_left, route.service.bus_auth())?;
+        let missing =
+            || with_suggestion(no_route(target), live, targets.iam, &admitted.token, target);
+        let route = live.routes.find_for(target, origin).ok_or_else(missing)?;
+        route.check_usable(admitted.token.peer().is_some())?;
+        live.routes.check_write(route, target, origin, |other| targets.permits(other))?;
+        targets.user = read_user(admitted, &targets.resolved, route.service.role(), origin)?;
+        if admitted.is_door {
+            self.credentials.mark_door(admitted.caller, targets.iam);
         }
-        let dispatched = route.service.is_layered().then(|| Box::new(self.response.dispatched()));
-        if is_dispatched {
-            self.record_intent(claimed.as_mut()).await?;
-        }
-        let call =
-            Call { dispatched: dispatched.as_deref(), ..self.call(targets, &subject, time_left) };
-        if route.service.only_waits(&call)
-            && let Err(refusal) = self.response.outlet.start_waiting(self.share)
-        {
-            self.response.reject(self.response.work, &refusal)?;
-            return self.response.finish_read().await;
-        }
-        let implied = match implied_target(admitted, &route.service, &call) {
-            Ok(implied) => implied,
-            Err(refusal) => {
-                return Box::pin(self.forward_reply(targets, route, claimed, Err(refusal))).await;
-            }
-        };
-        let targets = Targets { implied: implied.as_ref(), ..targets };
-        if target.is_write()
-            && let Some(command) = route.service.command(&call, &self.live.names)
-            && let Some(claimed) = claimed.take()
-        {
-            let caller_rights = self.caller_rights(targets);
-            return Box::pin(self.write_in_order(
-                admitted,
-                caller_rights,
-                command,
-                claimed,
-                time_left,
-            ))
-            .await;
-        }
-        if let Handler::Assembly(assembly) = &route.service {
-            let request = Invocation::read(&call, self.caller_rights(targets), now).map(Arc::new);
-            let invocation = ContractInvocation { assembly, request, time_left };
-            return Box::pin(self.assemble(targets, route, claimed, invocation)).await;
-        }
-        let caller_rights =
-            route.service.needs_standing(&call).then(|| self.caller_rights(targets));
-        let calling = route.service.call(&call, caller_rights.as_ref(), &mut self.share.response);
-        let reply = await_reply(&self.response.outlet, &call, calling).await?;
-        let reply = reply.map_err(|refusal| {
-            let is_missing = refusal.status == Status::NOT_FOUND;
-            if is_missing && is_named_state_key(self.live, target) {
-                return with_suggestion(
-                    refusal,
-                    self.live,
-                    &self.pipeline.iam,
-                    &admitted.token,
-                    target,
-                );
-            }
-            refusal
-        });
-        self.forward_reply(targets, route, claimed, reply).await
+        self.response.set_journal_mode(route.journal);
+        let plan = route.service.plan(&Request {
+            call: &self.call(targets, route.timeout),
+            secrets: self.secrets,
+            door_user: targets.user.as_deref().map(User::id),
+            login_user: admitted.policy_caller.user(),
+            address: self.credentials.peer.is_none().then_some(self.credentials.address),
+            names: &live.names,
+        })?;
+        Ok((route, plan))
     }
 
-    /// [JRN-2] A node MUST NOT dispatch a write before its intent is journalled.
-    pub(super) async fn record_intent(&mut self, write: Option<&mut Claimed>) -> Result<(), Fault> {
-        if let Some(claimed) = write {
-            claimed.dispatched(vec![Box::pin(self.response.record_intent()).await?]);
+    /// Sets the deadline, and starts to watch for what may end the work early.
+    pub(super) fn job(&mut self, route: &'a Route, handling: Handling) -> Result<Job<'a>, Refusal> {
+        let time = self.response.now();
+        // [NAT-6] A deadline is the earlier of the route's time and the origin's `not-after`.
+        let time_left = route.timeout.min(admit::time_left(self.response.origin, time)?);
+        let time_left = time_left.min(handling.time_max.unwrap_or(time_left));
+        let stop = (handling.on_stop == OnStop::Cancel).then(|| self.response.outlet.stop_signal());
+        let is_awaited = matches!(handling.on_stop, OnStop::Finish | OnStop::Cancel);
+        let in_flight = is_awaited.then(|| self.pipeline.traffic.http_call()).flatten();
+        Ok(Job { route, handling, time, time_left, layers: None, stop, in_flight })
+    }
+
+    /// Appends the dispatch layer if the service is outside the node, and journals a write's intent.
+    pub(super) async fn dispatch(
+        &mut self,
+        targets: &Targets<'_>,
+        job: &mut Job<'_>,
+        write: Option<&mut Claimed>,
+    ) -> Result<(), Fault> {
+        self.response.keep_bodies(job.handling.bodies);
+        let Some((subject, bus_auth)) = &job.handling.dispatch else { return Ok(()) };
+        let user_policies = targets.user_policies();
+        self.response.append_dispatch(
+            subject,
+            job.time,
+            job.time_left,
+            *bus_auth,
+            user_policies,
+        )?;
+        job.layers =
+            job.route.has_role(Role::Layered).then(|| Box::new(self.response.dispatched()));
+        match write {
+            // [JRN-2] A node MUST NOT dispatch a write before its intent is journalled.
+            Some(claimed) => Box::pin(self.response.record_intent(claimed)).await,
+            None => Ok(()),
         }
-        Ok(())
+    }
+
+    /// Runs the work until it has an outcome, or until the deadline.
+    pub(super) async fn run(
+        &mut self,
+        targets: &Targets<'_>,
+        job: &mut Job<'_>,
+        work: Result<Box<dyn Work + '_>, Refusal>,
+    ) -> Result<Outcome, Fault> {
+        let (outlet, traffic) = (&self.response.outlet, &self.pipeline.traffic);
+        let waiting =
+            if job.handling.only_waits { outlet.start_waiting(self.share) } else { Ok(()) };
+        let work = match waiting.and_then(|()| targets.authorize_implied()).and(work) {
+            Ok(work) => work,
+            Err(refusal) => return Ok(Err(refusal).into()),
+        };
+        let call = &Call {
+            subject: job.handling.dispatch.as_ref().map_or("", |(subject, _)| subject),
+            dispatched: job.layers.as_deref(),
+            ..self.call(targets, job.time_left)
+        };
+        let running = work.run(Context {
+            call,
+            budget: &mut self.share.response,
+            rights: &|| targets.rights(),
+            order: &self.pipeline.order,
+            time: job.time,
+        });
+        let (stop, on_stop) = (job.stop.take(), job.handling.on_stop);
+        let result = tokio::select! {
+            // An in-process service usually replies at once.
+            biased;
+            result = in_time(|| Instant::now() + call.time_left, running) => result,
+            // The caller has left. [JRN-2] That cancels a read, but a write keeps its outcome,
+            // because the sender of a reset may ask for it again.
+            () = async { outlet.stopped().await }, if !call.target.is_write() => return Err(Fault::Gone),
+            Some(()) = async { stop?.received().await; Some(()) } => return Ok(Err(cancelled()).into()),
+            () = traffic.ending_long_reads(), if on_stop == OnStop::Repeat => return Err(Fault::Interrupted),
+        };
+        // [NAT-5] No reply by the deadline is 504.
+        let Outcome { reply, extras } =
+            result.unwrap_or_else(|_elapsed| Ok(Err(deadline_exceeded()).into()))?;
+        if on_stop != OnStop::Drain {
+            job.in_flight = job.in_flight.take().or_else(|| traffic.http_call());
+            job.in_flight.take_if(|_| reply.as_ref().is_ok_and(is_open_ended));
+        }
+        Ok(Outcome { reply: reply.map_err(|refusal| job.explain(refusal, targets)), extras })
     }
 
     /// Returns the request as a service sees it.
-    pub(super) fn call<'c>(
-        &self,
-        targets: Targets<'c>,
-        subject: &'c str,
-        time_left: Duration,
-    ) -> Call<'c>
+    fn call<'c>(&self, targets: &'c Targets<'_>, time_left: Duration) -> Call<'c>
     where
         'a: 'c,
     {
@@ -138,145 +162,49 @@ impl<'a> Exchange<'a, '_> {
             target: targets.last(),
             origin: self.response.origin,
             origin_hash: self.response.origin_hash(),
-            subject,
+            subject: "",
             time_left,
             dispatched: None,
         }
     }
+}
 
-    /// Sends the service's reply to the caller.
-    pub(super) async fn forward_reply(
-        &mut self,
-        targets: Targets<'_>,
-        route: &Route,
-        claimed: Option<Claimed>,
-        mut reply: Result<Reply, Refusal>,
-    ) -> Result<(), Fault> {
-        let is_http = matches!(route.service, Handler::Http(_));
-        if matches!(&reply, Ok(Reply { segments: Some(_), .. })) {
-            reply = match (claimed.is_some(), is_http) {
-                (false, _) => self.response.outlet.start_waiting(self.share).and(reply),
-                (true, true) => {
-                    // The write has happened, so without a waiting slot it keeps the one it has.
-                    let _in_flight = self.response.outlet.start_waiting(self.share);
-                    reply
-                }
-                (true, false) => {
-                    let detail = "the service's answer to a write can't be a stream";
-                    Err(Refusal::new(Status::BAD_SERVICE_ANSWER, detail))
-                }
+impl Job<'_> {
+    /// Adds the likely cause to a missed deadline, and a similar target to a missing key.
+    fn explain(&self, mut refusal: Refusal, targets: &Targets<'_>) -> Refusal {
+        let target = targets.last();
+        // A key that starts with a word instead of a `0x…` address may be a misspelled service.
+        let is_word = || !target.target().split(':').nth(1).is_some_and(|it| it.starts_with("0x"));
+        let is_of_state =
+            || targets.live.routes.find(target).is_some_and(|it| it.has_role(Role::State));
+        if refusal.status == Status::NOT_FOUND && !target.is_write() && is_word() && is_of_state() {
+            return with_suggestion(
+                refusal,
+                targets.live,
+                targets.iam,
+                &targets.admitted.token,
+                target,
+            );
+        }
+        if refusal != deadline_exceeded() {
+            return refusal;
+        }
+        if let Some(detail) = self.handling.if_late {
+            refusal.detail = detail.to_owned();
+        } else if self.handling.dispatch.is_some() {
+            let limit = format_duration(self.route.timeout);
+            refusal.detail += &match self.time_left < self.route.timeout {
+                true => format!(": the caller's own deadline passed; the route allows {limit}"),
+                false => format!(": the route's timeout-ms allows {limit}"),
             };
         }
-        let is_open_ended = reply.as_ref().is_ok_and(is_open_ended);
-        if let Ok(Reply { segments, .. }) = &mut reply
-            && let Some(segments) = segments.take()
-        {
-            let seals_head = is_http
-                || targets.last().opcode() == Opcode::E
-                || matches!(route.service, Handler::Channels(_));
-            // The dispatch layer is the latest one, and `write-stream-max` counts from it.
-            let write = claimed.map(|claimed| StreamedWrite::new(claimed, self.response.time()));
-            if let Ok(reply) = reply {
-                self.response.append_reply(reply).await?;
-            }
-            let (caller_rights, budget) = (self.caller_rights(targets), &mut self.share.response);
-            let stream = Stream { caller_rights, segments, seals_head, is_open_ended, budget };
-            return Box::pin(stream.send(&mut self.response, &self.pipeline.traffic, write)).await;
-        }
-        if let Some(body) = reply.as_ref().ok().and_then(Reply::data) {
-            // [LIM-10] Responses hold at most `answer-memory-max` bytes.
-            self.share.response.reserve(body.len()).await;
-        }
-        let Some(claimed) = claimed else {
-            // [NKY-15] The operator's status MUST NOT wait for the journal. Rejections are
-            // journalled.
-            // [LOG-27] Nor does a checkpoint, if the caller asks for no entry.
-            let origin = self.response.origin;
-            let is_probe = || {
-                origin.octet(FieldIndex::JOURNAL) == Some(JournalMode::NONE.0)
-                    && origin.text(FieldIndex::TARGET) == Some(binding::LOG_CHECKPOINT)
-            };
-            let skips_journal = (route.service.is_for_operator() || is_probe()) && reply.is_ok();
-            match reply {
-                Ok(reply) => match self.response.append_reply(reply).await {
-                    // [NAT-5] An unusable reply is 502.
-                    Err(Fault::Malformed(kind)) => {
-                        self.response.reject(self.response.work, &unusable(kind))?;
-                    }
-                    appended => appended?,
-                },
-                Err(refusal) => self.response.reject(self.response.work, &refusal)?,
-            }
-            return match skips_journal {
-                true => self.response.finish_unrecorded(EntryType::EXCHANGE, EntryFlags(0)).await,
-                false => self.response.finish_read().await,
-            };
-        };
-        if reply.is_ok() && route.service.is_repeatable() {
-            self.response.mark_urgent();
-        }
-        let is_dispatched = route.service.bus_auth() != BusAuth::LOCAL;
-        Box::pin(self.finish_write(claimed, reply, is_dispatched)).await
-    }
-
-    /// Rejects a request without dispatching it.
-    pub(super) async fn reject_undispatched(
-        &mut self,
-        admitted: &Admitted,
-        refusal: Refusal,
-    ) -> Result<(), Fault> {
-        if admitted.target.is_write() {
-            // [PRC-6] The write was not dispatched, so it certainly had no effect.
-            let layer = self.response.layer(Step::DISPATCH)?;
-            self.response.append(&mark_dispatched(layer, &refusal.without_effect()))?;
-            self.response.finish(EntryType::REFUSAL, EntryFlags::NO_EFFECT).await?;
-            return self.response.flush().await;
-        }
-        self.response.reject(Step::DISPATCH, &refusal)?;
-        self.response.finish_rejected(true).await
+        refusal
     }
 }
 
-/// Waits for a service's reply until the deadline. A read is cancelled if its caller leaves.
-pub(super) async fn await_reply(
-    outlet: &Outlet<'_>,
-    call: &Call<'_>,
-    calling: impl Future<Output = Result<Reply, Refusal>>,
-) -> Result<Result<Reply, Refusal>, Fault> {
-    let calling = in_time(|| Instant::now() + call.time_left, calling);
-    let reply = if call.target.is_write() {
-        // [JRN-2] A reset afterwards does not remove the outcome.
-        calling.await
-    } else {
-        tokio::select! {
-            // An in-process service usually replies at once.
-            biased;
-            reply = calling => reply,
-            // The caller has left. Dropping the call cancels it.
-            () = async { outlet.stopped().await } => return Err(Fault::Gone),
-        }
-    };
-    // [NAT-5] No reply by the deadline is 504.
-    let reply = reply.unwrap_or_else(|_elapsed| Err(deadline_exceeded()));
-    Ok(reply.and_then(|reply| reply.fault().map_or(Ok(reply), Err)))
+fn cancelled() -> Refusal {
+    Refusal::new(CLIENT_CLOSED_REQUEST, "the client left before the service responded")
 }
 
-/// Authorizes the second target that a request needs, if it has one.
-fn implied_target(
-    admitted: &Admitted,
-    service: &Handler,
-    call: &Call<'_>,
-) -> Result<Option<Fqmn>, Refusal> {
-    let Some(Implied { target, purpose }) = service.implied_target(call)? else { return Ok(None) };
-    admitted.access().check(&target).map_err(|refusal| Refusal {
-        detail: format!("{purpose} also needs access to {}: {}", target.target(), refusal.detail),
-        ..refusal
-    })?;
-    Ok(Some(target))
-}
-
-/// [NAT-5] Returns the error that replaces an unusable reply.
-pub(super) fn unusable(kind: DecodeErrorKind) -> Refusal {
-    let detail = format!("the service's answer can't be a layer: {kind}");
-    Refusal::new(Status::BAD_SERVICE_ANSWER, detail)
-}
+/// The status that nginx logs, and that gRPC's `CANCELLED` maps to.
+const CLIENT_CLOSED_REQUEST: Status = Status(499);

@@ -9,13 +9,13 @@ use cmtp_spec::{LayerFlags, Status};
 
 use crate::pipeline::admitted::Admitted;
 use crate::refusal::Refusal;
-use crate::services::handler::Handler;
+use crate::services::plan::Role;
 
 /// [DOR-4] Returns the request's user. A door MUST name one, and no other caller may.
 pub(super) fn read_user(
     admitted: &Admitted,
     resolved: &[Fqmn],
-    service: &Handler,
+    role: Role,
     origin: &Layer,
 ) -> Result<Option<Arc<User>>, Refusal> {
     let forbidden = |detail: &str| Err(Refusal::new(Status::FORBIDDEN, detail));
@@ -31,7 +31,7 @@ pub(super) fn read_user(
             ),
         };
     }
-    if !matches!(service, Handler::Http(http) if http.is_api()) {
+    if role != Role::Api {
         return forbidden("a door may call only an API route, and this target has another route");
     }
     let bad = |detail: String| Refusal::new(Status::BAD_REQUEST, detail);

@@ -5,23 +5,24 @@ use std::time::Instant;
 use cmtp_base::entropy;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::mesh::ForwardedTarget;
-use cmtp_codec::{Field, Fqmn, Layer};
-use cmtp_spec::{EntryFlags, EntryType, FieldIndex, Status, binding};
+use cmtp_codec::{Field, Layer};
+use cmtp_spec::{EntryFlags, EntryType, FieldIndex, Status, Step, binding};
 use uuid::Uuid;
 
+use crate::pipeline::Pipeline;
 use crate::pipeline::admit::Admission;
+use crate::pipeline::authorize::Targets;
 use crate::pipeline::budget::RequestBudget;
-use crate::pipeline::claim::{IdClaim, erased};
+use crate::pipeline::claim::{IdClaim, IdClaims, erased};
 use crate::pipeline::credentials::Credentials;
-use crate::pipeline::directory::{no_route, with_suggestion};
-use crate::pipeline::door_user::read_user;
+use crate::pipeline::directory::list_callables;
 use crate::pipeline::fault::Fault;
+use crate::pipeline::forward::forward;
 use crate::pipeline::live::LiveConfig;
-use crate::pipeline::resolve::Targets;
+use crate::pipeline::resolve::resolve;
 use crate::pipeline::response::ResponseBuilder;
-use crate::pipeline::{Pipeline, served};
 use crate::refusal::Refusal;
-use crate::services::routes::misrouted::check_misrouted;
+use crate::services::plan::Needs;
 use crate::storage::journal::JournalError;
 use crate::storage::writes::Claimed;
 
@@ -41,6 +42,64 @@ pub(crate) struct Exchange<'a, 'n> {
 }
 
 impl Exchange<'_, '_> {
+    /// Takes a request through its steps, up to the first rejection.
+    async fn steps(
+        &mut self,
+        admission: &Admission,
+        mut claimed: Option<Claimed>,
+    ) -> Result<(), Fault> {
+        let (live, iam, credentials) = (self.live, &self.pipeline.iam, self.credentials);
+
+        // Admit. The decision was made on the request's head.
+        let admit = self.append_admit(admission)?;
+        let Ok(admitted) = &admission.outcome else {
+            return self.response.finish_rejected(admission.token_accepted).await;
+        };
+        let mut targets = Targets {
+            iam,
+            live,
+            credentials,
+            admitted,
+            resolved: Vec::new(),
+            user: None,
+            needs: Needs::default(),
+        };
+        if ForwardedTarget::is_opcode(admitted.target.opcode()) {
+            return Box::pin(forward(self, targets, &admit, claimed)).await;
+        }
+        drop(admit);
+
+        // Resolve.
+        let (resolved, refusal) = resolve(live, iam, admitted);
+        resolved.iter().try_for_each(|target| self.response.append_resolved(target))?;
+        if let Some(refusal) = refusal {
+            self.response.reject(Step::RESOLVE, &refusal)?;
+            return self.response.finish_rejected(true).await;
+        }
+        targets.resolved = resolved;
+        if targets.last().target() == binding::SESSION_TARGETS {
+            return Box::pin(list_callables(&targets, &mut self.response)).await;
+        }
+
+        // Plan and authorize.
+        let planned = self.plan(&mut targets).and_then(|(route, plan)| {
+            targets.needs = plan.needs;
+            targets.authorize(route)?;
+            Ok((self.job(route, plan.handling)?, plan.work))
+        });
+        let (mut job, work) = match planned {
+            Ok(planned) => planned,
+            Err(refusal) => {
+                return Box::pin(self.reject_undispatched(&targets, refusal, claimed)).await;
+            }
+        };
+
+        // Dispatch, run and seal.
+        self.dispatch(&targets, &mut job, claimed.as_mut()).await?;
+        let outcome = self.run(&targets, &mut job, work).await?;
+        self.seal(&targets, &job, outcome, claimed).await
+    }
+
     /// Processes a request after admission. If `unrecorded` is set, rejects it without journalling.
     pub(super) async fn respond(
         &mut self,
@@ -52,7 +111,7 @@ impl Exchange<'_, '_> {
             self.report(admission);
             return result;
         }
-        let claimed = match self.claim_id(admission).await {
+        let claimed = match self.claims().claim_id(admission).await {
             IdClaim::Claimed(claimed) => Some(claimed),
             IdClaim::NoWrite => None,
             IdClaim::Recorded(pieces)
@@ -81,7 +140,7 @@ impl Exchange<'_, '_> {
         admission: &mut Admission,
         claimed: Option<Claimed>,
     ) -> Result<(), Fault> {
-        let result = match self.run(admission, claimed).await {
+        let result = match self.steps(admission, claimed).await {
             Err(Fault::Journal(
                 error @ (JournalError::Full | JournalError::NoDescriptor | JournalError::GivenUp),
             )) => Box::pin(self.reject_on_journal_error(admission, error)).await,
@@ -89,6 +148,12 @@ impl Exchange<'_, '_> {
         };
         self.report(admission);
         result
+    }
+
+    /// Returns the lookup of this request's message id.
+    pub(super) const fn claims(&self) -> IdClaims<'_> {
+        let Self { pipeline, live, credentials, is_first_attempt, .. } = *self;
+        IdClaims { pipeline, live, credentials, is_first_attempt, response: &self.response }
     }
 
     /// Updates the metrics and the access log. Arguments, fields and bodies may be secret and are
@@ -113,60 +178,6 @@ impl Exchange<'_, '_> {
             traceparent = trace_parent(self.response.origin),
             "answered"
         );
-    }
-
-    /// Runs the request's steps up to the first rejection, and seals the response.
-    async fn run(&mut self, admission: &Admission, claimed: Option<Claimed>) -> Result<(), Fault> {
-        let admit = self.append_admit(admission)?;
-        let Ok(admitted) = &admission.outcome else {
-            return self.response.finish_rejected(admission.token_accepted).await;
-        };
-        if ForwardedTarget::is_opcode(admitted.target.opcode()) {
-            return Box::pin(self.forward(admitted, &admit, claimed)).await;
-        }
-        drop(admit);
-        let Some(targets) = self.resolve(admitted)? else {
-            return self.response.finish_rejected(true).await;
-        };
-        let target = targets.last().unwrap_or(&admitted.target);
-        if target.target() == binding::SESSION_TARGETS {
-            return Box::pin(self.list_callables(admitted)).await;
-        }
-        let Some(route) = self.live.routes.find_for(target, self.response.origin) else {
-            let iam = &self.pipeline.iam;
-            let refusal =
-                with_suggestion(no_route(target), self.live, iam, &admitted.token, target);
-            return self.reject_undispatched(admitted, refusal).await;
-        };
-        if let Err(refusal) = route.check_open() {
-            return self.reject_undispatched(admitted, refusal).await;
-        }
-        if admitted.token.peer().is_some()
-            && let Err(refusal) = served::check_route(route, self.response.origin)
-        {
-            return self.reject_undispatched(admitted, refusal).await;
-        }
-        let iam = &self.pipeline.iam;
-        let is_permitted = |other: &Fqmn| iam.admits(&admitted.token, std::slice::from_ref(other));
-        if target.is_write()
-            && !route.service.addresses_children(target, self.response.origin)
-            && let Some(refusal) = check_misrouted(&self.live.routes, route, target, is_permitted)
-        {
-            return self.reject_undispatched(admitted, refusal).await;
-        }
-        let user = match read_user(admitted, &targets, &route.service, self.response.origin) {
-            Ok(user) => user,
-            Err(refusal) => return self.reject_undispatched(admitted, refusal).await,
-        };
-        if admitted.is_door {
-            self.credentials.mark_door(admitted.caller, iam);
-        }
-        self.response.set_journal_mode(route.journal);
-        if !target.is_write() && route.service.reads_journal() {
-            self.response.withhold_bodies();
-        }
-        let targets = Targets { user: user.as_ref(), ..Targets::new(admitted, &targets) };
-        self.serve(targets, route, claimed).await
     }
 
     /// [JRN-4] Reports that the journal cannot accept the exchange. The receipt is only a

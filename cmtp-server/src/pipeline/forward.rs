@@ -15,11 +15,11 @@ use cmtp_spec::{
 
 use crate::clock;
 use crate::pipeline::admit;
-use crate::pipeline::admitted::Admitted;
+use crate::pipeline::authorize::Targets;
 use crate::pipeline::exchange::{Exchange, RETRY_AFTER};
 use crate::pipeline::fault::Fault;
-use crate::pipeline::forward::delivery::{Caller, Delivery};
-use crate::pipeline::resolve::Targets;
+use crate::pipeline::forward::delivery::{Caller, Delivery, Forwarder};
+use crate::pipeline::response::ResponseBuilder;
 use crate::refusal::{Refusal, mark_dispatched};
 use crate::services::iam::peers::Peer;
 use crate::storage::writes::Claimed;
@@ -37,120 +37,117 @@ struct Destination {
     vouched: Option<Field>,
 }
 
-impl Exchange<'_, '_> {
-    /// Forwards a request whose admit layer is `admit`, and responds with the peer's layers.
-    pub(super) async fn forward(
-        &mut self,
-        admitted: &Admitted,
-        admit: &Layer,
-        claimed: Option<Claimed>,
-    ) -> Result<(), Fault> {
-        let target = ForwardedTarget::of(self.response.origin).ok_or(Fault::Internal)?;
-        let readings = Readings::at_peer(
-            &target,
-            Some(self.response.origin),
-            methods(&target, self.response.origin),
-        );
-        let targets = Targets { readings: Some(&readings), ..Targets::new(admitted, &[]) };
-        let destination = self.destination(targets, &target).await;
-        // [MSH-7] The forward layer MUST carry `peer`.
-        let named = Field::key(FieldIndex::PEER, target.peer);
-        let mut forward = self.response.layer(Step::FORWARD)?.with_public(named);
-        let Destination { peer, link, vouched } = match destination {
-            Ok(destination) => destination,
-            Err(refusal) => return self.reject_forward(forward, refusal, claimed).await,
-        };
-        if let Some(vouched) = vouched {
-            forward = forward.with_private(entropy::salt()?, vouched);
-        }
-        self.response.append_signed(&mut forward, self.live.keys.layer_key())?;
-        let slot = self.pipeline.links.slot(&target.peer);
-        let delivery = Delivery {
-            request: self.response.dispatched(),
-            layers: [self.response.origin, admit, &forward],
-            inner: target.inner.opcode(),
-            server: target.peer,
-            caller: Some(Caller { admitted, rights: self.caller_rights(targets), peer }),
-        };
-        let Some(mut claimed) = claimed else { return self.deliver_read(&delivery, link).await };
-        let _open = slot.open_write();
-        self.response.set_journal_mode(JournalMode::WAL);
-        // [MSH-21] The three layers MUST be journalled as the write's intent.
-        self.record_intent(Some(&mut claimed)).await?;
-        // From here on, an error must leave the write open instead of rejecting it.
-        self.response.has_sent = true;
-        self.deliver_write(&delivery, Some(link), claimed).await
+/// Forwards a request whose admit layer is `admit`, and responds with the peer's layers.
+pub(super) async fn forward(
+    exchange: &mut Exchange<'_, '_>,
+    mut targets: Targets<'_>,
+    admit: &Layer,
+    claimed: Option<Claimed>,
+) -> Result<(), Fault> {
+    let origin = exchange.response.origin;
+    let target = ForwardedTarget::of(origin).ok_or(Fault::Internal)?;
+    targets.needs.readings =
+        Some(Readings::at_peer(&target, Some(origin), methods(&target, origin)));
+    let destination = destination(exchange, &targets, &target).await;
+    let Exchange { pipeline, live, .. } = *exchange;
+    let response = &mut exchange.response;
+    // [MSH-7] The forward layer MUST carry `peer`.
+    let named = Field::key(FieldIndex::PEER, target.peer);
+    let mut forward = response.layer(Step::FORWARD)?.with_public(named);
+    let Destination { peer, link, vouched } = match destination {
+        Ok(destination) => destination,
+        Err(refusal) => return reject_forward(response, forward, refusal, claimed).await,
+    };
+    if let Some(vouched) = vouched {
+        forward = forward.with_private(entropy::salt()?, vouched);
     }
+    response.append_signed(&mut forward, live.keys.layer_key())?;
+    let slot = pipeline.links.slot(&target.peer);
+    let delivery = Delivery {
+        request: response.dispatched(),
+        layers: [origin, admit, &forward],
+        inner: target.inner.opcode(),
+        server: target.peer,
+        caller: Some(Caller { admitted: targets.admitted, rights: targets.rights(), peer }),
+    };
+    let mut forwarder = Forwarder { pipeline, live, share: exchange.share, response };
+    let Some(mut claimed) = claimed else { return forwarder.deliver_read(&delivery, link).await };
+    let _open = slot.open_write();
+    forwarder.response.set_journal_mode(JournalMode::WAL);
+    // [MSH-21] The three layers MUST be journalled as the write's intent.
+    forwarder.response.record_intent(&mut claimed).await?;
+    // From here on, an error must leave the write open instead of rejecting it.
+    forwarder.response.has_sent = true;
+    forwarder.deliver_write(&delivery, Some(link), claimed).await
+}
 
-    /// Checks that the caller may use the peer, and that the request can be sent to it now.
-    async fn destination(
-        &self,
-        targets: Targets<'_>,
-        target: &ForwardedTarget,
-    ) -> Result<Destination, Refusal> {
-        let admitted = targets.admitted;
-        let (origin, subject) = (self.response.origin, &admitted.policy_caller.subject);
-        // [MSH-6] Only the callers that the peer's settings list may speak in this node's name.
-        let peer = self.pipeline.iam.peers.get(&target.peer);
-        let peer =
-            peer.filter(|peer| peer.is_open_to(&admitted.caller, subject)).ok_or_else(|| {
-                let detail =
-                    format!("{} is not a peer that you may call through this node", target.peer);
-                Refusal::new(Status::FORBIDDEN, detail)
-            })?;
-        if let Some((name, _)) = self.secrets.iter().next() {
-            let detail =
-                format!("a request with secret headers cannot be forwarded; remove {name}");
-            return Err(Refusal::new(Status::BAD_REQUEST, detail));
-        }
-        if admitted.is_door || !matches!(DoorUser::read(origin), Ok(None)) {
-            let detail = "a request with a door's user cannot be forwarded";
-            return Err(Refusal::new(Status::BAD_REQUEST, detail));
-        }
-        // [MSH-28] A forwarder MUST authorize each target that the request reaches at the peer.
-        targets
-            .readings
-            .map_or(Ok(()), |it| admitted.access().check_readings(&admitted.target, it))?;
-        let vouched = vouched_field(&peer.vouched(subject))?;
-
-        // [MSH-8] Without a link or with too many open writes, the forward layer rejects.
-        let name = &peer.settings.name;
-        let unavailable = |detail| Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER);
-        let slot = self.pipeline.links.slot(&target.peer);
-        let wait = admit::time_left(origin, clock::now())?.min(LINK_WAIT);
-        let link = slot.link(self.live.keys.list().number, wait).await;
-        let link = link.filter(|_| !peer.replaced.is_cancelled());
-        let link =
-            link.ok_or_else(|| unavailable(format!("this node has no link to the peer {name}")))?;
-        if target.inner.is_write() && slot.open_writes() >= limits::FORWARDS_MAX {
-            return Err(unavailable(format!("too many writes to the peer {name} are open")));
-        }
-        let body_max = link.settings().body_max;
-        if origin.data().is_some_and(|body| body.len() as u64 > body_max) {
-            let detail = format!("the peer {name} takes bodies of up to {body_max} bytes");
-            return Err(Refusal::new(Status::BODY_TOO_LARGE, detail));
-        }
-        // The caller's rights may have ended during the wait.
-        self.caller_rights(targets).check(clock::now())?;
-        Ok(Destination { peer, link, vouched })
+/// Checks that the caller may use the peer, and that the request can be sent to it now.
+async fn destination(
+    exchange: &Exchange<'_, '_>,
+    targets: &Targets<'_>,
+    target: &ForwardedTarget,
+) -> Result<Destination, Refusal> {
+    let admitted = targets.admitted;
+    let (origin, subject) = (exchange.response.origin, &admitted.policy_caller.subject);
+    // [MSH-6] Only the callers that the peer's settings list may speak in this node's name.
+    let peer = exchange.pipeline.iam.peers.get(&target.peer);
+    let peer = peer.filter(|peer| peer.is_open_to(&admitted.caller, subject)).ok_or_else(|| {
+        let detail = format!("{} is not a peer that you may call through this node", target.peer);
+        Refusal::new(Status::FORBIDDEN, detail)
+    })?;
+    if let Some((name, _)) = exchange.secrets.iter().next() {
+        let detail = format!("a request with secret headers cannot be forwarded; remove {name}");
+        return Err(Refusal::new(Status::BAD_REQUEST, detail));
     }
-
-    /// Rejects a request in its forward layer. Nothing was sent, so a write had no effect.
-    async fn reject_forward(
-        &mut self,
-        forward: Layer,
-        refusal: Refusal,
-        claimed: Option<Claimed>,
-    ) -> Result<(), Fault> {
-        let (layer, flags) = match claimed {
-            Some(_) => (mark_dispatched(forward, &refusal.without_effect()), EntryFlags::NO_EFFECT),
-            None => (refusal.mark(forward), EntryFlags(0)),
-        };
-        drop(claimed);
-        self.response.append(&layer)?;
-        self.response.finish(EntryType::REFUSAL, flags).await?;
-        self.response.flush().await
+    if admitted.is_door || !matches!(DoorUser::read(origin), Ok(None)) {
+        let detail = "a request with a door's user cannot be forwarded";
+        return Err(Refusal::new(Status::BAD_REQUEST, detail));
     }
+    // [MSH-28] A forwarder MUST authorize each target that the request reaches at the peer.
+    targets
+        .needs
+        .readings
+        .as_ref()
+        .map_or(Ok(()), |it| admitted.access().check_readings(&admitted.target, it))?;
+    let vouched = vouched_field(&peer.vouched(subject))?;
+
+    // [MSH-8] Without a link or with too many open writes, the forward layer rejects.
+    let name = &peer.settings.name;
+    let unavailable = |detail| Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER);
+    let slot = exchange.pipeline.links.slot(&target.peer);
+    let wait = admit::time_left(origin, clock::now())?.min(LINK_WAIT);
+    let link = slot.link(exchange.live.keys.list().number, wait).await;
+    let link = link.filter(|_| !peer.replaced.is_cancelled());
+    let link =
+        link.ok_or_else(|| unavailable(format!("this node has no link to the peer {name}")))?;
+    if target.inner.is_write() && slot.open_writes() >= limits::FORWARDS_MAX {
+        return Err(unavailable(format!("too many writes to the peer {name} are open")));
+    }
+    let body_max = link.settings().body_max;
+    if origin.data().is_some_and(|body| body.len() as u64 > body_max) {
+        let detail = format!("the peer {name} takes bodies of up to {body_max} bytes");
+        return Err(Refusal::new(Status::BODY_TOO_LARGE, detail));
+    }
+    // The caller's rights may have ended during the wait.
+    targets.rights().check(clock::now())?;
+    Ok(Destination { peer, link, vouched })
+}
+
+/// Rejects a request in its forward layer. Nothing was sent, so a write had no effect.
+async fn reject_forward(
+    response: &mut ResponseBuilder<'_>,
+    forward: Layer,
+    refusal: Refusal,
+    claimed: Option<Claimed>,
+) -> Result<(), Fault> {
+    let (layer, flags) = match claimed {
+        Some(_) => (mark_dispatched(forward, &refusal.without_effect()), EntryFlags::NO_EFFECT),
+        None => (refusal.mark(forward), EntryFlags(0)),
+    };
+    drop(claimed);
+    response.append(&layer)?;
+    response.finish(EntryType::REFUSAL, flags).await?;
+    response.flush().await
 }
 
 /// Returns the targets of the methods that a request calls, if it is for a contract.

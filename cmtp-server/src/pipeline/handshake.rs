@@ -110,7 +110,7 @@ pub(crate) async fn respond(
         Ok(outcome) if target.has_effect() => commit(exchange, target, outcome).await,
         Ok(outcome) => {
             admit(exchange, Ok(binding::SESSION_PATTERN))?;
-            exchange.response.append_reply(outcome.reply).await?;
+            exchange.response.append_reply(Step::SERVE, outcome.reply).await?;
             // [SES-3] A message without an effect is not journalled.
             exchange.response.finish_rejected(false).await
         }
@@ -178,7 +178,7 @@ async fn commit(
         }
     }
     admit(exchange, Ok(binding::SESSION_PATTERN))?;
-    exchange.response.append_reply(outcome.reply).await?;
+    exchange.response.append_reply(Step::SERVE, outcome.reply).await?;
     exchange.response.append_step(Step::COMMIT)?;
     // [SES-3] Journal in mode `wal` before responding, regardless of the requested mode.
     exchange.response.set_journal_mode(JournalMode::WAL);

@@ -11,10 +11,9 @@ use cmtp_codec::journal::{Hidden, RecordError};
 use cmtp_codec::{
     Chain, Digest, Field, Fqmn, Frame, Layer, Name, PublicKey, Receipt, Seal, SigningKey,
 };
-use cmtp_policy::Decision;
 use cmtp_spec::{
     BusAuth, EntryFlags, EntryType, FieldClass, FieldIndex, JournalMode, LayerFlags, Opcode, Retry,
-    Status, Step, binding,
+    Status, Step,
 };
 
 use crate::clock;
@@ -27,13 +26,14 @@ use crate::pipeline::response::buffer::MessageBuffer;
 use crate::pipeline::signatures::{SignatureCheck, SignatureQueue};
 use crate::refusal::{Refusal, mark_dispatched};
 use crate::services::order::BatchSlot;
+use crate::services::plan::Bodies;
 use crate::services::service::{Dispatched, Reply};
-use crate::services::upstream::http::ReplyExtras;
 use crate::share::offload::Offload;
 use crate::share::pool::Portion;
 use crate::storage::journal::{Draft, JournalError, ReadError, Recorded};
 use crate::storage::ledger::Ledger;
 use crate::storage::quota::Payer;
+use crate::storage::writes::Claimed;
 
 /// A response under construction, and its progress to the journal and to the caller.
 pub(crate) struct ResponseBuilder<'a> {
@@ -46,10 +46,8 @@ pub(crate) struct ResponseBuilder<'a> {
     opcode: Opcode,
     message_id: [u8; 16],
     message: MessageBuffer,
-    /// Its secret headers precede the first layer on the stream, and are never journalled.
-    extras: ReplyExtras,
-    /// The field for the dispatch layer of a shared door's request.
-    user_policies: Option<Field>,
+    /// They precede the first layer on the stream, and are never journalled.
+    secrets: Secrets,
     /// Whether part of the response may have reached the caller, and so cannot be withdrawn.
     pub(crate) has_sent: bool,
     /// The account that journal entries are charged to.
@@ -65,8 +63,6 @@ pub(crate) struct ResponseBuilder<'a> {
     pieces: Vec<u64>,
     /// The slot in a shared commit, for an ordered write that has been decided.
     place: Option<BatchSlot>,
-    /// The step whose layer carries the service's reply.
-    pub(crate) work: Step,
     time: u64,
 }
 
@@ -98,8 +94,7 @@ impl<'a> ResponseBuilder<'a> {
             opcode: Opcode::of_target(origin.text(FieldIndex::TARGET).unwrap_or_default()),
             message_id: origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default(),
             message: MessageBuffer::new(origin),
-            extras: ReplyExtras::default(),
-            user_policies: None,
+            secrets: Secrets::default(),
             has_sent: false,
             payer: &credentials.payer,
             offload: &credentials.account.offload,
@@ -109,7 +104,6 @@ impl<'a> ResponseBuilder<'a> {
             actor: live.keys.layer_key().public(),
             pieces: Vec::new(),
             place: None,
-            work: Step::SERVE,
             time: 0,
             origin,
         }
@@ -209,55 +203,29 @@ impl<'a> ResponseBuilder<'a> {
         }
     }
 
-    /// [STT-9] Journals this response's bodies as hashes only.
-    pub(crate) fn withhold_bodies(&mut self) {
-        self.message.withhold_bodies();
-    }
-
-    /// [HTP-42] Journals only hashes once the bodies from now on exceed `bytes`.
-    pub(crate) const fn withhold_bodies_above(&mut self, bytes: u64) {
-        self.message.allowance = Some(bytes);
-    }
-
-    /// [HTP-13] Sets the secret headers and the trailers of the service's response.
-    pub(crate) fn set_extras(&mut self, extras: ReplyExtras) {
-        self.extras = extras;
-        if self.served.is_some() {
-            // A link carries no SECRETS.
-            self.extras.secrets = Secrets::default();
+    /// Sets what the journal keeps of the bodies from now on.
+    pub(crate) fn keep_bodies(&mut self, bodies: Bodies) {
+        match bodies {
+            Bodies::Whole => {}
+            Bodies::Hashes => self.message.withhold_bodies(),
+            Bodies::HashesAbove(bytes) => self.message.allowance = Some(bytes),
         }
     }
 
-    /// [HTP-26] Returns the last segment of a stream that the service has completed, with its
-    /// trailers.
-    pub(crate) fn last_segment(&mut self) -> Result<Layer, Fault> {
-        let mut layer = self.layer(Step::SEGMENT)?.with_flag(LayerFlags::COMPLETE);
-        let trailers = self.extras.trailers.take().and_then(|mut it| it.try_recv().ok());
-        for field in trailers.into_iter().flatten() {
-            layer = layer.with_private(entropy::salt()?, field);
+    /// Takes the secret headers of an outcome, and the commit slot and time of a decided write.
+    pub(crate) fn set_outcome(&mut self, secrets: Secrets, decided: Option<(BatchSlot, u64)>) {
+        // A link carries no SECRETS.
+        if self.served.is_none() {
+            self.secrets = secrets;
         }
-        Ok(layer)
-    }
-
-    /// [DOR-5] Records the decision on a door's user for the dispatch layer.
-    pub(crate) fn set_user_policies(&mut self, decision: &Decision) {
-        // [POL-8] limits the ids so that they fit in a field.
-        self.user_policies = Field::new(binding::USER_POLICIES, decision.named().join(" ")).ok();
-    }
-
-    /// Returns the time of the latest layer.
-    pub(crate) const fn time(&self) -> u64 {
-        self.time
+        if let Some((place, time)) = decided {
+            (self.place, self.time) = (Some(place), time);
+        }
     }
 
     /// [JRN-20] Lets the response use the disk space that is reserved for urgent entries.
     pub(crate) const fn mark_urgent(&mut self) {
         self.is_urgent = true;
-    }
-
-    /// Sets the commit slot and the decision time of an ordered write.
-    pub(crate) fn set_commit_slot(&mut self, place: BatchSlot, time: u64) {
-        (self.place, self.time) = (Some(place), time);
     }
 
     /// [PRC-7] Returns the time for the next layer, which never decreases within a message.
@@ -271,14 +239,7 @@ impl<'a> ResponseBuilder<'a> {
     }
 
     pub(crate) fn layer(&mut self, step: Step) -> Result<Layer, Fault> {
-        let time = self.now();
-        self.layer_at(step, time)
-    }
-
-    fn layer_at(&mut self, step: Step, time: u64) -> Result<Layer, Fault> {
-        let layer = Layer::new(step, self.actor, time, entropy::salt()?);
-        let user_policies = self.user_policies.take_if(|_| step == Step::DISPATCH);
-        Ok(user_policies.into_iter().fold(layer, Layer::with_public))
+        Ok(Layer::new(step, self.actor, self.now(), entropy::salt()?))
     }
 
     pub(crate) fn append(&mut self, layer: &Layer) -> Result<(), Fault> {
@@ -321,11 +282,14 @@ impl<'a> ResponseBuilder<'a> {
         now: u64,
         time_left: Duration,
         bus_auth: BusAuth,
+        user_policies: Option<Field>,
     ) -> Result<(), Fault> {
         let time_left = u64::try_from(time_left.as_micros()).unwrap_or(u64::MAX);
         let deadline = now.saturating_add(time_left);
-        let layer = self
-            .layer_at(Step::DISPATCH, now)?
+        let layer = Layer::new(Step::DISPATCH, self.actor, now, entropy::salt()?);
+        let layer = user_policies
+            .into_iter()
+            .fold(layer, Layer::with_public)
             .with_public(Field::bytes(FieldIndex::SUBJECT, subject.to_owned()))
             .with_public(Field::number(FieldIndex::DEADLINE, deadline))
             .with_public(Field::digest(FieldIndex::HEAD, self.message.chain.head()))
@@ -341,16 +305,16 @@ impl<'a> ResponseBuilder<'a> {
     }
 
     /// Appends the service's reply. A reply that is not a valid layer leaves the chain unchanged.
-    pub(crate) async fn append_reply(&mut self, reply: Reply) -> Result<(), Fault> {
+    pub(crate) async fn append_reply(&mut self, step: Step, reply: Reply) -> Result<(), Fault> {
         if let Some(served) = reply.served {
             return self.message.append_served(*served);
         }
-        let layer = self.layer_of(reply)?;
+        let layer = self.layer_of(step, reply)?;
         self.append_large(layer).await
     }
 
-    fn layer_of(&mut self, reply: Reply) -> Result<Layer, Fault> {
-        let mut layer = self.layer(self.work)?.with_status(reply.status);
+    fn layer_of(&mut self, step: Step, reply: Reply) -> Result<Layer, Fault> {
+        let mut layer = self.layer(step)?.with_status(reply.status);
         for field in reply.fields {
             layer = match Name::default_class(&field.name) {
                 FieldClass::Public => layer.with_public(field),
@@ -383,7 +347,7 @@ impl<'a> ResponseBuilder<'a> {
 
     /// Discards the layers after the dispatch layer. Returns `false` if no intent was journalled.
     pub(crate) fn rewind_to_dispatch(&mut self) -> bool {
-        self.extras = ReplyExtras::default();
+        self.secrets = Secrets::default();
         self.message.rewind_to_dispatch()
     }
 
@@ -396,12 +360,13 @@ impl<'a> ResponseBuilder<'a> {
         Ok(())
     }
 
-    /// Journals the intent to dispatch the request, and returns the entry's index.
-    pub(crate) async fn record_intent(&mut self) -> Result<u64, Fault> {
+    /// Journals the intent to dispatch a write.
+    pub(crate) async fn record_intent(&mut self, write: &mut Claimed) -> Result<(), Fault> {
         let head = self.message.chain.head();
         self.record(EntryType::INTENT, EntryFlags(0), head, None).await?;
         self.message.intent_recorded();
-        self.pieces.last().copied().ok_or(Fault::Internal)
+        write.dispatched(vec![*self.pieces.last().ok_or(Fault::Internal)?]);
+        Ok(())
     }
 
     /// Journals the layers since the last seal, and sends them with an interim seal.
@@ -524,10 +489,10 @@ impl<'a> ResponseBuilder<'a> {
     /// Sends the buffered frames.
     pub(crate) async fn flush(&mut self) -> Result<(), Fault> {
         self.has_sent = true;
-        if !self.extras.secrets.is_empty() {
+        if !self.secrets.is_empty() {
             // [FRM-22] SECRETS comes first in a response.
             let mut frame = BytesMut::new();
-            Frame::Secrets(std::mem::take(&mut self.extras.secrets)).encode(&mut frame);
+            Frame::Secrets(std::mem::take(&mut self.secrets)).encode(&mut frame);
             self.outlet.write(frame.freeze()).await?;
         }
         // If the caller has stopped reading, the journal still has everything that was attested.

@@ -13,7 +13,6 @@ use crate::pipeline::admit::Admission;
 use crate::pipeline::admitted::Admitted;
 use crate::pipeline::live::LiveConfig;
 use crate::refusal::Refusal;
-use crate::services::handler::Handler;
 use crate::services::iam::Iam;
 use crate::services::iam::access::check_not_removed;
 use crate::storage::lock;
@@ -106,8 +105,7 @@ fn exposed_secret(live: &LiveConfig, admission: &Admission, origin: &Layer) -> O
         Ok(admitted) => live.routes.find(&admitted.target),
         Err(_) => live.routes.find(&Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?),
     };
-    let Handler::Http(http) = &route?.service else { return None };
-    let name = http.exposed_secret(origin)?;
+    let name = route?.exposed_secret(origin)?;
     let detail = format!(
         "the header {name} is secret on this route; send it through a door, which does not store it"
     );

@@ -1,26 +1,136 @@
-//! Journals a write's outcome before the response is sent: `cmtp-spec/spec/07-processes.md`.
+//! The seal step, which journals an outcome and sends it: `cmtp-spec/spec/07-processes.md`.
 
-use cmtp_spec::{EntryFlags, EntryType, Step};
+use cmtp_codec::{DecodeErrorKind, Layer};
+use cmtp_spec::{EntryFlags, EntryType, FieldIndex, JournalMode, Opcode, Status, Step, binding};
 
-use crate::pipeline::dispatch::unusable;
+use crate::pipeline::authorize::Targets;
+use crate::pipeline::dispatch::Job;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
-use crate::refusal::Refusal;
+use crate::pipeline::stream::{Stream, StreamedWrite, is_open_ended};
+use crate::refusal::{Refusal, mark_dispatched};
+use crate::services::plan::{Outcome, Role};
 use crate::services::service::{Effect, Reply};
 use crate::storage::writes::Claimed;
 
 impl Exchange<'_, '_> {
-    /// Appends and journals a write's outcome, then applies its effect.
-    pub(super) async fn finish_write(
+    /// Responds with the outcome of `job`. `claimed` is set for a write.
+    ///
+    /// The batch of a decided write waits until its response is sealed, so nothing here may wait
+    /// for another party then.
+    pub(super) async fn seal(
         &mut self,
+        targets: &Targets<'_>,
+        job: &Job<'_>,
+        Outcome { mut reply, extras }: Outcome,
+        claimed: Option<Claimed>,
+    ) -> Result<(), Fault> {
+        let step = job.handling.step.unwrap_or(Step::SERVE);
+        let is_decided = extras.decided.is_some();
+        self.response.set_outcome(extras.secrets, extras.decided);
+        if matches!(&reply, Ok(Reply { segments: Some(_), .. })) {
+            reply = self.start_stream(job, claimed.is_some()).and(reply);
+        }
+        let is_open_ended = reply.as_ref().is_ok_and(is_open_ended);
+        if let Some(segments) = reply.as_mut().ok().and_then(|reply| reply.segments.take()) {
+            let write = claimed.map(|claimed| StreamedWrite::new(claimed, job.time));
+            if let Ok(reply) = reply {
+                self.response.append_reply(step, reply).await?;
+            }
+            let stream = Stream {
+                caller_rights: targets.rights(),
+                segments,
+                trailers: extras.trailers,
+                seals_head: job.handling.seals_head || targets.last().opcode() == Opcode::E,
+                is_open_ended,
+                budget: &mut self.share.response,
+            };
+            return Box::pin(stream.send(&mut self.response, &self.pipeline.traffic, write)).await;
+        }
+        if let Some(body) = reply.as_ref().ok().and_then(Reply::data).filter(|_| !is_decided) {
+            // [LIM-10] Responses hold at most `answer-memory-max` bytes.
+            self.share.response.reserve(body.len()).await;
+        }
+        match claimed {
+            Some(claimed) => Box::pin(self.finish_write(job, step, claimed, reply)).await,
+            None => self.finish_read(job, step, reply).await,
+        }
+    }
+
+    /// Rejects a request in its dispatch layer.
+    pub(super) async fn reject_undispatched(
+        &mut self,
+        targets: &Targets<'_>,
+        refusal: Refusal,
+        claimed: Option<Claimed>,
+    ) -> Result<(), Fault> {
+        // [IDM-5] A rejected request MUST NOT claim an id.
+        drop(claimed);
+        let layer = self.response.layer(Step::DISPATCH)?;
+        let layer = targets.user_policies().into_iter().fold(layer, Layer::with_public);
+        let (layer, flags) = match targets.admitted.target.is_write() {
+            // [PRC-6] The write was not dispatched, so it certainly had no effect.
+            true => (mark_dispatched(layer, &refusal.without_effect()), EntryFlags::NO_EFFECT),
+            false => (refusal.mark(layer), EntryFlags(0)),
+        };
+        self.response.append(&layer)?;
+        self.response.finish(EntryType::REFUSAL, flags).await?;
+        self.response.flush().await
+    }
+
+    /// Moves a request whose reply is a stream to the waiting pool.
+    fn start_stream(&mut self, job: &Job<'_>, is_write: bool) -> Result<(), Refusal> {
+        if is_write && !job.handling.streams_writes {
+            let detail = "the service's answer to a write can't be a stream";
+            return Err(Refusal::new(Status::BAD_SERVICE_ANSWER, detail));
+        }
+        let waiting = self.response.outlet.start_waiting(self.share);
+        // A write has happened, so without a waiting slot it keeps the one it has.
+        if is_write { Ok(()) } else { waiting }
+    }
+
+    async fn finish_read(
+        &mut self,
+        job: &Job<'_>,
+        step: Step,
+        reply: Result<Reply, Refusal>,
+    ) -> Result<(), Fault> {
+        // [NKY-15] The operator's status MUST NOT wait for the journal. Rejections are journalled.
+        // [LOG-27] Nor does a checkpoint, if the caller asks for no entry.
+        let origin = self.response.origin;
+        let is_probe = || {
+            origin.octet(FieldIndex::JOURNAL) == Some(JournalMode::NONE.0)
+                && origin.text(FieldIndex::TARGET) == Some(binding::LOG_CHECKPOINT)
+        };
+        let skips_journal = (job.route.has_role(Role::Operator) || is_probe()) && reply.is_ok();
+        match reply {
+            Ok(reply) => match self.response.append_reply(step, reply).await {
+                Err(Fault::Malformed(kind)) => self.response.reject(step, &unusable(kind))?,
+                appended => appended?,
+            },
+            Err(refusal) => self.response.reject(step, &refusal)?,
+        }
+        match skips_journal {
+            true => self.response.finish_unrecorded(EntryType::EXCHANGE, EntryFlags(0)).await,
+            false => self.response.finish_read().await,
+        }
+    }
+
+    /// Appends and journals a write's outcome, then applies its effect.
+    async fn finish_write(
+        &mut self,
+        job: &Job<'_>,
+        step: Step,
         claimed: Claimed,
         reply: Result<Reply, Refusal>,
-        is_dispatched: bool,
     ) -> Result<(), Fault> {
         let reply = match reply {
             Ok(mut reply) => {
+                if job.route.has_role(Role::Repeatable) {
+                    self.response.mark_urgent();
+                }
                 let (effect, rejected) = (reply.effect.take(), reply.refused());
-                match self.response.append_reply(reply).await {
+                match self.response.append_reply(step, reply).await {
                     Err(Fault::Malformed(kind)) => Err(unusable(kind)),
                     appended => Ok((appended?, effect, rejected)),
                 }
@@ -34,12 +144,12 @@ impl Exchange<'_, '_> {
                 self.response.append_step(Step::COMMIT)?;
                 self.record_outcome(claimed, effect).await
             }
-            Err(refusal) if is_dispatched => {
+            Err(refusal) if job.handling.dispatch.is_some() => {
                 self.response.reject_dispatched(&refusal)?;
                 self.record_rejection(claimed, refusal.no_effect).await
             }
             Err(refusal) => {
-                self.response.reject(self.response.work, &refusal)?;
+                self.response.reject(step, &refusal)?;
                 // [IDM-5] A rejection MUST NOT claim an id.
                 drop(claimed);
                 self.response.finish_rejected(true).await
@@ -67,4 +177,10 @@ impl Exchange<'_, '_> {
         claimed.settled();
         self.response.flush().await
     }
+}
+
+/// [NAT-5] Returns the error that replaces an unusable reply.
+fn unusable(kind: DecodeErrorKind) -> Refusal {
+    let detail = format!("the service's answer can't be a layer: {kind}");
+    Refusal::new(Status::BAD_SERVICE_ANSWER, detail)
 }

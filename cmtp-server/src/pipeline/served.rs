@@ -22,7 +22,6 @@ use crate::pipeline::outlet::Outlet;
 use crate::pipeline::response::ResponseBuilder;
 use crate::pipeline::signatures::SignatureCheck;
 use crate::refusal::Refusal;
-use crate::services::routes::Route;
 
 impl Pipeline {
     /// Responds to the three layers that arrived on a link.
@@ -52,60 +51,63 @@ impl Pipeline {
             started,
             response,
         };
-        exchange.serve_peer(ForwardedRequest { origin, admit, forward, target: &target }).await
+        serve_peer(&mut exchange, ForwardedRequest { origin, admit, forward, target: &target })
+            .await
     }
 }
 
-impl Exchange<'_, '_> {
-    async fn serve_peer(&mut self, request: ForwardedRequest<'_>) -> Result<(), Fault> {
-        let Pipeline { iam, ledger, traffic, .. } = self.pipeline;
-        let (mut claim, mut rejection, mut is_erased) = (None, None, false);
-        // [MSH-10] Only the node that the caller addressed may forward the request.
-        if request.origin.key(FieldIndex::AUDIENCE) != self.credentials.peer {
-            let detail = "the caller addressed this request to another node than yours";
-            rejection = Some(Refusal::new(Status::WRONG_AUDIENCE, detail));
-        } else if request.target.is_write() {
-            // Dropped records may be restored during the lookup, so this is checked on both sides.
-            let was_known = self.check_lost();
-            // [MSH-22] The lookup MUST come before any other check.
-            match self.claim(request.origin.actor, false).await {
-                IdClaim::Recorded(pieces) => {
-                    if self.response.send_recorded(&pieces, &mut self.share.response).await? {
-                        return Ok(());
-                    }
-                    is_erased = true;
+async fn serve_peer(
+    exchange: &mut Exchange<'_, '_>,
+    request: ForwardedRequest<'_>,
+) -> Result<(), Fault> {
+    let Pipeline { iam, ledger, traffic, .. } = exchange.pipeline;
+    let (mut claim, mut rejection, mut is_erased) = (None, None, false);
+    // [MSH-10] Only the node that the caller addressed may forward the request.
+    if request.origin.key(FieldIndex::AUDIENCE) != exchange.credentials.peer {
+        let detail = "the caller addressed this request to another node than yours";
+        rejection = Some(Refusal::new(Status::WRONG_AUDIENCE, detail));
+    } else if request.target.is_write() {
+        // Dropped records may be restored during the lookup, so this is checked on both sides.
+        let was_known = exchange.claims().check_lost();
+        // [MSH-22] The lookup MUST come before any other check.
+        match exchange.claims().claim(request.origin.actor, false).await {
+            IdClaim::Recorded(pieces) => {
+                if exchange.response.send_recorded(&pieces, &mut exchange.share.response).await? {
+                    return Ok(());
                 }
-                IdClaim::Erased => is_erased = true,
-                IdClaim::Rejected(refusal) => rejection = Some(refusal),
-                IdClaim::Claimed(claimed) => {
-                    let is_known = admit::check_id_time(request.origin, clock::now());
-                    rejection = is_known.and(was_known).and_then(|()| self.check_lost()).err();
-                    claim = rejection.is_none().then_some(claimed);
-                }
-                IdClaim::NoWrite => {}
+                is_erased = true;
             }
+            IdClaim::Erased => is_erased = true,
+            IdClaim::Rejected(refusal) => rejection = Some(refusal),
+            IdClaim::Claimed(claimed) => {
+                let is_known = admit::check_id_time(request.origin, clock::now());
+                rejection =
+                    is_known.and(was_known).and_then(|()| exchange.claims().check_lost()).err();
+                claim = rejection.is_none().then_some(claimed);
+            }
+            IdClaim::NoWrite => {}
         }
-        let now = clock::now();
-        let mut admission = Admission::of_forwarded(iam, self.credentials, request, rejection, now);
-        // [MSH-13] The payer of a link is the peer.
-        let peer = self.credentials.peer.and_then(|did| iam.peers.get(&did));
-        self.credentials.payer.set_daily_max(peer.and_then(|peer| peer.settings.journal_max));
-        // [ERA-5] Erased content must not enter the journal again.
-        if let Some(refusal) = is_erased.then(erased).or_else(|| self.response.over_quota()) {
-            return self.respond(&mut admission, Some(refusal)).await;
-        }
-        admission.acquire_slot(traffic, self.share);
-        let Some(mut claimed) = claim else { return self.execute(&mut admission, None).await };
-
-        // [MSH-23] A rejection claims the id too, so the id must be held until that is journalled.
-        // The steps would release it earlier, and get a claim that holds nothing.
-        self.response.claim_id_on_rejection();
-        let result = self.execute(&mut admission, Some(ledger.writes.unrecorded())).await;
-        if let Some(intent) = self.response.open_intent() {
-            claimed.dispatched(vec![intent]);
-        }
-        result
     }
+    let now = clock::now();
+    let mut admission = Admission::of_forwarded(iam, exchange.credentials, request, rejection, now);
+    // [MSH-13] The payer of a link is the peer.
+    let peer = exchange.credentials.peer.and_then(|did| iam.peers.get(&did));
+    exchange.credentials.payer.set_daily_max(peer.and_then(|peer| peer.settings.journal_max));
+    // [ERA-5] Erased content must not enter the journal again.
+    if let Some(refusal) = is_erased.then(erased).or_else(|| exchange.response.over_quota()) {
+        return exchange.respond(&mut admission, Some(refusal)).await;
+    }
+    admission.acquire_slot(traffic, exchange.share);
+    let Some(mut claimed) = claim else { return exchange.execute(&mut admission, None).await };
+
+    // [MSH-23] A rejection claims the id too, so the id must be held until that is journalled.
+    // The steps would release it earlier, and get a claim that holds nothing.
+    exchange.response.claim_id_on_rejection();
+    let result = exchange.execute(&mut admission, Some(ledger.writes.unrecorded())).await;
+    if let Some(intent) = exchange.response.open_intent() {
+        claimed.dispatched(vec![intent]);
+    }
+    result
 }
 
 /// [MSH-9] Returns the inner target, if `layers` are a forwarded request for the node with `keys`.
@@ -117,24 +119,8 @@ fn inner_target(keys: &NodeKeys, layers: &[Layer; FORWARDED_LAYERS]) -> Option<F
         && origin.has(LayerFlags::SIGNED)
         && forward.has(LayerFlags::SIGNED)
         // The peer's admit layer is unsigned. In this node's name, it would spoil this node's audit.
-&& !keys.has(&admit.actor) && target.peer == own
+        && !keys.has(&admit.actor)
+        && target.peer == own
         && forward.key(FieldIndex::PEER) == Some(own);
     is_valid.then_some(target.inner)
-}
-
-/// [MSH-14] Rejects a forwarded request that `route` does not serve.
-pub(super) fn check_route(route: &Route, origin: &Layer) -> Result<(), Refusal> {
-    let (status, detail) = if route.service.is_layered() {
-        (Status::NOT_IMPLEMENTED, "a layered NATS service cannot take forwarded requests")
-    } else if !route.accepts_peers && !route.service.is_sequenced() {
-        (
-            Status::FORBIDDEN,
-            "this route takes no forwarded requests; its operator can set peers = true",
-        )
-    } else if route.service.is_for_group(origin) {
-        (Status::NOT_IMPLEMENTED, "consumer groups cannot be used through a peer")
-    } else {
-        return Ok(());
-    };
-    Err(Refusal::new(status, detail))
 }

@@ -39,11 +39,6 @@ impl StopSignal<'_> {
     pub(crate) async fn received(&self) {
         self.token.cancelled().await;
     }
-
-    /// Runs `future`, unless the client sends STOP first.
-    pub(crate) async fn run_until_received<F: Future>(self, future: F) -> Option<F::Output> {
-        self.token.run_until_cancelled(future).await
-    }
 }
 
 impl Drop for StopSignal<'_> {

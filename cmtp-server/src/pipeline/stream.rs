@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cmtp_base::entropy;
-use cmtp_codec::Field;
+use cmtp_codec::{Field, Layer};
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, LayerFlags, Step, limits};
 use futures::{StreamExt, stream};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::clock::{self, in_time};
@@ -26,6 +27,7 @@ use crate::storage::writes::Claimed;
 pub(super) struct Stream<'a, 'p> {
     pub(super) caller_rights: CallerRights,
     pub(super) segments: Segments,
+    pub(super) trailers: Trailers,
     /// [EVT-4] Whether to seal the serve layer with an empty segment if the service has nothing to
     /// send yet.
     pub(super) seals_head: bool,
@@ -33,6 +35,8 @@ pub(super) struct Stream<'a, 'p> {
     /// The charge for the bytes that the service had read before it returned the stream.
     pub(super) budget: &'a mut Portion<'p>,
 }
+
+type Trailers = Option<oneshot::Receiver<Vec<Field>>>;
 
 /// A write whose response is streamed.
 pub(super) struct StreamedWrite {
@@ -48,12 +52,18 @@ impl StreamedWrite {
     }
 
     /// Appends the last layers, and journals the outcome.
-    async fn finish(self, end: StreamEnd, response: &mut ResponseBuilder<'_>) -> Result<(), Fault> {
+    async fn finish(
+        self,
+        end: StreamEnd,
+        trailers: Trailers,
+        response: &mut ResponseBuilder<'_>,
+    ) -> Result<(), Fault> {
         let (layer, flags) = match &end {
-            StreamEnd::Complete => (response.last_segment()?, EntryFlags(0)),
-            StreamEnd::Rejected(refusal) => {
-                (mark_dispatched(response.last_segment()?, refusal), EntryFlags::OUTCOME_UNKNOWN)
-            }
+            StreamEnd::Complete => (last_segment(response, trailers)?, EntryFlags(0)),
+            StreamEnd::Rejected(refusal) => (
+                mark_dispatched(last_segment(response, trailers)?, refusal),
+                EntryFlags::OUTCOME_UNKNOWN,
+            ),
             StreamEnd::Cut(why) => mark_cut_write(response.layer(Step::SEGMENT)?, why),
             StreamEnd::Failed(refusal) => {
                 mark_cut_write(response.layer(Step::SEGMENT)?, &refusal.detail)
@@ -98,18 +108,21 @@ enum StreamEnd {
 impl Stream<'_, '_> {
     /// Sends the stream. Each segment is journalled and sealed before the next is read.
     pub(super) async fn send(
-        self,
+        mut self,
         response: &mut ResponseBuilder<'_>,
         traffic: &Traffic,
         write: Option<StreamedWrite>,
     ) -> Result<(), Fault> {
+        let trailers = self.trailers.take();
         let end = self.send_segments(response, traffic, write.as_ref().map(|it| it.ends)).await?;
         if let Some(write) = write {
-            return write.finish(end, response).await;
+            return write.finish(end, trailers, response).await;
         }
         let (layer, flags) = match end {
-            StreamEnd::Complete => (response.last_segment()?, EntryFlags(0)),
-            StreamEnd::Rejected(refusal) => (refusal.mark(response.last_segment()?), EntryFlags(0)),
+            StreamEnd::Complete => (last_segment(response, trailers)?, EntryFlags(0)),
+            StreamEnd::Rejected(refusal) => {
+                (refusal.mark(last_segment(response, trailers)?), EntryFlags(0))
+            }
             StreamEnd::Cut(why) => {
                 // [QUI-26] It says why in `detail`.
                 let why = Field::bytes(FieldIndex::DETAIL, why);
@@ -134,7 +147,7 @@ impl Stream<'_, '_> {
         ends: Option<u64>,
     ) -> Result<StreamEnd, Fault> {
         let stop = response.outlet.stop_signal();
-        let Self { caller_rights, segments, seals_head, is_open_ended, budget } = self;
+        let Self { caller_rights, segments, seals_head, is_open_ended, budget, .. } = self;
         let mut source = SegmentSource { segments, rest: Bytes::new(), end: None };
         let mut was_full = false;
         // The first bytes are sent without delay.
@@ -284,6 +297,15 @@ pub(super) const fn cut_reason(why: Unauthorized) -> &'static str {
         Unauthorized::NoToken => NO_TOKEN,
         Unauthorized::Denied => DENIED,
     }
+}
+
+/// [HTP-26] Returns the last segment of a stream that the service has completed.
+fn last_segment(response: &mut ResponseBuilder<'_>, trailers: Trailers) -> Result<Layer, Fault> {
+    let mut layer = response.layer(Step::SEGMENT)?.with_flag(LayerFlags::COMPLETE);
+    for field in trailers.and_then(|mut it| it.try_recv().ok()).into_iter().flatten() {
+        layer = layer.with_private(entropy::salt()?, field);
+    }
+    Ok(layer)
 }
 
 fn append_segment(response: &mut ResponseBuilder<'_>, body: Bytes) -> Result<(), Fault> {

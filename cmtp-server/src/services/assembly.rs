@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex};
 
 use cmtp_codec::PublicKey;
 use cmtp_contract::{Request, rows};
-use cmtp_spec::{FieldIndex, Status};
+use cmtp_spec::{FieldIndex, Status, Step};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -27,11 +27,15 @@ use crate::services::assembly::queues::{Permits, Queues};
 use crate::services::assembly::run::{Run, refusal};
 pub(crate) use crate::services::assembly::store::replay;
 use crate::services::assembly::store::{PendingChanges, Store};
+use crate::services::fields::check_plain;
 use crate::services::iam::recheck::CallerRights;
-use crate::services::order::{Decided, Order, Undecided, View};
-use crate::services::service::{Call, Reply};
+use crate::services::order::{Decided, Undecided, View};
+use crate::services::plan::{
+    self, Context, Handling, Outcome, Plan, Planner, Reader, Role, Running, Work,
+};
+use crate::services::service::Reply;
 use crate::services::state::State;
-use crate::share::pool::{Account, Portion};
+use crate::share::pool::Account;
 use crate::storage::journal::{Follower, JournalError};
 
 /// The contracts of a node.
@@ -58,11 +62,8 @@ pub(crate) struct Invocation {
 }
 
 impl Invocation {
-    pub(crate) fn read(
-        call: &Call<'_>,
-        caller_rights: CallerRights,
-        time: u64,
-    ) -> Result<Self, Refusal> {
+    fn read(&Context { call, rights, time, .. }: &Context<'_, '_>) -> Result<Arc<Self>, Refusal> {
+        let caller_rights = rights();
         let request =
             Request::read(call.target, call.args(), call.origin.data()).map_err(refusal)?;
         // [CON-1] Code MUST be managed only under a pattern that names `code`.
@@ -71,7 +72,7 @@ impl Invocation {
             return Err(Refusal::new(Status::FORBIDDEN, detail));
         }
         let message_id = call.origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default();
-        Ok(Self { request, caller: call.caller, message_id, caller_rights, time })
+        Ok(Arc::new(Self { request, caller: call.caller, message_id, caller_rights, time }))
     }
 }
 
@@ -88,23 +89,8 @@ impl Assembly {
         Self { node, state, store, programs: Programs::new(compiler), queues, pending, submit_lock }
     }
 
-    /// Runs a query, and charges its response to `budget`.
-    pub(crate) async fn query(
-        self: &Arc<Self>,
-        invocation: Arc<Invocation>,
-        budget: &mut Portion<'_>,
-    ) -> Result<Reply, Refusal> {
-        loop {
-            let reply = self.query_snapshot(&invocation, budget.account()).await?;
-            // [LIM-10] A query has no side effects, so one that had to wait for memory is repeated.
-            if let Some(reply) = budget.keep(reply.size(), reply).await {
-                return Ok(reply);
-            }
-        }
-    }
-
     /// [CON-12] Runs a query on a consistent snapshot of durable state.
-    async fn query_snapshot(
+    async fn query(
         self: &Arc<Self>,
         invocation: &Arc<Invocation>,
         account: &Arc<Account>,
@@ -130,19 +116,18 @@ impl Assembly {
 
     /// [CON-12] Runs a write and submits it to the sequencer. The outer error is a rejection that
     /// has no slot in a batch.
-    pub(crate) async fn write(
+    async fn write(
         self: &Arc<Self>,
-        invocation: Arc<Invocation>,
-        order: &Order,
-        account: &Arc<Account>,
+        context: Context<'_, '_>,
     ) -> Result<Result<Decided, JournalError>, Refusal> {
+        let invocation = Invocation::read(&context)?;
         let mut locked = BTreeSet::from([self.store.address(&invocation.request.contract)?]);
         for _ in 0..MAX_RUNS {
-            let permits = self.queues.enter(None, &locked, account).await;
+            let permits = self.queues.enter(None, &locked, context.budget.account()).await;
             let pending = self.pending.borrow().clone();
             let (run, permits) = self.run(&invocation, pending, permits).await?;
             locked.extend(run.contracts());
-            let Some(deciding) = run.submit(&invocation, order) else { continue };
+            let Some(deciding) = run.submit(&invocation, context.order) else { continue };
             drop(permits);
             match deciding.await {
                 Ok(decided) => return Ok(Ok(decided)),
@@ -164,6 +149,51 @@ impl Assembly {
         let (assembly, invocation, node) =
             (Arc::clone(self), Arc::clone(invocation), Handle::current());
         workers::work(move || (Run::new(assembly, &invocation, pending, node), permits)).await
+    }
+}
+
+impl Planner for Arc<Assembly> {
+    fn plan(&self, &plan::Request { call, .. }: &plan::Request<'_>) -> Result<Plan<'_>, Refusal> {
+        check_plain(call)?;
+        let mut plan = match call.target.is_write() {
+            true => Plan::new(Execution(self), Handling::default()),
+            false => Plan::stored(self),
+        };
+        plan.handling.step = Some(Step::ASSEMBLE);
+        plan.handling.if_late =
+            Some("the contract is being compiled, or has too many calls before this one");
+        Ok(plan)
+    }
+
+    fn role(&self) -> Role {
+        Role::Stored
+    }
+
+    fn about(&self) -> &str {
+        "runs contracts; 0xA:code:list names them"
+    }
+}
+
+impl Reader for Arc<Assembly> {
+    async fn read(&self, context: &mut Context<'_, '_>) -> Result<Reply, Refusal> {
+        self.query(&Invocation::read(context)?, context.budget.account()).await
+    }
+}
+
+/// The work of a write.
+struct Execution<'a>(&'a Arc<Assembly>);
+
+impl Work for Execution<'_> {
+    fn run<'a>(self: Box<Self>, context: Context<'a, '_>) -> Running<'a>
+    where
+        Self: 'a,
+    {
+        Box::pin(async move {
+            match self.0.write(context).await {
+                Ok(decided) => decided.map(Outcome::from),
+                Err(refusal) => Ok(Err(refusal).into()),
+            }
+        })
     }
 }
 

@@ -4,7 +4,7 @@ pub(crate) mod audit;
 mod changes;
 pub(crate) mod channels;
 pub(crate) mod groups;
-pub(crate) mod implied;
+mod implied;
 pub(crate) mod jetstream;
 mod line;
 mod lines;

@@ -4,6 +4,7 @@ use cmtp_codec::{Field, Fqmn, Layer};
 use cmtp_spec::{Status, binding};
 
 use crate::refusal::Refusal;
+use crate::services::service::Call;
 
 /// Returns the value of a field as text.
 pub(crate) fn text<'a>(origin: &'a Layer, name: &str) -> Result<Option<&'a str>, Refusal> {
@@ -35,6 +36,12 @@ pub(crate) fn check_unique(origin: &Layer) -> Result<(), Refusal> {
         }
     }
     Ok(())
+}
+
+/// Rejects a request with fields that only State or an HTTP service would use.
+pub(crate) fn check_plain(call: &Call<'_>) -> Result<(), Refusal> {
+    check_not_expected(call.target, call.origin)?;
+    reject_http_fields(call.origin)
 }
 
 /// [STT-11] A node MUST reject a request with `cmtp-expect: state` whose target leads to another

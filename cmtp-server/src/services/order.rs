@@ -9,6 +9,7 @@ mod batch;
 mod decode;
 mod setbacks;
 mod view;
+mod work;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

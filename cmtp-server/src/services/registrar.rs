@@ -16,8 +16,9 @@ use serde_json::json;
 
 use crate::clock;
 use crate::refusal::Refusal;
-use crate::services::fields::{AFTER, text};
+use crate::services::fields::{AFTER, check_plain, text};
 use crate::services::order::{View, prefix_end, unreadable};
+use crate::services::plan::{Context, Handling, Plan, Planner, Reader, Request, Role};
 pub(crate) use crate::services::registrar::erasure::{NameWrites, drop_hints, erase, hint};
 pub(crate) use crate::services::registrar::lookalikes::index_lookalikes;
 pub(crate) use crate::services::registrar::names::Names;
@@ -43,22 +44,6 @@ impl Registrar {
         Ok(record.filter(|record| record.is_active(clock::now())))
     }
 
-    /// Serves `0xR:list`, which lists the caller's names, and `0xR:whois:NAME`, which returns a
-    /// name's record.
-    pub(crate) fn read(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
-        let target = call.target.target();
-        let mut elements = target.split(':').skip(1);
-        match (elements.next(), elements.next(), elements.next()) {
-            (Some("list"), None, _) => self.list(call),
-            (Some("whois"), Some(name), None) => {
-                let missing =
-                    || Refusal::new(Status::NOT_FOUND, format!("nobody has the name {name}"));
-                Ok(self.find(name)?.ok_or_else(missing)?.reply(Status::OK))
-            }
-            _ => Err(Refusal::new(Status::NOT_FOUND, format!("the Registrar has no {target}"))),
-        }
-    }
-
     /// Returns a page of the caller's names. Formerly owned names also count toward the page size.
     fn list(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
         let (view, now) = (View::durable(&self.0), clock::now());
@@ -79,6 +64,46 @@ impl Registrar {
             page["next"] = json!(last);
         }
         Ok(Reply::ok("application/json", page.to_string()))
+    }
+}
+
+impl Planner for Registrar {
+    fn plan(&self, &Request { call, names, .. }: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+        check_plain(call)?;
+        Ok(if call.target.is_write() {
+            Plan::sequenced(names.command(call))
+        } else {
+            Plan::new(self, Handling::default())
+        })
+    }
+
+    fn role(&self) -> Role {
+        Role::Stored
+    }
+
+    fn about(&self) -> &str {
+        "names that callers registered"
+    }
+}
+
+impl Reader for Registrar {
+    /// Serves `0xR:list`, which lists the caller's names, and `0xR:whois:NAME`, which returns a
+    /// name's record.
+    async fn read(
+        &self,
+        &mut Context { call, .. }: &mut Context<'_, '_>,
+    ) -> Result<Reply, Refusal> {
+        let target = call.target.target();
+        let mut elements = target.split(':').skip(1);
+        match (elements.next(), elements.next(), elements.next()) {
+            (Some("list"), None, _) => self.list(call),
+            (Some("whois"), Some(name), None) => {
+                let missing =
+                    || Refusal::new(Status::NOT_FOUND, format!("nobody has the name {name}"));
+                Ok(self.find(name)?.ok_or_else(missing)?.reply(Status::OK))
+            }
+            _ => Err(Refusal::new(Status::NOT_FOUND, format!("the Registrar has no {target}"))),
+        }
     }
 }
 

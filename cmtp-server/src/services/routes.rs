@@ -1,11 +1,12 @@
 //! The route table, which maps targets to services.
 
-pub(crate) mod misrouted;
+mod misrouted;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use cmtp_codec::{Fqmn, Layer, Pattern, subject};
+use cmtp_codec::http::{header_name, is_secret, with_hyphens};
+use cmtp_codec::{Fqmn, Layer, Pattern};
 use cmtp_spec::{BusAuth, JournalMode, Opcode, Status, binding, limits};
 use serde::Serialize;
 use serde_json::json;
@@ -15,9 +16,10 @@ use crate::config::{
 };
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
-use crate::services::fields::reject_http_fields;
-use crate::services::handler::Handler;
+use crate::services::adapter::Adapter;
+use crate::services::plan::{Planner, Role};
 use crate::services::service::{BoxFuture, Call, Reply, Service};
+use crate::services::state::{State, is_below};
 use crate::services::upstream::http::{HttpService, UpstreamMetrics};
 use crate::services::upstream::nats;
 use crate::services::{Local, Services};
@@ -25,21 +27,11 @@ use crate::services::{Local, Services};
 /// The route table. The first route that matches a target wins.
 pub(crate) struct Routes {
     table: Vec<Route>,
+    upstreams: Vec<Arc<HttpService>>,
+    state: State,
     pub(crate) metrics: UpstreamMetrics,
     /// One for each route that a cluster member cannot open.
     pub(crate) warnings: Vec<String>,
-}
-
-/// The destination that the dispatch layer records.
-#[derive(Clone)]
-enum Subject {
-    /// An in-process service, which usually has no dispatch layer, or an HTTP service, which builds
-    /// its own subject.
-    Local,
-    /// The subject that the target maps to.
-    OfTarget,
-    /// A subject that the route specifies.
-    Named(String),
 }
 
 /// A target pattern and the service that handles it.
@@ -48,16 +40,17 @@ pub(crate) struct Route {
     pattern: Pattern,
     /// Whether the route serves writes. The pattern uses read opcodes in either case.
     serves_writes: bool,
-    subject: Subject,
-    pub(crate) service: Handler,
+    /// The headers that an API route lists as secret.
+    secrets: Vec<String>,
+    pub(crate) service: Arc<dyn Planner>,
     pub(crate) timeout: Duration,
     pub(crate) journal: JournalMode,
     about: Option<String>,
     /// For the default route to State: the allowed first elements of new keys, besides addresses.
     /// `None` allows any.
-    pub(crate) prefixes: Option<Vec<String>>,
+    prefixes: Option<Vec<String>>,
     /// Whether the route serves requests that a peer forwarded.
-    pub(crate) accepts_peers: bool,
+    accepts_peers: bool,
     /// Set if the service is outside the node.
     pub(crate) gateway: Option<Arc<GatewaySettings>>,
     is_unopened: bool,
@@ -106,19 +99,21 @@ impl Routes {
         bus: Option<&nats::Bus>,
         keys: &Arc<NodeKeys>,
     ) -> Result<Self, RouteError> {
-        let built_in = |(pattern, serves_writes): (&str, bool), service, timeout, journal| {
+        let built_in = |(pattern, serves_writes): (&str, bool),
+                        service: Arc<dyn Planner>,
+                        timeout,
+                        journal| {
             let pattern = Pattern::parse(pattern)
                 .map_err(|_built_in| RouteError::no_service(pattern, &local.own))?;
-            let (subject, about) = (Subject::Local, None);
-            let prefixes = config.state.prefixes.clone().filter(|_| Handler::is_state(&service));
+            let prefixes = config.state.prefixes.clone().filter(|_| service.role() == Role::State);
             Ok(Route {
                 pattern,
                 serves_writes,
-                subject,
+                secrets: Vec::new(),
                 service,
                 timeout,
                 journal,
-                about,
+                about: None,
                 prefixes,
                 accepts_peers: true,
                 gateway: None,
@@ -127,18 +122,18 @@ impl Routes {
         };
         let (default_timeout, mode) =
             (Duration::from_secs(limits::SERVICE_DEADLINE), config.journal.mode);
-        let sessions = || Handler::Repeatable(local.shared.sessions.clone());
-        let log = || Handler::Log(Arc::clone(&local.shared.log));
-        let operator = || Handler::Operator(local.shared.operator.clone());
-        let eraser = Handler::Repeatable(local.shared.eraser.clone());
+        let sessions = || Adapter::of(local.shared.sessions.clone(), Role::Repeatable);
+        let log = || local.shared.log.clone();
+        let operator = || Adapter::of(local.shared.operator.clone(), Role::Operator);
+        let eraser = Adapter::of(local.shared.eraser.clone(), Role::Repeatable);
         // Searching a large journal is slow, so only the caller's `not-after` limits an erasure.
         let erase_timeout = Duration::from_secs(limits::NOT_AFTER_MAX);
         // These come first so that no configured route can redirect them. Most of them skip the
         // scope and policy checks, which is safe only for the node's own services.
-        let team_list = Handler::Operator(local.shared.team.clone());
-        let join = Handler::Generic(local.shared.team.clone());
+        let team_list = Adapter::of(local.shared.team.clone(), Role::Operator);
+        let join = Adapter::of(local.shared.team.clone(), Role::Plain);
         let team_change = |target: &str| {
-            let service = Handler::Repeatable(local.shared.team.clone());
+            let service = Adapter::of(local.shared.team.clone(), Role::Repeatable);
             built_in((&read_spelling(target).0, true), service, default_timeout, JournalMode::WAL)
         };
         let mut routes = vec![
@@ -174,14 +169,15 @@ impl Routes {
         ];
         if let Some(consensus) = &local.shared.consensus {
             for target in [binding::CLUSTER_STATUS, binding::CLUSTER_WITNESSES] {
-                let service = Handler::Generic(consensus.clone());
+                let service = Adapter::of(consensus.clone(), Role::Plain);
                 routes.push(built_in((target, false), service, default_timeout, mode)?);
             }
         }
-        let mut warnings = Vec::new();
-        let metrics = UpstreamMetrics::default();
+        let (table, upstreams, metrics, warnings) = Default::default();
+        let mut all =
+            Self { table, upstreams, state: local.shared.state.clone(), metrics, warnings };
         for route in &config.routes {
-            let opened = match Route::open(route, bus, config, local, keys, &metrics) {
+            let opened = match all.open_route(route, bus, config, local, keys) {
                 // [CLU-25] The route comes from the journal, and must not keep a member from leading.
                 Err(error) if local.shared.consensus.is_some() => {
                     let warning = format!(
@@ -190,17 +186,14 @@ impl Routes {
                         error.describe()
                     );
                     tracing::error!("{warning}");
-                    warnings.push(warning);
+                    all.warnings.push(warning);
                     Route {
                         is_unopened: true,
-                        ..Route::new(route, config, Handler::generic(Unopened), Subject::Local)
+                        ..Route::new(route, config, Adapter::plain(Unopened))
                     }
                 }
                 opened => opened?,
             };
-            if let Handler::Http(http) = &opened.service {
-                http.start_checks();
-            }
             let api = if let Destination::Http(http) = route.service() { http.api() } else { None };
             let Some(api) = api else {
                 routes.push(opened);
@@ -217,7 +210,7 @@ impl Routes {
             let target = (pattern.as_str(), serves_writes);
             routes.push(built_in(target, service.clone(), default_timeout, mode)?);
         }
-        Ok(Self { table: routes, metrics, warnings })
+        Ok(Self { table: routes, ..all })
     }
 
     /// Checks that this machine has what the configured routes need, without connecting to anything.
@@ -260,9 +253,7 @@ impl Routes {
 
     /// Whether all upstreams of some HTTP route have failed recently.
     pub(crate) fn has_failing_service(&self) -> bool {
-        self.table
-            .iter()
-            .any(|route| matches!(&route.service, Handler::Http(http) if http.is_failing()))
+        self.upstreams.iter().any(|it| it.is_failing())
     }
 
     /// Returns the route for a request. If `target` has none, a listing or batch uses the route of
@@ -270,7 +261,7 @@ impl Routes {
     pub(crate) fn find_for(&self, target: &Fqmn, origin: &Layer) -> Option<&Route> {
         let below = || {
             let below = Fqmn::parse_target(&format!("{}:~", target.target())).ok()?;
-            self.find(&below).filter(|it| it.service.addresses_children(target, origin))
+            self.find(&below).filter(|it| it.has_role(Role::State) && is_below(target, origin))
         };
         self.find(target).or_else(below)
     }
@@ -280,50 +271,53 @@ impl Routes {
         let serves = |route: &&Route| route.serves_writes == target.is_write();
         self.table.iter().filter(serves).find(|route| route.pattern.covers(target))
     }
-}
 
-impl Route {
-    fn open(
+    fn open_route(
+        &mut self,
         route: &RouteConfig,
         bus: Option<&nats::Bus>,
         config: &Config,
         local: &Local,
         keys: &Arc<NodeKeys>,
-        metrics: &UpstreamMetrics,
-    ) -> Result<Self, RouteError> {
-        let (service, subject) = match route.service() {
+    ) -> Result<Route, RouteError> {
+        let service = match route.service() {
             Destination::Local(name) => {
-                let missing = || RouteError::no_service(name, &local.own);
-                (local.find(name).ok_or_else(missing)?, Subject::Local)
+                local.find(name).ok_or_else(|| RouteError::no_service(name, &local.own))?
             }
             Destination::Nats(subject) => {
                 let bus =
                     bus.ok_or_else(|| RouteError::NoBus { target: route.target.to_string() })?;
                 let (bus, body_max) = (bus.for_route(route), config.body_max);
-                let handler = if route.actors.is_empty() {
-                    Handler::generic(nats::Plain::new(bus, route, body_max))
+                let (service, role): (Arc<dyn Service>, _) = if route.actors.is_empty() {
+                    (Arc::new(nats::Plain::new(bus, route, body_max)), Role::Plain)
                 } else {
-                    Handler::Layered(Arc::new(nats::Layered::new(bus, route, body_max, keys)))
+                    (Arc::new(nats::Layered::new(bus, route, body_max, keys)), Role::Layered)
                 };
-                (handler, subject.clone().map_or(Subject::OfTarget, Subject::Named))
+                Arc::new(Adapter { service, role, subject: subject.clone() })
             }
             Destination::Http(http) => {
                 let invalid = |error| RouteError::Http { target: route.target.to_string(), error };
-                let service = HttpService::open(route, http, config.body_max, keys, metrics)
-                    .map_err(invalid)?;
-                (Handler::Http(Arc::new(service)), Subject::Local)
+                let service = HttpService::open(route, http, config.body_max, keys, &self.metrics);
+                let service = Arc::new(service.map_err(invalid)?);
+                service.start_checks();
+                self.upstreams.push(Arc::clone(&service));
+                service
             }
             // `service` never returns this.
-            Destination::ForPeers(_) => (Handler::generic(Unopened), Subject::Local),
+            Destination::ForPeers(_) => Adapter::plain(Unopened),
         };
-        Ok(Self::new(route, config, service, subject))
+        Ok(Route::new(route, config, service))
     }
+}
 
-    fn new(route: &RouteConfig, config: &Config, service: Handler, subject: Subject) -> Self {
+impl Route {
+    fn new(route: &RouteConfig, config: &Config, service: Arc<dyn Planner>) -> Self {
+        let api =
+            if let Destination::Http(http) = route.service() { http.api.as_ref() } else { None };
         Self {
             pattern: route.target.clone(),
             serves_writes: route.serves_writes,
-            subject,
+            secrets: api.map(|api| api.secrets.clone()).unwrap_or_default(),
             service,
             timeout: route.timeout,
             journal: route.journal.unwrap_or(config.journal.mode),
@@ -333,11 +327,6 @@ impl Route {
             gateway: GatewaySettings::of(route).map(Arc::new),
             is_unopened: false,
         }
-    }
-
-    /// [CLU-25] Rejects any request if this member cannot open the route.
-    pub(crate) fn check_open(&self) -> Result<(), Refusal> {
-        if self.is_unopened { Err(Unopened::refusal()) } else { Ok(()) }
     }
 
     /// Returns the pattern with the opcode that callers use.
@@ -355,19 +344,38 @@ impl Route {
         self.about.as_deref().unwrap_or_else(|| self.service.about())
     }
 
-    /// Checks the request's fields and returns its destination, or `None` for an in-process
-    /// service. Not for HTTP services.
-    pub(crate) fn subject(&self, target: &Fqmn, origin: &Layer) -> Result<Option<String>, Refusal> {
-        self.service.check_fields(target, origin)?;
-        reject_http_fields(origin)?;
-        match &self.subject {
-            Subject::Named(subject) => Ok(Some(subject.clone())),
-            Subject::Local if self.service.bus_auth() == BusAuth::LOCAL => Ok(None),
-            // [FQN-11] A subject longer than `subject-max` bytes MUST be rejected with status 414.
-            Subject::Local | Subject::OfTarget => subject(target)
-                .map(Some)
-                .map_err(|error| Refusal::new(Status::TARGET_TOO_LONG, error.to_string())),
-        }
+    /// [HTP-33] Returns a header that the route lists as secret, and that `origin` has as a field.
+    pub(crate) fn exposed_secret<'a>(&self, origin: &'a Layer) -> Option<&'a str> {
+        let listed = Some(&self.secrets).filter(|it| !it.is_empty())?;
+        let is_listed = |name: &&str| {
+            listed.iter().any(|it| with_hyphens(it) == with_hyphens(name))
+                && is_secret(name, listed)
+        };
+        origin.fields().filter_map(header_name).find(is_listed)
+    }
+
+    /// [CLU-25] [MSH-14] Rejects a request that this member, or a peer, cannot use the route for.
+    pub(crate) fn check_usable(&self, is_forwarded: bool) -> Result<(), Refusal> {
+        let (status, detail) = match self.service.role() {
+            _ if self.is_unopened => return Err(Unopened::refusal()),
+            _ if !is_forwarded => return Ok(()),
+            Role::Layered => {
+                (Status::NOT_IMPLEMENTED, "a layered NATS service cannot take forwarded requests")
+            }
+            // Their data is also reached through batches, lists and feeds on other routes, so only
+            // the caller's rights can protect it.
+            Role::State | Role::Stored => return Ok(()),
+            _ if self.accepts_peers => return Ok(()),
+            _ => (
+                Status::FORBIDDEN,
+                "this route takes no forwarded requests; its operator can set peers = true",
+            ),
+        };
+        Err(Refusal::new(status, detail))
+    }
+
+    pub(crate) fn has_role(&self, role: Role) -> bool {
+        self.service.role() == role
     }
 }
 

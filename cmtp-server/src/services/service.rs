@@ -145,18 +145,20 @@ impl Reply {
 
     /// Returns an error if the status or a field is not allowed in a serve layer that the node
     /// builds.
-    pub(crate) fn fault(&self) -> Option<Refusal> {
+    pub(crate) fn checked(self) -> Result<Self, Refusal> {
         if self.served.is_some() {
-            return None;
+            return Ok(self);
         }
         let status = self.status;
         let detail = if status < Status::OK || status >= Status::BAD_REQUEST {
             format!("the service answers with status {}, which is no answer", status.0)
         } else {
-            let field = self.fields.iter().find(|field| !is_for_service(field))?;
+            let Some(field) = self.fields.iter().find(|field| !is_for_service(field)) else {
+                return Ok(self);
+            };
             format!("the service sets the field {}, which is the node's", field.name)
         };
-        Some(Refusal::new(Status::BAD_SERVICE_ANSWER, detail))
+        Err(Refusal::new(Status::BAD_SERVICE_ANSWER, detail))
     }
 
     /// If a layered service rejected the request, returns whether its layer says that the write had

@@ -23,12 +23,12 @@ use cmtp_spec::{FieldIndex, Status};
 
 use crate::clock;
 use crate::refusal::Refusal;
-use crate::services::fields::number;
-use crate::services::iam::recheck::CallerRights;
+use crate::services::fields::{self, number};
 use crate::services::order::{Command, View, key};
+use crate::services::plan::{Context, Plan, Planner, Reader, Request, Role};
 use crate::services::service::{Call, Reply};
 use crate::services::state::batch::Batch;
-pub(crate) use crate::services::state::checks::check_whole;
+use crate::services::state::checks::check_whole;
 use crate::services::state::list::Verb;
 use crate::services::state::rows::Version;
 pub(crate) use crate::services::state::rows::{KeyState, Rows};
@@ -79,32 +79,15 @@ impl State {
         self.values.forget(entry, key);
     }
 
-    /// Parses a write into a command for the sequencer.
-    pub(crate) fn command(&self, call: &Call<'_>) -> Result<Box<dyn Command>, Refusal> {
+    fn command(&self, call: &Call<'_>) -> Result<Box<dyn Command>, Refusal> {
         match is_batch(call.origin)? {
             true => Ok(Box::new(Batch::read(self, call)?)),
             false => Ok(Box::new(Put::read(self, call)?)),
         }
     }
 
-    /// Lists the keys below the target that the caller may read.
-    pub(crate) async fn list(
-        &self,
-        call: &Call<'_>,
-        caller_rights: &CallerRights,
-        budget: &mut Portion<'_>,
-    ) -> Result<Reply, Refusal> {
-        let mut page = list::keys(&self.rows, call, caller_rights)?;
-        inline::add_values(&mut page.keys, &self.values, call, budget).await?;
-        Ok(page.reply())
-    }
-
     /// Reads the value or the history of one key, and charges a value to `budget`.
-    pub(crate) async fn read(
-        &self,
-        call: &Call<'_>,
-        budget: &mut Portion<'_>,
-    ) -> Result<Reply, Refusal> {
+    async fn read_key(&self, call: &Call<'_>, budget: &mut Portion<'_>) -> Result<Reply, Refusal> {
         if Verb::of(call.origin)? == Some(Verb::History) {
             return list::history(&self.rows, call);
         }
@@ -144,6 +127,38 @@ impl State {
                 let detail = format!("no version {version} of {} is kept", target.target());
                 Refusal::new(Status::NOT_FOUND, detail)
             })
+    }
+}
+
+impl Planner for State {
+    fn plan(&self, &Request { call, .. }: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+        fields::check_unique(call.origin)?;
+        check_whole(call.target, call.origin)?;
+        fields::reject_http_fields(call.origin)?;
+        Ok(match call.target.is_write() {
+            true => Plan::sequenced(self.command(call)),
+            false => Plan::stored(self),
+        })
+    }
+
+    fn role(&self) -> Role {
+        Role::State
+    }
+
+    fn about(&self) -> &str {
+        "keeps a value under each key"
+    }
+}
+
+impl Reader for State {
+    async fn read(&self, context: &mut Context<'_, '_>) -> Result<Reply, Refusal> {
+        let call = context.call;
+        if !is_below(call.target, call.origin) {
+            return self.read_key(call, context.budget).await;
+        }
+        let mut page = list::keys(&self.rows, call, &(context.rights)())?;
+        inline::add_values(&mut page.keys, &self.values, call, context.budget).await?;
+        Ok(page.reply())
     }
 }
 

@@ -5,9 +5,9 @@ use cmtp_codec::mesh::PeerSeal;
 use cmtp_codec::{Field, Layer};
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, LayerFlags, Status, Step};
 
-use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::forward::peer_response::{Failure, SealedLayers};
+use crate::pipeline::response::ResponseBuilder;
 use crate::refusal::{Refusal, mark_cut_write, mark_dispatched};
 use crate::storage::writes::Claimed;
 
@@ -21,96 +21,90 @@ pub(super) enum WriteEffect {
     None,
 }
 
-impl Exchange<'_, '_> {
-    /// Appends the peer's last layers and a check layer, and seals the message.
-    pub(super) async fn close_answered(
-        &mut self,
-        SealedLayers { layers, seal, .. }: SealedLayers,
-        write: Option<(Claimed, WriteEffect)>,
-    ) -> Result<(), Fault> {
-        let is_streamed = layers.iter().any(|layer| layer.step == Step::SEGMENT);
-        let is_cut = layers.iter().any(|layer| layer.has(LayerFlags::CUT));
-        for layer in layers {
-            self.response.append_large(layer).await?;
-        }
-        // [MSH-18] The check layer has status 0, so the peer's status stands.
-        let mut check = seal.add_to(self.response.layer(Step::CHECK)?);
-        match write.as_ref().map(|(_, effect)| effect) {
-            Some(WriteEffect::Unknown) => {
-                check.public.push(Field::flag(FieldIndex::OUTCOME_UNKNOWN))
-            }
-            Some(WriteEffect::None) => check.public.push(Field::flag(FieldIndex::NO_EFFECT)),
-            Some(WriteEffect::Final) | None => {}
-        }
-        let ending = Ending { is_streamed, is_cut };
-        self.finish_checked(&check, ending, write.map(|(claimed, _)| claimed)).await
+/// Appends the peer's last layers and a check layer, and seals the message.
+pub(super) async fn close_answered(
+    response: &mut ResponseBuilder<'_>,
+    SealedLayers { layers, seal, .. }: SealedLayers,
+    write: Option<(Claimed, WriteEffect)>,
+) -> Result<(), Fault> {
+    let is_streamed = layers.iter().any(|layer| layer.step == Step::SEGMENT);
+    let is_cut = layers.iter().any(|layer| layer.has(LayerFlags::CUT));
+    for layer in layers {
+        response.append_large(layer).await?;
     }
+    // [MSH-18] The check layer has status 0, so the peer's status stands.
+    let mut check = seal.add_to(response.layer(Step::CHECK)?);
+    match write.as_ref().map(|(_, effect)| effect) {
+        Some(WriteEffect::Unknown) => check.public.push(Field::flag(FieldIndex::OUTCOME_UNKNOWN)),
+        Some(WriteEffect::None) => check.public.push(Field::flag(FieldIndex::NO_EFFECT)),
+        Some(WriteEffect::Final) | None => {}
+    }
+    let ending = Ending { is_streamed, is_cut };
+    finish_checked(response, &check, ending, write.map(|(claimed, _)| claimed)).await
+}
 
-    /// [MSH-19] Seals a message that has no layer of the peer.
-    pub(super) async fn close_unanswered(
-        &mut self,
-        failure: Failure,
-        claimed: Option<Claimed>,
-    ) -> Result<(), Fault> {
-        let refusal = failure.refusal();
-        self.response.reject(Step::ADMIT, &refusal)?;
-        let check = self.response.layer(Step::CHECK)?;
-        let mut check = match claimed {
-            Some(_) => mark_dispatched(check, &refusal),
-            None => refusal.mark(check),
-        };
-        if let Failure::Unusable { received, .. } = failure {
-            check = check.with_body(entropy::salt()?, received);
-        }
-        self.finish_checked(&check, Ending { is_streamed: false, is_cut: false }, claimed).await
+/// [MSH-19] Seals a message that has no layer of the peer.
+pub(super) async fn close_unanswered(
+    response: &mut ResponseBuilder<'_>,
+    failure: Failure,
+    claimed: Option<Claimed>,
+) -> Result<(), Fault> {
+    let refusal = failure.refusal();
+    response.reject(Step::ADMIT, &refusal)?;
+    let check = response.layer(Step::CHECK)?;
+    let mut check = match claimed {
+        Some(_) => mark_dispatched(check, &refusal),
+        None => refusal.mark(check),
+    };
+    if let Failure::Unusable { received, .. } = failure {
+        check = check.with_body(entropy::salt()?, received);
     }
+    finish_checked(response, &check, Ending { is_streamed: false, is_cut: false }, claimed).await
+}
 
-    /// [MSH-20] Seals a stream that ends after `seal`, the peer's last interim seal.
-    pub(super) async fn close_cut(
-        &mut self,
-        seal: &PeerSeal,
-        why: &str,
-        claimed: Option<Claimed>,
-    ) -> Result<(), Fault> {
-        let segment = self.response.layer(Step::SEGMENT)?;
-        let mut check = seal.add_to(self.response.layer(Step::CHECK)?);
-        let segment = if claimed.is_some() {
-            check.public.push(Field::flag(FieldIndex::OUTCOME_UNKNOWN));
-            mark_cut_write(segment, why).0
-        } else {
-            let why = Field::bytes(FieldIndex::DETAIL, why.to_owned());
-            segment.with_flag(LayerFlags::CUT).with_public(why)
-        };
-        self.response.append(&segment)?;
-        self.finish_checked(&check, Ending { is_streamed: true, is_cut: true }, claimed).await
-    }
+/// [MSH-20] Seals a stream that ends after `seal`, the peer's last interim seal.
+pub(super) async fn close_cut(
+    response: &mut ResponseBuilder<'_>,
+    seal: &PeerSeal,
+    why: &str,
+    claimed: Option<Claimed>,
+) -> Result<(), Fault> {
+    let segment = response.layer(Step::SEGMENT)?;
+    let mut check = seal.add_to(response.layer(Step::CHECK)?);
+    let segment = if claimed.is_some() {
+        check.public.push(Field::flag(FieldIndex::OUTCOME_UNKNOWN));
+        mark_cut_write(segment, why).0
+    } else {
+        let why = Field::bytes(FieldIndex::DETAIL, why.to_owned());
+        segment.with_flag(LayerFlags::CUT).with_public(why)
+    };
+    response.append(&segment)?;
+    finish_checked(response, &check, Ending { is_streamed: true, is_cut: true }, claimed).await
+}
 
-    async fn finish_checked(
-        &mut self,
-        check: &Layer,
-        Ending { is_streamed, is_cut }: Ending,
-        claimed: Option<Claimed>,
-    ) -> Result<(), Fault> {
-        self.response.append(check)?;
-        let flags = [
-            (is_cut, EntryFlags::CUT),
-            (check.value(FieldIndex::OUTCOME_UNKNOWN).is_some(), EntryFlags::OUTCOME_UNKNOWN),
-            (check.value(FieldIndex::NO_EFFECT).is_some(), EntryFlags::NO_EFFECT),
-        ];
-        let flags = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag.0).sum();
-        let entry_type = match claimed {
-            Some(_) => EntryType::OUTCOME,
-            None if is_streamed || self.response.status() < Status::BAD_REQUEST => {
-                EntryType::EXCHANGE
-            }
-            None => EntryType::REFUSAL,
-        };
-        self.response.finish(entry_type, EntryFlags(flags)).await?;
-        if let Some(claimed) = claimed {
-            claimed.settled();
-        }
-        self.response.flush().await
+async fn finish_checked(
+    response: &mut ResponseBuilder<'_>,
+    check: &Layer,
+    Ending { is_streamed, is_cut }: Ending,
+    claimed: Option<Claimed>,
+) -> Result<(), Fault> {
+    response.append(check)?;
+    let flags = [
+        (is_cut, EntryFlags::CUT),
+        (check.value(FieldIndex::OUTCOME_UNKNOWN).is_some(), EntryFlags::OUTCOME_UNKNOWN),
+        (check.value(FieldIndex::NO_EFFECT).is_some(), EntryFlags::NO_EFFECT),
+    ];
+    let flags = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag.0).sum();
+    let entry_type = match claimed {
+        Some(_) => EntryType::OUTCOME,
+        None if is_streamed || response.status() < Status::BAD_REQUEST => EntryType::EXCHANGE,
+        None => EntryType::REFUSAL,
+    };
+    response.finish(entry_type, EntryFlags(flags)).await?;
+    if let Some(claimed) = claimed {
+        claimed.settled();
     }
+    response.flush().await
 }
 
 /// The way that a response ends.

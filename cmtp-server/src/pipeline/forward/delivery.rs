@@ -11,14 +11,18 @@ use futures::FutureExt;
 use tokio::time::{sleep, timeout};
 
 use crate::clock;
+use crate::pipeline::Pipeline;
 use crate::pipeline::admitted::Admitted;
-use crate::pipeline::exchange::Exchange;
+use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::forward::LINK_WAIT;
-use crate::pipeline::forward::check::WriteEffect;
+use crate::pipeline::forward::check::{self, WriteEffect};
 use crate::pipeline::forward::peer_response::{Failure, PeerResponse, SealedLayers};
+use crate::pipeline::live::LiveConfig;
+use crate::pipeline::response::ResponseBuilder;
 use crate::services::iam::peers::Peer;
 use crate::services::iam::recheck::CallerRights;
+use crate::services::plan::Bodies;
 use crate::services::service::Dispatched;
 use crate::storage::writes::Claimed;
 
@@ -54,7 +58,15 @@ impl Delivery<'_> {
     }
 }
 
-impl<'a> Exchange<'a, '_> {
+/// Sends a forwarded request, and builds the response from the peer's.
+pub(super) struct Forwarder<'x, 'a, 'n> {
+    pub(super) pipeline: &'a Pipeline,
+    pub(super) live: &'a LiveConfig,
+    pub(super) share: &'x mut RequestBudget<'n>,
+    pub(super) response: &'x mut ResponseBuilder<'a>,
+}
+
+impl<'a> Forwarder<'_, 'a, '_> {
     /// Sends a read once, and responds.
     pub(super) async fn deliver_read(
         &mut self,
@@ -70,21 +82,19 @@ impl<'a> Exchange<'a, '_> {
         };
         let (peer, first) = match attempt {
             Ok(attempt) => attempt,
-            Err(failure) => return self.close_unanswered(failure, None).await,
+            Err(failure) => return check::close_unanswered(self.response, failure, None).await,
         };
         // [STT-9] The peer's journal has the bodies.
-        self.response.withhold_bodies();
+        self.response.keep_bodies(Bodies::Hashes);
         match first.seal.is_interim() {
             true => Box::pin(self.relay(delivery, peer, first, None)).await,
-            false => self.close_answered(first, None).await,
+            false => check::close_answered(self.response, first, None).await,
         }
     }
 
     /// [MSH-24] Sends a write until it is settled. `first` is the link for the first attempt ever.
     ///
     /// An error leaves the write open. Dropping its claim passes it to [`Pipeline::resume`].
-    ///
-    /// [`Pipeline::resume`]: crate::pipeline::Pipeline::resume
     pub(super) async fn deliver_write(
         &mut self,
         delivery: &Delivery<'_>,
@@ -109,14 +119,19 @@ impl<'a> Exchange<'a, '_> {
                 }
                 Ok((_, sealed)) => match settled_effect(&sealed, is_sole_attempt) {
                     Some(effect) => {
-                        return self.close_answered(sealed, Some((claimed, effect))).await;
+                        return check::close_answered(
+                            self.response,
+                            sealed,
+                            Some((claimed, effect)),
+                        )
+                        .await;
                     }
                     None => Failure::Rejected(sealed.status),
                 },
                 Err(failure) => failure,
             };
             if !failure.is_transient() || clock::now() >= deadline {
-                return self.close_unanswered(failure, Some(claimed)).await;
+                return check::close_unanswered(self.response, failure, Some(claimed)).await;
             }
             let has_caller_left = || {
                 clock::now() >= delivery.not_after()

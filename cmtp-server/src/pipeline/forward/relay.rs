@@ -5,17 +5,16 @@ use std::future;
 use cmtp_spec::{Step, limits};
 
 use crate::clock;
-use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
-use crate::pipeline::forward::check::WriteEffect;
-use crate::pipeline::forward::delivery::{Caller, Delivery};
+use crate::pipeline::forward::check::{self, WriteEffect};
+use crate::pipeline::forward::delivery::{Caller, Delivery, Forwarder};
 use crate::pipeline::forward::peer_response::{PeerResponse, SealedLayers};
 use crate::pipeline::stream::{
     GONE, OVER_QUOTA, STOPPED, STOPPING, TOO_LONG, WRITE_TOO_LONG, cut_reason,
 };
 use crate::storage::writes::Claimed;
 
-impl Exchange<'_, '_> {
+impl Forwarder<'_, '_, '_> {
     /// [MSH-20] Relays a stream whose first layers are `sealed`, and seals the message.
     pub(super) async fn relay(
         &mut self,
@@ -70,7 +69,8 @@ impl Exchange<'_, '_> {
             if !next.seal.is_interim() {
                 let is_known = next.is_final() && !next.is_unknown();
                 let effect = if is_known { WriteEffect::Final } else { WriteEffect::Unknown };
-                return self.close_answered(next, claimed.map(|it| (it, effect))).await;
+                return check::close_answered(self.response, next, claimed.map(|it| (it, effect)))
+                    .await;
             }
             segments += segments_in(&next);
             // The last of the `segments-max` segments is reserved for the end of the stream.
@@ -80,7 +80,7 @@ impl Exchange<'_, '_> {
             sealed = next;
         };
         drop(peer);
-        self.close_cut(&sealed.seal, &why, claimed).await
+        check::close_cut(self.response, &sealed.seal, &why, claimed).await
     }
 
     /// [MSH-6] Whether the caller is still in a group that may call the peer.

@@ -1,18 +1,14 @@
 //! Continues a forwarded write without its caller, after a timeout, a crash or a failover.
 
-use std::time::Instant;
-
 use bytes::BytesMut;
 use cmtp_codec::Link;
-use cmtp_codec::http::Secrets;
 use cmtp_codec::journal::MessageReader;
 use cmtp_codec::mesh::ForwardedTarget;
 
 use crate::pipeline::Pipeline;
 use crate::pipeline::credentials::Credentials;
-use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
-use crate::pipeline::forward::delivery::Delivery;
+use crate::pipeline::forward::delivery::{Delivery, Forwarder};
 use crate::pipeline::outlet::Outlet;
 use crate::pipeline::response::ResponseBuilder;
 use crate::pipeline::stops::Stops;
@@ -62,22 +58,12 @@ impl Pipeline {
         // Without a caller, the response counts against the peer's limits and quota.
         let payer = Credentials::address_of(&target.peer);
         let credentials = &Credentials::new([0; 32], None, payer, self.budget.account(payer), 0);
-        let (live, stops, secrets) = (&*self.live(), Stops::default(), &Secrets::default());
+        let (live, stops) = (&*self.live(), Stops::default());
         let share = &mut self.budget.share(&credentials.account);
         let outlet = Outlet::discarding(&stops);
         let mut response = ResponseBuilder::new(&self.ledger, live, outlet, credentials, origin);
         response.resume(message.chain(), intent);
-        let started = Instant::now();
-        let mut exchange = Exchange {
-            pipeline: self,
-            live,
-            credentials,
-            share,
-            secrets,
-            is_first_attempt: false,
-            started,
-            response,
-        };
-        exchange.deliver_write(&delivery, None, claimed).await
+        let mut forwarder = Forwarder { pipeline: self, live, share, response: &mut response };
+        forwarder.deliver_write(&delivery, None, claimed).await
     }
 }

@@ -11,16 +11,16 @@ use futures::stream;
 use crate::refusal::Refusal;
 use crate::services::events::changes::Feeds;
 use crate::services::events::groups::{self, GroupCommand, Groups};
-use crate::services::events::implied::is_feed;
+use crate::services::events::implied::{self, is_feed};
 use crate::services::events::lines::Event;
 use crate::services::events::options;
 use crate::services::events::position::EventHistory;
 use crate::services::events::publication::published;
 use crate::services::events::start_point::{FROM, StartPoint};
 use crate::services::events::store::{self, EventStore, PAGE, Signal};
-use crate::services::fields::{GROUP, VERB, text};
-use crate::services::iam::recheck::CallerRights;
+use crate::services::fields::{GROUP, VERB, check_plain, check_unique, text};
 use crate::services::order::{Command, Decision, View, key};
+use crate::services::plan::{Context, Plan, Planner, Reader, Request, Role};
 use crate::services::service::{Call, Reply};
 use crate::services::state::Rows;
 use crate::share::pool::{Account, Portion};
@@ -57,8 +57,7 @@ impl Channels {
         Self { groups: Groups::new(store.clone()), store, feeds }
     }
 
-    /// Parses a write into a command for the sequencer.
-    pub(crate) fn command(&self, call: &Call<'_>) -> Result<Box<dyn Command>, Refusal> {
+    fn command(&self, call: &Call<'_>) -> Result<Box<dyn Command>, Refusal> {
         if call.args().is_some() {
             let detail = "an event is the body of its request; send it with --data";
             return Err(Refusal::new(Status::BAD_REQUEST, detail));
@@ -75,31 +74,6 @@ impl Channels {
         Ok(Box::new(Publish { store: self.store.clone(), channel }))
     }
 
-    /// Serves a read. A stream charges its memory to the address of `budget`.
-    pub(crate) fn read(
-        &self,
-        call: &Call<'_>,
-        caller_rights: &CallerRights,
-        budget: &Portion<'_>,
-    ) -> Result<Reply, Refusal> {
-        options::check(call)?;
-        if is_feed(call.target) {
-            return self.feeds.follow(call, caller_rights.clone(), budget);
-        }
-        if let Some(group) = text(call.origin, GROUP)? {
-            return self.groups.read(call, group, budget);
-        }
-        match text(call.origin, VERB)? {
-            None => self.follow(call, budget),
-            Some("groups") => self.groups.list(call, caller_rights),
-            Some(other) => {
-                let detail =
-                    format!("a channel is read with the verb groups, or none, not {other:?}");
-                Err(Refusal::new(Status::BAD_REQUEST, detail))
-            }
-        }
-    }
-
     fn follow(&self, call: &Call<'_>, budget: &Portion<'_>) -> Result<Reply, Refusal> {
         let channel = key(call.target);
         let last = self.store.last(&View::durable(self.store.rows().index()), &channel)?;
@@ -114,6 +88,61 @@ impl Channels {
         let tail = ChannelTail { store: self.store.clone(), channel, next, signal, account };
         let lines = self.store.lines().send(stream::try_unfold(tail, ChannelTail::events), budget);
         Ok(start.reply(lines))
+    }
+}
+
+impl Planner for Channels {
+    fn plan(&self, &Request { call, .. }: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+        let is_for_group =
+            || call.origin.fields().any(|it| [GROUP, VERB].contains(&it.name.as_str()));
+        // [MSH-14] Groups do not take forwarded requests.
+        if call.peer().is_some() && is_for_group() {
+            let detail = "consumer groups cannot be used through a peer";
+            return Err(Refusal::new(Status::NOT_IMPLEMENTED, detail));
+        }
+        check_unique(call.origin)?;
+        check_plain(call)?;
+        let mut plan = match call.target.is_write() {
+            true => Plan::sequenced(self.command(call)),
+            false => Plan::stored(self),
+        };
+        plan.handling.seals_head = true;
+        match implied::target(call) {
+            Ok(implied) => plan.needs.implied = implied,
+            Err(refusal) => plan.work = Err(refusal),
+        }
+        Ok(plan)
+    }
+
+    fn role(&self) -> Role {
+        Role::Stored
+    }
+
+    fn about(&self) -> &str {
+        "a channel of events"
+    }
+}
+
+impl Reader for Channels {
+    async fn read(&self, context: &mut Context<'_, '_>) -> Result<Reply, Refusal> {
+        let call = context.call;
+        let budget = &*context.budget;
+        options::check(call)?;
+        if is_feed(call.target) {
+            return self.feeds.follow(call, (context.rights)(), budget);
+        }
+        if let Some(group) = text(call.origin, GROUP)? {
+            return self.groups.read(call, group, budget);
+        }
+        match text(call.origin, VERB)? {
+            None => self.follow(call, budget),
+            Some("groups") => self.groups.list(call, &(context.rights)()),
+            Some(other) => {
+                let detail =
+                    format!("a channel is read with the verb groups, or none, not {other:?}");
+                Err(Refusal::new(Status::BAD_REQUEST, detail))
+            }
+        }
     }
 }
 

@@ -9,15 +9,8 @@ use crate::services::order::key;
 use crate::services::registrar;
 use crate::services::service::Call;
 
-/// A target that the pipeline authorizes like the requested one, for as long as the request lasts.
-pub(crate) struct Implied {
-    pub(crate) target: Fqmn,
-    /// The action that needs it, as the subject of an error message.
-    pub(crate) purpose: &'static str,
-}
-
-/// Returns the implied target of a request to a channel, if it has one.
-pub(crate) fn target(call: &Call<'_>) -> Result<Option<Implied>, Refusal> {
+/// Returns the second target of a request, if it has one, and the action that needs it.
+pub(super) fn target(call: &Call<'_>) -> Result<Option<(Fqmn, &'static str)>, Refusal> {
     let (path, is_write) = (key(call.target), call.target.is_write());
     let bad = |detail: String| Refusal::new(Status::BAD_REQUEST, detail);
     let (target, purpose) = match (is_feed(call.target), is_write) {
@@ -45,7 +38,7 @@ pub(crate) fn target(call: &Call<'_>) -> Result<Option<Implied>, Refusal> {
     };
     let target = Fqmn::parse_target(&target)
         .map_err(|error| bad(format!("{purpose} needs a valid target, not {target}: {error}")))?;
-    Ok(Some(Implied { target, purpose }))
+    Ok(Some((target, purpose)))
 }
 
 /// Whether a target follows the changes of another service: `0xE:0xS:…`.

@@ -11,6 +11,8 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
+use crate::services::fields::check_plain;
+use crate::services::plan::{Handling, Plan, Planner, Request, Role};
 use crate::services::service::{Call, Reply, Service};
 use crate::storage::journal::Follower;
 use crate::storage::log::{LogError, TransparencyLog};
@@ -47,9 +49,21 @@ impl Service for LogService {
     }
 }
 
+impl Planner for LogService {
+    fn plan(&self, &Request { call, .. }: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+        check_plain(call)?;
+        let handling = Handling { only_waits: self.only_waits(call), ..Handling::default() };
+        Ok(Plan::new(self as &dyn Service, handling))
+    }
+
+    fn role(&self) -> Role {
+        Role::Plain
+    }
+}
+
 impl LogService {
     /// Whether a call waits for the next checkpoint.
-    pub(crate) fn only_waits(&self, call: &Call<'_>) -> bool {
+    fn only_waits(&self, call: &Call<'_>) -> bool {
         let is_proof = call.target.target().ends_with(":proof");
         let wanted = is_proof.then(|| read_args(call.args())).flatten();
         let covered = self.log.checkpoint().size;

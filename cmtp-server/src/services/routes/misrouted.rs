@@ -1,14 +1,47 @@
 //! Detection of writes that fall through to State but were meant for a service.
 
-use cmtp_codec::{Element, Fqmn};
+use cmtp_codec::{Element, Fqmn, Layer};
 use cmtp_spec::{Status, limits};
 
 use crate::config::read_spelling;
 use crate::refusal::Refusal;
-use crate::services::handler::Handler;
+use crate::services::plan::Role;
 use crate::services::routes::{Route, Routes};
+use crate::services::state::is_below;
 
-/// Returns a rejection if `route` leads to State and the write is probably a mistake.
+impl Routes {
+    /// Rejects a write to one key of State that is probably a mistake.
+    pub(crate) fn check_write(
+        &self,
+        route: &Route,
+        target: &Fqmn,
+        origin: &Layer,
+        is_permitted: impl Fn(&Fqmn) -> bool,
+    ) -> Result<(), Refusal> {
+        if !target.is_write() || !route.has_role(Role::State) || is_below(target, origin) {
+            return Ok(());
+        }
+        misrouted(self, route, target, is_permitted).map_or(Ok(()), Err)
+    }
+
+    /// Rejects a key of a batch that does not lead to State, or is probably a mistake.
+    pub(crate) fn check_key(
+        &self,
+        key: &Fqmn,
+        is_permitted: impl Fn(&Fqmn) -> bool,
+    ) -> Result<(), Refusal> {
+        let Some(route) = self.find(key).filter(|it| it.has_role(Role::State)) else {
+            let detail = format!(
+                "a service takes what is written to {}; a batch is for what the node keeps itself",
+                key.target()
+            );
+            return Err(Refusal::new(Status::BAD_REQUEST, detail));
+        };
+        misrouted(self, route, key, is_permitted).map_or(Ok(()), Err)
+    }
+}
+
+/// Returns a rejection if a write to `route`, which leads to State, is probably a mistake.
 ///
 /// That is the case if a service handles reads of the target, so that the value could never be
 /// read, or if the target is a misspelling of a service's.
@@ -16,15 +49,15 @@ use crate::services::routes::{Route, Routes};
 /// Keys of the form `0xSW:ADDRESS:KEY` are never taken for misspellings. Neither are words that the
 /// configuration routes to State, or keys that already have a value. Only targets that pass
 /// `is_permitted` are suggested.
-pub(crate) fn check_misrouted(
+fn misrouted(
     routes: &Routes,
     route: &Route,
     target: &Fqmn,
     is_permitted: impl Fn(&Fqmn) -> bool,
 ) -> Option<Refusal> {
-    let Handler::State(state) = &route.service else { return None };
     let (opcode, resource) = target.target().split_once(':')?;
-    let refusal = |detail| (!state.holds(target)).then(|| Refusal::new(Status::NOT_FOUND, detail));
+    let refusal =
+        |detail| (!routes.state.holds(target)).then(|| Refusal::new(Status::NOT_FOUND, detail));
     let read = Fqmn::parse_target(&read_spelling(target.target()).0).ok()?;
     if serves(routes, &read) {
         let detail = format!(
@@ -82,7 +115,7 @@ fn intended_service(
 
 /// Whether a service other than State serves `target`.
 fn serves(routes: &Routes, target: &Fqmn) -> bool {
-    routes.find(target).is_some_and(|route| !matches!(route.service, Handler::State(_)))
+    routes.find(target).is_some_and(|route| !route.has_role(Role::State))
 }
 
 /// Returns the prefixes of `target`, longest first. The caller may have appended to a service's

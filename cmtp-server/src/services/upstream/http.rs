@@ -19,13 +19,13 @@ mod signature;
 mod socket;
 mod tls;
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use bytes::Bytes;
-use cmtp_codec::http::{DoorUser, Secrets, header_name, is_secret, with_hyphens};
-use cmtp_codec::{Digest, Fqmn, Layer, PublicKey};
+use cmtp_codec::http::DoorUser;
+use cmtp_codec::{Digest, PublicKey};
+use cmtp_policy::Readings;
 use cmtp_spec::{BusAuth, FieldIndex, binding, http_headers};
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use http_body_util::Full;
@@ -35,14 +35,16 @@ use hyper::header::{
 use hyper::{Method, Request, Version};
 use tokio::time::Instant;
 
-pub(crate) use self::api::Readings;
 pub(crate) use self::metrics::UpstreamMetrics;
-pub(crate) use self::response::ReplyExtras;
 use crate::clock;
 use crate::config::{ApiSettings, HttpRoute, HttpRouteError, RouteConfig};
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
-use crate::services::fields::NOT_AN_API;
+use crate::services::fields::{NOT_AN_API, check_not_expected};
+use crate::services::plan::{
+    self, Bodies, Context, Extras, Handling, Needs, OnStop, Outcome, Plan, Planner, Role, Running,
+    Work,
+};
 use crate::services::service::{Call, Reply};
 use crate::services::upstream::caller::{CallerHeaders, ascii};
 use crate::services::upstream::http::api::ApiMapper;
@@ -54,7 +56,7 @@ use crate::services::upstream::http::response::{RequestInfo, ResponseReader};
 use crate::services::upstream::http::signature::Signer;
 use crate::share::pool::Portion;
 
-/// The handler of a route to an HTTP service.
+/// The service behind an HTTP route.
 pub(crate) struct HttpService {
     /// The route's pattern, which lets a service check that a request is meant for it.
     name: String,
@@ -69,11 +71,13 @@ pub(crate) struct HttpService {
     credentials: Vec<(HeaderName, HeaderValue)>,
     signer: Option<Signer>,
     responses: ResponseReader,
-    pub(crate) bus_auth: BusAuth,
+    bus_auth: BusAuth,
 }
 
 /// A caller's request in HTTP terms, checked but not yet sent.
-pub(crate) struct HttpRequest {
+struct HttpRequest<'a> {
+    service: &'a HttpService,
+    is_repeatable: bool,
     line: RequestLine,
     headers: HeaderMap,
     /// Whether the caller sent `http-path`.
@@ -86,33 +90,48 @@ pub(crate) struct HttpRequest {
     affinity: Option<Vec<u8>>,
 }
 
-/// The source of a request, as far as the origin does not name it.
-#[derive(Clone, Copy)]
-pub(crate) struct Source<'a> {
-    /// The id of a shared door's user.
-    pub(crate) user: Option<&'a str>,
-    /// The address of the caller's connection, unless a peer has forwarded the request.
-    pub(crate) address: Option<IpAddr>,
-}
+impl Planner for HttpService {
+    fn plan(&self, request: &plan::Request<'_>) -> Result<Plan<'_>, Refusal> {
+        let Call { target, origin, .. } = *request.call;
+        check_not_expected(target, origin)?;
+        let (request, readings) = self.prepare(request)?;
+        let is_write = target.is_write();
+        let on_stop = match self.api() {
+            Some(api) if is_write && !api.finishes_writes => OnStop::Cancel,
+            Some(_) if request.is_repeatable => OnStop::Repeat,
+            _ => OnStop::Finish,
+        };
+        let body_max = self.api().and_then(|api| api.journal_body_max).filter(|_| !is_write);
+        let subject = format!("{} {} {}", self.name, request.line.method, request.line.path);
+        let handling = Handling {
+            dispatch: Some((subject, self.bus_auth)),
+            // [HTP-28] `grpc-timeout` can only shorten the deadline.
+            time_max: request.grpc.and_then(GrpcCall::time_left),
+            bodies: body_max.map_or(Bodies::Whole, Bodies::HashesAbove),
+            on_stop,
+            seals_head: true,
+            streams_writes: true,
+            ..Handling::default()
+        };
+        let needs = Needs { readings: Some(readings), ..Needs::default() };
+        Ok(Plan { needs, ..Plan::new(request, handling) })
+    }
 
-impl HttpRequest {
-    /// [ISS-26] Names the account with which the caller logged in, unless a door names a user.
-    pub(crate) fn name_user(&mut self, user: Option<&str>) {
-        if let Some(user) = user.and_then(|it| HeaderValue::from_str(it).ok()) {
-            self.headers.entry(binding::USER_HEADER).or_insert(user);
-        }
+    fn role(&self) -> Role {
+        if self.api.is_some() { Role::Api } else { Role::Plain }
     }
 }
 
-impl HttpRequest {
-    /// [HTP-14] Whether a read may be sent again. A node MUST NOT repeat a `POST`, even as a read.
-    pub(crate) fn is_repeatable(&self) -> bool {
-        self.line.method != Method::POST
-    }
-
-    /// Returns the time until the deadline that a gRPC caller has set.
-    pub(crate) fn time_left(&self) -> Option<Duration> {
-        self.grpc.and_then(GrpcCall::time_left)
+impl Work for HttpRequest<'_> {
+    fn run<'a>(self: Box<Self>, Context { call, budget, .. }: Context<'a, '_>) -> Running<'a>
+    where
+        Self: 'a,
+    {
+        Box::pin(async move {
+            let mut extras = Extras::default();
+            let reply = self.service.send(*self, call, budget, &mut extras).await;
+            Ok(Outcome { reply: reply.and_then(Reply::checked), extras })
+        })
     }
 }
 
@@ -173,8 +192,7 @@ impl HttpService {
         self.connections.start_checks();
     }
 
-    /// Returns the settings of an API route.
-    pub(crate) fn api(&self) -> Option<&ApiSettings> {
+    fn api(&self) -> Option<&ApiSettings> {
         self.api.as_ref().map(|api| &api.settings)
     }
 
@@ -183,31 +201,12 @@ impl HttpService {
         self.connections.are_all_unusable()
     }
 
-    pub(crate) const fn is_api(&self) -> bool {
-        self.api.is_some()
-    }
-
-    /// [HTP-33] Returns a header that the route lists as secret, and that `origin` has as a field.
-    pub(crate) fn exposed_secret<'a>(&self, origin: &'a Layer) -> Option<&'a str> {
-        let listed = self.api().map(|api| &api.secrets).filter(|it| !it.is_empty())?;
-        let is_listed = |name: &&str| {
-            listed.iter().any(|it| with_hyphens(it) == with_hyphens(name))
-                && is_secret(name, listed)
-        };
-        origin.fields().filter_map(header_name).find(is_listed)
-    }
-
     /// Maps a request to HTTP, and returns it with the other targets that must be authorized for
     /// it.
-    pub(crate) fn prepare(
-        &self,
-        target: &Fqmn,
-        origin: &Layer,
-        secrets: &Secrets,
-        source: Source<'_>,
-    ) -> Result<(HttpRequest, Readings), Refusal> {
-        let user = source.user;
-        let address = api::client_address(origin, source)?;
+    fn prepare(&self, request: &plan::Request<'_>) -> Result<(HttpRequest<'_>, Readings), Refusal> {
+        let plan::Request { call: &Call { target, origin, .. }, secrets, door_user: user, .. } =
+            *request;
+        let address = api::client_address(request)?;
         let mut headers = self.responses.filter.request(origin, secrets)?;
         let path = literal(origin, binding::HTTP_PATH)?;
         let mut grpc = None;
@@ -230,29 +229,34 @@ impl HttpService {
             (Some(user), _) => user.as_bytes().to_vec(),
             (None, _) => origin.actor.0.to_vec(),
         });
-        let has_path = path.is_some();
-        let is_of_door = user.is_some();
-        Ok((
-            HttpRequest { line, headers, has_path, hides_secrets, grpc, is_of_door, affinity },
-            readings,
-        ))
-    }
-
-    /// Returns the subject for the dispatch layer: the route, method and path.
-    pub(crate) fn subject(&self, request: &HttpRequest) -> String {
-        format!("{} {} {}", self.name, request.line.method, request.line.path)
+        // [ISS-26] The account with which the caller logged in, unless a door names a user.
+        if let Some(user) = request.login_user.and_then(|it| HeaderValue::from_str(it).ok()) {
+            headers.entry(binding::USER_HEADER).or_insert(user);
+        }
+        let request = HttpRequest {
+            service: self,
+            // [HTP-14] A node MUST NOT repeat a `POST`, even as a read.
+            is_repeatable: !target.is_write() && line.method != Method::POST,
+            line,
+            headers,
+            has_path: path.is_some(),
+            hides_secrets,
+            grpc,
+            is_of_door: user.is_some(),
+            affinity,
+        };
+        Ok((request, readings))
     }
 
     /// Sends the request, and charges its connection and response to the account of `budget`.
-    pub(crate) async fn call(
+    async fn send(
         &self,
-        request: HttpRequest,
+        request: HttpRequest<'_>,
         call: &Call<'_>,
         budget: &mut Portion<'_>,
-        extras: &mut ReplyExtras,
+        extras: &mut Extras,
     ) -> Result<Reply, Refusal> {
         let is_write = call.target.is_write();
-        let is_repeatable = !is_write && request.is_repeatable();
         let HttpRequest {
             mut line,
             mut headers,
@@ -261,6 +265,8 @@ impl HttpService {
             grpc,
             is_of_door,
             affinity,
+            is_repeatable,
+            ..
         } = request;
         if let Some(api) = &self.api {
             api.add_base_path(&mut line, &mut headers)?;

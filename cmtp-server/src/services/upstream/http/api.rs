@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use cmtp_codec::http::{ApiPath, grpc, is_loopback_host, is_safe_method, is_supported_method};
 use cmtp_codec::{Digest, Fqmn, Layer, PublicKey};
-pub(crate) use cmtp_policy::Readings;
+use cmtp_policy::Readings;
 use cmtp_spec::{Status, binding, remedies};
 use hyper::Method;
 use hyper::header::{HOST, HeaderMap, HeaderName, HeaderValue};
@@ -12,7 +12,7 @@ use hyper::http::uri::{Authority, Scheme};
 
 use crate::config::{ApiSettings, HttpRoute, HttpServer};
 use crate::refusal::Refusal;
-use crate::services::upstream::http::Source;
+use crate::services::plan::Request;
 use crate::services::upstream::http::overrides::{check_method_parameter, check_overrides};
 use crate::services::upstream::http::request::{RequestLine, bad, literal};
 
@@ -161,17 +161,14 @@ impl ApiMapper {
 
 /// [HTP-39] Returns the client's address: the one that a shared door names, or that of any other
 /// caller's connection.
-pub(super) fn client_address(
-    origin: &Layer,
-    source: Source<'_>,
-) -> Result<Option<IpAddr>, Refusal> {
-    match (literal(origin, binding::HTTP_CLIENT)?, source.user) {
+pub(super) fn client_address(request: &Request<'_>) -> Result<Option<IpAddr>, Refusal> {
+    match (literal(request.call.origin, binding::HTTP_CLIENT)?, request.door_user) {
         (Some(named), Some(_)) => {
             named.parse().map(Some).map_err(|_syntax| bad("http-client is not an IP address"))
         }
         (Some(_), None) => Err(bad("only a shared door may send http-client")),
         (None, Some(_)) => Ok(None),
-        (None, None) => Ok(source.address.map(|it| it.to_canonical())),
+        (None, None) => Ok(request.address.map(|it| it.to_canonical())),
     }
 }
 

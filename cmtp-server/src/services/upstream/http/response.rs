@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cmtp_base::entropy;
 use cmtp_codec::Field;
-use cmtp_codec::http::{Headers, Secrets};
+use cmtp_codec::http::Headers;
 use cmtp_spec::{Remedy, Status, binding, remedies};
 use hyper::body::Body;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, RETRY_AFTER, TRANSFER_ENCODING};
@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::refusal::{Refusal, ServiceResponse};
+use crate::services::plan::Extras;
 use crate::services::service::Reply;
 use crate::services::upstream::http::body::{BodyReader, ResponseBody};
 use crate::services::upstream::http::connections::HttpExchange;
@@ -49,15 +50,6 @@ pub(super) struct RequestInfo<'a> {
     pub(super) deadline: Instant,
 }
 
-/// The parts of a response that do not fit in a [`Reply`].
-#[derive(Default)]
-pub(crate) struct ReplyExtras {
-    /// The secret headers, also those of an error.
-    pub(crate) secrets: Secrets,
-    /// The fields for the last segment of a successful stream.
-    pub(crate) trailers: Option<oneshot::Receiver<Vec<Field>>>,
-}
-
 /// An error status of the service itself.
 pub(super) struct ServiceError {
     pub(super) status: Status,
@@ -72,7 +64,7 @@ impl ResponseReader {
         HttpExchange { response, lease }: HttpExchange,
         request: RequestInfo<'_>,
         budget: &mut Portion<'_>,
-        extras: &mut ReplyExtras,
+        extras: &mut Extras,
     ) -> Result<Reply, Refusal> {
         let failed = |failure: HttpFailure| failure.refusal(!request.is_write);
         let (mut head, body) = response.into_parts();

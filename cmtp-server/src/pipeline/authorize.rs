@@ -1,0 +1,101 @@
+//! The authorize step, for the targets and the user that admission has not covered.
+
+use std::sync::Arc;
+use std::{iter, slice};
+
+use cmtp_codec::{Field, Fqmn};
+use cmtp_policy::User;
+use cmtp_spec::binding;
+
+use crate::pipeline::admitted::Admitted;
+use crate::pipeline::credentials::Credentials;
+use crate::pipeline::live::LiveConfig;
+use crate::refusal::Refusal;
+use crate::services::iam::Iam;
+use crate::services::iam::access::{as_reading, check_not_removed};
+use crate::services::iam::recheck::CallerRights;
+use crate::services::plan::Needs;
+use crate::services::routes::Route;
+
+/// Everything that a request is authorized for.
+pub(super) struct Targets<'a> {
+    pub(super) iam: &'a Iam,
+    pub(super) live: &'a LiveConfig,
+    pub(super) credentials: &'a Credentials,
+    pub(super) admitted: &'a Admitted,
+    /// The result of each resolution.
+    pub(super) resolved: Vec<Fqmn>,
+    /// The user on whose behalf a shared door calls.
+    pub(super) user: Option<Arc<User>>,
+    pub(super) needs: Needs,
+}
+
+impl Targets<'_> {
+    /// Returns the target that is dispatched.
+    pub(super) fn last(&self) -> &Fqmn {
+        self.resolved.last().unwrap_or(&self.admitted.target)
+    }
+
+    /// Whether the caller would be admitted to `target`.
+    pub(super) fn permits(&self, target: &Fqmn) -> bool {
+        self.iam.admits(&self.admitted.token, slice::from_ref(target))
+    }
+
+    /// Authorizes the keys, the readings and the user of a request to `route`.
+    pub(super) fn authorize(&self, route: &Route) -> Result<(), Refusal> {
+        let (access, routes) = (self.admitted.access(), &self.live.routes);
+        // [STT-7] Each key of a batch MUST be authorized as if it were the target.
+        for key in &self.needs.keys {
+            access.check(key)?;
+            routes.check_key(key, |other| self.permits(other))?;
+        }
+        let Some(readings) = &self.needs.readings else { return Ok(()) };
+        // [HTP-17] Every target that the service might take the path for.
+        access.check_readings(self.last(), readings)?;
+        for reading in &readings.required {
+            if !routes.find(reading).is_some_and(|it| Arc::ptr_eq(&it.service, &route.service)) {
+                return Err(as_reading(reading, "that target has another route"));
+            }
+        }
+        let Some(user) = &self.user else { return Ok(()) };
+        check_not_removed(&self.iam.sessions, user)?;
+        self.live.issuers.check_naming(user)?;
+        // [DOR-5] A node MUST evaluate the user, for the target and for each reading.
+        access.check_user(user, self.last(), readings)
+    }
+
+    /// Authorizes the second target that the request needs, if it has one.
+    pub(super) fn authorize_implied(&self) -> Result<(), Refusal> {
+        let Some((target, purpose)) = &self.needs.implied else { return Ok(()) };
+        self.admitted.access().check(target).map_err(|refusal| Refusal {
+            detail: format!(
+                "{purpose} also needs access to {}: {}",
+                target.target(),
+                refusal.detail
+            ),
+            ..refusal
+        })
+    }
+
+    /// [DOR-5] Returns the field of the dispatch layer that records the decision on a door's user.
+    pub(super) fn user_policies(&self) -> Option<Field> {
+        let decision =
+            self.admitted.policy_caller.policies.decide_user(self.user.as_ref()?, self.last());
+        // [POL-8] limits the ids so that they fit in a field.
+        Field::new(binding::USER_POLICIES, decision.named().join(" ")).ok()
+    }
+
+    /// Captures the caller's authorization for these targets, so that it can be rechecked later.
+    pub(super) fn rights(&self) -> CallerRights {
+        let Admitted { token, policy_caller, target, .. } = self.admitted;
+        let Needs { readings, keys, implied } = &self.needs;
+        let all = iter::once(target).chain(&self.resolved);
+        CallerRights::new(self.iam, token, policy_caller, self.credentials.tokens.clone(), target)
+            .for_user(self.user.as_ref())
+            .with(&self.resolved)
+            .with(implied.as_ref().map(|(target, _)| slice::from_ref(target)).unwrap_or_default())
+            .with(keys)
+            .with_readings(self.last(), readings.as_ref())
+            .with_aliases(all.filter_map(|target| self.live.names.canonical(target)))
+    }
+}
