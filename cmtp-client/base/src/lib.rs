@@ -2,6 +2,8 @@
 //!
 //! This crate never calls a node. Applications use it through `cmtp-client`.
 
+#[cfg(feature = "program")]
+pub mod accept;
 pub mod entropy;
 pub mod files;
 mod issuer_nonce;

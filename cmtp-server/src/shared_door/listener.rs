@@ -1,15 +1,15 @@
 //! The door's TCP connections, and its graceful stop.
 
+use std::convert::Infallible;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::serve::Listener;
+use cmtp_base::accept::{Accepted, AtLimit, accept_loop};
 use cmtp_client::door::{ConnectionEnd, HttpConnection};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::task::TaskTracker;
@@ -54,27 +54,27 @@ impl SharedDoor {
 
     async fn accept(
         self: &Arc<Self>,
-        mut listener: TcpListener,
+        listener: TcpListener,
         tls: Option<TlsAcceptor>,
         connections: &TaskTracker,
-    ) {
+    ) -> Infallible {
         // Each connection holds a reference to the value of its address.
         let addresses = WeakMap::<IpAddr, ()>::default();
-        loop {
-            let (stream, peer) = Listener::accept(&mut listener).await;
+        let start = |accepted: Accepted<TcpStream, SocketAddr>| {
+            let Accepted { stream, peer, is_over_limit, .. } = accepted;
             let peer = peer.ip().to_canonical();
             let address = addresses.get_or_insert_with(address_key(peer), || ());
             let is_crowded =
                 Arc::strong_count(&address) > PER_ADDRESS_MAX && !is_proxy(peer, &self.proxies);
-            if is_crowded || connections.len() >= CONNECTIONS_MAX {
+            if is_crowded || is_over_limit {
                 self.reject(&format!(
                     "closed a connection from {peer}: the limit is {PER_ADDRESS_MAX} for an \
                      address that --proxy does not name, and {CONNECTIONS_MAX} in all"
                 ));
-                continue;
+                return None;
             }
             let (door, tls) = (Arc::clone(self), tls.clone());
-            connections.spawn(async move {
+            Some(connections.track_future(async move {
                 door.metrics.connections.inc();
                 let rejections = Rejections::default();
                 tokio::select! {
@@ -85,8 +85,9 @@ impl SharedDoor {
                 }
                 door.metrics.connections.dec();
                 drop(address);
-            });
-        }
+            }))
+        };
+        accept_loop(|| listener.accept(), CONNECTIONS_MAX, AtLimit::Reject, start).await
     }
 
     async fn serve_connection(
@@ -130,15 +131,14 @@ impl SharedDoor {
     }
 
     async fn accept_monitoring(self: &Arc<Self>, listener: Option<TcpListener>) {
-        let Some(mut listener) = listener else { return };
-        let slots = Arc::new(Semaphore::new(MONITORING_MAX));
-        while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
-            let ((stream, _), door) = (Listener::accept(&mut listener).await, Arc::clone(self));
-            tokio::spawn(async move {
+        let Some(listener) = listener else { return };
+        let start = |Accepted { stream, .. }: Accepted<TcpStream, SocketAddr>| {
+            let door = Arc::clone(self);
+            Some(async move {
                 HttpConnection::new(&door.gateway, door.monitoring()).serve(stream).await;
-                drop(slot);
-            });
-        }
+            })
+        };
+        match accept_loop(|| listener.accept(), MONITORING_MAX, AtLimit::Wait, start).await {}
     }
 
     fn reject(&self, message: &str) {

@@ -4,19 +4,16 @@
 //! connection that has been idle longest is closed.
 
 use std::convert::Infallible;
-use std::io::{self, ErrorKind};
-use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use axum::Router;
+use cmtp_base::accept::{Accepted, AtLimit, LastActivity, accept_loop};
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::descriptors;
 use crate::share::networks::address_key;
@@ -39,73 +36,17 @@ impl Default for Bounds {
     }
 }
 
-/// The accept loop's record of a connection.
-struct OpenConnection {
-    address: IpAddr,
-    last: LastActivity,
-    task: JoinHandle<()>,
-}
-
-/// The time of a connection's last request or response, or else of its start.
-#[derive(Clone)]
-struct LastActivity(Arc<Mutex<Instant>>);
-
 /// Serves requests until the future is dropped.
 pub(crate) async fn serve(listener: TcpListener, pages: Router, bounds: Bounds) -> Infallible {
-    let mut open = Vec::<OpenConnection>::new();
-    let mut is_failing = false;
-    loop {
-        let accepted = listener.accept().await;
-        open.retain(|connection| !connection.task.is_finished());
-        let (stream, peer) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) if is_peer_error(&error) => continue,
-            // Usually too many open files. Warn once, and keep retrying.
-            Err(error) => {
-                if !is_failing {
-                    tracing::warn!(%error, "cannot accept HTTP connections; retrying");
-                }
-                is_failing = true;
-                evict_idlest(&mut open, |_| true).await;
-                sleep(ACCEPT_RETRY_DELAY).await;
-                continue;
-            }
-        };
-        is_failing = false;
-        let address = address_key(peer.ip());
-        if open.iter().filter(|connection| connection.address == address).count()
-            >= bounds.by_address
-        {
-            evict_idlest(&mut open, |connection| connection.address == address).await;
-        }
-        if open.len() >= bounds.connections || descriptors::are_scarce(&stream) {
-            evict_idlest(&mut open, |_| true).await;
-        }
-        let last = LastActivity::now();
-        let task = tokio::spawn(serve_connection(
-            stream,
-            pages.clone(),
-            last.clone(),
-            bounds.idle_timeout,
-        ));
-        open.push(OpenConnection { address, last, task });
-    }
-}
-
-/// Closes the eligible connection that has been idle longest, and waits until its descriptor is
-/// free.
-async fn evict_idlest(
-    open: &mut Vec<OpenConnection>,
-    is_eligible: impl Fn(&OpenConnection) -> bool,
-) {
-    let eligible = open.iter().enumerate().filter(|(_, connection)| is_eligible(connection));
-    let Some((idlest, _)) = eligible.min_by_key(|(_, connection)| connection.last.get()) else {
-        return;
+    let at_limit = AtLimit::EvictIdlest {
+        by_address: bounds.by_address,
+        address: |peer: &SocketAddr| address_key(peer.ip()),
+        is_scarce: |stream: &TcpStream| descriptors::are_scarce(stream),
     };
-    let task = open.swap_remove(idlest).task;
-    task.abort();
-    // The task was aborted or had already finished.
-    let _aborted = task.await;
+    let start = |Accepted { stream, last, .. }: Accepted<TcpStream, SocketAddr>| {
+        Some(serve_connection(stream, pages.clone(), last, bounds.idle_timeout))
+    };
+    accept_loop(|| listener.accept(), bounds.connections, at_limit, start).await
 }
 
 async fn serve_connection(
@@ -133,37 +74,6 @@ async fn serve_connection(
     }
 }
 
-impl LastActivity {
-    fn now() -> Self {
-        Self(Arc::new(Mutex::new(Instant::now())))
-    }
-
-    fn get(&self) -> Instant {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn touch(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
-    }
-
-    /// Waits until the connection has been idle for `idle_timeout`.
-    async fn idle_for(&self, idle_timeout: Duration) {
-        loop {
-            let until = self.get() + idle_timeout;
-            if until <= Instant::now() {
-                return;
-            }
-            sleep_until(until).await;
-        }
-    }
-}
-
-/// Whether `accept` failed only because that peer had already left.
-fn is_peer_error(error: &io::Error) -> bool {
-    use ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset};
-    matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset)
-}
-
 /// Maximum bytes of a request's head, buffered per connection: 32 MiB in total.
 const HEAD_MAX: usize = 64 << 10;
 /// Many times what monitoring, auditors and logs need at once.
@@ -173,13 +83,11 @@ const BY_ADDRESS: usize = 128;
 /// Twice the usual scrape interval of 15 s, so that monitoring keeps its connection. Responses are
 /// about 20 kB.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Delay after a failed `accept`.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
-    use std::net::SocketAddr;
+    use std::sync::Arc;
 
     use axum::body::{Body, Bytes};
     use axum::routing::get;

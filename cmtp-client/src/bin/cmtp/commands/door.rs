@@ -207,10 +207,9 @@ impl Door {
             };
             let on_socket = async {
                 let Some(listener) = listener else { return pending().await };
-                connections::serve(listener, gateway.router(), Arc::clone(&gateway), |_peer| {
-                    Ok(true)
-                })
-                .await
+                let accept = || listener.accept();
+                connections::serve(accept, gateway.router(), Arc::clone(&gateway), |_peer| Ok(true))
+                    .await
             };
             let serving = async {
                 tokio::select! {

@@ -1,11 +1,12 @@
 //! The door's HTTP connections.
 
 use std::convert::Infallible;
+use std::io;
 use std::sync::Arc;
 
 use axum::Router;
 use axum::http::StatusCode;
-use axum::serve::Listener;
+use cmtp_base::accept::{Accepted, AtLimit, accept_loop};
 use cmtp_client::door::{ConnectionEnd, Gateway, HttpConnection};
 use serde_json::json;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -13,7 +14,9 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::Semaphore;
 
 /// An accepted connection.
-pub(super) trait Connection: AsyncRead + AsyncWrite + Unpin + Send + Sized {
+pub(super) trait Connection:
+    AsyncRead + AsyncWrite + Unpin + Send + Sized + 'static
+{
     const IS_UNIX_SOCKET: bool = false;
 
     /// Closes the connection with an error, if the transport has one.
@@ -33,55 +36,41 @@ impl Connection for TcpStream {
 
 /// Serves requests until the future is dropped. A connection for which `check_peer` returns an
 /// error gets 403. It returns `false` for one that is already closed.
-pub(super) async fn serve<L: Listener>(
-    mut listener: L,
+pub(super) async fn serve<S: Connection, P, A: Future<Output = io::Result<(S, P)>>>(
+    accept: impl Fn() -> A,
     router: Router,
     gateway: Arc<Gateway>,
-    check_peer: impl Fn(&L::Addr) -> Result<bool, String>,
-) -> Infallible
-where
-    L::Io: Connection,
-{
-    let (permits, rejections) =
-        (Arc::new(Semaphore::new(CONNECTIONS)), Arc::new(Semaphore::new(REJECTIONS)));
-    loop {
-        let (stream, peer) = listener.accept().await;
-        let checked = check_peer(&peer);
-        if checked == Ok(false) {
-            continue;
-        }
-        let permit = checked.map_err(|cause| (StatusCode::FORBIDDEN, cause)).and_then(|_open| {
-            Arc::clone(&permits).try_acquire_owned().map_err(|_full| {
-                let cause = format!(
+    check_peer: impl Fn(&P) -> Result<bool, String>,
+) -> Infallible {
+    let rejections = Arc::new(Semaphore::new(REJECTIONS));
+    let start = move |Accepted { stream, peer, is_over_limit, .. }: Accepted<S, P>| {
+        let (status, cause) = match check_peer(&peer) {
+            Ok(false) => return None,
+            Ok(true) if is_over_limit => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!(
                     "the door has its limit of {CONNECTIONS} open connections; close idle ones"
-                );
-                (StatusCode::SERVICE_UNAVAILABLE, cause)
-            })
+                ),
+            ),
+            Ok(true) => {
+                return Some(serve_connection(stream, router.clone(), Arc::clone(&gateway)));
+            }
+            Err(cause) => (StatusCode::FORBIDDEN, cause),
+        };
+        gateway.log_rejection(&format!("{} for a connection: {cause}", status.as_u16()));
+        // Without a permit, the connection is closed at once.
+        let permit = Arc::clone(&rejections).try_acquire_owned().ok()?;
+        tokio::spawn(async move {
+            reject(stream, status, &cause).await;
+            drop(permit);
         });
-        match permit {
-            Ok(permit) => {
-                let (router, gateway) = (router.clone(), Arc::clone(&gateway));
-                tokio::spawn(async move {
-                    serve_connection(stream, router, &gateway).await;
-                    drop(permit);
-                });
-            }
-            Err((status, cause)) => {
-                gateway.log_rejection(&format!("{} for a connection: {cause}", status.as_u16()));
-                // Without a permit, the connection is closed at once.
-                if let Ok(permit) = Arc::clone(&rejections).try_acquire_owned() {
-                    tokio::spawn(async move {
-                        reject(stream, status, &cause).await;
-                        drop(permit);
-                    });
-                }
-            }
-        }
-    }
+        None
+    };
+    accept_loop(accept, CONNECTIONS, AtLimit::Reject, start).await
 }
 
-async fn serve_connection<S: Connection>(mut stream: S, router: Router, gateway: &Gateway) {
-    let http = HttpConnection::new(gateway, router);
+async fn serve_connection<S: Connection>(mut stream: S, router: Router, gateway: Arc<Gateway>) {
+    let http = HttpConnection::new(&gateway, router);
     let http = if S::IS_UNIX_SOCKET { http.on_unix_socket() } else { http };
     if http.serve(&mut stream).await == ConnectionEnd::Reset {
         stream.reset();

@@ -65,7 +65,9 @@ impl Page {
         let link = page.link()?;
         // Access needs a link from the terminal, so any user may connect.
         let (router, gateway) = (Arc::clone(&page).router(), Arc::clone(&page.gateway));
-        tokio::spawn(serve(listener, router, gateway, |_peer| Ok(true)));
+        tokio::spawn(async move {
+            serve(|| listener.accept(), router, gateway, |_peer| Ok(true)).await
+        });
         Launcher::open(socket, &link).context("--open")
     }
 

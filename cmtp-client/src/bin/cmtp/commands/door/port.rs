@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
-use axum::serve::ListenerExt;
 use cmtp_client::door::Gateway;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
@@ -41,12 +40,13 @@ impl Port {
     /// Serves requests until the future is dropped.
     pub(super) async fn serve(self, gateway: &Arc<Gateway>) -> std::convert::Infallible {
         let Self { listener, address, allows_any_user } = self;
-        // A failure only delays small chunks of a stream.
-        let listener = listener.tap_io(|stream| _ = stream.set_nodelay(true));
+        let accept = || async {
+            // A failure only delays small chunks of a stream.
+            listener.accept().await.inspect(|(stream, _)| _ = stream.set_nodelay(true))
+        };
         let check_peer =
             |peer: &_| if allows_any_user { Ok(true) } else { check_user(*peer, address) };
-        connections::serve(listener, gateway.loopback_router(), Arc::clone(gateway), check_peer)
-            .await
+        connections::serve(accept, gateway.loopback_router(), Arc::clone(gateway), check_peer).await
     }
 }
 
