@@ -6,6 +6,8 @@
 pub mod accept;
 pub mod entropy;
 pub mod files;
+#[cfg(feature = "http")]
+mod http_client;
 mod issuer_nonce;
 mod journal_lock;
 #[cfg(feature = "manual")]
@@ -14,15 +16,13 @@ pub mod manual;
 pub mod program;
 #[cfg(feature = "quic")]
 mod stream_type;
-#[cfg(feature = "http")]
-mod system_tls;
 pub mod text;
 mod urls;
 
+#[cfg(feature = "http")]
+pub use crate::http_client::{HttpClientOptions, system_tls};
 pub use crate::issuer_nonce::outside_nonce;
 pub use crate::journal_lock::hold_records;
 #[cfg(feature = "quic")]
 pub use crate::stream_type::{StreamTypeError, read_stream_type};
-#[cfg(feature = "http")]
-pub use crate::system_tls::system_tls;
 pub use crate::urls::without_password;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cmtp_base::{system_tls, without_password};
+use cmtp_base::{HttpClientOptions, without_password};
 use ureq::Agent;
 
 use crate::audit::error::AuditError;
@@ -16,14 +16,14 @@ pub(crate) struct HttpLog {
 
 impl HttpLog {
     pub(crate) fn new(url: String) -> Result<Self, AuditError> {
-        let mut config = Agent::config_builder()
-            .timeout_global(Some(TIMEOUT))
-            .http_status_as_error(false)
-            .user_agent(concat!("cmtp-audit/", env!("CARGO_PKG_VERSION")));
-        if url.starts_with("https:") {
-            config = config.tls_config(system_tls());
-        }
-        Ok(Self { url, agent: config.build().into() })
+        let options = HttpClientOptions {
+            program: "cmtp-audit",
+            timeout: Some(TIMEOUT),
+            follows_redirects: true,
+            uses_proxy: true,
+            uses_tls: url.starts_with("https:"),
+        };
+        Ok(Self { url, agent: options.agent() })
     }
 
     /// Fetches a file. Returns `None` if it is missing or longer than `max` bytes.

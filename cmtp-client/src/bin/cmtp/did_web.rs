@@ -12,12 +12,12 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use cmtp_base::HttpClientOptions;
 use cmtp_client::text::{self, WebDid};
-use cmtp_client::{Existing, Home, printable, system_tls, write_whole};
+use cmtp_client::{Existing, Home, printable, write_whole};
 use cmtp_codec::PublicKey;
 use rustls::CertificateError;
 use serde_json::Value;
-use ureq::Agent;
 
 use crate::exit::{Exit, Failure};
 
@@ -107,16 +107,14 @@ fn fetch_and_pin(did: &WebDid, folder: &Path, path: &Path) -> anyhow::Result<Pub
 
 fn fetch(did: &WebDid) -> anyhow::Result<Vec<u8>> {
     // A redirect would extend the trust to a host that the user did not name.
-    let mut config = Agent::config_builder()
-        .max_redirects(0)
-        .http_status_as_error(false)
-        .timeout_global(Some(TIMEOUT))
-        .tls_config(system_tls())
-        .user_agent(concat!("cmtp/", env!("CARGO_PKG_VERSION")));
-    if did.host() == "localhost" {
-        config = config.proxy(None);
-    }
-    let mut response = Agent::from(config.build()).get(did.url()).call()?;
+    let options = HttpClientOptions {
+        program: "cmtp",
+        timeout: Some(TIMEOUT),
+        follows_redirects: false,
+        uses_proxy: did.host() != "localhost",
+        uses_tls: true,
+    };
+    let mut response = options.agent().get(did.url()).call()?;
     let status = response.status();
     ensure!(!status.is_redirection(), "it responded with a redirect, which is not followed");
     ensure!(status.as_u16() == 200, "it responded with {status}");

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use cmtp_base::system_tls;
+use cmtp_base::HttpClientOptions;
 use cmtp_codec::Digest;
 use cmtp_codec::log::{Checkpoint, Growth, NoteSigner, SignedCheckpoint, VerifierKey};
 use ureq::Agent;
@@ -281,15 +281,14 @@ impl Cosigner {
 /// Builds the HTTP client for all witnesses. It ignores proxy variables and does not follow
 /// redirects.
 fn agent(uses_tls: bool) -> Agent {
-    let config = Agent::config_builder()
-        .proxy(None)
-        .max_redirects(0)
-        .http_status_as_error(false)
-        .user_agent(concat!("cmtpd/", env!("CARGO_PKG_VERSION")));
-    if !uses_tls {
-        return config.build().into();
+    HttpClientOptions {
+        program: "cmtpd",
+        timeout: None,
+        follows_redirects: false,
+        uses_proxy: false,
+        uses_tls,
     }
-    config.tls_config(system_tls()).build().into()
+    .agent()
 }
 
 fn read(

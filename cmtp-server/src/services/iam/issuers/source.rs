@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use cmtp_base::system_tls;
+use cmtp_base::HttpClientOptions;
 use cmtp_spec::limits;
 use tokio::sync::watch;
 use ureq::Agent;
@@ -338,15 +338,15 @@ fn read(path: &Path) -> Result<KeySet, KeySetError> {
 
 /// Builds an HTTP client that ignores proxy variables. [ISS-9] Redirects MUST NOT be followed.
 pub(super) fn agent(url: &str, timeout: Duration) -> Agent {
-    let config = Agent::config_builder()
-        .proxy(None)
-        .max_redirects(0)
-        .http_status_as_error(false)
-        .timeout_global(Some(timeout))
-        .user_agent(concat!("cmtpd/", env!("CARGO_PKG_VERSION")));
-    // [ISS-9] Over TLS, the server's certificate must be valid.
-    let config = if url.starts_with("https:") { config.tls_config(system_tls()) } else { config };
-    config.build().into()
+    HttpClientOptions {
+        program: "cmtpd",
+        timeout: Some(timeout),
+        follows_redirects: false,
+        uses_proxy: false,
+        // [ISS-9] Over TLS, the server's certificate must be valid.
+        uses_tls: url.starts_with("https:"),
+    }
+    .agent()
 }
 
 fn fetch(agent: &Agent, url: &str) -> Result<KeySet, KeySetError> {

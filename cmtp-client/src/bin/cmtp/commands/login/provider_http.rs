@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use cmtp_client::{printable, system_tls};
+use cmtp_base::HttpClientOptions;
+use cmtp_client::printable;
 use serde_json::Value;
-use ureq::Agent;
 use ureq::http::{Method, Request, Uri};
 
 use crate::exit::{Failure, Outcome};
@@ -97,19 +97,15 @@ impl Response {
 }
 
 fn exchange(method: Method, uri: Uri, body: Option<(&str, String)>) -> anyhow::Result<Response> {
-    let mut config = Agent::config_builder()
-        .max_redirects(0)
-        .http_status_as_error(false)
-        .timeout_global(Some(TIMEOUT))
-        .user_agent(concat!("cmtp/", env!("CARGO_PKG_VERSION")));
-    if uri.scheme_str() == Some("https") {
-        config = config.tls_config(system_tls());
+    let agent = HttpClientOptions {
+        program: "cmtp",
+        timeout: Some(TIMEOUT),
+        follows_redirects: false,
+        uses_proxy: !is_loopback(&uri),
+        uses_tls: uri.scheme_str() == Some("https"),
     }
-    if is_loopback(&uri) {
-        config = config.proxy(None);
-    }
-    let (agent, request) =
-        (Agent::from(config.build()), Request::builder().method(method).uri(uri));
+    .agent();
+    let request = Request::builder().method(method).uri(uri);
     let mut response = match body {
         Some((kind, body)) => agent.run(request.header("content-type", kind).body(body)?)?,
         None => agent.run(request.body(())?)?,

@@ -1,0 +1,53 @@
+//! Blocking HTTP clients for witnesses, logs, identity providers and DID documents.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ureq::Agent;
+use ureq::tls::{Certificate, RootCerts, TlsConfig};
+
+/// The options of a blocking HTTP client. None has a default, so that each caller decides.
+#[derive(Clone, Copy, Debug)]
+pub struct HttpClientOptions<'a> {
+    /// The program's name, for the `User-Agent` header.
+    pub program: &'a str,
+    /// Timeout of a whole request.
+    pub timeout: Option<Duration>,
+    /// Whether redirects are followed. If not, they are returned as responses.
+    pub follows_redirects: bool,
+    /// Whether proxy variables such as `HTTPS_PROXY` apply.
+    pub uses_proxy: bool,
+    /// Whether to load the root certificates of [`system_tls`], which `https` URLs need.
+    pub uses_tls: bool,
+}
+
+impl HttpClientOptions<'_> {
+    /// Builds a client that returns a response for every status.
+    pub fn agent(self) -> Agent {
+        let mut config = Agent::config_builder()
+            .http_status_as_error(false)
+            .timeout_global(self.timeout)
+            .user_agent(format!("{}/{}", self.program, env!("CARGO_PKG_VERSION")));
+        if !self.follows_redirects {
+            config = config.max_redirects(0);
+        }
+        if !self.uses_proxy {
+            config = config.proxy(None);
+        }
+        if self.uses_tls {
+            config = config.tls_config(system_tls());
+        }
+        config.build().into()
+    }
+}
+
+/// Returns a TLS configuration that trusts the system's root certificates, or those in
+/// `SSL_CERT_FILE`.
+pub fn system_tls() -> TlsConfig {
+    let roots = rustls_native_certs::load_native_certs().certs;
+    let roots: Vec<_> = roots.iter().map(|root| Certificate::from_der(root).to_owned()).collect();
+    TlsConfig::builder()
+        .root_certs(RootCerts::Specific(Arc::new(roots)))
+        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+        .build()
+}
