@@ -4,6 +4,7 @@ pub(crate) mod steady;
 
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::LazyLock;
 use std::task::Poll;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -15,6 +16,12 @@ use tokio::time::{Instant, timeout_at};
 /// Returns microseconds since 1970-01-01 00:00 UTC: `cmtp-spec/spec/01-conventions.md`.
 pub(crate) fn now() -> u64 {
     micros(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+}
+
+/// Returns microseconds since the first call, on a clock that is never set back.
+pub(crate) fn monotonic() -> u64 {
+    static START: LazyLock<std::time::Instant> = LazyLock::new(std::time::Instant::now);
+    micros(START.elapsed())
 }
 
 /// A duration in microseconds, saturating.

@@ -1,5 +1,6 @@
 //! Fair sharing of bounded resources.
 
+pub(crate) mod bucket;
 pub(crate) mod holders;
 pub(crate) mod networks;
 pub(crate) mod offload;

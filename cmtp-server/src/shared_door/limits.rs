@@ -4,13 +4,15 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::num::{NonZeroU32, NonZeroU64};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::http::StatusCode;
 use cmtp_client::door::{Gateway, Problem, Share};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
+use crate::clock::monotonic;
+use crate::share::bucket::{Rate, SECOND, TokenBucket};
 use crate::storage::lock;
 
 /// The limits that a shared door applies to each user.
@@ -23,6 +25,18 @@ pub struct UserLimits {
     pub in_flight: NonZeroU32,
     /// Bytes of requests and responses a day. Default: 10 GiB.
     pub daily_bytes: NonZeroU64,
+}
+
+impl UserLimits {
+    fn request_rate(self) -> Rate {
+        let tokens = u64::from(self.rate.get());
+        Rate { burst: 2 * tokens, tokens, period: SECOND }
+    }
+
+    fn byte_rate(self) -> Rate {
+        let tokens = self.daily_bytes.get();
+        Rate { burst: tokens, tokens, period: 86_400 * SECOND }
+    }
 }
 
 impl Default for UserLimits {
@@ -53,8 +67,9 @@ pub(super) struct Limiter {
 #[derive(Debug)]
 pub(super) struct Account {
     limits: UserLimits,
-    requests: Mutex<Bucket>,
-    bytes: Mutex<Bucket>,
+    requests: Mutex<TokenBucket>,
+    /// Can go into debt, because the size of a response is known only afterwards.
+    bytes: Mutex<TokenBucket>,
     in_flight: Arc<Semaphore>,
     /// Limits the requests that wait for `in_flight` to as many again.
     waiting: Semaphore,
@@ -68,29 +83,19 @@ pub(super) struct Permit {
     _slot: OwnedSemaphorePermit,
 }
 
-/// A token bucket that can go into debt, because the size of a response is known only afterwards.
-#[derive(Debug)]
-struct Bucket {
-    capacity: f64,
-    per_second: f64,
-    used: f64,
-    at: Instant,
-}
-
 impl Limiter {
     pub(super) fn new(limits: UserLimits, gateway: Arc<Gateway>) -> Self {
         Self { limits, gateway, accounts: Mutex::default() }
     }
 
     pub(super) fn account(&self, party: Party) -> Arc<Account> {
-        let (limits, now) = (self.limits, Instant::now());
-        let (rate, daily) = (f64::from(limits.rate.get()), limits.daily_bytes.get() as f64);
+        let limits = self.limits;
         let slots = Semaphore::MAX_PERMITS.min(limits.in_flight.get() as usize);
         let new = |party: &Party| {
             Arc::new(Account {
                 limits,
-                requests: Mutex::new(Bucket::new(2.0 * rate, rate, now)),
-                bytes: Mutex::new(Bucket::new(daily, daily / 86_400.0, now)),
+                requests: Mutex::default(),
+                bytes: Mutex::default(),
                 in_flight: Arc::new(Semaphore::new(slots)),
                 waiting: Semaphore::new(slots),
                 share: self.gateway.share(party),
@@ -101,13 +106,12 @@ impl Limiter {
 
     /// Drops the accounts that are the same as new ones.
     pub(super) fn forget_idle(&self) {
-        let now = Instant::now();
+        let now = monotonic();
         lock(&self.accounts).retain(|_, account| {
-            let is_used = |bucket: &Mutex<Bucket>| lock(bucket).used(now) > 0.0;
             Arc::strong_count(account) > 1
                 || account.share.is_in_use()
-                || is_used(&account.requests)
-                || is_used(&account.bytes)
+                || lock(&account.requests).used(self.limits.request_rate(), now) > 0
+                || lock(&account.bytes).used(self.limits.byte_rate(), now) > 0
         });
     }
 }
@@ -144,33 +148,44 @@ impl Account {
         bytes: usize,
         delay_max: Duration,
     ) -> Result<Duration, Problem> {
-        let now = Instant::now();
-        lock(&self.bytes).check(bytes as f64, now).map_err(|wait| self.no_bytes(wait))?;
+        let now = monotonic();
+        let byte_rate = self.limits.byte_rate();
+        lock(&self.bytes)
+            .check(byte_rate, bytes as u64, now)
+            .map_err(|wait| self.no_bytes(wait))?;
         let mut requests = lock(&self.requests);
-        let delay = requests.check(1.0, now).err().unwrap_or_default();
+        // Read again under the lock, or a concurrent charge would seem to be in the future.
+        let now = monotonic();
+        let delay = requests.check(self.limits.request_rate(), 1, now).err().unwrap_or_default();
         if delay > delay_max {
             return Err(self.too_fast(delay));
         }
-        requests.charge(1.0, now);
-        lock(&self.bytes).charge(bytes as f64, now);
+        requests.charge(self.limits.request_rate(), 1, now);
+        lock(&self.bytes).charge(byte_rate, bytes as u64, now);
         Ok(delay)
     }
 
     /// Charges one request to the rate alone, unless that is exceeded.
     pub(super) fn take_rejection(&self) -> Result<(), Problem> {
-        self.check_rate().map(|()| lock(&self.requests).charge(1.0, Instant::now()))
+        self.check_rate()?;
+        lock(&self.requests).charge(self.limits.request_rate(), 1, monotonic());
+        Ok(())
     }
 
     /// Fails if the next request would exceed the rate.
     pub(super) fn check_rate(&self) -> Result<(), Problem> {
-        lock(&self.requests).check(1.0, Instant::now()).map_err(|wait| self.too_fast(wait))
+        lock(&self.requests)
+            .check(self.limits.request_rate(), 1, monotonic())
+            .map_err(|wait| self.too_fast(wait))
     }
 
     /// Charges a part of a body. Fails if the party had no bytes left before it.
     pub(super) fn take_bytes(&self, bytes: usize) -> Result<(), Problem> {
-        let (mut bucket, now) = (lock(&self.bytes), Instant::now());
-        let had_some = bucket.check(0.0, now).map_err(|wait| self.no_bytes(wait));
-        bucket.charge(bytes as f64, now);
+        let mut bucket = lock(&self.bytes);
+        let now = monotonic();
+        let had_some =
+            bucket.check(self.limits.byte_rate(), 0, now).map_err(|wait| self.no_bytes(wait));
+        bucket.charge(self.limits.byte_rate(), bytes as u64, now);
         had_some
     }
 
@@ -183,30 +198,6 @@ impl Account {
     }
 }
 
-impl Bucket {
-    const fn new(capacity: f64, per_second: f64, at: Instant) -> Self {
-        Self { capacity, per_second, used: 0.0, at }
-    }
-
-    fn used(&self, now: Instant) -> f64 {
-        (self.used - now.saturating_duration_since(self.at).as_secs_f64() * self.per_second)
-            .max(0.0)
-    }
-
-    /// Returns the time to wait if `amount` is not available.
-    fn check(&self, amount: f64, now: Instant) -> Result<(), Duration> {
-        let missing = self.used(now) + amount - self.capacity;
-        if missing <= 0.0 {
-            return Ok(());
-        }
-        Err(Duration::try_from_secs_f64(missing / self.per_second).unwrap_or(Duration::MAX))
-    }
-
-    fn charge(&mut self, amount: f64, now: Instant) {
-        (self.used, self.at) = (self.used(now) + amount, now.max(self.at));
-    }
-}
-
 fn too_many(detail: String, wait: Duration) -> Problem {
     Problem::new(StatusCode::TOO_MANY_REQUESTS, detail).after(wait.as_secs().saturating_add(1))
 }
@@ -215,20 +206,3 @@ fn too_many(detail: String, wait: Duration) -> Problem {
 const SLOT_WAIT: Duration = Duration::from_secs(10);
 /// Time for which a request is delayed to keep the rate. With the defaults, no request needs more.
 const RATE_WAIT: Duration = Duration::from_secs(2);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_debt_delays_the_next_request() {
-        let start = Instant::now();
-        let (mut bucket, after) = (Bucket::new(100.0, 50.0, start), Duration::from_secs);
-        assert_eq!(bucket.check(100.0, start), Ok(()));
-        bucket.charge(250.0, start);
-        assert_eq!(bucket.check(50.0, start), Err(after(4)));
-        assert_eq!(bucket.check(50.0, start + after(4)), Ok(()));
-        // An idle bucket saves up no more than its capacity.
-        assert_eq!(bucket.check(150.0, start + after(60)), Err(after(1)));
-    }
-}

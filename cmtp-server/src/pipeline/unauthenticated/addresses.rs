@@ -6,6 +6,7 @@ use std::sync::Mutex;
 
 use cmtp_spec::limits;
 
+use crate::share::bucket::{Rate, SECOND, TokenBucket};
 use crate::share::is_fair;
 use crate::share::networks::Network;
 use crate::storage::lock;
@@ -22,17 +23,8 @@ pub(crate) struct AddressLimits {
 /// Buckets of one kind.
 #[derive(Debug)]
 struct Buckets {
-    size: BucketSize,
-    /// The time at which each network's bucket is full again, in microseconds since 1970.
-    full_at: HashMap<Network, u64>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct BucketSize {
-    /// Capacity of a bucket.
-    burst: u64,
-    /// Microseconds to refill one unit.
-    refill: u64,
+    rate: Rate,
+    by_network: HashMap<Network, TokenBucket>,
 }
 
 /// Rate limits on consents, for each network size and for the node as a whole.
@@ -40,22 +32,22 @@ struct BucketSize {
 struct ConsentBuckets {
     /// The narrowest first.
     networks: [Buckets; 3],
-    all: BucketSize,
-    /// The time at which the node-wide bucket is full again.
-    full_at: u64,
+    /// The node-wide bucket, and its rate.
+    all: TokenBucket,
+    rate: Rate,
     /// Each network's recent consents, which matter when the node-wide bucket runs low.
     recent: Buckets,
 }
 
 impl Default for AddressLimits {
     fn default() -> Self {
-        let buckets = |burst, refill| Mutex::new(Buckets::new(BucketSize { burst, refill }));
+        let buckets = |burst, refill| Mutex::new(Buckets::new(Rate::every(refill, burst)));
         Self {
             requests: buckets(limits::SESSION_BURST, SECOND / limits::SESSION_RATE),
-            consents: Mutex::new(ConsentBuckets::new(BucketSize {
-                burst: limits::NODE_GRANT_BURST,
-                refill: SECOND * limits::NODE_GRANT_INTERVAL,
-            })),
+            consents: Mutex::new(ConsentBuckets::new(Rate::every(
+                SECOND * limits::NODE_GRANT_INTERVAL,
+                limits::NODE_GRANT_BURST,
+            ))),
             statements: buckets(limits::GRANT_BURST, SECOND * limits::GRANT_INTERVAL),
             bad_tokens: buckets(limits::BAD_TOKENS_BURST, SECOND / limits::BAD_TOKENS_RATE),
         }
@@ -92,12 +84,16 @@ impl AddressLimits {
 }
 
 impl Buckets {
-    fn new(size: BucketSize) -> Self {
-        Self { size, full_at: HashMap::new() }
+    fn new(rate: Rate) -> Self {
+        Self { rate, by_network: HashMap::new() }
+    }
+
+    fn bucket(&self, network: Network, now: u64) -> TokenBucket {
+        corrected(self.by_network.get(&network).copied().unwrap_or_default(), self.rate, now)
     }
 
     fn has(&self, network: Network, count: u64, now: u64) -> bool {
-        self.size.left(self.full_at.get(&network).copied().unwrap_or_default(), now) >= count
+        self.rate.burst.saturating_sub(self.bucket(network, now).used(self.rate, now)) >= count
     }
 
     /// Charges one unit to the narrowest network of `address`.
@@ -108,61 +104,40 @@ impl Buckets {
     fn take(&mut self, network: Network, now: u64) -> bool {
         let is_available = self.has(network, 1, now) && self.has_capacity(network, now);
         if is_available {
-            let full_at = self.full_at.entry(network).or_default();
-            *full_at = self.size.take(*full_at, now);
+            let mut bucket = self.bucket(network, now);
+            bucket.charge(self.rate, 1, now);
+            self.by_network.insert(network, bucket);
         }
         is_available
     }
 
     fn has_capacity(&mut self, network: Network, now: u64) -> bool {
         let has_capacity = |all: &HashMap<_, _>| (all.len() as u64) < limits::SESSION_ADDRESSES_MAX;
-        if !self.full_at.contains_key(&network) && !has_capacity(&self.full_at) {
-            self.full_at.retain(|_, full_at| *full_at > now);
-            return has_capacity(&self.full_at);
+        if !self.by_network.contains_key(&network) && !has_capacity(&self.by_network) {
+            self.by_network.retain(|_, bucket| bucket.used(self.rate, now) > 0);
+            return has_capacity(&self.by_network);
         }
         true
     }
 }
 
-impl BucketSize {
-    /// Returns the units left at `now` in a bucket that is full at `full_at`.
-    fn left(self, full_at: u64, now: u64) -> u64 {
-        self.burst.saturating_sub(self.taken(full_at, now))
-    }
-
-    fn taken(self, full_at: u64, now: u64) -> u64 {
-        let taken = full_at.saturating_sub(now).div_ceil(self.refill);
-        // A deficit far above the capacity means that the clock was set back. That must not block
-        // sessions.
-        if taken / 2 > self.burst { 0 } else { taken }
-    }
-
-    /// Returns the time at which the bucket is full again after one more unit is taken.
-    fn take(self, full_at: u64, now: u64) -> u64 {
-        let full_at = if self.taken(full_at, now) == 0 { now } else { full_at };
-        full_at.saturating_add(self.refill)
-    }
-}
-
 impl ConsentBuckets {
-    fn new(all: BucketSize) -> Self {
+    fn new(rate: Rate) -> Self {
         // [SES-20] A wider network gets more, but less than the sum of its parts.
         let network = |wider: u32| {
             let more = limits::WIDER_NETWORK.pow(wider);
             let refill = SECOND * limits::GRANT_INTERVAL / more;
-            Buckets::new(BucketSize { burst: limits::GRANT_BURST * more, refill })
+            Buckets::new(Rate::every(refill, limits::GRANT_BURST * more))
         };
-        let recent = BucketSize { burst: u64::MAX, refill: SECOND * limits::GRANT_COUNTS };
+        let recent = Rate::every(SECOND * limits::GRANT_COUNTS, u64::MAX);
         let recent = Buckets::new(recent);
-        Self { networks: [0, 1, 2].map(network), all, full_at: 0, recent }
+        Self { networks: [0, 1, 2].map(network), all: TokenBucket::default(), rate, recent }
     }
 
     fn take(&mut self, address: IpAddr, now: u64) -> bool {
-        let left = self.all.left(self.full_at, now);
-        let recent = |network| {
-            let full_at = self.recent.full_at.get(&network).copied().unwrap_or_default();
-            self.recent.size.taken(full_at, now)
-        };
+        let mut all = corrected(self.all, self.rate, now);
+        let left = self.rate.burst.saturating_sub(all.used(self.rate, now));
+        let recent = |network| self.recent.bucket(network, now).used(self.recent.rate, now);
         let mut networks = self.networks.iter().zip(Network::of(address));
         // [SES-20] When the node runs low, networks with few recent consents go first.
         if !networks
@@ -175,12 +150,17 @@ impl ConsentBuckets {
                 return false;
             }
         }
-        self.full_at = self.all.take(self.full_at, now);
+        all.charge(self.rate, 1, now);
+        self.all = all;
         true
     }
 }
 
-const SECOND: u64 = 1_000_000;
+/// Refills a bucket whose deficit is far above its capacity, which means that the clock was set
+/// back. That must not block sessions.
+fn corrected(bucket: TokenBucket, rate: Rate, now: u64) -> TokenBucket {
+    if bucket.used(rate, now) / 2 > rate.burst { TokenBucket::default() } else { bucket }
+}
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -194,7 +174,7 @@ mod tests {
     #[test]
     fn a_bucket_allows_a_burst_and_refills() {
         // [SES-4] [QUI-29]
-        let mut buckets = Buckets::new(BucketSize { burst: 3, refill: 10 });
+        let mut buckets = Buckets::new(Rate::every(10, 3));
         let (here, there) = (ip("192.0.2.1"), ip("192.0.2.2"));
         let has = |buckets: &Buckets, address, count, now| {
             buckets.has(Network::of(address).next().unwrap(), count, now)
@@ -243,12 +223,8 @@ mod tests {
     #[test]
     fn a_wider_network_gets_more_consents_but_less_than_its_parts() {
         // [SES-4] [SES-20]
-        let consents = || {
-            ConsentBuckets::new(BucketSize {
-                burst: 1 << 40,
-                refill: SECOND * limits::NODE_GRANT_INTERVAL,
-            })
-        };
+        let consents =
+            || ConsentBuckets::new(Rate::every(SECOND * limits::NODE_GRANT_INTERVAL, 1 << 40));
         let (one, more) = (limits::GRANT_BURST, limits::WIDER_NETWORK);
         assert_eq!(take(&mut consents(), 0, |_| "192.0.2.1".to_owned()), one);
         assert_eq!(take(&mut consents(), 0, |it| format!("192.0.2.{}", it % 256)), one * more);
@@ -270,7 +246,7 @@ mod tests {
     fn newcomers_go_first_when_consents_are_scarce() {
         // [SES-20]
         let refill = SECOND * limits::NODE_GRANT_INTERVAL;
-        let mut consents = ConsentBuckets::new(BucketSize { burst: 256, refill });
+        let mut consents = ConsentBuckets::new(Rate::every(refill, 256));
         let many = |it: u64| format!("198.{}.{}.1", 18 + it % 100 / 50, it % 50);
         assert_eq!(take(&mut consents, 0, many), 253, "a hundred networks");
         // The busy networks compete with each other, and leave enough for a newcomer.

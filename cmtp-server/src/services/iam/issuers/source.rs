@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cmtp_base::HttpClientOptions;
 use cmtp_spec::limits;
@@ -16,7 +16,9 @@ use tokio::sync::watch;
 use ureq::Agent;
 
 use super::keys::{KeySet, KeySetError};
+use crate::clock;
 use crate::config::KeySource;
+use crate::share::bucket::{Rate, TokenBucket};
 
 /// The source of one issuer's keys, with the latest key set.
 #[derive(Debug)]
@@ -85,7 +87,7 @@ impl Source {
     /// Triggers a fetch because a token matched no known key, subject to a rate limit.
     pub(super) fn request_fetch(&self) {
         if let Self::Url { state, wake } = self
-            && state.progress.send_if_modified(|progress| progress.request(Instant::now()))
+            && state.progress.send_if_modified(|progress| progress.request(clock::monotonic()))
         {
             // Fails only if a wakeup is already pending or the thread has exited.
             let _woken = wake.try_send(());
@@ -163,8 +165,8 @@ impl FetchState {
             started: 0,
             completed: 0,
             wanted: 1,
-            next: Instant::now(),
-            min_interval,
+            bucket: TokenBucket::default(),
+            rate: Rate::every(clock::micros(min_interval), FETCH_BURST),
         };
         Self {
             keys: Mutex::default(),
@@ -200,24 +202,23 @@ struct FetchProgress {
     /// Number of the fetch that logins wait for. It starts after the trigger, so it sees the new
     /// key.
     wanted: u64,
-    /// The time at which the full burst is available again.
-    next: Instant,
-    min_interval: Duration,
+    bucket: TokenBucket,
+    rate: Rate,
 }
 
 impl FetchProgress {
     /// Requests a fetch, and returns whether a new one was scheduled.
-    fn request(&mut self, now: Instant) -> bool {
+    fn request(&mut self, now: u64) -> bool {
         // A fetch is already scheduled.
         if self.wanted > self.started {
             return false;
         }
         // [ISS-16] Fetches are `jwks-interval-min` apart, except for a small burst.
-        let next = self.next.max(now) + self.min_interval;
-        if next > now + self.min_interval * FETCH_BURST {
+        if self.bucket.check(self.rate, 1, now).is_err() {
             return false;
         }
-        (self.next, self.wanted) = (next, self.started + 1);
+        self.bucket.charge(self.rate, 1, now);
+        self.wanted = self.started + 1;
         true
     }
 }
@@ -365,7 +366,7 @@ fn fetch(agent: &Agent, url: &str) -> Result<KeySet, KeySetError> {
 
 /// Burst size of fetches that tokens trigger. A key rotation is picked up immediately, but a flood
 /// of tokens with unknown keys soon causes only one fetch per `jwks-interval-min`.
-const FETCH_BURST: u32 = 5;
+const FETCH_BURST: u64 = 5;
 /// Maximum time that a login waits for an issuer's new keys.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 const LOAD_FAILED: &str = "cannot load issuer keys; any previous keys remain in use";
