@@ -10,11 +10,11 @@ mod root;
 mod rotate;
 
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use std::{fmt, io};
 
 use aws_lc_rs::hmac;
-use cmtp_base::files::Existing;
+use cmtp_base::files::{Existing, FileStamp};
 use cmtp_client::Identity;
 use cmtp_codec::log::{NoteKind, NoteSigner, VerifierKey, log_origin};
 use cmtp_codec::{
@@ -151,13 +151,8 @@ impl NodeKeys {
 
     /// Returns a value that changes when the keys on disk do, or `None` if the file's metadata
     /// cannot be read.
-    pub(crate) async fn stamp(data: &Path) -> Option<KeysFileStamp> {
-        let found = tokio::fs::metadata(data.join(online::FILE)).await.ok()?;
-        Some(KeysFileStamp {
-            file: std::os::unix::fs::MetadataExt::ino(&found),
-            size: found.len(),
-            changed: found.modified().ok(),
-        })
+    pub(crate) async fn stamp(data: &Path) -> Option<FileStamp> {
+        Some(FileStamp::new(&tokio::fs::metadata(data.join(online::FILE)).await.ok()?))
     }
 
     /// Returns `None` if the list's signature is invalid or the list lacks one of the keys.
@@ -306,14 +301,6 @@ impl fmt::Debug for Secrets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("…")
     }
-}
-
-/// A file's inode, size and modification time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct KeysFileStamp {
-    file: u64,
-    size: u64,
-    changed: Option<SystemTime>,
 }
 
 fn derive(secret: &hmac::Key, purpose: &str) -> [u8; 32] {

@@ -1,4 +1,4 @@
-//! Atomic, durable file writes.
+//! Atomic, durable file writes, and detection of changed files.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -11,6 +11,30 @@ pub enum Existing {
     Keep,
     /// Replace the file.
     Replace,
+}
+
+/// The metadata that changes when a file is written, replaced or given other permissions.
+#[cfg(unix)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FileStamp {
+    inode: u64,
+    length: u64,
+    /// mtime and ctime, each as seconds and nanoseconds. A copy can preserve only mtime.
+    times: [i64; 4],
+}
+
+#[cfg(unix)]
+impl FileStamp {
+    /// Returns the stamp in a file's metadata.
+    pub fn new(file: &impl std::os::unix::fs::MetadataExt) -> Self {
+        let times = [file.mtime(), file.mtime_nsec(), file.ctime(), file.ctime_nsec()];
+        Self { inode: file.ino(), length: file.size(), times }
+    }
+
+    /// Returns the stamp of the file at `path`, or `None` if its metadata cannot be read.
+    pub fn of(path: &Path) -> Option<Self> {
+        Some(Self::new(&fs::metadata(path).ok()?))
+    }
 }
 
 /// Writes a file atomically and durably. Only its owner can read it.

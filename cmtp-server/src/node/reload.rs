@@ -135,8 +135,7 @@ impl Node {
                     seen = stamp;
                     self.set_warning(WarningSubject::Keys, None);
                 }
-                // Permissions can change without changing the file's stamp, so retry at the next
-                // poll.
+                // The cause can pass without changing the file's stamp, so retry at the next poll.
                 Err(error) => {
                     let warning = format!("the previous keys stay in use: {error}");
                     self.set_warning(WarningSubject::Keys, Some(warning));

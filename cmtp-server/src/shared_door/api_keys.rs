@@ -1,13 +1,12 @@
 //! The file of a door's API keys. It has only their hashes.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use cmtp_base::entropy;
-use cmtp_base::files::{Existing, directory_of, write_whole};
+use cmtp_base::files::{Existing, FileStamp, directory_of, write_whole};
 use cmtp_base::text::{self, TextError};
 use cmtp_codec::Digest;
 use cmtp_codec::http::DoorUser;
@@ -58,9 +57,6 @@ impl ApiKey {
         HEXLOWER.encode(&Digest::of(secret).0)
     }
 }
-
-/// The facts about a file that change when it is replaced.
-pub(super) type Stamp = Option<(u64, u64, i64, i64)>;
 
 impl ApiKeyFile {
     /// Uses the file at `path`, which need not exist. Its directory must.
@@ -128,9 +124,8 @@ impl ApiKeyFile {
         })
     }
 
-    pub(super) fn stamp(&self) -> Stamp {
-        let file = fs::metadata(&self.path).ok()?;
-        Some((file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
+    pub(super) fn stamp(&self) -> Option<FileStamp> {
+        FileStamp::of(&self.path)
     }
 
     fn change<T>(

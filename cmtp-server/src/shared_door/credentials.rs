@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use cmtp_base::files::FileStamp;
 use cmtp_client::door::Problem;
 use cmtp_codec::Digest;
 use cmtp_codec::http::DoorUser;
@@ -18,7 +19,7 @@ use tokio::sync::watch;
 use crate::clock;
 use crate::config::Config;
 use crate::services::iam::issuers::{BearerError, IssuerOpenError, Issuers};
-use crate::shared_door::api_keys::{ApiKey, ApiKeyFile, Stamp};
+use crate::shared_door::api_keys::{ApiKey, ApiKeyFile};
 use crate::storage::lock;
 
 /// The credentials that a door accepts.
@@ -26,7 +27,7 @@ use crate::storage::lock;
 pub(super) struct Authenticator {
     file: ApiKeyFile,
     /// The stamp of the file when it was last read.
-    loaded: Mutex<Option<Stamp>>,
+    loaded: Mutex<Option<Option<FileStamp>>>,
     /// The users of the API keys, by the key's hash.
     keys: watch::Sender<HashMap<String, Arc<DoorUser>>>,
     issuers: watch::Sender<Arc<Issuers>>,

@@ -1,13 +1,13 @@
 //! The active policy set, reloaded from its directory. See `cmtp-spec/spec/23-policies.md`.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cmtp_base::files::{Existing, write_whole};
+use cmtp_base::files::{Existing, FileStamp, write_whole};
 use cmtp_codec::http::ApiName;
 use cmtp_codec::session::ScopeTexts;
 use cmtp_codec::{Digest, Fqmn, PublicKey};
@@ -187,7 +187,7 @@ impl ActivePolicies {
 
     /// Starts from the set in a cluster's journal. No directory is watched.
     pub(crate) fn replicated(policies: Policies) -> Self {
-        let none = Stamps::Files(Vec::new());
+        let none = Stamps::Files(BTreeMap::new());
         let watcher = Watcher {
             last: none.clone(),
             loaded: none,
@@ -379,22 +379,13 @@ async fn journal_set(ledger: &Ledger, policies: &Policies) -> Result<(), Rebuild
 /// A snapshot of a directory's metadata, used to detect changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Stamps {
-    Files(Vec<Stamp>),
+    Files(BTreeMap<String, FileStamp>),
     Unreadable(io::ErrorKind),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Stamp {
-    name: String,
-    inode: u64,
-    length: u64,
-    /// mtime and ctime, each as seconds and nanoseconds.
-    times: [i64; 4],
-}
-
 fn stamps(dir: &Path) -> Stamps {
-    let read = || -> io::Result<Vec<Stamp>> {
-        let mut found = Vec::new();
+    let read = || -> io::Result<BTreeMap<String, FileStamp>> {
+        let mut found = BTreeMap::new();
         for entry in fs::read_dir(dir)? {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -406,11 +397,8 @@ fn stamps(dir: &Path) -> Stamps {
                 Err(_unread) if !is_policy_file(&name) => continue,
                 metadata => metadata?,
             };
-            let times =
-                [metadata.mtime(), metadata.mtime_nsec(), metadata.ctime(), metadata.ctime_nsec()];
-            found.push(Stamp { name, inode: metadata.ino(), length: metadata.len(), times });
+            found.insert(name, FileStamp::new(&metadata));
         }
-        found.sort_unstable();
         Ok(found)
     };
     read().map_or_else(|error| Stamps::Unreadable(error.kind()), Stamps::Files)

@@ -1,9 +1,8 @@
 //! Sources of an issuer's keys: a file that is reread when it changes, or a URL that a dedicated
 //! thread polls.
 
-use std::fs::{self, File, Metadata};
+use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,6 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use cmtp_base::HttpClientOptions;
+use cmtp_base::files::FileStamp;
 use cmtp_spec::limits;
 use tokio::sync::watch;
 use ureq::Agent;
@@ -38,7 +38,7 @@ impl Source {
     ) -> Result<Self, KeySetError> {
         match source {
             KeySource::File(path) => {
-                let (stamp, keys) = (stamp(path), Arc::new(read(path)?));
+                let (stamp, keys) = (FileStamp::of(path), Arc::new(read(path)?));
                 let cache = Mutex::new(FileKeys { stamp, keys, trouble: None });
                 Ok(Self::File { issuer: issuer.to_owned(), path: path.clone(), cache })
             }
@@ -116,7 +116,7 @@ impl Source {
 /// The cached contents of a key file.
 #[derive(Debug)]
 pub(super) struct FileKeys {
-    stamp: Option<Stamp>,
+    stamp: Option<FileStamp>,
     keys: Arc<KeySet>,
     trouble: Option<String>,
 }
@@ -124,7 +124,7 @@ pub(super) struct FileKeys {
 impl FileKeys {
     /// Rereads the file if its stamp has changed.
     fn refresh(&mut self, issuer: &str, path: &Path) {
-        let now = stamp(path);
+        let now = FileStamp::of(path);
         if now == self.stamp {
             return;
         }
@@ -141,14 +141,6 @@ impl FileKeys {
             }
         }
     }
-}
-
-/// The version of a file: inode, length and mtime (seconds, nanoseconds).
-type Stamp = (u64, u64, i64, i64);
-
-fn stamp(path: &Path) -> Option<Stamp> {
-    let stamp = |it: Metadata| (it.ino(), it.len(), it.mtime(), it.mtime_nsec());
-    fs::metadata(path).ok().map(stamp)
 }
 
 /// The latest results of the fetch thread.
