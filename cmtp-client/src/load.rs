@@ -7,12 +7,13 @@ mod unverified;
 
 use std::fmt;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cmtp_codec::Fqmn;
 use cmtp_spec::limits;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use crate::connection::channel::Channel;
@@ -189,7 +190,7 @@ impl Running {
     pub fn report(&self) -> Report {
         let reconnects = self.channels.iter().map(Channel::reconnects).sum();
         let resent = self.channels.iter().map(Channel::resent).sum();
-        self.state.report().clone().at(self.started.elapsed(), reconnects, resent)
+        self.state.report.lock().clone().at(self.started.elapsed(), reconnects, resent)
     }
 
     /// Cancels all calls, closes the channels and returns the results.
@@ -230,14 +231,15 @@ impl LoadState {
             } else {
                 match channel.call_unverified(request).await {
                     Ok(seen) => {
-                        self.report()
+                        self.report
+                            .lock()
                             .record_unverified(started.elapsed(), self.body.len() + seen.received);
                         continue;
                     }
                     Err(answer) => answer,
                 }
             };
-            self.report().record(started.elapsed(), self.body.len(), &answer);
+            self.report.lock().record(started.elapsed(), self.body.len(), &answer);
             match (&answer, &self.keep) {
                 (Ok(answer), Some(keep)) => keep(answer, target)?,
                 // A retry would fail in the same way, in a busy loop.
@@ -253,10 +255,6 @@ impl LoadState {
         let valid_for = self.until.saturating_duration_since(now) + GRACE;
         let request = Request::new(target.clone()).body(self.body.clone()).valid_for(valid_for);
         if self.signed { request } else { request.unsigned() }
-    }
-
-    fn report(&self) -> MutexGuard<'_, Report> {
-        self.report.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -28,12 +28,13 @@ pub(crate) mod stream;
 pub(crate) mod traffic;
 pub(crate) mod unauthenticated;
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Instant;
 
 use cmtp_codec::http::Secrets;
 use cmtp_codec::session::SessionTarget;
 use cmtp_codec::{KnownStatements, Layer};
+use parking_lot::RwLock;
 
 use crate::clock;
 use crate::limits::Limits;
@@ -170,12 +171,12 @@ impl Pipeline {
 
     /// Returns the current configuration.
     pub(crate) fn live(&self) -> Arc<LiveConfig> {
-        Arc::clone(&self.live.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.live.read())
     }
 
     /// Replaces the configuration for new requests.
     pub(crate) fn set_live(&self, live: LiveConfig) {
-        *self.live.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(live);
+        *self.live.write() = Arc::new(live);
     }
 
     /// Evaluates a request's head.

@@ -7,13 +7,3 @@ pub(crate) mod ledger;
 pub(crate) mod log;
 pub(crate) mod quota;
 pub(crate) mod writes;
-
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-/// Locks a mutex, ignoring poisoning.
-///
-/// Only for data such as queues and tables, where each update is a single step. Such data is still
-/// consistent after a thread panics.
-pub(crate) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
-}

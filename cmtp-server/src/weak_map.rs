@@ -3,7 +3,9 @@
 use std::borrow::Borrow;
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 /// Shares one value among all users of a key.
 #[derive(Debug)]
@@ -15,12 +17,12 @@ impl<K: Eq + Hash, V> WeakMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.lock().get(key).and_then(Weak::upgrade)
+        self.0.lock().get(key).and_then(Weak::upgrade)
     }
 
     /// The value that is in use, or a new one.
     pub(crate) fn get_or_insert_with(&self, key: K, new: impl FnOnce() -> V) -> Arc<V> {
-        let mut map = self.lock();
+        let mut map = self.0.lock();
         if let Some(value) = map.get(&key).and_then(Weak::upgrade) {
             return value;
         }
@@ -38,12 +40,7 @@ impl<K: Eq + Hash, V> WeakMap<K, V> {
 
     /// All values that are in use.
     pub(crate) fn values(&self) -> Vec<Arc<V>> {
-        self.lock().values().filter_map(Weak::upgrade).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<K, Weak<V>>> {
-        // Each change is a single step, so a poisoned table is still consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().values().filter_map(Weak::upgrade).collect()
     }
 }
 
@@ -64,7 +61,7 @@ mod tests {
         for key in 1..10_000 {
             map.get_or_insert_with(key, || "unused");
         }
-        assert!(map.lock().len() < 100);
+        assert!(map.0.lock().len() < 100);
         assert_eq!(*map.get_or_insert_with(0, || "second"), "first");
         drop(first);
         assert_eq!((map.get(&0), map.values()), (None, Vec::new()));

@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::log::{
@@ -23,6 +23,7 @@ use cmtp_codec::log::{
     SignedCheckpoint, VerifierKey, VerifierKeyError, parse_log_origin,
 };
 use cmtp_codec::{PublicKey, SignatureError};
+use parking_lot::{Mutex, RwLock};
 
 use crate::storage::log::{CHECKPOINT, log_name};
 pub use crate::witness::http::WitnessHttp;
@@ -94,7 +95,7 @@ impl Witness {
 
     /// Starts watching a log, resuming from its stored checkpoint if there is one.
     fn watch(&self, origin: &str, keys: Vec<VerifierKey>) -> Result<Arc<WatchedLog>, WitnessError> {
-        let mut logs = self.logs.write().unwrap_or_else(PoisonError::into_inner);
+        let mut logs = self.logs.write();
         let name = log_name(origin);
         if let Some(watched) = logs.get(&name) {
             return Ok(Arc::clone(watched));
@@ -155,7 +156,7 @@ impl Witness {
         // [LOG-22] Checking, storing and responding are atomic. No other request for this log or
         // its node runs in between.
         let node = parse_log_origin(&claimed.origin).and_then(|(node, _)| self.nodes.get(&node));
-        let _turn = node.map(|node| node.lock().unwrap_or_else(PoisonError::into_inner));
+        let _turn = node.map(|node| node.lock());
         let predecessor = self.predecessor(&claimed.origin)?;
         watched.store.replace(|known| {
             match predecessor.filter(|_| known.size == 0) {
@@ -179,7 +180,7 @@ impl Witness {
 
     /// Returns the last cosigned checkpoint of the log that has this name in URLs.
     pub fn checkpoint(&self, name: &str) -> Option<String> {
-        let logs = self.logs.read().unwrap_or_else(PoisonError::into_inner);
+        let logs = self.logs.read();
         logs.get(name)?.store.note()
     }
 }

@@ -3,9 +3,10 @@
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -107,7 +108,7 @@ where
             evictable = Some(address);
         }
         let slot = Arc::clone(&slots).try_acquire_owned();
-        let last = LastActivity::now();
+        let last = LastActivity(Arc::new(Mutex::new(Instant::now())));
         let accepted = Accepted { stream, peer, is_over_limit: slot.is_err(), last: last.clone() };
         let Some(serving) = start(accepted) else { continue };
         let task = tokio::spawn(async move {
@@ -122,7 +123,7 @@ where
 /// descriptor is free.
 async fn evict_idlest(open: &mut Vec<OpenConnection>, address: Option<IpAddr>) {
     let eligible = (0..open.len()).filter(|&at| address.is_none_or(|it| it == open[at].address));
-    let Some(idlest) = eligible.min_by_key(|&at| open[at].last.get()) else { return };
+    let Some(idlest) = eligible.min_by_key(|&at| *open[at].last.0.lock()) else { return };
     let task = open.swap_remove(idlest).task;
     task.abort();
     // The task was aborted or had already finished.
@@ -130,23 +131,15 @@ async fn evict_idlest(open: &mut Vec<OpenConnection>, address: Option<IpAddr>) {
 }
 
 impl LastActivity {
-    fn now() -> Self {
-        Self(Arc::new(Mutex::new(Instant::now())))
-    }
-
-    fn get(&self) -> Instant {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records a request or a response.
     pub fn touch(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.0.lock() = Instant::now();
     }
 
     /// Waits until the connection has been idle for `idle_timeout`.
     pub async fn idle_for(&self, idle_timeout: Duration) {
         loop {
-            let until = self.get() + idle_timeout;
+            let until = *self.0.lock() + idle_timeout;
             if until <= Instant::now() {
                 return;
             }

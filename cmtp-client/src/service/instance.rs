@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::service::endpoint::Endpoint;
@@ -12,6 +12,7 @@ use bytes::Bytes;
 use cmtp_codec::{BusRequest, Digest, Envelope, KeyId, Proof, PublicKey, Verified};
 use cmtp_spec::{BusAuth, BusKind, Status, binding, limits};
 use futures::{FutureExt, StreamExt};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
@@ -204,7 +205,7 @@ impl Instance {
     }
 
     fn remember(&self, request: &BusRequest, now: u64) -> Seen {
-        let mut replay_cache = self.replay_cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut replay_cache = self.replay_cache.lock();
         replay_cache.remember(request.head(), request.deadline(), now)
     }
 
@@ -235,7 +236,7 @@ impl Instance {
             })),
             () = tokio::time::sleep(time_left(request.deadline())) => Err(&self.counters.late),
         };
-        self.running.lock().unwrap_or_else(PoisonError::into_inner).remove(&head);
+        self.running.lock().remove(&head);
         match result {
             Ok(result) => self.send_response(&accepted, result).await,
             Err(counter) => {
@@ -256,7 +257,7 @@ impl Instance {
             keys: accepted.keys.clone(),
             cancel: cancel.clone(),
         };
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         running.insert(accepted.request.head(), started);
         cancel
     }
@@ -292,7 +293,7 @@ impl Instance {
             return None;
         }
         let head = untrusted.cancelled().ok()?;
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let running = self.running.lock();
         let started = running.get(&head)?;
         // [NAT-15] A cancel MUST be authenticated as its request was.
         if (untrusted.sender, untrusted.key_id) != (started.sender, started.key_id) {

@@ -1,7 +1,7 @@
 //! Fetching and caching of route keys.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::service::{NATS_SERVICE_ERROR, NATS_SERVICE_ERROR_CODE};
@@ -11,6 +11,7 @@ use cmtp_codec::{
     Ask, Envelope, KeyId, KeyList, KeysError, MacKey, PublicKey, SealedKeys, Verified,
 };
 use cmtp_spec::{binding, limits};
+use parking_lot::RwLock;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -68,7 +69,7 @@ impl Keyring {
 
     /// Returns the cached keys with this id.
     pub(crate) fn find(&self, node: PublicKey, id: KeyId) -> Option<Arc<RouteKeys>> {
-        let cache = self.cache.read().unwrap_or_else(PoisonError::into_inner);
+        let cache = self.cache.read();
         cache.keys.get(&(node, id)).cloned()
     }
 
@@ -143,7 +144,7 @@ impl Keyring {
     }
 
     fn store(&self, node: PublicKey, id: KeyId, keys: Arc<RouteKeys>) {
-        let mut cache = self.cache.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.cache.write();
         cache.store(node, id, keys);
     }
 }

@@ -27,7 +27,6 @@ use crate::node::replica::Replica;
 use crate::node_keys::NodeKeys;
 use crate::storage::cluster::message::{decode, decode_response, encode, encode_response};
 use crate::storage::cluster::{MemberId, Peer};
-use crate::storage::lock;
 
 /// A control request. Each variant names the type of its response.
 #[derive(Serialize, Deserialize)]
@@ -156,7 +155,7 @@ impl MemberState {
     async fn command(&self, leadership: &Leadership, command: LeaderCommand) -> io::Result<Value> {
         let Leadership { epoch, node, invitations, .. } = leadership;
         Ok(match command {
-            LeaderCommand::Invite => json!(lock(invitations).issue(self.own.clone())?),
+            LeaderCommand::Invite => json!(invitations.lock().issue(self.own.clone())?),
             LeaderCommand::Remove(id) => {
                 leadership.remove(id).await?;
                 tracing::info!(member = id, "removed a member");
@@ -227,7 +226,7 @@ impl MemberState {
     ) -> io::Result<Value> {
         let address = MemberAddress::new(&request.address, None).map_err(io::Error::other)?.public;
         let is_invited =
-            |it: &Arc<Leadership>| lock(&it.invitations).redeem(exporter, &request.proof);
+            |it: &Arc<Leadership>| it.invitations.lock().redeem(exporter, &request.proof);
         let leadership =
             self.leading().filter(is_invited).ok_or_else(|| io::Error::other(NOT_INVITED))?;
         self.check_joiner_level(&leadership.epoch, request.level.unwrap_or(1)).await?;

@@ -12,14 +12,13 @@ use crate::config::LOG;
 use crate::listeners::http::Pages;
 use crate::node_keys::NodeKeys;
 use crate::storage::cluster::{ProblemKind, REMOVED, Role};
-use crate::storage::lock;
 
 impl MemberState {
     /// Returns the reason why a member that does not serve has no leader to relay to, if any.
     pub(super) fn leaderless_trouble(&self) -> Option<String> {
         let role = self.consensus.role().borrow().clone();
         match role {
-            Role::Leader => lock(&self.lead_error).clone(),
+            Role::Leader => self.lead_error.lock().clone(),
             Role::Leaderless(since) if since.elapsed() >= LEADER_WAIT => Some(NO_LEADER.to_owned()),
             _ => None,
         }

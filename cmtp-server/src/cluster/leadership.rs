@@ -1,11 +1,12 @@
 //! A member's time as the leader: opening a node for each epoch, and handing over.
 
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_codec::Digest;
 use cmtp_spec::limits;
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -17,7 +18,6 @@ use crate::cluster::member::MemberState;
 use crate::listeners::quic::listener::Entrance;
 use crate::node::Node;
 use crate::storage::cluster::{BetterLeader, Epoch, MemberId, MemberRole, Peer, Role};
-use crate::storage::lock;
 
 /// The state that exists only on the leader, and only for one epoch.
 pub(super) struct Leadership {
@@ -33,7 +33,7 @@ impl Leadership {
     /// [CLU-20] Removes a member, and cancels all invitations, because it may have issued some.
     pub(super) async fn remove(&self, id: MemberId) -> io::Result<()> {
         let removed = self.epoch.remove(id).await;
-        *lock(&self.invitations) = Invitations::default();
+        *self.invitations.lock() = Invitations::default();
         removed.map_err(io::Error::other)
     }
 }
@@ -51,7 +51,7 @@ impl MemberState {
                 Err(_interrupted) if epoch.has_ended() => continue,
                 Err(error) => {
                     tracing::error!(%error, "this member was elected, but cannot serve");
-                    *lock(&self.lead_error) =
+                    *self.lead_error.lock() =
                         Some(format!("this member leads, but cannot serve: {error}"));
                     self.leadership.send_replace(None);
                     (epoch.successor(0), RETRY_DELAY)
@@ -70,7 +70,7 @@ impl MemberState {
         let entrance = Entrance::new(&node).inspect_err(|_| node.retire_from_epoch())?;
         let (epoch, invitations, successor) =
             (epoch.clone(), Mutex::default(), watch::Sender::new(None));
-        lock(&self.lead_error).take();
+        self.lead_error.lock().take();
         Ok(Arc::new(Leadership { epoch, node, entrance, invitations, successor }))
     }
 

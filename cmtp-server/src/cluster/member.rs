@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_base::entropy;
@@ -10,6 +10,7 @@ use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::PublicKey;
 use cmtp_codec::log::{NoteKind, NoteSigner};
 use cmtp_spec::EntryType;
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};

@@ -10,8 +10,8 @@ mod damage;
 mod import;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{io, thread};
 
@@ -19,6 +19,7 @@ use bytes::{Buf, Bytes};
 use cmtp_codec::KeyList;
 use cmtp_codec::journal::Commit;
 use cmtp_spec::EntryType;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::clock;
@@ -40,7 +41,6 @@ use crate::storage::journal::{
     RecoveredJournal, ReplicaJournal,
 };
 use crate::storage::ledger::RebuildError;
-use crate::storage::lock;
 use crate::storage::log::{KnownCheckpoints, LogConfig, LogError, TransparencyLog};
 
 /// The replicated state of a member.
@@ -133,7 +133,7 @@ impl Replica {
 
     /// Returns the journal's current transparency log. Blocks on the disk if it is not open yet.
     pub(crate) fn log(&self) -> Result<Arc<TransparencyLog>, LogError> {
-        let (mut open, number) = (lock(&self.log), self.journal().log_number());
+        let (mut open, number) = (self.log.lock(), self.journal().log_number());
         if let Some((_, log)) = open.as_ref().filter(|(open, _)| *open == number) {
             return Ok(Arc::clone(log));
         }
@@ -148,13 +148,13 @@ impl Replica {
 
     /// Returns the size of the last checkpoint, or 0 before the log is open.
     pub(crate) fn logged(&self) -> u64 {
-        let log = self.log.try_lock().ok().and_then(|open| open.clone());
+        let log = self.log.try_lock().and_then(|open| open.clone());
         log.map_or(0, |(_, log)| log.checkpoint().size)
     }
 
     /// Makes everything durable, and closes the files.
     pub(crate) fn close(&self) {
-        if let Some((_, log)) = lock(&self.log).take() {
+        if let Some((_, log)) = self.log.lock().take() {
             log.close();
         }
         self.storage.close();
@@ -200,7 +200,7 @@ impl Replica {
             if cleanup::is_needed(&piece.entry) {
                 self.needs_cleanup.notify_one();
             } else if piece.entry.entry_type == EntryType::MEMBERS {
-                *lock(&self.snapshot) = Some(check::Snapshot::of(self.index()));
+                *self.snapshot.lock() = Some(check::Snapshot::of(self.index()));
             }
         }
         Ok(())
@@ -256,7 +256,7 @@ impl Replicated for Replica {
     }
 
     fn damage(&self) -> Option<String> {
-        lock(&self.damage).clone().or_else(|| self.read_error())
+        self.damage.lock().clone().or_else(|| self.read_error())
     }
 
     fn last_time(&self) -> u64 {

@@ -2,11 +2,11 @@
 //! lasts.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+
+use parking_lot::Mutex;
 
 use crate::clock::on_calendar;
 use crate::node::Node;
-use crate::storage::lock;
 
 /// The active warnings, at most one per subject.
 #[derive(Debug, Default)]
@@ -63,7 +63,7 @@ impl Node {
 impl Warnings {
     /// Sets or clears the warning for `subject`, and returns the previous one.
     fn set(&self, subject: WarningSubject, warning: Option<String>) -> Option<String> {
-        let mut warnings = lock(&self.0);
+        let mut warnings = self.0.lock();
         match warning {
             Some(warning) => warnings.insert(subject, warning),
             None => warnings.remove(&subject),
@@ -72,7 +72,7 @@ impl Warnings {
 
     /// Returns the warnings, one sentence each.
     pub(super) fn lines(&self) -> Vec<String> {
-        lock(&self.0).values().cloned().collect()
+        self.0.lock().values().cloned().collect()
     }
 }
 

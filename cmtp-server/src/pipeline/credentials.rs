@@ -2,11 +2,12 @@
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use cmtp_codec::{Auth, Digest, PublicKey, Signature};
 use cmtp_policy::Decider;
 use cmtp_spec::uses;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::pipeline::admitted::Admitted;
@@ -17,7 +18,6 @@ use crate::services::iam::Iam;
 use crate::services::iam::presented::PresentedTokens;
 use crate::services::iam::token::Token;
 use crate::share::pool::Account;
-use crate::storage::lock;
 use crate::storage::quota::Payer;
 
 /// The tokens that one connection presented, and the TLS exporters that bind them to it.
@@ -103,12 +103,12 @@ impl Credentials {
 
     /// Returns the cached admission.
     pub(crate) fn last_admitted(&self) -> Option<Arc<Admitted>> {
-        lock(&self.admitted).clone()
+        self.admitted.lock().clone()
     }
 
     /// Caches an admission for the next request.
     pub(crate) fn set_last_admitted(&self, admitted: &Arc<Admitted>) {
-        *lock(&self.admitted) = Some(Arc::clone(admitted));
+        *self.admitted.lock() = Some(Arc::clone(admitted));
     }
 
     /// Whether the connection presented more bad tokens and proofs than allowed.

@@ -1,12 +1,13 @@
 //! The checks of an admitted head that limit what its request may cost: its body, and its place in
 //! the journal. See `cmtp-spec/spec/33-shared-door.md`.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use cmtp_codec::http::DoorUser;
 use cmtp_codec::{Digest, Fqmn, Layer};
 use cmtp_policy::{Readings, User};
 use cmtp_spec::{FieldIndex, Status, limits};
+use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 
 use crate::pipeline::admit::Admission;
@@ -15,7 +16,6 @@ use crate::pipeline::live::LiveConfig;
 use crate::refusal::Refusal;
 use crate::services::iam::Iam;
 use crate::services::iam::access::check_not_removed;
-use crate::storage::lock;
 use crate::storage::quota::Payer;
 
 /// The result of the checks.
@@ -76,7 +76,7 @@ impl Denials {
     fn may_record(&self, account: Digest, origin: &Layer, now: u64) -> bool {
         let new = || Ok::<_, ()>(Arc::default());
         let Ok(used) = self.0.get_or_insert_with(&account, new) else { return false };
-        let (mut used, hour) = (lock(&used), now / HOUR);
+        let (mut used, hour) = (used.lock(), now / HOUR);
         if used.0 != hour {
             *used = (hour, 0);
         }

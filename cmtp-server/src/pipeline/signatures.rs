@@ -5,16 +5,15 @@
 
 use std::future::poll_fn;
 use std::mem;
-use std::sync::Mutex;
 use std::task::Poll;
 
 use cmtp_codec::{Digest, Layer, LinkError, PublicKey, Signature, SignatureError};
 use cmtp_spec::uses;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::pipeline::fault::Fault;
 use crate::pool::{Pool, SPARE_CORES};
-use crate::storage::lock;
 
 /// The signatures of one connection that wait for their batch.
 #[derive(Default)]
@@ -47,7 +46,7 @@ impl SignatureQueue {
         let signature = layer.signature.ok_or(Fault::BadChain(LinkError::Unsigned))?;
         let (sender, result) = oneshot::channel();
         let waiting = {
-            let mut queue = lock(&self.0);
+            let mut queue = self.0.lock();
             queue.push((SignedHash { actor: layer.actor, hash, signature }, sender));
             queue.len()
         };
@@ -64,7 +63,7 @@ impl SignatureQueue {
 
     /// Verifies the waiting signatures, and sends each request its result.
     async fn flush(&self) {
-        let (batch, senders): (Vec<_>, Vec<_>) = mem::take(&mut *lock(&self.0)).into_iter().unzip();
+        let (batch, senders): (Vec<_>, Vec<_>) = mem::take(&mut *self.0.lock()).into_iter().unzip();
         let verify = move || batch.iter().map(SignedHash::verify).collect::<Vec<_>>();
         let results = match senders.len() {
             ..=IN_PLACE_MAX => verify(),

@@ -1,11 +1,9 @@
 //! STOP frames, by which a client ends a streamed response or cancels a write: `cmtp-spec/spec/09-quic.md`.
 
 use std::collections::HashMap;
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-
-use crate::storage::lock;
 
 /// The streamed responses of one connection, by stream id.
 #[derive(Debug, Default)]
@@ -22,13 +20,13 @@ impl Stops {
     /// Registers the response on `stream`.
     pub(crate) fn watch(&self, stream: u64) -> StopSignal<'_> {
         let token = CancellationToken::new();
-        lock(&self.0).insert(stream, token.clone());
+        self.0.lock().insert(stream, token.clone());
         StopSignal { stops: self, stream, token }
     }
 
     /// [QUI-30] Ends the response on `stream`. Any other stream id is ignored.
     pub(crate) fn stop(&self, stream: u64) {
-        if let Some(token) = lock(&self.0).get(&stream) {
+        if let Some(token) = self.0.lock().get(&stream) {
             token.cancel();
         }
     }
@@ -43,6 +41,6 @@ impl StopSignal<'_> {
 
 impl Drop for StopSignal<'_> {
     fn drop(&mut self) {
-        lock(&self.stops.0).remove(&self.stream);
+        self.stops.0.lock().remove(&self.stream);
     }
 }

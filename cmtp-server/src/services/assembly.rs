@@ -13,11 +13,12 @@ mod store;
 mod workers;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use cmtp_codec::PublicKey;
 use cmtp_contract::{Request, rows};
 use cmtp_spec::{FieldIndex, Status, Step};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 

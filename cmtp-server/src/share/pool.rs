@@ -4,9 +4,10 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::share::is_fair;
@@ -151,11 +152,6 @@ impl ResourcePool {
         slot.reserve(1).await;
         slot
     }
-
-    fn state(&self) -> MutexGuard<'_, PoolState> {
-        // Updates cannot panic halfway, so a poisoned state is still consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Portion<'_> {
@@ -184,14 +180,14 @@ impl Portion<'_> {
     }
 
     fn try_reserve(&mut self, bytes: usize) -> bool {
-        let total = self.pool.state().total;
+        let total = self.pool.0.lock().total;
         let wanted = (bytes as u64).min(total).saturating_sub(self.size);
         wanted == 0 || self.take(wanted).is_ok()
     }
 
     /// Acquires `wanted` more units without waiting.
     pub(crate) fn take(&mut self, wanted: u64) -> Result<(), Exhausted> {
-        let mut state = self.pool.state();
+        let mut state = self.pool.0.lock();
         if !is_fair(state.held(&self.account), wanted, state.free) {
             let is_full = wanted > state.free;
             return Err(if is_full { Exhausted::Node } else { Exhausted::Address });
@@ -216,7 +212,7 @@ impl Portion<'_> {
         &mut self,
         bytes: usize,
     ) -> Option<(QueuePosition, u64, oneshot::Receiver<()>)> {
-        let mut state = self.pool.state();
+        let mut state = self.pool.0.lock();
         let wanted = (bytes as u64).min(state.total).saturating_sub(self.size);
         if wanted == 0 {
             return None;
@@ -244,7 +240,7 @@ impl Portion<'_> {
         if self.size == 0 {
             return;
         }
-        let mut state = self.pool.state();
+        let mut state = self.pool.0.lock();
         state.free += self.size;
         state.count(&self.account, |held| held - self.size);
         self.size = 0;
@@ -270,7 +266,7 @@ struct WaitGuard<'w, 'a> {
 
 impl Drop for WaitGuard<'_, '_> {
     fn drop(&mut self) {
-        let mut state = self.portion.pool.state();
+        let mut state = self.portion.pool.0.lock();
         let address = self.portion.account.address;
         if state.leave(address, self.position).is_some() {
             // Cancelled. The next waiters may need less.

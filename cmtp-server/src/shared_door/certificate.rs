@@ -1,10 +1,11 @@
 //! The door's TLS certificate, which follows its files.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_base::text;
+use parking_lot::Mutex;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::aws_lc_rs::{Ticketer, default_provider};
 use rustls::pki_types::UnixTime;
@@ -14,7 +15,6 @@ use rustls::{RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 
 use crate::pem::{CertificateError, ReadFile, certified_key};
-use crate::storage::lock;
 
 /// A certificate chain and its private key, from two PEM files.
 #[derive(Debug)]
@@ -54,11 +54,11 @@ impl Certificate {
     pub(super) fn reload(&self) -> bool {
         let result = certified_key(&self.chain, &self.key, self.read_file)
             .map_err(|error| error.to_string());
-        let before = std::mem::replace(&mut *lock(&self.trouble), result.as_ref().err().cloned());
+        let before = std::mem::replace(&mut *self.trouble.lock(), result.as_ref().err().cloned());
         match result {
-            Ok(new) if new.cert == lock(&self.current).cert => {}
+            Ok(new) if new.cert == self.current.lock().cert => {}
             Ok(new) => {
-                *lock(&self.current) = Arc::new(new);
+                *self.current.lock() = Arc::new(new);
                 tracing::info!(file = %self.chain.display(), "loaded a new certificate");
             }
             Err(error) => {
@@ -73,7 +73,7 @@ impl Certificate {
 
     /// Returns the end of the certificate's validity, in seconds since 1970.
     pub(super) fn expires(&self) -> Option<u64> {
-        let current = Arc::clone(&lock(&self.current));
+        let current = Arc::clone(&self.current.lock());
         let own = ParsedCertificate::try_from(current.cert.first()?).ok()?;
         // rustls reveals the date only in this error.
         let (never, roots) =
@@ -111,7 +111,7 @@ impl Certificate {
 
 impl ResolvesServerCert for Certificate {
     fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&lock(&self.current)))
+        Some(Arc::clone(&self.current.lock()))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::future::pending;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
@@ -13,6 +13,7 @@ use cmtp_codec::Digest;
 use cmtp_codec::http::DoorUser;
 use data_encoding::BASE64;
 use memchr::memmem;
+use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use tokio::sync::watch;
 
@@ -20,7 +21,6 @@ use crate::clock;
 use crate::config::Config;
 use crate::services::iam::issuers::{BearerError, IssuerOpenError, Issuers};
 use crate::shared_door::api_keys::{ApiKey, ApiKeyFile};
-use crate::storage::lock;
 
 /// The credentials that a door accepts.
 #[derive(Debug)]
@@ -167,7 +167,7 @@ impl Authenticator {
 
     /// Reads the file of API keys if it has changed.
     pub(super) fn reload_keys(&self) {
-        let mut loaded = lock(&self.loaded);
+        let mut loaded = self.loaded.lock();
         let stamp = self.file.stamp();
         if *loaded == Some(stamp) {
             return;

@@ -3,17 +3,17 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::num::{NonZeroU32, NonZeroU64};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use cmtp_client::door::{Gateway, Problem, Share};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
 use crate::clock::monotonic;
 use crate::share::bucket::{Rate, SECOND, TokenBucket};
-use crate::storage::lock;
 
 /// The limits that a shared door applies to each user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,17 +101,17 @@ impl Limiter {
                 share: self.gateway.share(party),
             })
         };
-        Arc::clone(lock(&self.accounts).entry(party).or_insert_with_key(new))
+        Arc::clone(self.accounts.lock().entry(party).or_insert_with_key(new))
     }
 
     /// Drops the accounts that are the same as new ones.
     pub(super) fn forget_idle(&self) {
         let now = monotonic();
-        lock(&self.accounts).retain(|_, account| {
+        self.accounts.lock().retain(|_, account| {
             Arc::strong_count(account) > 1
                 || account.share.is_in_use()
-                || lock(&account.requests).used(self.limits.request_rate(), now) > 0
-                || lock(&account.bytes).used(self.limits.byte_rate(), now) > 0
+                || account.requests.lock().used(self.limits.request_rate(), now) > 0
+                || account.bytes.lock().used(self.limits.byte_rate(), now) > 0
         });
     }
 }
@@ -150,10 +150,11 @@ impl Account {
     ) -> Result<Duration, Problem> {
         let now = monotonic();
         let byte_rate = self.limits.byte_rate();
-        lock(&self.bytes)
+        self.bytes
+            .lock()
             .check(byte_rate, bytes as u64, now)
             .map_err(|wait| self.no_bytes(wait))?;
-        let mut requests = lock(&self.requests);
+        let mut requests = self.requests.lock();
         // Read again under the lock, or a concurrent charge would seem to be in the future.
         let now = monotonic();
         let delay = requests.check(self.limits.request_rate(), 1, now).err().unwrap_or_default();
@@ -161,27 +162,28 @@ impl Account {
             return Err(self.too_fast(delay));
         }
         requests.charge(self.limits.request_rate(), 1, now);
-        lock(&self.bytes).charge(byte_rate, bytes as u64, now);
+        self.bytes.lock().charge(byte_rate, bytes as u64, now);
         Ok(delay)
     }
 
     /// Charges one request to the rate alone, unless that is exceeded.
     pub(super) fn take_rejection(&self) -> Result<(), Problem> {
         self.check_rate()?;
-        lock(&self.requests).charge(self.limits.request_rate(), 1, monotonic());
+        self.requests.lock().charge(self.limits.request_rate(), 1, monotonic());
         Ok(())
     }
 
     /// Fails if the next request would exceed the rate.
     pub(super) fn check_rate(&self) -> Result<(), Problem> {
-        lock(&self.requests)
+        self.requests
+            .lock()
             .check(self.limits.request_rate(), 1, monotonic())
             .map_err(|wait| self.too_fast(wait))
     }
 
     /// Charges a part of a body. Fails if the party had no bytes left before it.
     pub(super) fn take_bytes(&self, bytes: usize) -> Result<(), Problem> {
-        let mut bucket = lock(&self.bytes);
+        let mut bucket = self.bytes.lock();
         let now = monotonic();
         let had_some =
             bucket.check(self.limits.byte_rate(), 0, now).map_err(|wait| self.no_bytes(wait));

@@ -20,9 +20,10 @@ use std::fs;
 use std::io;
 use std::ops::{Bound, Range};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
 use cmtp_codec::Digest;
+use parking_lot::RwLock;
 
 pub use crate::storage::index::check::{IndexCheck, check_index};
 pub(crate) use crate::storage::index::checksums::Damage;
@@ -113,7 +114,7 @@ impl Index {
 
     /// Returns a copy in memory that later changes do not affect. It shares the file's pages.
     pub(crate) fn snapshot(&self) -> Self {
-        let view = Arc::new(RwLock::new(read(&self.view).clone()));
+        let view = Arc::new(RwLock::new(self.view.read().clone()));
         Self { view, flusher: None, path: None, damage: self.damage.clone() }
     }
 
@@ -138,7 +139,7 @@ impl Index {
     /// changes may have been missed.
     pub(crate) fn distrust(&self, error: &io::Error) {
         let Some(path) = &self.path else { return };
-        write(&self.view).is_distrusted = true;
+        self.view.write().is_distrusted = true;
         // Open handles keep working after the file is removed.
         if fs::remove_file(path).is_ok() {
             let path = path.display();
@@ -148,14 +149,14 @@ impl Index {
 
     /// Returns the number of entries that the index covers. Replay at startup resumes there.
     pub(crate) fn next(&self) -> u64 {
-        read(&self.view).next
+        self.view.read().next
     }
 
     /// Returns the value stored under `key`.
     pub(crate) fn get(&self, key: &[u8]) -> io::Result<Option<StoredRow>> {
         self.damage.check()?;
         let (frozen, file) = {
-            let view = read(&self.view);
+            let view = self.view.read();
             if let Some(change) = view.fresh.get(key) {
                 return Ok(change.clone());
             }
@@ -179,7 +180,7 @@ impl Index {
             return Ok(Vec::new());
         }
         let (fresh, frozen, file) = {
-            let view = read(&self.view);
+            let view = self.view.read();
             // After `max` rows that are not removals, no further change can affect the result.
             let mut left = max;
             let fresh = changes(&view.fresh, &keys).take_while(|(_, stored)| {
@@ -211,7 +212,7 @@ impl Index {
         }
         let last = |all: &Changes| changes(all, &keys).next_back().map(|(key, _)| key);
         let (recent, file) = {
-            let view = read(&self.view);
+            let view = self.view.read();
             (last(&view.fresh).max(last(&view.frozen)), view.file.clone())
         };
         Ok(recent.max(file.map(|file| file.last(&keys)).transpose()?.flatten()))
@@ -292,7 +293,7 @@ impl Index {
 
     fn apply(&self, rows: impl IntoIterator<Item = (u64, Row)>, next: Option<u64>) {
         let waiting = {
-            let mut view = write(&self.view);
+            let mut view = self.view.write();
             for (entry, Row { key, value }) in rows {
                 match value {
                     // Without a file, there is no lower layer for a tombstone to hide.
@@ -317,14 +318,6 @@ fn changes<'a>(
     let keys = (Bound::Included(keys.start), Bound::Excluded(keys.end));
     let changes = changes.range::<[u8], _>(keys);
     changes.map(|(key, stored)| (key.clone(), stored.clone()))
-}
-
-fn read(view: &RwLock<IndexView>) -> RwLockReadGuard<'_, IndexView> {
-    view.read().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn write(view: &RwLock<IndexView>) -> RwLockWriteGuard<'_, IndexView> {
-    view.write().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Bytes of a row's entry number and offsets.

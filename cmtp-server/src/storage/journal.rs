@@ -46,7 +46,7 @@ mod writer;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use cmtp_base::entropy::{self, NoEntropy};
@@ -54,6 +54,7 @@ use cmtp_codec::journal::{Degree, EncryptionKeys, Hidden, MessageReader, Record,
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry, PublicKey, Receipt};
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::{oneshot, watch};
 
 use crate::node_keys::NodeKeys;
@@ -416,7 +417,7 @@ impl Journal {
 
     /// Returns the current signing keys. Every seal must use them.
     pub(crate) fn signing(&self) -> Arc<NodeKeys> {
-        Arc::clone(&self.signing.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.signing.read())
     }
 
     /// [NKY-5] Switches to these signing keys.
@@ -520,13 +521,12 @@ impl Journal {
     /// Makes all submitted entries durable, and stops the journal's threads.
     pub(crate) fn close(&self) {
         self.batcher.close();
-        let threads =
-            std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner));
+        let threads = std::mem::take(&mut *self.threads.lock());
         for thread in threads {
             // The panic hook has already reported a panic.
             let _panicked = thread.join();
         }
-        drop(self.lock.lock().unwrap_or_else(PoisonError::into_inner).take());
+        drop(self.lock.lock().take());
     }
 }
 

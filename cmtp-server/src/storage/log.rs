@@ -14,9 +14,9 @@ mod sequencer;
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Sender};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -25,6 +25,7 @@ use cmtp_codec::audit::TreeHead;
 use cmtp_codec::log::{
     Checkpoint, CheckpointError, Growth, LogProof, NoteSigner, SignedCheckpoint, VerifierKey,
 };
+use parking_lot::Mutex;
 use tlog_tiles::TileHashReader;
 use tlog_tiles::tlog::{
     self, EMPTY_HASH, HashReader, check_record, check_tree, prove_record, prove_tree,
@@ -34,7 +35,6 @@ use tokio::sync::{oneshot, watch};
 
 use crate::node_keys::NodeKeysError;
 use crate::storage::journal::Follower;
-use crate::storage::lock;
 pub(crate) use crate::storage::log::continuity::{
     KnownCheckpoints, keep_lost_checkpoint, newest as newest_checkpoint,
 };
@@ -203,7 +203,7 @@ impl TransparencyLog {
         task: F,
     ) -> impl Future<Output = io::Result<T>> + use<T, F> {
         let (sender, result) = oneshot::channel();
-        if let Some((tasks, _)) = &*lock(&self.running) {
+        if let Some((tasks, _)) = &*self.running.lock() {
             // If the thread has exited, this drops the sender and the future returns an error.
             drop(tasks.send(Box::new(|sequencer| drop(sender.send(task(sequencer))))));
         }
@@ -239,7 +239,7 @@ impl TransparencyLog {
 
     /// Returns the index of a recent entry with the seal hash F.
     pub(crate) fn find(&self, seal: &Digest) -> Option<u64> {
-        lock(&self.recent).find(seal)
+        self.recent.lock().find(seal)
     }
 
     /// [LOG-9] Proves that entry `index` is in `tree`. Blocks on the disk.
@@ -287,7 +287,7 @@ impl TransparencyLog {
     /// Signs a final checkpoint over the durable entries, and stops the thread. Call it after
     /// closing the journal.
     pub(crate) fn close(&self) {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let running = self.running.lock().take();
         if let Some((stop, thread)) = running {
             drop(stop);
             // The panic hook has already reported a panic.

@@ -3,15 +3,15 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use cmtp_codec::Digest;
 use cmtp_spec::{Status, limits};
+use parking_lot::Mutex;
 
 use crate::refusal::Refusal;
 use crate::share::networks::Network;
-use crate::storage::lock;
 
 /// Journal usage and limits per network. Does no I/O.
 #[derive(Debug)]
@@ -80,11 +80,11 @@ impl Quota {
         };
         let (detail, seconds) = match payer.networks.get() {
             Some(networks) => {
-                self.over(networks.iter().map(|used| Some(*lock(used))), daily_max, now)
+                self.over(networks.iter().map(|used| Some(*used.lock())), daily_max, now)
             }
             None => {
-                let all = self.used();
-                let used = |network| all.get(&network).map(|used| *lock(used));
+                let all = self.used.lock();
+                let used = |network| all.get(&network).map(|used| *used.lock());
                 self.over(Network::of(payer.address).map(used), daily_max, now)
             }
         }?;
@@ -92,7 +92,7 @@ impl Quota {
             Some(user) => (user.clone(), detail.replace("this network", "this user")),
             None => (payer.address.to_string(), detail.to_owned()),
         };
-        *lock(&self.last_rejection) = Some((Instant::now(), format!("{name}: {detail}")));
+        *self.last_rejection.lock() = Some((Instant::now(), format!("{name}: {detail}")));
         Some(Refusal::new(Status::TOO_MANY_REQUESTS, detail).after(seconds))
     }
 
@@ -119,7 +119,7 @@ impl Quota {
 
     /// Returns a warning for the operator about the last rejection, if it was recent.
     pub(crate) fn warning(&self) -> Option<String> {
-        let last_rejection = lock(&self.last_rejection);
+        let last_rejection = self.last_rejection.lock();
         let (at, why) = last_rejection.as_ref()?;
         (at.elapsed() < WARNING_DURATION)
             .then(|| format!("rejected requests in the last minute from {why}"))
@@ -128,7 +128,7 @@ impl Quota {
     /// Charges journalled bytes to a payer.
     pub(crate) fn count(&self, payer: &Payer, bytes: usize, now: u64) {
         for used in payer.networks.get_or_init(|| self.networks(payer.address, now)) {
-            let mut used = lock(used);
+            let mut used = used.lock();
             if used.is_expired(now) {
                 *used = Usage { bytes: 0, since: now };
             }
@@ -137,17 +137,13 @@ impl Quota {
     }
 
     fn networks(&self, address: IpAddr, now: u64) -> Vec<Arc<Mutex<Usage>>> {
-        let mut all = self.used();
+        let mut all = self.used.lock();
         if all.len() as u64 >= limits::SESSION_ADDRESSES_MAX {
             evict(&mut all, now);
         }
         let new = || Arc::new(Mutex::new(Usage { bytes: 0, since: now }));
         let networks = Network::of(address);
         networks.map(|network| Arc::clone(all.entry(network).or_insert_with(new))).collect()
-    }
-
-    fn used(&self) -> MutexGuard<'_, HashMap<Network, Arc<Mutex<Usage>>>> {
-        lock(&self.used)
     }
 }
 
@@ -162,10 +158,10 @@ impl Usage {
 /// least. Counters that a connection holds are never evicted.
 fn evict(all: &mut HashMap<Network, Arc<Mutex<Usage>>>, now: u64) {
     let is_held = |used: &Arc<Mutex<Usage>>| Arc::strong_count(used) > 1;
-    all.retain(|_, used| is_held(used) || !lock(used).is_expired(now));
+    all.retain(|_, used| is_held(used) || !used.lock().is_expired(now));
     if all.len() as u64 >= limits::SESSION_ADDRESSES_MAX {
-        let mean = all.values().map(|used| lock(used).bytes).sum::<u64>() / all.len() as u64;
-        all.retain(|_, used| is_held(used) || lock(used).bytes > mean);
+        let mean = all.values().map(|used| used.lock().bytes).sum::<u64>() / all.len() as u64;
+        all.retain(|_, used| is_held(used) || used.lock().bytes > mean);
     }
 }
 
@@ -235,6 +231,6 @@ mod tests {
             quota.count(&Payer::new(address.into()), 1, 0);
         }
         assert!(quota.check(&ip("192.0.2.1"), 0).is_some());
-        assert!(quota.used().len() as u64 <= limits::SESSION_ADDRESSES_MAX + 3);
+        assert!(quota.used.lock().len() as u64 <= limits::SESSION_ADDRESSES_MAX + 3);
     }
 }

@@ -9,18 +9,18 @@ mod rows;
 use std::collections::HashMap;
 use std::io;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 
 use aws_lc_rs::hmac;
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_spec::limits;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::node_keys::keyed_hash;
 use crate::share::holders::Holders;
 use crate::storage::index::{Index, Row};
-use crate::storage::lock;
 use crate::storage::writes::rows::WriteRecord;
 pub(crate) use crate::storage::writes::rows::{forgotten, forgotten_row, id_of, rows, unfinished};
 
@@ -131,7 +131,7 @@ impl Writes {
             Claimed { writes, id: Some(id), dispatched, _running: sender }
         };
         let (claimed, has_capacity) = {
-            let mut known = self.running();
+            let mut known = self.running.lock();
             if let Some(write) = known.writes.get_mut(&id) {
                 return Ok(match &write.state {
                     // [IDM-1] A write with a known id and a different L_0 is rejected with 422.
@@ -197,7 +197,7 @@ impl Writes {
     /// Claims the writes whose outcome could not be journalled, so that the caller can record one
     /// now.
     pub(crate) fn take_unclosed(self: &Arc<Self>) -> Vec<(Claimed, Vec<u64>)> {
-        let mut known = self.running();
+        let mut known = self.running.lock();
         let unclosed = std::mem::take(&mut known.unclosed);
         let take = |(id, pieces): (WriteId, Vec<u64>)| {
             let (sender, running) = watch::channel(());
@@ -222,7 +222,7 @@ impl Writes {
     /// # Errors
     /// If the index cannot be read.
     pub(crate) fn drop_expired(&self, now: u64) -> io::Result<()> {
-        let mut dropped = lock(&self.dropped);
+        let mut dropped = self.dropped.lock();
         for _ in 0..PAGES {
             let expired =
                 rows::before(&self.index, &dropped, now.saturating_sub(RECORD_LIFETIME), PAGE)?;
@@ -255,10 +255,6 @@ impl Writes {
         let id = hash(&[&caller.0, message_id]);
         (id, hash(&[&caller.0, message_id, &origin.0]))
     }
-
-    fn running(&self) -> MutexGuard<'_, InFlightWrites> {
-        lock(&self.running)
-    }
 }
 
 impl Claimed {
@@ -278,7 +274,7 @@ impl Claimed {
 impl Drop for Claimed {
     fn drop(&mut self) {
         let Some(id) = self.id else { return };
-        let mut known = self.writes.running();
+        let mut known = self.writes.running.lock();
         match self.dispatched.take() {
             Some(pieces) => {
                 if let Some(write) = known.writes.get_mut(&id) {

@@ -4,11 +4,11 @@
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cmtp_base::files::Existing;
 use cmtp_codec::Digest;
 use cmtp_codec::log::{Checkpoint, CheckpointError, SignedCheckpoint};
+use parking_lot::Mutex;
 
 use crate::storage::log::CHECKPOINT;
 use crate::witness::{Refused, WitnessError, write};
@@ -56,7 +56,7 @@ impl CheckpointStore {
 
     /// Returns the last cosigned tree.
     pub(crate) fn checkpoint(&self) -> Option<Checkpoint> {
-        self.last().as_ref().map(|last| last.untrusted().clone())
+        self.last.lock().as_ref().map(|last| last.untrusted().clone())
     }
 
     /// Stores the first checkpoint that a successor log has offered, whether or not it is cosigned.
@@ -77,7 +77,7 @@ impl CheckpointStore {
 
     /// Returns the last stored note.
     pub(crate) fn note(&self) -> Option<String> {
-        self.last().as_ref().map(|last| last.note().to_owned())
+        self.last.lock().as_ref().map(|last| last.note().to_owned())
     }
 
     /// Passes the known checkpoint to `verify`, and stores the note that it returns. Returns its
@@ -86,17 +86,12 @@ impl CheckpointStore {
         &self,
         verify: impl FnOnce(&Checkpoint) -> Result<(SignedCheckpoint, T), Refused>,
     ) -> Result<T, Refused> {
-        let mut last = self.last();
+        let mut last = self.last.lock();
         let known = last.as_ref().map_or(&self.empty, SignedCheckpoint::untrusted);
         let (note, response) = verify(known)?;
         write(&self.file, note.note(), Existing::Replace)?;
         *last = Some(note);
         Ok(response)
-    }
-
-    fn last(&self) -> MutexGuard<'_, Option<SignedCheckpoint>> {
-        // Poisoning is harmless: the value is replaced in one step, after the disk write.
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

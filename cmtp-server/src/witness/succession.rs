@@ -1,6 +1,5 @@
 //! The witness's rules for the new log of a restored node. See `cmtp-spec/spec/18-log.md`.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use cmtp_codec::log::{Checkpoint, Growth, VerifierKey, parse_log_origin};
@@ -13,7 +12,7 @@ impl Witness {
     /// There is none for a log that the policy names: the witness's operator has accepted it.
     pub(super) fn predecessor(&self, origin: &str) -> Result<Option<Checkpoint>, Refused> {
         let Some((node, number)) = parse_log_origin(origin) else { return Ok(None) };
-        let logs = self.logs.read().unwrap_or_else(PoisonError::into_inner);
+        let logs = self.logs.read();
         let of_node = logs.values().filter_map(|log| {
             let (_, other) = parse_log_origin(log.store.origin()).filter(|it| it.0 == node)?;
             Some((other, log.store.checkpoint().filter(|it| it.size > 0)?))

@@ -8,7 +8,6 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -16,6 +15,7 @@ use cmtp_base::HttpClientOptions;
 use cmtp_client::text::{self, WebDid};
 use cmtp_client::{Existing, Home, printable, write_whole};
 use cmtp_codec::PublicKey;
+use parking_lot::Mutex;
 use rustls::CertificateError;
 use serde_json::Value;
 
@@ -43,7 +43,7 @@ pub(crate) fn parse_pin(typed: &str) -> anyhow::Result<PublicKey> {
 
 /// Returns the domain that stood for `key` on this command line, and the way to change its key.
 pub(crate) fn explain_pin(key: &PublicKey) -> Option<String> {
-    let used = USED.lock().unwrap_or_else(PoisonError::into_inner);
+    let used = USED.lock();
     let Pin { did, path, .. } = used.iter().find(|pin| pin.key == *key)?;
     Some(format!(
         "{did} is pinned as {key}. If its operator confirms a new key, note the old one for earlier \
@@ -74,7 +74,7 @@ fn pinned_key(did: &WebDid) -> anyhow::Result<PublicKey> {
         None => fetch_and_pin(did, &folder, &path)?,
     };
     let pin = Pin { did: did.to_string(), key, path };
-    USED.lock().unwrap_or_else(PoisonError::into_inner).push(pin);
+    USED.lock().push(pin);
     Ok(key)
 }
 

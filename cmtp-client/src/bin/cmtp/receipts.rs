@@ -3,13 +3,13 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::Context;
 use cmtp_client::Answer;
 use cmtp_codec::Digest;
 use cmtp_spec::FieldIndex;
 use data_encoding::HEXLOWER;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 /// An append-only file of receipts.
@@ -35,13 +35,13 @@ impl Receipts {
     /// process.
     pub(crate) fn add(&self, response: &Answer, target: &str) -> io::Result<()> {
         let line = format!("{}\n", line(response, target));
-        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = self.file.lock();
         file.write_all(line.as_bytes())
     }
 
     /// Makes all lines durable.
     pub(crate) fn finish(&self) -> anyhow::Result<()> {
-        let file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let file = self.file.lock();
         file.sync_all().with_context(|| self.path.display().to_string())
     }
 }

@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
 use tracing_subscriber::fmt::MakeWriter;
 
 use crate::terminal::Stream;
@@ -45,7 +46,7 @@ impl LogWriter {
 
     /// Queues a line, or drops it if the backlog is full.
     pub(crate) fn push(&self, line: Vec<u8>) {
-        let mut backlog = self.backlog();
+        let mut backlog = self.0.backlog.lock();
         if backlog.bytes + line.len() > BACKLOG_MAX {
             backlog.lost += 1;
             return;
@@ -59,27 +60,25 @@ impl LogWriter {
     /// Waits up to [`FLUSH_TIMEOUT`] for all queued lines to be written.
     pub(crate) fn flush(&self) {
         let is_busy = |backlog: &mut Backlog| backlog.is_writing || !backlog.lines.is_empty();
-        let waited = self.0.changed.wait_timeout_while(self.backlog(), FLUSH_TIMEOUT, is_busy);
-        drop(waited);
+        self.0.changed.wait_while_for(&mut self.0.backlog.lock(), is_busy, FLUSH_TIMEOUT);
     }
 
     fn write(&self, mut to: Stream) {
         // Whether the last line was written only in part, as on a full disk.
         let mut is_torn = false;
         loop {
-            let mut backlog = self.backlog();
+            let mut backlog = self.0.backlog.lock();
             backlog.is_writing = false;
             self.0.changed.notify_all();
             let idle = |backlog: &mut Backlog| backlog.lines.is_empty();
-            let waited = self.0.changed.wait_while(backlog, idle);
-            let mut backlog = waited.unwrap_or_else(PoisonError::into_inner);
+            self.0.changed.wait_while(&mut backlog, idle);
             let Some(line) = backlog.lines.pop_front() else { continue };
             backlog.bytes -= line.len();
             backlog.is_writing = true;
             drop(backlog);
             let terminated = if is_torn { to.write_all(b"\n") } else { Ok(()) };
             let written = terminated.and_then(|()| write_line(to, &line, &mut is_torn));
-            let mut backlog = self.backlog();
+            let mut backlog = self.0.backlog.lock();
             if written.is_err() {
                 backlog.lost += 1;
                 continue;
@@ -93,11 +92,6 @@ impl LogWriter {
                 );
             }
         }
-    }
-
-    fn backlog(&self) -> MutexGuard<'_, Backlog> {
-        // Poisoning is harmless: nothing can panic in the middle of an update.
-        self.0.backlog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Operator requests to a running node, authenticated by its root key or as its own persona.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow, ensure};
@@ -12,6 +12,7 @@ use cmtp_client::{
 use cmtp_codec::{Fqmn, Pattern, Scope};
 use cmtp_server::{Grant, JOURNAL, NodeKeys, is_in_use};
 use cmtp_spec::{Status, binding, limits};
+use parking_lot::Mutex;
 
 use crate::address_file;
 use crate::root::Root;
@@ -123,7 +124,7 @@ impl Access {
 
     /// Returns a channel whose token is valid for several more minutes.
     pub(crate) fn channel(&self) -> Channel {
-        let mut current = self.channel.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.channel.lock();
         // Renewal fails while the node restarts. The previous token is still valid then.
         if current.1.elapsed().is_ok_and(|it| it > RENEW_AFTER)
             && let Ok(channel) = connect(&self.data, &self.scope)
@@ -167,7 +168,7 @@ impl TokenRetry {
             return false;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        access.channel.lock().unwrap_or_else(PoisonError::into_inner).1 = UNIX_EPOCH;
+        access.channel.lock().1 = UNIX_EPOCH;
         true
     }
 }

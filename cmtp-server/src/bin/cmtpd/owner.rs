@@ -11,10 +11,11 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 use anyhow::{Context, ensure};
 use cmtp_server::Config;
+use parking_lot::Mutex;
 use rustix::fs::{Access, AtFlags, Dir, FileType, Mode, OFlags, access, openat, statat};
 use rustix::io::Errno;
 use rustix::process::{Gid, Uid, geteuid};
@@ -120,7 +121,7 @@ pub(crate) fn inherit(directory: &Path, source: &Path) -> anyhow::Result<()> {
 /// Returns a path by which the current user reaches `directory`, even if only root may enter its
 /// parents.
 pub(crate) fn reach(directory: &Path) -> PathBuf {
-    let mut reached = REACHED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut reached = REACHED.lock();
     if let Some((_, file)) = reached.iter().find(|(known, _)| known == directory) {
         return descriptor_path(file);
     }
@@ -135,7 +136,7 @@ pub(crate) fn reach(directory: &Path) -> PathBuf {
 
 /// Replaces the results of [`reach`] in a message with the operator's paths.
 pub(crate) fn with_named_paths(message: String) -> String {
-    let reached = REACHED.lock().unwrap_or_else(PoisonError::into_inner);
+    let reached = REACHED.lock();
     reached.iter().rev().fold(message, |message, (named, file)| {
         message.replace(&*descriptor_path(file).to_string_lossy(), &named.to_string_lossy())
     })

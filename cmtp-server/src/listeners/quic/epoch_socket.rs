@@ -3,16 +3,16 @@
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
+use parking_lot::Mutex;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 
 use crate::listeners::quic::relay::{Datagram, RelayHub};
 use crate::storage::cluster::Epoch;
-use crate::storage::lock;
 
 /// A member's client socket, together with the relays of its followers.
 pub(super) struct EpochSocket {
@@ -42,7 +42,7 @@ impl EpochSocket {
     /// Leaves new datagrams to the socket's next user, and lets the endpoint announce its close.
     pub(super) fn release(&self) {
         self.is_reading.store(false, Ordering::Relaxed);
-        lock(&self.fence).take();
+        self.fence.lock().take();
     }
 
     /// Fills `buffers` with replayed and relayed datagrams, and returns their number.
@@ -58,7 +58,7 @@ impl EpochSocket {
         };
         let mut count = 0;
         for (buffer, meta) in buffers.iter_mut().zip(meta) {
-            let replayed = lock(&self.replay).pop();
+            let replayed = self.replay.lock().pop();
             let Some(Datagram { client, local, payload }) = replayed.or_else(&mut relayed) else {
                 break;
             };
@@ -79,7 +79,7 @@ impl AsyncUdpSocket for EpochSocket {
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         // [CLU-11] Not everything waits for a commit: the segments of a stream do not, nor does the
         // rejection of a token. If the lease returns, QUIC sends the dropped datagrams again.
-        if lock(&self.fence).as_ref().is_some_and(|epoch| !epoch.has_lease()) {
+        if self.fence.lock().as_ref().is_some_and(|epoch| !epoch.has_lease()) {
             return Ok(());
         }
         let size = transmit.segment_size.unwrap_or(transmit.contents.len()).max(1);

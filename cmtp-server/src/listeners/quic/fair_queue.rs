@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
@@ -48,7 +49,7 @@ impl FairQueue {
         address: IpAddr,
         cost: usize,
     ) -> Option<oneshot::Receiver<()>> {
-        let mut queues = self.queues();
+        let mut queues = self.0.lock();
         if queues.is_empty() {
             tokio::spawn(Arc::clone(self).run_rounds());
         }
@@ -70,17 +71,12 @@ impl FairQueue {
         let workers = tokio::runtime::Handle::current().metrics().num_workers();
         loop {
             yield_now().await;
-            let mut queues = self.queues();
+            let mut queues = self.0.lock();
             queues.retain(|_, queue| queue.take_turn(workers * QUANTUM));
             if queues.is_empty() {
                 return;
             }
         }
-    }
-
-    fn queues(&self) -> MutexGuard<'_, Queues> {
-        // Each change is a single step, so poisoned queues are still consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -134,10 +130,10 @@ mod tests {
         let served = Mutex::new(Vec::new());
         join_all(requests.iter().map(async |&(sender, bytes)| {
             fair.take(&accounts[usize::from(sender)], bytes).await;
-            served.lock().unwrap_or_else(PoisonError::into_inner).push(sender);
+            served.lock().push(sender);
         }))
         .await;
-        served.into_inner().unwrap_or_else(PoisonError::into_inner)
+        served.into_inner()
     }
 
     #[tokio::test]

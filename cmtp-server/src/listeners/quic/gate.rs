@@ -5,8 +5,9 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use quinn::{Connecting, Incoming, ServerConfig};
 
 use crate::clock;
@@ -109,7 +110,7 @@ impl Gate {
 
     fn evaluate(self: &Arc<Self>, address: IpAddr, is_validated: bool) -> GateDecision {
         let address = address_key(address);
-        let mut counts = self.counts();
+        let mut counts = self.counts.lock();
         let from_address = counts.by_address.get(&address).copied().unwrap_or_default();
         // [LIM-6] Limits on connections, in total and per address, and on handshakes.
         let counted = [
@@ -143,7 +144,7 @@ impl Gate {
 
     /// Logs the limit that causes rejections, at most once a minute.
     fn warn(&self, address: IpAddr, limit: &'static str, now: u64) {
-        let mut counts = self.counts();
+        let mut counts = self.counts.lock();
         // If the clock was set back, warn at once.
         if now.abs_diff(counts.warned_at) < WARN_INTERVAL {
             return;
@@ -152,18 +153,13 @@ impl Gate {
         drop(counts);
         tracing::warn!(%address, "rejecting connections: limits.{limit} is reached");
     }
-
-    fn counts(&self) -> MutexGuard<'_, Counts> {
-        // Updates cannot panic halfway, so poisoned counts are still consistent.
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl ConnectionSlot {
     /// Records that the handshake has finished.
     pub(crate) fn end_handshake(&mut self) {
         if let Some(Handshake { is_validated }) = self.handshake.take() {
-            let mut counts = self.gate.counts();
+            let mut counts = self.gate.counts.lock();
             counts.handshakes = counts.handshakes.saturating_sub(1);
             counts.unvalidated = counts.unvalidated.saturating_sub(u64::from(!is_validated));
         }
@@ -173,7 +169,7 @@ impl ConnectionSlot {
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.end_handshake();
-        let mut counts = self.gate.counts();
+        let mut counts = self.gate.counts.lock();
         counts.connections = counts.connections.saturating_sub(1);
         if let Some(count) = counts.by_address.get_mut(&self.address) {
             *count = count.saturating_sub(1);
@@ -252,6 +248,6 @@ mod tests {
         first.end_handshake();
         let _third = enter(&gate, "192.0.2.3", false);
         drop(first);
-        assert_eq!(gate.counts().connections, 2);
+        assert_eq!(gate.counts.lock().connections, 2);
     }
 }

@@ -12,13 +12,14 @@ mod unknown;
 use std::collections::HashMap;
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use cmtp_spec::binding;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
 use quinn::{ClientConfig, Connection, Endpoint, RecvStream, SendStream, TokioRuntime};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::runtime::Handle;
@@ -28,7 +29,6 @@ use crate::listeners::quic::listener::enlarge_buffers;
 pub(crate) use crate::listeners::quic::member::accept::{MemberHandler, MemberRequest};
 pub(crate) use crate::listeners::quic::member::tls::MemberTls;
 use crate::storage::cluster::{Lane, Peer, Transport};
-use crate::storage::lock;
 
 /// A QUIC endpoint with a member key. Clones share it.
 #[derive(Clone)]
@@ -128,7 +128,7 @@ impl MemberPort {
     /// Like [`Self::connect`], for callers that name the member themselves.
     async fn link(&self, to: &Peer, traffic: Traffic) -> io::Result<Connection> {
         let link = {
-            let mut links = lock(&self.links);
+            let mut links = self.links.lock();
             let is_open = |connection: &Connection| connection.close_reason().is_none();
             links.retain(|_, link| link.peek().is_none_or(|it| it.as_ref().is_ok_and(is_open)));
             let dial = || {

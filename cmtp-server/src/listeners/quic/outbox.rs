@@ -1,9 +1,9 @@
 //! Tracking of sent responses until the client has read them: `cmtp-spec/spec/15-limits.md`.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
+use parking_lot::Mutex;
 use quinn::SendStream;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
@@ -50,7 +50,7 @@ impl Outbox {
         answer_timeout: Duration,
     ) -> Deliveries {
         let at = Instant::now();
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.expected = state.expected.saturating_sub(1);
         state.responses.push(SentResponse { stream, at, _exchange: exchange });
         if state.responses.len() < SWEEP_MIN.max(2 * state.left) {
@@ -62,25 +62,20 @@ impl Outbox {
 
     /// Sweeps all responses. Also returns whether any exchange or response is still pending.
     pub(crate) fn sweep(&self, answer_timeout: Duration) -> (Deliveries, bool) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let deliveries = state.sweep(Instant::now(), answer_timeout, 0);
         (deliveries, state.expected > 0 || !state.responses.is_empty())
     }
 
     /// Records the start of an exchange.
     pub(crate) fn begin(&self) {
-        self.state().expected += 1;
+        self.0.lock().expected += 1;
     }
 
     /// Records that an exchange ended without a response.
     pub(crate) fn end(&self) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.expected = state.expected.saturating_sub(1);
-    }
-
-    fn state(&self) -> MutexGuard<'_, OutboxState> {
-        // Responses are independent of each other, so a poisoned list is still usable.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,16 +7,15 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::sync::Mutex;
 use std::task::{Context, Poll};
 
 use bytes::{Buf, BufMut, Bytes};
+use parking_lot::Mutex;
 use quinn::{RecvStream, SendStream};
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 
 use crate::storage::cluster::MemberId;
-use crate::storage::lock;
 
 /// A datagram from or to a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,11 +95,11 @@ impl RelayHub {
         mut recv: RecvStream,
     ) -> io::Result<()> {
         let (outbox, mut queued) = mpsc::channel::<Datagram>(QUEUE);
-        lock(&self.routes).outboxes.entry(id).or_default().push(outbox);
+        self.routes.lock().outboxes.entry(id).or_default().push(outbox);
         let receiving = async {
             loop {
                 let datagram = Datagram::read(&mut recv).await?;
-                let Some(tag) = lock(&self.routes).tag(id, datagram.local) else { continue };
+                let Some(tag) = self.routes.lock().tag(id, datagram.local) else { continue };
                 // Waiting holds the datagrams until this member's epoch has started.
                 let _never_closed =
                     self.inbox.send(Datagram { local: Some(tag), ..datagram }).await;
@@ -120,13 +119,13 @@ impl RelayHub {
             result = sending => result,
         };
         drop(queued);
-        lock(&self.routes).outboxes.entry(id).or_default().retain(|outbox| !outbox.is_closed());
+        self.routes.lock().outboxes.entry(id).or_default().retain(|outbox| !outbox.is_closed());
         result
     }
 
     /// Takes the next relayed datagram. Its local address is a tag.
     pub(super) fn poll_receive(&self, context: &mut Context<'_>) -> Poll<Option<Datagram>> {
-        lock(&self.received).poll_recv(context)
+        self.received.lock().poll_recv(context)
     }
 
     /// Sends `payloads` through the relay that `from` identifies. Returns `false` if it is no tag.
@@ -140,7 +139,7 @@ impl RelayHub {
         let number =
             from.to_bits().checked_sub(TAGS.to_bits()).and_then(|it| u16::try_from(it).ok());
         let Some(number) = number else { return false };
-        let routes = lock(&self.routes);
+        let routes = self.routes.lock();
         if let Some(&(id, local)) = routes.tagged.get(usize::from(number))
             && let Some(outbox) = routes.outboxes.get(&id).and_then(|all| all.last())
         {

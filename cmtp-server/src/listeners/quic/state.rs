@@ -1,10 +1,11 @@
 //! Per-connection accounting and limits: `cmtp-spec/spec/15-limits.md`.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cmtp_codec::PublicKey;
 use cmtp_spec::{CloseCode, binding, limits};
+use parking_lot::Mutex;
 use quinn::{Connection, SendStream, VarInt};
 use tokio::sync::watch;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -83,7 +84,7 @@ impl ConnectionState {
 
     /// Returns the code to close the connection with, if it has exceeded a limit.
     pub(crate) fn close_code(&self, limits: &Limits) -> Option<CloseCode> {
-        if *self.failed_streams() > limits.stream_resets_max {
+        if *self.failed_streams.lock() > limits.stream_resets_max {
             // Responses that were delivered in the meantime count too.
             self.sweep(limits);
         }
@@ -92,7 +93,8 @@ impl ConnectionState {
             return Some(CloseCode::AUTH_FAILED);
         }
         // [LIM-8] Failed streams may outnumber delivered responses by `stream-resets-max` at most.
-        (*self.failed_streams() > limits.stream_resets_max).then_some(CloseCode::LIMIT_EXCEEDED)
+        (*self.failed_streams.lock() > limits.stream_resets_max)
+            .then_some(CloseCode::LIMIT_EXCEEDED)
     }
 
     /// Registers a new request stream. [`ConnectionState::sent`], [`ConnectionState::stream_ended`]
@@ -176,13 +178,9 @@ impl ConnectionState {
         if deliveries == Deliveries::default() || self.credentials.is_shared() {
             return;
         }
-        let mut failed_streams = self.failed_streams();
+        let mut failed_streams = self.failed_streams.lock();
         *failed_streams =
             failed_streams.saturating_add(deliveries.lost).saturating_sub(deliveries.delivered);
-    }
-
-    fn failed_streams(&self) -> MutexGuard<'_, u64> {
-        self.failed_streams.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::node::replica::{Replica, is_importing};
 use crate::storage::index::Index;
-use crate::storage::lock;
 use crate::storage::log::edge::Edge;
 
 /// The index as it was after a `members` entry. All members have one of the same moment, and none
@@ -41,7 +40,7 @@ impl Replica {
     /// Computes the digests as of the last `members` entry, if that is recent. Fails if a record is
     /// damaged. Blocks on the disk.
     pub(crate) fn digests(&self) -> io::Result<Digests> {
-        let index = lock(&self.snapshot).as_ref().map(|snapshot| Arc::clone(&snapshot.index));
+        let index = self.snapshot.lock().as_ref().map(|snapshot| Arc::clone(&snapshot.index));
         // During a copy, erased entries may still lack the notes that explain them.
         let index = index.filter(|_| !is_importing(&self.data));
         let index = index.ok_or_else(|| io::Error::other("the member has not caught up"))?;
@@ -72,7 +71,7 @@ impl Replica {
 
     /// Releases the snapshot, which keeps the index from reusing pages.
     pub(super) fn drop_old_snapshot(&self) {
-        lock(&self.snapshot).take_if(|snapshot| snapshot.taken.elapsed() > SNAPSHOT_LIFETIME);
+        self.snapshot.lock().take_if(|snapshot| snapshot.taken.elapsed() > SNAPSHOT_LIFETIME);
     }
 }
 

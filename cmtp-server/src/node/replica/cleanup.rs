@@ -23,7 +23,6 @@ use crate::services::state::{Rows, written};
 use crate::storage::cluster::{Consensus, Role};
 use crate::storage::index::Row;
 use crate::storage::journal::{History, Pending};
-use crate::storage::lock;
 use crate::storage::writes::Writes;
 
 /// Whether an entry makes keys obsolete.
@@ -87,7 +86,7 @@ impl Replica {
     async fn clean(self: &Arc<Self>, consensus: &Consensus) -> io::Result<()> {
         let find = |replica: &Self| {
             // The index may have rows of later entries too.
-            let (_maintenance, entries) = (lock(&replica.maintenance), replica.journal().entries());
+            let (_maintenance, entries) = (replica.maintenance.lock(), replica.journal().entries());
             let mut notes = replica.pending_cleanup()?;
             notes.retain(|(at, _)| *at < entries);
             Ok((entries, notes))
@@ -104,7 +103,7 @@ impl Replica {
                 let _late = timeout(CHECKPOINT_WAIT, log.beyond(*at)).await;
             }
             let finish = move |replica: &Self| {
-                let _maintenance = lock(&replica.maintenance);
+                let _maintenance = replica.maintenance.lock();
                 replica.destroy_keys(&notes)?;
                 Pending::done(replica.index(), notes.iter().map(|(at, _)| *at));
                 replica
@@ -127,7 +126,7 @@ impl Replica {
             return Ok(());
         }
         // [IDM-3] The leader does this through its own table of writes.
-        let _maintenance = lock(&self.maintenance);
+        let _maintenance = self.maintenance.lock();
         let writes = Writes::open(Arc::clone(self.index()), &[0; 32], 0)?;
         writes.drop_expired(clock::now().min(self.journal().last_time()))
     }

@@ -10,7 +10,6 @@ use crate::config::{CLUSTER, JOURNAL};
 use crate::descriptors;
 use crate::node::replica::Replica;
 use crate::storage::journal::{JournalOpenError, UnreadableEntry, check_journal};
-use crate::storage::lock;
 
 impl Replica {
     /// [CLU-37] Reads and verifies every record. Records the damage that it finds, or that there is
@@ -28,7 +27,7 @@ impl Replica {
     /// the disk.
     pub(super) fn confirm_read_error(&self) {
         self.storage.retry_unreadable();
-        let is_known = lock(&self.damage).is_some();
+        let is_known = self.damage.lock().is_some();
         if let Some(error) = self.read_error().filter(|_| !is_known) {
             self.set_damage(Some(error));
         }
@@ -50,7 +49,7 @@ impl Replica {
     }
 
     fn set_damage(&self, damage: Option<String>) {
-        let before = std::mem::replace(&mut *lock(&self.damage), damage.clone());
+        let before = std::mem::replace(&mut *self.damage.lock(), damage.clone());
         let saved = match damage {
             _ if damage == before => Ok(()),
             Some(damage) => write_whole(&path(&self.data), damage.as_bytes(), Existing::Replace),

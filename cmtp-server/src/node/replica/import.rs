@@ -16,7 +16,6 @@ use crate::node::replica::{Replica, cleanup};
 use crate::storage::cluster::Export;
 use crate::storage::index::Index;
 use crate::storage::journal::{has_damaged_key, take_commit};
-use crate::storage::lock;
 
 impl Replica {
     pub(super) fn export_commits(&self, from: u64) -> io::Result<Export> {
@@ -65,7 +64,7 @@ impl Replica {
     ///
     /// Such an entry may have removed rows of earlier entries, which only its content would tell.
     pub(crate) fn settle(&self) -> io::Result<()> {
-        let _maintenance = lock(&self.maintenance);
+        let _maintenance = self.maintenance.lock();
         if !is_importing(&self.data) {
             return Ok(());
         }

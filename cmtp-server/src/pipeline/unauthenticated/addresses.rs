@@ -2,14 +2,13 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::Mutex;
 
 use cmtp_spec::limits;
+use parking_lot::Mutex;
 
 use crate::share::bucket::{Rate, SECOND, TokenBucket};
 use crate::share::is_fair;
 use crate::share::networks::Network;
-use crate::storage::lock;
 
 /// Token buckets by address. Their number is bounded, and full buckets are evicted.
 #[derive(Debug)]
@@ -57,28 +56,28 @@ impl Default for AddressLimits {
 impl AddressLimits {
     /// Charges one handshake request. Returns `false` if the address is over its limit.
     pub(crate) fn take_request(&self, address: IpAddr, now: u64) -> bool {
-        lock(&self.requests).take_for_address(address, now)
+        self.requests.lock().take_for_address(address, now)
     }
 
     /// Charges one consent.
     pub(crate) fn take_consent(&self, address: IpAddr, now: u64) -> bool {
-        lock(&self.consents).take(address, now)
+        self.consents.lock().take(address, now)
     }
 
     /// Charges one recovery statement. The bucket is separate, so that consents cannot block a
     /// revocation.
     pub(crate) fn take_statement(&self, address: IpAddr, now: u64) -> bool {
-        lock(&self.statements).take_for_address(address, now)
+        self.statements.lock().take_for_address(address, now)
     }
 
     /// Counts a bad token or proof.
     pub(crate) fn note_bad_token(&self, address: IpAddr, now: u64) {
-        lock(&self.bad_tokens).take_for_address(address, now);
+        self.bad_tokens.lock().take_for_address(address, now);
     }
 
     /// Whether `count` more bad tokens from `address` may be verified.
     pub(crate) fn allows_bad_tokens(&self, address: IpAddr, count: u64, now: u64) -> bool {
-        let buckets = lock(&self.bad_tokens);
+        let buckets = self.bad_tokens.lock();
         Network::of(address).next().is_none_or(|address| buckets.has(address, count, now))
     }
 }

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::services::iam::Lapse;
 use crate::services::iam::sessions::SessionFault;
@@ -18,19 +19,14 @@ pub struct Refusals(Mutex<BTreeMap<Reason, u64>>);
 impl Refusals {
     /// Counts one rejection.
     pub(crate) fn count(&self, reason: Reason) {
-        let mut counts = self.counts();
+        let mut counts = self.0.lock();
         let count = counts.entry(reason).or_default();
         *count = count.saturating_add(1);
     }
 
     /// Returns the non-zero counts, and resets them.
     pub fn take(&self) -> Vec<(Reason, u64)> {
-        std::mem::take(&mut *self.counts()).into_iter().collect()
-    }
-
-    fn counts(&self) -> MutexGuard<'_, BTreeMap<Reason, u64>> {
-        // Each change is a single step, so a poisoned map is still consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut *self.0.lock()).into_iter().collect()
     }
 }
 

@@ -1,16 +1,16 @@
 //! A cache of recently decoded journal entries, shared by all followers.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cmtp_codec::journal::Record;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::refusal::Refusal;
 use crate::services::order::unreadable;
 use crate::share::pool::Account;
 use crate::storage::journal::Follower;
-use crate::storage::lock;
 
 /// The form in which followers use an entry. Cloning it must be cheap.
 pub(super) trait Decoded: Clone + Send + 'static {
@@ -96,7 +96,7 @@ impl<T: Decoded> Recent<T> {
 
     /// [ERA-6] Locks the cache, and empties it if anything was erased since it was filled.
     fn cache(&self) -> MutexGuard<'_, Cache<T>> {
-        let mut cache = lock(&self.cache);
+        let mut cache = self.cache.lock();
         let erasures = self.journal.erasures();
         if cache.erasures != erasures {
             *cache = Cache::new(erasures);
@@ -129,7 +129,7 @@ impl<T: Decoded> Cache<T> {
 async fn expire<T: Decoded>(cache: Weak<Mutex<Cache<T>>>) {
     tokio::time::sleep(LIFETIME).await;
     if let Some(cache) = cache.upgrade() {
-        let mut cache = lock(&cache);
+        let mut cache = cache.lock();
         *cache = Cache::new(cache.erasures);
     }
 }

@@ -28,7 +28,6 @@ use crate::services::iam::local_apis::{load_policies, log_if_open};
 use crate::services::iam::peers::Peer;
 use crate::services::iam::sessions::Sessions;
 use crate::storage::ledger::{Ledger, RebuildError};
-use crate::storage::lock;
 
 /// A caller's identity for policy evaluation, with the set that was active when its request
 /// arrived.
@@ -113,7 +112,7 @@ pub(crate) struct ActivePolicies {
     watcher: Mutex<Watcher>,
     reloads: Family<ReloadLabels, Counter>,
     /// The load error, if the set in the directory was rejected.
-    load_error: std::sync::Mutex<Option<String>>,
+    load_error: parking_lot::Mutex<Option<String>>,
 }
 
 /// Metric labels for the result of a reload.
@@ -181,7 +180,7 @@ impl ActivePolicies {
             active,
             watcher: Mutex::new(watcher),
             reloads: Family::default(),
-            load_error: std::sync::Mutex::default(),
+            load_error: parking_lot::Mutex::default(),
         })
     }
 
@@ -201,7 +200,7 @@ impl ActivePolicies {
             active: watch::Sender::new(Arc::new(Decider::new(policies))),
             watcher: Mutex::new(watcher),
             reloads: Family::default(),
-            load_error: std::sync::Mutex::default(),
+            load_error: parking_lot::Mutex::default(),
         }
     }
 
@@ -224,7 +223,7 @@ impl ActivePolicies {
 
     /// Returns an operator warning if the set in the directory was rejected.
     pub(crate) fn trouble(&self) -> Option<String> {
-        let load_error = lock(&self.load_error).clone()?;
+        let load_error = self.load_error.lock().clone()?;
         Some(format!("the old policies stay in force, and a restart would fail: {load_error}"))
     }
 
@@ -337,12 +336,12 @@ impl ActivePolicies {
             Err(error) => {
                 watcher.loaded = watcher.last.clone();
                 self.count_reload(false);
-                *lock(&self.load_error) = Some(error.to_string());
+                *self.load_error.lock() = Some(error.to_string());
                 tracing::error!(%error, "policy reload failed; the old policies stay in force");
             }
             Ok(policies) if policies.digest() == self.get().policies().digest() => {
                 watcher.loaded = watcher.last.clone();
-                *lock(&self.load_error) = None;
+                *self.load_error.lock() = None;
             }
             Ok(policies) => {
                 // [POL-10] A set MUST be journalled before it takes effect.
@@ -355,7 +354,7 @@ impl ActivePolicies {
                 (watcher.is_journalled, watcher.is_failure_logged) = (true, false);
                 watcher.loaded = watcher.last.clone();
                 self.count_reload(true);
-                *lock(&self.load_error) = None;
+                *self.load_error.lock() = None;
                 // Activate before logging, so that a logging failure can't hold back a `forbid`.
                 let decider = Arc::new(Decider::new(policies));
                 self.active.send_replace(Arc::clone(&decider));

@@ -1,13 +1,13 @@
 //! The tokens that a connection has presented with proof of possession.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_spec::limits;
+use parking_lot::Mutex;
 
 use crate::services::iam::token::Token;
-use crate::storage::lock;
 
 /// Verified tokens by digest. Clones share the map, so a stream sees renewed tokens that its
 /// connection presents later.
@@ -16,11 +16,11 @@ pub(crate) struct PresentedTokens(Arc<Mutex<BTreeMap<Digest, Arc<Token>>>>);
 
 impl PresentedTokens {
     pub(crate) fn get(&self, digest: &Digest) -> Option<Arc<Token>> {
-        lock(&self.0).get(digest).cloned()
+        self.0.lock().get(digest).cloned()
     }
 
     pub(crate) fn insert(&self, digest: Digest, token: Arc<Token>) {
-        let mut tokens = lock(&self.0);
+        let mut tokens = self.0.lock();
         if tokens.len() as u64 >= limits::KNOWN_TOKENS_MAX {
             // A client that still uses an older token is told to resend it.
             tokens.clear();
@@ -30,6 +30,6 @@ impl PresentedTokens {
 
     /// Returns all tokens of `holder`, valid or not.
     pub(crate) fn of(&self, holder: &PublicKey) -> Vec<Arc<Token>> {
-        lock(&self.0).values().filter(|token| token.holder == *holder).cloned().collect()
+        self.0.lock().values().filter(|token| token.holder == *holder).cloned().collect()
     }
 }

@@ -13,8 +13,8 @@ mod service;
 mod stored_grant;
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cmtp_base::entropy::{self, NoEntropy};
 use cmtp_codec::PublicKey;
@@ -22,6 +22,7 @@ use cmtp_codec::journal::Record;
 use cmtp_codec::session::{GrantName, Message, Random};
 use cmtp_codec::team::{Change, Naming, Team, TeamEntry};
 use cmtp_spec::EntryType;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::clock;
@@ -62,7 +63,7 @@ impl Sessions {
 
     /// Returns whether a verified token was revoked or its grant has ended.
     pub(crate) fn is_revoked(&self, token: &Token) -> bool {
-        let grants = self.grants();
+        let grants = self.grants.lock();
         // [TEM-6] A node MUST reject all tokens of a removed persona.
         if grants.team.is_removed(&token.holder) {
             return true;
@@ -83,13 +84,13 @@ impl Sessions {
 
     /// [TEM-9] Returns whether the operator has removed the user `id` of a shared door.
     pub(crate) fn has_removed(&self, id: &str) -> bool {
-        self.grants().has_removed(Some(id))
+        self.grants.lock().has_removed(Some(id))
     }
 
     /// Returns the active grant of a session token, or `None` for an operator token.
     pub(crate) fn grant_of(&self, token: &Token) -> Option<Arc<StoredGrant>> {
         match token.kind() {
-            TokenKind::Session(name) => self.grants().find(name, clock::now()),
+            TokenKind::Session(name) => self.grants.lock().find(name, clock::now()),
             TokenKind::Operator | TokenKind::Peer => None,
         }
     }
@@ -111,25 +112,25 @@ impl Sessions {
         address: IpAddr,
         index: u64,
     ) -> Result<(), JournalError> {
-        let is_withdrawn = self.grants().is_withdrawn(&grant.persona, offered);
+        let is_withdrawn = self.grants.lock().is_withdrawn(&grant.persona, offered);
         if is_withdrawn {
             // [SES-15] The persona was revoked while the consent was being journalled. The two
             // entries may be in either order.
             self.revoke(Revoked::Grant(name)).await?;
         }
-        self.grants().activate(name, grant, Some(address), index);
+        self.grants.lock().activate(name, grant, Some(address), index);
         Ok(())
     }
 
     /// Journals a revocation, then applies it.
     pub(crate) async fn revoke(&self, revoked: Revoked) -> Result<(), JournalError> {
         if let Revoked::Persona(persona, to) = &revoked {
-            self.grants().withdraw(persona, *to);
+            self.grants.lock().withdraw(persona, *to);
         }
         // [SES-17] A revocation MUST be durable before the response is sent.
         let note = Draft::note(EntryType::REVOKED, revoked.to_line().as_bytes());
         let recorded = self.journal.record(note.map_err(|_crypto| JournalError::Failed)?).await?;
-        self.grants().revoke(&revoked, recorded.index);
+        self.grants.lock().revoke(&revoked, recorded.index);
         self.revocations.send_modify(|count| *count += 1);
         Ok(())
     }
@@ -146,12 +147,12 @@ impl Sessions {
         entropy::fill(&mut salt).map_err(|_no_entropy| JournalError::Failed)?;
         let entry = TeamEntry { salt: Random(salt), time: clock::now(), key, change };
         if entry.change == Change::Remove {
-            self.grants().withdraw(&key, entry.time);
+            self.grants.lock().withdraw(&key, entry.time);
         }
         // [TEM-4] A change MUST be durable before it applies.
         let note = Draft::note(EntryType::TEAM, &entry.to_bytes());
         let recorded = self.journal.record(note.map_err(|_crypto| JournalError::Failed)?).await?;
-        self.grants().change_team(&entry, recorded.index);
+        self.grants.lock().change_team(&entry, recorded.index);
         self.team_version.fetch_add(1, Ordering::Release);
         self.revocations.send_modify(|count| *count += 1);
         Ok(recorded.index)
@@ -159,7 +160,7 @@ impl Sessions {
 
     /// Runs `use_team` with the team locked. Every request waits for that lock.
     pub(crate) fn with_team<T>(&self, use_team: impl FnOnce(&mut Team) -> T) -> T {
-        use_team(&mut self.grants().team)
+        use_team(&mut self.grants.lock().team)
     }
 
     /// Returns a number that increases with each change to the team.
@@ -169,7 +170,7 @@ impl Sessions {
 
     /// Returns a persona's first recovery commitment. Lookups are rare, so this reads the journal.
     fn recovery(&self, persona: &PublicKey) -> Option<Random> {
-        let location = self.grants().commitments.find(persona)?;
+        let location = self.grants.lock().commitments.find(persona)?;
         let index = match location {
             CommitmentLocation::Memory(recovery) => return Some(recovery),
             CommitmentLocation::Journal(index) => index,
@@ -187,19 +188,19 @@ impl Sessions {
     /// preserves its recovery commitment.
     pub(crate) fn prepare_erasure(&self, index: u64, record: &Record) {
         if let Some(naming) = Naming::in_record(record) {
-            self.grants().team.erase_name(&naming);
+            self.grants.lock().team.erase_name(&naming);
         }
         if let Some((_, StoredGrant { persona, recovery: Some(recovery), .. })) =
             grant_of_consent(record)
         {
-            self.grants().commitments.preserve(&persona, index, recovery);
+            self.grants.lock().commitments.preserve(&persona, index, recovery);
         }
     }
 
     /// [NKY-13] Permanently revokes the node's own personas whose keys may be compromised.
     pub(crate) async fn retire(&self, keys: &NodeKeys) -> Result<(), JournalError> {
         for persona in keys.retired_personas() {
-            let is_revoked = self.grants().is_stolen(&persona);
+            let is_revoked = self.grants.lock().is_stolen(&persona);
             if !is_revoked {
                 self.revoke(Revoked::Stolen(persona)).await?;
             }
@@ -209,17 +210,12 @@ impl Sessions {
 
     /// Returns a persona's active grants.
     pub(crate) fn list(&self, persona: &PublicKey) -> Vec<(GrantName, Arc<StoredGrant>)> {
-        self.grants().of(persona, clock::now())
+        self.grants.lock().of(persona, clock::now())
     }
 
     /// Returns up to `max` active grants after the cursor `after`, ordered by end time and name.
     pub(crate) fn page(&self, after: Option<(u64, GrantName)>, max: usize) -> Vec<ListedGrant> {
-        self.grants().page(after, clock::now(), max)
-    }
-
-    fn grants(&self) -> MutexGuard<'_, Grants> {
-        // Each change under the lock is a single step, so the table is consistent even if poisoned.
-        self.grants.lock().unwrap_or_else(PoisonError::into_inner)
+        self.grants.lock().page(after, clock::now(), max)
     }
 }
 

@@ -13,7 +13,7 @@ mod troubles;
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_nats::header::HeaderMap;
@@ -23,6 +23,7 @@ use cmtp_base::entropy::NoEntropy;
 use cmtp_bus::BusUrl;
 use cmtp_spec::Status;
 use cmtp_view::printable;
+use parking_lot::Mutex;
 
 pub(crate) use self::layered::Layered;
 pub(crate) use self::metrics::{AuditMetrics, BusMetrics};
@@ -80,7 +81,7 @@ impl Bus {
         let pattern = route.target.to_string();
         let (subject, is_pattern) =
             route.subject().map_or((pattern.as_str(), true), |subject| (subject, false));
-        let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut routes = self.routes.lock();
         routes.retain(|_, link| link.strong_count() > 0);
         let link = routes.get(subject).and_then(Weak::upgrade).or_else(|| {
             let has_capacity = routes.len() < ROUTES_MAX;

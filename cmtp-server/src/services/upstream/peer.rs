@@ -2,14 +2,15 @@
 
 use std::collections::HashMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cmtp_client::PeerLink;
 use cmtp_codec::PublicKey;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -18,7 +19,6 @@ use crate::services::iam::peers::{Peer, Peers};
 use crate::services::upstream::peer::connector::Connector;
 use crate::services::upstream::peer::logs::PeerLogs;
 use crate::storage::ledger::Ledger;
-use crate::storage::lock;
 
 mod connector;
 pub(crate) mod logs;
@@ -97,7 +97,7 @@ impl Links {
     }
 
     pub(crate) fn slot(&self, peer: &PublicKey) -> Arc<LinkSlot> {
-        Arc::clone(lock(&self.slots).entry(*peer).or_default())
+        Arc::clone(self.slots.lock().entry(*peer).or_default())
     }
 
     /// Maintains a link to each peer that has an address. Never returns.
@@ -142,7 +142,7 @@ impl Links {
                 link,
                 trouble,
                 key_list: peers.keys(&did).map(|keys| keys.number),
-                announced_key_list: *lock(&slot.announced),
+                announced_key_list: *slot.announced.lock(),
                 open_forwards: slot.open_writes(),
             }
         };
@@ -157,7 +157,7 @@ impl LinkSlot {
     pub(crate) async fn link(&self, list: u64, timeout: Duration) -> Option<Arc<PeerLink>> {
         let is_settled = |state: &LinkState| match state {
             LinkState::Connecting => false,
-            LinkState::Up(link) => link.is_open() && *lock(&self.announced) >= Some(list),
+            LinkState::Up(link) => link.is_open() && *self.announced.lock() >= Some(list),
             LinkState::Down(_) | LinkState::Forked(_) => true,
         };
         let mut state = self.state.subscribe();

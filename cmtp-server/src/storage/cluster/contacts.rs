@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::clock::micros;
@@ -16,7 +17,6 @@ use crate::storage::cluster::consensus::{Consensus, Origin, Settings};
 use crate::storage::cluster::entry::Vote;
 use crate::storage::cluster::message::{self, KnownRoster, Report, Request, Sender};
 use crate::storage::cluster::roster::{MemberId, Peer};
-use crate::storage::lock;
 
 /// The results of this process's pings.
 pub(super) struct Contacts {
@@ -59,16 +59,16 @@ impl Contacts {
 
     /// Returns the last response of each member, however old.
     pub(super) fn all(&self) -> BTreeMap<MemberId, Contact> {
-        lock(&self.state).contacts.clone()
+        self.state.lock().contacts.clone()
     }
 
     pub(super) fn of(&self, id: MemberId) -> Option<Contact> {
-        lock(&self.state).contacts.get(&id).cloned()
+        self.state.lock().contacts.get(&id).cloned()
     }
 
     /// Returns the index of the newest roster that this member has learned of outside its Raft log.
     pub(super) fn roster_index(&self) -> Option<u64> {
-        lock(&self.state).roster.as_ref().map(|it| it.index)
+        self.state.lock().roster.as_ref().map(|it| it.index)
     }
 
     /// Returns the recent responses.
@@ -80,20 +80,20 @@ impl Contacts {
 
     /// Returns the reason why a member is not reachable, if pings to it fail.
     pub(super) fn error(&self, id: MemberId) -> Option<String> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let is_reachable = state.contacts.get(&id).is_some_and(Contact::is_reachable);
         state.errors.get(&id).filter(|_| !is_reachable).cloned()
     }
 
     /// Whether another member has reported that this one was removed.
     pub(super) fn is_removed(&self) -> bool {
-        lock(&self.state).is_removed
+        self.state.lock().is_removed
     }
 
     /// [CLU-34] Whether another instance has responded at the sender's address since the sender first
     /// sent a ping. An earlier process on the same data directory cannot have done that.
     fn is_clone(&self, sender: Sender) -> bool {
-        let ContactsState { contacts, suspects, .. } = &mut *lock(&self.state);
+        let ContactsState { contacts, suspects, .. } = &mut *self.state.lock();
         let is_other = |it: &&Contact| it.report.instance != Some(sender.instance);
         let Some(other) = contacts.get(&sender.id).filter(is_other) else { return false };
         match suspects.get(&sender.id) {
@@ -106,7 +106,7 @@ impl Contacts {
     }
 
     fn record(&self, id: MemberId, report: Arc<Report>, sent: Instant) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let before = state.contacts.get(&id);
         if before.is_some_and(|before| before.sent > sent) {
             return;
@@ -124,7 +124,7 @@ impl Contacts {
     }
 
     fn record_error(&self, id: MemberId, error: &io::Error) {
-        let (mut state, error) = (lock(&self.state), error.to_string());
+        let (mut state, error) = (self.state.lock(), error.to_string());
         state.is_removed |= error == REMOVED;
         state.errors.insert(id, error);
     }
@@ -142,7 +142,7 @@ impl Consensus {
     /// one that another member has reported.
     pub(crate) fn members(&self) -> Vec<Peer> {
         let view = self.raft.view();
-        match &lock(&self.contacts.state).roster {
+        match &self.contacts.state.lock().roster {
             Some(known) if view.roster_index < Some(known.index) => known.members.clone(),
             _ if view.roster.members.is_empty() => vec![self.settings.own.clone()],
             _ => view.roster.members,

@@ -9,9 +9,10 @@ mod campaign;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -22,7 +23,6 @@ use crate::storage::cluster::entry::Vote;
 use crate::storage::cluster::message::{Report, Sender};
 use crate::storage::cluster::raft::{LEASE_MS, RaftView};
 use crate::storage::cluster::roster::{MemberId, Peer};
-use crate::storage::lock;
 
 /// A member's current role.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,7 +85,7 @@ impl Election {
 
     /// Returns the token of the current tenure, if this member leads.
     pub(super) fn tenure(&self) -> Option<CancellationToken> {
-        lock(&self.state).tenure.clone()
+        self.state.lock().tenure.clone()
     }
 }
 
@@ -132,7 +132,7 @@ impl Consensus {
         let (view, now) = (self.raft.view(), Instant::now());
         let contacts = self.contacts.all();
         let uptime = self.platform().clock.now();
-        let mut state = lock(&self.election.state);
+        let mut state = self.election.state.lock();
         let vote = view.is_leader.then_some(view.vote);
         if state.elected.map(|(vote, _)| vote) != vote {
             state.tenure.take().inspect(|tenure| tenure.cancel());
@@ -182,14 +182,14 @@ impl Consensus {
 
     /// Whether no other member can have been elected yet.
     pub(super) fn has_lease(&self) -> bool {
-        self.platform().clock.now() < lock(&self.election.state).lease_end
+        self.platform().clock.now() < self.election.state.lock().lease_end
     }
 
     async fn ping_as_leader(self: Arc<Self>, peer: Peer, vote: Vote, is_probe: bool) {
         let sent = self.platform().clock.now();
         let Some(report) = self.ping(&peer, vote, is_probe).await else { return };
         {
-            let mut state = lock(&self.election.state);
+            let mut state = self.election.state.lock();
             let is_current = state.elected.is_some_and(|(elected, _)| elected == vote);
             if is_current && !is_probe && report.vote <= vote {
                 let accepted = state.accepted.entry(peer.id).or_default();
@@ -211,7 +211,7 @@ impl Consensus {
             self.check_not_deposed(vote)?;
         }
         let mut report = sender.map_or_else(|| self.report(), |sender| self.report_to(sender));
-        let mut state = lock(&self.election.state);
+        let mut state = self.election.state.lock();
         let casting = state.casting.filter(|(_, since)| since.elapsed() < STALL_MAX);
         report.vote = casting.map_or(report.vote, |(vote, _)| vote.max(report.vote));
         if !is_probe && vote >= report.vote {
@@ -232,7 +232,7 @@ impl Consensus {
 
     /// Fails unless this member follows `from`.
     pub(super) fn check_leader(&self, from: MemberId) -> io::Result<()> {
-        let state = lock(&self.election.state);
+        let state = self.election.state.lock();
         if state.leader == Some(from) && state.heard.elapsed() < REACHABLE_FOR {
             return Ok(());
         }

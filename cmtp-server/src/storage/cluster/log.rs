@@ -14,16 +14,16 @@ mod tests;
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::storage::cluster::disk::{Disk, DiskFile, zero};
 use crate::storage::cluster::entry::{LogPosition, LogRecord, Vote};
 use crate::storage::cluster::log::frame::HEADER;
 use crate::storage::cluster::slots::{Slots, damaged};
-use crate::storage::lock;
 
 /// A member's Raft log. Methods that return [`io::Result`] block on the disk, and the others never
 /// wait for them.
@@ -101,22 +101,22 @@ struct Garbage {
 
 impl RaftLog {
     pub(crate) fn vote(&self) -> Option<Vote> {
-        lock(&self.table).state.vote
+        self.table.lock().state.vote
     }
 
     pub(crate) fn purged(&self) -> Option<LogPosition> {
-        lock(&self.table).state.purged
+        self.table.lock().state.purged
     }
 
     /// Returns the position of the last entry, even if it was purged.
     pub(crate) fn last(&self) -> Option<LogPosition> {
-        let table = lock(&self.table);
+        let table = self.table.lock();
         table.entries.back().map(|entry| entry.position).or(table.state.purged)
     }
 
     /// Returns the total size of the entries with these indexes, in bytes.
     pub(crate) fn bytes(&self, indexes: Range<u64>) -> u64 {
-        let table = lock(&self.table);
+        let table = self.table.lock();
         let mut entries = table.entries.range(table.places(indexes));
         let Some(first) = entries.next() else { return 0 };
         entries.next_back().unwrap_or(first).after() - first.before
@@ -125,12 +125,12 @@ impl RaftLog {
     /// Returns the free disk space in bytes that appending about `bytes` would need.
     pub(crate) fn space_for(&self, bytes: u64) -> u64 {
         // The framing on disk is less than twice that in a message.
-        if 2 * bytes <= lock(&self.table).remaining { 0 } else { self.file_bytes.max(2 * bytes) }
+        if 2 * bytes <= self.table.lock().remaining { 0 } else { self.file_bytes.max(2 * bytes) }
     }
 
     /// Like [`Self::read`], but returns `None` if that would have to read the disk.
     pub(crate) fn read_recent(&self, indexes: Range<u64>, bytes: u64) -> Option<Vec<LogRecord>> {
-        let table = lock(&self.table);
+        let table = self.table.lock();
         let uncached = table.entries.len() - table.recent.len();
         let record = |place: usize| {
             let data = table.recent.get(place.checked_sub(uncached)?)?.clone();
@@ -143,14 +143,14 @@ impl RaftLog {
     /// `bytes`.
     pub(crate) fn read(&self, indexes: Range<u64>, bytes: u64) -> io::Result<Vec<LogRecord>> {
         let locations: Vec<Location> = {
-            let table = lock(&self.table);
+            let table = self.table.lock();
             table.entries.range(table.limited(indexes, bytes)).cloned().collect()
         };
         let mut records = Vec::with_capacity(locations.len());
         for Location { position, file, bytes, .. } in locations {
             match frame::decode(&file.handle.read(bytes)?.into(), 0) {
                 Some(frame) => records.push(frame.record),
-                None if lock(&self.table).has(position) => return Err(damaged(&name(file.number))),
+                None if self.table.lock().has(position) => return Err(damaged(&name(file.number))),
                 // It was removed and scrubbed in the meantime.
                 None => break,
             }
@@ -159,10 +159,10 @@ impl RaftLog {
     }
 
     pub(crate) fn save_vote(&self, vote: Vote) -> io::Result<()> {
-        let writer = lock(&self.writer);
+        let writer = self.writer.lock();
         let state = SavedState { vote: Some(vote), ..lock(&self.table).state };
         writer.state_file.save(&state)?;
-        lock(&self.table).state = state;
+        self.table.lock().state = state;
         Ok(())
     }
 
@@ -173,8 +173,8 @@ impl RaftLog {
         let Some(first) = records.first().map(|record| record.position.index) else {
             return Ok(());
         };
-        let mut writer = lock(&self.writer);
-        if first != writer.next && !lock(&self.table).entries.is_empty() {
+        let mut writer = self.writer.lock();
+        if first != writer.next && !self.table.lock().entries.is_empty() {
             return Err(io::Error::other(format!("Raft entry {first} is out of sequence")));
         }
         let size: u64 = records.iter().map(frame::size).sum();
@@ -187,7 +187,7 @@ impl RaftLog {
         records.iter().for_each(|record| frame::encode(record, used.end, &mut frames));
         file.handle.write(&frames, used.end)?;
         file.handle.sync()?;
-        let (mut table, next) = (lock(&self.table), first + records.len() as u64);
+        let (mut table, next) = (self.table.lock(), first + records.len() as u64);
         for record in records {
             let bytes = used.end..used.end + frame::size(&record);
             used.end = bytes.end;
@@ -200,14 +200,14 @@ impl RaftLog {
 
     /// Durably removes the entries from `index` on.
     pub(crate) fn truncate(&self, index: u64) -> io::Result<()> {
-        let mut writer = lock(&self.writer);
+        let mut writer = self.writer.lock();
         let cut = {
-            let table = lock(&self.table);
+            let table = self.table.lock();
             table.entries.get(table.places(index..u64::MAX).start).cloned()
         };
         let Some(cut) = cut else { return Ok(()) };
         self.start_file(&mut writer, cut.position.index, 0)?;
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         let kept = table.places(0..index).end;
         table.entries.truncate(kept);
         (table.recent, table.recent_bytes) = Default::default();
@@ -225,9 +225,9 @@ impl RaftLog {
 
     /// Durably removes the entries up to and including `through`, which may be beyond the last.
     pub(crate) fn purge(&self, through: LogPosition) -> io::Result<()> {
-        let mut writer = lock(&self.writer);
+        let mut writer = self.writer.lock();
         let (before, first_kept) = {
-            let table = lock(&self.table);
+            let table = self.table.lock();
             let kept = table.entries.get(table.places(through.index + 1..u64::MAX).start);
             (table.state, kept.map(|entry| (entry.file.number, entry.bytes.start)))
         };
@@ -243,7 +243,7 @@ impl RaftLog {
         if has_gap {
             self.start_file(&mut writer, through.index + 1, 0)?;
         }
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         table.state = state;
         let purged = table.places(0..through.index + 1);
         table.entries.drain(purged);
@@ -260,27 +260,27 @@ impl RaftLog {
 
     /// Whether [`Self::scrub`] has anything to do.
     pub(crate) fn has_garbage(&self) -> bool {
-        !lock(&self.table).garbage.is_empty()
+        !self.table.lock().garbage.is_empty()
     }
 
     /// [CLU-17] Overwrites the entries that were truncated or purged.
     pub(crate) fn scrub(&self) -> io::Result<()> {
-        let _scrubbing = lock(&self.scrubbing);
+        let _scrubbing = self.scrubbing.lock();
         loop {
-            let next = lock(&self.table).garbage.front().cloned();
+            let next = self.table.lock().garbage.front().cloned();
             let Some(Garbage { file, bytes, is_last }) = next else { return Ok(()) };
             zero(&*file.handle, bytes)?;
             if is_last {
                 self.disk.remove(&name(file.number))?;
             }
-            lock(&self.table).garbage.pop_front();
+            self.table.lock().garbage.pop_front();
         }
     }
 
     /// Starts a file whose first entry has index `first`, with space for at least `bytes`.
     fn start_file(&self, writer: &mut LogWriter, first: u64, bytes: u64) -> io::Result<()> {
         let after_last = writer.files.back().map_or(0, |it| it.file.number + 1);
-        let number = after_last.max(lock(&self.table).state.start_file);
+        let number = after_last.max(self.table.lock().state.start_file);
         let size = self.file_bytes.max(HEADER + bytes);
         let handle = self.disk.open(&name(number), size)?;
         handle.write(&frame::header(first), 0)?;
@@ -288,7 +288,7 @@ impl RaftLog {
         let file = Arc::new(LogFile { number, size, handle });
         writer.files.push_back(FileUse { file, used: HEADER..HEADER });
         writer.next = first;
-        lock(&self.table).remaining = size - HEADER;
+        self.table.lock().remaining = size - HEADER;
         Ok(())
     }
 }

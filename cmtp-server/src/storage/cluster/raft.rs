@@ -17,12 +17,13 @@ mod timing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::{ChangeMembers, Config, RaftMetrics, ServerState, SnapshotPolicy};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -41,7 +42,6 @@ use crate::storage::cluster::raft::state_machine::StateMachine;
 use crate::storage::cluster::raft::timing::Timing;
 use crate::storage::cluster::roster::{MemberId, Peer, Roster};
 use crate::storage::cluster::slots::{self, Slots};
-use crate::storage::lock;
 
 /// A running Raft instance.
 pub(super) struct Raft {
@@ -150,7 +150,7 @@ impl RaftStorage {
 
     /// Reads from the state after the last applied entry.
     pub(super) fn applied<T>(&self, read: impl FnOnce(&Mark) -> T) -> T {
-        read(&lock(&self.applied))
+        read(&self.applied.lock())
     }
 
     /// Stops or resumes sending entries and heartbeats.
@@ -160,16 +160,16 @@ impl RaftStorage {
 
     /// Whether the member may still lack entries that it acknowledged before its start.
     pub(super) fn is_catching_up(&self) -> bool {
-        *lock(&self.catch_up) != CatchUp::Done
+        *self.catch_up.lock() != CatchUp::Done
     }
 
     pub(super) fn set_caught_up(&self) {
-        *lock(&self.catch_up) = CatchUp::Done;
+        *self.catch_up.lock() = CatchUp::Done;
     }
 
     /// Records that the log equals that of the sender of `append` up to `through`.
     fn advance(&self, append: &Append, through: Option<LogPosition>) {
-        let mut catch_up = lock(&self.catch_up);
+        let mut catch_up = self.catch_up.lock();
         // A new leader knows what is committed only once it has committed an entry itself.
         let committed = append.committed.filter(|it| append.vote.made(*it));
         if let (CatchUp::Started, Some(committed)) = (*catch_up, committed) {

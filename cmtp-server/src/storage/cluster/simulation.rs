@@ -13,9 +13,10 @@ mod random;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::storage::cluster::simulation::clock::SimulatedClock;
@@ -26,7 +27,6 @@ use crate::storage::cluster::simulation::network::Network;
 use crate::storage::cluster::{
     Consensus, Epoch, MemberId, Origin, Peer, ProposeError, Replicated, Settings,
 };
-use crate::storage::lock;
 
 /// A seeded source of random numbers (SplitMix64).
 pub(super) struct Dice(Mutex<u64>);
@@ -37,7 +37,7 @@ impl Dice {
     }
 
     pub(super) fn below(&self, bound: u64) -> u64 {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (*state ^ (*state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -96,7 +96,7 @@ impl Cluster {
             origin: Instant::now(),
         };
         cluster.install(1, Origin::First);
-        let before = (0..5).map(|_| lock(&cluster.truth).new_write()).collect::<Vec<_>>();
+        let before = (0..5).map(|_| cluster.truth.lock().new_write()).collect::<Vec<_>>();
         cluster.machines[&1].journal.append_durably(&before);
         cluster.start(1).await;
         for _ in 1..size {
@@ -151,7 +151,7 @@ impl Cluster {
 
     /// Starts `copy` on another machine, beside the member that it is a copy of.
     async fn start_clone(&mut self, mut copy: Machine) {
-        lock(&self.truth).faulty = Some(copy.settings.own.id);
+        self.truth.lock().faulty = Some(copy.settings.own.id);
         copy.start(CLONE_SITE, &self.network, &self.dice, &self.truth).await.unwrap();
         self.clone = Some(copy);
     }
@@ -176,7 +176,7 @@ impl Cluster {
             .chain(&self.clone)
             .filter_map(|machine| machine.process.as_ref());
         let mut all: Vec<Epoch> =
-            processes.filter_map(|process| lock(&process.epoch).clone()).collect();
+            processes.filter_map(|process| process.epoch.lock().clone()).collect();
         all.retain(|epoch| !epoch.has_ended());
         all.sort_by_key(Epoch::number);
         all
@@ -207,12 +207,12 @@ impl Cluster {
         epoch: &Epoch,
         padding: usize,
     ) -> (u64, impl Future<Output = Result<(), ProposeError>> + use<>) {
-        let item = lock(&self.truth).new_write();
+        let item = self.truth.lock().new_write();
         (item.id, propose(Arc::clone(&self.truth), epoch.clone(), item, padding))
     }
 
     fn has(&self, write: u64) -> bool {
-        lock(&self.truth).history.iter().any(|item| item.id == write)
+        self.truth.lock().history.iter().any(|item| item.id == write)
     }
 
     /// Lets time pass, and checks the invariants at every step.
@@ -220,7 +220,7 @@ impl Cluster {
         let end = Instant::now() + time;
         while Instant::now() < end {
             sleep(STEP).await;
-            let truth = lock(&self.truth);
+            let truth = self.truth.lock();
             assert!(truth.violations.is_empty(), "{:?}", truth.violations);
             // [CLU-11]
             for epoch in self.epochs().iter().filter(|epoch| epoch.has_lease()) {
@@ -236,7 +236,7 @@ impl Cluster {
 
     /// [CLU-17] A member that reports an erasure as complete no longer has the key.
     fn check_erasures(&self) {
-        let truth = lock(&self.truth);
+        let truth = self.truth.lock();
         for (id, Machine { disk, journal, .. }) in &self.machines {
             for key in
                 journal.newly_confirmed().filter_map(|at| truth.history[at].erases).map(key_of)
@@ -273,7 +273,7 @@ impl Cluster {
     /// Waits until all members have the whole history, and have completed its erasures.
     async fn converge(&self) {
         let is_level = |it: &Self| {
-            let (Some(leader), length) = (it.epochs().pop(), lock(&it.truth).history.len() as u64)
+            let (Some(leader), length) = (it.epochs().pop(), it.truth.lock().history.len() as u64)
             else {
                 return false;
             };
@@ -297,7 +297,7 @@ async fn propose(
     let first = epoch.consensus.platform().journal.health().entries;
     let term = epoch.consensus.raft.storage().applied(|mark| mark.applied.unwrap().term);
     let result = epoch.propose(first, 1, item.encode(padding)).await;
-    let (mut truth, first) = (lock(&truth), usize::try_from(first).unwrap());
+    let (mut truth, first) = (truth.lock(), usize::try_from(first).unwrap());
     match result {
         // [CLU-8]
         Ok(()) if truth.history.get(first) != Some(&item) => {

@@ -5,15 +5,14 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use redb::{BackendError, StorageBackend};
 
 use crate::config::INDEX;
 use crate::storage::index::checksums::{Damage, PAGE};
 use crate::storage::index::file::{open_verified, read_ahead};
-use crate::storage::lock;
 
 /// The result of [`check_index`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,11 +84,11 @@ struct OverlayPages {
 
 impl StorageBackend for Overlay {
     fn len(&self) -> Result<u64, BackendError> {
-        Ok(lock(&self.changes).len)
+        Ok(self.changes.lock().len)
     }
 
     fn read(&self, mut offset: u64, mut out: &mut [u8]) -> Result<(), BackendError> {
-        let changes = lock(&self.changes);
+        let changes = self.changes.lock();
         if offset.saturating_add(out.len() as u64) > changes.len {
             return Err(io::Error::from(ErrorKind::UnexpectedEof).into());
         }
@@ -107,7 +106,7 @@ impl StorageBackend for Overlay {
     }
 
     fn write(&self, mut offset: u64, mut data: &[u8]) -> Result<(), BackendError> {
-        let mut changes = lock(&self.changes);
+        let mut changes = self.changes.lock();
         while !data.is_empty() {
             let (number, start) = (offset / PAGE as u64, (offset % PAGE as u64) as usize);
             let mut page =
@@ -121,7 +120,7 @@ impl StorageBackend for Overlay {
     }
 
     fn set_len(&self, len: u64) -> Result<(), BackendError> {
-        lock(&self.changes).len = len;
+        self.changes.lock().len = len;
         Ok(())
     }
 

@@ -6,12 +6,10 @@
 
 use std::io::{self, ErrorKind};
 use std::ops::Bound;
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use redb::{BackendError, StorageBackend};
 use tokio::sync::watch;
-
-use crate::storage::lock;
 
 /// A storage backend that fails a read if a page differs from what it last saw there.
 #[derive(Debug)]
@@ -33,7 +31,7 @@ impl<B> Checksummed<B> {
 
     /// Replaces the checksum of a page, and returns the previous one.
     fn replace(&self, page: usize, checksum: Option<u32>) -> Option<u32> {
-        let mut checksums = lock(&self.checksums);
+        let mut checksums = self.checksums.lock();
         if checksums.len() <= page {
             checksums.resize(page + 1, None);
         }
@@ -95,7 +93,7 @@ impl<B: StorageBackend> StorageBackend for Checksummed<B> {
 
     fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.inner.set_len(len)?;
-        lock(&self.checksums).truncate(page_of(len));
+        self.checksums.lock().truncate(page_of(len));
         Ok(())
     }
 

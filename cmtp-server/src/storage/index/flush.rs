@@ -1,15 +1,17 @@
 //! The background thread that writes recent changes to the index file.
 
 use std::io::{self, ErrorKind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
-use std::sync::{Arc, RwLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use parking_lot::RwLock;
+
 use crate::storage::index::file::{IndexPosition, RowsFile};
 use crate::storage::index::scrub::{REQUEST_KEY, Scrub};
-use crate::storage::index::{Changes, IndexView, Seals, read, write};
+use crate::storage::index::{Changes, IndexView, Seals};
 
 /// Thresholds for writing rows to the file.
 #[derive(Clone, Copy, Debug)]
@@ -55,7 +57,7 @@ impl Flusher {
         thresholds: FlushThresholds,
     ) -> Self {
         let (sender, requests) = mpsc::sync_channel(0);
-        let written = read(&view).next;
+        let written = view.read().next;
         Scrub::remove_leftover(file.path());
         let (scrub, replaced, next_check) = (None, None, Instant::now());
         let worker =
@@ -168,7 +170,7 @@ impl FlushWorker {
 
     /// Starts or continues a rewrite of the file, if one was requested.
     fn scrub(&mut self, thresholds: FlushThresholds) -> io::Result<()> {
-        let Some(rows) = read(&self.view).file.clone() else { return Ok(()) };
+        let Some(rows) = self.view.read().file.clone() else { return Ok(()) };
         let mut scrub = match self.scrub.take() {
             Some(scrub) => scrub,
             None if Instant::now() < self.next_check => return Ok(()),
@@ -188,13 +190,13 @@ impl FlushWorker {
             self.scrub = Some(scrub);
             return Ok(());
         }
-        if read(&self.view).is_distrusted {
+        if self.view.read().is_distrusted {
             return Err(io::Error::other("it may lack rows"));
         }
         let snapshot = Arc::new(scrub.file.snapshot()?);
         self.replaced = Some(self.file.replace(scrub.file)?);
         self.next_check = Instant::now() + thresholds.every;
-        write(&self.view).file = Some(snapshot);
+        self.view.write().file = Some(snapshot);
         tracing::info!("rewrote the index; no erased data remains in it");
         Ok(())
     }
@@ -224,7 +226,7 @@ impl FlushWorker {
         }
         let reopened = self.file.reopen(self.written).and_then(|()| self.file.snapshot());
         match reopened {
-            Ok(snapshot) => write(&self.view).file = Some(Arc::new(snapshot)),
+            Ok(snapshot) => self.view.write().file = Some(Arc::new(snapshot)),
             Err(error) => tracing::debug!(%error, "cannot reopen the index"),
         }
     }
@@ -242,7 +244,7 @@ impl FlushWorker {
         let snapshot = Arc::new(self.file.snapshot()?);
         self.written = next;
         let written = {
-            let mut view = write(&self.view);
+            let mut view = self.view.write();
             view.file = Some(snapshot);
             std::mem::take(&mut view.frozen)
         };
@@ -252,7 +254,7 @@ impl FlushWorker {
     }
 
     fn freeze(&self) -> (Arc<Changes>, u64) {
-        let mut view = write(&self.view);
+        let mut view = self.view.write();
         let fresh = std::mem::take(&mut view.fresh);
         if view.frozen.is_empty() {
             view.frozen = Arc::new(fresh);

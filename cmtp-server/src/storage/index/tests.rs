@@ -98,7 +98,7 @@ fn unwritten_rows_are_bounded() {
     for entry in 0..20_000_u64 {
         let row = Row { key: entry.to_be_bytes().to_vec(), value: Some(vec![7]) };
         index.merge([(entry, row)], entry + 1);
-        let view = read(&index.view);
+        let view = index.view.read();
         // At most two batches are being written and two are waiting. That bounds both replay and
         // memory.
         assert!(view.fresh.len() + view.frozen.len() <= 4 * 500, "{entry}");

@@ -9,11 +9,12 @@
 //! Waking the writer for each entry, and an exchange for each result, costs more than the entries
 //! themselves. Both directions are therefore batched.
 
+use std::sync::Arc;
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cmtp_codec::journal::Commit;
 use cmtp_spec::{EntryType, JournalMode};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedReceiver;
 
@@ -80,7 +81,7 @@ impl Batcher {
 
     /// Queues a submission. Fails once the journal is closed.
     pub(crate) fn submit(&self, submission: Submission) -> Result<(), JournalError> {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         if queue.writer.is_none() {
             return Err(JournalError::Failed);
         }
@@ -99,7 +100,7 @@ impl Batcher {
     /// Queues submissions to be journalled atomically and in order. Fails once the journal is
     /// closed.
     pub(crate) fn submit_atomic(&self, submissions: Vec<Submission>) -> Result<(), JournalError> {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         queue.pending.extend(submissions);
         // The submitter has already batched them, so don't wait for more.
         if queue.flush(None) { Ok(()) } else { Err(JournalError::Failed) }
@@ -111,7 +112,7 @@ impl Batcher {
             self.submitted.notified().await;
             // Let every task that is ready in this turn of the runtime submit first.
             tokio::task::yield_now().await;
-            if !self.queue().flush(None) {
+            if !self.queue.lock().flush(None) {
                 return;
             }
         }
@@ -119,17 +120,17 @@ impl Batcher {
 
     /// Asks the writer to move a WAL file. The request's sender is dropped if the writer is gone.
     pub(crate) fn request_move(&self, request: MoveRequest) {
-        self.queue().flush(Some(WriterCommand::Move(request)));
+        self.queue.lock().flush(Some(WriterCommand::Move(request)));
     }
 
     /// Asks the writer to switch keys. The request's sender is dropped if the writer is gone.
     pub(crate) fn change_keys(&self, change: KeyChange) {
-        self.queue().flush(Some(WriterCommand::ChangeKeys(change)));
+        self.queue.lock().flush(Some(WriterCommand::ChangeKeys(change)));
     }
 
     /// Flushes the queue, and rejects further submissions.
     pub(crate) fn close(&self) {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         queue.flush(None);
         queue.writer = None;
         self.submitted.notify_one();
@@ -137,7 +138,7 @@ impl Batcher {
 
     /// Grants or revokes the signing lease.
     pub(crate) fn set_lease(&self, lease: Option<SigningLease>) {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         // New keys may be on their way to the writer. It grants another lease once it has
         // journalled them.
         let epoch = queue.watermark.epoch;
@@ -146,11 +147,7 @@ impl Batcher {
 
     /// Returns whether the journal is still open.
     pub(crate) fn is_open(&self) -> bool {
-        self.queue().writer.is_some()
-    }
-
-    fn queue(&self) -> MutexGuard<'_, SubmissionQueue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock().writer.is_some()
     }
 }
 
@@ -314,7 +311,7 @@ mod tests {
             reply,
         };
         batcher.submit(submission(usual)).unwrap();
-        batcher.queue().flush(None);
+        batcher.queue.lock().flush(None);
         (results.now_or_never().map(Result::unwrap), batches.try_recv().unwrap())
     }
 

@@ -4,20 +4,20 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, Sender};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{Commit, HEADER};
 use cmtp_spec::JournalMode;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::storage::journal::reserve::{Reserve, is_full};
 use crate::storage::journal::segment::{self, Segment};
 use crate::storage::journal::store::JournalStore;
 use crate::storage::journal::wal::{self, Spare};
-use crate::storage::lock;
 
 /// A background task for the mover.
 pub(crate) enum MoverTask {
@@ -80,11 +80,11 @@ impl Mover {
 
     /// Ensures that a spare WAL file is ready, reusing `old` if given.
     fn make_spare(&self, old: Option<&Path>, mode: JournalMode) {
-        if lock(&self.spare).is_some() {
+        if self.spare.lock().is_some() {
             return;
         }
         match Spare::create(&self.dir, self.segment_bytes, old, mode) {
-            Ok(spare) => *lock(&self.spare) = spare,
+            Ok(spare) => *self.spare.lock() = spare,
             // The writer then creates the file on demand, and reports the disk's error if that
             // fails.
             Err(error) => tracing::debug!(%error, "cannot create a spare WAL file"),
@@ -184,13 +184,13 @@ mod tests {
             mover.make_spare(None, JournalMode::WAL);
             // The writer has taken the spare and is about to use it, while an earlier task creates
             // the next one.
-            let taken = lock(&mover.spare).take().unwrap();
+            let taken = mover.spare.lock().take().unwrap();
             mover.make_spare(reused, JournalMode::WAL);
             let path = wal::path(&mover.dir, 7, wal::WAL);
             let log = taken.begin(&path, &mover.node, 7).unwrap();
             std::os::unix::fs::FileExt::write_all_at(&log, b"acknowledged", 100).unwrap();
             assert_eq!(&fs::read(&path).unwrap()[100..112], b"acknowledged");
-            lock(&mover.spare).take().unwrap();
+            mover.spare.lock().take().unwrap();
         }
     }
 }

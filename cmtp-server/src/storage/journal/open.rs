@@ -1,11 +1,12 @@
 //! Journal startup: connects the batcher, the writer and the mover.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, RwLock, mpsc};
+use std::sync::{Arc, mpsc};
 use std::{fs, io, thread};
 
 use cmtp_codec::journal::Damage;
 use cmtp_codec::log::log_origin;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use crate::node_keys::NodeKeys;
@@ -19,7 +20,6 @@ use crate::storage::journal::reserve::Reserve;
 use crate::storage::journal::signer::CommitSigner;
 use crate::storage::journal::writer::Writer;
 use crate::storage::journal::{Journal, JournalConfig};
-use crate::storage::lock;
 
 impl Journal {
     /// Opens or creates the journal in a directory. Calls `visit` for every commit, oldest first.
@@ -51,7 +51,7 @@ impl Journal {
     ) -> Result<Self, JournalOpenError> {
         let (journal, writer, batches) = Self::connect(config, keys, found)?;
         // The mover exits after the writer, so the writer is joined first.
-        lock(&journal.threads).insert(0, thread::spawn(move || writer.run(&batches)));
+        journal.threads.lock().insert(0, thread::spawn(move || writer.run(&batches)));
         Ok(journal)
     }
 

@@ -5,11 +5,12 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use cmtp_codec::journal::Commit;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::node_keys::NodeKeys;
@@ -23,7 +24,6 @@ use crate::storage::journal::writer::Writer;
 use crate::storage::journal::{
     Journal, JournalConfig, JournalError, JournalOpenError, UnreadableEntry,
 };
-use crate::storage::lock;
 
 /// A journal that is appended to only with commits that the cluster has agreed on.
 pub(crate) struct ReplicaJournal {
@@ -94,7 +94,7 @@ impl ReplicaJournal {
         &self,
         work: impl FnOnce(&mut Appender<'_>) -> io::Result<T>,
     ) -> io::Result<T> {
-        let mut writer = lock(&self.writer);
+        let mut writer = self.writer.lock();
         let writer = writer.as_mut().ok_or_else(|| io::Error::other("the journal is closed"))?;
         work(&mut Appender { replica: self, writer })
     }
@@ -118,7 +118,7 @@ impl ReplicaJournal {
     pub(crate) fn sync(&self) -> io::Result<()> {
         self.journal.follow().sync()?;
         // Later commits then record that these are durable, which tells damage from a torn write.
-        if let Ok(mut writer) = self.writer.try_lock() {
+        if let Some(mut writer) = self.writer.try_lock() {
             writer.iter_mut().for_each(Writer::sync);
         }
         self.journal.failure().map_or(Ok(()), |reason| Err(io::Error::other(reason)))
@@ -126,7 +126,7 @@ impl ReplicaJournal {
 
     /// Passes a request for a move to the writer.
     pub(super) fn request_move(&self, request: MoveRequest) {
-        if let Some(writer) = lock(&self.writer).as_mut() {
+        if let Some(writer) = self.writer.lock().as_mut() {
             writer.request_move(request);
         }
     }
@@ -148,7 +148,7 @@ impl ReplicaJournal {
     /// Makes all entries durable, and stops the mover.
     pub(crate) fn close(&self) {
         self.is_closing.store(true, Ordering::Relaxed);
-        if let Some(mut writer) = lock(&self.writer).take() {
+        if let Some(mut writer) = self.writer.lock().take() {
             writer.sync();
         }
         self.journal.close();

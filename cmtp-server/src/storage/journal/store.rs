@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use cmtp_codec::journal::{Commit, Record, scan};
 use cmtp_codec::{Digest, Entry, PublicKey};
+use parking_lot::{Mutex, RwLock};
 
 use crate::descriptors;
 use crate::storage::journal::body::read_body;
 use crate::storage::journal::offsets::SegmentSummary;
 use crate::storage::journal::segment::{ENTRIES, Segment};
 use crate::storage::journal::wal;
-use crate::storage::lock;
 
 /// The table of journal files. The writer appends to it, and any thread can read it.
 #[derive(Debug, Default)]
@@ -91,30 +91,30 @@ fn read_wal(log: &File, at: u64) -> io::Result<Commit> {
 impl JournalStore {
     /// Adds a WAL file that starts at entry `first`.
     pub(crate) fn add_wal(&self, first: u64, file: File, commits: Vec<(u64, u64)>) {
-        self.write().insert(first, JournalFile::Wal(Arc::new(file), commits));
+        self.files.write().insert(first, JournalFile::Wal(Arc::new(file), commits));
     }
 
     /// Adds a segment, replacing the WAL file that it was made from.
     pub(crate) fn add_segment(&self, first: u64, segment: Segment, summary: SegmentSummary) {
         let SegmentSummary { opened, time, .. } = summary;
         self.last_time.fetch_max(time, Ordering::Relaxed);
-        self.logs.write().unwrap_or_else(PoisonError::into_inner).extend(opened);
-        self.write().insert(first, JournalFile::Segment(segment));
+        self.logs.write().extend(opened);
+        self.files.write().insert(first, JournalFile::Segment(segment));
     }
 
     /// Records a commit that was written at byte `at` of the current WAL file.
     pub(crate) fn committed(&self, commit: &Commit, at: u64) {
         self.log_opened(commit);
-        if let Some(JournalFile::Wal(_, commits)) = self.write().values_mut().next_back() {
+        if let Some(JournalFile::Wal(_, commits)) = self.files.write().values_mut().next_back() {
             commits.push((commit.first, at));
         }
-        self.recent().push(commit);
+        self.recent.lock().push(commit);
     }
 
     /// Returns the index after the newest entry written since the store was opened, or 0 if none
     /// was.
     pub(crate) fn written(&self) -> u64 {
-        let recent = self.recent();
+        let recent = self.recent.lock();
         recent.first + recent.entries.len() as u64
     }
 
@@ -139,7 +139,7 @@ impl JournalStore {
             return Ok(());
         }
         let first = {
-            let files = self.files();
+            let files = self.files.read();
             files.range(..=index).next_back().map(|(first, _)| *first)
         };
         // Open a separate descriptor. The kernel reports a sync error once per open file, and the
@@ -161,27 +161,27 @@ impl JournalStore {
     pub(crate) fn log_opened(&self, commit: &Commit) {
         self.last_time.store(commit.time, Ordering::Relaxed);
         if let Some(number) = commit.opened_log() {
-            let mut logs = self.logs.write().unwrap_or_else(PoisonError::into_inner);
+            let mut logs = self.logs.write();
             logs.insert(commit.first, number);
         }
     }
 
     /// Returns the transparency log number of the commit that starts at entry `first`.
     pub(crate) fn log_of(&self, first: u64) -> u32 {
-        let logs = self.logs.read().unwrap_or_else(PoisonError::into_inner);
+        let logs = self.logs.read();
         logs.range(..=first).next_back().map_or(0, |(_, &number)| number)
     }
 
     /// Returns the index at which the log of entry `index` ends, unless it is the current log.
     pub(crate) fn log_end(&self, index: u64) -> Option<u64> {
-        let logs = self.logs.read().unwrap_or_else(PoisonError::into_inner);
+        let logs = self.logs.read();
         logs.range(index.saturating_add(1)..).next().map(|(&first, _)| first)
     }
 
     /// Returns entries starting at `from`: at least one, and about `max` at most. The result is
     /// empty if there are none yet.
     pub(crate) fn entries(&self, from: u64, max: usize) -> io::Result<Vec<EntryBytes>> {
-        if let Some(entries) = self.recent().get(from, max) {
+        if let Some(entries) = self.recent.lock().get(from, max) {
             return Ok(entries);
         }
         let mut entries = Vec::new();
@@ -213,7 +213,7 @@ impl JournalStore {
         first: u64,
         from: u64,
     ) -> io::Result<impl Iterator<Item = io::Result<Commit>> + use<>> {
-        let file = self.files().get(&first).cloned();
+        let file = self.files.read().get(&first).cloned();
         let file = file.ok_or_else(|| missing(first))?;
         let commits = match &file {
             JournalFile::Wal(_, commits) => commits.clone(),
@@ -225,7 +225,7 @@ impl JournalStore {
 
     /// Returns the first entry index of each file, starting with the file that holds entry `from`.
     pub(crate) fn files_from(&self, from: u64) -> Vec<u64> {
-        let files = self.files();
+        let files = self.files.read();
         let start = files.range(..=from).next_back().map_or(from, |(first, _)| *first);
         files.range(start..).map(|(first, _)| *first).collect()
     }
@@ -242,7 +242,7 @@ impl JournalStore {
     /// Calls `visit` for every entry and its index. Does not read the records of segments.
     pub(crate) fn each_entry(&self, mut visit: impl FnMut(u64, &EntryBytes)) -> io::Result<()> {
         for first in self.files_from(0) {
-            let file = self.files().get(&first).cloned();
+            let file = self.files.read().get(&first).cloned();
             match file.ok_or_else(|| missing(first))? {
                 JournalFile::Segment(segment) => {
                     let entries = segment.entries()?;
@@ -273,7 +273,7 @@ impl JournalStore {
 
     /// Reads the commit that holds entry `index`.
     pub(crate) fn read(&self, index: u64) -> io::Result<Commit> {
-        let _guard = self.replacing.read().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.replacing.read();
         let commit = match self.find(index).ok_or_else(|| missing(index))? {
             CommitLocation::Segment(segment) => segment.commit_of(index),
             CommitLocation::Wal(log, at) => {
@@ -303,20 +303,20 @@ impl JournalStore {
 
     /// Returns the last entry that could not be read.
     pub(crate) fn unreadable(&self) -> Option<UnreadableEntry> {
-        lock(&self.unreadable).clone()
+        self.unreadable.lock().clone()
     }
 
     /// Reads that entry again, and forgets it if the error has passed.
     pub(crate) fn retry_unreadable(&self) {
         let Some(UnreadableEntry { index, .. }) = self.unreadable() else { return };
         if self.piece(index).and_then(|piece| self.check_key(index, &piece)).is_ok() {
-            lock(&self.unreadable).take_if(|entry| entry.index == index);
+            self.unreadable.lock().take_if(|entry| entry.index == index);
         }
     }
 
     fn set_unreadable(&self, index: u64, error: &io::Error) {
         if !descriptors::ran_out(error) {
-            *lock(&self.unreadable) = Some(UnreadableEntry { index, cause: error.to_string() });
+            *self.unreadable.lock() = Some(UnreadableEntry { index, cause: error.to_string() });
         }
     }
 
@@ -324,7 +324,7 @@ impl JournalStore {
     pub(crate) fn compact(&self, first: u64, node: &PublicKey) -> io::Result<()> {
         let (segment, _) = self.segment(first).ok_or_else(|| missing(first))?;
         let records = segment.emptied(node, self.commits_of(first, first)?)?;
-        let _guard = self.replacing.write().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.replacing.write();
         records.finish().map(drop)
     }
 
@@ -357,7 +357,7 @@ impl JournalStore {
     /// Locates the commit that holds entry `index`. Does no I/O under the lock, because the writer
     /// waits for it.
     fn find(&self, index: u64) -> Option<CommitLocation> {
-        match self.files().range(..=index).next_back()?.1 {
+        match self.files.read().range(..=index).next_back()?.1 {
             JournalFile::Segment(segment) => Some(CommitLocation::Segment(segment.clone())),
             JournalFile::Wal(log, commits) => {
                 let after = commits.partition_point(|(first, _)| *first <= index);
@@ -365,18 +365,6 @@ impl JournalStore {
                 Some(CommitLocation::Wal(Arc::clone(log), *at))
             }
         }
-    }
-
-    fn files(&self) -> RwLockReadGuard<'_, BTreeMap<u64, JournalFile>> {
-        self.files.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, BTreeMap<u64, JournalFile>> {
-        self.files.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn recent(&self) -> MutexGuard<'_, RecentEntries> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,13 +4,14 @@
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use cmtp_codec::Receipt;
 use cmtp_codec::journal::{ALIGN, Commit, HEADER, PREFIX};
 use cmtp_spec::JournalMode;
+use parking_lot::{Mutex, RwLock};
 use rustix::io::Errno;
 use tokio::sync::watch;
 
@@ -29,7 +30,6 @@ use crate::storage::journal::reserve::{Reserve, is_full};
 use crate::storage::journal::store::JournalStore;
 use crate::storage::journal::wal::{self, Spare, Wal};
 use crate::storage::journal::{DeriveRows, JournalError, JournalMetrics};
-use crate::storage::lock;
 
 /// State of the writer thread.
 pub(crate) struct Writer {
@@ -157,7 +157,7 @@ impl Writer {
 
     pub(super) fn use_keys(&mut self, keys: Arc<NodeKeys>) {
         self.committer.signer.keys = Arc::clone(&keys);
-        *self.signing.write().unwrap_or_else(PoisonError::into_inner) = keys;
+        *self.signing.write() = keys;
     }
 
     /// Commits the pending notes, if any.
@@ -275,7 +275,7 @@ impl Writer {
             // The mover outlives the writer.
             let _running = self.mover.send(MoverTask::MakeSpare(mode));
         }
-        if wal.is_slow() && lock(&self.spare).as_ref().is_some_and(|spare| spare.is_zeroed) {
+        if wal.is_slow() && self.spare.lock().as_ref().is_some_and(|spare| spare.is_zeroed) {
             wal.close_early();
         }
     }
@@ -347,7 +347,7 @@ impl Writer {
         }
         self.synced();
         let node = self.committer.signer.keys.public();
-        let spare = lock(&self.spare).take().filter(|spare| spare.size >= capacity);
+        let spare = self.spare.lock().take().filter(|spare| spare.size >= capacity);
         let is_zeroed = spare.as_ref().is_some_and(|spare| spare.is_zeroed);
         let (file, capacity) =
             match spare.map(|spare| (spare.size, spare.begin(&path, &node, first))) {

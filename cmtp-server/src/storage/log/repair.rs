@@ -1,9 +1,9 @@
 //! Repair of damaged tiles from the journal, of which they are only a derivation.
 
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use crate::storage::lock;
+use parking_lot::Mutex;
+
 use crate::storage::log::edge::Edge;
 use crate::storage::log::{LogError, TransparencyLog};
 
@@ -46,7 +46,7 @@ impl TransparencyLog {
         if !matches!(result, Err(LogError::Tiles { .. })) {
             return result;
         }
-        let mut last = lock(&self.last_repair);
+        let mut last = self.last_repair.lock();
         if last.is_none_or(|end| end.elapsed() >= REPAIR_INTERVAL) {
             if let Err(error) = self.repair() {
                 tracing::error!(%error, "cannot repair the tiles of the log");

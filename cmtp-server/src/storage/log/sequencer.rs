@@ -4,20 +4,20 @@
 use std::collections::{HashSet, VecDeque};
 use std::io;
 use std::mem::discriminant;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use cmtp_codec::log::{Checkpoint, NoteSigner, SignedCheckpoint, Tile};
 use cmtp_codec::{Digest, Entry};
 use data_encoding::BASE64;
+use parking_lot::Mutex;
 use tlog_tiles::TileHashReader;
 use tlog_tiles::tlog::{self, check_tree, prove_tree};
 use tokio::sync::watch;
 
 use crate::descriptors;
 use crate::storage::journal::{EntryBytes, Follower};
-use crate::storage::lock;
 use crate::storage::log::cosigners::Cosigners;
 use crate::storage::log::directory::LogDir;
 use crate::storage::log::edge::{Edge, TileFile};
@@ -227,7 +227,7 @@ impl Sequencer {
     }
 
     fn take(&mut self, entries: &[EntryBytes], full: &mut Vec<TileFile>) {
-        let mut recent = lock(&self.recent);
+        let mut recent = self.recent.lock();
         for entry in entries {
             if let Some(Entry { seal, .. }) = Entry::from_bytes(entry) {
                 recent.push(seal, self.edge.size());

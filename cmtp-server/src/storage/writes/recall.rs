@@ -12,7 +12,6 @@ use cmtp_spec::{EntryType, limits};
 
 use crate::storage::index::{Index, Row};
 use crate::storage::journal::Journal;
-use crate::storage::lock;
 use crate::storage::writes::{PAGE, RECORD_LIFETIME, Writes, forgotten_row, id_of, id_time, rows};
 
 /// The state that an attempt left. Another one makes sense only after that has changed.
@@ -27,7 +26,7 @@ impl Writes {
     /// Whether [`Writes::recall`] is running, or will run at its next call.
     pub(crate) fn is_recall_due(&self, now: u64) -> bool {
         self.needed_attempt(now).is_some_and(|attempt| {
-            self.recalled.try_lock().ok().is_none_or(|last| *last != Some(attempt))
+            self.recalled.try_lock().is_none_or(|last| *last != Some(attempt))
         })
     }
 
@@ -41,7 +40,7 @@ impl Writes {
     /// [IDM-3] If ids that may still be sent were dropped, reads their records from the journal
     /// again. Blocks on the disk.
     pub(crate) fn recall(&self, journal: &Journal, now: u64) -> io::Result<()> {
-        let (mut dropped, mut last) = (lock(&self.dropped), lock(&self.recalled));
+        let (mut dropped, mut last) = (self.dropped.lock(), self.recalled.lock());
         let Some(attempt) = self.needed_attempt(now) else { return Ok(()) };
         if last.replace(attempt) == Some(attempt) {
             return Ok(());

@@ -150,5 +150,5 @@ fn a_greedy_network_leaves_capacity_for_others() {
     journal(&writes, id(11, 2), L0, &[7], true);
     assert!(matches!(claim(2), Claim::Recorded(_)));
     held.clear();
-    assert_eq!(writes.running().writes.len(), 0);
+    assert_eq!(writes.running.lock().writes.len(), 0);
 }

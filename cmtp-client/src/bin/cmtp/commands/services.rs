@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::panic;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
@@ -13,6 +13,7 @@ use cmtp_client::bus::{self, BusUrl};
 use cmtp_client::program;
 use cmtp_spec::binding;
 use futures::StreamExt;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
@@ -106,7 +107,7 @@ async fn find(url: &BusUrl, wait: Duration) -> anyhow::Result<Vec<Instance>> {
         discover(url, "$SRV.STATS", wait, &problems),
     );
     let (pings, infos, stats) = result.with_context(|| format!("no NATS server at {url}"))?;
-    let problems = std::mem::take(&mut *problems.0.lock().unwrap_or_else(PoisonError::into_inner));
+    let problems = std::mem::take(&mut *problems.0.lock());
     let problems = problems.into_iter().collect::<Vec<_>>().join("; ");
     if !problems.is_empty() && pings.is_empty() && infos.is_empty() && stats.is_empty() {
         bail!("NATS {url}: {problems}");
@@ -149,7 +150,7 @@ impl Problems {
             Event::ServerError(error) => terminal::printable(&error.to_string()),
             _ => return,
         };
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(text);
+        self.0.lock().insert(text);
     }
 }
 

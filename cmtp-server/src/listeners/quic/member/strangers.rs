@@ -2,9 +2,9 @@
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use crate::storage::lock;
+use parking_lot::Mutex;
 
 /// The connections that have not shown a member key. Clones share them.
 #[derive(Clone, Default)]
@@ -26,7 +26,7 @@ pub(super) struct Slot {
 impl Strangers {
     /// [CLU-3] Returns a slot, unless the address or the port has too many strangers.
     pub(super) fn admit(&self, address: IpAddr) -> Option<Slot> {
-        let mut counts = lock(&self.0);
+        let mut counts = self.0.lock();
         let is_full = counts.by_address.values().sum::<usize>() >= TOTAL_MAX;
         let own = counts.by_address.get(&address).copied().unwrap_or(0);
         if own >= PER_ADDRESS_MAX || is_full && !counts.trusted.contains(&address) {
@@ -40,7 +40,7 @@ impl Strangers {
 impl Slot {
     /// Releases the slot of a connection that has shown a member key.
     pub(super) fn trust(self) {
-        let mut counts = lock(&self.strangers.0);
+        let mut counts = self.strangers.0.lock();
         if counts.trusted.len() >= TRUSTED_MAX {
             counts.trusted.clear();
         }
@@ -50,7 +50,7 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let counts = &mut lock(&self.strangers.0).by_address;
+        let counts = &mut self.strangers.0.lock().by_address;
         if let Some(count) = counts.remove(&self.address).filter(|count| *count > 1) {
             counts.insert(self.address, count - 1);
         }
@@ -79,6 +79,6 @@ mod tests {
         let many_hosts: Vec<_> = (11..20).map(flood).collect();
         assert!(strangers.admit(host(2)).is_none() && strangers.admit(host(1)).is_some());
         drop((one_host, many_hosts));
-        assert!(lock(&strangers.0).by_address.is_empty());
+        assert!(strangers.0.lock().by_address.is_empty());
     }
 }

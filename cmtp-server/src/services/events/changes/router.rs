@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use cmtp_codec::Entry;
 use cmtp_spec::{EntryType, Opcode, Status};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -14,7 +15,6 @@ use crate::services::events::changes::change::{Write, is_erasure};
 use crate::services::events::recent::Recent;
 use crate::services::order::unreadable;
 use crate::storage::journal::Follower;
-use crate::storage::lock;
 use crate::weak_map::WeakMap;
 
 /// Routes each write to the feeds of its targets. Its task runs only while there is a feed.
@@ -61,7 +61,7 @@ impl Router {
 
     pub(super) fn subscribe(&self, target: &str) -> Subscription {
         let journal = self.recent.journal();
-        let mut current = lock(&self.running);
+        let mut current = self.running.lock();
         let running = current.upgrade().unwrap_or_else(|| {
             let inboxes = Arc::<Inboxes>::default();
             let task = run(Arc::clone(&self.recent), Arc::clone(&inboxes), journal.durable());

@@ -1,9 +1,10 @@
 //! In-memory state of groups.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use cmtp_codec::Digest;
+use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 
@@ -38,7 +39,7 @@ struct ByLostEvents;
 
 impl Registry {
     pub(super) fn join(&self, group: &GroupId, concurrency: usize) -> (Membership, SharedQueue) {
-        let RegistryState { active, idle, budget } = &mut *self.lock();
+        let RegistryState { active, idle, budget } = &mut *self.0.lock();
         let active = active.entry(group.hash).or_insert_with(|| Active {
             id: group.clone(),
             members: 0,
@@ -50,7 +51,7 @@ impl Registry {
     }
 
     pub(super) fn leave(&self, group: &GroupId, membership: Membership) {
-        let mut registry = self.lock();
+        let mut registry = self.0.lock();
         let Some(active) = registry.active.get_mut(&group.hash) else { return };
         active.claims.leave(membership);
         active.members -= 1;
@@ -64,7 +65,7 @@ impl Registry {
 
     /// Calls `access` with a group's claims, which are empty if the node has none.
     pub(super) fn claims<T>(&self, group: &GroupId, access: impl FnOnce(&mut Claims) -> T) -> T {
-        let RegistryState { active, idle, .. } = &mut *self.lock();
+        let RegistryState { active, idle, .. } = &mut *self.0.lock();
         if let Some(active) = active.get_mut(&group.hash) {
             return access(&mut active.claims);
         }
@@ -77,16 +78,12 @@ impl Registry {
     }
 
     pub(super) fn members(&self, group: &GroupId) -> usize {
-        self.lock().active.get(&group.hash).map_or(0, |active| active.members)
+        self.0.lock().active.get(&group.hash).map_or(0, |active| active.members)
     }
 
     /// Returns the groups that have members and belong to the same channel as `sibling`.
     pub(super) fn active(&self, sibling: &GroupId) -> Vec<GroupId> {
-        self.lock().active.range(sibling.channel_hashes()).map(|(_, it)| it.id.clone()).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, RegistryState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().active.range(sibling.channel_hashes()).map(|(_, it)| it.id.clone()).collect()
     }
 }
 

@@ -4,14 +4,15 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use cmtp_base::HttpClientOptions;
 use cmtp_base::files::FileStamp;
 use cmtp_spec::limits;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use ureq::Agent;
 
@@ -64,11 +65,11 @@ impl Source {
     pub(super) fn keys(&self) -> Option<Arc<KeySet>> {
         match self {
             Self::File { issuer, path, cache } => {
-                let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut cache = cache.lock();
                 cache.refresh(issuer, path);
                 Some(Arc::clone(&cache.keys))
             }
-            Self::Url { state, .. } => state.keys(),
+            Self::Url { state, .. } => state.keys.lock().clone(),
         }
     }
 
@@ -76,11 +77,11 @@ impl Source {
     pub(super) fn trouble(&self) -> Option<String> {
         match self {
             Self::File { issuer, path, cache } => {
-                let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut cache = cache.lock();
                 cache.refresh(issuer, path);
                 cache.trouble.clone()
             }
-            Self::Url { state, .. } => state.trouble(),
+            Self::Url { state, .. } => state.trouble.lock().clone(),
         }
     }
 
@@ -166,24 +167,6 @@ impl FetchState {
             progress: watch::Sender::new(progress),
         }
     }
-
-    fn keys(&self) -> Option<Arc<KeySet>> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    fn set_keys(&self, keys: KeySet) {
-        *self.keys.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(keys));
-    }
-
-    fn trouble(&self) -> Option<String> {
-        self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// Replaces the current error and returns the previous one.
-    fn replace_trouble(&self, trouble: Option<String>) -> Option<String> {
-        let mut current = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::replace(&mut current, trouble)
-    }
 }
 
 /// Fetch counters, and the rate limit for fetches that tokens trigger.
@@ -265,17 +248,17 @@ impl Fetcher {
         let (issuer, url) = (&self.issuer, &self.url);
         match fetched {
             Ok(keys) => {
-                let had_failed = self.state.replace_trouble(None).is_some();
-                if self.state.keys().is_none() || had_failed {
+                let had_failed = self.state.trouble.lock().take().is_some();
+                if self.state.keys.lock().is_none() || had_failed {
                     tracing::info!(issuer, keys = keys.len(), "fetched issuer keys");
                 }
-                self.state.set_keys(keys);
+                *self.state.keys.lock() = Some(Arc::new(keys));
                 true
             }
             Err(error) => {
-                let trouble = Some(error.to_string());
+                let trouble = error.to_string();
                 // Log a repeated error only once.
-                if self.state.replace_trouble(trouble.clone()) != trouble {
+                if self.state.trouble.lock().replace(trouble.clone()) != Some(trouble) {
                     tracing::warn!(issuer, url, %error, "{LOAD_FAILED}");
                 }
                 false

@@ -82,7 +82,7 @@ impl Handshake<'_> {
         let version = hello.versions.iter().copied().filter(|it| *it <= VERSION).max();
         let version = version.ok_or(SessionFault::Version)?;
         // [SES-16] A stolen persona is rejected permanently, including its hellos.
-        if self.sessions.grants().is_stolen(&hello.persona) {
+        if self.sessions.grants.lock().is_stolen(&hello.persona) {
             return Err(SessionFault::Stolen);
         }
         let mut nonce = [0; 32];
@@ -139,7 +139,7 @@ impl Handshake<'_> {
             token_seconds: self.settings.token_seconds,
         };
         // [TEM-9] A removed user MUST NOT log in with any persona.
-        if self.sessions.grants().has_removed(grant.user()) {
+        if self.sessions.grants.lock().has_removed(grant.user()) {
             return Err(SessionFault::Removed);
         }
         // Mint a trial token, so that an oversized scope fails before the user consents.
@@ -160,7 +160,7 @@ impl Handshake<'_> {
         read::<Consent>(message.body)?;
         let name = GrantName::of(transcript);
         let granted = read::<Granted>(&cookie.payload).and_then(StoredGrant::from_granted);
-        let mut grants = self.sessions.grants();
+        let mut grants = self.sessions.grants.lock();
         if grants.is_stolen(&message.actor) {
             return Err(SessionFault::Stolen);
         }
@@ -198,7 +198,7 @@ impl Handshake<'_> {
         let transcript = Transcript::of_renewal(message.body);
         self.verify(message, transcript)?;
         let renew = read::<Renew>(message.body)?;
-        let grant = self.sessions.grants().find(renew.grant, self.now);
+        let grant = self.sessions.grants.lock().find(renew.grant, self.now);
         // [SES-12] A node MUST reject the renewal of an unknown grant.
         let grant =
             grant.filter(|grant| grant.persona == message.actor).ok_or(SessionFault::Grant)?;
@@ -214,7 +214,7 @@ impl Handshake<'_> {
             SessionFault::Malformed
         })?;
         let persona = statement.persona;
-        let is_revoked = self.sessions.grants().is_stolen(&persona);
+        let is_revoked = self.sessions.grants.lock().is_stolen(&persona);
         // [SES-16] The key must match the persona's first commitment at this node.
         let committed = self.sessions.recovery(&persona).ok_or(SessionFault::Recovery)?;
         let verified = statement.verify(&RecoveryCommitment(committed.0));
@@ -278,7 +278,7 @@ impl Handshake<'_> {
             // The metrics don't distinguish between kinds of bad signature.
             .map_err(|_wrong| SessionFault::Signature)?;
         // [TEM-6] Checked after the signature, so that only the persona learns of its removal.
-        if self.sessions.grants().team.is_removed(&message.actor) {
+        if self.sessions.grants.lock().team.is_removed(&message.actor) {
             return Err(SessionFault::Removed);
         }
         Ok(())

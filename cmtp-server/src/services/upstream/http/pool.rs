@@ -1,12 +1,13 @@
 //! One upstream: its idle connections, its health, and the attempt to send it a request.
 
 use std::io::ErrorKind;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_spec::limits;
 use hyper::body::Incoming;
 use hyper::{Response, Version};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -16,7 +17,6 @@ use crate::services::upstream::http::health::Health;
 use crate::services::upstream::http::metrics::Meters;
 use crate::services::upstream::http::server::{HttpRequest, NewConnection, Sender, Server};
 use crate::services::upstream::http::tls;
-use crate::storage::lock;
 
 /// One server and its idle connections.
 pub(super) struct Upstream {
@@ -221,12 +221,12 @@ impl Upstream {
     }
 
     pub(super) fn health(&self) -> MutexGuard<'_, Health> {
-        lock(&self.health)
+        self.health.lock()
     }
 
     /// Takes the most recently used connection, if it has been idle for less than `max_idle`.
     fn take(&self, version: Version, max_idle: Duration) -> Option<Sender> {
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.lock();
         // The list is sorted oldest first, which is also the order in which services close them.
         let is_stale =
             |idle: &&IdleConnection| idle.sender.is_closed() || idle.since.elapsed() >= READ_IDLE;
@@ -243,7 +243,7 @@ impl Upstream {
         if !matches!(timeout(READY_TIMEOUT, sender.ready()).await, Ok(Ok(()))) {
             return;
         }
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.lock();
         // Responses leave in batches, so the next burst of requests is as large as the last one.
         if (idle.len() as u64) < limits::ROUTE_CONNECTIONS {
             idle.push(IdleConnection { sender, since });

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 
 use async_nats::header::HeaderMap;
 use async_nats::{Client, Message, Subscriber};
@@ -13,6 +13,7 @@ use cmtp_bus::{OpenedKeys, SealError, seal_keys};
 use cmtp_codec::{Ask, Asked, Digest, Envelope, KeyId, MacKey, PublicKey, Verified};
 use cmtp_spec::{Status, binding};
 use futures::StreamExt;
+use parking_lot::{Mutex, RwLock};
 use prometheus_client::metrics::counter::Counter;
 
 use crate::clock;
@@ -64,12 +65,12 @@ impl KeyIssuer {
     }
 
     pub(super) fn renew(&self, keys: Arc<NodeKeys>) {
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = keys;
+        *self.current.write() = keys;
     }
 
     /// Returns the node's current keys.
     pub(super) fn current_keys(&self) -> Arc<NodeKeys> {
-        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.current.read())
     }
 
     /// Returns the subject on which services request keys.
@@ -97,7 +98,7 @@ impl KeyIssuer {
         let digest = digest(route, &actors);
         let layer = node.layer_key().public();
         let id = KeyId(truncated(self.derive("request id", &[&digest.0, &layer.0])));
-        let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut routes = self.routes.lock();
         routes.retain(|_, keys| keys.strong_count() > 0);
         if let Some(keys) = routes.get(&id).and_then(Weak::upgrade) {
             return keys;
@@ -141,7 +142,7 @@ impl KeyIssuer {
         let (key_id, actor) = (envelope.untrusted().key_id, envelope.untrusted().sender);
         // Cheap checks come first, to avoid verifying the signature of a request that fails anyway.
         let keys = {
-            let routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
+            let routes = self.routes.lock();
             routes.get(&key_id).and_then(Weak::upgrade)
         };
         let keys = keys.ok_or_else(|| {

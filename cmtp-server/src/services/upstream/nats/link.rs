@@ -9,8 +9,8 @@ mod health;
 use std::collections::HashSet;
 use std::future::ready;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_nats::connection::State;
@@ -21,6 +21,7 @@ use async_nats::{
 use bytes::Bytes;
 use cmtp_bus::BusUrl;
 use futures::StreamExt;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;

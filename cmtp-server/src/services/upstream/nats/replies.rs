@@ -1,10 +1,11 @@
 //! Matching of replies to pending requests.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use async_nats::{Message, Subject};
 use cmtp_spec::limits;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::services::upstream::nats::BusMetrics;
@@ -97,7 +98,7 @@ impl Replies {
     /// pending.
     pub(super) fn register(self: &Arc<Self>, subject: &str) -> Option<PendingReply> {
         let (sender, reply) = oneshot::channel();
-        let mut slots = self.slots();
+        let mut slots = self.slots.lock();
         let slot = slots.free.pop_front()?;
         slots.started += 1;
         let waiter = Waiter { subject: subject.into(), number: slots.started, sender };
@@ -113,7 +114,7 @@ impl Replies {
     /// dropped.
     pub(super) fn deliver(&self, message: Message) {
         let token = message.subject.strip_prefix(self.prefix.as_str()).and_then(ReplyToken::parse);
-        let mut slots = self.slots();
+        let mut slots = self.slots.lock();
         if !slots.streams.is_empty()
             && acknowledging_stream(&message).is_some_and(|stream| slots.streams.contains(&stream))
         {
@@ -150,7 +151,7 @@ impl Replies {
     /// The server's error names only the subject. It arrives promptly, so it is attributed to the
     /// newest request on that subject.
     pub(super) fn deny(&self, subject: &str) {
-        let mut slots = self.slots();
+        let mut slots = self.slots.lock();
         let waiters = slots.all.iter_mut().filter_map(|slot| match &slot.state {
             SlotState::Pending(waiter) if waiter.subject.as_str() == subject => {
                 Some((waiter.number, slot))
@@ -167,17 +168,17 @@ impl Replies {
 
     /// Sets the streams whose acknowledgements are ignored.
     pub(super) fn set_ignored_streams(&self, streams: BTreeSet<String>) {
-        self.slots().streams = streams;
+        self.slots.lock().streams = streams;
     }
 
     /// Adds a stream whose acknowledgements are ignored.
     pub(super) fn ignore_stream(&self, stream: String) {
-        self.slots().streams.insert(stream);
+        self.slots.lock().streams.insert(stream);
     }
 
     /// Fails all pending requests, because the connection was lost.
     pub(super) fn fail_all(&self) {
-        let mut slots = self.slots();
+        let mut slots = self.slots.lock();
         for slot in &mut slots.all {
             if matches!(slot.state, SlotState::Pending(_)) {
                 slot.state = SlotState::Abandoned;
@@ -186,17 +187,13 @@ impl Replies {
     }
 
     fn release(&self, token: ReplyToken) {
-        let mut slots = self.slots();
+        let mut slots = self.slots.lock();
         if let Some(slot) = slots.all.get_mut(token.slot as usize) {
             if matches!(slot.state, SlotState::Pending(_)) {
                 slot.state = SlotState::Abandoned;
             }
             slots.free.push_back(token.slot);
         }
-    }
-
-    fn slots(&self) -> MutexGuard<'_, Slots> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,7 +1,9 @@
 //! Current problems of the NATS connections, for `/healthz`, `/metrics` and the log.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// The current problems of each connection. Clones share the state.
 #[derive(Clone, Debug, Default)]
@@ -27,7 +29,7 @@ impl Troubles {
     /// Records a problem and returns whether to log it. A problem that several connections share is
     /// logged once.
     pub(super) fn insert(&self, kind: TroubleKind, subject: &str, text: &str) -> bool {
-        let mut all = self.all();
+        let mut all = self.0.lock();
         let is_known = all.iter().any(|((other, _), existing)| *other == kind && existing == text);
         all.insert((kind, subject.to_owned()), text.to_owned());
         !is_known
@@ -35,24 +37,20 @@ impl Troubles {
 
     /// Clears a problem, and returns whether it was the last one of its kind.
     pub(super) fn clear(&self, kind: TroubleKind, subject: &str) -> bool {
-        let mut all = self.all();
+        let mut all = self.0.lock();
         let existed = all.remove(&(kind, subject.to_owned())).is_some();
         existed && !all.keys().any(|(other, _)| *other == kind)
     }
 
     /// Returns whether any connection has a problem of this kind.
     pub(crate) fn has(&self, kind: TroubleKind) -> bool {
-        self.all().keys().any(|(other, _)| *other == kind)
+        self.0.lock().keys().any(|(other, _)| *other == kind)
     }
 
     /// Returns one line per problem.
     pub(crate) fn lines(&self) -> Vec<String> {
-        let mut lines: Vec<_> = self.all().values().cloned().collect();
+        let mut lines: Vec<_> = self.0.lock().values().cloned().collect();
         lines.dedup();
         lines
-    }
-
-    fn all(&self) -> MutexGuard<'_, BTreeMap<TroubleKey, String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -15,7 +15,6 @@ use crate::services::iam::peers::Peer;
 use crate::services::upstream::peer::logs::PeerLogs;
 use crate::services::upstream::peer::{LinkSlot, LinkState};
 use crate::storage::ledger::Ledger;
-use crate::storage::lock;
 
 /// Maintains the link to one peer.
 pub(super) struct Connector<'a> {
@@ -44,7 +43,7 @@ impl Connector<'_> {
             let next = match self.connect(address, &own).await {
                 Ok(link) => {
                     let link = Arc::new(link);
-                    *lock(&self.slot.announced) = Some(own.list().number);
+                    *self.slot.announced.lock() = Some(own.list().number);
                     self.set(LinkState::Up(Arc::clone(&link)));
                     tokio::select! {
                         // A new link brings the new list to the peer.

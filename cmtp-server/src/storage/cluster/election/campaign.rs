@@ -18,7 +18,6 @@ use crate::storage::cluster::entry::{LogPosition, Vote};
 use crate::storage::cluster::message::{Ballot, Candidate, Report, Request};
 use crate::storage::cluster::raft::RaftView;
 use crate::storage::cluster::roster::{MemberId, Peer, Roster};
-use crate::storage::lock;
 
 /// The responses to one round of pre-votes, including the candidate's own.
 struct Poll<'a> {
@@ -64,7 +63,7 @@ impl Consensus {
             return Ok(());
         }
         let is_successor = {
-            let mut state = lock(&self.election.state);
+            let mut state = self.election.state.lock();
             // A sole voter need not wait for anybody, but must let its own election finish.
             if Instant::now() < state.campaign_at && !(is_alone && state.leader.is_none()) {
                 return Ok(());
@@ -75,7 +74,7 @@ impl Consensus {
         };
         if is_successor || is_alone || self.wins_pre_vote(view).await {
             {
-                let mut state = lock(&self.election.state);
+                let mut state = self.election.state.lock();
                 // A leader may have appeared in the meantime.
                 if !is_successor && state.leader.is_some_and(|leader| leader != self.id()) {
                     return Ok(());
@@ -128,7 +127,7 @@ impl Consensus {
         }
         // [CLU-33] A voter that is down for good must not block the others forever.
         let patience = if poll.has_better_candidate() { BETTER_CANDIDATE_WAIT } else { VOTER_WAIT };
-        let (contacts, heard) = (self.contacts.all(), lock(&self.election.state).heard);
+        let (contacts, heard) = (self.contacts.all(), self.election.state.lock().heard);
         let met = poll.granted.iter().filter_map(|id| contacts.get(id)).map(|it| it.since);
         poll.has_majority() && met.fold(heard, Instant::max).elapsed() >= patience
     }
@@ -148,7 +147,7 @@ impl Consensus {
         // [CLU-23] A candidate with a longer log may be the only one that can win. If its clock is
         // wrong, it hands over before it serves.
         let is_on_time = last > own_last || self.clocks().error(time).is_none();
-        let state = lock(&self.election.state);
+        let state = self.election.state.lock();
         let quiet = state.heard.elapsed();
         let is_acceptable = contact.is_some() && is_on_time || quiet >= ANY_CANDIDATE_AFTER;
         state.tenure.is_none() && quiet > LEASE && is_acceptable && last >= own_last
@@ -161,7 +160,7 @@ impl Consensus {
     ) -> io::Result<Ballot> {
         let (view, own_last) = (self.raft.view(), self.raft.storage().log.last());
         let before = {
-            let mut state = lock(&self.election.state);
+            let mut state = self.election.state.lock();
             let before = state.casting;
             // [CLU-34] A candidate requests each vote once, so a repetition is from a copy of it.
             let is_repeated = view.vote == vote || before.is_some_and(|(it, _)| it == vote);
@@ -173,7 +172,7 @@ impl Consensus {
             before
         };
         let ballot = self.raft.vote(vote, last).await?;
-        let mut state = lock(&self.election.state);
+        let mut state = self.election.state.lock();
         if ballot.is_granted {
             state.postpone(ELECTION_TIMEOUT);
         } else if state.casting.is_some_and(|(casting, _)| casting == vote) {
@@ -185,9 +184,9 @@ impl Consensus {
     /// Stops leading, and asks `successor` to start an election.
     pub(in crate::storage::cluster) async fn yield_to(&self, successor: &Peer) -> io::Result<()> {
         // Raft rejects votes for the length of a lease after an election, even on the winner.
-        let elected = lock(&self.election.state).elected;
+        let elected = self.election.state.lock().elected;
         sleep_until(elected.map_or_else(Instant::now, |(_, since)| since + LEASE)).await;
-        lock(&self.election.state).silent_until = Instant::now() + HAND_OVER_MAX;
+        self.election.state.lock().silent_until = Instant::now() + HAND_OVER_MAX;
         let RaftView { vote, roster, .. } = self.update_role();
         let request = Request::TakeOver { vote, successor: successor.id };
         let send = |peer| {
@@ -207,12 +206,12 @@ impl Consensus {
         let view = self.raft.view();
         let is_current = vote == view.vote;
         if is_current && successor != self.id() {
-            lock(&self.election.state).postpone(ELECTION_TIMEOUT + ELECTION_JITTER);
+            self.election.state.lock().postpone(ELECTION_TIMEOUT + ELECTION_JITTER);
         } else if is_current && !self.raft.storage().is_catching_up() {
             // The other followers reject a vote until their lease has run out.
             let needs_them = !view.roster.has_majority(|id| id == self.id() || id == vote.member);
             let delay = if needs_them { ELECTION_TIMEOUT } else { Duration::ZERO };
-            let mut state = lock(&self.election.state);
+            let mut state = self.election.state.lock();
             (state.campaign_at, state.is_successor) = (Instant::now() + delay, true);
             self.election.wake.notify_one();
         }

@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use cmtp_codec::journal::is_unwritten;
+use parking_lot::Mutex;
 
 use crate::storage::cluster::disk::Disk;
 use crate::storage::cluster::log::frame::{self, ALIGN, HEADER};
@@ -14,7 +15,6 @@ use crate::storage::cluster::log::{
     EXTENSION, FileUse, Garbage, LogFile, LogWriter, RaftLog, Table, name,
 };
 use crate::storage::cluster::slots::{Slots, damaged};
-use crate::storage::lock;
 
 /// A file and the first index in its header.
 struct FoundFile {
@@ -89,7 +89,7 @@ impl RaftLog {
             scrubbing: Mutex::default(),
         };
         if needs_file {
-            log.start_file(&mut lock(&log.writer), next, 0)?;
+            log.start_file(&mut log.writer.lock(), next, 0)?;
         }
         Ok(log)
     }

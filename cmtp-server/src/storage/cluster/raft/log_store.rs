@@ -15,7 +15,6 @@ use crate::storage::cluster::raft::RaftStorage;
 use crate::storage::cluster::raft::convert::{self, Types};
 use crate::storage::cluster::roster::MemberId;
 use crate::storage::journal::is_full;
-use crate::storage::lock;
 
 pub(super) type Stored<T> = Result<T, StorageError<MemberId>>;
 
@@ -44,7 +43,7 @@ impl LogStore {
         &self,
         job: impl FnOnce(&RaftStorage) -> io::Result<()> + Clone + Send + 'static,
     ) -> Stored<()> {
-        *lock(&self.storage.timing.writing) = Some(Instant::now());
+        *self.storage.timing.writing.lock() = Some(Instant::now());
         let mut written = self.storage.blocking(job.clone()).await;
         if written.as_ref().is_err_and(is_full) {
             tracing::warn!("the disk is full; this member waits for space to extend its Raft log");
@@ -53,7 +52,7 @@ impl LogStore {
             sleep(SPACE_POLL).await;
             written = self.storage.blocking(job.clone()).await;
         }
-        *lock(&self.storage.timing.writing) = None;
+        *self.storage.timing.writing.lock() = None;
         written.map_err(|error| StorageIOError::write_logs(&error).into())
     }
 }

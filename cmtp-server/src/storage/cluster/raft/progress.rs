@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::storage::cluster::entry::{LogPosition, Vote};
 use crate::storage::cluster::problem::{MemberProblem, ProblemKind};
 use crate::storage::cluster::roster::MemberId;
-use crate::storage::lock;
 
 /// The state of replication to each member.
 #[derive(Default)]
@@ -98,11 +97,11 @@ impl Progress {
     }
 
     fn of(&self, member: MemberId, vote: Vote) -> Option<MemberProgress> {
-        lock(&self.0).get(&member).filter(|it| it.vote == vote).cloned()
+        self.0.lock().get(&member).filter(|it| it.vote == vote).cloned()
     }
 
     fn update(&self, member: MemberId, vote: Vote, change: impl FnOnce(&mut MemberProgress)) {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         let known = all.entry(member).or_default();
         if known.vote < vote {
             *known = MemberProgress { vote, ..MemberProgress::default() };

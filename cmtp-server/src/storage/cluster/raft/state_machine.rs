@@ -15,7 +15,6 @@ use crate::storage::cluster::raft::RaftStorage;
 use crate::storage::cluster::raft::convert::{self, Location, Types};
 use crate::storage::cluster::raft::log_store::Stored;
 use crate::storage::cluster::roster::MemberId;
-use crate::storage::lock;
 
 #[derive(Clone)]
 pub(super) struct StateMachine(pub(super) Arc<RaftStorage>);
@@ -24,20 +23,20 @@ impl RaftStorage {
     /// [CLU-7] Applies a committed entry. Returns whether it added entries to the journal.
     fn apply(&self, entry: Entry<Types>) -> io::Result<bool> {
         let (position, payload) = convert::payload(entry);
-        let mut mark = lock(&self.applied).clone();
+        let mut mark = self.applied.lock().clone();
         let proposal = mark.apply(position, payload);
         mark.check_level(self.level)?;
         if let Some(proposal) = &proposal {
-            *lock(&self.timing.applying) = Some(Instant::now());
+            *self.timing.applying.lock() = Some(Instant::now());
             let applied = self.platform.journal.apply(proposal);
-            *lock(&self.timing.applying) = None;
+            *self.timing.applying.lock() = None;
             // [CLU-2] A majority has committed the proposal, so the journal is the one that is wrong.
             applied.map_err(|error| match Differs::of(&error) {
                 Some(differs) => self.diverge(&differs.with_majority()),
                 None => error,
             })?;
         }
-        *lock(&self.applied) = mark;
+        *self.applied.lock() = mark;
         Ok(proposal.is_some())
     }
 
@@ -45,7 +44,7 @@ impl RaftStorage {
     fn save(&self, mark: &Mark) -> io::Result<()> {
         // After a restart, the Raft log must restore whatever the journal has lost.
         self.platform.journal.sync()?;
-        let file = lock(&self.mark_file);
+        let file = self.mark_file.lock();
         if self.saved.borrow().applied <= mark.applied {
             file.save(mark)?;
             self.saved.send_replace(mark.clone());
@@ -92,7 +91,7 @@ impl RaftStateMachine<Types> for StateMachine {
         let installing = self.0.blocking(move |storage| {
             mark.check_level(storage.level)?;
             storage.save(&mark)?;
-            *lock(&storage.applied) = *mark;
+            *storage.applied.lock() = *mark;
             Ok(())
         });
         installing.await.map_err(|error| {

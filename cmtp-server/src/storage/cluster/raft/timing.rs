@@ -1,12 +1,10 @@
 //! The speed of a member's disk.
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::storage::lock;
 
 /// The durations of a member's current and recent writes.
 #[derive(Default)]
@@ -21,24 +19,24 @@ pub(crate) struct Timing {
 impl Timing {
     /// Returns how long the current write or journal update has been running.
     pub(crate) fn stall(&self) -> Duration {
-        let running = [&self.writing, &self.applying].map(|since| *lock(since));
+        let running = [&self.writing, &self.applying].map(|since| *since.lock());
         running.into_iter().flatten().map(|since| since.elapsed()).max().unwrap_or_default()
     }
 
     /// Returns the longest of the last appends and the current one, if there were any.
     pub(crate) fn slowest_write(&self) -> Option<Duration> {
-        let slowest = lock(&self.appends).iter().copied().max()?;
+        let slowest = self.appends.lock().iter().copied().max()?;
         Some(slowest.max(self.stall()))
     }
 
     /// Returns the shortest of the last appends, if there were enough to rule out a hiccup.
     pub(crate) fn fastest_write(&self) -> Option<Duration> {
-        let appends = lock(&self.appends);
+        let appends = self.appends.lock();
         appends.iter().copied().min().filter(|_| appends.len() == SAMPLES)
     }
 
     pub(super) fn appended(&self, duration: Duration) {
-        let mut appends = lock(&self.appends);
+        let mut appends = self.appends.lock();
         appends.push_front(duration);
         appends.truncate(SAMPLES);
     }

@@ -8,7 +8,6 @@ use crate::storage::cluster::message::{Ballot, Request, decode_response, encode}
 use crate::storage::cluster::simulation::cases::{SECOND, id, term};
 use crate::storage::cluster::simulation::{CLONE_SITE, Cluster, simulate};
 use crate::storage::cluster::{Epoch, MemberId, ProblemKind, ProposeError, Replicated};
-use crate::storage::lock;
 
 impl Cluster {
     /// Returns the problem of `member` as `reporter` sees it.
@@ -97,7 +96,7 @@ fn a_member_with_entries_that_the_majority_lacks_stops_for_good() {
             let write = cluster.leave_a_write_on_one_disk().await;
             {
                 // The write is lost, because its only copy is down for too long.
-                let mut truth = lock(&cluster.truth);
+                let mut truth = cluster.truth.lock();
                 truth.history.pop();
                 (truth.acknowledged, truth.faulty) = (0, Some(1));
             }
@@ -137,7 +136,7 @@ fn a_copy_from_when_it_was_the_only_voter_stops_nobody_else() {
             cluster.restore(1, &copy).await;
             if is_too_late {
                 // Its epoch lacks the write, and nobody is running who could tell it.
-                let mut truth = lock(&cluster.truth);
+                let mut truth = cluster.truth.lock();
                 (truth.acknowledged, truth.faulty) = (0, Some(1));
             }
             cluster.start(1).await;
@@ -168,7 +167,7 @@ fn a_majority_decides_between_two_journals() {
             cluster.consensus(2).dispute(5);
             cluster.await_problem(&epoch, 2, ProblemKind::Conflict).await;
             cluster.pass(10 * SECOND).await;
-            lock(&cluster.truth).faulty = Some(wrong);
+            cluster.truth.lock().faulty = Some(wrong);
             cluster.start(3).await;
             assert!(cluster.await_failure(wrong).await.contains("differ from the majority's"));
             let right = cluster.consensus(3 - wrong).clone();
@@ -443,7 +442,7 @@ fn a_member_that_cannot_install_a_snapshot_stops_with_the_cause() {
         cluster.pass(SECOND).await;
         epoch.consensus.raft.purge().await.unwrap();
         cluster.machines.get_mut(&old).unwrap().settings.level = 1;
-        lock(&cluster.truth).faulty = Some(old);
+        cluster.truth.lock().faulty = Some(old);
         cluster.start(old).await;
         assert!(cluster.await_failure(old).await.contains("install a newer release"));
     });

@@ -11,7 +11,6 @@ use crate::storage::cluster::simulation::{Cluster, propose, simulate};
 use crate::storage::cluster::{
     Consensus, Epoch, MemberId, Proposal, ProposeError, Replicated, Salvage,
 };
-use crate::storage::lock;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
@@ -70,7 +69,7 @@ fn a_proposal_of_an_ended_epoch_is_void() {
         let cluster = Cluster::new(0, 3).await;
         let old = cluster.leader().await;
         old.end();
-        let (new, item) = (cluster.successor(&old).await, lock(&cluster.truth).new_write());
+        let (new, item) = (cluster.successor(&old).await, cluster.truth.lock().new_write());
         assert_eq!(term(&new), 1);
         for (epoch, first) in [(old.number(), 5), (new.number(), 4), (new.number(), 6)] {
             let late = Proposal { epoch, first, count: 1, body: item.encode(0) };

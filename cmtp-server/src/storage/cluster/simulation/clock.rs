@@ -1,13 +1,12 @@
 //! A machine's clocks, which follow the paused clock of the runtime.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::clock::micros;
 use crate::storage::cluster::platform::Uptime;
-use crate::storage::lock;
 
 pub(super) struct SimulatedClock {
     /// The start of the simulation.
@@ -24,20 +23,20 @@ impl SimulatedClock {
 
     /// Returns microseconds since 1970.
     pub(super) fn wall(&self) -> u64 {
-        (START + micros(self.origin.elapsed())).saturating_add_signed(*lock(&self.skew) * 1_000_000)
+        (START + micros(self.origin.elapsed())).saturating_add_signed(*self.skew.lock() * 1_000_000)
     }
 
     pub(super) fn is_right(&self) -> bool {
-        *lock(&self.skew) == 0
+        *self.skew.lock() == 0
     }
 
     pub(super) fn set_skew(&self, seconds: i64) {
-        *lock(&self.skew) = seconds;
+        *self.skew.lock() = seconds;
     }
 
     /// Lets `time` pass in a suspend, which `Instant` does not count.
     pub(super) fn suspend(&self, time: Duration) {
-        *lock(&self.suspended) += time;
+        *self.suspended.lock() += time;
     }
 }
 
@@ -49,7 +48,7 @@ impl Default for SimulatedClock {
 
 impl Uptime for SimulatedClock {
     fn now(&self) -> Duration {
-        self.origin.elapsed() + *lock(&self.suspended)
+        self.origin.elapsed() + *self.suspended.lock()
     }
 }
 

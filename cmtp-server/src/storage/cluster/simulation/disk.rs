@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::storage::cluster::disk::{Disk, DiskFile};
 use crate::storage::cluster::simulation::Dice;
-use crate::storage::lock;
 
 /// Clones share the same disk.
 #[derive(Clone, Default)]
@@ -37,24 +38,24 @@ struct SimulatedFile(SimulatedDisk, String);
 impl SimulatedDisk {
     /// Makes the power fail after this many writes, syncs, creations and removals.
     pub(crate) fn fail_after(&self, changes: u64) {
-        lock(&self.0).fuse = Some(changes);
+        self.0.lock().fuse = Some(changes);
     }
 
     pub(crate) fn has_power(&self) -> bool {
-        lock(&self.0).fuse != Some(0)
+        self.0.lock().fuse != Some(0)
     }
 
     pub(crate) fn will_fail(&self) -> bool {
-        lock(&self.0).fuse.is_some()
+        self.0.lock().fuse.is_some()
     }
 
     pub(crate) fn set_latency(&self, latency: Duration) {
-        lock(&self.0).latency = latency;
+        self.0.lock().latency = latency;
     }
 
     /// Stops or resumes the allocation of files.
     pub(crate) fn set_full(&self, is_full: bool) {
-        lock(&self.0).is_full = is_full;
+        self.0.lock().is_full = is_full;
     }
 
     /// Cuts the power, and returns the disk as the next process finds it. Each write since the last
@@ -62,7 +63,7 @@ impl SimulatedDisk {
     pub(crate) fn cut_power(&self, dice: &Dice) -> Self {
         self.fail_after(0);
         let copy = self.copy();
-        for FileState { data, undo, .. } in lock(&copy.0).files.values_mut() {
+        for FileState { data, undo, .. } in copy.0.lock().files.values_mut() {
             for (at, old) in undo.drain(..).rev() {
                 let middle = usize::try_from(dice.below(old.len() as u64 + 1)).unwrap();
                 let lost = [0..0, 0..old.len(), 0..middle, middle..old.len()];
@@ -75,19 +76,20 @@ impl SimulatedDisk {
 
     pub(crate) fn copy(&self) -> Self {
         Self(Arc::new(Mutex::new(DiskState {
-            files: lock(&self.0).files.clone(),
+            files: self.0.lock().files.clone(),
             ..DiskState::default()
         })))
     }
 
     /// Whether any block has these bytes, including those of removed files.
     pub(crate) fn contains(&self, bytes: &[u8]) -> bool {
-        lock(&self.0).files.values().any(|file| memchr::memmem::find(&file.data, bytes).is_some())
+        self.0.lock().files.values().any(|file| memchr::memmem::find(&file.data, bytes).is_some())
     }
 
     /// Flips a bit of the byte at `offset`. Returns `false` if the file is shorter.
     pub(crate) fn flip(&self, name: &str, offset: usize) -> bool {
-        lock(&self.0)
+        self.0
+            .lock()
             .files
             .get_mut(name)
             .unwrap()
@@ -99,7 +101,7 @@ impl SimulatedDisk {
 
     /// Flips a bit of the last byte that was written to the Raft log, or of any written byte.
     pub(crate) fn damage(&self, dice: &Dice, is_last: bool) {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         let files = state.files.iter().filter(|(_, file)| !file.is_removed);
         let mut written: Vec<(&str, usize)> = files
             .filter(|(name, _)| !is_last || name.ends_with(".log"))
@@ -113,7 +115,7 @@ impl SimulatedDisk {
     }
 
     fn change(&self) -> io::Result<MutexGuard<'_, DiskState>> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if let Some(left) = &mut state.fuse {
             *left = left.checked_sub(1).ok_or_else(|| io::Error::other("no power"))?;
         }
@@ -123,7 +125,7 @@ impl SimulatedDisk {
 
 impl Disk for SimulatedDisk {
     fn list(&self) -> io::Result<Vec<String>> {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         Ok(state
             .files
             .iter()
@@ -153,7 +155,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn spawn(&self, job: Box<dyn FnOnce() + Send>) {
-        let latency = lock(&self.0).latency + Duration::from_millis(1);
+        let latency = self.0.lock().latency + Duration::from_millis(1);
         tokio::spawn(async move {
             tokio::time::sleep(latency).await;
             job();
@@ -163,12 +165,12 @@ impl Disk for SimulatedDisk {
 
 impl DiskFile for SimulatedFile {
     fn size(&self) -> io::Result<u64> {
-        Ok(lock(&self.0.0).files[&self.1].data.len() as u64)
+        Ok(self.0.0.lock().files[&self.1].data.len() as u64)
     }
 
     fn read(&self, bytes: Range<u64>) -> io::Result<Vec<u8>> {
         let bytes = usize::try_from(bytes.start).unwrap()..usize::try_from(bytes.end).unwrap();
-        Ok(lock(&self.0.0).files[&self.1].data[bytes].to_vec())
+        Ok(self.0.0.lock().files[&self.1].data[bytes].to_vec())
     }
 
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {

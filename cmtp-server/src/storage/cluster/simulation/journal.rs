@@ -2,15 +2,15 @@
 
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::storage::cluster::simulation::clock::{START, SimulatedClock};
 use crate::storage::cluster::simulation::{Dice, Truth};
 use crate::storage::cluster::{Consensus, Differs, Export, Health, KeyPrint, Proposal, Replicated};
-use crate::storage::lock;
 
 /// An entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -62,27 +62,27 @@ impl SimulatedJournal {
     }
 
     pub(super) fn set_full(&self, is_full: bool) {
-        lock(&self.state).is_full = is_full;
+        self.state.lock().is_full = is_full;
     }
 
     /// Makes the stored entries unreadable.
     pub(super) fn set_damaged(&self) {
-        lock(&self.state).is_damaged = true;
+        self.state.lock().is_damaged = true;
     }
 
     /// Replaces the last entry with one that the cluster never committed.
     pub(super) fn falsify(&self) {
-        lock(&self.state).items.last_mut().unwrap().id = u64::MAX;
+        self.state.lock().items.last_mut().unwrap().id = u64::MAX;
     }
 
     pub(super) fn has(&self, write: u64) -> bool {
-        lock(&self.state).items.iter().any(|item| item.id == write)
+        self.state.lock().items.iter().any(|item| item.id == write)
     }
 
     /// Cuts the power, and returns the journal as the next process finds it.
     pub(super) fn cut_power(&self, dice: &Dice) -> Self {
         let mut state = self.copy_state();
-        lock(&self.state).is_dead = true;
+        self.state.lock().is_dead = true;
         let unsynced = (state.items.len() - state.synced) as u64;
         state.items.truncate(state.synced + usize::try_from(dice.below(unsynced + 1)).unwrap());
         let state = JournalState { synced: state.items.len(), erased: 0, checked: 0, ..state };
@@ -95,12 +95,12 @@ impl SimulatedJournal {
     }
 
     fn copy_state(&self) -> JournalState {
-        lock(&self.state).clone()
+        self.state.lock().clone()
     }
 
     /// Returns the entries that the member has reported as complete since the last call.
     pub(super) fn newly_confirmed(&self) -> Range<usize> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let erased = state.erased;
         std::mem::replace(&mut state.checked, erased)..erased
     }
@@ -110,17 +110,17 @@ impl SimulatedJournal {
         loop {
             tokio::time::sleep(Duration::from_millis(200)).await;
             let (length, last) = {
-                let JournalState { items, erased, .. } = &*lock(&self.state);
+                let JournalState { items, erased, .. } = &*self.state.lock();
                 (items.len(), (*erased..items.len()).rfind(|at| items[*at].erases.is_some()))
             };
             if last.is_none() || consensus.purge_through(last.unwrap() as u64 + 1).await.is_ok() {
-                lock(&self.state).erased = length;
+                self.state.lock().erased = length;
             }
         }
     }
 
     fn alive(&self) -> io::Result<MutexGuard<'_, JournalState>> {
-        Some(lock(&self.state))
+        Some(self.state.lock())
             .filter(|state| !state.is_dead)
             .ok_or_else(|| io::Error::other("no power"))
     }
@@ -131,11 +131,11 @@ impl SimulatedJournal {
             if at > length {
                 return Err(io::Error::other("the journal would have a gap"));
             }
-            if lock(&self.state).items.get(at).is_some_and(|own| own != item) {
+            if self.state.lock().items.get(at).is_some_and(|own| own != item) {
                 return Err(io::Error::other(Differs { entries: at as u64 + 1 }));
             }
-            lock(&self.truth).appended(at, *item);
-            lock(&self.state).items.extend((at == length).then_some(item));
+            self.truth.lock().appended(at, *item);
+            self.state.lock().items.extend((at == length).then_some(item));
         }
         Ok(())
     }
@@ -143,7 +143,7 @@ impl SimulatedJournal {
 
 impl Replicated for SimulatedJournal {
     fn health(&self) -> Health {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         Health {
             entries: state.items.len() as u64,
             erased: state.erased as u64,
@@ -154,7 +154,7 @@ impl Replicated for SimulatedJournal {
     }
 
     fn damage(&self) -> Option<String> {
-        lock(&self.state).is_damaged.then(|| UNREADABLE.to_owned())
+        self.state.lock().is_damaged.then(|| UNREADABLE.to_owned())
     }
 
     fn last_time(&self) -> u64 {

@@ -1,9 +1,10 @@
 //! A machine, and the process that runs a member on it.
 
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -13,7 +14,6 @@ use crate::storage::cluster::simulation::journal::SimulatedJournal;
 use crate::storage::cluster::simulation::network::{Endpoint, Network};
 use crate::storage::cluster::simulation::{Dice, Truth};
 use crate::storage::cluster::{Consensus, Epoch, MemberId, Platform, Settings};
-use crate::storage::lock;
 
 /// A machine, which outlives the processes that run on it.
 pub(super) struct Machine {
@@ -68,10 +68,10 @@ impl Machine {
                 _never = work => return,
                 reason = member.failed() => reason,
             };
-            if disk.has_power() && lock(&truth).faulty != Some(id) {
-                lock(&truth).violations.push(format!("member {id} stopped: {reason}"));
+            if disk.has_power() && truth.lock().faulty != Some(id) {
+                truth.lock().violations.push(format!("member {id} stopped: {reason}"));
             }
-            *lock(&failed) = Some(reason);
+            *failed.lock() = Some(reason);
             member.stop().await;
         });
         let _tasks = AbortOnDropHandle::new(tasks);
@@ -99,7 +99,7 @@ impl Machine {
 
     /// Returns the reason why the member has stopped itself, if it has.
     pub(super) fn failure(&self) -> Option<String> {
-        lock(&self.process.as_ref()?.failure).clone()
+        self.process.as_ref()?.failure.lock().clone()
     }
 }
 
@@ -112,10 +112,10 @@ async fn lead(
 ) {
     loop {
         let epoch = member.lead().await;
-        lock(truth).begin(&epoch, journal);
+        truth.lock().begin(&epoch, journal);
         let mut better = epoch.required_successor();
         if better.is_none() {
-            *lock(current) = Some(epoch.clone());
+            *current.lock() = Some(epoch.clone());
             let find_better = async {
                 while better.is_none() {
                     sleep(CHECK_INTERVAL).await;

@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::storage::cluster::message::encode_response;
 use crate::storage::cluster::simulation::Dice;
 use crate::storage::cluster::{Consensus, Lane, MemberId, Peer, Transport};
-use crate::storage::lock;
 
 pub(super) struct Network {
     dice: Arc<Dice>,
@@ -50,12 +50,12 @@ impl Network {
     }
 
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut NetworkState) -> T) -> T {
-        change(&mut lock(&self.state))
+        change(&mut self.state.lock())
     }
 
     /// Connects a member's process, or disconnects it for good.
     pub(super) fn attach(&self, id: MemberId, member: Option<Arc<Consensus>>) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.members.remove(&id);
         state.members.extend(member.map(|member| (id, member)));
     }
@@ -63,7 +63,7 @@ impl Network {
     /// Breaks all links between the members in `one` and those in `other`.
     pub(super) fn separate(&self, one: &[MemberId], other: &[MemberId]) {
         let pairs = one.iter().flat_map(|a| other.iter().flat_map(move |b| [(*a, *b), (*b, *a)]));
-        lock(&self.state).broken.extend(pairs);
+        self.state.lock().broken.extend(pairs);
     }
 
     pub(super) fn heal(&self) {
@@ -73,7 +73,7 @@ impl Network {
     /// Waits until a message has arrived. Like QUIC, it outlasts a short outage.
     async fn carry(&self, link: (MemberId, MemberId), lane: Lane, bytes: usize) -> io::Result<()> {
         let delay = 1
-            + self.dice.below(lock(&self.state).jitter + 2)
+            + self.dice.below(self.state.lock().jitter + 2)
             + bytes as u64 / BYTES_PER_MILLISECOND;
         sleep(Duration::from_millis(delay)).await;
         let started = Instant::now();

@@ -3,9 +3,10 @@
 //! `CMTP_SEEDS` sets the number of seeds, and `CMTP_FIRST_SEED` the first.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -15,7 +16,6 @@ use crate::storage::cluster::simulation::journal::Item;
 use crate::storage::cluster::simulation::machine::Machine;
 use crate::storage::cluster::simulation::{Cluster, Dice, Truth, propose, simulate};
 use crate::storage::cluster::{Epoch, MemberId, Proposal, Replicated};
-use crate::storage::lock;
 
 /// A cluster under load.
 struct Run {
@@ -126,7 +126,7 @@ impl Run {
         let lagging = voters.iter().filter(|id| **id != victim && dice.below(2) == 0);
         self.cluster.network.change(|it| it.congested.extend(lagging.map(|id| (leader, *id))));
         self.pass_up_to(4).await;
-        lock(&self.cluster.truth).faulty = Some(victim);
+        self.cluster.truth.lock().faulty = Some(victim);
         let mut stopped = if dice.below(2) == 0 { voters } else { vec![victim] };
         let fault = dice.below(8);
         if fault < 2 {
@@ -177,7 +177,7 @@ impl Run {
         };
         let has_caught_up = |it: &Cluster| !it.consensus(victim).raft.storage().is_catching_up();
         self.until("the member catches up", |it| is_lost(it) || has_caught_up(it)).await;
-        lock(&self.cluster.truth).faulty = None;
+        self.cluster.truth.lock().faulty = None;
         if !is_lost(&self.cluster) {
             return;
         }
@@ -203,15 +203,15 @@ async fn load(truth: Arc<Mutex<Truth>>, dice: Arc<Dice>, epoch: Epoch, previous:
     if let Some(previous) = previous.filter(|previous| previous.number() < epoch.number()) {
         // [CLU-6] A proposal of the previous epoch reaches Raft late, with the right index.
         let (item, first) =
-            (lock(&truth).new_write(), epoch.consensus.platform().journal.health().entries);
-        lock(&truth).forbid(item.id);
+            (truth.lock().new_write(), epoch.consensus.platform().journal.health().entries);
+        truth.lock().forbid(item.id);
         let late = Proposal { epoch: previous.number(), first, count: 1, body: item.encode(0) };
         let _void = epoch.commit(epoch.consensus.raft.commit(Command::Propose(late))).await;
     }
     let mut failures = 0;
     while failures < 2 {
         let item = {
-            let mut truth = lock(&truth);
+            let mut truth = truth.lock();
             let target = dice.pick(&truth.history[..truth.acknowledged.max(1)]).id;
             Item { erases: (dice.below(8) == 0).then_some(target), ..truth.new_write() }
         };

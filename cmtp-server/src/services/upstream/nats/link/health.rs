@@ -1,8 +1,6 @@
 //! Health of a link: connection events, permission errors, and streams that capture requests.
 
-use std::collections::HashSet;
 use std::sync::atomic::Ordering;
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_nats::connection::State;
@@ -24,7 +22,7 @@ impl LinkState {
                 let is_unplanned = !self.is_probing.load(Ordering::Relaxed);
                 if is_unplanned {
                     self.metrics.losses.inc();
-                    self.logged().clear();
+                    self.logged.lock().clear();
                     self.is_loss_unlogged.store(true, Ordering::Relaxed);
                 }
                 self.mark_down("the connection was lost", is_unplanned && self.subject.is_empty());
@@ -86,7 +84,7 @@ impl LinkState {
         ] {
             flag.store(false, Ordering::Relaxed);
         }
-        self.logged().clear();
+        self.logged.lock().clear();
         let troubles = &self.metrics.troubles;
         troubles.clear(TroubleKind::Shutdown, &self.subject);
         let is_last = troubles.clear(TroubleKind::Connection, &self.subject);
@@ -258,12 +256,8 @@ impl LinkState {
     }
 
     fn is_first_warning(&self, text: &str) -> bool {
-        let mut logged = self.logged();
+        let mut logged = self.logged.lock();
         logged.len() < WARNINGS_MAX && logged.insert(text.to_owned())
-    }
-
-    fn logged(&self) -> MutexGuard<'_, HashSet<String>> {
-        self.logged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

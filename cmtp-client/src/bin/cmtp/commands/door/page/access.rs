@@ -1,11 +1,10 @@
 //! Access control for the page: a browser must present a code from the terminal.
 
-use std::sync::{Mutex, PoisonError};
-
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use axum::http::{HeaderMap, StatusCode, header};
 use cmtp_client::entropy;
 use data_encoding::HEXLOWER;
+use parking_lot::Mutex;
 
 /// A single-use code that appears in a link, and the secret that it buys, which never does.
 pub(super) struct Access {
@@ -21,13 +20,13 @@ impl Access {
     /// Generates a code, and invalidates the previous one.
     pub(super) fn code(&self) -> anyhow::Result<String> {
         let code = random()?;
-        *self.code.lock().unwrap_or_else(PoisonError::into_inner) = Some(code.clone());
+        *self.code.lock() = Some(code.clone());
         Ok(code)
     }
 
     /// Exchanges a valid code for the secret.
     pub(super) fn redeem(&self, code: &str) -> Option<String> {
-        let mut expected = self.code.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut expected = self.code.lock();
         expected.take_if(|it| is_same(it, code)).map(|_used| self.secret.clone())
     }
 
