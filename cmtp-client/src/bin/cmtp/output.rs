@@ -23,15 +23,21 @@ pub(crate) struct Format {
 impl Format {
     /// Prints `json` with `--json`, and otherwise `text` and a newline.
     pub(crate) fn print(self, text: &str, json: &Value) -> anyhow::Result<()> {
-        if self.json { self.print_if_json(json) } else { terminal::write_line(text) }
+        if self.json { terminal::write_json(json) } else { terminal::write_line(text) }
+    }
+
+    /// Like [`Format::print`], for one item of a stream: the JSON takes one line.
+    pub(crate) fn print_item(self, text: &str, json: &Value) -> anyhow::Result<()> {
+        terminal::write_line(&if self.json {
+            terminal::Json(json).to_string()
+        } else {
+            text.to_owned()
+        })
     }
 
     /// Prints `json` with `--json`, and otherwise nothing.
     pub(crate) fn print_if_json(self, json: &Value) -> anyhow::Result<()> {
-        match self.json {
-            true => terminal::write_line(&format!("{:#}", terminal::Json(json))),
-            false => Ok(()),
-        }
+        if self.json { terminal::write_json(json) } else { Ok(()) }
     }
 }
 

@@ -164,6 +164,11 @@ pub(crate) fn write_line(text: &str) -> anyhow::Result<()> {
     write_out(format!("{text}\n").as_bytes())
 }
 
+/// Writes an indented JSON document to standard output, with unsafe characters escaped.
+pub(crate) fn write_json(json: &serde_json::Value) -> anyhow::Result<()> {
+    write_line(&format!("{:#}", Json(json)))
+}
+
 /// Reads all of standard input. Fails beyond `max` bytes.
 pub(crate) fn read_in(max: u64) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();

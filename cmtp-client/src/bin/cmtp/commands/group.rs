@@ -189,8 +189,7 @@ impl ChannelArgs {
                 groups.sort_by(|one, other| one["group"].as_str().cmp(&other["group"].as_str()));
             }
             if json {
-                terminal::write_line(&format!("{:#}", terminal::Json(&list)))?;
-                return Ok(());
+                return terminal::write_json(&list);
             }
             for group in list["groups"].as_array().into_iter().flatten() {
                 terminal::write_line(&summary(group))?;
@@ -232,10 +231,8 @@ impl SelectedGroup<'_> {
         while let Some(letter) = letters.next().await? {
             let letter = letter.json();
             let reason = terminal::printable(letter["reason"].as_str().unwrap_or("no reason"));
-            terminal::write_line(&match json {
-                true => terminal::Json(letter).to_string(),
-                false => format!("{} {} ({reason})", letter["sequence"], printable_event(letter)),
-            })?;
+            let text = format!("{} {} ({reason})", letter["sequence"], printable_event(letter));
+            Format { json }.print_item(&text, letter)?;
             is_empty = false;
         }
         if is_empty && !self.is_listed().await? {

@@ -55,17 +55,14 @@ impl Inspect {
         let bytes = Bytes::from(self.read()?);
         let style = terminal::style(&io::stdout(), color);
         let report = verify::report(bytes.clone(), self.pin)?;
-        let shown = match (report.exchange.as_deref(), self.json) {
-            (Some(exchange), true) => {
-                format!("{:#}\n", terminal::Json(&display::exchange_json(exchange)))
-            }
-            (None, true) => format!("{:#}\n", terminal::Json(&display::json(&report, self.pin))),
-            (Some(exchange), false) => {
-                terminal::fitted(&io::stdout(), cmtp_client::tree(&exchange.replay, style))
-            }
-            (None, false) => terminal::fitted(&io::stdout(), salvaged(&bytes, style)),
-        };
-        terminal::write_out(shown.as_bytes())?;
+        let write_tree =
+            |tree: String| terminal::write_out(terminal::fitted(&io::stdout(), tree).as_bytes());
+        match (report.exchange.as_deref(), self.json) {
+            (Some(exchange), true) => terminal::write_json(&display::exchange_json(exchange))?,
+            (None, true) => terminal::write_json(&display::json(&report, self.pin))?,
+            (Some(exchange), false) => write_tree(cmtp_client::tree(&exchange.replay, style))?,
+            (None, false) => write_tree(salvaged(&bytes, style))?,
+        }
         // The tree knows only the key list in the file.
         let attestation = verify::valid(&report, self.pin)?.attestation();
         if let Some(revoked) = attestation.filter(|it| it.evidence() == PeerEvidence::Revoked) {

@@ -316,17 +316,14 @@ impl ListSessions {
     fn print_local(&self, caller: &Caller) -> Outcome {
         let kept = caller.sessions().all().map_err(Failure::usage)?;
         for (node, session) in kept {
-            let line = if self.json {
-                terminal::Json(&json!({
-                    "node": node.to_string(), "grant": session.grant, "ends": session.ends,
-                    "over": session.is_over(),
-                }))
-                .to_string()
-            } else {
-                let over = if session.is_over() { ", over" } else { "" };
-                format!("{node}  {}  until {}{over}", session.grant, date(session.ends))
-            };
-            terminal::write_line(&line)?;
+            let is_over = session.is_over();
+            let over = if is_over { ", over" } else { "" };
+            let text = format!("{node}  {}  until {}{over}", session.grant, date(session.ends));
+            let item = json!({
+                "node": node.to_string(), "grant": session.grant, "ends": session.ends,
+                "over": is_over,
+            });
+            Format { json: self.json }.print_item(&text, &item)?;
         }
         Ok(Exit::Success)
     }
@@ -340,14 +337,10 @@ impl ListSessions {
         let list: serde_json::Value =
             serde_json::from_slice(&body).context("the node's list is invalid")?;
         for grant in list["grants"].as_array().into_iter().flatten() {
-            let line = if self.json {
-                terminal::Json(grant).to_string()
-            } else {
-                let name = terminal::printable(grant["grant"].as_str().unwrap_or_default());
-                let time = |key: &str| date(grant[key].as_u64().unwrap_or_default());
-                format!("{name}  from {} until {}", time("begun"), time("ends"))
-            };
-            terminal::write_line(&line)?;
+            let name = terminal::printable(grant["grant"].as_str().unwrap_or_default());
+            let time = |key: &str| date(grant[key].as_u64().unwrap_or_default());
+            let text = format!("{name}  from {} until {}", time("begun"), time("ends"));
+            Format { json: self.json }.print_item(&text, grant)?;
         }
         Ok(Exit::Success)
     }

@@ -82,7 +82,7 @@ impl Ls {
 
     fn show(&self, targets: Value) -> anyhow::Result<()> {
         if self.json {
-            return terminal::write_line(&format!("{:#}", terminal::Json(&targets)));
+            return terminal::write_json(&targets);
         }
         let listed: Vec<TargetRow> =
             serde_json::from_value(targets).context("the node's list is invalid")?;

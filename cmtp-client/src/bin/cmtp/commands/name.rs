@@ -127,8 +127,7 @@ impl NameArgs {
 fn show(remote: Remote<'_>, target: &Fqmn, json: bool) -> Outcome {
     remote.request_pages(target, Request::new(target.clone()), "names", |body| {
         if json {
-            terminal::write_line(&format!("{:#}", terminal::Json(&body)))?;
-            return Ok(());
+            return terminal::write_json(&body);
         }
         let names =
             body["names"].as_array().map_or_else(|| vec![&body], |names| names.iter().collect());

@@ -67,8 +67,7 @@ impl Services {
             Err(signal) => return Ok(Exit::stopped_by(signal)),
         };
         if self.json {
-            let all: Vec<_> = found.iter().map(Instance::to_json).collect();
-            terminal::write_line(&format!("{:#}", terminal::Json(&Value::from(all))))?;
+            terminal::write_json(&found.iter().map(Instance::to_json).collect())?;
         } else if found.is_empty() {
             eprintln!("no service responded; for slower services, increase --wait");
         } else {

@@ -179,15 +179,12 @@ impl Get {
         Remote::new(&self.key.caller, &self.key.url).request(&target, request, |response| {
             let body = response.body().unwrap_or_default();
             if self.json {
-                let value = match std::str::from_utf8(&body) {
-                    Ok(text) => json!({ "value": text }),
-                    Err(_no_text) => json!({ "base64": BASE64.encode(&body) }),
-                };
                 let mut shown = json!({ "target": target.target(), "version": response.number(FieldIndex::STATE_VERSION) });
-                if let (Some(shown), Some(value)) = (shown.as_object_mut(), value.as_object()) {
-                    shown.extend(value.clone());
+                match std::str::from_utf8(&body) {
+                    Ok(text) => shown["value"] = json!(text),
+                    Err(_no_text) => shown["base64"] = json!(BASE64.encode(&body)),
                 }
-                terminal::write_line(&format!("{:#}", terminal::Json(&shown)))?;
+                terminal::write_json(&shown)?;
                 return Ok(None);
             }
             let mut out = BodyOut::new();

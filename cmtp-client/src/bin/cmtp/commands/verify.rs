@@ -92,15 +92,14 @@ pub(crate) struct Verify {
         conflicts_with_all = ["files", "pin", "policy", "key_list", "ExpectedPeer", "ExpectedRequest"]
     )]
     page: Option<PathBuf>,
-    /// Print the result as JSON.
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: Format,
 }
 
 impl Verify {
     pub(crate) fn run(self, color: ColorChoice) -> Outcome {
         if let Some(path) = &self.page {
-            return page::write(path, Format { json: self.json });
+            return page::write(path, self.format);
         }
         check_known_nodes(self.pin.as_ref())?;
         let matcher = self.expected.read(self.peer.peer).map_err(Failure::usage)?;
@@ -109,7 +108,7 @@ impl Verify {
         }
         let mut exits = Vec::new();
         for file in &self.files {
-            if !self.json {
+            if !self.format.json {
                 terminal::write_line(&format!("{}:", terminal::printable(file)))?;
             }
             exits.push(self.verify_file(file, matcher.as_ref(), color).unwrap_or_else(|failure| {
@@ -143,7 +142,7 @@ impl Verify {
         }
         let report = evaluate(bytes, &expected);
         self.check_key_list(owner, report.valid().and_then(|exchange| exchange.node))?;
-        if self.json {
+        if self.format.json {
             let mut view = display::json(&report, self.pin);
             if let Some(exchange) = report.valid() {
                 if self.peer.peer.is_some() {
@@ -156,10 +155,10 @@ impl Verify {
             if self.files.len() > 1 {
                 view["file"] = json!(file);
             }
-            terminal::write_line(&format!("{:#}", terminal::Json(&view)))?;
+            terminal::write_json(&view)?;
         }
         let exchange = valid(&report, self.pin).map_err(|it| it.about(file.to_owned()))?;
-        if !self.json {
+        if !self.format.json {
             let style = terminal::style(&io::stdout(), color);
             terminal::write_line(&display::text(&report.verdict, exchange, style))?;
         }
@@ -189,15 +188,9 @@ impl Verify {
     /// it does not show how the exchange ended.
     fn verify_partial(&self, file: &str, bytes: Bytes, expected: &Expectations<'_>) -> Outcome {
         let verified = partial::verify(bytes, expected);
-        if self.json {
-            let mut view = match &verified {
-                Ok(Prefix { layers, node }) => {
-                    json!({ "verdict": "incomplete", "sealed_layers": layers, "node": node.map(|it| it.to_string()) })
-                }
-                Err(fault) => json!({ "verdict": "invalid", "fault": format!("{fault:#}") }),
-            };
-            view["file"] = json!(file);
-            terminal::write_line(&format!("{:#}", terminal::Json(&view)))?;
+        if let Err(fault) = &verified {
+            let view = json!({ "verdict": "invalid", "fault": format!("{fault:#}"), "file": file });
+            self.format.print_if_json(&view)?;
         }
         let Prefix { layers, node } = verified
             .map_err(|fault| Failure::invalid(fault.context(format!("{file}: invalid"))))?;
@@ -205,11 +198,12 @@ impl Verify {
             Some(node) => format!("are signed by {node}"),
             None => "are consistent, but not tied to a node; pass --pin and --key-list".to_owned(),
         };
-        if !self.json {
-            terminal::write_line(&format!(
-                "incomplete: the response has no end, and its first {layers} layers {signer}"
-            ))?;
-        }
+        let text =
+            format!("incomplete: the response has no end, and its first {layers} layers {signer}");
+        let node = node.map(|it| it.to_string());
+        let view =
+            json!({ "verdict": "incomplete", "sealed_layers": layers, "node": node, "file": file });
+        self.format.print(&text, &view)?;
         Ok(Exit::NotAuthentic)
     }
 }

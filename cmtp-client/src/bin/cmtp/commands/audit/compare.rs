@@ -87,11 +87,8 @@ impl Compare {
         let directions = compared.map_err(failure)?;
         let untrusted = nodes.into_iter().filter(|it| !self.pin.contains(it) && !is_known(it));
         let report = Report { directions, untrusted: untrusted.collect() };
-        if self.format.json {
-            self.format.print_if_json(&report.json())?;
-        } else {
-            terminal::write_out(report.text(terminal::style(&io::stdout(), color)).as_bytes())?;
-        }
+        let text = report.text(terminal::style(&io::stdout(), color));
+        self.format.print(text.trim_end(), &report.json())?;
         match report.directions.iter().find_map(|it| Some((it, it.differences.first()?))) {
             Some((Comparison { forwarder, server, .. }, first)) => {
                 Err(Failure::invalid(anyhow!("calls from {forwarder} to {server}: {first}")))

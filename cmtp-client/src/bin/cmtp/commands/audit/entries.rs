@@ -16,6 +16,7 @@ use crate::commands::audit::commits::{check_unpacked, explain_keys};
 use crate::commands::audit::progress::ticking;
 use crate::commands::proofs;
 use crate::exit::{Exit, Failure, Outcome};
+use crate::output::Format;
 use crate::terminal;
 
 /// Print the last entries of a journal.
@@ -181,11 +182,7 @@ impl Selection {
     }
 
     fn print(&self, row: &Row) -> anyhow::Result<()> {
-        terminal::write_line(&if self.json {
-            terminal::Json(&row.json()).to_string()
-        } else {
-            row.line()
-        })
+        Format { json: self.json }.print_item(&row.line(), &row.json())
     }
 }
 

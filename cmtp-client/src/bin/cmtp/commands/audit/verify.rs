@@ -31,6 +31,7 @@ use crate::commands::contract::with_stack;
 use crate::commands::verify;
 use crate::did_web;
 use crate::exit::{Exit, Failure, Outcome};
+use crate::output::Format;
 use crate::terminal::{self, say};
 
 /// Verify that a node's log and journal are intact and match its receipts.
@@ -120,9 +121,8 @@ pub(crate) struct Verify {
     report: Option<PathBuf>,
     #[command(flatten)]
     persona: PersonaArgs,
-    /// Print the result as JSON.
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: Format,
 }
 
 impl Verify {
@@ -202,11 +202,7 @@ impl Verify {
             let written = write_whole(path, note.as_bytes(), Existing::Replace);
             written.with_context(|| path.display().to_string())?;
         }
-        if self.json {
-            terminal::write_line(&format!("{:#}", terminal::Json(&result.json())))?;
-        } else {
-            terminal::write_out(result.text(terminal::style(&io::stdout(), color)).as_bytes())?;
-        }
+        self.format.print(&result.text(terminal::style(&io::stdout(), color)), &result.json())?;
         if let Some(first) = result.found.first() {
             let source = if self.is_url() { without_password(&self.source) } else { self.source };
             let failure = Failure::invalid(anyhow!("{source}: {first}"));
@@ -417,8 +413,7 @@ impl AuditReport {
         for line in self.summary.to_string().lines() {
             out.push_str(&format!("  {line}\n"));
         }
-        out.push_str("  completeness not checked\n");
-        out
+        out + "  completeness not checked"
     }
 
     /// [AUD-12] A report MUST be a signed note of these lines.

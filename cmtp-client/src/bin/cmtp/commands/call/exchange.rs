@@ -234,7 +234,7 @@ impl Call {
                 .with_context(|| path.display().to_string())?;
         }
         if self.json {
-            terminal::write_line(&format!("{:#}", terminal::Json(&cmtp_client::json(&receipted))))?;
+            terminal::write_json(&cmtp_client::json(&receipted))?;
         }
         Ok(())
     }

@@ -187,12 +187,7 @@ impl ContractArgs {
                 request = request.body(settings);
             }
             let contract: Value = read(&check_write(&target, channel.call(request).await)?)?;
-            let shown = if self.json {
-                format!("{:#}", terminal::Json(&contract))
-            } else {
-                shown(&contract)
-            };
-            terminal::write_line(&shown)?;
+            Format { json: self.json }.print(&shown(&contract), &contract)?;
             if contract["reads"].is_null() {
                 terminal::write_error(format_args!("warning: {UNDECLARED}"));
             }

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use crate::commands::id;
 use crate::exit::{Exit, Failure, Outcome};
+use crate::output::Format;
 use crate::{terminal, unlocked};
 
 /// Print a persona's DID.
@@ -45,12 +46,7 @@ impl Show {
         let keys = unlocked::persona_keys(home)?.ok_or_else(id::no_identity)?;
         let name = self.name.as_deref().filter(|name| !name.is_empty());
         let persona = keys.persona(name).map_err(Failure::usage)?;
-        match self.json {
-            true => {
-                terminal::write_line(&format!("{:#}", terminal::Json(&to_json(&keys, persona))))?
-            }
-            false => terminal::write_line(&persona.did().to_string())?,
-        }
+        Format { json: self.json }.print(&persona.did().to_string(), &to_json(&keys, persona))?;
         Ok(Exit::Success)
     }
 }
@@ -60,8 +56,7 @@ impl ListPersonas {
         let keys = unlocked::persona_keys(home)?.ok_or_else(id::no_identity)?;
         let personas = keys.personas();
         if self.json {
-            let all: Vec<_> = personas.iter().map(|it| to_json(&keys, it)).collect();
-            terminal::write_line(&format!("{:#}", terminal::Json(&json!(all))))?;
+            terminal::write_json(&personas.iter().map(|it| to_json(&keys, it)).collect())?;
             return Ok(Exit::Success);
         }
         let width = personas.iter().map(|it| it.name().as_str().len()).max().unwrap_or_default();
