@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::amounts::count;
 use crate::data::Data;
 use crate::output::{Output, print_json};
-use crate::terminal::{Stream, ignore_broken_pipe, print_line, write_out};
+use crate::terminal::{Stream, ignore_broken_pipe, write_out};
 
 /// Check, list and export the entries of a node's journal.
 ///
@@ -106,37 +106,31 @@ fn check(data: &Data, output: Output) -> anyhow::Result<()> {
         writes += u64::from(entry.is_executed_write())
     })?;
     let (report, index) = (&check.report, IndexReport::new(data)?);
-    if output.is_json() {
-        let faults: Vec<_> = check.faults.iter().map(ToString::to_string).collect();
-        print_json(&json!({
-            "entries": report.entries, "commits": report.commits, "messages": check.messages,
-            "writes": writes, "open": check.open, "erased": check.erased,
-            "pending": check.pending, "torn": report.torn, "faults": faults,
-            "index": index.json,
-        }))?;
-    } else {
-        print_line(format_args!(
-            "{} entries in {} commits; {} messages read back; {writes} executed writes; {} open",
-            report.entries, report.commits, check.messages, check.open
-        ))?;
-        print_line(&index.line)?;
-        if check.erased > 0 {
-            print_line(format_args!(
-                "{} erased, as recorded in the journal",
-                count(check.erased, "message was", "messages were")
-            ))?;
-        }
-        if check.pending > 0 {
-            print_line(format_args!(
-                "{} recorded as erased but still readable; the node destroys the keys at its next start",
-                count(check.pending, "message is", "messages are")
-            ))?;
-        }
-        if report.torn {
-            print_line("the end of the log is torn; no write in the torn part was acknowledged")?;
-        }
-        check.faults.iter().try_for_each(print_line)?;
+    let faults: Vec<_> = check.faults.iter().map(ToString::to_string).collect();
+    let json = json!({
+        "entries": report.entries, "commits": report.commits, "messages": check.messages,
+        "writes": writes, "open": check.open, "erased": check.erased,
+        "pending": check.pending, "torn": report.torn, "faults": faults,
+        "index": index.json,
+    });
+    let mut lines = vec![format!(
+        "{} entries in {} commits; {} messages read back; {writes} executed writes; {} open\n{}",
+        report.entries, report.commits, check.messages, check.open, index.line
+    )];
+    if check.erased > 0 {
+        let erased = count(check.erased, "message was", "messages were");
+        lines.push(format!("{erased} erased, as recorded in the journal"));
     }
+    if check.pending > 0 {
+        lines.push(format!(
+            "{} recorded as erased but still readable; the node destroys the keys at its next start",
+            count(check.pending, "message is", "messages are")
+        ));
+    }
+    if report.torn {
+        lines.push("the end of the log is torn; no write in the torn part was acknowledged".into());
+    }
+    output.print(&json, [lines, faults].concat().join("\n"))?;
     ensure!(
         check.faults.is_empty(),
         "{} invalid",

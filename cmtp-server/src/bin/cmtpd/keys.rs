@@ -13,9 +13,9 @@ use data_encoding::HEXLOWER;
 use serde_json::json;
 
 use crate::data::Data;
-use crate::output::{Output, print_json};
+use crate::output::Output;
 use crate::root::{Root, new_passphrase};
-use crate::terminal::{note, print_line};
+use crate::terminal::note;
 use crate::{owner, peer};
 
 /// List and rotate a node's keys, or take its root key offline.
@@ -170,43 +170,31 @@ fn list(keys: &NodeKeys, output: Output) -> anyhow::Result<()> {
     let name = |listed: &ListedKey| listed.key_use.name().unwrap_or("unknown");
     let (marks, online): (Vec<&ListedKey>, Vec<&ListedKey>) =
         list.keys.iter().partition(|listed| listed.key_use == KeyUse::MARK);
-    if output.is_json() {
-        let marks = marks.iter().map(|mark| {
-            json!({"size": mark.not_before, "root": HEXLOWER.encode(&mark.key.0), "time": mark.not_after})
-        });
-        let marks: Vec<_> = marks.collect();
-        let entries = online.iter().map(|listed| {
-            let not_after = (listed.not_after != KeyList::NO_END).then_some(listed.not_after);
-            json!({
-                "use": name(listed), "key": listed.key.multibase(), "not_before": listed.not_before,
-                "not_after": not_after, "state": state(listed),
-            })
-        });
-        let entries: Vec<_> = entries.collect();
-        let did = list.root.to_string();
-        return print_json(
-            &json!({"number": list.number, "did": did, "keys": entries, "marks": marks}),
-        );
-    }
-    print_line(format_args!("list {} of {}", list.number, list.root))?;
+    let mut lines = vec![format!("list {} of {}", list.number, list.root)];
+    let mut entries = Vec::new();
     for listed in online {
-        print_line(format_args!(
-            "{:<7} {:<7} {}  {} to {}",
-            name(listed),
-            state(listed),
-            listed.key.multibase(),
-            time(listed.not_before),
-            time(listed.not_after)
-        ))?;
+        let key = listed.key.multibase();
+        let period = format!("{} to {}", time(listed.not_before), time(listed.not_after));
+        lines.push(format!("{:<7} {:<7} {key}  {period}", name(listed), state(listed)));
+        let not_after = (listed.not_after != KeyList::NO_END).then_some(listed.not_after);
+        entries.push(json!({
+            "use": name(listed), "key": key, "not_before": listed.not_before,
+            "not_after": not_after, "state": state(listed),
+        }));
     }
+    let mut roots = Vec::new();
     for mark in marks {
-        print_line(format_args!(
+        lines.push(format!(
             "mark    {} entries of the log: what a layer key sealed that ended by {} needs a proof under them",
             mark.not_before,
             time(mark.not_after)
-        ))?;
+        ));
+        let root = HEXLOWER.encode(&mark.key.0);
+        roots.push(json!({"size": mark.not_before, "root": root, "time": mark.not_after}));
     }
-    Ok(())
+    let did = list.root.to_string();
+    let json = json!({"number": list.number, "did": did, "keys": entries, "marks": roots});
+    output.print(&json, lines.join("\n"))
 }
 
 pub(crate) fn time(micros: u64) -> String {

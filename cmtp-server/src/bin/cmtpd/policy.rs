@@ -315,40 +315,35 @@ impl Explain {
         let reading = reading.map(|(reading, _)| reading.to_string());
         let is_judged = is_judged(&self.target);
         let (action, resource) = (Action::of(&self.target), PolicyName::of(&self.target));
-        if self.output.is_json() {
-            let result = json!({
-                "allowed": decision.is_allowed,
-                "action": action.name(),
-                "resource": resource.as_str(),
-                "policies": decision.policies,
-                "denied_reading": reading,
-                "judged": is_judged,
-                "team_known": is_team_known,
-                "digest": policies.digest().to_string(),
-            });
-            print_json(&result)?;
-        } else {
-            let word = if decision.is_allowed { "allowed" } else { "denied" };
-            print_line(format_args!("{word}: {action} Fqmn::{:?}", resource.as_str()))?;
-            for id in &decision.policies {
-                print_line(format_args!("  by {id}"))?;
-            }
-            if !is_judged {
-                print_line("  policies do not apply: this target is open to all callers")?;
-            } else if decision.policies.is_empty() {
-                print_line("  no policy permits it, so it is denied by default")?;
-            }
-            if let Some(reading) = reading {
-                let condition =
-                    if is_api { "" } else { "if this is an API, the request is denied: " };
-                print_line(format_args!("  {condition}a server may read the path as {reading}"))?;
-            }
-            if decision.is_allowed && self.target.opcode() == Opcode::R {
-                print_line(
-                    "  the target that the name resolves to must also be allowed; explain it separately",
-                )?;
-            }
+        let result = json!({
+            "allowed": decision.is_allowed,
+            "action": action.name(),
+            "resource": resource.as_str(),
+            "policies": decision.policies,
+            "denied_reading": reading,
+            "judged": is_judged,
+            "team_known": is_team_known,
+            "digest": policies.digest().to_string(),
+        });
+        let word = if decision.is_allowed { "allowed" } else { "denied" };
+        let mut lines = vec![format!("{word}: {action} Fqmn::{:?}", resource.as_str())];
+        lines.extend(decision.policies.iter().map(|id| format!("by {id}")));
+        if !is_judged {
+            lines.push("policies do not apply: this target is open to all callers".into());
+        } else if decision.policies.is_empty() {
+            lines.push("no policy permits it, so it is denied by default".into());
         }
+        if let Some(reading) = reading {
+            let condition = if is_api { "" } else { "if this is an API, the request is denied: " };
+            lines.push(format!("{condition}a server may read the path as {reading}"));
+        }
+        if decision.is_allowed && self.target.opcode() == Opcode::R {
+            lines.push(
+                "the target that the name resolves to must also be allowed; explain it separately"
+                    .into(),
+            );
+        }
+        self.output.print(&result, lines.join("\n  "))?;
         Ok(if decision.is_allowed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 }
