@@ -26,6 +26,7 @@ mod pool;
 mod refusal;
 mod services;
 mod share;
+#[doc(hidden)]
 pub mod shared_door;
 mod storage;
 mod weak_map;
@@ -37,21 +38,15 @@ pub mod service {
     pub use crate::services::service::*;
 }
 
-pub use cmtp_codec::journal::Degree;
-
-pub use crate::cluster::backup::back_up;
-pub use crate::cluster::restore::{RestoreError, Restored, replaced_data, restore};
 pub use crate::config::{
     AuditSettings, Binding, Bus, Config, ConfigError, Destination, HttpRoute, HttpRouteError,
     IrmaId, IrmaSettings, IssuerAlgorithm, IssuerOptions, IssuerSettings, IssuerSettingsError,
-    JOURNAL, KeySource, LOG, LogSettings, MINED, PEERS, PeersError, RetentionSettings, RouteConfig,
-    SessionSettings, StateSettings, WitnessSettings, read_peers, remove_peer, write_peer,
+    KeySource, LogSettings, PeersError, RetentionSettings, RouteConfig, SessionSettings,
+    StateSettings, WitnessSettings,
 };
 pub use crate::limits::{LimitError, Limits};
 pub use crate::listeners::http::Http;
 pub use crate::listeners::quic::listener::{Bound, ListenError, Listener};
-pub use crate::node::backup::{BackedUp, BackupError};
-pub use crate::node::erase_closed::erase_closed;
 pub use crate::node::keys::rotate;
 pub use crate::node::lag::LagError;
 pub use crate::node::{Node, NodeError};
@@ -60,26 +55,37 @@ pub use crate::node_keys::{
 };
 pub use crate::pipeline::unauthenticated::refusals::{Reason, Refusals};
 pub use crate::services::Services;
-pub use crate::services::evidence::erase::{EraseError, Erased};
 pub use crate::services::iam::issuers::{
-    ExpectedLogin, IrmaCheck, IrmaServerError, IssuerCheck, IssuerError, IssuerOpenError,
-    IssuerRefusal, Issuers, KeySetError, KeyTrouble, ListedJwk,
+    IssuerError, IssuerOpenError, IssuerRefusal, Issuers, KeySetError,
 };
 pub use crate::services::iam::sessions::SessionFault;
 pub use crate::services::iam::token::{Grant, MintError, TokenError};
-pub use crate::services::operator::{ActiveSettings, NodeSession, NodeStatus, SessionPage};
-pub use crate::services::registrar::registered_form;
 pub use crate::services::service::Service;
-pub use crate::services::upstream::peer::logs::accept_peer_log;
-pub use crate::services::upstream::peer::{LinkStatus, PeerStatus};
-pub use crate::storage::index::{IndexCheck, check_index};
-pub use crate::storage::journal::{
-    JournalCheck, JournalEntry, JournalFault, JournalFaultKind, JournalOpenError, JournalReport,
-    check_journal, is_in_use,
-};
+pub use crate::storage::journal::{JournalOpenError, JournalReport};
 pub use crate::storage::ledger::RebuildError;
-pub use crate::storage::log::{LogError, marked_proof};
-pub use crate::witness::{
-    Refused as WitnessRefused, Witness, WitnessError, WitnessHttp, WitnessKey,
+pub use crate::storage::log::LogError;
+
+// Only `cmtpd` needs the rest.
+#[doc(hidden)]
+pub use crate::{
+    cluster::backup::back_up,
+    cluster::restore::{RestoreError, Restored, replaced_data, restore},
+    config::{JOURNAL, LOG, MINED, PEERS, read_peers, remove_peer, write_peer},
+    node::backup::{BackedUp, BackupError},
+    node::erase_closed::erase_closed,
+    services::evidence::erase::{EraseError, Erased},
+    services::iam::issuers::{
+        ExpectedLogin, IrmaCheck, IrmaServerError, IssuerCheck, KeyTrouble, ListedJwk,
+    },
+    services::operator::{ActiveSettings, NodeSession, NodeStatus, SessionPage},
+    services::registrar::registered_form,
+    services::upstream::peer::{LinkStatus, PeerStatus, logs::accept_peer_log},
+    storage::index::{IndexCheck, check_index},
+    storage::journal::{
+        JournalCheck, JournalEntry, JournalFault, JournalFaultKind, check_journal, is_in_use,
+    },
+    storage::log::marked_proof,
+    witness::{Refused as WitnessRefused, Witness, WitnessError, WitnessHttp, WitnessKey},
 };
-pub use cmtp_base::program::raise_descriptor_limit;
+#[doc(hidden)]
+pub use {cmtp_base::program::raise_descriptor_limit, cmtp_codec::journal::Degree};
