@@ -1150,6 +1150,14 @@ pub mod binding {
     pub const USER_HEADER: &str = "cmtp-user";
     /// Start of `detail` if an error status is the HTTP service's own.
     pub const HTTP_SERVICE_ERROR: &str = "the service answers ";
+    /// Part of `detail` if the node suggests another target.
+    pub const DETAIL_SUGGESTION: &str = "did you mean";
+    /// End of `detail` if a session does not cover a forwarded target.
+    pub const DETAIL_OLD_SESSION: &str = "log in again";
+    /// Part of `detail` if the caller lacks access to a second target that the request needs.
+    pub const DETAIL_SECOND_TARGET: &str = " also needs access to ";
+    /// Start of `about` in the list of targets if a name maps to another target.
+    pub const ABOUT_NAME: &str = "stands for ";
     /// Literal field of an origin: `state` if no other service may get the request.
     pub const EXPECTED_SERVICE: &str = "cmtp-expect";
     /// Literal private field of an assemble layer: F of its entry `changes`, in hexadecimal.

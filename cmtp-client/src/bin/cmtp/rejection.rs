@@ -163,7 +163,7 @@ impl Rejection {
         }
         // The node's own suggestion is better than a guess.
         let has_suggestion = [Status::NOT_FOUND, Status::FORBIDDEN].contains(&self.status)
-            && self.detail.as_deref().is_some_and(|it| it.contains("did you mean"));
+            && self.detail.as_deref().is_some_and(|it| it.contains(binding::DETAIL_SUGGESTION));
         if let Some(advice) = self.advice(caller, target).filter(|_| !has_suggestion) {
             let instead = if self.is_env_token_at_fault(caller) { UNSET } else { "" };
             say!("what to do: {advice}{instead}");
@@ -246,7 +246,7 @@ impl Rejection {
     fn is_old_session(&self) -> bool {
         self.is(Step::ADMIT, Status::FORBIDDEN)
             && !self.is_from_peer
-            && self.detail.as_deref().is_some_and(|it| it.ends_with("log in again"))
+            && self.detail.as_deref().is_some_and(|it| it.ends_with(binding::DETAIL_OLD_SESSION))
     }
 
     /// Returns the next step for an error in forwarding, unless the usual advice applies.
@@ -340,7 +340,7 @@ impl Rejection {
             return None;
         }
         // A group or a change feed needs a second target, which the node names.
-        if self.detail.as_deref().is_some_and(|it| it.contains(" also needs access to ")) {
+        if self.detail.as_deref().is_some_and(|it| it.contains(binding::DETAIL_SECOND_TARGET)) {
             return Some("ask the node's operator for access to that target too".to_owned());
         }
         let is_from_node =

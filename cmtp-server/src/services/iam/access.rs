@@ -3,7 +3,7 @@
 use cmtp_codec::Fqmn;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_policy::{Readings, User, for_every_caller};
-use cmtp_spec::Status;
+use cmtp_spec::{Status, binding};
 
 use crate::refusal::Refusal;
 use crate::services::iam::policies::{PolicyCaller, denied};
@@ -112,7 +112,8 @@ pub(crate) fn not_covered(token: &Token, target: &Fqmn) -> Refusal {
             format!("the scope that this node grants to yours does not cover {target}")
         }
         TokenKind::Session(_) if is_forwarded => {
-            format!("the token does not cover {target}; if the peer is new, log in again")
+            let advice = binding::DETAIL_OLD_SESSION;
+            format!("the token does not cover {target}; if the peer is new, {advice}")
         }
         _ => format!("the token does not cover {target}"),
     };

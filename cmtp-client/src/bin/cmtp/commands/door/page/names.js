@@ -48,6 +48,7 @@ function registered(own) {
 
 /** @param {Callable[]} targets */
 function configured(targets) {
+  // The prefix is `about-name` in cmtp-spec/registry/binding.toml.
   const given = targets.filter(it => it.target.startsWith("0xR:") && it.about.startsWith("stands for "));
   return given.length > 0 ? table(["Name", "Description"], given.map(it => [targetLink(it.target), it.about])) : quiet("None that you may call.");
 }
