@@ -92,7 +92,7 @@ impl ServiceResponse {
 
 /// [NAT-5] Returns the error for a service that has not responded by the deadline.
 pub(crate) fn deadline_exceeded() -> Refusal {
-    Refusal::new(Status::DEADLINE_EXCEEDED, "the service did not answer in time")
+    Refusal::new(Status::DEADLINE_EXCEEDED, "the service did not respond in time")
 }
 
 /// Marks `layer` as the last of a write that failed at or after dispatch and was not committed.

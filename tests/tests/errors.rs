@@ -135,10 +135,7 @@ fn missing_credentials() {
             "a name that is not there",
             vec!["call", &unknown, "--token", &wide],
             1,
-            vec![
-                "404 not-found: this node knows no name nowhere.mcom",
-                "check the target's spelling",
-            ],
+            vec!["404 not-found: name nowhere.mcom not found", "check the target's spelling"],
         ),
         (
             "arguments that the service does not take",

@@ -67,7 +67,7 @@ fn status_is_operator_only_and_bypasses_the_journal() {
         let asked = home.cmtp(["call", &node.url(target), "--pin", &node.did, "--token", &token]);
         assert_eq!(asked.exited(1).out(), "");
         let error = asked.err();
-        assert!(error.contains("403") && error.contains("only the operator"), "{error}");
+        assert!(error.contains("403") && error.contains("only the node's operator"), "{error}");
     }
 }
 

@@ -218,12 +218,12 @@ async fn listing_shows_only_targets_the_caller_may_call() {
     let (all, about) = listed().await;
     // The name resolves to a target that is not permitted.
     assert_eq!(all, ["read 0xS:echo", "read 0xS:0x002:**", "write 0xSW:0x003:color"]);
-    assert_eq!(about, "gives back the body, or the arguments");
+    assert_eq!(about, "returns the body, or the arguments");
     scene.write("b.cedar", "permit (principal, action, resource in Fqmn::\"0xS:0x001\");");
     scene.call_until("0xS:0x001:color", Status::NOT_FOUND).await;
     let (all, about) = listed().await;
     assert_eq!(all[0], "read 0xR:name");
-    assert_eq!(about, "stands for 0xS:0x001:color; keeps a value under each key");
+    assert_eq!(about, "stands for 0xS:0x001:color; key-value store");
     assert!(all.contains(&"write 0xSW:0x001:**".to_owned()), "{all:?}");
     // Each listed target responds when called in the form that the list gives.
     for one in all.iter().filter(|it| !it.contains('*')) {

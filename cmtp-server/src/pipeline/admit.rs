@@ -186,7 +186,7 @@ impl Admission {
     /// Acquires an in-flight slot for an admitted request, or rejects the request.
     pub(crate) fn acquire_slot(&mut self, traffic: &Traffic, share: &mut RequestBudget<'_>) {
         if self.outcome.is_ok() && !traffic.serves() {
-            let detail = "this node is about to start its services";
+            let detail = "this node is still starting its services";
             self.reject(Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER));
         }
         if self.outcome.is_ok()
@@ -394,7 +394,7 @@ fn with_clock_skew(mut refusal: Refusal, origin: &Layer, now: u64) -> Refusal {
         && let (Some(request_time), Some(node_time)) = (on_calendar(origin.time), on_calendar(now))
     {
         refusal.detail += &format!(
-            "; by your clock the request is of {request_time:.0}, and this node's clock says {node_time:.0}"
+            "; the request's time is {request_time:.0}, and this node's clock says {node_time:.0}"
         );
     }
     refusal
@@ -449,7 +449,7 @@ fn until_not_after(origin: &Layer, now: u64) -> Result<u64, Refusal> {
 pub(crate) fn check_fields(origin: &Layer) -> Result<(), Refusal> {
     // [FLD-8] A node MUST reject an origin with a CMTP field that is not valid there.
     origin.misplaced().map_or(Ok(()), |field| {
-        let detail = format!("the field {} is not for a caller to set", field.name);
+        let detail = format!("a caller cannot set the field {}", field.name);
         Err(Refusal::new(Status::BAD_REQUEST, detail))
     })
 }
@@ -470,14 +470,15 @@ fn reject_token(unauthenticated: &Unauthenticated, reason: Reason) -> Refusal {
         Reason::NoToken => Refusal::new(Status::IDENTITY_REQUIRED, NO_SESSION),
         // [QUI-11] 401 and `resend-token`.
         Reason::UnknownDigest => {
-            Refusal::new(Status::TOKEN_INVALID, "this connection has not shown that token")
+            Refusal::new(Status::TOKEN_INVALID, "that token was not sent on this connection")
                 .with_remedy(remedies::RESEND_TOKEN)
         }
         _ => Refusal::new(Status::TOKEN_INVALID, "the token is not accepted; get a new one"),
     }
 }
 
-const NO_SESSION: &str = "no session: open one (cmtp login URL), with an identity of yours (cmtp id new makes the first)";
+const NO_SESSION: &str =
+    "no session: log in (cmtp login URL); if you have no identity, create one first (cmtp id new)";
 /// Seconds to wait before retrying a request to a node that is starting.
 const RETRY_AFTER: u64 = 1;
 const MICROSECONDS: u64 = 1_000_000;

@@ -69,7 +69,8 @@ impl Targets<'_> {
         let Some((target, purpose)) = &self.needs.implied else { return Ok(()) };
         self.admitted.access().check(target).map_err(|refusal| Refusal {
             detail: format!(
-                "{purpose} also needs access to {}: {}",
+                "{purpose}{}{}: {}",
+                binding::DETAIL_SECOND_TARGET,
                 target.target(),
                 refusal.detail
             ),

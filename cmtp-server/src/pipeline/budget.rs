@@ -142,10 +142,8 @@ impl MemoryPermit<'_> {
 
 fn no_slot(exhausted: Exhausted, which: &str) -> Refusal {
     let detail = match exhausted {
-        Exhausted::Node => format!("this node has as many requests {which} as it takes"),
-        Exhausted::Address => format!(
-            "your address has its share of the requests {which} that this node takes; the rest is for others"
-        ),
+        Exhausted::Node => format!("this node has reached its limit of requests {which}"),
+        Exhausted::Address => format!("your address has reached its limit of requests {which}"),
     };
     Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER)
 }
@@ -179,7 +177,7 @@ mod tests {
         let taken = held.iter_mut().filter_map(|share| share.acquire_slot().ok()).count();
         assert_eq!(taken, 4);
         let rejected = held[7].acquire_slot().map_err(|refusal| refusal.detail);
-        assert!(rejected.is_err_and(|detail| detail.starts_with("your address has its share")));
+        assert!(rejected.is_err_and(|detail| detail.starts_with("your address has reached")));
         let mut others: Vec<_> = (0..3).map(|_| budget.share(&bob)).collect();
         assert_eq!(others.iter_mut().filter_map(|share| share.acquire_slot().ok()).count(), 2);
         // A second connection shares the address's limit. A waiting request frees its slot.
@@ -195,7 +193,7 @@ mod tests {
         let (mut first, mut second) = (budget.share(&alice), budget.share(&bob));
         assert!(first.acquire_slot().is_ok());
         let rejected = second.acquire_slot().map_err(|refusal| refusal.detail);
-        assert!(rejected.is_err_and(|detail| detail.starts_with("this node has as many")));
+        assert!(rejected.is_err_and(|detail| detail.starts_with("this node has reached")));
         drop(first);
         assert!(second.acquire_slot().is_ok());
     }

@@ -162,7 +162,7 @@ impl IdClaims<'_> {
                 Claim::Recorded(pieces) => return self.recorded(pieces),
                 Claim::Erased => return IdClaim::Erased,
                 Claim::Other => {
-                    let detail = "this message id belongs to another request of yours";
+                    let detail = "you already used this message id for another request";
                     return IdClaim::Rejected(Refusal::new(Status::ID_REUSED, detail));
                 }
                 // [IDM-2] If it is running, the node waits or responds with 409.
@@ -204,10 +204,11 @@ fn still_running() -> Refusal {
 }
 
 pub(crate) fn erased() -> Refusal {
-    Refusal::new(Status::ERASED, "the recorded answer was erased")
+    Refusal::new(Status::ERASED, "the recorded response was erased")
 }
 
-const FULL: &str = "you, your network or all callers have as many writes under way as this node takes at a time (writes-max under [limits])";
+const FULL: &str =
+    "too many writes in flight from you, your network or all callers (writes-max under [limits])";
 /// Seconds. Writes leave the table as soon as their services reply.
 const FULL_RETRY_AFTER: u64 = 1;
 /// Maximum time that a duplicate write waits for the first, so that most callers need not retry.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Fqmn, Pattern};
-use cmtp_spec::{FieldIndex, Status, Step, limits};
+use cmtp_spec::{FieldIndex, Status, Step, binding, limits};
 use serde::Serialize;
 use serde_json::json;
 
@@ -199,7 +199,8 @@ impl Candidate<'_> {
 
     fn describe(&self, route: &Route) -> Callable {
         let does = self.example().and_then(|it| it.opcode().action()).unwrap_or_default();
-        let resolves_to = self.resolves_to.map(|it| format!("stands for {}", it.target()));
+        let resolves_to =
+            self.resolves_to.map(|it| format!("{}{}", binding::ABOUT_NAME, it.target()));
         let about = Some(route.about()).filter(|it| !it.is_empty()).map(str::to_owned);
         let about: Vec<_> = resolves_to.into_iter().chain(about).collect();
         Callable { target: self.spelled(), does, about: about.join("; ") }
@@ -237,7 +238,7 @@ pub(crate) fn with_suggestion(
     let near: Vec<_> = near.map(|it| it.pattern.clone()).collect();
     all.retain(|it| near.iter().any(|near| it.pattern.includes(near)));
     if let Some(nearest) = nearest(&describe(&permitted(live, iam, token, all)), target) {
-        refusal.detail += &format!("; did you mean {nearest}?");
+        refusal.detail += &format!("; {} {nearest}?", binding::DETAIL_SUGGESTION);
     }
     refusal
 }

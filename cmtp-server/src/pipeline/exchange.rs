@@ -249,15 +249,12 @@ pub(crate) fn unrecorded(error: JournalError) -> Refusal {
     let (status, detail) = match error {
         JournalError::GivenUp => (
             Status::UNAVAILABLE,
-            "writes that were to be journalled together were given up; nothing was done",
+            "a write in the same commit was abandoned; the request was not executed",
         ),
-        JournalError::NoDescriptor => (
-            Status::UNAVAILABLE,
-            "the node's journal can open no file, and without it nothing is done",
-        ),
-        _ => {
-            (Status::STORAGE_FULL, "the node's journal has no room, and without it nothing is done")
+        JournalError::NoDescriptor => {
+            (Status::UNAVAILABLE, "the journal cannot open a file; the request was not executed")
         }
+        _ => (Status::STORAGE_FULL, "the journal is full; the request was not executed"),
     };
     Refusal::new(status, detail).after(RETRY_AFTER)
 }

@@ -125,7 +125,7 @@ async fn destination(
     }
     let body_max = link.settings().body_max;
     if origin.data().is_some_and(|body| body.len() as u64 > body_max) {
-        let detail = format!("the peer {name} takes bodies of up to {body_max} bytes");
+        let detail = format!("the peer {name} accepts bodies of up to {body_max} bytes");
         return Err(Refusal::new(Status::BODY_TOO_LARGE, detail));
     }
     // The caller's rights may have ended during the wait.
@@ -171,7 +171,7 @@ fn vouched_field(subject: &Subject) -> Result<Option<Field>, Refusal> {
     }
     let field =
         serde_json::to_vec(subject).ok().and_then(|it| Field::new(binding::VOUCHED, it).ok());
-    let detail = "the groups and attributes to vouch for are too long";
+    let detail = "the groups and attributes to attest are too long";
     field.map(Some).ok_or_else(|| Refusal::new(Status::FIELDS_TOO_LARGE, detail))
 }
 

@@ -81,7 +81,7 @@ impl Exchange<'_, '_> {
     /// Moves a request whose reply is a stream to the waiting pool.
     fn start_stream(&mut self, job: &Job<'_>, is_write: bool) -> Result<(), Refusal> {
         if is_write && !job.handling.streams_writes {
-            let detail = "the service's answer to a write can't be a stream";
+            let detail = "the service's response to a write cannot be a stream";
             return Err(Refusal::new(Status::BAD_SERVICE_ANSWER, detail));
         }
         let waiting = self.response.outlet.start_waiting(self.share);
@@ -181,6 +181,6 @@ impl Exchange<'_, '_> {
 
 /// [NAT-5] Returns the error that replaces an unusable reply.
 fn unusable(kind: DecodeErrorKind) -> Refusal {
-    let detail = format!("the service's answer can't be a layer: {kind}");
+    let detail = format!("the service's response cannot be encoded as a layer: {kind}");
     Refusal::new(Status::BAD_SERVICE_ANSWER, detail)
 }

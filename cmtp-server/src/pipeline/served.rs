@@ -64,7 +64,7 @@ async fn serve_peer(
     let (mut claim, mut rejection, mut is_erased) = (None, None, false);
     // [MSH-10] Only the node that the caller addressed may forward the request.
     if request.origin.key(FieldIndex::AUDIENCE) != exchange.credentials.peer {
-        let detail = "the caller addressed this request to another node than yours";
+        let detail = "the caller addressed this request to a node other than yours";
         rejection = Some(Refusal::new(Status::WRONG_AUDIENCE, detail));
     } else if request.target.is_write() {
         // Dropped records may be restored during the lookup, so this is checked on both sides.

@@ -314,16 +314,15 @@ fn append_segment(response: &mut ResponseBuilder<'_>, body: Bytes) -> Result<(),
 }
 
 /// [STA-3] The message does not reveal why the token is invalid.
-const NO_TOKEN: &str = "this connection has shown no token of yours that still holds";
-pub(super) const STOPPING: &str = "the node stops";
-const DENIED: &str = "policies of this node do not permit it any more";
-pub(super) const TOO_LONG: &str = "it has as many segments as a stream may have";
-pub(super) const OVER_QUOTA: &str =
-    "callers from your network added as much to this node's journal as they may for now";
+const NO_TOKEN: &str = "you have no valid token on this connection any more";
+pub(super) const STOPPING: &str = "the node is stopping";
+const DENIED: &str = "this node's policies no longer permit the stream";
+pub(super) const TOO_LONG: &str = "the stream has reached its limit of segments";
+pub(super) const OVER_QUOTA: &str = "your network has reached its journal quota on this node";
 pub(super) const STOPPED: &str = "the caller stopped the stream";
 pub(super) const WRITE_TOO_LONG: &str =
     "the response to a write may be streamed for at most 50 minutes";
-pub(super) const GONE: &str = "the caller went away";
+pub(super) const GONE: &str = "the caller disconnected";
 /// Time between two seals of a stream. Users notice no delay, and it costs at most 20 syncs a
 /// second.
 const GATHER_INTERVAL: Duration = Duration::from_millis(50);

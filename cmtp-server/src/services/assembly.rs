@@ -69,7 +69,7 @@ impl Invocation {
             Request::read(call.target, call.args(), call.origin.data()).map_err(refusal)?;
         // [CON-1] Code MUST be managed only under a pattern that names `code`.
         if request.manages_code() && !caller_rights.may_manage(call.target) {
-            let detail = "who may call may not deploy: that takes the scope --write '0xA:code:**'";
+            let detail = "deploying requires the scope --write '0xA:code:**'";
             return Err(Refusal::new(Status::FORBIDDEN, detail));
         }
         let message_id = call.origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default();
@@ -162,7 +162,7 @@ impl Planner for Arc<Assembly> {
         };
         plan.handling.step = Some(Step::ASSEMBLE);
         plan.handling.if_late =
-            Some("the contract is being compiled, or has too many calls before this one");
+            Some("the contract is being compiled, or has too many queued calls");
         Ok(plan)
     }
 
@@ -171,7 +171,7 @@ impl Planner for Arc<Assembly> {
     }
 
     fn about(&self) -> &str {
-        "runs contracts; 0xA:code:list names them"
+        "runs contracts; 0xA:code:list lists them"
     }
 }
 
@@ -199,7 +199,8 @@ impl Work for Execution<'_> {
 }
 
 fn conflict() -> Refusal {
-    Refusal::new(Status::RUNNING, "what the contract reads changed each time that it ran").after(1)
+    Refusal::new(Status::RUNNING, "the contract's inputs changed during every attempt to run it")
+        .after(1)
 }
 
 /// Maximum number of runs per call: one attempt and three retries.

@@ -12,7 +12,7 @@ pub(crate) fn text<'a>(origin: &'a Layer, name: &str) -> Result<Option<&'a str>,
         return Ok(None);
     };
     let Field { value, .. } = field;
-    let detail = || format!("the field {name} is no text");
+    let detail = || format!("the field {name} is not text");
     std::str::from_utf8(value)
         .map(Some)
         .map_err(|_binary| Refusal::new(Status::BAD_REQUEST, detail()))
@@ -20,7 +20,7 @@ pub(crate) fn text<'a>(origin: &'a Layer, name: &str) -> Result<Option<&'a str>,
 
 /// Returns the value of a field as a number.
 pub(crate) fn number(origin: &Layer, name: &str) -> Result<Option<u64>, Refusal> {
-    let bad = |_| Refusal::new(Status::BAD_REQUEST, format!("the field {name} is no number"));
+    let bad = |_| Refusal::new(Status::BAD_REQUEST, format!("the field {name} is not a number"));
     text(origin, name)?.map(|text| text.parse().map_err(bad)).transpose()
 }
 

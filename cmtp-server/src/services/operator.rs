@@ -106,14 +106,13 @@ impl OperatorService {
     fn respond(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
         // [NKY-15] Only the node's root key and its own persona may call. Others get 403.
         if !self.keys.is_operator(&call.caller) {
-            let detail =
-                "only the operator of this node may ask that: cmtpd status, cmtpd sessions";
+            let detail = "only the node's operator may read this: cmtpd status, cmtpd sessions";
             return Err(Refusal::new(Status::FORBIDDEN, detail));
         }
         match call.target.target() {
             binding::NODE_STATUS => {
                 let status = self.status.get().and_then(|source| source());
-                let starting = || Refusal::new(Status::UNAVAILABLE, "the node is about to start");
+                let starting = || Refusal::new(Status::UNAVAILABLE, "the node is still starting");
                 json(&status.ok_or_else(starting)?)
             }
             _ => json(&self.sessions(call)?),
@@ -127,7 +126,7 @@ impl OperatorService {
             (0, _) => None,
             (2, Some(after)) => Some(after),
             _ => {
-                let detail = "expected no argument, or what `next` of an answer has";
+                let detail = "expected no argument, or the `next` value of a response";
                 return Err(Refusal::new(Status::BAD_REQUEST, detail));
             }
         };

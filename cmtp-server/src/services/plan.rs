@@ -190,7 +190,7 @@ impl<'a> Plan<'a> {
     /// Returns the plan for a write that the sequencer decides.
     pub(crate) fn sequenced(command: Result<Box<dyn Command>, Refusal>) -> Self {
         let keys = command.as_ref().map(|it| it.targets().to_vec()).unwrap_or_default();
-        let if_late = Some("the node has too many writes before this one");
+        let if_late = Some("the node has too many queued writes");
         Self {
             needs: Needs { keys, ..Needs::default() },
             handling: Handling { if_late, ..Handling::default() },

@@ -82,7 +82,7 @@ impl Planner for Registrar {
     }
 
     fn about(&self) -> &str {
-        "names that callers registered"
+        "registered names"
     }
 }
 
@@ -98,11 +98,12 @@ impl Reader for Registrar {
         match (elements.next(), elements.next(), elements.next()) {
             (Some("list"), None, _) => self.list(call),
             (Some("whois"), Some(name), None) => {
-                let missing =
-                    || Refusal::new(Status::NOT_FOUND, format!("nobody has the name {name}"));
+                let missing = || {
+                    Refusal::new(Status::NOT_FOUND, format!("the name {name} is not registered"))
+                };
                 Ok(self.find(name)?.ok_or_else(missing)?.reply(Status::OK))
             }
-            _ => Err(Refusal::new(Status::NOT_FOUND, format!("the Registrar has no {target}"))),
+            _ => Err(Refusal::new(Status::NOT_FOUND, format!("unknown Registrar target {target}"))),
         }
     }
 }

@@ -360,7 +360,7 @@ impl Route {
             _ if self.is_unopened => return Err(Unopened::refusal()),
             _ if !is_forwarded => return Ok(()),
             Role::Layered => {
-                (Status::NOT_IMPLEMENTED, "a layered NATS service cannot take forwarded requests")
+                (Status::NOT_IMPLEMENTED, "a layered NATS service cannot accept forwarded requests")
             }
             // Their data is also reached through batches, lists and feeds on other routes, so only
             // the caller's rights can protect it.
@@ -368,7 +368,7 @@ impl Route {
             _ if self.accepts_peers => return Ok(()),
             _ => (
                 Status::FORBIDDEN,
-                "this route takes no forwarded requests; its operator can set peers = true",
+                "this route accepts no forwarded requests; its operator can set peers = true",
             ),
         };
         Err(Refusal::new(status, detail))

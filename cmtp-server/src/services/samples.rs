@@ -39,7 +39,7 @@ impl Service for Echo {
     }
 
     fn about(&self) -> &str {
-        "gives back the body, or the arguments"
+        "returns the body, or the arguments"
     }
 }
 

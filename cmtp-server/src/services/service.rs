@@ -151,12 +151,12 @@ impl Reply {
         }
         let status = self.status;
         let detail = if status < Status::OK || status >= Status::BAD_REQUEST {
-            format!("the service answers with status {}, which is no answer", status.0)
+            format!("the service responded with the invalid status {}", status.0)
         } else {
             let Some(field) = self.fields.iter().find(|field| !is_for_service(field)) else {
                 return Ok(self);
             };
-            format!("the service sets the field {}, which is the node's", field.name)
+            format!("the service set the field {}, which is reserved for the node", field.name)
         };
         Err(Refusal::new(Status::BAD_SERVICE_ANSWER, detail))
     }

@@ -111,7 +111,7 @@ impl State {
             KeyState::Value(version) => Ok(version),
             KeyState::Erased(_) => Err(erased(target.target())),
             KeyState::Absent | KeyState::Removed(_) => {
-                let detail = format!("nothing is kept at {}", target.target());
+                let detail = format!("key {} not found", target.target());
                 Err(Refusal::new(Status::NOT_FOUND, detail))
             }
         }
@@ -124,7 +124,7 @@ impl State {
         found
             .filter(|it| it.version == version && self.rows.is_live(&view, it, clock::now()))
             .ok_or_else(|| {
-                let detail = format!("no version {version} of {} is kept", target.target());
+                let detail = format!("version {version} of {} not found", target.target());
                 Refusal::new(Status::NOT_FOUND, detail)
             })
     }
@@ -146,7 +146,7 @@ impl Planner for State {
     }
 
     fn about(&self) -> &str {
-        "keeps a value under each key"
+        "key-value store"
     }
 }
 
@@ -172,7 +172,7 @@ pub(crate) fn is_below(target: &Fqmn, origin: &Layer) -> bool {
 
 /// [ERA-6] A read of an erased value MUST be rejected with 410.
 fn erased(target: &str) -> Refusal {
-    Refusal::new(Status::ERASED, format!("what was kept at {target} was erased"))
+    Refusal::new(Status::ERASED, format!("the value of {target} was erased"))
 }
 
 /// Origin field that selects the version to read.

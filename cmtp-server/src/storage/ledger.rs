@@ -272,7 +272,7 @@ impl Ledger {
         let key = self.journal.signing().layer_key().public();
         let time = core.time.max(clock::now());
         let layer = |step| Ok::<_, RebuildError>(Layer::new(step, key, time, entropy::salt()?));
-        let detail = "the node was interrupted before it knew what came of this request";
+        let detail = "the node was interrupted before it knew the outcome of this request";
         let is_stream = piece.entry.entry_type == EntryType::SEGMENT;
         let is_write = piece.entry.opcode.name().is_some_and(|name| name.ends_with('W'));
         let is_forwarded = ForwardedTarget::is_opcode(piece.entry.opcode);

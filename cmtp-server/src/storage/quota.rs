@@ -171,7 +171,8 @@ const DAY: u64 = 24 * 60 * 60 * SECOND;
 const NO_SPACE_RETRY: u64 = 60;
 /// Duration for which a rejection is reported to the operator.
 const WARNING_DURATION: Duration = Duration::from_secs(60);
-const QUOTA_EXCEEDED: &str = "this network added as much to the node's journal as it may in a day (address-journal-max under [limits])";
+const QUOTA_EXCEEDED: &str =
+    "this network has reached its daily journal quota (address-journal-max under [limits])";
 const NO_SPACE: &str =
     "this network added more to the node's journal today than the journal's disk has left";
 

@@ -74,7 +74,7 @@ async fn a_stream_that_ends_early_still_has_a_proof() {
         let broken = open(line);
         drop(broken.upstream);
         broken.client.assert_broken();
-        expected.push((broken.id, Status::BAD_SERVICE_ANSWER, "ended before its end"));
+        expected.push((broken.id, Status::BAD_SERVICE_ANSWER, "response was truncated"));
     }
     // STOP ends only the stream that it names.
     let remaining = remaining.map(|(mut stream, status)| {

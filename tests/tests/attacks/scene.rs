@@ -300,18 +300,18 @@ fn sentence_for(status: Status, reason: &str) -> Option<(&'static str, &'static 
         (_, "session-origin") => return None,
         (_, "no-token") => (None, NO_SESSION),
         (_, "unknown-digest") => {
-            (Some(remedies::RESEND_TOKEN), "this connection has not shown that token")
+            (Some(remedies::RESEND_TOKEN), "that token was not sent on this connection")
         }
-        (_, "session-auth") => (None, "a handshake shows no token"),
-        (_, "session-version") => (None, "no version of the handshake that both have"),
+        (_, "session-auth") => (None, "a handshake must not include a token"),
+        (_, "session-version") => (None, "no common handshake version"),
         (_, "session-closed") => {
-            (None, "this node opens no sessions; its operator grants tokens by hand")
+            (None, "sessions are disabled on this node; ask its operator for a token")
         }
         (Status::TOKEN_INVALID, _) if is_session => {
             (Some(remedies::CREATE_IDENTITY), "no session; restart the handshake")
         }
         (Status::TOKEN_INVALID, _) => (None, "the token is not accepted; get a new one"),
-        (Status::BAD_REQUEST, _) => (None, "the handshake's message is at fault"),
+        (Status::BAD_REQUEST, _) => (None, "invalid handshake message"),
         (Status::TOO_MANY_REQUESTS, _) => (None, "too many handshakes from this address"),
         _ => (None, ""),
     };
@@ -319,7 +319,8 @@ fn sentence_for(status: Status, reason: &str) -> Option<(&'static str, &'static 
     Some((remedy, detail))
 }
 
-const NO_SESSION: &str = "no session: open one (cmtp login URL), with an identity of yours (cmtp id new makes the first)";
+const NO_SESSION: &str =
+    "no session: log in (cmtp login URL); if you have no identity, create one first (cmtp id new)";
 /// Reasons for failed connections, which no attack here targets.
 const OF_CONNECTIONS: [&str; 4] = ["alpn", "handshake", "address-not-validated", "no-place"];
 /// Prefix of the handshake's field names.

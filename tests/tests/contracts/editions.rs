@@ -42,7 +42,7 @@ fn old_calls_replay_and_old_contracts_work_until_their_upgrade() {
     let narrow =
         node.grant(owner.trim(), &["--write", "0xA:probe:_", "--write", "0xA:probe:other"]);
     let denied = cmtp(&format!("contract call ~probe {several} --token {narrow}"));
-    has(&denied, "has to be allowed 0xAW:probe:do");
+    has(&denied, "also needs permission for 0xAW:probe:do");
     let upgrade = "contract upgrade ~probe probe.wasm --version 2.0.0";
     has(&cmtp(upgrade), "probe has not declared its reads yet");
     let upgraded = cmtp(&format!("{upgrade} --no-reads"));

@@ -158,11 +158,17 @@ async fn a_contract_has_no_more_access_than_its_caller() {
         has(&eve.does("0xAW:eve:do", json!([step])).await, "403 ");
         // A declaration grants the caller nothing. Raw storage access depends only on the owners.
         if step[0] != "chain" {
-            has(&eve.does("0xAW:b:do", json!([step])).await, "403 the caller has to be allowed");
+            has(
+                &eve.does("0xAW:b:do", json!([step])).await,
+                "403 the caller also needs permission for",
+            );
         }
     }
     for target in [&*format!("0xA:{address}"), "0xA:~1:a", "0xA:a"] {
-        assert_eq!(eve.says(target, &get).await, "403 the caller has to be allowed 0xA:a:do, too");
+        assert_eq!(
+            eve.says(target, &get).await,
+            "403 the caller also needs permission for 0xA:a:do"
+        );
     }
     let copied = eve.send("0xAW:eve:do", steps(json!([["copy", "0x001:open"]]))).await;
     has(&executed_again(&node, &copied), "0: ");

@@ -25,7 +25,7 @@ async fn only_its_owner_changes_a_contract_and_only_by_its_rule() {
     );
     let next = to("2.0.0", json!(["put", "m", "1"]));
     for (who, target, message, expected) in [
-        (&staff, "0xAW:code:deploy", &none, "403 who may call may not deploy"),
+        (&staff, "0xAW:code:deploy", &none, "403 deploying requires the scope"),
         (&staff, "0xAW:code:instantiate:mine", &next, "403 "),
         (&staff, "0xA:code:list", &none, r#"["own"]"#),
         (&bob, "0xAW:code:instantiate:own", &next, "412 there is a contract own"),

@@ -34,18 +34,18 @@ async fn no_spelling_of_a_call_gets_past_a_policy_on_its_method() {
         (
             "0xAW:greeter",
             r#"{"\u0067reet":["Ada"]}"#,
-            "403 the caller has to be allowed 0xAW:greeter:greet",
+            "403 the caller also needs permission for 0xAW:greeter:greet",
         ),
         ("0xAW:greeter", r#"["greet",["Ada"]]"#, r#"400 "greet" is missing"#),
         (
             r#"0xSW:greeter:greet:["Ada"]"#,
             "",
-            "403 the caller has to be allowed 0xAW:greeter:greet",
+            "403 the caller also needs permission for 0xAW:greeter:greet",
         ),
         (
             r#"0xS:greeter:hello_world:["Ada"]"#,
             "",
-            "403 the caller has to be allowed 0xA:greeter:hello_world",
+            "403 the caller also needs permission for 0xA:greeter:hello_world",
         ),
     ] {
         has(&ada.says(target, message).await, expected);

@@ -172,7 +172,7 @@ fn a_node_without_file_descriptors_does_not_blame_the_disk() {
     assert!(ask().starts_with("HTTP/1.1 200"));
     limit("3");
     let refused = fill(&home, &node).err();
-    assert!(refused.contains("503") && refused.contains("can open no file"), "{refused}");
+    assert!(refused.contains("503") && refused.contains("cannot open a file"), "{refused}");
     let answer = ask();
     assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("too many open"), "{answer}");
     limit(words[4]);

@@ -92,7 +92,7 @@ async fn a_proof_request_for_an_unknown_entry_is_rejected_at_once() {
         // [LOG-8] The node does not wait for unknown entries. A caller over their share of slots is
         // told to retry.
         let is_refused = match answer.status() {
-            Status::NOT_FOUND => detail(&answer).ends_with("none with that index"),
+            Status::NOT_FOUND => detail(&answer).starts_with("no entry has that index"),
             status => status == Status::UNAVAILABLE,
         };
         assert!(is_refused, "{}", detail(&answer));
@@ -114,7 +114,11 @@ async fn an_address_leaves_request_slots_for_others() {
     let refused = scene.echo(&scene.greedy().await, 1).await;
     assert_eq!(refused.status(), Status::UNAVAILABLE);
     assert_eq!(refused.last().number(FieldIndex::RETRY_AFTER), Some(1));
-    assert!(detail(&refused).starts_with("your address has its share"), "{}", detail(&refused));
+    assert!(
+        detail(&refused).starts_with("your address has reached its limit"),
+        "{}",
+        detail(&refused)
+    );
     let other = scene.from(fresh_address()).await;
     assert_eq!(scene.echo(&other, 1).await.status(), Status::OK);
 }
@@ -174,7 +178,9 @@ async fn waiting_requests_use_no_in_flight_slot() {
     let ticks = wire.origin(&scene.key, "0xS:time:ticks");
     let refused = scene.ask(&wire, &ticks).await;
     assert_eq!(refused.status(), Status::UNAVAILABLE);
-    assert!(detail(&refused).starts_with("your address has its share of the requests that wait"));
+    assert!(
+        detail(&refused).starts_with("your address has reached its limit of requests that wait")
+    );
     // Another caller's stream takes the other waiting slot, and continues while others are served.
     let other = scene.from(fresh_address()).await;
     let (_send, mut stream) = scene.begin(&other, &ticks).await;

@@ -74,7 +74,7 @@ fn the_header_applies_after_a_rotation() {
 fn the_first_failure_is_explained() {
     let scene = Scene::new("1;0xS:0x001:a\n2;0xS:0x001:a\n");
     let log = scene.drain();
-    assert_eq!(log.matches("failed: 404 nothing is kept").count(), 1, "{log}");
+    assert_eq!(log.matches("failed: 404 key ").count(), 1, "{log}");
 }
 
 #[test]

@@ -56,7 +56,7 @@ fn with_user(url: &str) -> String {
 
 /// Checks for "no responders", which only a connected server can report.
 async fn finds_nobody(site: &Site) -> bool {
-    let nobody = "no service answers this target; its subject is ";
+    let nobody = "no service is listening for this target; its subject is ";
     let answer = site.call("0xSW:svc", "x").await;
     answer.detail().is_some_and(|detail| detail.starts_with(nobody))
 }

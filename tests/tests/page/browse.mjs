@@ -41,7 +41,7 @@ try {
   await page.send("Fetch.disable");
 
   await page.run("location.hash = '#/targets'");
-  await page.shows("gives back the body", "#view");
+  await page.shows("returns the body", "#view");
   await page.run("location.hash = '#/node'");
   await page.shows("Your identity", "#view");
 

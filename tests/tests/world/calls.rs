@@ -128,7 +128,10 @@ fn write_meant_for_a_service_is_not_stored() {
     let (exit, _, said) = call(&fixture, "0xSW:orders:create:desk", &data);
     assert!(exit == 1 && said.contains("did you mean 0xSW:orders:create?"), "{said}");
     let (exit, _, said) = call(&fixture, "0xSW:prices:list", &data);
-    assert!(exit == 1 && said.contains("the service at 0xS:prices:list takes no writes"), "{said}");
+    assert!(
+        exit == 1 && said.contains("the service at 0xS:prices:list accepts no writes"),
+        "{said}"
+    );
     // Writes that are routed to State or address it directly are intentional.
     assert_eq!(call(&fixture, "0xSW:price:desk", &data).0, 0);
     assert_eq!(call(&fixture, "0xSW:0x001:order", &data), nothing(0));
@@ -148,10 +151,7 @@ fn cut_stream_is_reported() {
     let long = std::mem::replace(&mut fixture.token, short);
     let (exit, out, said) = call(&fixture, "0xS:time:ticks", &["1000", "100"]);
     assert!(exit == 6 && out.ends_with("Z\n"), "{exit}: {said}");
-    assert!(
-        said.contains("the stream was cut before its end: this connection has shown no"),
-        "{said}"
-    );
+    assert!(said.contains("the stream was cut before its end: you have no valid token"), "{said}");
     assert!(said.contains("cmtp login"), "{said}");
 
     // A node that stops.
@@ -162,7 +162,7 @@ fn cut_stream_is_reported() {
     let mut said = String::new();
     call.stderr.take().unwrap().read_to_string(&mut said).unwrap();
     assert_eq!(call.wait().unwrap().code(), Some(6), "{said}");
-    assert!(said.contains("cut before its end: the node stops"), "{said}");
+    assert!(said.contains("cut before its end: the node is stopping"), "{said}");
 }
 
 #[test]
@@ -237,7 +237,7 @@ async fn library_reports_a_cut_stream() {
     connection.show(&renewed.token);
     let answer = connection.call(ticks(1_000)).await.unwrap();
     assert!(answer.is_success() && answer.is_cut());
-    assert!(answer.cut_because().unwrap().contains("no token of yours"), "{answer:?}");
+    assert!(answer.cut_because().unwrap().contains("no valid token"), "{answer:?}");
 }
 
 #[test]

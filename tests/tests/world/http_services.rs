@@ -94,7 +94,7 @@ fn files_are_served_by_pythons_own_server() {
     // [HTP-3]
     for climbing in ["0xS:files:..:secret.txt", "0xS:files:../secret.txt"] {
         let output = fixture.call(climbing, &[]);
-        assert!(output.err().contains("is no part of a path"), "{output:?}");
+        assert!(output.err().contains("is not a valid path segment"), "{output:?}");
     }
     // [HTP-10] The service rejects POST, and the node cannot know whether the write had an effect.
     let output = fixture.call("0xSW:files:a%20b.txt", &["--data", "x"]);
@@ -255,11 +255,11 @@ async fn each_failure_reports_its_cause_and_write_outcome() {
         ("closed:x", 503, "can't be reached", "no effect"),
         ("odd:reset", 502, "closed the connection", "unknown"),
         ("brief:slow", 504, "in time", "unknown"),
-        ("odd:large", 502, "larger than", "unknown"),
-        ("odd:endless", 502, "larger than", "unknown"),
-        ("odd:elsewhere", 502, "follows no redirects", "unknown"),
-        ("odd:short", 502, "ended before", "unknown"),
-        ("odd:babble", 502, "no HTTP", "unknown"),
+        ("odd:large", 502, "size limit", "unknown"),
+        ("odd:endless", 502, "size limit", "unknown"),
+        ("odd:elsewhere", 502, "does not follow redirects", "unknown"),
+        ("odd:short", 502, "was truncated", "unknown"),
+        ("odd:babble", 502, "not valid HTTP", "unknown"),
         ("odd:missing", 404, "answers 404", "unknown"),
         ("odd:invalid", 422, "answers 422", "unknown"),
         ("odd:broken", 500, "answers 500", "unknown"),

@@ -241,7 +241,7 @@ impl<'a, 'n> Incoming<'a, 'n> {
 }
 
 fn body_too_large(body_max: u64) -> Refusal {
-    let detail = format!("this node takes bodies of up to {body_max} bytes");
+    let detail = format!("the body exceeds this node's limit of {body_max} bytes");
     Refusal::new(Status::BODY_TOO_LARGE, detail)
 }
 

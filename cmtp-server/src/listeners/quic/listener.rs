@@ -210,7 +210,7 @@ impl Listener {
 
     /// Closes all connections, without waiting.
     pub(super) fn close_now(&self) {
-        self.endpoint.close(VarInt::from(code(CloseCode::NO_ERROR)), b"the node stops");
+        self.endpoint.close(VarInt::from(code(CloseCode::NO_ERROR)), b"the node is stopping");
     }
 }
 

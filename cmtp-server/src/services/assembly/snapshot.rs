@@ -41,7 +41,7 @@ impl Snapshot {
     /// Records a target that the call depends on, or stops the call if it is not allowed.
     fn require(&self, target: &Fqmn, is_allowed: bool) -> Result<(), Stop> {
         if !is_allowed {
-            let detail = format!("the caller has to be allowed {}, too", target.target());
+            let detail = format!("the caller also needs permission for {}", target.target());
             return Err(Stop::new(Status::FORBIDDEN, detail));
         }
         self.reads.borrow_mut().targets.push(target.clone());

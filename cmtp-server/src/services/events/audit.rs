@@ -31,7 +31,7 @@ impl Audit {
         let durable = self.0.durable();
         let from = number(&arguments(args)?, 0)?.unwrap_or(durable);
         if from > durable {
-            let detail = format!("entry {from} is not there: the next is {durable}");
+            let detail = format!("entry {from} not found; the next entry is {durable}");
             return Err(Refusal::new(Status::NOT_FOUND, detail));
         }
         let tail = AuditTail {
@@ -57,7 +57,7 @@ impl Service for Audit {
     }
 
     fn about(&self) -> &str {
-        "the journal's entries as they come; argument: from which on"
+        "streams the journal's entries; argument: the first index"
     }
 }
 
@@ -142,7 +142,7 @@ fn text(first: u64, entries: &[EntryBytes]) -> String {
 
 fn unreadable(error: &io::Error) -> Refusal {
     tracing::error!(%error, "cannot read the journal for an audit stream");
-    Refusal::new(Status::INTERNAL_ERROR, "the journal can't be read")
+    Refusal::new(Status::INTERNAL_ERROR, "cannot read the journal")
 }
 
 /// Maximum number of lines per read: about one segment.

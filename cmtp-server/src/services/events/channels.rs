@@ -68,7 +68,7 @@ impl Channels {
         let channel = key(call.target);
         // [EVT-9] The event would be unreadable.
         if channel == AUDIT {
-            let detail = "the channel audit is the node's own; publish on another channel";
+            let detail = "the channel audit is reserved for the node; publish on another channel";
             return Err(Refusal::new(Status::BAD_REQUEST, detail));
         }
         Ok(Box::new(Publish { store: self.store.clone(), channel }))
@@ -138,8 +138,9 @@ impl Reader for Channels {
             None => self.follow(call, budget),
             Some("groups") => self.groups.list(call, &(context.rights)()),
             Some(other) => {
-                let detail =
-                    format!("a channel is read with the verb groups, or none, not {other:?}");
+                let detail = format!(
+                    "unknown verb {other:?} for reading a channel; expected groups or no verb"
+                );
                 Err(Refusal::new(Status::BAD_REQUEST, detail))
             }
         }

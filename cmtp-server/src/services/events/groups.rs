@@ -62,7 +62,8 @@ impl Groups {
             None => self.join(call, group, budget),
             Some("dead") => Ok(self.dead(group, number(call.origin, FROM)?.unwrap_or(0), budget)),
             Some(other) => {
-                let detail = format!("a group is read with the verb dead, or none, not {other:?}");
+                let detail =
+                    format!("unknown verb {other:?} for reading a group; expected dead or no verb");
                 Err(Refusal::new(Status::BAD_REQUEST, detail))
             }
         }
@@ -77,7 +78,7 @@ impl Groups {
         let concurrency = number(call.origin, AT_ONCE)?.unwrap_or(1);
         let concurrency =
             usize::try_from(concurrency).ok().filter(|it| (1..=MAX_IN_FLIGHT).contains(it));
-        let detail = || format!("at-once is a number from 1 to {MAX_IN_FLIGHT}");
+        let detail = || format!("at-once must be a number from 1 to {MAX_IN_FLIGHT}");
         let concurrency = concurrency.ok_or_else(|| Refusal::new(Status::BAD_REQUEST, detail()))?;
         let member = Member::join(self, group, concurrency, budget.account());
         Ok(Reply::lines(

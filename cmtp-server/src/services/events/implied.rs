@@ -29,7 +29,7 @@ pub(super) fn target(call: &Call<'_>) -> Result<Option<(Fqmn, &'static str)>, Re
         (false, false) => match text(call.origin, GROUP)? {
             None => return Ok(None),
             Some(name) if name.contains(':') => {
-                return Err(bad(format!("{name} is no name of a group: it contains a colon")));
+                return Err(bad(format!("{name} is not a valid group name: it contains a colon")));
             }
             // [GRP-1] A member takes events from the others, so it MUST be allowed to acknowledge
             // them.

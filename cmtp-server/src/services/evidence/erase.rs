@@ -363,7 +363,7 @@ pub enum EraseError {
     Name(String),
     /// The note was written, but some keys are not destroyed yet.
     #[error(
-        "it is noted as erased, and its keys are not destroyed yet: {0}; say it again, or start the node again"
+        "the erasure is recorded, but its keys are not destroyed yet: {0}; repeat the command, or restart the node"
     )]
     #[expect(private_interfaces, reason = "callers only display this error")]
     Destroy(#[from] DestroyError),

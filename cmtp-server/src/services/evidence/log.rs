@@ -35,7 +35,7 @@ impl Service for LogService {
                 Some("checkpoint") => self.checkpoint(call).await?,
                 Some("proof") => self.proof(call).await?,
                 _ => {
-                    let detail = "the log has 0xI:log:checkpoint and 0xI:log:proof";
+                    let detail = "unknown log target; expected 0xI:log:checkpoint or 0xI:log:proof";
                     return Err(Refusal::new(Status::NOT_FOUND, detail));
                 }
             };
@@ -93,13 +93,11 @@ impl LogService {
         if tree.size == 0 {
             // A node that has just started signs its first checkpoint within a second.
             let first = tokio::time::timeout(call.time_left, self.log.beyond(0)).await;
-            let none =
-                || Refusal::new(Status::NOT_FOUND, "the log has no checkpoint yet; ask again");
+            let none = || Refusal::new(Status::NOT_FOUND, "the log has no checkpoint yet; retry");
             tree = first.ok().flatten().ok_or_else(none)?;
         }
         if tree.size < before {
-            let detail =
-                format!("the log has {} entries under a checkpoint, not {before}", tree.size);
+            let detail = format!("the log's checkpoint covers {} entries, not {before}", tree.size);
             return Err(Refusal::new(Status::NOT_FOUND, detail));
         }
         self.prove(move |log| log.growth(&tree, before).map(|growth| growth.to_string())).await
@@ -109,24 +107,23 @@ impl LogService {
     /// checkpoint covers it.
     async fn proof(&self, call: &Call<'_>) -> Result<String, Refusal> {
         let (seal, index, marked) = read_args(call.args()).ok_or_else(|| {
-            let detail = "arguments: expected [\"F as 64 hexadecimal digits\"], or with its index behind it, or with that and the \
-                          leaves of a mark";
+            let detail = "arguments: expected [\"F as 64 hexadecimal digits\"], optionally followed by its index, and then by the size of a mark";
             Refusal::new(Status::BAD_REQUEST, detail)
         })?;
         // Every response that was sent before this request has been written by now.
         let (min_size, written) = (self.min_size(index), self.journal.written());
         // [LOG-8] Do not wait for an entry that does not exist.
         if min_size > written {
-            let detail = format!("the journal has {written} entries, and none with that index");
+            let detail = format!("no entry has that index; the journal has {written} entries");
             return Err(Refusal::new(Status::NOT_FOUND, detail));
         }
         let covering = self.log.beyond(min_size.saturating_sub(1));
         let Ok(Some(tree)) = tokio::time::timeout(call.time_left, covering).await else {
-            let detail = "no checkpoint is over this entry yet; ask again";
+            let detail = "no checkpoint covers this entry yet; retry";
             return Err(Refusal::new(Status::NOT_FOUND, detail));
         };
         let Some(index) = index.or_else(|| self.log.find(&seal)) else {
-            let detail = "no recent entry has this F; give its index, too, where it is an old one";
+            let detail = "no recent entry has this F; for an older entry, also give its index";
             return Err(Refusal::new(Status::NOT_FOUND, detail));
         };
         let entries = self.journal.clone();
@@ -176,7 +173,7 @@ impl LogService {
 }
 
 fn no_mark(size: u64) -> Refusal {
-    Refusal::new(Status::NOT_FOUND, format!("no mark of {size} leaves is over that entry"))
+    Refusal::new(Status::NOT_FOUND, format!("no mark of {size} leaves covers that entry"))
 }
 
 /// Runs `read` on a thread that may block on the disk.
@@ -186,7 +183,7 @@ async fn blocking<T: Send + 'static>(
     let done = tokio::task::spawn_blocking(read).await;
     let failed = |detail: String| {
         tracing::warn!(error = detail, "cannot read the transparency log");
-        Refusal::new(Status::INTERNAL_ERROR, "the node can't read its log")
+        Refusal::new(Status::INTERNAL_ERROR, "cannot read the log")
     };
     done.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))
 }

@@ -105,7 +105,7 @@ pub(crate) fn prefix_end(mut prefix: Vec<u8>) -> Vec<u8> {
 /// Logs a storage error, and returns an internal error that does not reveal it to the caller.
 pub(crate) fn unreadable(error: &io::Error) -> Refusal {
     tracing::error!(%error, "cannot read stored data");
-    Refusal::new(Status::INTERNAL_ERROR, "the node can't read what it keeps")
+    Refusal::new(Status::INTERNAL_ERROR, "cannot read stored data")
 }
 
 #[cfg(test)]

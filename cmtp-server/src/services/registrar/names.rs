@@ -38,7 +38,7 @@ impl Names {
     pub(super) fn check_write(&self, target: &Fqmn) -> Result<(), Refusal> {
         match target.target().split(':').nth(2).filter(|name| self.configured.contains_key(*name)) {
             Some(name) => {
-                let detail = format!("{name} is a name of this node's operator");
+                let detail = format!("{name} is reserved by this node's operator");
                 Err(Refusal::new(Status::VERSION_CONFLICT, detail))
             }
             None => Ok(()),
@@ -89,7 +89,7 @@ impl Names {
         }
         let tail: Vec<String> = elements.map(|element| element.to_string()).collect();
         let not_found = |detail: String| Refusal::new(Status::NOT_FOUND, detail);
-        let missing = || not_found(format!("this node knows no name {name}; {SPELLING}"));
+        let missing = || not_found(format!("name {name} not found; {SPELLING}"));
         // [NAM-4] Configured names take precedence.
         let maps_to = match self.configured.get(&name) {
             Some(maps_to) => maps_to.clone(),
@@ -97,16 +97,16 @@ impl Names {
         };
         // [PRC-9] A node MUST NOT resolve the same name twice, nor more than `resolve-max` times.
         if seen.contains(&name) || seen.len() as u64 >= limits::RESOLVE_MAX {
-            let detail = format!("the name {name} leads back to itself or through too many names");
+            let detail = format!("the name {name} resolves in a loop or through too many names");
             return Err(Refusal::new(Status::LOOP_DETECTED, detail));
         }
         let tail: Vec<&str> = tail.iter().map(String::as_str).collect();
         let resolved = maps_to
             .extended(&tail)
-            .map_err(|error| not_found(format!("what {name} stands for is no target: {error}")))?;
+            .map_err(|error| not_found(format!("{name} maps to an invalid target: {error}")))?;
         // [PRC-8] If the origin's target is a read, the result MUST also be a read (405).
         if resolved.is_write() {
-            let detail = format!("{name} stands for a write; call {} directly", resolved.target());
+            let detail = format!("{name} maps to a write; call {} directly", resolved.target());
             return Err(Refusal::new(Status::WRITE_FORM_REQUIRED, detail));
         }
         seen.push(name);
@@ -117,4 +117,4 @@ impl Names {
 /// The Registrar's own read verbs. They cannot collide with registered names, which contain a dot.
 const VERBS: [&str; 2] = ["list", "whois"];
 /// A generic hint, because not every caller may learn which names exist.
-const SPELLING: &str = "a / at the end counts, and so do capital letters in the operator's names";
+const SPELLING: &str = "a trailing / is significant, and the operator's names are case-sensitive";

@@ -54,7 +54,7 @@ pub(super) fn check(name: &str) -> Result<(), String> {
         return Err("it has no dot".to_owned());
     }
     if !name.split('.').all(is_label) {
-        let reason = "between dots stand small letters, digits and hyphens (other letters as xn--…; cmtp name does that)";
+        let reason = "labels may contain only lowercase letters, digits and hyphens (cmtp name encodes other letters as xn--…)";
         return Err(reason.to_owned());
     }
     Ok(())
@@ -69,10 +69,10 @@ fn check_label(label: &str) -> Result<(), String> {
     let (text, read) = idna::domain_to_unicode(label);
     // A non-canonical encoding of the same letters would otherwise be a separate name.
     if read.is_err() || idna::domain_to_ascii(&text).ok().as_deref() != Some(label) {
-        return Err(format!("{label} stands for no letters (RFC 5891)"));
+        return Err(format!("{label} is not valid Punycode (RFC 5891)"));
     }
     if !text.as_str().check_restriction_level(RestrictionLevel::HighlyRestrictive) {
-        return Err(format!("{text} mixes letters that are not written together"));
+        return Err(format!("{text} mixes incompatible scripts"));
     }
     Ok(())
 }
@@ -119,7 +119,7 @@ mod tests {
             assert_eq!(checked(good), Ok(()), "{good}");
         }
         // The first a is Cyrillic.
-        assert!(checked("pаypal.mcom").unwrap_err().contains("mixes letters"));
+        assert!(checked("pаypal.mcom").unwrap_err().contains("mixes incompatible scripts"));
         // A-labels that do not decode, or do not round-trip.
         for label in ["xn--", "xn--a", "xn--hello-.mcom", "xn--zzzzzzz99999.mcom"] {
             assert!(check_letters(&format!("{label}.mcom")).is_err(), "{label}");

@@ -52,7 +52,7 @@ impl NameCommand {
                 let target = Fqmn::parse_target(target).map_err(|error| bad(error.to_string()))?;
                 if target.is_write() {
                     return Err(bad(format!(
-                        "{} is a write, for which no name stands",
+                        "{} is a write, and a name cannot map to a write",
                         target.target()
                     )));
                 }
@@ -60,7 +60,9 @@ impl NameCommand {
             }
             (Some("transfer"), Some(to)) => {
                 let to = format!("did:key:{}", to.trim_start_matches("did:key:"));
-                Action::Transfer(to.parse().map_err(|_not_a_did| bad(format!("{to} is no DID")))?)
+                Action::Transfer(
+                    to.parse().map_err(|_not_a_did| bad(format!("{to} is not a DID")))?,
+                )
             }
             (Some("renew"), None) => Action::Renew,
             (Some("release"), None) => Action::Release,
@@ -90,7 +92,7 @@ impl NameCommand {
     /// Returns the current record if the caller owns the name, including during the grace period.
     fn require_owner(&self, before: Option<Record>, now: u64) -> Result<Record, Refusal> {
         let before = before.filter(|it| it.is_taken(now)).ok_or_else(|| {
-            Refusal::new(Status::NOT_FOUND, format!("nobody has the name {}", self.name))
+            Refusal::new(Status::NOT_FOUND, format!("the name {} is not registered", self.name))
         })?;
         if before.owner == self.caller { Ok(before) } else { Err(taken(&before)) }
     }
@@ -129,7 +131,7 @@ impl Command for NameCommand {
 }
 
 fn invalid_name(name: &str, reason: &str) -> Refusal {
-    Refusal::new(Status::BAD_REQUEST, format!("{name} can't be a name: {reason}"))
+    Refusal::new(Status::BAD_REQUEST, format!("{name} is not a valid name: {reason}"))
 }
 
 /// [NAM-2] Returns the error that tells a caller who owns the name, since when, and by which
@@ -137,11 +139,11 @@ fn invalid_name(name: &str, reason: &str) -> Refusal {
 fn taken(record: &Record) -> Refusal {
     let Record { name, owner, by, .. } = record;
     let since = record.json()["since"].as_str().unwrap_or_default().to_owned();
-    let detail = format!("{name} is taken: {owner} has it since {since}, by message {by}");
+    let detail = format!("{name} is taken: {owner} has owned it since {since}, by message {by}");
     Refusal::new(Status::VERSION_CONFLICT, detail)
 }
 
-const USAGE: &str = "the Registrar takes 0xRW:register:NAME:TARGET, 0xRW:transfer:NAME:DID, 0xRW:renew:NAME and 0xRW:release:NAME";
+const USAGE: &str = "expected 0xRW:register:NAME:TARGET, 0xRW:transfer:NAME:DID, 0xRW:renew:NAME or 0xRW:release:NAME";
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]

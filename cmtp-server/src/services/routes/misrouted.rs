@@ -1,7 +1,7 @@
 //! Detection of writes that fall through to State but were meant for a service.
 
 use cmtp_codec::{Element, Fqmn, Layer};
-use cmtp_spec::{Status, limits};
+use cmtp_spec::{Status, binding, limits};
 
 use crate::config::read_spelling;
 use crate::refusal::Refusal;
@@ -31,10 +31,8 @@ impl Routes {
         is_permitted: impl Fn(&Fqmn) -> bool,
     ) -> Result<(), Refusal> {
         let Some(route) = self.find(key).filter(|it| it.has_role(Role::State)) else {
-            let detail = format!(
-                "a service takes what is written to {}; a batch is for what the node keeps itself",
-                key.target()
-            );
+            let detail =
+                format!("{} is routed to a service; a batch can write only to State", key.target());
             return Err(Refusal::new(Status::BAD_REQUEST, detail));
         };
         misrouted(self, route, key, is_permitted).map_or(Ok(()), Err)
@@ -61,7 +59,7 @@ fn misrouted(
     let read = Fqmn::parse_target(&read_spelling(target.target()).0).ok()?;
     if serves(routes, &read) {
         let detail = format!(
-            "this node has no route for {}; the service at {} takes no writes",
+            "this node has no route for {}; the service at {} accepts no writes",
             target.target(),
             read.target()
         );
@@ -80,7 +78,7 @@ fn misrouted(
         // [STT-12] A node that confines State MUST reject a write to a new key outside its
         // addresses and prefixes.
         let hint = intended_service(routes, target, word, &is_permitted)
-            .map(|intended| format!("; did you mean {}?", intended.target()));
+            .map(|intended| format!("; {} {}?", binding::DETAIL_SUGGESTION, intended.target()));
         let hint = hint.unwrap_or_else(|| {
             format!(". To store it in State, use an address such as {opcode}:0x001:{resource}, or have {word:?} added to state.prefixes")
         });
@@ -93,7 +91,8 @@ fn misrouted(
         return None;
     }
     refusal(format!(
-        "this node has no route for {}; did you mean {}? What it is to keep itself has an address, such as {opcode}:0x001{rest}",
+        "this node has no route for {1}; {0} {2}? To store it in State, use an address such as {opcode}:0x001{rest}",
+        binding::DETAIL_SUGGESTION,
         target.target(),
         intended.target()
     ))

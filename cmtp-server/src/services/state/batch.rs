@@ -28,14 +28,14 @@ pub(crate) struct Batch {
 
 impl Batch {
     pub(crate) fn read(state: &State, call: &Call<'_>) -> Result<Self, Refusal> {
-        check(call, &[], "each key of a batch may have an if_state_version")?;
+        check(call, &[], "set if_state_version on each key of the batch")?;
         if text(call.origin, TTL)?.is_some() {
-            return Err(bad("each value of a batch has a ttl of its own"));
+            return Err(bad("set ttl on each value of the batch"));
         }
         let body = call.origin.data().map_or(&[][..], |body| body);
         if body.len() > MAX_BODY_BYTES {
             let detail =
-                format!("a batch has at most {MAX_BODY_BYTES} bytes, and this one {}", body.len());
+                format!("the batch has {} bytes, but the limit is {MAX_BODY_BYTES}", body.len());
             return Err(Refusal::new(Status::BODY_TOO_LARGE, detail));
         }
         let parsed = batch::parse(call.target, body).map_err(|error| bad(error.to_string()))?;

@@ -63,7 +63,8 @@ impl Verb {
             Some("list") => Ok(Some(Self::List)),
             Some("history") => Ok(Some(Self::History)),
             Some(other) => {
-                let detail = format!("State reads by the verbs list and history, not {other:?}");
+                let detail =
+                    format!("unknown verb {other:?} for reading State; expected list or history");
                 Err(Refusal::new(Status::BAD_REQUEST, detail))
             }
         }
@@ -112,7 +113,7 @@ pub(super) fn history(rows: &Rows, call: &Call<'_>) -> Result<Reply, Refusal> {
     let mut page = Page::default();
     let mut found = rows.versions(&View::durable(rows.index()), &key, after, limit + 1)?;
     if found.is_empty() {
-        let detail = format!("no version of {}:{key} is kept", Opcode::S);
+        let detail = format!("no versions of {}:{key} found", Opcode::S);
         return Err(Refusal::new(Status::NOT_FOUND, detail));
     }
     let is_all = found.len() <= limit;

@@ -244,7 +244,7 @@ fn version_of(row: &[u8]) -> Option<u64> {
 pub(crate) fn ttl(origin: &Layer) -> Result<Option<u64>, Refusal> {
     match number(origin, TTL) {
         Ok(seconds) if seconds != Some(0) => Ok(seconds),
-        _ => Err(Refusal::new(Status::BAD_REQUEST, "ttl is a number of seconds, at least 1")),
+        _ => Err(Refusal::new(Status::BAD_REQUEST, "ttl must be a number of seconds, at least 1")),
     }
 }
 

@@ -49,7 +49,7 @@ impl Write {
             KeyState::Removed(version) | KeyState::Erased(version) => (version, true),
         };
         if is_new && self.value.is_none() {
-            let detail = format!("nothing is kept at 0xSW:{}", self.key);
+            let detail = format!("key 0xSW:{} not found", self.key);
             return Err(Refusal::new(Status::NOT_FOUND, detail));
         }
         // [STT-2] An expected version of 0 matches any key that currently has no value.
@@ -67,7 +67,7 @@ impl Write {
 impl Put {
     pub(crate) fn read(state: &State, call: &Call<'_>) -> Result<Self, Refusal> {
         let [if_match, if_none_match] = Preconditions::FIELDS;
-        check(call, &["if-state-version", if_match, if_none_match], "its own is if-state-version")?;
+        check(call, &["if-state-version", if_match, if_none_match], "use if-state-version")?;
         let write = Write {
             key: key(call.target),
             value: Value::of(call.origin),
@@ -115,11 +115,12 @@ pub(crate) fn check(call: &Call<'_>, known: &[&str], hint: &str) -> Result<(), R
     };
     match call.origin.fields().find(|field| is_unknown(&field.name)) {
         Some(field) => {
-            let detail = format!("State knows no condition {}; {hint}", field.name);
+            let detail = format!("State does not support the condition {}; {hint}", field.name);
             Err(Refusal::new(Status::BAD_REQUEST, detail))
         }
         None => Ok(()),
     }
 }
 
-const ARGUMENTS: &str = "State keeps the body of a write and takes no arguments; send the value as the body (cmtp call URL --data VALUE)";
+const ARGUMENTS: &str =
+    "a write to State takes no arguments; send the value as the body (cmtp call URL --data VALUE)";

@@ -81,7 +81,8 @@ pub(crate) fn is_batch(layer: &Layer) -> Result<bool, Refusal> {
         Some(BATCH) => Ok(true),
         Some(other) => {
             // Ignoring a misspelled verb would overwrite a value with the batch's body.
-            let detail = format!("State writes by the verb {BATCH}, or without one, not {other:?}");
+            let detail =
+                format!("unknown verb {other:?} for writing State; expected {BATCH} or no verb");
             Err(Refusal::new(Status::BAD_REQUEST, detail))
         }
     }

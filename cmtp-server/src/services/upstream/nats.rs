@@ -159,29 +159,33 @@ impl RequestFailure {
     /// outcome is unknown.
     fn refusal(self, is_write: bool) -> Refusal {
         match self {
-            Self::Down => unavailable("the bus is not connected").without_effect(),
-            Self::Full => unavailable("too many requests wait for services").without_effect(),
+            Self::Down => unavailable("the node is not connected to NATS").without_effect(),
+            Self::Full => {
+                unavailable("too many requests are waiting for services").without_effect()
+            }
             Self::TooLarge => {
-                let detail = "the request is larger than the bus takes";
+                let detail = "the request exceeds the NATS payload limit";
                 Refusal::new(Status::BODY_TOO_LARGE, detail).without_effect()
             }
             Self::Publish(error) => {
                 tracing::warn!(%error, "cannot publish a request to NATS");
-                unavailable("the bus does not take the request").without_effect()
+                unavailable("cannot publish the request to NATS").without_effect()
             }
             Self::Forbidden => {
-                let detail = "the bus does not let this node ask the service; its operator has to allow the subject";
+                let detail = "NATS does not let this node publish to the service; its operator must allow the subject";
                 Refusal::new(Status::UNAVAILABLE, detail)
                     .after(OPERATOR_RETRY_AFTER)
                     .without_effect()
             }
             Self::InboxDenied => {
-                let detail = "the bus does not let this node have answers; its operator has to allow the node's inbox";
+                let detail = "NATS does not let this node receive responses; its operator must allow the node's inbox";
                 Refusal::new(Status::UNAVAILABLE, detail)
                     .after(OPERATOR_RETRY_AFTER)
                     .without_effect()
             }
-            Self::NoResponders => unavailable("no service answers this target").without_effect(),
+            Self::NoResponders => {
+                unavailable("no service is listening for this target").without_effect()
+            }
             Self::StreamAck(stream) => {
                 let detail = format!(
                     "the JetStream stream {} acknowledged the request in the service's place; it needs no_ack",
@@ -214,7 +218,7 @@ fn unavailable(detail: &str) -> Refusal {
 /// NATS micro headers for an error's status and message.
 const ERROR_CODE: &str = "Nats-Service-Error-Code";
 const ERROR_TEXT: &str = "Nats-Service-Error";
-const LOST: &str = "the bus was lost while the service had the request";
+const LOST: &str = "the NATS connection was lost while the request was in flight";
 /// A dead server is detected after three intervals, which is within `service-deadline`.
 const PING_INTERVAL: Duration = Duration::from_secs(8);
 /// Capacity of a subscription's queue, beyond which messages are dropped. At 16 per request in

@@ -206,15 +206,15 @@ impl Shared {
 
 /// The texts by which rejections name each cause.
 const CAUSES: [(Disturbance, &str); 8] = [
-    (Disturbance::BusGone, "the bus was lost while the service had the request"),
+    (Disturbance::BusGone, "the NATS connection was lost while the request was in flight"),
     // NATS is back, but the service is not yet.
-    (Disturbance::BusGone, "no service answers this target"),
-    (Disturbance::BusGone, "the bus is not connected"),
-    (Disturbance::BusGone, "the service did not answer in time"),
-    (Disturbance::BusHangs, "the service did not answer in time"),
+    (Disturbance::BusGone, "no service is listening for this target"),
+    (Disturbance::BusGone, "the node is not connected to NATS"),
+    (Disturbance::BusGone, "the service did not respond in time"),
+    (Disturbance::BusHangs, "the service did not respond in time"),
     (Disturbance::ClockAhead, "and this node's clock says "),
     (Disturbance::ClockBehind, "and this node's clock says "),
-    (Disturbance::DiskFull, "journal has no room"),
+    (Disturbance::DiskFull, "journal is full"),
 ];
 const CALLERS: usize = 9;
 const GRANT: [&str; 4] = ["--scope", "0xS:**", "--write", "0xS:**"];

@@ -34,7 +34,7 @@ impl GroupCommand {
         let events = || {
             let events = text(call.origin, EVENTS)?.and_then(numbers);
             events.ok_or_else(|| {
-                bad("events are numbers and ranges, such as 3,5-9: at least one and at most 1000")
+                bad("expected 1 to 1000 events as numbers and ranges, such as 3,5-9")
             })
         };
         let action = match verb {
@@ -45,8 +45,9 @@ impl GroupCommand {
             "seek" => {
                 let to =
                     StartPoint::read(call.origin, TO)?.filter(|to| *to != StartPoint::Number(0));
-                let to =
-                    to.ok_or_else(|| bad("to says which event comes next: its number, or a time"))?;
+                let to = to.ok_or_else(|| {
+                    bad("the field to must give the next event's number, or a time")
+                })?;
                 let last = groups
                     .store
                     .last(&View::durable(groups.store.rows().index()), &group.channel)?;
@@ -61,7 +62,9 @@ impl GroupCommand {
                 }
             },
             _ => {
-                return Err(bad("a group knows the verbs ack, nack, bury, start, seek and remove"));
+                return Err(bad(
+                    "unknown verb for a group; expected ack, nack, bury, start, seek or remove",
+                ));
             }
         };
         let delivered = groups.registry.claims(&group, |claims| claims.delivered);

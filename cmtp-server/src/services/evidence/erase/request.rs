@@ -40,7 +40,7 @@ impl Service for Eraser {
         async {
             // [ERA-7] Only the node's root key may request an erasure.
             if call.caller != self.inner.node {
-                let detail = "only the operator of this node erases: cmtpd erase";
+                let detail = "only the node's operator may erase: cmtpd erase";
                 return Err(Refusal::new(Status::FORBIDDEN, detail));
             }
             let Request { degree, messages, is_list } =

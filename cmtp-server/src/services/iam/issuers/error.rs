@@ -97,7 +97,7 @@ pub enum IssuerError {
     #[error("the wallet's proof is not valid")]
     IrmaProof,
     /// The wallet signed something else.
-    #[error("the signed text is no login text")]
+    #[error("the signed text is not a login text")]
     IrmaText,
     /// The login text names another node.
     #[error("signed for another node")]

@@ -107,22 +107,22 @@ impl SessionFault {
                 Refusal::new(Status::TOO_MANY_REQUESTS, "too many handshakes from this address")
                     .after(RATE_RETRY_AFTER)
             }
-            Self::Full => Refusal::new(Status::UNAVAILABLE, "this node keeps no more grants")
-                .after(limits::GRANT_INTERVAL),
-            Self::Version => {
-                Refusal::new(Status::NOT_IMPLEMENTED, "no version of the handshake that both have")
+            Self::Full => {
+                Refusal::new(Status::UNAVAILABLE, "this node has reached its limit of grants")
+                    .after(limits::GRANT_INTERVAL)
             }
+            Self::Version => Refusal::new(Status::NOT_IMPLEMENTED, "no common handshake version"),
             Self::Closed => Refusal::new(
                 Status::NOT_IMPLEMENTED,
-                "this node opens no sessions; its operator grants tokens by hand",
+                "sessions are disabled on this node; ask its operator for a token",
             ),
             Self::Removed => Refusal::new(
                 Status::FORBIDDEN,
                 "the node's operator has removed this persona, or its user",
             ),
-            Self::Auth => Refusal::new(Status::BAD_REQUEST, "a handshake shows no token"),
+            Self::Auth => Refusal::new(Status::BAD_REQUEST, "a handshake must not include a token"),
             Self::Malformed | Self::Scope | Self::Missing | Self::Origin => {
-                Refusal::new(Status::BAD_REQUEST, "the handshake's message is at fault")
+                Refusal::new(Status::BAD_REQUEST, "invalid handshake message")
             }
             _ => Refusal::new(Status::TOKEN_INVALID, "no session; restart the handshake")
                 .with_remedy(remedies::CREATE_IDENTITY),

@@ -28,7 +28,9 @@ impl Service for SessionService {
             match call.target.target() {
                 binding::SESSION_LIST => Ok(self.list(call)),
                 binding::SESSION_HANGUP => self.revoke(call).await,
-                other => Err(Refusal::new(Status::NOT_FOUND, format!("IAM has no {other}"))),
+                other => {
+                    Err(Refusal::new(Status::NOT_FOUND, format!("unknown IAM target {other}")))
+                }
             }
         }
         .boxed()
@@ -66,7 +68,7 @@ impl SessionService {
         // [SES-15] A caller may revoke its own sessions, and the node's root key may revoke any.
         // Others get 403.
         if call.caller != self.node && !self.owns(call, &revoked) {
-            let detail = "that is not yours to end";
+            let detail = "you may not revoke that token or DID";
             return Err(Refusal::new(Status::FORBIDDEN, detail));
         }
         // Spawned, so that a journalled revocation takes effect even if the request is cancelled.
@@ -76,7 +78,7 @@ impl SessionService {
             Ok(Ok(())) => {
                 Ok(Reply::ok("application/json", json!({ "ended": subject }).to_string()))
             }
-            _ => Err(Refusal::new(Status::STORAGE_FULL, "the journal can't take it")),
+            _ => Err(Refusal::new(Status::STORAGE_FULL, "cannot write to the journal")),
         }
     }
 

@@ -59,7 +59,8 @@ impl ApiMapper {
         }
         line.path.insert_str(0, base);
         let uri = format!("{base}{}", line.uri).parse();
-        line.uri = uri.map_err(|error| bad(format!("path and query make no URL: {error}")))?;
+        line.uri = uri
+            .map_err(|error| bad(format!("the path and query do not form a valid URL: {error}")))?;
         for (_, value) in headers.iter_mut().filter(|(name, _)| *name == "destination") {
             if let Some(below) = below_base(value.as_bytes(), base) {
                 *value = below;
@@ -120,7 +121,10 @@ impl ApiMapper {
         let method = requested.unwrap_or(if is_write { "POST" } else { "GET" });
         let reject = |status, detail: String| Err(Refusal::new(status, detail).without_effect());
         if !is_supported_method(method) {
-            return reject(Status::NOT_IMPLEMENTED, format!("the method {method:?} cannot pass"));
+            return reject(
+                Status::NOT_IMPLEMENTED,
+                format!("the method {method:?} is not supported"),
+            );
         }
         let wrong_method = |detail| {
             let refusal = Refusal::new(Status::WRITE_FORM_REQUIRED, detail);

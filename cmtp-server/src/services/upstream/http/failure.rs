@@ -73,7 +73,7 @@ impl HttpFailure {
         let wait = |detail: &str| Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER);
         let unusable = |detail| Refusal::new(Status::BAD_SERVICE_ANSWER, detail);
         match self {
-            Self::Full => wait("too many requests wait for this service").without_effect(),
+            Self::Full => wait("too many requests are waiting for this service").without_effect(),
             Self::Unreachable => wait("the service can't be reached").without_effect(),
             Self::Tls(cause) => {
                 wait(&format!("TLS to the service failed: {cause}")).without_effect()
@@ -86,20 +86,20 @@ impl HttpFailure {
             ),
             Self::TimedOut => deadline_exceeded(),
             Self::NotHttp => unusable(
-                "the service's answer is no HTTP; if it speaks only HTTP/2, its route needs http2 = true",
+                "the upstream's response is not valid HTTP; if it speaks only HTTP/2, its route needs http2 = true",
             ),
             Self::NotHttp2 => unusable(
                 "gRPC needs HTTP/2, as does a route with http2, but the service's response is not HTTP/2",
             ),
             Self::Truncated => unusable(TRUNCATED),
-            Self::TooLarge => unusable("the service's answer is larger than this node takes"),
+            Self::TooLarge => unusable("the service's response exceeds this node's size limit"),
             Self::ForeignRedirect => unusable(
-                "the service redirects to where its route does not lead, and the node follows no redirects",
+                "the service redirected outside its route, and the node does not follow redirects",
             ),
             Self::TransferCoding => {
                 unusable("the response has a transfer coding other than chunked")
             }
-            Self::InvalidStatus => unusable("the service's status is none of HTTP's"),
+            Self::InvalidStatus => unusable("the service's status is not a valid HTTP status"),
         }
     }
 }
@@ -122,7 +122,7 @@ impl From<hyper::Error> for HttpFailure {
     }
 }
 
-const LOST: &str = "the service closed the connection before it answered";
-const TRUNCATED: &str = "the service's answer ended before its end";
+const LOST: &str = "the service closed the connection before it responded";
+const TRUNCATED: &str = "the service's response was truncated";
 /// Retry delay in seconds: about the time that a service takes to restart.
 const RETRY_AFTER: u64 = 1;

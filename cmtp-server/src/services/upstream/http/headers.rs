@@ -35,7 +35,7 @@ impl HeaderFilter {
             if matches!(self, Self::Api { is_signed: true, .. }) && is_signature(name) {
                 return Ok(());
             }
-            let invalid = || bad(format!("field {name}: a header is one line of text"));
+            let invalid = || bad(format!("field {name}: a header must be one line of text"));
             let value = HeaderValue::from_bytes(value).map_err(|_line| invalid())?;
             headers.append(HeaderName::try_from(name).map_err(|_name| invalid())?, value);
             Ok::<_, Refusal>(())

@@ -40,18 +40,17 @@ impl RequestLine {
             ));
         }
         if origin.number(FieldIndex::IF_STATE_VERSION).is_some_and(|version| version != 0) {
-            return Err(bad(
-                "this service speaks HTTP and has no state-version; its condition is if-match",
-            ));
+            return Err(bad("this service speaks HTTP and has no state-version; use if-match"));
         }
         let query = literal(origin, binding::HTTP_QUERY)?;
         if !query.unwrap_or_default().bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
             return Err(bad(
-                "http-query is printable ASCII without a space or #; write others as % and two digits",
+                "http-query must be printable ASCII without a space or #; percent-encode other characters",
             ));
         }
         let uri = query.map_or_else(|| path.parse(), |query| format!("{path}?{query}").parse());
-        let uri = uri.map_err(|error| bad(format!("path and query make no URL: {error}")))?;
+        let uri = uri
+            .map_err(|error| bad(format!("the path and query do not form a valid URL: {error}")))?;
         Ok(Self { method, path, query: query.unwrap_or_default().to_owned(), uri })
     }
 }
@@ -69,7 +68,7 @@ impl RequestMapper {
     pub(super) fn map(&self, target: &Fqmn, origin: &Layer) -> Result<RequestLine, Refusal> {
         let method = self.method(target, literal(origin, binding::HTTP_METHOD)?)?;
         if is_read(method.as_str()) && origin.data().is_some() {
-            return Err(bad(format!("a {method} has no body; give the service a query")));
+            return Err(bad(format!("a {method} request cannot have a body; use a query")));
         }
         RequestLine::new(method, self.path(target)?, target, origin)
     }
@@ -89,11 +88,13 @@ impl RequestMapper {
             return Err(reject(format!("{method:?} {form}")));
         }
         if !self.methods.iter().any(|allowed| allowed == method) {
-            let detail =
-                format!("{method:?} is none of the route's methods: {}", self.methods.join(", "));
+            let detail = format!(
+                "{method:?} is not one of the route's methods: {}",
+                self.methods.join(", ")
+            );
             return Err(reject(detail).with_remedy(remedies::FIX_REQUEST));
         }
-        method.parse().map_err(|_no_method| bad("http-method is no method"))
+        method.parse().map_err(|_no_method| bad("http-method is not a method"))
     }
 
     /// [HTP-3] Builds the path. Each element from the pattern's first wildcard on becomes one
@@ -106,7 +107,7 @@ impl RequestMapper {
                 && !element.contains(|it: char| it.is_control() || ['/', '\\'].contains(&it));
             if !is_safe {
                 return Err(bad(format!(
-                    "{element:?} is no part of a path: it would lead elsewhere"
+                    "{element:?} is not a valid path segment: it would change the path"
                 )));
             }
             if number > 0 || !path.ends_with('/') {
@@ -137,7 +138,7 @@ pub(super) fn literal<'a>(origin: &'a Layer, name: &str) -> Result<Option<&'a st
              among the private ones"
         )));
     }
-    std::str::from_utf8(&field.value).map(Some).map_err(|_bytes| bad(format!("{name} is no text")))
+    std::str::from_utf8(&field.value).map(Some).map_err(|_bytes| bad(format!("{name} is not text")))
 }
 
 pub(super) fn bad(detail: impl Into<String>) -> Refusal {

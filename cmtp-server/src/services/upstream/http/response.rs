@@ -200,7 +200,9 @@ impl ServiceError {
         body: Option<Bytes>,
     ) -> Result<Refusal, Refusal> {
         let salt = || {
-            let none = |_no_entropy| Refusal::new(Status::INTERNAL_ERROR, "no random numbers");
+            let none = |_no_entropy| {
+                Refusal::new(Status::INTERNAL_ERROR, "cannot generate random numbers")
+            };
             entropy::salt().map_err(none)
         };
         let fields = fields.into_iter().map(|field| Ok((salt()?, field)));

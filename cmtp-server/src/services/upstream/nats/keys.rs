@@ -146,7 +146,7 @@ impl KeyIssuer {
             routes.get(&key_id).and_then(Weak::upgrade)
         };
         let keys = keys.ok_or_else(|| {
-            let text = "no route of this node has keys of this id; it may have started again";
+            let text = "no route of this node has keys with this id; the node may have restarted";
             KeyRequestError::new(Status::NOT_FOUND, text)
         })?;
         if !keys.pins(&actor) {

@@ -75,8 +75,7 @@ impl Layered {
         let is_trusted = self.scheme == BusAuth::NONE;
         match failure {
             RequestFailure::NoResponders if is_write && !is_trusted => {
-                let detail =
-                    "the bus says that no service answers this target, which it can't prove";
+                let detail = "NATS reports that no service is listening for this target; the report is not authenticated";
                 Refusal::new(Status::UNAVAILABLE, detail)
             }
             other => other.refusal(is_write),
@@ -164,17 +163,17 @@ fn check_outcome(layer: &Layer, is_write: bool) -> Result<(), InvalidResponse> {
 /// The reason that a service's response is invalid. The message is also sent to the caller.
 #[derive(Debug, thiserror::Error)]
 enum InvalidResponse {
-    #[error("the service's answer is no envelope, but a bare NATS micro error: {0}")]
+    #[error("the service's response is a bare NATS micro error, not an envelope: {0}")]
     Error(u16),
-    #[error("the service's answer is larger than this node takes")]
+    #[error("the service's response exceeds this node's size limit")]
     TooLarge,
-    #[error("the service's answer can't be read: {0}")]
+    #[error("cannot decode the service's response: {0}")]
     Malformed(DecodeError),
-    #[error("the service's answer is by a key that the route does not pin")]
+    #[error("the service's response is from a key that the route does not pin")]
     Sender,
-    #[error("the service's answer is not authentic: {0}")]
+    #[error("the service's response is not authentic: {0}")]
     Forged(#[from] EnvelopeError),
-    #[error("the service's answer is more than 5 minutes from this node's clock")]
+    #[error("the time of the service's response is more than 5 minutes from this node's clock")]
     Time,
     #[error("the service's response reports a write outcome that its process does not allow")]
     Outcome,

@@ -67,7 +67,8 @@ impl Plain {
             }
             // A value with CR, LF or NUL must not pass. In a request, it causes a 400.
             let bad = || {
-                let detail = format!("field {name}: a value for this service is one line of text");
+                let detail =
+                    format!("field {name}: a value for this service must be one line of text");
                 Refusal::new(Status::BAD_REQUEST, detail).without_effect()
             };
             let value = header_text(&field.value).ok_or_else(bad)?;
@@ -99,7 +100,7 @@ impl Plain {
         }
         // [NAT-5] A reply above the node's body limit is 502.
         if message.payload.len() as u64 > self.body_max {
-            let detail = "the service's answer is larger than this node takes";
+            let detail = "the service's response exceeds this node's size limit";
             return Err(Refusal::new(Status::BAD_SERVICE_ANSWER, detail));
         }
         let fields = headers.iter().flat_map(|(name, values)| {
