@@ -19,6 +19,7 @@ use crate::refusal::Refusal;
 use crate::services::iam::Iam;
 use crate::services::iam::peers::Peer;
 use crate::services::iam::token::Token;
+use crate::services::plan::Role;
 use crate::services::routes::{GatewaySettings, Route};
 use crate::services::service::{Reply, arguments};
 
@@ -221,6 +222,14 @@ pub(crate) fn missing(live: &LiveConfig, target: &Fqmn) -> Option<Refusal> {
 pub(crate) fn no_route(target: &Fqmn) -> Refusal {
     let detail = format!("this node has no route for {}", target.target());
     Refusal::new(Status::NOT_FOUND, detail)
+}
+
+/// Whether `target` is routed to State and starts with a word instead of a `0x…` address.
+///
+/// Such a target may be a misspelled service.
+pub(crate) fn is_named_state_key(live: &LiveConfig, target: &Fqmn) -> bool {
+    let is_of_state = live.routes.find(target).is_some_and(|it| it.has_role(Role::State));
+    is_of_state && !target.target().split(':').nth(1).is_some_and(|it| it.starts_with("0x"))
 }
 
 /// Appends the most similar target that the caller may call to an error's detail.

@@ -11,7 +11,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use crate::clock::in_time;
 use crate::pipeline::admit;
 use crate::pipeline::authorize::Targets;
-use crate::pipeline::directory::{no_route, with_suggestion};
+use crate::pipeline::directory::{is_named_state_key, no_route, with_suggestion};
 use crate::pipeline::door_user::read_user;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
@@ -123,10 +123,11 @@ impl<'a> Exchange<'a, '_> {
             dispatched: job.layers.as_deref(),
             ..self.call(targets, job.time_left)
         };
+        let rights = &|| targets.rights();
         let running = work.run(Context {
             call,
             budget: &mut self.share.response,
-            rights: &|| targets.rights(),
+            rights,
             order: &self.pipeline.order,
             time: job.time,
         });
@@ -173,11 +174,10 @@ impl Job<'_> {
     /// Adds the likely cause to a missed deadline, and a similar target to a missing key.
     fn explain(&self, mut refusal: Refusal, targets: &Targets<'_>) -> Refusal {
         let target = targets.last();
-        // A key that starts with a word instead of a `0x…` address may be a misspelled service.
-        let is_word = || !target.target().split(':').nth(1).is_some_and(|it| it.starts_with("0x"));
-        let is_of_state =
-            || targets.live.routes.find(target).is_some_and(|it| it.has_role(Role::State));
-        if refusal.status == Status::NOT_FOUND && !target.is_write() && is_word() && is_of_state() {
+        if refusal.status == Status::NOT_FOUND
+            && !target.is_write()
+            && is_named_state_key(targets.live, target)
+        {
             return with_suggestion(
                 refusal,
                 targets.live,

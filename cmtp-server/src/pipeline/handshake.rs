@@ -150,7 +150,7 @@ async fn commit(
     let taken = match target {
         // [IDM-7] A renewal has no record. Sent again, it counts as a new one.
         SessionTarget::Renew => IdClaim::NoWrite,
-        _ => exchange.claim(caller, true).await,
+        _ => exchange.claims().claim(caller, true).await,
     };
     let claimed = match taken {
         IdClaim::Claimed(claimed) => Some(claimed),

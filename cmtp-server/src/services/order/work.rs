@@ -10,7 +10,10 @@ use crate::services::service::Reply;
 use crate::storage::journal::JournalError;
 
 impl Work for Box<dyn Command> {
-    fn run<'a>(self: Box<Self>, context: Context<'a, '_>) -> Running<'a> {
+    fn run<'a>(self: Box<Self>, context: Context<'a, '_>) -> Running<'a>
+    where
+        Self: 'a,
+    {
         let rights = (context.rights)();
         let recheck = Box::new(move |now| rights.check(now));
         let size = context.call.origin.data().map_or(0, |body| body.len());

@@ -160,7 +160,7 @@ impl RaftLog {
 
     pub(crate) fn save_vote(&self, vote: Vote) -> io::Result<()> {
         let writer = self.writer.lock();
-        let state = SavedState { vote: Some(vote), ..lock(&self.table).state };
+        let state = SavedState { vote: Some(vote), ..self.table.lock().state };
         writer.state_file.save(&state)?;
         self.table.lock().state = state;
         Ok(())
