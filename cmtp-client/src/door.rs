@@ -11,8 +11,8 @@
 mod api;
 mod authority;
 mod body;
+mod config;
 mod connection;
-mod discard;
 mod error_log;
 mod gateway;
 mod grpc;
@@ -40,9 +40,9 @@ mod targets;
 mod user;
 mod warnings;
 
-pub use self::api::ApiConfig;
+pub use self::config::{ApiConfig, GatewayConfig};
 pub use self::connection::{ConnectionEnd, HttpConnection};
-pub use self::gateway::{Gateway, GatewayConfig};
+pub use self::gateway::Gateway;
 pub use self::guard::guard;
 pub use self::problem::{Problem, http_status};
 pub use self::proofs::{ProofFile, ProofLimits, ProofStore};

@@ -11,12 +11,13 @@ use cmtp_codec::http::{
     ApiName, ApiPath, Headers, is_dropped, is_reserved, is_safe_method, is_secret,
     is_service_error, is_signature, is_supported_method, strip_origin,
 };
-use cmtp_codec::{Field, Fqmn, Layer, PublicKey};
+use cmtp_codec::{Field, Fqmn, Layer};
 use cmtp_spec::{Status, Step, binding};
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 use tokio_util::sync::CancellationToken;
 
 use crate::door::body::read_body;
+use crate::door::config::ApiConfig;
 use crate::door::gateway::Gateway;
 use crate::door::memory::Charge;
 use crate::door::problem::{Problem, http_status};
@@ -30,29 +31,6 @@ use crate::door::user::{ClientAddress, Share, User};
 use crate::door::{grpc, headers};
 use crate::message::request::Request;
 use crate::message::response::Answer;
-
-/// The API that a [`Gateway`] is a reverse proxy for.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct ApiConfig {
-    /// The name of the node's API route.
-    pub name: ApiName,
-    /// The store for the proof of each exchange.
-    pub proofs: Arc<ProofStore>,
-    /// The peer of the node that serves the API. Default: none. The [`Scope`](super::Scope) then names
-    /// that peer's own targets.
-    pub peer: Option<PublicKey>,
-    /// Whether [`Gateway::router`] passes requests from other sites' pages if the API's route has
-    /// `cors`. Any page can then call the API with the door's identity. Default: `false`.
-    pub allows_cors: bool,
-}
-
-impl ApiConfig {
-    /// Creates the settings for the API `name`.
-    pub fn new(name: ApiName, proofs: ProofStore) -> Self {
-        Self { name, proofs: Arc::new(proofs), peer: None, allows_cors: false }
-    }
-}
 
 /// An HTTP request that has been read, and the resources that it holds.
 struct Call {

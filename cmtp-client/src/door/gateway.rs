@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::connection::channel::Channel;
-use crate::door::api::ApiConfig;
+use crate::door::config::{ApiConfig, GatewayConfig};
 use crate::door::error_log::ErrorLog;
 use crate::door::guard::{self, Policy};
 use crate::door::memory::Memory;
@@ -67,37 +67,6 @@ pub struct Gateway {
     pub(super) closing: CancellationToken,
     /// The first inconsistency seen in the node's log.
     broken: OnceLock<Arc<LogBroken>>,
-}
-
-/// Settings of a [`Gateway`].
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct GatewayConfig {
-    /// The targets that HTTP clients may call. Default: all reads and no writes.
-    pub scope: Scope,
-    /// The API for which the gateway is a reverse proxy. Default: none, so that paths are targets.
-    pub api: Option<ApiConfig>,
-    /// The keys for paths that start with `/@peer/`. Default: each name is looked up once, and
-    /// pinned for the life of the gateway.
-    pub peers: KnownPeers,
-    /// Whether to store the latest exchanges for [`Gateway::recent`]. Default: `false`.
-    pub record_recent: bool,
-    /// Receives warnings and rejected requests for the operator. Default: they are logged with
-    /// `tracing`.
-    pub warn: fn(&str),
-}
-
-impl Default for GatewayConfig {
-    fn default() -> Self {
-        let warn = |warning: &str| tracing::warn!("{warning}");
-        Self {
-            scope: Scope::default(),
-            api: None,
-            peers: KnownPeers::default(),
-            record_recent: false,
-            warn,
-        }
-    }
 }
 
 impl Gateway {

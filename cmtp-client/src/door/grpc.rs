@@ -14,13 +14,12 @@ use cmtp_codec::http::grpc::{self, Code};
 use cmtp_codec::{Layer, Link};
 use cmtp_spec::{Status, Step, binding, limits};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use tokio::time::Instant;
 
 use crate::door::error_log::Cause;
 use crate::door::gateway::Gateway;
 use crate::door::headers::DROPPED;
-use crate::door::problem::Problem;
+use crate::door::problem::{Problem, grpc_status};
 use crate::message::response::Answer;
 
 /// [HTP-25] Returns whether a request is a gRPC call.
@@ -128,7 +127,7 @@ pub(super) fn trailers(layer: Option<&Layer>) -> HeaderMap {
 
 /// Returns the trailers for a stream that ended early.
 pub(super) fn cut(cause: &str, is_write: bool) -> HeaderMap {
-    status(Code::of_rejection(Status::UNAVAILABLE, is_write), cause)
+    grpc_status(Code::of_rejection(Status::UNAVAILABLE, is_write), cause)
 }
 
 /// [HTP-30] Converts an error of the door or the node to a gRPC status.
@@ -137,23 +136,9 @@ pub(super) fn convert_error(mut response: Response) -> Response {
     *response.status_mut() = StatusCode::OK;
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(grpc::CONTENT_TYPE));
-    headers.extend(status(code, &detail));
+    headers.extend(grpc_status(code, &detail));
     response.map(|_problem| Body::empty())
-}
-
-/// Returns the trailers that report a status.
-pub(super) fn status(code: Code, message: &str) -> HeaderMap {
-    let mut trailers = HeaderMap::new();
-    trailers.insert(grpc::STATUS, code.0.into());
-    let message = &message[..message.floor_char_boundary(MESSAGE_MAX)];
-    if let Ok(message) = HeaderValue::try_from(utf8_percent_encode(message, ESCAPED).to_string()) {
-        trailers.insert(grpc::MESSAGE, message);
-    }
-    trailers
 }
 
 const NO_DUPLEX: &str = "full-duplex streams cannot pass through the door, because a request is \
                          signed as a whole before it is sent";
-const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
-/// Maximum bytes of a message. Encoded, it stays below the 8 KiB of metadata that clients accept.
-const MESSAGE_MAX: usize = 2048;

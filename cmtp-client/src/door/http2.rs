@@ -2,6 +2,8 @@
 //!
 //! It uses h2 directly, because hyper cannot send `100 Continue` over HTTP/2.
 
+mod body;
+mod discard;
 mod exchange;
 
 use std::future::pending;
@@ -18,8 +20,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-pub(super) use self::exchange::RequestBody;
-use crate::door::discard::Discards;
+use crate::door::http2::discard::Discards;
 use crate::door::pacing::{Paced, in_turns};
 
 /// Serves requests until the client closes, is idle or is dead, or until `stop` is cancelled and
@@ -94,7 +95,8 @@ impl Requests {
             };
             let Some(Ok((request, sender))) = accepted else { return };
             let active = Activity::begin(&self.activity);
-            let responding = exchange::respond(self, request, sender);
+            let responding =
+                exchange::respond(&self.router, &self.reading, &self.discards, request, sender);
             tokio::spawn(async move {
                 // An error means that the client has reset the stream or is gone.
                 let _gone = responding.await;

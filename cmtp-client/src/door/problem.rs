@@ -3,15 +3,15 @@
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use cmtp_codec::DecodeErrorKind;
-use cmtp_codec::http::grpc::Code;
+use cmtp_codec::http::grpc::{self, Code};
 use cmtp_codec::http::is_service_error;
 use cmtp_spec::{Remedy, Status, remedies};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::{Map, Value, json};
 
 use crate::api::peers::PeerLookupError;
 use crate::connection::channel::ChannelError;
 use crate::door::error_log::Cause;
-use crate::door::grpc;
 use crate::door::routes::RoutesError;
 use crate::message::error::CallError;
 use crate::message::request::PrepareError;
@@ -84,7 +84,7 @@ impl Problem {
 
     /// Returns the trailers that end a gRPC stream with this error.
     pub fn grpc_trailers(&self) -> HeaderMap {
-        grpc::status(Code::of_rejection(self.original, self.is_outcome_unknown), &self.detail)
+        grpc_status(Code::of_rejection(self.original, self.is_outcome_unknown), &self.detail)
     }
 
     /// Sets the number of seconds to wait before a retry.
@@ -255,6 +255,20 @@ pub fn http_status(status: Status, is_outcome_unknown: bool) -> StatusCode {
     http.unwrap_or(StatusCode::BAD_GATEWAY)
 }
 
+/// Returns the trailers that report a status.
+pub(super) fn grpc_status(code: Code, message: &str) -> HeaderMap {
+    let mut trailers = HeaderMap::new();
+    trailers.insert(grpc::STATUS, code.0.into());
+    let message = &message[..message.floor_char_boundary(MESSAGE_MAX)];
+    if let Ok(message) = HeaderValue::try_from(utf8_percent_encode(message, ESCAPED).to_string()) {
+        trailers.insert(grpc::MESSAGE, message);
+    }
+    trailers
+}
+
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+/// Maximum bytes of a message. Encoded, it stays below the 8 KiB of metadata that clients accept.
+const MESSAGE_MAX: usize = 2048;
 const RETRIED_STATUSES: [u16; 6] = [408, 425, 429, 502, 503, 504];
 const PROBLEM: &str = "application/problem+json";
 

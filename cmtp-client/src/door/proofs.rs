@@ -10,14 +10,14 @@ mod writer;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::http::StatusCode;
 use bytes::Bytes;
 use uuid::Uuid;
 
+pub use self::directory::ProofLimits;
+pub(super) use self::file::Owner;
 pub use self::file::ProofFile;
-pub(super) use self::holdings::Owner;
 pub(super) use self::partial::PartialProof;
 use crate::door::problem::Problem;
 use crate::door::proofs::directory::Directory;
@@ -32,23 +32,6 @@ use crate::door::proofs::writer::Writer;
 pub struct ProofStore {
     directory: Arc<Directory>,
     writer: Writer,
-}
-
-/// The limits of a [`ProofStore`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ProofLimits {
-    /// Maximum disk space of all proofs, in bytes. One proof may use a quarter of it. Default: 1
-    /// GiB.
-    pub bytes: u64,
-    /// Maximum age of a proof. Default: 30 days.
-    pub age: Duration,
-}
-
-impl Default for ProofLimits {
-    fn default() -> Self {
-        Self { bytes: 1 << 30, age: Duration::from_secs(30 * 24 * 3600) }
-    }
 }
 
 impl ProofStore {

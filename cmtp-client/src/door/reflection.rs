@@ -16,10 +16,10 @@ use http_body_util::{BodyExt, Limited, StreamBody};
 use hyper::body::Frame;
 use tokio::time::timeout;
 
-use crate::door::api::ApiConfig;
+use crate::door::config::ApiConfig;
 use crate::door::gateway::Gateway;
 use crate::door::grpc;
-use crate::door::problem::Problem;
+use crate::door::problem::{Problem, grpc_status};
 use crate::door::responder::Responder;
 use crate::door::user::User;
 
@@ -73,7 +73,7 @@ impl Reflection {
             Ok(Ok(Some(message))) => self.exchange(message).await,
             Ok(Err(problem)) => Err(problem),
             // Clients open another call when they need it.
-            Ok(Ok(None)) | Err(_) => return Err(grpc::status(Code::OK, "")),
+            Ok(Ok(None)) | Err(_) => return Err(grpc_status(Code::OK, "")),
         };
         let (head, body) = self.responder.finish(&self.gateway, result).into_parts();
         let body = Limited::new(body, limits::BODY_MAX as usize).collect().await;
@@ -81,7 +81,7 @@ impl Reflection {
         let last = body.trailers().unwrap_or(&head.headers);
         let Some(code) = last.get(protocol::STATUS) else {
             let code = Code::of_rejection(Status(head.status.as_u16()), false);
-            return Err(grpc::status(code, &format!("the service responds with {}", head.status)));
+            return Err(grpc_status(code, &format!("the service responds with {}", head.status)));
         };
         if Code::parse(code.as_bytes()) == Code::OK {
             return Ok(body.to_bytes());

@@ -1,9 +1,9 @@
-//! One HTTP/2 stream: the request's body, `100 Continue` and the response.
+//! One HTTP/2 stream: `100 Continue` and the response.
 
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll, ready};
+use std::pin::pin;
 
+use axum::Router;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use futures::FutureExt;
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream, SendStream};
 use http_body_util::BodyExt;
-use hyper::body::{Body, Frame, SizeHint};
+use hyper::body::Body;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use jiff::Timestamp;
@@ -19,30 +19,14 @@ use jiff::fmt::rfc2822::DateTimePrinter;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::door::discard::DiscardOnDrop;
-use crate::door::http2::Requests;
-
-/// The body of a request. A reset is an error, so that a part of an upload never looks complete.
-pub(in crate::door) struct RequestBody {
-    stream: RecvStream,
-    /// The rest of `content-length`, which h2 enforces.
-    remaining: Option<u64>,
-    /// Signals the first read, if the client waits for `100 Continue`.
-    wanted: Option<oneshot::Sender<()>>,
-    /// Tells the connection of the first read.
-    reading: Option<CancellationToken>,
-}
-
-impl RequestBody {
-    /// Keeps further reads from inviting the client to send more.
-    pub(in crate::door) fn unwanted(self) -> Self {
-        Self { wanted: None, reading: None, ..self }
-    }
-}
+use crate::door::http2::body::RequestBody;
+use crate::door::http2::discard::{DiscardOnDrop, Discards};
 
 /// Passes a request to the router and sends the response. A reset drops the handler.
 pub(super) fn respond(
-    connection: &Requests,
+    router: &Router,
+    reading: &CancellationToken,
+    discards: &Discards,
     request: Request<RecvStream>,
     mut sender: SendResponse<Bytes>,
 ) -> impl Future<Output = Result<(), h2::Error>> + use<> {
@@ -52,11 +36,10 @@ pub(super) fn respond(
     let (wanted, want) = oneshot::channel();
     let remaining = text(header::CONTENT_LENGTH).and_then(|it| it.parse().ok());
     let wanted = (expects && !stream.is_end_stream()).then_some(wanted);
-    let reading = (!stream.is_end_stream()).then(|| connection.reading.clone());
+    let reading = (!stream.is_end_stream()).then(|| reading.clone());
     let body = RequestBody { stream, remaining, wanted, reading };
-    let (body, upload) = DiscardOnDrop::new(body, &connection.discards);
-    let handling =
-        TowerToHyperService::new(connection.router.clone()).call(Request::from_parts(head, body));
+    let (body, upload) = DiscardOnDrop::new(body, discards);
+    let handling = TowerToHyperService::new(router.clone()).call(Request::from_parts(head, body));
     async move {
         let mut handling = pin!(async {
             let Ok(response) = handling.await;
@@ -133,36 +116,6 @@ fn complete_headers(headers: &mut HeaderMap, body: &impl Body) {
         && let Ok(date) = DateTimePrinter::new().timestamp_to_rfc9110_string(&Timestamp::now())
     {
         headers.extend(HeaderValue::try_from(date).ok().map(|date| (header::DATE, date)));
-    }
-}
-
-impl Body for RequestBody {
-    type Data = Bytes;
-    type Error = h2::Error;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
-        let this = self.get_mut();
-        if let Some(wanted) = this.wanted.take() {
-            let _already_responded = wanted.send(());
-        }
-        if let Some(reading) = this.reading.take() {
-            reading.cancel();
-        }
-        let Some(data) = ready!(this.stream.poll_data(context)?) else { return Poll::Ready(None) };
-        this.stream.flow_control().release_capacity(data.len())?;
-        this.remaining = this.remaining.map(|it| it.saturating_sub(data.len() as u64));
-        Poll::Ready(Some(Ok(Frame::data(data))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.stream.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.remaining.map(SizeHint::with_exact).unwrap_or_default()
     }
 }
 

@@ -14,8 +14,25 @@ use cmtp_spec::limits;
 use uuid::Uuid;
 
 use crate::door::error_log::ErrorLog;
+use crate::door::proofs::file::{Owner, ProofFile};
 use crate::door::proofs::holdings::Holdings;
-use crate::door::proofs::{Owner, ProofFile, ProofLimits};
+
+/// The limits of a [`ProofStore`](super::ProofStore).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ProofLimits {
+    /// Maximum disk space of all proofs, in bytes. One proof may use a quarter of it. Default: 1
+    /// GiB.
+    pub bytes: u64,
+    /// Maximum age of a proof. Default: 30 days.
+    pub age: Duration,
+}
+
+impl Default for ProofLimits {
+    fn default() -> Self {
+        Self { bytes: 1 << 30, age: Duration::from_secs(30 * 24 * 3600) }
+    }
+}
 
 /// A directory of proofs, and the space that they use. Its methods block on the disk.
 #[derive(Debug)]

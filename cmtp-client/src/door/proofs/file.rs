@@ -8,7 +8,8 @@ use std::time::SystemTime;
 
 use uuid::Uuid;
 
-use crate::door::proofs::Owner;
+/// A number that stands for one user of a shared door, or 0 for a proof whose user is not known.
+pub(crate) type Owner = u64;
 
 /// A file of a [`ProofStore`](super::ProofStore).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,10 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
-use crate::door::proofs::ProofFile;
-
-/// A number that stands for one user of a shared door, or 0 for a proof whose user is not known.
-pub(crate) type Owner = u64;
+use crate::door::proofs::file::ProofFile;
 
 /// The files that are no longer written, by owner.
 #[derive(Debug, Default)]

@@ -15,8 +15,8 @@ use bytes::BufMut;
 use cmtp_codec::Digest;
 use uuid::Uuid;
 
-use crate::door::proofs::ProofFile;
 use crate::door::proofs::directory::Directory;
+use crate::door::proofs::file::ProofFile;
 
 /// One log file. It is locked for as long as its door runs.
 #[derive(Debug)]

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::task::spawn_blocking;
 
-use crate::door::proofs::ProofFile;
 use crate::door::proofs::directory::Directory;
+use crate::door::proofs::file::ProofFile;
 
 /// An open file `ID.cmtp.part`. If it is dropped before its final seal, the file keeps that name.
 #[derive(Debug)]

@@ -12,8 +12,8 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use crate::door::proofs::directory::Directory;
+use crate::door::proofs::file::{Owner, ProofFile};
 use crate::door::proofs::log::Log;
-use crate::door::proofs::{Owner, ProofFile};
 
 /// A handle to the thread. Dropping it waits until the thread has synced its files.
 #[derive(Debug)]
