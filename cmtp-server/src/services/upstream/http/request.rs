@@ -153,6 +153,7 @@ mod tests {
 
     use super::*;
     use crate::config::{Config, Destination};
+    use crate::services::fields::reject_http_fields;
 
     const SALT: Salt = Salt([0; 16]);
 

@@ -29,7 +29,7 @@ impl Cluster {
     }
 
     pub(super) async fn erase(&self, epoch: &Epoch, write: u64) {
-        let note = Item { erases: Some(write), ..lock(&self.truth).new_write() };
+        let note = Item { erases: Some(write), ..self.truth.lock().new_write() };
         propose(self.truth.clone(), epoch.clone(), note, 0).await.unwrap();
     }
 }
