@@ -10,9 +10,11 @@
 
 mod api;
 mod authority;
+mod backend;
 mod body;
 mod config;
 mod connection;
+mod context;
 mod error_log;
 mod gateway;
 mod grpc;

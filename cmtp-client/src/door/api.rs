@@ -11,17 +11,15 @@ use cmtp_codec::http::{
     ApiName, ApiPath, Headers, is_dropped, is_reserved, is_safe_method, is_secret,
     is_service_error, is_signature, is_supported_method, strip_origin,
 };
-use cmtp_codec::{Field, Fqmn, Layer};
+use cmtp_codec::{Field, Fqmn, Layer, PublicKey};
 use cmtp_spec::{Status, Step, binding};
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 use tokio_util::sync::CancellationToken;
 
 use crate::door::body::read_body;
-use crate::door::config::ApiConfig;
-use crate::door::gateway::Gateway;
+use crate::door::context::Context;
 use crate::door::memory::Charge;
 use crate::door::problem::{Problem, http_status};
-use crate::door::proofs::ProofStore;
 use crate::door::recent::Exchange;
 use crate::door::relay::{NodeResponse, Relay, stream_head};
 use crate::door::response::complete_body;
@@ -31,6 +29,15 @@ use crate::door::user::{ClientAddress, Share, User};
 use crate::door::{grpc, headers};
 use crate::message::request::Request;
 use crate::message::response::Answer;
+
+/// Maps HTTP requests to one API, and its responses back.
+#[derive(Debug)]
+pub(super) struct ApiProxy {
+    pub(super) context: Arc<Context>,
+    pub(super) name: ApiName,
+    /// The peer of the node that serves the API.
+    pub(super) peer: Option<PublicKey>,
+}
 
 /// An HTTP request that has been read, and the resources that it holds.
 struct Call {
@@ -56,54 +63,52 @@ struct ApiRequest {
     dropped: Vec<String>,
 }
 
-impl Gateway {
+impl ApiProxy {
     /// Forwards a request to the API, and stores the proof before the response leaves.
-    pub(super) async fn proxy(
+    pub(super) async fn forward(
         self: &Arc<Self>,
-        api: &ApiConfig,
         user: Option<User>,
         http: http::Request<Body>,
     ) -> Result<Response, Problem> {
         let is_grpc = grpc::is_call(&http);
         let (mut head, body) = http.into_parts();
         let deadline = if is_grpc { grpc::take_deadline(&mut head)? } else { None };
-        let body_max = self.connect().await?;
-        let mut route = self.route(api, user.is_some()).await?;
-        let mut request = self.read(&head, api, &route, is_grpc)?;
-        let own_share = || Share { memory: Arc::clone(&self.memory), owner: 0 };
+        let body_max = self.context.backend.body_max().await?;
+        let mut route = self.route(user.is_some()).await?;
+        let mut request = self.read(&head, &route, is_grpc)?;
+        let own_share = || Share { memory: Arc::clone(&self.context.memory), owner: 0 };
         let share = user.as_ref().map_or_else(own_share, |user| user.share.clone());
         let reading = read_body(body, body_max, &share.memory);
         let (body, charge) = match is_grpc {
-            true => grpc::read_request(reading, self, head.uri.path()).await?,
+            true => grpc::read_request(reading, &self.context.errors, head.uri.path()).await?,
             false => reading.await?,
         };
-        api.proofs.check_space(body.len())?;
+        self.context.backend.check_space(body.len())?;
         let call = Arc::new(Call { head, body, _charge: charge, user, share, is_grpc });
-        let mut may_repeat = api.peer.is_none();
+        let mut may_repeat = self.peer.is_none();
         loop {
             deadline.map_or(Ok(()), |it| grpc::add_timeout(&mut request.headers, it))?;
-            let response = self.send(api, &route, request, Arc::clone(&call)).await?;
+            let response = self.send(&route, request, Arc::clone(&call)).await?;
             if !may_repeat || response.extensions().get::<MayBeOutdated>().is_none() {
                 return Ok(response);
             }
-            self.routes.forget(&route).await;
-            route = self.route(api, call.user.is_some()).await?;
-            request = self.read(&call.head, api, &route, is_grpc)?;
+            self.context.backend.forget(&route).await;
+            route = self.route(call.user.is_some()).await?;
+            request = self.read(&call.head, &route, is_grpc)?;
             may_repeat = false;
         }
     }
 
     /// Returns whether the API's route leaves requests from other sites' pages to the API.
-    pub async fn leaves_cors_to_api(&self) -> bool {
-        let Some(api) = &self.api else { return false };
-        let route = self.route(api, false).await;
+    pub(super) async fn handles_cors(&self) -> bool {
+        let route = self.route(false).await;
         route.is_ok_and(|route| route.api.as_ref().is_some_and(|api| api.cors))
     }
 
-    async fn route(&self, api: &ApiConfig, as_door: bool) -> Result<Arc<Route>, Problem> {
-        match api.peer {
-            Some(_) => Ok(Arc::new(Route::at_peer(&api.name))),
-            None => Ok(self.routes.api(&self.channel, &api.name, as_door).await?),
+    async fn route(&self, as_door: bool) -> Result<Arc<Route>, Problem> {
+        match self.peer {
+            Some(_) => Ok(Arc::new(Route::at_peer(&self.name))),
+            None => Ok(self.context.backend.api_route(&self.name, as_door).await?),
         }
     }
 
@@ -111,19 +116,17 @@ impl Gateway {
     fn read(
         &self,
         head: &request::Parts,
-        api: &ApiConfig,
         route: &Route,
         is_grpc: bool,
     ) -> Result<ApiRequest, Problem> {
-        let request = ApiRequest::read(head, &api.name, route, is_grpc)?;
-        request.readings.iter().try_for_each(|it| self.scope.check_path(&api.name, it))?;
+        let request = ApiRequest::read(head, &self.name, route, is_grpc)?;
+        request.readings.iter().try_for_each(|it| self.context.scope.check_path(&self.name, it))?;
         Ok(request)
     }
 
     /// Signs and sends a request, and returns the response once its proof is stored.
     async fn send(
         self: &Arc<Self>,
-        api: &ApiConfig,
         route: &Route,
         ApiRequest { target, mut headers, dropped, .. }: ApiRequest,
         call: Arc<Call>,
@@ -146,14 +149,14 @@ impl Gateway {
         if !body.is_empty() {
             request = request.body(body.clone());
         }
-        if let Some(peer) = api.peer {
+        if let Some(peer) = self.peer {
             request =
                 request.forwarded_to(peer).map_err(|it| Problem::bad_request(it.to_string()))?;
         }
-        let request = self.channel.prepare(request).await;
-        let request = request.map_err(|error| Problem::from_error(&error, false))?;
         let relay = Relay {
-            request,
+            request: self.context.backend.prepare(request).await?,
+            is_api_post: head.method == Method::POST,
+            is_recorded: true,
             method: head.method.clone(),
             is_write,
             is_grpc: *is_grpc,
@@ -164,9 +167,9 @@ impl Gateway {
         let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
         let scheme = if user.as_ref().is_some_and(|it| it.is_https) { "https" } else { "http" };
         let origin = format!("{scheme}://{}", host.unwrap_or("localhost"));
-        let (gateway, proofs) = (Arc::clone(self), Arc::clone(&api.proofs));
-        let exchange = self.tasks.track_future(async move {
-            let response = gateway.exchange(&relay, &proofs, &call.share, &origin).await;
+        let proxy = Arc::clone(self);
+        let exchange = self.context.tasks.track_future(async move {
+            let response = proxy.exchange(&relay, &call.share, &origin).await;
             relay.identify(response.unwrap_or_else(IntoResponse::into_response))
         });
         let mut response = match is_write {
@@ -178,19 +181,21 @@ impl Gateway {
             false => exchange.await,
         };
         headers::report_dropped(response.headers_mut(), &dropped);
-        self.warnings.log_dropped(&dropped, "this name is reserved");
+        self.context.warnings.log_dropped(&dropped, "this name is reserved");
         Ok(response)
     }
 
     /// Relays a request, and converts the response for a client that reaches the door at `origin`.
     async fn exchange(
-        self: &Arc<Self>,
+        &self,
         relay: &Relay,
-        proofs: &ProofStore,
         share: &Share,
         origin: &str,
     ) -> Result<Response, Problem> {
-        let (mut response, has_proof) = match self.relay(relay).await? {
+        let Context { backend, warnings, recent, .. } = &*self.context;
+        let received = backend.call(relay).await?;
+        received.answer().into_iter().for_each(|answer| warnings.check_token(answer));
+        let (mut response, has_proof) = match received {
             // [HTP-33] The request may have a secret header as a field, so it must not be stored.
             NodeResponse::Complete { answer, .. }
                 if answer.status() == Status::BAD_REQUEST
@@ -207,10 +212,10 @@ impl Gateway {
                     .unwrap_or_else(IntoResponse::into_response);
                 drop(answer);
                 let (method, status) = (relay.method.as_str(), response.status().as_u16());
-                self.recent.add(|| {
+                recent.add(|| {
                     Exchange::new(&relay.request, method, status).with(Some(stored.clone()))
                 });
-                (response, proofs.store(relay.id(), share.owner, stored).await)
+                (response, backend.store_proof(relay.id(), share.owner, stored).await)
             }
             NodeResponse::Streamed(streaming) => {
                 let layer = stream_head(&streaming)?;
@@ -218,16 +223,18 @@ impl Gateway {
                     http_status(layer.status, false),
                     response_headers(layer, streaming.secrets(), origin),
                 );
-                let proof =
-                    proofs.begin(relay.id(), share.owner, announced_length(&streaming)).await;
+                let proof = backend
+                    .begin_proof(relay.id(), share.owner, announced_length(&streaming))
+                    .await;
                 let has_proof = proof.is_some();
-                let body =
-                    ResponseStream::new(self, *streaming, relay).with_proof(proof).into_body();
+                let body = ResponseStream::new(&self.context, *streaming, relay)
+                    .with_proof(proof)
+                    .into_body();
                 ((status, headers, body).into_response(), has_proof)
             }
         };
         // The proof is stored first, because it is evidence against such a node.
-        self.check_log_after(relay)?;
+        backend.check_log_after(relay)?;
         if !has_proof {
             response.headers_mut().insert(PROOF, HeaderValue::from_static("lost"));
         }

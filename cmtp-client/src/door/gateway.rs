@@ -1,7 +1,7 @@
 //! Forwarding of HTTP requests to a node, under the door's persona.
 
-use std::hash::RandomState;
-use std::sync::{Arc, OnceLock};
+use std::hash::{BuildHasher, Hash, RandomState};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Request, State};
@@ -11,25 +11,26 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::connection::channel::Channel;
+use crate::door::api::ApiProxy;
+use crate::door::backend::Backend;
 use crate::door::config::{ApiConfig, GatewayConfig};
+use crate::door::context::Context;
 use crate::door::error_log::ErrorLog;
 use crate::door::guard::{self, Policy};
-use crate::door::memory::Memory;
 use crate::door::problem::Problem;
 use crate::door::recent::Recent;
 use crate::door::responder::Responder;
-use crate::door::routes::{RouteCache, RoutesError};
-use crate::door::scope::Scope;
-use crate::door::user::User;
+use crate::door::routes::RoutesError;
+use crate::door::targets::call_target;
+use crate::door::user::{Share, User};
 use crate::door::warnings::Warnings;
 use crate::door::{grpc, hop, reflection};
 use crate::trust::known_logs::LogBroken;
-use crate::trust::known_peers::KnownPeers;
 
 /// An HTTP gateway to one node.
 ///
 /// The path of an HTTP request names a target, such as `/0xS:echo`. The gateway checks the target
-/// against its [`Scope`], sends the request on its [`Channel`], and returns the verified response
+/// against its [`Scope`](super::Scope), sends the request on its [`Channel`], and returns the verified response
 /// with a `cmtp-message-id` header. Its own errors are `application/problem+json` (RFC 9457).
 ///
 /// A path such as `/@bank/0xS:rates` names a target at a peer of the node.
@@ -51,22 +52,12 @@ use crate::trust::known_peers::KnownPeers;
 /// ```
 #[derive(Debug)]
 pub struct Gateway {
-    pub(super) channel: Channel,
-    pub(super) scope: Scope,
-    pub(super) api: Option<ApiConfig>,
-    pub(super) routes: RouteCache,
-    pub(super) peers: KnownPeers,
-    pub(super) memory: Arc<Memory>,
+    context: Arc<Context>,
+    api: Option<Arc<ApiProxy>>,
+    recent: Recent,
+    allows_cors: bool,
     /// Derives the owner of a proof from its user.
-    pub(super) owners: RandomState,
-    pub(super) recent: Recent,
-    pub(super) warnings: Warnings,
-    pub(super) errors: ErrorLog,
-    /// The exchanges that continue after their HTTP client has left.
-    pub(super) tasks: TaskTracker,
-    pub(super) closing: CancellationToken,
-    /// The first inconsistency seen in the node's log.
-    broken: OnceLock<Arc<LogBroken>>,
+    owners: RandomState,
 }
 
 impl Gateway {
@@ -76,20 +67,26 @@ impl Gateway {
         if let Some(api) = &api {
             scope.include_root(&api.name);
         }
-        Arc::new(Self {
-            channel,
+        let context = Arc::new(Context {
+            backend: Backend::new(channel, peers, api.as_ref().map(|api| Arc::clone(&api.proofs))),
             scope,
-            api,
-            routes: RouteCache::default(),
-            peers,
             memory: Arc::default(),
-            owners: RandomState::new(),
             recent: Recent::new(record_recent),
             warnings: Warnings::new(warn),
             errors: ErrorLog::new(warn),
             tasks: TaskTracker::new(),
             closing: CancellationToken::new(),
-            broken: OnceLock::new(),
+        });
+        let allows_cors = api.as_ref().is_some_and(|api| api.allows_cors);
+        let api = api.map(|ApiConfig { name, peer, .. }| {
+            Arc::new(ApiProxy { context: Arc::clone(&context), name, peer })
+        });
+        Arc::new(Self {
+            recent: context.recent.handle(),
+            context,
+            api,
+            allows_cors,
+            owners: RandomState::new(),
         })
     }
 
@@ -100,7 +97,7 @@ impl Gateway {
     /// [`RoutesError`] gives the cause and the fix. Requests fail with it too.
     pub async fn check_api(&self) -> Result<(), RoutesError> {
         let Some(api) = self.api.as_ref().filter(|it| it.peer.is_none()) else { return Ok(()) };
-        self.routes.api(&self.channel, &api.name, false).await.map(drop)
+        self.context.backend.api_route(&api.name, false).await.map(drop)
     }
 
     /// Returns the latest exchanges. It is empty unless [`GatewayConfig::record_recent`] is set.
@@ -127,18 +124,54 @@ impl Gateway {
         responder.finish(self, result)
     }
 
+    /// Creates the share of the user that `key` stands for. Use it for all of their requests.
+    pub fn share(&self, key: impl Hash) -> Share {
+        Share { memory: self.context.memory.child(), owner: self.owners.hash_one(key).max(1) }
+    }
+
+    /// Forwards a request to the API on behalf of `user`.
+    ///
+    /// The caller has authenticated the user, and has checked `Host` and `Origin` as it needs. Use a
+    /// [`Responder`] before and after.
+    ///
+    /// # Errors
+    /// The door or the node rejected the request.
+    pub async fn call_for(
+        self: &Arc<Self>,
+        user: User,
+        http: Request,
+    ) -> Result<Response, Problem> {
+        self.forward(Some(user), http).await.map_err(Problem::for_user)
+    }
+
+    /// Checks that the node is reachable, and accepts this gateway as a shared door of its API.
+    ///
+    /// # Errors
+    /// [`RoutesError`] gives the cause and the fix.
+    pub async fn check_door(&self) -> Result<(), RoutesError> {
+        let api = self.api.as_ref().ok_or(RoutesError::Unsupported)?;
+        self.context.backend.check_connection().await?;
+        self.context.backend.api_route(&api.name, true).await.map(drop)
+    }
+
+    /// Returns whether the API's route leaves requests from other sites' pages to the API.
+    pub async fn leaves_cors_to_api(&self) -> bool {
+        let Some(api) = &self.api else { return false };
+        api.handles_cors().await
+    }
+
     /// Ends all streamed responses, and waits until the exchanges in flight are over and their
     /// proofs are stored. New requests are rejected with 503.
     pub async fn close(&self) {
-        self.closing.cancel();
-        self.tasks.close();
-        self.tasks.wait().await;
+        self.context.closing.cancel();
+        self.context.tasks.close();
+        self.context.tasks.wait().await;
     }
 
     /// Logs a connection that the listener has rejected, within the rate limit of the gateway's
     /// log.
     pub fn log_rejection(&self, message: &str) {
-        self.errors.log(|| message.to_owned());
+        self.context.errors.log(|| message.to_owned());
     }
 
     fn router_with(self: &Arc<Self>, policy: Policy) -> Router {
@@ -168,8 +201,10 @@ impl Gateway {
     /// Overrules the rejection of another site's page if both the route and the door's user agree.
     /// The page calls with that user's identity, so the node's operator cannot decide alone.
     async fn check_cors(&self, foreign: Problem) -> Result<(), Problem> {
-        let Some(api) = &self.api else { return Err(foreign) };
-        if api.allows_cors && self.leaves_cors_to_api().await {
+        if self.api.is_none() {
+            return Err(foreign);
+        }
+        if self.allows_cors && self.leaves_cors_to_api().await {
             return Ok(());
         }
         let detail = format!(
@@ -178,7 +213,7 @@ impl Gateway {
         Err(Problem::new(foreign.status(), detail))
     }
 
-    pub(super) async fn forward(
+    async fn forward(
         self: &Arc<Self>,
         user: Option<User>,
         mut http: Request,
@@ -191,47 +226,38 @@ impl Gateway {
         if let Some(response) = self.api.as_ref().and_then(|_| hop::answer_options(&mut http)) {
             return Ok(response);
         }
-        if self.closing.is_cancelled() {
+        if self.context.closing.is_cancelled() {
             return Err(Problem::unavailable("the door is stopping"));
         }
         match &self.api {
             Some(api) if reflection::is_reflection(&http) => {
-                Ok(self.reflect(api.clone(), user, http))
+                Ok(reflection::reflect(Arc::clone(api), user, http))
             }
-            Some(api) => self.proxy(api, user, http).await,
+            Some(api) => api.forward(user, http).await,
             None if user.is_some() => Err(Problem::bad_gateway("a shared door needs an API")),
             None if grpc::is_call(&http) => {
                 let detail = "gRPC needs a door for one API; start it with --for API";
                 Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail))
             }
-            None => self.call_target(http).await,
-        }
-    }
-
-    /// Fails with 502 if the node's log was found to be inconsistent.
-    pub(super) fn check_log(&self) -> Result<(), Problem> {
-        match self.broken_log() {
-            Some(broken) => {
-                let detail = format!("do not rely on this node: its log is inconsistent: {broken}");
-                Err(Problem::new(StatusCode::BAD_GATEWAY, detail))
-            }
-            None => Ok(()),
+            None => call_target(&self.context, http).await,
         }
     }
 
     /// Returns the first inconsistency found in the node's log, if any. From then on, requests fail
     /// with 502.
     pub fn broken_log(&self) -> Option<&LogBroken> {
-        // The log is checked concurrently with responses. Do not wait for the result.
-        if let Some(broken) = self.channel.broken_log() {
-            self.mark_log_broken(broken);
-        }
-        self.broken.get().map(|broken| &**broken)
+        self.context.backend.broken_log()
     }
 
     /// Marks the node's log as inconsistent, so that all further requests fail with 502.
     pub fn mark_log_broken(&self, broken: Arc<LogBroken>) {
-        // Only the first inconsistency is stored.
-        let _known = self.broken.set(broken);
+        self.context.backend.mark_log_broken(broken);
+    }
+}
+
+impl Responder {
+    /// Logs an error of the door or the node, and returns the response to send.
+    pub fn finish(&self, gateway: &Gateway, result: Result<Response, Problem>) -> Response {
+        self.respond(&gateway.context.errors, result)
     }
 }

@@ -16,8 +16,7 @@ use cmtp_spec::{Status, Step, binding, limits};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use tokio::time::Instant;
 
-use crate::door::error_log::Cause;
-use crate::door::gateway::Gateway;
+use crate::door::error_log::{Cause, ErrorLog};
 use crate::door::headers::DROPPED;
 use crate::door::problem::{Problem, grpc_status};
 use crate::message::response::Answer;
@@ -53,10 +52,10 @@ pub(super) fn add_timeout(headers: &mut Headers, deadline: Instant) -> Result<()
 /// Awaits the body of a call, and explains a failure that a full-duplex client causes.
 pub(super) async fn read_request<T>(
     reading: impl Future<Output = Result<T, Problem>>,
-    gateway: &Gateway,
+    errors: &ErrorLog,
     path: &str,
 ) -> Result<T, Problem> {
-    let mut open = OpenRequest { gateway, path, since: Some(Instant::now()) };
+    let mut open = OpenRequest { errors, path, since: Some(Instant::now()) };
     let result = reading.await;
     open.since = None;
     result.map_err(|problem| match problem.status() {
@@ -72,7 +71,7 @@ pub(super) async fn read_request<T>(
 /// A request whose body is being read. A client that gives up first sees only its own deadline, so
 /// the reason goes to the log.
 struct OpenRequest<'a> {
-    gateway: &'a Gateway,
+    errors: &'a ErrorLog,
     path: &'a str,
     since: Option<Instant>,
 }
@@ -82,7 +81,7 @@ impl Drop for OpenRequest<'_> {
         if self.since.is_some_and(|since| since.elapsed() >= Duration::from_secs(1)) {
             let path = &self.path[..self.path.floor_char_boundary(200)];
             let message = || format!("{path}: the client left with its request open; {NO_DUPLEX}");
-            self.gateway.errors.log(message);
+            self.errors.log(message);
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::message::request::PreparedRequest;
 pub struct Recent {
     /// Whether exchanges are stored. Each costs an encoding to the saved-file format.
     is_enabled: bool,
-    exchanges: Mutex<VecDeque<Arc<Exchange>>>,
+    exchanges: Arc<Mutex<VecDeque<Arc<Exchange>>>>,
 }
 
 /// A request that the door forwarded, and the node's response.
@@ -54,7 +54,12 @@ impl Exchange {
 
 impl Recent {
     pub(super) fn new(is_enabled: bool) -> Self {
-        Self { is_enabled, exchanges: Mutex::default() }
+        Self { is_enabled, exchanges: Arc::default() }
+    }
+
+    /// Returns another handle to the same exchanges.
+    pub(super) fn handle(&self) -> Self {
+        Self { is_enabled: self.is_enabled, exchanges: Arc::clone(&self.exchanges) }
     }
 
     pub(super) const fn is_enabled(&self) -> bool {

@@ -16,8 +16,7 @@ use http_body_util::{BodyExt, Limited, StreamBody};
 use hyper::body::Frame;
 use tokio::time::timeout;
 
-use crate::door::config::ApiConfig;
-use crate::door::gateway::Gateway;
+use crate::door::api::ApiProxy;
 use crate::door::grpc;
 use crate::door::problem::{Problem, grpc_status};
 use crate::door::responder::Responder;
@@ -25,8 +24,7 @@ use crate::door::user::User;
 
 /// One call of the reflection method.
 struct Reflection {
-    gateway: Arc<Gateway>,
-    api: ApiConfig,
+    api: Arc<ApiProxy>,
     user: Option<User>,
     head: request::Parts,
     responder: Responder,
@@ -42,28 +40,21 @@ pub(super) fn is_reflection(request: &Request) -> bool {
         && protocol::is_reflection(request.uri().path())
 }
 
-impl Gateway {
-    /// [HTP-31] Responds to each message of a reflection call as it arrives.
-    pub(super) fn reflect(
-        self: &Arc<Self>,
-        api: ApiConfig,
-        user: Option<User>,
-        mut request: Request,
-    ) -> Response {
-        let (gateway, responder) = (Arc::clone(self), Responder::begin(&mut request));
-        let (head, body) = request.into_parts();
-        let (body, buffer) = (body.into_data_stream(), BytesMut::new());
-        let call = Reflection { gateway, api, user, head, responder, body, buffer };
-        let frames = stream::unfold(Some(call), |call| async move {
-            let mut call = call?;
-            Some(match call.next_response().await {
-                Ok(data) => (Ok::<_, Infallible>(Frame::data(data)), Some(call)),
-                Err(trailers) => (Ok(Frame::trailers(trailers)), None),
-            })
-        });
-        let content_type = [(header::CONTENT_TYPE, protocol::CONTENT_TYPE)];
-        (content_type, Body::new(StreamBody::new(frames))).into_response()
-    }
+/// [HTP-31] Responds to each message of a reflection call as it arrives.
+pub(super) fn reflect(api: Arc<ApiProxy>, user: Option<User>, mut request: Request) -> Response {
+    let responder = Responder::begin(&mut request);
+    let (head, body) = request.into_parts();
+    let (body, buffer) = (body.into_data_stream(), BytesMut::new());
+    let call = Reflection { api, user, head, responder, body, buffer };
+    let frames = stream::unfold(Some(call), |call| async move {
+        let mut call = call?;
+        Some(match call.next_response().await {
+            Ok(data) => (Ok::<_, Infallible>(Frame::data(data)), Some(call)),
+            Err(trailers) => (Ok(Frame::trailers(trailers)), None),
+        })
+    });
+    let content_type = [(header::CONTENT_TYPE, protocol::CONTENT_TYPE)];
+    (content_type, Body::new(StreamBody::new(frames))).into_response()
 }
 
 impl Reflection {
@@ -75,7 +66,7 @@ impl Reflection {
             // Clients open another call when they need it.
             Ok(Ok(None)) | Err(_) => return Err(grpc_status(Code::OK, "")),
         };
-        let (head, body) = self.responder.finish(&self.gateway, result).into_parts();
+        let (head, body) = self.responder.respond(&self.api.context.errors, result).into_parts();
         let body = Limited::new(body, limits::BODY_MAX as usize).collect().await;
         let body = body.map_err(|error| grpc::cut(&error.to_string(), false))?;
         let last = body.trailers().unwrap_or(&head.headers);
@@ -95,7 +86,7 @@ impl Reflection {
         let mut request = Request::from_parts(self.head.clone(), Body::from(message));
         // The head of the joint response names no encoding.
         request.headers_mut().remove("grpc-accept-encoding");
-        self.gateway.proxy(&self.api, self.user.clone(), request).await
+        self.api.forward(self.user.clone(), request).await
     }
 
     /// Reads one message with its prefix: a flag and a length of four bytes.

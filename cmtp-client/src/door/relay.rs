@@ -1,7 +1,6 @@
 //! One exchange with the node, up to the head of its response.
 
 use std::future::pending;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode};
@@ -13,10 +12,9 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::connection::channel::ChannelError;
+use crate::connection::channel::{Channel, ChannelError};
 use crate::connection::retry::RetryBackoff;
 use crate::connection::streaming::Streaming;
-use crate::door::gateway::Gateway;
 use crate::door::problem::Problem;
 use crate::message::error::CallError;
 use crate::message::request::PreparedRequest;
@@ -28,6 +26,10 @@ pub(super) struct Relay {
     pub(super) method: Method,
     pub(super) is_write: bool,
     pub(super) is_grpc: bool,
+    /// Whether it is a `POST` to an API, which is not sent twice even as a read.
+    pub(super) is_api_post: bool,
+    /// Whether the response comes with the exchange in stored form.
+    pub(super) is_recorded: bool,
     /// Whether a streamed response is collected, and returned as a complete one.
     pub(super) is_buffered: bool,
     /// Set for a write that ends with its client. It is cancelled once that client has left.
@@ -47,6 +49,10 @@ pub(super) enum NodeResponse {
 }
 
 impl NodeResponse {
+    pub(super) fn answer(&self) -> Option<&Answer> {
+        if let Self::Complete { answer, .. } = self { Some(answer) } else { None }
+    }
+
     /// The targets that the request's name resolved to, as the node signed them.
     pub(super) fn resolved(&self) -> Vec<&str> {
         match self {
@@ -79,73 +85,47 @@ impl Relay {
         }
         response
     }
-}
-
-impl Gateway {
-    /// Connects if necessary, and returns the node's limit for a request body in bytes.
-    pub(super) async fn connect(&self) -> Result<u64, Problem> {
-        self.check_log()?;
-        let connection = self.channel.connect_within(CONNECT_TIMEOUT).await;
-        Ok(connection.map_err(|error| Problem::from_error(&error, false))?.settings().body_max)
-    }
-
-    /// Sends a request and waits for the head of its response. Call
-    /// [`Gateway::check_log_after`] before the response leaves.
-    pub(super) async fn relay(self: &Arc<Self>, relay: &Relay) -> Result<NodeResponse, Problem> {
-        let received = self.send_with_retries(relay).await?;
-        if let NodeResponse::Complete { answer, .. } = &received {
-            self.warnings.check_token(answer);
-        }
-        Ok(received)
-    }
-
-    /// Fails if the node's log was found to be inconsistent while `relay` was in flight.
-    pub(super) fn check_log_after(&self, relay: &Relay) -> Result<(), Problem> {
-        // A write may have been executed, which a 502 would deny.
-        self.check_log().map_err(|problem| problem.with_unknown_outcome(relay.is_write))
-    }
 
     /// Sends the same bytes again if no response arrived, for as long as that is safe.
-    async fn send_with_retries(&self, relay: &Relay) -> Result<NodeResponse, Problem> {
+    pub(super) async fn send(&self, channel: &Channel) -> Result<NodeResponse, Problem> {
         let (mut backoff, mut is_unknown) = (RetryBackoff::new(), false);
         let mut retry_until = None;
         let failed = |error: ChannelError, is_unknown| {
-            Problem::from_error(&error.after(is_unknown), relay.is_write)
+            Problem::from_error(&error.after(is_unknown), self.is_write)
         };
         loop {
             let left = retry_until.map_or(CONNECT_TIMEOUT, |until| until - Instant::now());
             let opening = async {
-                let connection = self.channel.connect_within(left).await;
+                let connection = channel.connect_within(left).await;
                 let connection = connection.map_err(|error| failed(error, is_unknown))?;
                 Ok::<_, Problem>(
-                    timeout(OPEN_TIMEOUT, connection.open_prepared(&relay.request)).await,
+                    timeout(OPEN_TIMEOUT, connection.open_prepared(&self.request)).await,
                 )
             };
             let opened = tokio::select! {
                 biased;
                 // After an attempt that may have arrived, only the node knows the outcome.
-                () = relay.departed(), if !is_unknown => return Err(unsent()),
+                () = self.departed(), if !is_unknown => return Err(unsent()),
                 opened = opening => opened?,
             };
             let Ok(opened) = opened else {
                 let detail =
                     "the node accepts no more concurrent requests and streams from this door";
                 return Err(
-                    Problem::unavailable(detail).with_unknown_outcome(relay.is_write && is_unknown)
+                    Problem::unavailable(detail).with_unknown_outcome(self.is_write && is_unknown)
                 );
             };
-            let error = match async { self.read_head(opened?, relay, is_unknown).await }.await {
+            let error = match async { self.read_head(opened?, is_unknown).await }.await {
                 Ok(received) => return received.ok_or_else(unsent),
                 Err(error) => error,
             };
             // [IDM-2] The node recognizes a repeated write. [HTP-14] It would send a read again.
-            let is_post = self.api.is_some() && relay.method == Method::POST;
-            let may_repeat = relay.is_write || !is_post && !is_unknown;
+            let may_repeat = self.is_write || !self.is_api_post && !is_unknown;
             let is_safe = may_repeat || !error.is_outcome_unknown();
             is_unknown |= error.is_outcome_unknown();
             let until = *retry_until.get_or_insert_with(|| Instant::now() + CONNECT_TIMEOUT);
             let is_in_time =
-                |wait: &Duration| Instant::now() + *wait < until && !relay.request.is_over();
+                |wait: &Duration| Instant::now() + *wait < until && !self.request.is_over();
             match backoff.after_error(&error).filter(is_in_time).filter(|_| is_safe) {
                 Some(wait) => sleep(wait).await,
                 None => return Err(failed(error.into(), is_unknown)),
@@ -159,22 +139,21 @@ impl Gateway {
     async fn read_head(
         &self,
         streaming: Streaming,
-        relay: &Relay,
         is_unknown: bool,
     ) -> Result<Option<NodeResponse>, CallError> {
         let mut streaming = streaming.keeping();
-        if self.api.is_some() || self.recent.is_enabled() {
+        if self.is_recorded {
             streaming = streaming.recording();
         }
         tokio::select! {
             biased;
             head = streaming.wait_for_head() => head?,
-            () = relay.departed() => match streaming.is_sent() || is_unknown {
+            () = self.departed() => match streaming.is_sent() || is_unknown {
                 true => Box::pin(cancel(&mut streaming)).await?,
                 false => return Ok(None),
             },
         }
-        if !streaming.is_over() && !relay.is_buffered {
+        if !streaming.is_over() && !self.is_buffered {
             streaming.forget();
             return Ok(Some(NodeResponse::Streamed(Box::new(streaming))));
         }
@@ -219,7 +198,7 @@ pub(super) fn stream_head(streaming: &Streaming) -> Result<&Layer, Problem> {
 const MESSAGE_ID: HeaderName = HeaderName::from_static("cmtp-message-id");
 /// Time to reach the node, both at first and after a connection was lost: its longest stop, and
 /// a start.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(limits::DRAIN_TIMEOUT + 20);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(limits::DRAIN_TIMEOUT + 20);
 const STOP_INTERVAL: Duration = Duration::from_millis(250);
 /// Time to wait for one of the connection's request streams.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(limits::SERVICE_DEADLINE / 2);

@@ -5,7 +5,7 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, Method, Uri, Version, header};
 use axum::response::{IntoResponse, Response};
 
-use crate::door::gateway::Gateway;
+use crate::door::error_log::ErrorLog;
 use crate::door::problem::Problem;
 use crate::door::{grpc, headers};
 
@@ -39,7 +39,7 @@ impl Responder {
     }
 
     /// Logs an error of the door or the node, and returns the response to send.
-    pub fn finish(&self, gateway: &Gateway, result: Result<Response, Problem>) -> Response {
+    pub(super) fn respond(&self, errors: &ErrorLog, result: Result<Response, Problem>) -> Response {
         let response = result.unwrap_or_else(|problem| {
             let mut response = problem.into_response();
             if self.has_http1_body {
@@ -48,7 +48,7 @@ impl Responder {
             }
             response
         });
-        gateway.errors.log_response(&self.method, self.uri.path(), &response);
+        errors.log_response(&self.method, self.uri.path(), &response);
         if self.is_grpc { grpc::convert_error(response) } else { response }
     }
 }

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use crate::connection::streaming::Streaming;
-use crate::door::gateway::Gateway;
+use crate::door::context::Context;
 use crate::door::grpc;
 use crate::door::proofs::PartialProof;
 use crate::door::recent::{EXCHANGE_MAX, Exchange};
@@ -24,7 +24,7 @@ use crate::door::relay::Relay;
 
 /// A streamed response whose head is verified.
 pub(super) struct ResponseStream {
-    gateway: Arc<Gateway>,
+    context: Arc<Context>,
     streaming: Streaming,
     exchange: Exchange,
     is_write: bool,
@@ -33,7 +33,7 @@ pub(super) struct ResponseStream {
     /// The number of bytes that the HTTP client still expects, if the service announced a length.
     remaining: Option<u64>,
     proof: Option<PartialProof>,
-    /// The exchange for [`Gateway::recent`], while it is small enough.
+    /// The exchange for the list of recent ones, while it is small enough.
     recent: Option<BytesMut>,
 }
 
@@ -45,10 +45,10 @@ enum Part {
 }
 
 impl ResponseStream {
-    pub(super) fn new(gateway: &Arc<Gateway>, streaming: Streaming, relay: &Relay) -> Self {
+    pub(super) fn new(context: &Arc<Context>, streaming: Streaming, relay: &Relay) -> Self {
         let status = streaming.deciding().map_or(0, |layer| layer.status.0);
         Self {
-            gateway: Arc::clone(gateway),
+            context: Arc::clone(context),
             exchange: Exchange::new(&relay.request, relay.method.as_str(), status),
             is_write: relay.is_write,
             is_grpc: relay.is_grpc,
@@ -56,7 +56,7 @@ impl ResponseStream {
             remaining: announced_length(&streaming),
             streaming,
             proof: None,
-            recent: gateway.recent.is_enabled().then(BytesMut::new),
+            recent: context.recent.is_enabled().then(BytesMut::new),
         }
     }
 
@@ -69,7 +69,7 @@ impl ResponseStream {
     /// aborted, or ends with a gRPC error.
     pub(super) fn into_body(self) -> Body {
         let (sender, receiver) = mpsc::channel(1);
-        let (tasks, is_write, is_grpc) = (self.gateway.tasks.clone(), self.is_write, self.is_grpc);
+        let (tasks, is_write, is_grpc) = (self.context.tasks.clone(), self.is_write, self.is_grpc);
         tasks.spawn(self.run(sender));
         let next = move |receiver: Option<mpsc::Receiver<Part>>| async move {
             let mut receiver = receiver?;
@@ -97,20 +97,20 @@ impl ResponseStream {
                 (None, Bytes::new())
             }
             Err(cause) => {
-                self.gateway.errors.log(|| ended_early(&self.exchange, &cause));
+                self.context.errors.log(|| ended_early(&self.exchange, &cause));
                 return self.abandon().await;
             }
         };
         self.record().await;
-        let Self { gateway, streaming, exchange, proof, recent, is_write, is_grpc, .. } = self;
+        let Self { context, streaming, exchange, proof, recent, is_write, is_grpc, .. } = self;
         if let Some(proof) = proof {
             proof.finish().await;
         }
         let Ok(ending) = streaming.finish().await else { return };
         if let (Some(cause), Some(_)) = (ending.cut_because(), &client) {
-            gateway.errors.log(|| ended_early(&exchange, cause));
+            context.errors.log(|| ended_early(&exchange, cause));
         }
-        gateway.recent.add(|| exchange.clone().with(recent.map(BytesMut::freeze)));
+        context.recent.add(|| exchange.clone().with(recent.map(BytesMut::freeze)));
         let end = match (is_grpc, ending.is_cut()) {
             (true, true) => {
                 Part::Trailers(grpc::cut(ending.cut_because().unwrap_or(CUT), is_write))
@@ -120,9 +120,9 @@ impl ResponseStream {
             (false, false) => Part::End,
         };
         if let Some(client) = client
-            && (last.is_empty() || send(&client, Part::Data(last), &gateway, &exchange).await)
+            && (last.is_empty() || send(&client, Part::Data(last), &context, &exchange).await)
         {
-            send(&client, end, &gateway, &exchange).await;
+            send(&client, end, &context, &exchange).await;
         }
     }
 
@@ -137,7 +137,7 @@ impl ResponseStream {
             self.record().await;
             let chunk = tokio::select! {
                 biased;
-                () = self.gateway.closing.cancelled() => return Ok(None),
+                () = self.context.closing.cancelled() => return Ok(None),
                 () = client.closed() => return Ok(None),
                 chunk = self.streaming.next() => chunk.map_err(|error| error.to_string())?,
             };
@@ -154,8 +154,8 @@ impl ResponseStream {
                 continue;
             }
             let is_sent = tokio::select! {
-                is_sent = send(client, Part::Data(chunk.data), &self.gateway, &self.exchange) => is_sent,
-                () = self.gateway.closing.cancelled() => false,
+                is_sent = send(client, Part::Data(chunk.data), &self.context, &self.exchange) => is_sent,
+                () = self.context.closing.cancelled() => false,
             };
             if !is_sent {
                 return Ok(None);
@@ -170,7 +170,7 @@ impl ResponseStream {
         if self.is_write && self.record_until(sleep(WRITE_GRACE)).await {
             return true;
         }
-        let closing = self.gateway.closing.clone().cancelled_owned();
+        let closing = self.context.closing.clone().cancelled_owned();
         if self.must_finish && self.record_until(closing).await {
             return true;
         }
@@ -227,12 +227,12 @@ pub(super) fn announced_length(streaming: &Streaming) -> Option<u64> {
 async fn send(
     client: &mpsc::Sender<Part>,
     part: Part,
-    gateway: &Gateway,
+    context: &Context,
     exchange: &Exchange,
 ) -> bool {
     let Ok(sent) = timeout(READ_TIMEOUT, client.send(part)).await else {
         let cause = format!("the client read nothing for {} s", READ_TIMEOUT.as_secs());
-        gateway.errors.log(|| ended_early(exchange, &cause));
+        context.errors.log(|| ended_early(exchange, &cause));
         return false;
     };
     sent.is_ok()

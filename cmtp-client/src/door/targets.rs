@@ -9,7 +9,7 @@ use cmtp_codec::Fqmn;
 use cmtp_codec::mesh::ForwardedTarget;
 
 use crate::door::body::read_body;
-use crate::door::gateway::Gateway;
+use crate::door::context::Context;
 use crate::door::problem::Problem;
 use crate::door::recent::Exchange;
 use crate::door::relay::{NodeResponse, Relay};
@@ -18,74 +18,76 @@ use crate::door::routes::Route;
 use crate::door::stream::ResponseStream;
 use crate::door::{headers, response, target};
 
-impl Gateway {
-    /// Forwards a request to the target that its path names.
-    pub(super) async fn call_target(self: &Arc<Self>, http: Request) -> Result<Response, Problem> {
-        let (head, body) = http.into_parts();
-        let target = self.read_target(head.uri.path()).await?;
-        let is_forwarded = ForwardedTarget::is_opcode(target.opcode());
-        if head.method == Method::OPTIONS {
-            let allow = [(header::ALLOW, allowed(&target))];
-            return Ok((StatusCode::NO_CONTENT, allow).into_response());
+/// Forwards a request to the target that its path names.
+pub(super) async fn call_target(
+    context: &Arc<Context>,
+    http: Request,
+) -> Result<Response, Problem> {
+    let (head, body) = http.into_parts();
+    let target = read_target(context, head.uri.path()).await?;
+    let is_forwarded = ForwardedTarget::is_opcode(target.opcode());
+    if head.method == Method::OPTIONS {
+        let allow = [(header::ALLOW, allowed(&target))];
+        return Ok((StatusCode::NO_CONTENT, allow).into_response());
+    }
+    context.scope.check(&target)?;
+    let body_max = context.backend.body_max().await?;
+    let passes_all = |route: Option<&Route>| dropped_headers(&head.headers, route).is_empty();
+    // A node does not know the routes of its peers.
+    let route = match is_forwarded {
+        true => None,
+        false => context.backend.route(&target, passes_all).await,
+    };
+    let route = route.as_deref();
+    let mut http_request = HttpRequest::read(target.clone(), &head, route)?;
+    let (body, _charge) = read_body(body, body_max, &context.memory).await?;
+    http_request.set_body(body)?;
+    let relay = Relay {
+        request: context.backend.prepare(http_request.request.clone()).await?,
+        is_api_post: false,
+        is_recorded: context.recent.is_enabled(),
+        method: head.method.clone(),
+        is_write: target.is_write(),
+        is_grpc: false,
+        is_buffered: http_request.wants_exchange,
+        departure: None,
+        must_finish: false,
+    };
+    let received = context.backend.call(&relay).await?;
+    received.answer().into_iter().for_each(|answer| context.warnings.check_token(answer));
+    context.backend.check_log_after(&relay)?;
+    // Anyone may register a name, so the scope applies to its target too.
+    context.scope.check_resolved(&target, received.resolved())?;
+    let mut response = match received {
+        NodeResponse::Complete { answer, stored } => {
+            let mut response = response::whole(&answer, &http_request, route, &context.memory);
+            context.warnings.add(&target, &answer, response.headers_mut());
+            let (method, status) = (relay.method.as_str(), response.status().as_u16());
+            context.recent.add(|| Exchange::new(&relay.request, method, status).with(Some(stored)));
+            response
         }
-        self.scope.check(&target)?;
-        let body_max = self.connect().await?;
-        let passes_all = |route: Option<&Route>| dropped_headers(&head.headers, route).is_empty();
-        // A node does not know the routes of its peers.
-        let route = match is_forwarded {
-            true => None,
-            false => self.routes.of_target(&self.channel, &target, passes_all).await,
-        };
-        let route = route.as_deref();
-        let mut http_request = HttpRequest::read(target.clone(), &head, route)?;
-        let (body, _charge) = read_body(body, body_max, &self.memory).await?;
-        http_request.set_body(body)?;
-        let request = self.channel.prepare(http_request.request.clone()).await;
-        let relay = Relay {
-            request: request.map_err(|error| Problem::from_error(&error, false))?,
-            method: head.method.clone(),
-            is_write: target.is_write(),
-            is_grpc: false,
-            is_buffered: http_request.wants_exchange,
-            departure: None,
-            must_finish: false,
-        };
-        let received = self.relay(&relay).await?;
-        self.check_log_after(&relay)?;
-        // Anyone may register a name, so the scope applies to its target too.
-        self.scope.check_resolved(&target, received.resolved())?;
-        let mut response = match received {
-            NodeResponse::Complete { answer, stored } => {
-                let mut response = response::whole(&answer, &http_request, route, &self.memory);
-                self.warnings.add(&target, &answer, response.headers_mut());
-                let (method, status) = (relay.method.as_str(), response.status().as_u16());
-                self.recent
-                    .add(|| Exchange::new(&relay.request, method, status).with(Some(stored)));
-                response
-            }
-            NodeResponse::Streamed(streaming) => {
-                let (status, headers) = response::streamed(&streaming, route)?;
-                (status, headers, ResponseStream::new(self, *streaming, &relay).into_body())
-                    .into_response()
-            }
-        };
-        let dropped = dropped_headers(&head.headers, route);
-        headers::report_dropped(response.headers_mut(), &dropped);
-        let advice = match is_forwarded {
-            true => "only Accept, Accept-Language, content and conditional headers reach a peer",
-            false => "list it under `headers` in the node's route, or use an API route and --for",
-        };
-        self.warnings.log_dropped(&dropped, advice);
-        Ok(relay.identify(response))
-    }
+        NodeResponse::Streamed(streaming) => {
+            let (status, headers) = response::streamed(&streaming, route)?;
+            (status, headers, ResponseStream::new(context, *streaming, &relay).into_body())
+                .into_response()
+        }
+    };
+    let dropped = dropped_headers(&head.headers, route);
+    headers::report_dropped(response.headers_mut(), &dropped);
+    let advice = match is_forwarded {
+        true => "only Accept, Accept-Language, content and conditional headers reach a peer",
+        false => "list it under `headers` in the node's route, or use an API route and --for",
+    };
+    context.warnings.log_dropped(&dropped, advice);
+    Ok(relay.identify(response))
+}
 
-    /// Returns the target to send for a path. `/@peer/` becomes a `0xP` or `0xPW` target.
-    async fn read_target(&self, path: &str) -> Result<Fqmn, Problem> {
-        let read = target::read_with_peer(path);
-        let (peer, inner) = read.map_err(|error| Problem::bad_request(error.to_string()))?;
-        let Some(peer) = peer else { return Ok(inner) };
-        let peer = self.peers.resolve(&self.channel, &peer, |message| self.warnings.log(message));
-        let target = ForwardedTarget { peer: peer.await?, inner }.to_fqmn();
-        target.map_err(|error| Problem::bad_request(error.to_string()))
-    }
+/// Returns the target to send for a path. `/@peer/` becomes a `0xP` or `0xPW` target.
+async fn read_target(context: &Context, path: &str) -> Result<Fqmn, Problem> {
+    let read = target::read_with_peer(path);
+    let (peer, inner) = read.map_err(|error| Problem::bad_request(error.to_string()))?;
+    let Some(peer) = peer else { return Ok(inner) };
+    let peer = context.backend.peer(&peer, |message| context.warnings.log(message));
+    let target = ForwardedTarget { peer: peer.await?, inner }.to_fqmn();
+    target.map_err(|error| Problem::bad_request(error.to_string()))
 }

@@ -1,22 +1,17 @@
 //! Calls on behalf of the users of a shared door. See `cmtp-spec/spec/33-shared-door.md`.
 
 use std::fmt;
-use std::hash::{BuildHasher, Hash};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use axum::extract::Request;
 use axum::http::StatusCode;
-use axum::response::Response;
 use cmtp_codec::Field;
 use cmtp_codec::http::DoorUser;
 use cmtp_spec::binding;
 
-use crate::door::gateway::Gateway;
 use crate::door::memory::Memory;
 use crate::door::problem::Problem;
 use crate::door::proofs::Owner;
-use crate::door::routes::RoutesError;
 
 /// One user's part of a gateway's memory and of its space for proofs.
 #[derive(Clone, Debug)]
@@ -37,7 +32,7 @@ impl Share {
 pub struct User {
     /// The identity that the door signs.
     pub identity: Arc<DoorUser>,
-    /// The user's resources, from [`Gateway::share`].
+    /// The user's resources, from [`Gateway::share`](super::Gateway::share).
     pub share: Share,
     /// Whether the client uses TLS.
     pub is_https: bool,
@@ -47,7 +42,7 @@ pub struct User {
 }
 
 /// The address of a user's HTTP client. Add it to the extensions of a request for
-/// [`Gateway::call_for`]. The node gets it only if the API's route needs it.
+/// [`Gateway::call_for`](super::Gateway::call_for). The node gets it only if the API's route needs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientAddress(pub IpAddr);
 
@@ -71,37 +66,5 @@ impl User {
 impl fmt::Debug for User {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("User").field("id", &self.identity.id).finish_non_exhaustive()
-    }
-}
-
-impl Gateway {
-    /// Creates the share of the user that `key` stands for. Use it for all of their requests.
-    pub fn share(&self, key: impl Hash) -> Share {
-        Share { memory: self.memory.child(), owner: self.owners.hash_one(key).max(1) }
-    }
-
-    /// Forwards a request to the API on behalf of `user`.
-    ///
-    /// The caller has authenticated the user, and has checked `Host` and `Origin` as it needs. Use a
-    /// [`Responder`](crate::door::Responder) before and after.
-    ///
-    /// # Errors
-    /// The door or the node rejected the request.
-    pub async fn call_for(
-        self: &Arc<Self>,
-        user: User,
-        http: Request,
-    ) -> Result<Response, Problem> {
-        self.forward(Some(user), http).await.map_err(Problem::for_user)
-    }
-
-    /// Checks that the node is reachable, and accepts this gateway as a shared door of its API.
-    ///
-    /// # Errors
-    /// [`RoutesError`] gives the cause and the fix.
-    pub async fn check_door(&self) -> Result<(), RoutesError> {
-        let api = self.api.as_ref().ok_or(RoutesError::Unsupported)?;
-        self.channel.connect().await.map_err(|error| RoutesError::Call(Arc::new(error.into())))?;
-        self.routes.api(&self.channel, &api.name, true).await.map(drop)
     }
 }

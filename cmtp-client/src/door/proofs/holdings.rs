@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
-use crate::door::proofs::file::ProofFile;
+use crate::door::proofs::file::{Owner, ProofFile};
 
 /// The files that are no longer written, by owner.
 #[derive(Debug, Default)]

@@ -1,0 +1,27 @@
+//! The state that all requests of a gateway share.
+
+use std::sync::Arc;
+
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::door::backend::Backend;
+use crate::door::error_log::ErrorLog;
+use crate::door::memory::Memory;
+use crate::door::recent::Recent;
+use crate::door::scope::Scope;
+use crate::door::warnings::Warnings;
+
+/// The parts of a gateway that the mappings for an API and for targets both use.
+#[derive(Debug)]
+pub(super) struct Context {
+    pub(super) backend: Backend,
+    pub(super) scope: Scope,
+    pub(super) memory: Arc<Memory>,
+    pub(super) recent: Recent,
+    pub(super) warnings: Warnings,
+    pub(super) errors: ErrorLog,
+    /// The exchanges that continue after their HTTP client has left.
+    pub(super) tasks: TaskTracker,
+    pub(super) closing: CancellationToken,
+}
