@@ -49,6 +49,7 @@ mod operator_json;
 mod page;
 mod parity;
 mod personas;
+mod pipeline;
 mod policy;
 mod proofs;
 mod providers;
