@@ -1,5 +1,6 @@
 //! Imports run in one direction in the node and in the client. See `ARCHITECTURE.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
 
@@ -56,6 +57,92 @@ fn quic_stays_in_its_listener() {
     users.retain(|path| !path.starts_with("listeners/quic"));
     // The outlet writes responses. It becomes a trait when there is a second transport.
     assert_eq!(users, [PathBuf::from("pipeline/outlet.rs")]);
+}
+
+#[test]
+fn the_pipeline_imports_no_service() {
+    let pipeline = sources("cmtp-server/src").filter(|it| module_of(it).starts_with("pipeline"));
+    let services = BTreeSet::from_iter(pipeline.flat_map(|it| paths_after("services::", &it.code)));
+    assert!(services.iter().any(|it| it.starts_with("plan::")), "{services:?}");
+    for path in services {
+        // An empty path is a group, which could hide any of the others.
+        let is_service =
+            ["state", "events", "assembly", "upstream::http"].map(|it| path.starts_with(it));
+        assert!(!is_service.contains(&true) && !["", "upstream::"].contains(&&*path), "{path:?}");
+    }
+}
+
+#[test]
+fn no_pipeline_type_has_methods_in_more_than_three_files() {
+    let mut files: BTreeMap<String, BTreeSet<PathBuf>> = BTreeMap::new();
+    for Source { path, code } in
+        sources("cmtp-server/src").filter(|it| module_of(it).starts_with("pipeline"))
+    {
+        for line in code.lines().filter(|line| line.starts_with("impl")) {
+            let name = line
+                .rsplit(" for ")
+                .next()
+                .unwrap()
+                .split([' ', '<'])
+                .find(|it| it.starts_with(char::is_uppercase));
+            files.entry(name.unwrap().to_owned()).or_default().insert(path.clone());
+        }
+    }
+    assert!(files.contains_key("Exchange"), "{files:?}");
+    files.retain(|_, paths| paths.len() > 3);
+    assert!(files.is_empty(), "{files:#?}");
+}
+
+#[test]
+fn door_files_import_each_other_in_one_direction() {
+    let files =
+        BTreeMap::from_iter(sources("cmtp-client/src/door").map(|it| (module_of(&it), it.code)));
+    // The file that a path leads to is its longest prefix that is a module.
+    let file_of = |path: &String| {
+        files.keys().filter(|it| format!("{path}::").starts_with(&format!("{it}::"))).max()
+    };
+    let mut imports = BTreeMap::new();
+    for (module, code) in &files {
+        assert!(!code.contains("super::"), "{module} must import from crate::door");
+        let mut paths = paths_after("crate::door::", code);
+        let groups = code.split("crate::door::{").skip(1).map(|it| it.split('}').next().unwrap());
+        paths.extend(groups.flat_map(|it| it.split(',')).map(|it| it.trim().to_owned()));
+        let children = files.keys().filter(|it| it.starts_with(&format!("{module}::")));
+        imports
+            .insert(module, BTreeSet::from_iter(paths.iter().filter_map(file_of).chain(children)));
+    }
+    assert!(imports.values().flatten().count() > 50, "{imports:?}");
+    // Files that import nothing of the rest are in no circle.
+    while let Some(leaf) =
+        imports.iter().find(|(_, used)| used.iter().all(|it| !imports.contains_key(it)))
+    {
+        imports.remove(*leaf.0);
+    }
+    assert!(imports.is_empty(), "these files are in a circle, or import one: {imports:#?}");
+}
+
+#[test]
+fn the_http_mapping_uses_the_node_and_the_proofs_through_the_backend() {
+    let names = |text| {
+        Vec::from_iter(
+            users_of("cmtp-client/src/door", text).iter().map(|it| it.display().to_string()),
+        )
+    };
+    let (mut channel, mut store) = (names("&Channel)"), names("ProofStore"));
+    channel.extend(names("Channel,"));
+    channel.retain(|it| !["backend.rs", "gateway.rs", "relay.rs", "routes.rs"].contains(&&**it));
+    store.retain(|it| !["backend.rs", "config.rs", "proofs.rs"].contains(&&**it));
+    assert!(channel.is_empty() && store.is_empty(), "{channel:?} {store:?}");
+}
+
+fn module_of(source: &Source) -> String {
+    source.path.with_extension("").to_str().unwrap().replace('/', "::")
+}
+
+/// The rest of each path that contains `prefix`, up to a group.
+fn paths_after(prefix: &str, code: &str) -> Vec<String> {
+    let is_end = |it: char| !it.is_alphanumeric() && !"_:".contains(it);
+    code.split(prefix).skip(1).map(|it| it.split(is_end).next().unwrap().to_owned()).collect()
 }
 
 fn check_order(directory: &str, order: &[&[&str]]) {
