@@ -70,7 +70,7 @@ fn a_leader_that_lacks_the_file_of_a_route_says_so() {
     fs::write(&secret, "0123456789abcdef0123456789abcdef").unwrap();
     let route =
         format!("api = \"shop\"\nto = \"http://127.0.0.1:1\"\nsecret.file = {:?}", secret.path());
-    let cluster = Cluster::start(&format!("{CONFIG}[[route]]\n{route}"), 2);
+    let cluster = Cluster::start(&format!("{CONFIG}[[route]]\n{route}"), 3);
     let user = User::new(cluster.any());
     drop(secret);
     cluster.command(&["cluster", "transfer", "2"]);
