@@ -43,11 +43,11 @@ use crate::storage::journal::Follower;
 type BuiltIn = (&'static str, &'static [&'static str], fn(&BuiltIns) -> Arc<dyn Planner>);
 
 const TABLE: &[BuiltIn] = &[
-    ("echo", &["0xS:echo"], |_| Adapter::plain(samples::Echo)),
-    ("time", &["0xS:time"], |_| Adapter::plain(samples::Time)),
-    ("ticks", &["0xS:time:ticks"], |_| Adapter::plain(samples::Ticks)),
-    ("hello", &[], |_| Adapter::plain(samples::Hello)),
-    ("whoami", &["0xS:whoami"], |_| Adapter::plain(samples::Whoami)),
+    ("echo", &["0xS:echo"], |_| Adapter::plain(samples::ECHO)),
+    ("time", &["0xS:time"], |_| Adapter::plain(samples::TIME)),
+    ("ticks", &["0xS:time:ticks"], |_| Adapter::plain(samples::TICKS)),
+    ("hello", &[], |_| Adapter::plain(samples::HELLO)),
+    ("whoami", &["0xS:whoami"], |_| Adapter::plain(samples::WHOAMI)),
     ("state", &["0xS:*:**", "0xSW:*:**"], |shared| Arc::new(shared.state.clone())),
     ("registrar", REGISTRAR, |shared| Arc::new(shared.registrar.clone())),
     ("log", &["0xI:log:*"], |shared| shared.log.clone()),
@@ -108,7 +108,7 @@ impl Local {
 ///
 /// ```
 /// use cmtp_server::Services;
-/// use cmtp_server::service::{BoxFuture, BusAuth, Call, Refusal, Reply, Service};
+/// use cmtp_server::service::{BoxFuture, Call, Refusal, Reply, Service};
 ///
 /// struct Length;
 ///
@@ -116,10 +116,6 @@ impl Local {
 ///     fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
 ///         let length = call.origin.data().map_or(0, |body| body.len());
 ///         Box::pin(async move { Ok(Reply::ok("text/plain", length.to_string())) })
-///     }
-///
-///     fn bus_auth(&self) -> BusAuth {
-///         BusAuth::LOCAL
 ///     }
 /// }
 ///

@@ -48,7 +48,7 @@ impl<'a> Exchange<'a, '_> {
         let missing =
             || with_suggestion(no_route(target), live, targets.iam, &admitted.token, target);
         let route = live.routes.find_for(target, origin).ok_or_else(missing)?;
-        route.check_usable(admitted.token.peer().is_some())?;
+        admitted.token.peer().map_or(Ok(()), |_| route.check_forwarded())?;
         live.routes.check_write(route, target, origin, |other| targets.permits(other))?;
         targets.user = read_user(admitted, &targets.resolved, route.service.role(), origin)?;
         if admitted.is_door {

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use cmtp_codec::log::{NoteKind, VerifierKey};
-use cmtp_spec::{BusAuth, Status, binding};
+use cmtp_spec::{Status, binding};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
@@ -57,10 +57,6 @@ impl ConsensusService {
 impl Service for ConsensusService {
     fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
         async { self.respond(call) }.boxed()
-    }
-
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::LOCAL
     }
 }
 

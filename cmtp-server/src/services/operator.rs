@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use cmtp_codec::session::GrantName;
-use cmtp_spec::{BusAuth, Status, binding};
+use cmtp_spec::{Status, binding};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -150,10 +150,6 @@ impl OperatorService {
 impl Service for OperatorService {
     fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
         async { self.respond(call) }.boxed()
-    }
-
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::LOCAL
     }
 }
 

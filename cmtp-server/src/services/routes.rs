@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cmtp_codec::http::{header_name, is_secret, with_hyphens};
 use cmtp_codec::{Fqmn, Layer, Pattern};
-use cmtp_spec::{BusAuth, JournalMode, Opcode, Status, binding, limits};
+use cmtp_spec::{JournalMode, Opcode, Status, binding, limits};
 use serde::Serialize;
 use serde_json::json;
 
@@ -17,8 +17,8 @@ use crate::config::{
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::adapter::Adapter;
-use crate::services::plan::{Planner, Role};
-use crate::services::service::{BoxFuture, Call, Reply, Service};
+use crate::services::plan::{Plan, Planner, Request, Role};
+use crate::services::service::Service;
 use crate::services::state::{State, is_below};
 use crate::services::upstream::http::{HttpService, UpstreamMetrics};
 use crate::services::upstream::nats;
@@ -53,7 +53,6 @@ pub(crate) struct Route {
     accepts_peers: bool,
     /// Set if the service is outside the node.
     pub(crate) gateway: Option<Arc<GatewaySettings>>,
-    is_unopened: bool,
 }
 
 /// [SES-22] The settings of a route that an HTTP gateway needs.
@@ -117,7 +116,6 @@ impl Routes {
                 prefixes,
                 accepts_peers: true,
                 gateway: None,
-                is_unopened: false,
             })
         };
         let (default_timeout, mode) =
@@ -177,6 +175,7 @@ impl Routes {
         let mut all =
             Self { table, upstreams, state: local.shared.state.clone(), metrics, warnings };
         for route in &config.routes {
+            let api = if let Destination::Http(http) = route.service() { http.api() } else { None };
             let opened = match all.open_route(route, bus, config, local, keys) {
                 // [CLU-25] The route comes from the journal, and must not keep a member from leading.
                 Err(error) if local.shared.consensus.is_some() => {
@@ -187,14 +186,11 @@ impl Routes {
                     );
                     tracing::error!("{warning}");
                     all.warnings.push(warning);
-                    Route {
-                        is_unopened: true,
-                        ..Route::new(route, config, Adapter::plain(Unopened))
-                    }
+                    let role = if api.is_some() { Role::Api } else { Role::Plain };
+                    Route::new(route, config, Arc::new(Unopened(role)))
                 }
                 opened => opened?,
             };
-            let api = if let Destination::Http(http) = route.service() { http.api() } else { None };
             let Some(api) = api else {
                 routes.push(opened);
                 continue;
@@ -304,7 +300,7 @@ impl Routes {
                 service
             }
             // `service` never returns this.
-            Destination::ForPeers(_) => Adapter::plain(Unopened),
+            Destination::ForPeers(_) => Arc::new(Unopened(Role::Plain)),
         };
         Ok(Route::new(route, config, service))
     }
@@ -325,7 +321,6 @@ impl Route {
             prefixes: None,
             accepts_peers: route.accepts_peers(),
             gateway: GatewaySettings::of(route).map(Arc::new),
-            is_unopened: false,
         }
     }
 
@@ -354,11 +349,9 @@ impl Route {
         origin.fields().filter_map(header_name).find(is_listed)
     }
 
-    /// [CLU-25] [MSH-14] Rejects a request that this member, or a peer, cannot use the route for.
-    pub(crate) fn check_usable(&self, is_forwarded: bool) -> Result<(), Refusal> {
+    /// [MSH-14] Rejects a forwarded request that the route does not serve.
+    pub(crate) fn check_forwarded(&self) -> Result<(), Refusal> {
         let (status, detail) = match self.service.role() {
-            _ if self.is_unopened => return Err(Unopened::refusal()),
-            _ if !is_forwarded => return Ok(()),
             Role::Layered => {
                 (Status::NOT_IMPLEMENTED, "a layered NATS service cannot accept forwarded requests")
             }
@@ -379,23 +372,17 @@ impl Route {
     }
 }
 
-/// Stands in for the service of a route that a cluster member cannot open.
-struct Unopened;
+/// [CLU-25] Stands in for the service of a route that a cluster member cannot open.
+struct Unopened(Role);
 
-impl Unopened {
-    fn refusal() -> Refusal {
+impl Planner for Unopened {
+    fn plan(&self, _request: &Request<'_>) -> Result<Plan<'_>, Refusal> {
         let detail = "the cluster's leader cannot open this route; its log has the cause";
-        Refusal::new(Status::UNAVAILABLE, detail).without_effect()
-    }
-}
-
-impl Service for Unopened {
-    fn call<'a>(&'a self, _call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
-        Box::pin(async move { Err(Self::refusal()) })
+        Err(Refusal::new(Status::UNAVAILABLE, detail).without_effect())
     }
 
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::LOCAL
+    fn role(&self) -> Role {
+        self.0
     }
 }
 

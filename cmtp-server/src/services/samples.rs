@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_codec::Field;
-use cmtp_spec::{BusAuth, FieldIndex, Status};
+use cmtp_spec::{FieldIndex, Status};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use tokio::time::MissedTickBehavior;
@@ -13,54 +13,57 @@ use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::service::{Call, Reply, Segments, Service, arguments, number};
 
-/// `0xS:echo`: returns the body, or the arguments if there is no body.
-pub(super) struct Echo;
+/// A service that replies at once.
+pub(super) struct Sample {
+    reply: fn(&Call<'_>) -> Result<Reply, Refusal>,
+    about: &'static str,
+}
 
-impl Service for Echo {
+pub(super) const ECHO: Sample = Sample { reply: echo, about: "returns the body, or the arguments" };
+pub(super) const HELLO: Sample = Sample { reply: hello, about: "greets the first argument" };
+pub(super) const TICKS: Sample = Sample {
+    reply: |call| ticks(call.args()).map(Reply::lines),
+    about: "the node's clock, line by line; arguments: lines, milliseconds between them",
+};
+pub(super) const TIME: Sample =
+    Sample { reply: |_| Ok(Reply::ok("text/plain", clock_text()?)), about: "the node's clock" };
+pub(super) const WHOAMI: Sample = Sample {
+    reply: |call| Ok(Reply::ok("text/plain", call.caller.to_string())),
+    about: "the caller's DID",
+};
+
+impl Service for Sample {
     fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
-        let content_type = call.origin.value(FieldIndex::CONTENT_TYPE).cloned();
-        let reply = match (call.origin.data(), call.args()) {
-            (Some(body), _) => Reply {
-                fields: content_type
-                    .map(|value| Field::bytes(FieldIndex::CONTENT_TYPE, value))
-                    .into_iter()
-                    .collect(),
-                body: Some(body.clone()),
-                ..Reply::empty(Status::OK)
-            },
-            (None, Some(args)) => Reply::ok("application/json", args.to_owned()),
-            (None, None) => Reply::empty(Status::OK),
-        };
-        async { Ok(reply) }.boxed()
-    }
-
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::LOCAL
+        async { (self.reply)(call) }.boxed()
     }
 
     fn about(&self) -> &str {
-        "returns the body, or the arguments"
+        self.about
     }
 }
 
-/// `0xS:time`: the node's clock, RFC 3339 with microseconds.
-pub(super) struct Time;
-
-impl Service for Time {
-    fn call<'a>(&'a self, _call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
-        let text = clock_text();
-        async { Ok(Reply::ok("text/plain", text?)) }.boxed()
-    }
-
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::LOCAL
-    }
-
-    fn about(&self) -> &str {
-        "the node's clock"
-    }
+fn echo(call: &Call<'_>) -> Result<Reply, Refusal> {
+    let content_type = call.origin.value(FieldIndex::CONTENT_TYPE).cloned();
+    Ok(match (call.origin.data(), call.args()) {
+        (Some(body), _) => Reply {
+            fields: Vec::from_iter(
+                content_type.map(|it| Field::bytes(FieldIndex::CONTENT_TYPE, it)),
+            ),
+            body: Some(body.clone()),
+            ..Reply::empty(Status::OK)
+        },
+        (None, Some(args)) => Reply::ok("application/json", args.to_owned()),
+        (None, None) => Reply::empty(Status::OK),
+    })
 }
 
+fn hello(call: &Call<'_>) -> Result<Reply, Refusal> {
+    let names = arguments(call.args())?;
+    let name = names.first().and_then(|name| name.as_str()).unwrap_or("world");
+    Ok(Reply::ok("text/plain", format!("Hello, {name}!")))
+}
+
+/// Returns the node's clock in RFC 3339, with microseconds.
 fn clock_text() -> Result<String, Refusal> {
     clock::on_calendar(clock::now())
         .map(|now| format!("{now:.6}"))
@@ -71,23 +74,6 @@ fn clock_text() -> Result<String, Refusal> {
 ///
 /// The arguments are the number of lines (default: unlimited) and the interval in milliseconds
 /// (default: 1,000, minimum: 1).
-pub(super) struct Ticks;
-
-impl Service for Ticks {
-    fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
-        let reply = ticks(call.args()).map(Reply::lines);
-        async { reply }.boxed()
-    }
-
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::LOCAL
-    }
-
-    fn about(&self) -> &str {
-        "the node's clock, line by line; arguments: lines, milliseconds between them"
-    }
-}
-
 fn ticks(args: Option<&str>) -> Result<Segments, Refusal> {
     let args = arguments(args)?;
     let (count, every) = (number(&args, 0)?, number(&args, 1)?.unwrap_or(TICK_MS).max(1));
@@ -105,52 +91,8 @@ fn ticks(args: Option<&str>) -> Result<Segments, Refusal> {
     Ok(ticks.boxed())
 }
 
-/// Greets the first argument. The demo calls this service through a name.
-pub(super) struct Hello;
-
-impl Service for Hello {
-    fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
-        let names = call.args().map(serde_json::from_str::<Vec<serde_json::Value>>);
-        let reply = match names.transpose() {
-            Ok(names) => {
-                let first = names.and_then(|names| names.into_iter().next());
-                let name = first.as_ref().and_then(|name| name.as_str()).unwrap_or("world");
-                Ok(Reply::ok("text/plain", format!("Hello, {name}!")))
-            }
-            Err(error) => Err(Refusal::new(Status::BAD_REQUEST, format!("arguments: {error}"))),
-        };
-        async { reply }.boxed()
-    }
-
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::LOCAL
-    }
-
-    fn about(&self) -> &str {
-        "greets the first argument"
-    }
-}
-
 /// Default interval of `0xS:time:ticks`, in milliseconds.
 const TICK_MS: u64 = 1_000;
-
-/// `0xS:whoami`: the caller's DID.
-pub(super) struct Whoami;
-
-impl Service for Whoami {
-    fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
-        let reply = Reply::ok("text/plain", call.caller.to_string());
-        async { Ok(reply) }.boxed()
-    }
-
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::LOCAL
-    }
-
-    fn about(&self) -> &str {
-        "the caller's DID"
-    }
-}
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -173,7 +115,7 @@ mod tests {
             time_left: Duration::ZERO,
             dispatched: None,
         };
-        let reply = Whoami.call(&call).await.ok().unwrap();
+        let reply = WHOAMI.call(&call).await.ok().unwrap();
         assert_eq!(reply.body.unwrap(), caller.to_string());
     }
 }

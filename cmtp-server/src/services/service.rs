@@ -24,8 +24,10 @@ pub trait Service: Send + Sync {
     fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>>;
 
     /// Returns how the service is reached. If it is outside the node's process, the node appends a
-    /// dispatch layer.
-    fn bus_auth(&self) -> BusAuth;
+    /// dispatch layer. Default: inside the process.
+    fn bus_auth(&self) -> BusAuth {
+        BusAuth::LOCAL
+    }
 
     /// Returns a one-sentence description for the node's list of targets: what the service returns,
     /// and which arguments it accepts.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_codec::Entry;
-use cmtp_spec::{BusAuth, EntryType, Opcode, Status, limits};
+use cmtp_spec::{EntryType, Opcode, Status, limits};
 use data_encoding::BASE64;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
@@ -50,10 +50,6 @@ impl Service for Audit {
     fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
         let reply = self.lines(call.args()).map(Reply::lines);
         async { reply }.boxed()
-    }
-
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::LOCAL
     }
 
     fn about(&self) -> &str {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cmtp_codec::{Digest, Entry};
-use cmtp_spec::{BusAuth, Status};
+use cmtp_spec::Status;
 use data_encoding::HEXLOWER_PERMISSIVE;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -42,10 +42,6 @@ impl Service for LogService {
             Ok(Reply::ok("text/plain; charset=utf-8", text))
         }
         .boxed()
-    }
-
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::LOCAL
     }
 }
 

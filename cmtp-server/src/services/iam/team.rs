@@ -8,7 +8,7 @@ use cmtp_codec::session::Message;
 use cmtp_codec::team::{
     Add, Change, Changed, Invite, Join, ListedMember, MemberState, Naming, Page, Remove, Team,
 };
-use cmtp_spec::{BusAuth, Status, binding, limits};
+use cmtp_spec::{Status, binding, limits};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::Mutex;
@@ -51,10 +51,6 @@ impl Service for TeamService {
             Ok(Reply::ok("application/json", changed.to_bytes()))
         }
         .boxed()
-    }
-
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::LOCAL
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cmtp_codec::journal::Degree;
-use cmtp_spec::{BusAuth, Status};
+use cmtp_spec::Status;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
@@ -66,10 +66,6 @@ impl Service for Eraser {
             Ok(Reply::ok("application/json", body.to_string()))
         }
         .boxed()
-    }
-
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::LOCAL
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cmtp_codec::PublicKey;
 use cmtp_codec::session::GrantName;
-use cmtp_spec::{BusAuth, Status, binding, limits};
+use cmtp_spec::{Status, binding, limits};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::json;
@@ -34,10 +34,6 @@ impl Service for SessionService {
             }
         }
         .boxed()
-    }
-
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::LOCAL
     }
 }
 
