@@ -49,7 +49,7 @@ impl<'a> Exchange<'a, '_> {
             || with_suggestion(no_route(target), live, targets.iam, &admitted.token, target);
         let route = live.routes.find_for(target, origin).ok_or_else(missing)?;
         admitted.token.peer().map_or(Ok(()), |_| route.check_forwarded())?;
-        live.routes.check_write(route, target, origin, |other| targets.permits(other))?;
+        live.routes.check_misrouted(route, target, origin, |other| targets.permits(other))?;
         targets.user = read_user(admitted, &targets.resolved, route.service.role(), origin)?;
         if admitted.is_door {
             self.credentials.mark_door(admitted.caller, targets.iam);
@@ -114,7 +114,9 @@ impl<'a> Exchange<'a, '_> {
         let (outlet, traffic) = (&self.response.outlet, &self.pipeline.traffic);
         let waiting =
             if job.handling.only_waits { outlet.start_waiting(self.share) } else { Ok(()) };
-        let work = match waiting.and_then(|()| targets.authorize_implied()).and(work) {
+        // The caller may have stopped a write while its intent was journalled.
+        let is_stopped = job.stop.as_ref().is_some_and(StopSignal::is_received);
+        let work = match waiting.and(if is_stopped { Err(cancelled()) } else { work }) {
             Ok(work) => work,
             Err(refusal) => return Ok(Err(refusal).into()),
         };
@@ -132,13 +134,14 @@ impl<'a> Exchange<'a, '_> {
             time: job.time,
         });
         let (stop, on_stop) = (job.stop.take(), job.handling.on_stop);
+        let is_cancellable = !call.target.is_write() && !job.handling.outlives_caller;
         let result = tokio::select! {
             // An in-process service usually replies at once.
             biased;
             result = in_time(|| Instant::now() + call.time_left, running) => result,
             // The caller has left. [JRN-2] That cancels a read, but a write keeps its outcome,
             // because the sender of a reset may ask for it again.
-            () = async { outlet.stopped().await }, if !call.target.is_write() => return Err(Fault::Gone),
+            () = async { outlet.stopped().await }, if is_cancellable => return Err(Fault::Gone),
             Some(()) = async { stop?.received().await; Some(()) } => return Ok(Err(cancelled()).into()),
             () = traffic.ending_long_reads(), if on_stop == OnStop::Repeat => return Err(Fault::Interrupted),
         };
@@ -146,6 +149,8 @@ impl<'a> Exchange<'a, '_> {
         let Outcome { reply, extras } =
             result.unwrap_or_else(|_elapsed| Ok(Err(deadline_exceeded()).into()))?;
         if on_stop != OnStop::Drain {
+            // A stopping node waits for a download, also of a repeatable read, but not for a stream
+            // that may never end.
             job.in_flight = job.in_flight.take().or_else(|| traffic.http_call());
             job.in_flight.take_if(|_| reply.as_ref().is_ok_and(is_open_ended));
         }

@@ -85,7 +85,9 @@ impl Exchange<'_, '_> {
         let planned = self.plan(&mut targets).and_then(|(route, plan)| {
             targets.needs = plan.needs;
             targets.authorize(route)?;
-            Ok((self.job(route, plan.handling)?, plan.work))
+            // This rejection belongs in the layer of the reply.
+            let work = targets.authorize_implied().and(plan.work);
+            Ok((self.job(route, plan.handling)?, work))
         });
         let (mut job, work) = match planned {
             Ok(planned) => planned,

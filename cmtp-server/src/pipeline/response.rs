@@ -284,8 +284,7 @@ impl<'a> ResponseBuilder<'a> {
         bus_auth: BusAuth,
         user_policies: Option<Field>,
     ) -> Result<(), Fault> {
-        let time_left = u64::try_from(time_left.as_micros()).unwrap_or(u64::MAX);
-        let deadline = now.saturating_add(time_left);
+        let deadline = now.saturating_add(clock::micros(time_left));
         let layer = Layer::new(Step::DISPATCH, self.actor, now, entropy::salt()?);
         let layer = user_policies
             .into_iter()

@@ -124,37 +124,32 @@ impl Exchange<'_, '_> {
         claimed: Claimed,
         reply: Result<Reply, Refusal>,
     ) -> Result<(), Fault> {
-        let reply = match reply {
+        let refusal = match reply {
             Ok(mut reply) => {
                 if job.route.has_role(Role::Repeatable) {
                     self.response.mark_urgent();
                 }
                 let (effect, rejected) = (reply.effect.take(), reply.refused());
-                match self.response.append_reply(step, reply).await {
-                    Err(Fault::Malformed(kind)) => Err(unusable(kind)),
-                    appended => Ok((appended?, effect, rejected)),
+                match (self.response.append_reply(step, reply).await, rejected) {
+                    // [NAT-16] A layered service's rejection gives the outcome, so no layer follows it.
+                    (Ok(()), Some(no_effect)) => {
+                        return self.record_rejection(claimed, no_effect).await;
+                    }
+                    (Ok(()), None) => return self.commit(claimed, effect).await,
+                    (Err(Fault::Malformed(kind)), _) => unusable(kind),
+                    (Err(fault), _) => return Err(fault),
                 }
             }
-            Err(refusal) => Err(refusal),
+            Err(refusal) => refusal,
         };
-        match reply {
-            // [NAT-16] The service's own rejection gives the outcome, so no layer follows it.
-            Ok(((), _, Some(no_effect))) => self.record_rejection(claimed, no_effect).await,
-            Ok(((), effect, None)) => {
-                self.response.append_step(Step::COMMIT)?;
-                self.record_outcome(claimed, effect).await
-            }
-            Err(refusal) if job.handling.dispatch.is_some() => {
-                self.response.reject_dispatched(&refusal)?;
-                self.record_rejection(claimed, refusal.no_effect).await
-            }
-            Err(refusal) => {
-                self.response.reject(step, &refusal)?;
-                // [IDM-5] A rejection MUST NOT claim an id.
-                drop(claimed);
-                self.response.finish_rejected(true).await
-            }
+        if job.handling.dispatch.is_some() {
+            self.response.reject_dispatched(&refusal)?;
+            return self.record_rejection(claimed, refusal.no_effect).await;
         }
+        self.response.reject(step, &refusal)?;
+        // [IDM-5] A rejection MUST NOT claim an id.
+        drop(claimed);
+        self.response.finish_rejected(true).await
     }
 
     /// Journals a write that was rejected after dispatch.
@@ -165,11 +160,8 @@ impl Exchange<'_, '_> {
         self.response.flush().await
     }
 
-    async fn record_outcome(
-        &mut self,
-        claimed: Claimed,
-        effect: Option<Effect>,
-    ) -> Result<(), Fault> {
+    async fn commit(&mut self, claimed: Claimed, effect: Option<Effect>) -> Result<(), Fault> {
+        self.response.append_step(Step::COMMIT)?;
         self.response.finish(EntryType::OUTCOME, EntryFlags(0)).await?;
         if let Some(effect) = effect {
             effect.apply();

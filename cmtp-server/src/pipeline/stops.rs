@@ -33,6 +33,10 @@ impl Stops {
 }
 
 impl StopSignal<'_> {
+    pub(crate) fn is_received(&self) -> bool {
+        self.token.is_cancelled()
+    }
+
     /// Waits until the client sends STOP.
     pub(crate) async fn received(&self) {
         self.token.cancelled().await;

@@ -160,6 +160,8 @@ impl Planner for Arc<Assembly> {
             true => Plan::new(Execution(self), Handling::default()),
             false => Plan::stored(self),
         };
+        // A worker cannot be stopped, so its time must count against the caller's journal quota.
+        plan.handling.outlives_caller = true;
         plan.handling.step = Some(Step::ASSEMBLE);
         plan.handling.if_late =
             Some("the contract is being compiled, or has too many queued calls");

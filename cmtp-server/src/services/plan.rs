@@ -81,6 +81,8 @@ pub(crate) struct Handling {
     pub(crate) time_max: Option<Duration>,
     pub(crate) bodies: Bodies,
     pub(crate) on_stop: OnStop,
+    /// Whether a read is finished and journalled even if its caller leaves.
+    pub(crate) outlives_caller: bool,
     /// Whether the work does nothing but wait for time to pass.
     pub(crate) only_waits: bool,
     /// [EVT-4] Whether a stream's first layer is sealed even if no data has arrived yet.

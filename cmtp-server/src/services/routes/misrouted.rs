@@ -11,7 +11,7 @@ use crate::services::state::is_below;
 
 impl Routes {
     /// Rejects a write to one key of State that is probably a mistake.
-    pub(crate) fn check_write(
+    pub(crate) fn check_misrouted(
         &self,
         route: &Route,
         target: &Fqmn,
