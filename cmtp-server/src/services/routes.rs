@@ -22,7 +22,7 @@ use crate::services::service::Service;
 use crate::services::state::{State, is_below};
 use crate::services::upstream::http::{HttpService, UpstreamMetrics};
 use crate::services::upstream::nats;
-use crate::services::{Local, Services};
+use crate::services::{BuiltIns, Local, Services};
 
 /// The route table. The first route that matches a target wins.
 pub(crate) struct Routes {
@@ -98,19 +98,20 @@ impl Routes {
         bus: Option<&nats::Bus>,
         keys: &Arc<NodeKeys>,
     ) -> Result<Self, RouteError> {
-        let built_in = |(pattern, serves_writes): (&str, bool),
-                        service: Arc<dyn Planner>,
-                        timeout,
-                        journal| {
-            let pattern = Pattern::parse(pattern)
-                .map_err(|_built_in| RouteError::no_service(pattern, &local.own))?;
+        let built_in = |(target, service, journal): (&str, Arc<dyn Planner>, _)| {
+            let (pattern, serves_writes) = read_spelling(target);
+            let pattern = Pattern::parse(&pattern)
+                .map_err(|_built_in| RouteError::no_service(target, &local.own))?;
+            // Searching a large journal is slow, so only the caller's `not-after` limits an erasure.
+            let timeout =
+                if target == ERASE { limits::NOT_AFTER_MAX } else { limits::SERVICE_DEADLINE };
             let prefixes = config.state.prefixes.clone().filter(|_| service.role() == Role::State);
             Ok(Route {
                 pattern,
                 serves_writes,
                 secrets: Vec::new(),
                 service,
-                timeout,
+                timeout: Duration::from_secs(timeout),
                 journal,
                 about: None,
                 prefixes,
@@ -118,59 +119,35 @@ impl Routes {
                 gateway: None,
             })
         };
-        let (default_timeout, mode) =
-            (Duration::from_secs(limits::SERVICE_DEADLINE), config.journal.mode);
-        let sessions = || Adapter::of(local.shared.sessions.clone(), Role::Repeatable);
-        let log = || local.shared.log.clone();
-        let operator = || Adapter::of(local.shared.operator.clone(), Role::Operator);
-        let eraser = Adapter::of(local.shared.eraser.clone(), Role::Repeatable);
-        // Searching a large journal is slow, so only the caller's `not-after` limits an erasure.
-        let erase_timeout = Duration::from_secs(limits::NOT_AFTER_MAX);
+        let mode = config.journal.mode;
+        let BuiltIns { team, sessions, operator, eraser, log, consensus, .. } = &local.shared;
+        let team = |role| Adapter::of(team.clone(), role);
+        let sessions = Adapter::of(sessions.clone(), Role::Repeatable);
+        let operator = Adapter::of(operator.clone(), Role::Operator);
         // These come first so that no configured route can redirect them. Most of them skip the
         // scope and policy checks, which is safe only for the node's own services.
-        let team_list = Adapter::of(local.shared.team.clone(), Role::Operator);
-        let join = Adapter::of(local.shared.team.clone(), Role::Plain);
-        let team_change = |target: &str| {
-            let service = Adapter::of(local.shared.team.clone(), Role::Repeatable);
-            built_in((&read_spelling(target).0, true), service, default_timeout, JournalMode::WAL)
-        };
-        let mut routes = vec![
+        let mut own = vec![
             // [TEM-1] A node MUST serve these itself.
-            built_in((binding::TEAM_LIST, false), team_list, default_timeout, mode)?,
-            team_change(binding::TEAM_ADD)?,
-            team_change(binding::TEAM_INVITE)?,
-            team_change(binding::TEAM_REMOVE)?,
+            (binding::TEAM_LIST, team(Role::Operator), mode),
+            (binding::TEAM_ADD, team(Role::Repeatable), JournalMode::WAL),
+            (binding::TEAM_INVITE, team(Role::Repeatable), JournalMode::WAL),
+            (binding::TEAM_REMOVE, team(Role::Repeatable), JournalMode::WAL),
             // [LOG-19] A restore revives used invitations, so a join waits like any other write.
-            built_in(
-                (&read_spelling(binding::SESSION_JOIN).0, true),
-                join,
-                default_timeout,
-                JournalMode::WAL,
-            )?,
-            built_in(
-                (binding::SESSION_PATTERN, false),
-                sessions(),
-                default_timeout,
-                JournalMode::WAL,
-            )?,
-            built_in(
-                (binding::SESSION_PATTERN, true),
-                sessions(),
-                default_timeout,
-                JournalMode::WAL,
-            )?,
-            built_in((binding::LOG_CHECKPOINT, false), log(), default_timeout, mode)?,
-            built_in((binding::LOG_PROOF, false), log(), default_timeout, mode)?,
-            built_in((ERASE, true), eraser, erase_timeout, JournalMode::WAL)?,
-            built_in((binding::NODE_STATUS, false), operator(), default_timeout, mode)?,
-            built_in((binding::NODE_SESSIONS, false), operator(), default_timeout, mode)?,
+            (binding::SESSION_JOIN, team(Role::Plain), JournalMode::WAL),
+            (binding::SESSION_PATTERN, sessions.clone(), JournalMode::WAL),
+            (SESSION_WRITES, sessions, JournalMode::WAL),
+            (binding::LOG_CHECKPOINT, log.clone(), mode),
+            (binding::LOG_PROOF, log.clone(), mode),
+            (ERASE, Adapter::of(eraser.clone(), Role::Repeatable), JournalMode::WAL),
+            (binding::NODE_STATUS, operator.clone(), mode),
+            (binding::NODE_SESSIONS, operator, mode),
         ];
-        if let Some(consensus) = &local.shared.consensus {
+        if let Some(consensus) = consensus {
             for target in [binding::CLUSTER_STATUS, binding::CLUSTER_WITNESSES] {
-                let service = Adapter::of(consensus.clone(), Role::Plain);
-                routes.push(built_in((target, false), service, default_timeout, mode)?);
+                own.push((target, Adapter::of(consensus.clone(), Role::Plain), mode));
             }
         }
+        let mut routes = own.into_iter().map(built_in).collect::<Result<Vec<_>, _>>()?;
         let (table, upstreams, metrics, warnings) = Default::default();
         let mut all =
             Self { table, upstreams, state: local.shared.state.clone(), metrics, warnings };
@@ -202,9 +179,7 @@ impl Routes {
             }
         }
         for (target, service) in local.targets() {
-            let (pattern, serves_writes) = read_spelling(target);
-            let target = (pattern.as_str(), serves_writes);
-            routes.push(built_in(target, service.clone(), default_timeout, mode)?);
+            routes.push(built_in((target, service.clone(), mode))?);
         }
         Ok(Self { table: routes, ..all })
     }
@@ -412,4 +387,6 @@ impl RouteError {
 }
 
 /// The target that the operator calls to erase a message.
-const ERASE: &str = "0xI:erase";
+const ERASE: &str = "0xIW:erase";
+/// The write form of [`binding::SESSION_PATTERN`].
+const SESSION_WRITES: &str = "0xIW:session:*";
