@@ -193,9 +193,7 @@ impl ApiProxy {
         origin: &str,
     ) -> Result<Response, Problem> {
         let Context { backend, warnings, recent, .. } = &*self.context;
-        let received = backend.call(relay).await?;
-        received.answer().into_iter().for_each(|answer| warnings.check_token(answer));
-        let (mut response, has_proof) = match received {
+        let (mut response, has_proof) = match backend.call(relay, warnings).await? {
             // [HTP-33] The request may have a secret header as a field, so it must not be stored.
             NodeResponse::Complete { answer, .. }
                 if answer.status() == Status::BAD_REQUEST

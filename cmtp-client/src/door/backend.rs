@@ -13,6 +13,7 @@ use crate::door::problem::Problem;
 use crate::door::proofs::{Owner, PartialProof, ProofStore};
 use crate::door::relay::{CONNECT_TIMEOUT, NodeResponse, Relay};
 use crate::door::routes::{Route, RouteCache, RoutesError};
+use crate::door::warnings::Warnings;
 use crate::message::request::{PreparedRequest, Request};
 use crate::trust::known_logs::LogBroken;
 use crate::trust::known_peers::KnownPeers;
@@ -84,8 +85,16 @@ impl Backend {
 
     /// Sends a request and waits for the head of its response. Call [`Self::check_log_after`]
     /// before the response leaves.
-    pub(super) async fn call(&self, relay: &Relay) -> Result<NodeResponse, Problem> {
-        relay.send(&self.channel).await
+    pub(super) async fn call(
+        &self,
+        relay: &Relay,
+        warnings: &Warnings,
+    ) -> Result<NodeResponse, Problem> {
+        let received = relay.send(&self.channel).await?;
+        if let NodeResponse::Complete { answer, .. } = &received {
+            warnings.check_token(answer);
+        }
+        Ok(received)
     }
 
     /// Checks that the proof of a request with a body of `bytes` could be stored.

@@ -16,7 +16,7 @@ use axum::Router;
 use bytes::Bytes;
 use h2::server::{Builder, Connection};
 use h2::{Ping, PingPong};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, join, split};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -31,7 +31,8 @@ pub(super) async fn serve(
     stop: &CancellationToken,
 ) {
     let is_new_turn = AtomicBool::new(false);
-    let paced = Paced::new(stream, PREFACE.len(), &is_new_turn);
+    let (reader, writer) = split(stream);
+    let paced = join(Paced::new(reader, PREFACE.len(), &is_new_turn), writer);
     let requests = Requests {
         router,
         reading: CancellationToken::new(),

@@ -49,10 +49,6 @@ pub(super) enum NodeResponse {
 }
 
 impl NodeResponse {
-    pub(super) fn answer(&self) -> Option<&Answer> {
-        if let Self::Complete { answer, .. } = self { Some(answer) } else { None }
-    }
-
     /// The targets that the request's name resolved to, as the node signed them.
     pub(super) fn resolved(&self) -> Vec<&str> {
         match self {

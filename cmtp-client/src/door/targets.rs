@@ -53,8 +53,7 @@ pub(super) async fn call_target(
         departure: None,
         must_finish: false,
     };
-    let received = context.backend.call(&relay).await?;
-    received.answer().into_iter().for_each(|answer| context.warnings.check_token(answer));
+    let received = context.backend.call(&relay, &context.warnings).await?;
     context.backend.check_log_after(&relay)?;
     // Anyone may register a name, so the scope applies to its target too.
     context.scope.check_resolved(&target, received.resolved())?;
