@@ -83,7 +83,8 @@ where
             // Usually too many open files. Warn once, and keep retrying.
             Err(error) if matches!(at_limit, AtLimit::EvictIdlest { .. }) => {
                 if !is_failing {
-                    tracing::warn!(%error, "cannot accept HTTP connections; retrying");
+                    // Only the node evicts, and its operators filter by this target.
+                    tracing::warn!(target: "cmtp_server::listeners", %error, "cannot accept HTTP connections; retrying");
                 }
                 is_failing = true;
                 evict_idlest(&mut open, None).await;
