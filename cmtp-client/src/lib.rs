@@ -58,7 +58,6 @@
 mod api;
 #[cfg(feature = "audit")]
 pub mod audit;
-mod clock;
 mod connection;
 #[cfg(feature = "door")]
 pub mod door;

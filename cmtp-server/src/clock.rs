@@ -6,27 +6,18 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::LazyLock;
 use std::task::Poll;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
+pub(crate) use cmtp_base::clock::{micros, now};
 use futures::poll;
 use jiff::Timestamp;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
 
-/// Returns microseconds since 1970-01-01 00:00 UTC: `cmtp-spec/spec/01-conventions.md`.
-pub(crate) fn now() -> u64 {
-    micros(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
-}
-
 /// Returns microseconds since the first call, on a clock that is never set back.
 pub(crate) fn monotonic() -> u64 {
     static START: LazyLock<std::time::Instant> = LazyLock::new(std::time::Instant::now);
     micros(START.elapsed())
-}
-
-/// A duration in microseconds, saturating.
-pub(crate) fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// Converts microseconds since 1970 to a timestamp, or `None` if out of range.

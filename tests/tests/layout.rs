@@ -30,7 +30,7 @@ const CLIENT: &[&[&str]] = &[
     &["message"],
     &["trust"],
     &["identity"],
-    &["clock", "home", "url"],
+    &["home", "url"],
 ];
 
 #[test]

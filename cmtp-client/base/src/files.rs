@@ -136,6 +136,11 @@ pub fn sync_directory(directory: &Path) -> io::Result<()> {
     if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
 }
 
+/// Syncs the directory that contains `path`, which makes the file's name durable.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    sync_directory(directory_of(path))
+}
+
 /// Name prefix of the temporary files that [`write_whole`] creates.
 pub const TEMP_PREFIX: &str = ".cmtp-";
 const CAN_NOT_REPLACE: [io::ErrorKind; 3] = [

@@ -4,6 +4,7 @@
 
 #[cfg(feature = "program")]
 pub mod accept;
+pub mod clock;
 pub mod entropy;
 pub mod files;
 #[cfg(feature = "http")]

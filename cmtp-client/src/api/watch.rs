@@ -7,6 +7,7 @@ use std::slice;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cmtp_base::clock;
 use cmtp_spec::Status;
 use futures::future::try_join_all;
 use jiff::Timestamp;
@@ -16,7 +17,6 @@ use tokio::time::{Instant, sleep_until};
 use crate::api::events::{Event, Events, EventsError};
 use crate::api::state::{KeptRow, Presence, State, StateError};
 use crate::api::watch::live_keys::LiveKeys;
-use crate::clock;
 
 /// A watch on a key and the keys under it, from [`State::watch`](crate::State::watch).
 ///

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use cmtp_base::clock;
 use cmtp_codec::PublicKey;
 use cmtp_spec::limits;
 use quinn::ConnectionError;
 use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::clock;
 use crate::connection::Connection;
 use crate::connection::client::Client;
 use crate::connection::dial::{Address, Dialed, Dialer};

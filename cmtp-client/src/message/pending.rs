@@ -256,13 +256,13 @@ mod tests {
     use cmtp_spec::{CloseCode, Retry, Status, binding};
 
     use super::*;
-    use crate::clock;
     use crate::connection::channel::Channel;
     use crate::connection::client::{Client, ClientConfig};
     use crate::message::request::Request;
     use crate::quic;
     use crate::testing::{CALLER, FakeNode, NODE, Sample, signing_key};
     use crate::trust::Trust;
+    use cmtp_base::clock;
 
     fn identity() -> Identity {
         Identity::from_seed(&[CALLER; 32]).unwrap()

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cmtp_base::clock;
 use cmtp_base::entropy::{self, NoEntropy};
 use cmtp_codec::http::Secrets;
 use cmtp_codec::mesh::{ForwardedTarget, ForwardedTargetError};
@@ -11,7 +12,6 @@ use cmtp_codec::{Chain, DecodeErrorKind, Digest, Field, Fqmn, Layer, PublicKey, 
 use cmtp_spec::{FieldClass, FieldIndex, JournalMode, Opcode, Step, limits};
 use uuid::{Builder, Uuid};
 
-use crate::clock;
 use crate::identity::{Identity, REPEATED};
 use crate::message::attempts::Attempts;
 

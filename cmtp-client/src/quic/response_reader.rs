@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cmtp_base::clock;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::{Layer, Link, Part, PublicKey};
 use cmtp_spec::{KeyUse, LayerFlags, Status, Step, limits};
 use tokio::time::Instant;
 
-use crate::clock;
 use crate::message::ending::Ending;
 use crate::message::error::CallError;
 use crate::message::request::PreparedRequest;

@@ -4,13 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cmtp_base::clock;
 use cmtp_codec::{
     BusRequest, Field, Fqmn, FqmnError, Layer, Name, PublicKey, Verified, refusal_fields,
 };
 use cmtp_spec::{FieldIndex, LayerFlags, Remedy, Status};
 use tokio_util::sync::CancellationToken;
-
-use crate::clock;
 
 /// A request that the node admitted and the service verified.
 #[derive(Debug)]

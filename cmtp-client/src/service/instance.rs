@@ -9,6 +9,7 @@ use async_nats::service::endpoint::Endpoint;
 use async_nats::{Client, Message, Subscriber};
 use aws_lc_rs::rand;
 use bytes::Bytes;
+use cmtp_base::clock;
 use cmtp_codec::{BusRequest, Digest, Envelope, KeyId, Proof, PublicKey, Verified};
 use cmtp_spec::{BusAuth, BusKind, Status, binding, limits};
 use futures::{FutureExt, StreamExt};
@@ -25,7 +26,6 @@ use super::rejection::Rejection;
 use super::replay::{ReplayCache, Seen};
 use super::responder::Responder;
 use super::{Handler, Service, StartError};
-use crate::clock;
 
 /// One instance of a service.
 #[derive(Debug)]

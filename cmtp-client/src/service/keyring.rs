@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_nats::service::{NATS_SERVICE_ERROR, NATS_SERVICE_ERROR_CODE};
 use async_nats::{Client, Request};
+use cmtp_base::clock;
 use cmtp_bus::{SealError, SealingKey};
 use cmtp_codec::{
     Ask, Envelope, KeyId, KeyList, KeysError, MacKey, PublicKey, SealedKeys, Verified,
@@ -15,7 +16,6 @@ use parking_lot::RwLock;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::clock;
 use crate::identity::Identity;
 
 /// The keys of one route, for one session of its node.

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use cmtp_base::clock;
 use cmtp_base::entropy::{self, NoEntropy};
 use cmtp_codec::{BusRequest, DecodeErrorKind, Envelope, Field, KeyId, Layer, Verified};
 use cmtp_spec::{BusAuth, BusKind, FieldClass, Status, Step};
 
 use super::call::{Refusal, Reply, is_write};
 use super::keyring::RouteKeys;
-use crate::clock;
 use crate::identity::Identity;
 
 /// Builds the responses of one instance.

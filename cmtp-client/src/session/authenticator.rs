@@ -4,11 +4,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use cmtp_base::clock;
 use cmtp_codec::Digest;
 use cmtp_spec::{Status, binding};
 use tokio::sync::Mutex;
 
-use crate::clock;
 use crate::identity::Identity;
 use crate::identity::token::Token;
 use crate::identity::token_source::TokenSource;

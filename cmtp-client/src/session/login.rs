@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cmtp_base::clock;
 use cmtp_base::entropy;
 use cmtp_codec::session::v1::{Ask, Call};
 use cmtp_codec::session::{
@@ -18,7 +19,6 @@ use cmtp_codec::{
 };
 use cmtp_spec::{FieldIndex, KeyUse, binding};
 
-use crate::clock;
 use crate::identity::Identity;
 use crate::message::error::CallError;
 use crate::message::request::{PrepareError, PreparedRequest, Request};

@@ -7,13 +7,13 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use cmtp_base::clock;
 use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::PublicKey;
 use cmtp_codec::session::{GrantName, ScopeTexts};
 use cmtp_spec::{Status, limits};
 use serde::{Deserialize, Serialize};
 
-use crate::clock;
 use crate::home::{Home, HomeLock};
 use crate::identity::Identity;
 use crate::identity::token::Token;

@@ -22,6 +22,7 @@ use std::ops::{Bound, Range};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cmtp_base::files::sync_parent;
 use cmtp_codec::Digest;
 use parking_lot::RwLock;
 
@@ -279,7 +280,7 @@ impl Index {
     pub(crate) fn remove(path: &Path) -> io::Result<()> {
         match fs::remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => file::sync_dir(path),
+            _ => sync_parent(path),
         }
     }
 

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -12,6 +12,7 @@ use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use cmtp_base::clock;
 use cmtp_codec::log::SignedCheckpoint;
 use tokio::net::TcpListener;
 use tokio::task::spawn_blocking;
@@ -64,9 +65,8 @@ async fn add_checkpoint(State(witness): State<Arc<Witness>>, body: Body) -> Resp
     let Ok(body) = String::from_utf8(body.into()) else {
         return (StatusCode::BAD_REQUEST, "not text\n").into_response();
     };
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     // This blocks on the disk, and runs to completion even if the client disconnects.
-    let result = spawn_blocking(move || witness.add_checkpoint(&body, since.as_secs())).await;
+    let result = spawn_blocking(move || witness.add_checkpoint(&body, clock::now_seconds())).await;
     match result {
         Ok(Ok(line)) => (StatusCode::OK, line).into_response(),
         Ok(Err(error)) => error.into_response(),

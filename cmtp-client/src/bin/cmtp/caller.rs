@@ -1,9 +1,10 @@
 //! The options that every command which calls a node shares: persona, token and pinned DID.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use clap::Args;
+use cmtp_base::clock;
 use cmtp_client::{Caller, CallerOptions, FromHomeError, Home, Identity, Token};
 use cmtp_codec::PublicKey;
 
@@ -125,8 +126,7 @@ pub(crate) fn token_fault(caller: &Caller, node: Option<PublicKey>) -> Option<St
              with that node's data directory (--data or --config)"
         ));
     }
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_secs();
-    let ago = now.checked_sub(token.unverified_expiry()?)?;
+    let ago = clock::now_seconds().checked_sub(token.unverified_expiry()?)?;
     Some(format!("the token expired {ago} s ago"))
 }
 

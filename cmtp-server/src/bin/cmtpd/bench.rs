@@ -4,11 +4,12 @@ use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::builder::RangedU64ValueParser;
 use clap::{Args, ValueEnum};
+use cmtp_base::clock;
 use cmtp_client::bus::{self, BusUrl};
 use cmtp_client::load::{Load, Report};
 use cmtp_client::program::Shutdown;
@@ -190,8 +191,7 @@ impl Node {
     fn grant(&self, to: PublicKey) -> anyhow::Result<String> {
         let scope = Scope::new(vec![Pattern::parse("0xS:**")?], Vec::new())?;
         let grant = Grant { to, scope, lifetime: Duration::from_secs(limits::TOKEN_LIFETIME_MAX) };
-        let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
-        Ok(grant.mint(&NodeKeys::load_or_create(self.data.path())?, now)?)
+        Ok(grant.mint(&NodeKeys::load_or_create(self.data.path())?, clock::now_seconds())?)
     }
 }
 

@@ -6,10 +6,11 @@ mod mesh;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
+use cmtp_base::clock;
 use cmtp_client::bus::{self, BusUrl};
 use cmtp_client::{
     Answer, Channel, Client, ClientConfig, Connection, Identity, NodeUrl, Request, Style, Trust,
@@ -289,8 +290,7 @@ fn grant(data: &std::path::Path, to: PublicKey) -> anyhow::Result<String> {
     let all = all.collect::<Result<Vec<_>, _>>()?;
     let lifetime = Duration::from_secs(300);
     let grant = Grant { to, scope: Scope::new(all.clone(), all)?, lifetime };
-    let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
-    Ok(grant.mint(&NodeKeys::load_or_create(data)?, now)?)
+    Ok(grant.mint(&NodeKeys::load_or_create(data)?, clock::now_seconds())?)
 }
 
 async fn call_named(connection: &Connection, url: &str) -> anyhow::Result<Answer> {

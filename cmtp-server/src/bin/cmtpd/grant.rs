@@ -1,9 +1,10 @@
 //! `cmtpd grant`.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
+use cmtp_base::clock;
 use cmtp_client::text;
 use cmtp_codec::{Pattern, PublicKey, Scope};
 use cmtp_spec::limits;
@@ -61,12 +62,10 @@ impl Grant {
             )?,
             lifetime: self.ttl,
         };
-        let now =
-            SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
         // Validate the arguments first, so that a mistake does not create keys.
         let keys = self.data.keys()?;
-        let token = grant.mint(&keys, now.as_secs())?;
-        let expires = now.as_secs() + self.ttl.as_secs();
+        let token = grant.mint(&keys, clock::now_seconds())?;
+        let expires = clock::now_seconds() + self.ttl.as_secs();
         let json = json!({ "token": token, "to": self.to.to_string(), "expires": expires });
         self.output.print(&json, &token)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

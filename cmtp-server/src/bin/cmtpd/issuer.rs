@@ -5,10 +5,10 @@ mod irma;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow, bail};
 use clap::{Args, Subcommand};
+use cmtp_base::clock;
 use cmtp_client::outside_nonce;
 use cmtp_client::policy::Subject;
 use cmtp_codec::PublicKey;
@@ -96,7 +96,7 @@ impl Check {
         let issuer = IssuerCheck::new(settings)
             .with_context(|| format!("issuer {name:?}, {}", settings.jwks))?
             .with_options(config.issuer_options.get(name).cloned().unwrap_or_default());
-        let now = now()?;
+        let now = clock::now();
         let verified = token.as_ref().map(|token| issuer.judge(token, self.persona.as_ref(), now));
         let has_device_flow = config.device_flows.contains_key(name);
         let is_for_door = token.as_ref().map(|it| issuer.is_for_door(it, has_device_flow, now));
@@ -228,12 +228,6 @@ fn print_subject(subject: &Subject) -> anyhow::Result<()> {
 fn rejection_json(rejection: &IssuerRefusal) -> Value {
     let IssuerRefusal { error, detail } = rejection;
     json!({ "word": error.word(), "reason": error.to_string(), "detail": detail })
-}
-
-/// Returns the microseconds since 1970.
-fn now() -> anyhow::Result<u64> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
-    u64::try_from(now.as_micros()).context("the clock is out of range")
 }
 
 /// Reads a token and trims white space. Reads only enough of an oversized token to reject it.

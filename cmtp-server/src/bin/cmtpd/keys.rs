@@ -1,10 +1,10 @@
 //! `cmtpd keys`.
 
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow, ensure};
 use clap::{Args, Subcommand, ValueEnum};
+use cmtp_base::clock;
 use cmtp_codec::{KeyList, ListedKey, Verified};
 use cmtp_server::cluster::{self, Admin};
 use cmtp_server::{NodeKeys, RootKey, Rotation, rotate};
@@ -220,8 +220,7 @@ fn rotate_keys(
     uses.sort_unstable();
     uses.dedup();
     let root = root.key(&directory)?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
-    let now = u64::try_from(now.as_micros()).context("the clock is after the year 580,000")?;
+    let now = clock::now();
     let rotated: Vec<_> = uses.iter().filter_map(|key_use| key_use.name()).collect();
     let rotation = Rotation { uses, at_once };
     let (list, effect) = match cluster::is_member(&directory) {

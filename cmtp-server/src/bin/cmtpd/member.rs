@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
 use clap::{Args, Subcommand};
+use cmtp_base::clock;
 use cmtp_base::entropy;
 use cmtp_client::program::table;
 use cmtp_client::{PrintableJson, Request, printable, text};
@@ -342,7 +343,9 @@ fn fetch(directory: &Path) -> anyhow::Result<Vec<ListedMember>> {
 
 fn row(member: &ListedMember) -> [String; 4] {
     let (state, last) = match (member.state, member.ends) {
-        (_, Some(ends)) if ends <= team::now() => ("expired", format!("(since {})", time(ends))),
+        (_, Some(ends)) if ends <= clock::now_seconds() => {
+            ("expired", format!("(since {})", time(ends)))
+        }
         (_, Some(ends)) => ("invited", format!("(until {})", time(ends))),
         (MemberState::Active, _) => ("active", member.did.to_string()),
         _ => ("removed", member.did.to_string()),

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
+use cmtp_base::clock;
 use cmtp_client::{
     Answer, Channel, ChannelError, Client, ClientConfig, Connection, Identity, Request, Trust,
 };
@@ -103,8 +104,7 @@ fn client(
     lifetime: Duration,
 ) -> anyhow::Result<Client> {
     let grant = Grant { to: identity.did(), scope, lifetime };
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
-    let token = Some(grant.mint(keys, now.as_secs())?);
+    let token = Some(grant.mint(keys, clock::now_seconds())?);
     Ok(Client::new(ClientConfig { token, ..ClientConfig::new(Arc::new(identity)) })?)
 }
 

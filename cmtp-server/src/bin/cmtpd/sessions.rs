@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
-use std::time::UNIX_EPOCH;
 
 use clap::Args;
+use cmtp_base::clock;
 use cmtp_client::printable;
 use cmtp_codec::Fqmn;
 use cmtp_server::{NodeKeys, NodeSession, SessionPage};
@@ -60,7 +60,7 @@ impl Sessions {
 
 /// Formats sessions, which must be sorted by persona. `own` is the node's persona.
 fn table(sessions: &[NodeSession], own: &str) -> String {
-    let now = UNIX_EPOCH.elapsed().map_or(0, |now| now.as_secs());
+    let now = clock::now_seconds();
     let mut lines = vec![row(["SESSION", "OPENED", "ENDS IN", "FROM"])];
     for group in sessions.chunk_by(|a, b| a.persona == b.persona) {
         let Some(NodeSession { persona, name, .. }) = group.first() else { continue };

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, bail};
+use cmtp_base::clock;
 use cmtp_client::printable;
 use cmtp_codec::team::{ListedMember, MemberState, Page, check_name};
 use cmtp_codec::{Fqmn, PublicKey};
@@ -35,8 +36,9 @@ impl Who {
             Self::Name(name) => name,
         };
         let named = team.iter().filter(|it| it.name.as_ref() == Some(name));
-        let rank =
-            |it: &&ListedMember| (it.state == MemberState::Active, it.ends > Some(now()), it.since);
+        let rank = |it: &&ListedMember| {
+            (it.state == MemberState::Active, it.ends > Some(clock::now_seconds()), it.since)
+        };
         match named.max_by_key(rank) {
             Some(member) => Ok(member.did),
             None => bail!(
@@ -81,9 +83,4 @@ async fn all_pages(operator: &Operator) -> anyhow::Result<Vec<ListedMember>> {
             return Ok(members);
         }
     }
-}
-
-/// Returns the seconds since 1970.
-pub(crate) fn now() -> u64 {
-    std::time::UNIX_EPOCH.elapsed().map_or(0, |now| now.as_secs())
 }

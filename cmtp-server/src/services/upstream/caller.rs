@@ -28,7 +28,7 @@ pub(crate) struct CallerHeaders<'a> {
 impl<'a> CallerHeaders<'a> {
     /// Builds the headers for a call. `node` is the node's root key.
     pub(crate) fn new(node: PublicKey, call: &'a Call<'_>) -> Self {
-        let time_left = u64::try_from(call.time_left.as_micros()).unwrap_or(u64::MAX);
+        let time_left = clock::micros(call.time_left);
         Self {
             node,
             caller: call.caller,

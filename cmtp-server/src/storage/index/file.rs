@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Instant;
 
+use cmtp_base::files::sync_parent;
 use cmtp_codec::Digest;
 use redb::backends::FileBackend;
 use redb::{
@@ -155,7 +156,7 @@ impl RowsFile {
         if self.unlinked.is_none() {
             let file = match OpenOptions::new().read(true).write(true).open(&self.path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => {
-                    return sync_dir(&self.path);
+                    return sync_parent(&self.path);
                 }
                 file => file?,
             };
@@ -163,7 +164,7 @@ impl RowsFile {
             self.unlinked = Some(file);
             tracing::warn!(path = %self.path.display(), "the index holds erased names and cannot be rewritten; removed it until there is disk space");
         }
-        sync_dir(&self.path)
+        sync_parent(&self.path)
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -179,7 +180,7 @@ impl RowsFile {
         fs::rename(&new.path, &self.path)?;
         new.path.clone_from(&self.path);
         // Later writes go only to the new file, so its name must be durable.
-        if let Err(error) = sync_dir(&self.path) {
+        if let Err(error) = sync_parent(&self.path) {
             tracing::warn!(%error, "cannot sync the directory of the index");
         }
         Ok(std::mem::replace(self, new))
@@ -289,11 +290,6 @@ pub(super) fn read_ahead(file: &File) -> io::Result<()> {
         let _only_a_hint = fadvise(file, offset, NonZero::new(READ_AHEAD), Advice::WillNeed);
     }
     Ok(())
-}
-
-/// Syncs the parent directory of `path`.
-pub(super) fn sync_dir(path: &Path) -> io::Result<()> {
-    path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
 }
 
 fn stored(row: &AccessGuard<'_, (u64, &'static [u8])>) -> StoredRow {

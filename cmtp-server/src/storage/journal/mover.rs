@@ -8,6 +8,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use cmtp_base::files::sync_parent;
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{Commit, HEADER};
 use cmtp_spec::JournalMode;
@@ -116,7 +117,7 @@ impl Mover {
         match std::fs::remove_file(&path) {
             // The file became the spare.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed.and_then(|()| wal::sync_dir(&path)),
+            removed => removed.and_then(|()| sync_parent(&path)),
         }
     }
 }

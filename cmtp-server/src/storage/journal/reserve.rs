@@ -8,6 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use cmtp_base::files::sync_parent;
+
 use crate::storage::journal::wal::{self, Spare, UNFINISHED};
 
 /// Two preallocated files in the journal's directory.
@@ -80,7 +82,7 @@ impl Reserve {
             .open(&unfinished)
             .and_then(|file| wal::allocate(&file, 0..size).and_then(|()| file.sync_all()))
             .and_then(|()| fs::rename(&unfinished, self.dir.join(name)))
-            .and_then(|()| wal::sync_dir(&unfinished));
+            .and_then(|()| sync_parent(&unfinished));
         if let Err(error) = &created {
             tracing::debug!(%error, name, size, "cannot reserve disk space");
             // An incomplete file only wastes scarce space.

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use cmtp_base::files::sync_parent;
 use cmtp_codec::journal::{Commit, Degree, EncryptionKeys, HEADER, Hidden, header};
 use cmtp_codec::{Entry, PublicKey};
 use cmtp_spec::EntryType;
@@ -133,7 +134,7 @@ impl TempFile {
         self.out.get_ref().sync_all()?;
         fs::rename(&self.unfinished, &self.path)?;
         self.is_finished = true;
-        wal::sync_dir(&self.path)
+        sync_parent(&self.path)
     }
 }
 

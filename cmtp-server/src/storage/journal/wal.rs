@@ -9,6 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use cmtp_base::files::sync_parent;
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{Commit, HEADER, header};
 use cmtp_spec::JournalMode;
@@ -176,7 +177,7 @@ pub(crate) fn create(path: &Path, node: &PublicKey, first: u64, size: u64) -> io
         .and_then(|()| file.write_all_at(&header(node, first), 0))
         .and_then(|()| file.sync_all())
         .and_then(|()| fs::rename(&unfinished, path))
-        .and_then(|()| sync_dir(path));
+        .and_then(|()| sync_parent(path));
     if created.is_err() {
         // A partial allocation only wastes scarce space.
         let _gone = fs::remove_file(&unfinished);
@@ -221,7 +222,7 @@ impl Spare {
         if let Some(old) = old {
             // Overwriting the old blocks is faster than freeing them and allocating new ones.
             fs::rename(old, &path)?;
-            sync_dir(&path)?;
+            sync_parent(&path)?;
         }
         let mut options = OpenOptions::new();
         options.create(true).truncate(false).read(true).write(true);
@@ -247,7 +248,7 @@ impl Spare {
         self.file.write_all_at(&header(node, first), 0)?;
         self.file.sync_data()?;
         fs::rename(&self.path, path)?;
-        sync_dir(path)?;
+        sync_parent(path)?;
         Ok(self.file)
     }
 }
@@ -261,12 +262,6 @@ pub(crate) fn first_of(path: &Path, extension: &str) -> Option<u64> {
 /// Returns the path of the file whose first entry is `first`.
 pub(crate) fn path(dir: &Path, first: u64, extension: &str) -> PathBuf {
     dir.join(format!("{first:020}.{extension}"))
-}
-
-/// Syncs the parent directory of `path`, which makes the file's name durable.
-pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
-    let dir = path.parent().unwrap_or(Path::new("."));
-    File::open(dir)?.sync_all()
 }
 
 /// Restricts a new file to its owner. The journal holds the keys to its own content.

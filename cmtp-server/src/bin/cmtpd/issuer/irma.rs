@@ -1,11 +1,12 @@
 //! `cmtpd issuer check` for an IRMA provider.
 
 use anyhow::{Context, anyhow};
+use cmtp_base::clock;
 use cmtp_client::printable;
 use cmtp_server::{Config, ExpectedLogin, IrmaCheck, IrmaSettings, NodeKeys};
 use serde_json::json;
 
-use super::{Check, now, print_subject, read_token, rejection_json};
+use super::{Check, print_subject, read_token, rejection_json};
 use crate::output::print_json;
 use crate::terminal::print_line;
 
@@ -15,7 +16,7 @@ impl Check {
         let (name, url) = (&settings.name, &settings.url);
         let irma = IrmaCheck::new(settings).with_context(|| format!("issuer {name:?}"))?;
         let Some(path) = &self.token else {
-            irma.probe(now()?).with_context(|| format!("issuer {name:?}, {url}"))?;
+            irma.probe(clock::now()).with_context(|| format!("issuer {name:?}, {url}"))?;
             let text = format!(
                 "issuer {name}: {url} has the configured key, accepts the node's requests, and rejects \
                  unsigned ones"
@@ -28,7 +29,8 @@ impl Check {
             login.node = Some(NodeKeys::load_or_create(&config.data)?.public());
         }
         let results = read_token(path)?;
-        let verified = irma.verify(&Vec::from_iter(results.split_whitespace()), &login, now()?);
+        let verified =
+            irma.verify(&Vec::from_iter(results.split_whitespace()), &login, clock::now());
         if self.output.is_json() {
             print_json(&json!({
                 "issuer": name, "url": url, "good": verified.is_ok(), "subject": verified.as_ref().ok(),

@@ -3,11 +3,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use clap::{Args, ColorChoice};
+use cmtp_base::clock;
 use cmtp_client::audit::{
     Audit, AuditError, AuditOptions, Decisions, has_private_keys, keep, keep_loss, read_key_list,
 };
@@ -175,8 +175,7 @@ impl Verify {
             });
         }
         drop(progress);
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let now = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
+        let now = clock::now();
         let (summary, findings) = audit.finish(now).map_err(failure)?;
         found.add(findings);
         let exit = match (summary.findings, is_trusted) {

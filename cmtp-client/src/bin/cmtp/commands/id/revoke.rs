@@ -1,10 +1,10 @@
 //! `cmtp id revoke`.
 
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
 use clap::Args;
+use cmtp_base::clock;
 use cmtp_client::{Existing, Home, write_whole};
 use serde_json::json;
 
@@ -51,8 +51,7 @@ impl Revoke {
     pub(crate) fn run(self, home: &Home) -> Outcome {
         self.file.as_deref().map_or(Ok(()), |file| terminal::check_parent_dir("--file", file))?;
         let keyring = id::load(home)?;
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock")?;
-        let now = u64::try_from(now.as_micros()).context("the clock")?;
+        let now = clock::now();
         let statement = keyring.revoke(&self.name, now).map_err(Failure::usage)?;
         if let Some(file) = &self.file {
             let text = format!("{}\n", statement.to_json());
