@@ -30,7 +30,7 @@ use crate::services::evidence::log::LogService;
 use crate::services::iam::sessions::SessionService;
 use crate::services::iam::team::TeamService;
 use crate::services::operator::OperatorService;
-use crate::services::plan::{Planner, Role};
+use crate::services::plan::{Endpoint, Role};
 use crate::services::registrar::Registrar;
 use crate::services::service::Service;
 use crate::services::state::State;
@@ -40,7 +40,7 @@ use crate::storage::journal::Follower;
 /// and its constructor.
 ///
 /// A target with a write opcode matches writes. If two targets overlap, the first one wins.
-type BuiltIn = (&'static str, &'static [&'static str], fn(&BuiltIns) -> Arc<dyn Planner>);
+type BuiltIn = (&'static str, &'static [&'static str], fn(&BuiltIns) -> Arc<Endpoint>);
 
 const TABLE: &[BuiltIn] = &[
     ("echo", &["0xS:echo"], |_| Adapter::plain(samples::ECHO)),
@@ -48,12 +48,20 @@ const TABLE: &[BuiltIn] = &[
     ("ticks", &["0xS:time:ticks"], |_| Adapter::plain(samples::TICKS)),
     ("hello", &[], |_| Adapter::plain(samples::HELLO)),
     ("whoami", &["0xS:whoami"], |_| Adapter::plain(samples::WHOAMI)),
-    ("state", &["0xS:*:**", "0xSW:*:**"], |shared| Arc::new(shared.state.clone())),
-    ("registrar", REGISTRAR, |shared| Arc::new(shared.registrar.clone())),
-    ("log", &["0xI:log:*"], |shared| shared.log.clone()),
-    ("audit", &["0xE:audit"], |shared| Adapter::plain(Audit::new(shared.journal.clone()))),
-    ("channels", &["0xE:**", "0xEW:**"], |shared| Arc::new(shared.channels.clone())),
-    ("assembly", &["0xA:**", "0xAW:**"], |shared| Arc::new(shared.assembly.clone())),
+    ("state", &["0xS:*:**", "0xSW:*:**"], |it| {
+        Endpoint::of(it.state.clone(), Role::State, "key-value store")
+    }),
+    ("registrar", REGISTRAR, |it| {
+        Endpoint::of(it.registrar.clone(), Role::Stored, "registered names")
+    }),
+    ("log", &["0xI:log:*"], |it| Endpoint::of(it.log.clone(), Role::Plain, "")),
+    ("audit", &["0xE:audit"], |it| Adapter::plain(Audit::new(it.journal.clone()))),
+    ("channels", &["0xE:**", "0xEW:**"], |it| {
+        Endpoint::of(it.channels.clone(), Role::Stored, "a channel of events")
+    }),
+    ("assembly", &["0xA:**", "0xAW:**"], |it| {
+        Endpoint::of(it.assembly.clone(), Role::Stored, "runs contracts; 0xA:code:list lists them")
+    }),
 ];
 
 const REGISTRAR: &[&str] = &["0xR:list", "0xR:whois:*", "0xRW:*:**"];
@@ -78,7 +86,7 @@ pub(crate) struct BuiltIns {
 /// All in-process services, each opened once.
 pub(crate) struct Local {
     pub(crate) shared: BuiltIns,
-    built_in: Vec<Arc<dyn Planner>>,
+    built_in: Vec<Arc<Endpoint>>,
     pub(crate) own: Services,
 }
 
@@ -89,7 +97,7 @@ impl Local {
     }
 
     /// Looks up a service by its name in a route. Custom services take precedence.
-    pub(crate) fn find(&self, name: &str) -> Option<Arc<dyn Planner>> {
+    pub(crate) fn find(&self, name: &str) -> Option<Arc<Endpoint>> {
         let own = self.own.0.get(name).cloned().map(|it| Adapter::of(it, Role::Plain));
         let mut built_in = TABLE.iter().zip(&self.built_in);
         own.or_else(|| {
@@ -98,7 +106,7 @@ impl Local {
     }
 
     /// Returns the default routes, which apply to targets that no configured route matches.
-    pub(crate) fn targets(&self) -> impl Iterator<Item = (&'static str, &Arc<dyn Planner>)> {
+    pub(crate) fn targets(&self) -> impl Iterator<Item = (&'static str, &Arc<Endpoint>)> {
         let built_in = TABLE.iter().zip(&self.built_in);
         built_in.flat_map(|((_, targets, _), it)| targets.iter().map(move |target| (*target, it)))
     }

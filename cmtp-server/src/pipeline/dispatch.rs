@@ -50,12 +50,12 @@ impl<'a> Exchange<'a, '_> {
         let route = live.routes.find_for(target, origin).ok_or_else(missing)?;
         admitted.token.peer().map_or(Ok(()), |_| route.check_forwarded())?;
         live.routes.check_misrouted(route, target, origin, |other| targets.permits(other))?;
-        targets.user = read_user(admitted, &targets.resolved, route.service.role(), origin)?;
+        targets.user = read_user(admitted, &targets.resolved, route.service.role, origin)?;
         if admitted.is_door {
             self.credentials.mark_door(admitted.caller, targets.iam);
         }
         self.response.set_journal_mode(route.journal);
-        let plan = route.service.plan(&Request {
+        let plan = route.service.planner.plan(&Request {
             call: &self.call(targets, route.timeout),
             secrets: self.secrets,
             door_user: targets.user.as_deref().map(User::id),

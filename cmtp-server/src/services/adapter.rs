@@ -7,23 +7,24 @@ use cmtp_spec::{BusAuth, Status};
 
 use crate::refusal::Refusal;
 use crate::services::fields;
-use crate::services::plan::{Context, Handling, Plan, Planner, Request, Role, Running, Work};
+use crate::services::plan::{
+    Context, Endpoint, Handling, Plan, Planner, Request, Role, Running, Work,
+};
 use crate::services::service::{Call, Reply, Service};
 
 /// A [`Service`] as a [`Planner`].
 pub(crate) struct Adapter {
     pub(crate) service: Arc<dyn Service>,
-    pub(crate) role: Role,
     /// The subject that the route specifies, instead of the one that the target maps to.
     pub(crate) subject: Option<String>,
 }
 
 impl Adapter {
-    pub(crate) fn of(service: Arc<dyn Service>, role: Role) -> Arc<dyn Planner> {
-        Arc::new(Self { service, role, subject: None })
+    pub(crate) fn of(service: Arc<dyn Service>, role: Role) -> Arc<Endpoint> {
+        Endpoint::of(Self { service: Arc::clone(&service), subject: None }, role, service.about())
     }
 
-    pub(crate) fn plain(service: impl Service + 'static) -> Arc<dyn Planner> {
+    pub(crate) fn plain(service: impl Service + 'static) -> Arc<Endpoint> {
         Self::of(Arc::new(service), Role::Plain)
     }
 
@@ -42,14 +43,6 @@ impl Planner for Adapter {
             bus_auth => Some((self.subject(call)?, bus_auth)),
         };
         Ok(Plan::new(&*self.service, Handling { dispatch, ..Handling::default() }))
-    }
-
-    fn role(&self) -> Role {
-        self.role
-    }
-
-    fn about(&self) -> &str {
-        self.service.about()
     }
 }
 

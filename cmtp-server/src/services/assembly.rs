@@ -32,7 +32,7 @@ use crate::services::fields::check_plain;
 use crate::services::iam::recheck::CallerRights;
 use crate::services::order::{Decided, Undecided, View};
 use crate::services::plan::{
-    self, Context, Handling, Outcome, Plan, Planner, Reader, Role, Running, Work,
+    self, Context, Handling, Outcome, Plan, Planner, Reader, Running, Work,
 };
 use crate::services::service::Reply;
 use crate::services::state::State;
@@ -166,14 +166,6 @@ impl Planner for Arc<Assembly> {
         plan.handling.if_late =
             Some("the contract is being compiled, or has too many queued calls");
         Ok(plan)
-    }
-
-    fn role(&self) -> Role {
-        Role::Stored
-    }
-
-    fn about(&self) -> &str {
-        "runs contracts; 0xA:code:list lists them"
     }
 }
 

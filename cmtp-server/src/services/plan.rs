@@ -2,6 +2,7 @@
 //! authorizes, journals and runs it.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_codec::http::Secrets;
@@ -18,18 +19,19 @@ use crate::services::service::{BoxFuture, Call, Reply};
 use crate::share::pool::Portion;
 use crate::storage::journal::JournalError;
 
-/// A service, as a route holds it.
+/// A service that can be routed to.
 pub(crate) trait Planner: Send + Sync {
     /// Checks a request and decides how it runs, without any effect. An error is a rejection in the
     /// dispatch layer.
     fn plan(&self, request: &Request<'_>) -> Result<Plan<'_>, Refusal>;
+}
 
-    fn role(&self) -> Role;
-
-    /// Returns a one-sentence description for the list of targets.
-    fn about(&self) -> &str {
-        ""
-    }
+/// A service, as a route holds it.
+pub(crate) struct Endpoint<P: ?Sized = dyn Planner> {
+    pub(crate) role: Role,
+    /// A one-sentence description for the list of targets.
+    pub(crate) about: String,
+    pub(crate) planner: P,
 }
 
 /// What the node must know about a service before it plans a request.
@@ -176,6 +178,12 @@ pub(crate) trait Reader: Sync {
         &self,
         context: &mut Context<'_, '_>,
     ) -> impl Future<Output = Result<Reply, Refusal>> + Send;
+}
+
+impl Endpoint {
+    pub(crate) fn of(planner: impl Planner + 'static, role: Role, about: &str) -> Arc<Self> {
+        Arc::new(Endpoint { role, about: about.to_owned(), planner })
+    }
 }
 
 impl<'a> Plan<'a> {

@@ -18,7 +18,7 @@ use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::fields::{AFTER, check_plain, text};
 use crate::services::order::{View, prefix_end, unreadable};
-use crate::services::plan::{Context, Handling, Plan, Planner, Reader, Request, Role};
+use crate::services::plan::{Context, Handling, Plan, Planner, Reader, Request};
 pub(crate) use crate::services::registrar::erasure::{NameWrites, drop_hints, erase, hint};
 pub(crate) use crate::services::registrar::lookalikes::index_lookalikes;
 pub(crate) use crate::services::registrar::names::Names;
@@ -75,14 +75,6 @@ impl Planner for Registrar {
         } else {
             Plan::new(self, Handling::default())
         })
-    }
-
-    fn role(&self) -> Role {
-        Role::Stored
-    }
-
-    fn about(&self) -> &str {
-        "registered names"
     }
 }
 

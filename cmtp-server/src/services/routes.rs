@@ -17,7 +17,7 @@ use crate::config::{
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::adapter::Adapter;
-use crate::services::plan::{Plan, Planner, Request, Role};
+use crate::services::plan::{Endpoint, Plan, Planner, Request, Role};
 use crate::services::service::Service;
 use crate::services::state::{State, is_below};
 use crate::services::upstream::http::{HttpService, UpstreamMetrics};
@@ -42,7 +42,7 @@ pub(crate) struct Route {
     serves_writes: bool,
     /// The headers that an API route lists as secret.
     secrets: Vec<String>,
-    pub(crate) service: Arc<dyn Planner>,
+    pub(crate) service: Arc<Endpoint>,
     pub(crate) timeout: Duration,
     pub(crate) journal: JournalMode,
     about: Option<String>,
@@ -98,14 +98,14 @@ impl Routes {
         bus: Option<&nats::Bus>,
         keys: &Arc<NodeKeys>,
     ) -> Result<Self, RouteError> {
-        let built_in = |(target, service, journal): (&str, Arc<dyn Planner>, _)| {
+        let built_in = |(target, service, journal): (&str, Arc<Endpoint>, _)| {
             let (pattern, serves_writes) = read_spelling(target);
             let pattern = Pattern::parse(&pattern)
                 .map_err(|_built_in| RouteError::no_service(target, &local.own))?;
             // Searching a large journal is slow, so only the caller's `not-after` limits an erasure.
             let timeout =
                 if target == ERASE { limits::NOT_AFTER_MAX } else { limits::SERVICE_DEADLINE };
-            let prefixes = config.state.prefixes.clone().filter(|_| service.role() == Role::State);
+            let prefixes = config.state.prefixes.clone().filter(|_| service.role == Role::State);
             Ok(Route {
                 pattern,
                 serves_writes,
@@ -124,6 +124,7 @@ impl Routes {
         let team = |role| Adapter::of(team.clone(), role);
         let sessions = Adapter::of(sessions.clone(), Role::Repeatable);
         let operator = Adapter::of(operator.clone(), Role::Operator);
+        let log = Endpoint::of(log.clone(), Role::Plain, "");
         // These come first so that no configured route can redirect them. Most of them skip the
         // scope and policy checks, which is safe only for the node's own services.
         let mut own = vec![
@@ -137,7 +138,7 @@ impl Routes {
             (binding::SESSION_PATTERN, sessions.clone(), JournalMode::WAL),
             (SESSION_WRITES, sessions, JournalMode::WAL),
             (binding::LOG_CHECKPOINT, log.clone(), mode),
-            (binding::LOG_PROOF, log.clone(), mode),
+            (binding::LOG_PROOF, log, mode),
             (ERASE, Adapter::of(eraser.clone(), Role::Repeatable), JournalMode::WAL),
             (binding::NODE_STATUS, operator.clone(), mode),
             (binding::NODE_SESSIONS, operator, mode),
@@ -164,7 +165,7 @@ impl Routes {
                     tracing::error!("{warning}");
                     all.warnings.push(warning);
                     let role = if api.is_some() { Role::Api } else { Role::Plain };
-                    Route::new(route, config, Arc::new(Unopened(role)))
+                    Route::new(route, config, Endpoint::of(Unopened, role, ""))
                 }
                 opened => opened?,
             };
@@ -264,7 +265,7 @@ impl Routes {
                 } else {
                     (Arc::new(nats::Layered::new(bus, route, body_max, keys)), Role::Layered)
                 };
-                Arc::new(Adapter { service, role, subject: subject.clone() })
+                Endpoint::of(Adapter { service, subject: subject.clone() }, role, "")
             }
             Destination::Http(http) => {
                 let invalid = |error| RouteError::Http { target: route.target.to_string(), error };
@@ -272,17 +273,17 @@ impl Routes {
                 let service = Arc::new(service.map_err(invalid)?);
                 service.start_checks();
                 self.upstreams.push(Arc::clone(&service));
-                service
+                Endpoint::of(service, if http.api.is_some() { Role::Api } else { Role::Plain }, "")
             }
             // `service` never returns this.
-            Destination::ForPeers(_) => Arc::new(Unopened(Role::Plain)),
+            Destination::ForPeers(_) => Endpoint::of(Unopened, Role::Plain, ""),
         };
         Ok(Route::new(route, config, service))
     }
 }
 
 impl Route {
-    fn new(route: &RouteConfig, config: &Config, service: Arc<dyn Planner>) -> Self {
+    fn new(route: &RouteConfig, config: &Config, service: Arc<Endpoint>) -> Self {
         let api =
             if let Destination::Http(http) = route.service() { http.api.as_ref() } else { None };
         Self {
@@ -311,7 +312,7 @@ impl Route {
 
     /// Returns a one-sentence description for the list of targets.
     pub(crate) fn about(&self) -> &str {
-        self.about.as_deref().unwrap_or_else(|| self.service.about())
+        self.about.as_deref().unwrap_or(&self.service.about)
     }
 
     /// [HTP-33] Returns a header that the route lists as secret, and that `origin` has as a field.
@@ -326,7 +327,7 @@ impl Route {
 
     /// [MSH-14] Rejects a forwarded request that the route does not serve.
     pub(crate) fn check_forwarded(&self) -> Result<(), Refusal> {
-        let (status, detail) = match self.service.role() {
+        let (status, detail) = match self.service.role {
             Role::Layered => {
                 (Status::NOT_IMPLEMENTED, "a layered NATS service cannot accept forwarded requests")
             }
@@ -343,21 +344,17 @@ impl Route {
     }
 
     pub(crate) fn has_role(&self, role: Role) -> bool {
-        self.service.role() == role
+        self.service.role == role
     }
 }
 
 /// [CLU-25] Stands in for the service of a route that a cluster member cannot open.
-struct Unopened(Role);
+struct Unopened;
 
 impl Planner for Unopened {
     fn plan(&self, _request: &Request<'_>) -> Result<Plan<'_>, Refusal> {
         let detail = "the cluster's leader cannot open this route; its log has the cause";
         Err(Refusal::new(Status::UNAVAILABLE, detail).without_effect())
-    }
-
-    fn role(&self) -> Role {
-        self.0
     }
 }
 

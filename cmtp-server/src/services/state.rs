@@ -25,7 +25,7 @@ use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::fields::{self, number};
 use crate::services::order::{Command, View, key};
-use crate::services::plan::{Context, Plan, Planner, Reader, Request, Role};
+use crate::services::plan::{Context, Plan, Planner, Reader, Request};
 use crate::services::service::{Call, Reply};
 use crate::services::state::batch::Batch;
 use crate::services::state::checks::check_whole;
@@ -139,14 +139,6 @@ impl Planner for State {
             true => Plan::sequenced(self.command(call)),
             false => Plan::stored(self),
         })
-    }
-
-    fn role(&self) -> Role {
-        Role::State
-    }
-
-    fn about(&self) -> &str {
-        "key-value store"
     }
 }
 

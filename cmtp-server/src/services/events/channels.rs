@@ -20,7 +20,7 @@ use crate::services::events::start_point::{FROM, StartPoint};
 use crate::services::events::store::{self, EventStore, PAGE, Signal};
 use crate::services::fields::{GROUP, VERB, check_plain, check_unique, text};
 use crate::services::order::{Command, Decision, View, key};
-use crate::services::plan::{Context, Plan, Planner, Reader, Request, Role};
+use crate::services::plan::{Context, Plan, Planner, Reader, Request};
 use crate::services::service::{Call, Reply};
 use crate::services::state::Rows;
 use crate::share::pool::{Account, Portion};
@@ -112,14 +112,6 @@ impl Planner for Channels {
             Err(refusal) => plan.work = Err(refusal),
         }
         Ok(plan)
-    }
-
-    fn role(&self) -> Role {
-        Role::Stored
-    }
-
-    fn about(&self) -> &str {
-        "a channel of events"
     }
 }
 

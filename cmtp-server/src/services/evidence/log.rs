@@ -12,7 +12,7 @@ use tokio::sync::{Semaphore, watch};
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::fields::check_plain;
-use crate::services::plan::{Handling, Plan, Planner, Request, Role};
+use crate::services::plan::{Handling, Plan, Planner, Request};
 use crate::services::service::{Call, Reply, Service};
 use crate::storage::journal::Follower;
 use crate::storage::log::{LogError, TransparencyLog};
@@ -45,15 +45,11 @@ impl Service for LogService {
     }
 }
 
-impl Planner for LogService {
+impl Planner for Arc<LogService> {
     fn plan(&self, &Request { call, .. }: &Request<'_>) -> Result<Plan<'_>, Refusal> {
         check_plain(call)?;
         let handling = Handling { only_waits: self.only_waits(call), ..Handling::default() };
-        Ok(Plan::new(self as &dyn Service, handling))
-    }
-
-    fn role(&self) -> Role {
-        Role::Plain
+        Ok(Plan::new(&**self as &dyn Service, handling))
     }
 }
 

@@ -19,6 +19,7 @@ mod signature;
 mod socket;
 mod tls;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
@@ -42,8 +43,7 @@ use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::fields::{NOT_AN_API, check_not_expected};
 use crate::services::plan::{
-    self, Bodies, Context, Extras, Handling, Needs, OnStop, Outcome, Plan, Planner, Role, Running,
-    Work,
+    self, Bodies, Context, Extras, Handling, Needs, OnStop, Outcome, Plan, Planner, Running, Work,
 };
 use crate::services::service::{Call, Reply};
 use crate::services::upstream::caller::{CallerHeaders, ascii};
@@ -90,7 +90,7 @@ struct HttpRequest<'a> {
     affinity: Option<Vec<u8>>,
 }
 
-impl Planner for HttpService {
+impl Planner for Arc<HttpService> {
     fn plan(&self, request: &plan::Request<'_>) -> Result<Plan<'_>, Refusal> {
         let Call { target, origin, .. } = *request.call;
         check_not_expected(target, origin)?;
@@ -115,10 +115,6 @@ impl Planner for HttpService {
         };
         let needs = Needs { readings: Some(readings), ..Needs::default() };
         Ok(Plan { needs, ..Plan::new(request, handling) })
-    }
-
-    fn role(&self) -> Role {
-        if self.api.is_some() { Role::Api } else { Role::Plain }
     }
 }
 
