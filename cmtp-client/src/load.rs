@@ -5,10 +5,9 @@
 mod report;
 mod unverified;
 
-use std::fmt;
-use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 use bytes::Bytes;
 use cmtp_codec::Fqmn;

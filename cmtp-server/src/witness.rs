@@ -11,11 +11,10 @@ mod store;
 mod succession;
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::{fs, io};
 
 use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::log::{

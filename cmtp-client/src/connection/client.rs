@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use cmtp_base::clock;
 use bytes::Bytes;
 use cmtp_spec::{CloseCode, limits};
 use quinn::{ConnectionError, Endpoint, TransportConfig, TransportErrorCode, VarInt};
@@ -17,6 +18,7 @@ use crate::connection::tls_sessions::{CaCheck, TlsProfile, TlsSessions};
 use crate::identity::Identity;
 use crate::identity::token::{Token, TokenError};
 use crate::identity::token_source::TokenSource;
+use crate::quic;
 use crate::quic::control::Control;
 use crate::quic::error::ConnectError;
 use crate::quic::exchange::ResponseLimits;
@@ -24,7 +26,6 @@ use crate::quic::wire::{Established, Wire};
 use crate::session::{Authenticator, Login, Sessions};
 use crate::trust::known_logs::KnownLogs;
 use crate::trust::{KeyListNumbers, Trust, Untrusted};
-use crate::{clock, quic};
 
 /// Configuration for a [`Client`].
 #[derive(Clone)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use cmtp_base::clock;
 use cmtp_codec::mesh::{FORWARDED_LAYERS, link_payload};
 use cmtp_codec::{
     Assembler, Auth, DecodeErrorKind, Frame, FrameReader, KeyList, Part, PublicKey, SigningKey,
@@ -17,6 +18,7 @@ use rustls::pki_types::CertificateDer;
 
 use crate::connection::client::{CONNECT_TIMEOUT, transport};
 use crate::connection::dial::race;
+use crate::quic;
 use crate::quic::control::{Control, Settings};
 use crate::quic::error::ConnectError;
 use crate::quic::exchange::ResponseLimits;
@@ -25,7 +27,6 @@ use crate::quic::wire::{Established, Wire};
 use crate::trust::Trust;
 use crate::trust::known_logs::{KnownLogs, LogSeen};
 use crate::url::{self, UrlError};
-use crate::{clock, quic};
 
 /// An authenticated connection on which a node forwards requests to a peer. Dropping it closes the
 /// connection.

@@ -5,8 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cmtp_base::clock;
-use cmtp_base::entropy;
+use cmtp_base::{clock, entropy};
 use cmtp_codec::session::v1::{Ask, Call};
 use cmtp_codec::session::{
     self as messages, Confirm, Consent, GrantName, Hello, Issued, LoginText, Message, Parties,

@@ -1,11 +1,10 @@
 //! Session storage.
 
 use std::collections::HashMap;
-use std::fmt;
-use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fmt, fs};
 
 use cmtp_base::clock;
 use cmtp_base::files::{Existing, write_whole};

@@ -6,8 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cmtp_codec::PolicyFiles;
-use cmtp_codec::{Digest, KeyList, Mark, Verified};
+use cmtp_codec::{Digest, KeyList, Mark, PolicyFiles, Verified};
 use futures::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

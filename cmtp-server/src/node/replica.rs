@@ -22,9 +22,7 @@ use cmtp_spec::EntryType;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::clock;
 use crate::config::{Config, JOURNAL, LOG, LogSettings};
-use crate::descriptors;
 use crate::node::error::NodeError;
 use crate::node::lost_entries::FailOn;
 use crate::node::open::open_index;
@@ -42,6 +40,7 @@ use crate::storage::journal::{
 };
 use crate::storage::ledger::RebuildError;
 use crate::storage::log::{KnownCheckpoints, LogConfig, LogError, TransparencyLog};
+use crate::{clock, descriptors};
 
 /// The replicated state of a member.
 pub(crate) struct Replica {

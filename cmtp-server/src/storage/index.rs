@@ -16,11 +16,10 @@ mod scrub;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::ops::{Bound, Range};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use cmtp_base::files::sync_parent;
 use cmtp_codec::Digest;

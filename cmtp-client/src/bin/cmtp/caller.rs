@@ -8,9 +8,8 @@ use cmtp_base::clock;
 use cmtp_client::{Caller, CallerOptions, FromHomeError, Home, Identity, Token};
 use cmtp_codec::PublicKey;
 
-use crate::did_web;
 use crate::terminal::{self, say};
-use crate::unlocked;
+use crate::{did_web, unlocked};
 
 /// The `--as` option.
 #[derive(Args)]

@@ -1,11 +1,10 @@
 //! Terminal output, prompts, and size-limited input.
 
-use std::env;
-use std::fmt;
 use std::io::{self, IsTerminal, Read, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::LazyLock;
+use std::{env, fmt};
 
 use anyhow::Context;
 use clap::ColorChoice;

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
 use clap::{Args, Subcommand};
-use cmtp_base::clock;
-use cmtp_base::entropy;
+use cmtp_base::{clock, entropy};
 use cmtp_client::program::table;
 use cmtp_client::{PrintableJson, Request, printable, text};
 use cmtp_codec::session::Message;

@@ -1,8 +1,7 @@
 //! Damage to a member's own journal. It is recorded in a file, so that a restart does not hide it.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use cmtp_base::files::{Existing, write_whole};
 

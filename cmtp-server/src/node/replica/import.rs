@@ -1,8 +1,7 @@
 //! Copying of the journal to a member that is new or far behind.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use bytes::Bytes;
 use cmtp_base::files::{Existing, sync_directory, write_whole};

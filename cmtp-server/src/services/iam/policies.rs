@@ -1,11 +1,10 @@
 //! The active policy set, reloaded from its directory. See `cmtp-spec/spec/23-policies.md`.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use cmtp_base::files::{Existing, FileStamp, write_whole};
 use cmtp_codec::http::ApiName;

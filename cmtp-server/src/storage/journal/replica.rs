@@ -3,11 +3,10 @@
 //! It has no writer thread. Commits arrive from Raft, whose log has already made them durable, so
 //! they are visible at once and synced only now and then.
 
-use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use cmtp_codec::journal::Commit;
 use parking_lot::Mutex;

@@ -14,9 +14,8 @@ use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::commands::verify;
 use crate::commands::verify::display;
-use crate::did_web;
 use crate::exit::{Exit, Outcome};
-use crate::terminal;
+use crate::{did_web, terminal};
 
 /// Show the layers of a saved exchange, with their authors, times and signers.
 ///

@@ -17,10 +17,9 @@ use serde_json::{Value, json};
 
 use crate::commands::audit::verify::{PRINTED_FINDINGS_MAX, failure, is_known};
 use crate::commands::verify;
-use crate::did_web;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
-use crate::terminal;
+use crate::{did_web, terminal};
 
 /// Compare the journals of two peers, and name the forwarded calls on which they differ.
 ///

@@ -9,8 +9,7 @@ use cmtp_client::{Existing, Home, write_whole};
 use serde_json::json;
 
 use crate::caller::anonymous;
-use crate::commands::id;
-use crate::commands::login;
+use crate::commands::{id, login};
 use crate::connect::with_channel;
 use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome};
