@@ -43,6 +43,30 @@ impl Refusal {
         }
     }
 
+    pub(crate) fn bad_request(detail: impl Into<String>) -> Self {
+        Self::new(Status::BAD_REQUEST, detail)
+    }
+
+    pub(crate) fn forbidden(detail: impl Into<String>) -> Self {
+        Self::new(Status::FORBIDDEN, detail)
+    }
+
+    pub(crate) fn not_found(detail: impl Into<String>) -> Self {
+        Self::new(Status::NOT_FOUND, detail)
+    }
+
+    pub(crate) fn unavailable(detail: impl Into<String>) -> Self {
+        Self::new(Status::UNAVAILABLE, detail)
+    }
+
+    pub(crate) fn bad_response(detail: impl Into<String>) -> Self {
+        Self::new(Status::BAD_SERVICE_ANSWER, detail)
+    }
+
+    pub(crate) fn internal(detail: impl Into<String>) -> Self {
+        Self::new(Status::INTERNAL_ERROR, detail)
+    }
+
     /// Replaces the remedy.
     #[must_use]
     pub const fn with_remedy(mut self, remedy: Remedy) -> Self {

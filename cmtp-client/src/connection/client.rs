@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use cmtp_base::clock;
 use bytes::Bytes;
+use cmtp_base::clock;
 use cmtp_spec::{CloseCode, limits};
 use quinn::{ConnectionError, Endpoint, TransportConfig, TransportErrorCode, VarInt};
 use rustls::pki_types::CertificateDer;

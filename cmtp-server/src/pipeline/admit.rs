@@ -187,7 +187,7 @@ impl Admission {
     pub(crate) fn acquire_slot(&mut self, traffic: &Traffic, share: &mut RequestBudget<'_>) {
         if self.outcome.is_ok() && !traffic.serves() {
             let detail = "this node is still starting its services";
-            self.reject(Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER));
+            self.reject(Refusal::unavailable(detail).after(RETRY_AFTER));
         }
         if self.outcome.is_ok()
             && let Err(refusal) = share.acquire_slot()
@@ -353,7 +353,7 @@ fn check_signed(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
     let needs_signature = target.is_write() || target.opcode() == Opcode::P;
     if needs_signature && !origin.has(LayerFlags::SIGNED) {
         let detail = "writes and forwarded requests must be signed by their caller";
-        return Err(Refusal::new(Status::BAD_REQUEST, detail));
+        return Err(Refusal::bad_request(detail));
     }
     Ok(())
 }
@@ -368,7 +368,7 @@ fn check_supported(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
     if ForwardedTarget::is_opcode(target.opcode()) {
         // [MSH-1] A forwarded target MUST have one spelling and one hop.
         ForwardedTarget::parse(target.target())
-            .map_err(|error| Refusal::new(Status::BAD_REQUEST, format!("target: {error}")))?;
+            .map_err(|error| Refusal::bad_request(format!("target: {error}")))?;
     }
     Ok(())
 }
@@ -425,7 +425,7 @@ pub(crate) fn check_times(origin: &Layer, now: u64) -> Result<(), Refusal> {
     check_id_time(origin, now)?;
     if until_not_after(origin, now)? > limits::NOT_AFTER_MAX * MICROSECONDS {
         let detail = format!("not-after is more than {} seconds ahead", limits::NOT_AFTER_MAX);
-        return Err(Refusal::new(Status::BAD_REQUEST, detail));
+        return Err(Refusal::bad_request(detail));
     }
     Ok(())
 }
@@ -449,8 +449,7 @@ fn until_not_after(origin: &Layer, now: u64) -> Result<u64, Refusal> {
 pub(crate) fn check_fields(origin: &Layer) -> Result<(), Refusal> {
     // [FLD-8] A node MUST reject an origin with a CMTP field that is not valid there.
     origin.misplaced().map_or(Ok(()), |field| {
-        let detail = format!("a caller cannot set the field {}", field.name);
-        Err(Refusal::new(Status::BAD_REQUEST, detail))
+        Err(Refusal::bad_request(format!("a caller cannot set the field {}", field.name)))
     })
 }
 

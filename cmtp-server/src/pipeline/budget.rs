@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use cmtp_spec::Status;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::limits::Limits;
@@ -145,7 +144,7 @@ fn no_slot(exhausted: Exhausted, which: &str) -> Refusal {
         Exhausted::Node => format!("this node has reached its limit of requests {which}"),
         Exhausted::Address => format!("your address has reached its limit of requests {which}"),
     };
-    Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER)
+    Refusal::unavailable(detail).after(RETRY_AFTER)
 }
 
 /// Seconds before retrying a request to a full node. Most services reply within one second.

@@ -116,7 +116,7 @@ impl IdClaims<'_> {
                      already, so check before you repeat it. The node rejects such writes for {} minutes more",
                     seconds.div_ceil(60)
                 );
-                Err(Refusal::new(Status::UNAVAILABLE, detail).after(seconds))
+                Err(Refusal::unavailable(detail).after(seconds))
             }
         }
     }
@@ -191,7 +191,7 @@ impl IdClaims<'_> {
                 }
                 // [IDM-4] Beyond the limit, writes are rejected with 503.
                 Claim::Full => {
-                    let refusal = Refusal::new(Status::UNAVAILABLE, FULL).after(FULL_RETRY_AFTER);
+                    let refusal = Refusal::unavailable(FULL).after(FULL_RETRY_AFTER);
                     return IdClaim::Rejected(refusal);
                 }
             }

@@ -221,7 +221,7 @@ pub(crate) fn missing(live: &LiveConfig, target: &Fqmn) -> Option<Refusal> {
 /// Returns the error for a target that no route covers.
 pub(crate) fn no_route(target: &Fqmn) -> Refusal {
     let detail = format!("this node has no route for {}", target.target());
-    Refusal::new(Status::NOT_FOUND, detail)
+    Refusal::not_found(detail)
 }
 
 /// Whether `target` is routed to State and starts with a word instead of a `0x…` address.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cmtp_codec::http::DoorUser;
 use cmtp_codec::{Fqmn, Layer};
 use cmtp_policy::User;
-use cmtp_spec::{LayerFlags, Status};
+use cmtp_spec::LayerFlags;
 
 use crate::pipeline::admitted::Admitted;
 use crate::refusal::Refusal;
@@ -18,7 +18,7 @@ pub(super) fn read_user(
     role: Role,
     origin: &Layer,
 ) -> Result<Option<Arc<User>>, Refusal> {
-    let forbidden = |detail: &str| Err(Refusal::new(Status::FORBIDDEN, detail));
+    let forbidden = |detail: &str| Err(Refusal::forbidden(detail));
     let user = DoorUser::read(origin);
     if resolved.last().is_some_and(|target| admitted.policy_caller.is_door(target)) {
         return forbidden("a door must call its API directly, not by a name");
@@ -34,12 +34,13 @@ pub(super) fn read_user(
     if role != Role::Api {
         return forbidden("a door may call only an API route, and this target has another route");
     }
-    let bad = |detail: String| Refusal::new(Status::BAD_REQUEST, detail);
-    let Some(user) = user.map_err(|error| bad(error.to_string()))? else {
+    let Some(user) = user.map_err(|error| Refusal::bad_request(error.to_string()))? else {
         return forbidden("a door must name its user in the field door-user");
     };
     if !origin.has(LayerFlags::SIGNED) {
-        return Err(bad("a door must sign its requests".to_owned()));
+        return Err(Refusal::bad_request("a door must sign its requests"));
     }
-    Ok(Some(Arc::new(User::new(user).map_err(|error| bad(format!("door-user: {error}")))?)))
+    Ok(Some(Arc::new(
+        User::new(user).map_err(|error| Refusal::bad_request(format!("door-user: {error}")))?,
+    )))
 }

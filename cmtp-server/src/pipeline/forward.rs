@@ -93,15 +93,14 @@ async fn destination(
     let peer = exchange.pipeline.iam.peers.get(&target.peer);
     let peer = peer.filter(|peer| peer.is_open_to(&admitted.caller, subject)).ok_or_else(|| {
         let detail = format!("{} is not a peer that you may call through this node", target.peer);
-        Refusal::new(Status::FORBIDDEN, detail)
+        Refusal::forbidden(detail)
     })?;
     if let Some((name, _)) = exchange.secrets.iter().next() {
         let detail = format!("a request with secret headers cannot be forwarded; remove {name}");
-        return Err(Refusal::new(Status::BAD_REQUEST, detail));
+        return Err(Refusal::bad_request(detail));
     }
     if admitted.is_door || !matches!(DoorUser::read(origin), Ok(None)) {
-        let detail = "a request with a door's user cannot be forwarded";
-        return Err(Refusal::new(Status::BAD_REQUEST, detail));
+        return Err(Refusal::bad_request("a request with a door's user cannot be forwarded"));
     }
     // [MSH-28] A forwarder MUST authorize each target that the request reaches at the peer.
     targets
@@ -113,7 +112,7 @@ async fn destination(
 
     // [MSH-8] Without a link or with too many open writes, the forward layer rejects.
     let name = &peer.settings.name;
-    let unavailable = |detail| Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER);
+    let unavailable = |detail| Refusal::unavailable(detail).after(RETRY_AFTER);
     let slot = exchange.pipeline.links.slot(&target.peer);
     let wait = admit::time_left(origin, clock::now())?.min(LINK_WAIT);
     let link = slot.link(exchange.live.keys.list().number, wait).await;

@@ -45,10 +45,9 @@ fn resolve_one(
     // [MSH-2] A name MUST NOT lead to another node, nor lead a peer to this node's own targets.
     let (opcode, is_served) = (resolved.opcode(), admitted.token.peer().is_some());
     if ForwardedTarget::is_opcode(opcode) || is_served && !ForwardedTarget::can_forward(opcode) {
-        return Err(Refusal::new(
-            Status::FORBIDDEN,
-            format!("this request cannot use a name that resolves to {opcode}"),
-        ));
+        return Err(Refusal::forbidden(format!(
+            "this request cannot use a name that resolves to {opcode}"
+        )));
     }
     // A name gives no authority.
     access.check(&resolved).map_err(|mut refusal| {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cmtp_codec::http::DoorUser;
 use cmtp_codec::{Digest, Fqmn, Layer};
 use cmtp_policy::{Readings, User};
-use cmtp_spec::{FieldIndex, Status, limits};
+use cmtp_spec::{FieldIndex, limits};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 
@@ -109,7 +109,7 @@ fn exposed_secret(live: &LiveConfig, admission: &Admission, origin: &Layer) -> O
     let detail = format!(
         "the header {name} is secret on this route; send it through a door, which does not store it"
     );
-    Some(Refusal::new(Status::BAD_REQUEST, detail))
+    Some(Refusal::bad_request(detail))
 }
 
 /// Maximum size of a body that is read although its user is denied, so that the proof has the

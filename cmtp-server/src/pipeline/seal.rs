@@ -1,7 +1,7 @@
 //! The seal step, which journals an outcome and sends it: `cmtp-spec/spec/07-processes.md`.
 
 use cmtp_codec::{DecodeErrorKind, Layer};
-use cmtp_spec::{EntryFlags, EntryType, FieldIndex, JournalMode, Opcode, Status, Step, binding};
+use cmtp_spec::{EntryFlags, EntryType, FieldIndex, JournalMode, Opcode, Step, binding};
 
 use crate::pipeline::authorize::Targets;
 use crate::pipeline::dispatch::Job;
@@ -82,7 +82,7 @@ impl Exchange<'_, '_> {
     fn start_stream(&mut self, job: &Job<'_>, is_write: bool) -> Result<(), Refusal> {
         if is_write && !job.handling.streams_writes {
             let detail = "the service's response to a write cannot be a stream";
-            return Err(Refusal::new(Status::BAD_SERVICE_ANSWER, detail));
+            return Err(Refusal::bad_response(detail));
         }
         let waiting = self.response.outlet.start_waiting(self.share);
         // A write has happened, so without a waiting slot it keeps the one it has.
@@ -174,5 +174,5 @@ impl Exchange<'_, '_> {
 /// [NAT-5] Returns the error that replaces an unusable reply.
 fn unusable(kind: DecodeErrorKind) -> Refusal {
     let detail = format!("the service's response cannot be encoded as a layer: {kind}");
-    Refusal::new(Status::BAD_SERVICE_ANSWER, detail)
+    Refusal::bad_response(detail)
 }

@@ -69,8 +69,7 @@ impl Invocation {
             Request::read(call.target, call.args(), call.origin.data()).map_err(refusal)?;
         // [CON-1] Code MUST be managed only under a pattern that names `code`.
         if request.manages_code() && !caller_rights.may_manage(call.target) {
-            let detail = "deploying requires the scope --write '0xA:code:**'";
-            return Err(Refusal::new(Status::FORBIDDEN, detail));
+            return Err(Refusal::forbidden("deploying requires the scope --write '0xA:code:**'"));
         }
         let message_id = call.origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default();
         Ok(Arc::new(Self { request, caller: call.caller, message_id, caller_rights, time }))

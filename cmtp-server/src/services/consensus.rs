@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use cmtp_codec::log::{NoteKind, VerifierKey};
-use cmtp_spec::{Status, binding};
+use cmtp_spec::binding;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
@@ -23,14 +23,14 @@ pub(crate) struct ConsensusService {
 
 impl ConsensusService {
     fn respond(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
-        let failed = || Refusal::new(Status::INTERNAL_ERROR, "cannot describe the cluster");
+        let failed = || Refusal::internal("cannot describe the cluster");
         if call.target.target() == binding::CLUSTER_WITNESSES {
             return Ok(Reply::ok("text/plain", self.witness_policy().ok_or_else(failed)?));
         }
         // [CLU-26] The default scope covers this target, so the service checks the caller itself.
         if !self.keys.is_operator(&call.caller) {
             let detail = "only the operator may read the cluster's status: cmtpd cluster status";
-            return Err(Refusal::new(Status::FORBIDDEN, detail));
+            return Err(Refusal::forbidden(detail));
         }
         let status = serde_json::to_string(&self.consensus.status());
         Ok(Reply::ok("application/json", status.ok().ok_or_else(failed)?))

@@ -1,7 +1,7 @@
 //! Literal fields of a request's origin, which carry options for the service.
 
 use cmtp_codec::{Field, Fqmn, Layer};
-use cmtp_spec::{Status, binding};
+use cmtp_spec::binding;
 
 use crate::refusal::Refusal;
 use crate::services::service::Call;
@@ -13,14 +13,12 @@ pub(crate) fn text<'a>(origin: &'a Layer, name: &str) -> Result<Option<&'a str>,
     };
     let Field { value, .. } = field;
     let detail = || format!("the field {name} is not text");
-    std::str::from_utf8(value)
-        .map(Some)
-        .map_err(|_binary| Refusal::new(Status::BAD_REQUEST, detail()))
+    std::str::from_utf8(value).map(Some).map_err(|_binary| Refusal::bad_request(detail()))
 }
 
 /// Returns the value of a field as a number.
 pub(crate) fn number(origin: &Layer, name: &str) -> Result<Option<u64>, Refusal> {
-    let bad = |_| Refusal::new(Status::BAD_REQUEST, format!("the field {name} is not a number"));
+    let bad = |_| Refusal::bad_request(format!("the field {name} is not a number"));
     text(origin, name)?.map(|text| text.parse().map_err(bad)).transpose()
 }
 
@@ -32,7 +30,7 @@ pub(crate) fn check_unique(origin: &Layer) -> Result<(), Refusal> {
         let known = UNIQUE.iter().zip(&mut seen).find(|(name, _)| **name == field.name.as_str());
         if known.is_some_and(|(_, is_seen)| std::mem::replace(is_seen, true)) {
             let detail = format!("the field {} is repeated; send it once", field.name);
-            return Err(Refusal::new(Status::BAD_REQUEST, detail));
+            return Err(Refusal::bad_request(detail));
         }
     }
     Ok(())
@@ -54,7 +52,7 @@ pub(crate) fn check_not_expected(target: &Fqmn, origin: &Layer) -> Result<(), Re
         "{} is routed to a service, not to State; nothing was sent to it. Use `cmtp call` to call the service",
         target.target()
     );
-    Err(Refusal::new(Status::BAD_REQUEST, detail))
+    Err(Refusal::bad_request(detail))
 }
 
 /// [HTP-4] Rejects a request with fields that only an HTTP service would use.
@@ -69,7 +67,7 @@ pub(crate) fn reject_http_fields(origin: &Layer) -> Result<(), Refusal> {
         binding::HTTP_PATH => Some(NOT_AN_API),
         _ => None,
     });
-    detail.map_or(Ok(()), |detail| Err(Refusal::new(Status::BAD_REQUEST, detail)))
+    detail.map_or(Ok(()), |detail| Err(Refusal::bad_request(detail)))
 }
 
 pub(crate) fn values<'a>(origin: &'a Layer, name: &'a str) -> impl Iterator<Item = &'a [u8]> {

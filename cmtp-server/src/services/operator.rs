@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use cmtp_codec::session::GrantName;
-use cmtp_spec::{Status, binding};
+use cmtp_spec::binding;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -107,12 +107,12 @@ impl OperatorService {
         // [NKY-15] Only the node's root key and its own persona may call. Others get 403.
         if !self.keys.is_operator(&call.caller) {
             let detail = "only the node's operator may read this: cmtpd status, cmtpd sessions";
-            return Err(Refusal::new(Status::FORBIDDEN, detail));
+            return Err(Refusal::forbidden(detail));
         }
         match call.target.target() {
             binding::NODE_STATUS => {
                 let status = self.status.get().and_then(|source| source());
-                let starting = || Refusal::new(Status::UNAVAILABLE, "the node is still starting");
+                let starting = || Refusal::unavailable("the node is still starting");
                 json(&status.ok_or_else(starting)?)
             }
             _ => json(&self.sessions(call)?),
@@ -127,7 +127,7 @@ impl OperatorService {
             (2, Some(after)) => Some(after),
             _ => {
                 let detail = "expected no argument, or the `next` value of a response";
-                return Err(Refusal::new(Status::BAD_REQUEST, detail));
+                return Err(Refusal::bad_request(detail));
             }
         };
         let page = self.sessions.page(after, PAGE);
@@ -155,7 +155,7 @@ impl Service for OperatorService {
 
 fn json(body: &impl Serialize) -> Result<Reply, Refusal> {
     let text = serde_json::to_string(body);
-    let text = text.map_err(|error| Refusal::new(Status::INTERNAL_ERROR, error.to_string()))?;
+    let text = text.map_err(|error| Refusal::internal(error.to_string()))?;
     Ok(Reply::ok("application/json", text))
 }
 

@@ -90,12 +90,10 @@ impl Reader for Registrar {
         match (elements.next(), elements.next(), elements.next()) {
             (Some("list"), None, _) => self.list(call),
             (Some("whois"), Some(name), None) => {
-                let missing = || {
-                    Refusal::new(Status::NOT_FOUND, format!("the name {name} is not registered"))
-                };
+                let missing = || Refusal::not_found(format!("the name {name} is not registered"));
                 Ok(self.find(name)?.ok_or_else(missing)?.reply(Status::OK))
             }
-            _ => Err(Refusal::new(Status::NOT_FOUND, format!("unknown Registrar target {target}"))),
+            _ => Err(Refusal::not_found(format!("unknown Registrar target {target}"))),
         }
     }
 }

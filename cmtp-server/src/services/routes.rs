@@ -354,7 +354,7 @@ struct Unopened;
 impl Planner for Unopened {
     fn plan(&self, _request: &Request<'_>) -> Result<Plan<'_>, Refusal> {
         let detail = "the cluster's leader cannot open this route; its log has the cause";
-        Err(Refusal::new(Status::UNAVAILABLE, detail).without_effect())
+        Err(Refusal::unavailable(detail).without_effect())
     }
 }
 

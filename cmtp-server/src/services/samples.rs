@@ -67,7 +67,7 @@ fn hello(call: &Call<'_>) -> Result<Reply, Refusal> {
 fn clock_text() -> Result<String, Refusal> {
     clock::on_calendar(clock::now())
         .map(|now| format!("{now:.6}"))
-        .ok_or_else(|| Refusal::new(Status::INTERNAL_ERROR, "the node's clock is unusable"))
+        .ok_or_else(|| Refusal::internal("the node's clock is unusable"))
 }
 
 /// `0xS:time:ticks`: streams the node's clock, one line per tick.

@@ -160,7 +160,7 @@ impl Reply {
             };
             format!("the service set the field {}, which is reserved for the node", field.name)
         };
-        Err(Refusal::new(Status::BAD_SERVICE_ANSWER, detail))
+        Err(Refusal::bad_response(detail))
     }
 
     /// If a layered service rejected the request, returns whether its layer says that the write had
@@ -200,7 +200,7 @@ pub(crate) fn is_for_service(field: &Field) -> bool {
 
 /// Parses the arguments as a JSON array. Missing arguments give an empty list.
 pub(crate) fn arguments(text: Option<&str>) -> Result<Vec<serde_json::Value>, Refusal> {
-    let bad = |error| Refusal::new(Status::BAD_REQUEST, format!("arguments: {error}"));
+    let bad = |error| Refusal::bad_request(format!("arguments: {error}"));
     text.map(serde_json::from_str).transpose().map(Option::unwrap_or_default).map_err(bad)
 }
 
@@ -210,7 +210,7 @@ pub(crate) fn number(args: &[serde_json::Value], at: usize) -> Result<Option<u64
     let Some(value) = args.get(at) else { return Ok(None) };
     let number = value.as_u64().or_else(|| value.as_str()?.parse().ok());
     let bad = || format!("argument {}: expected a number", at + 1);
-    number.map(Some).ok_or_else(|| Refusal::new(Status::BAD_REQUEST, bad()))
+    number.map(Some).ok_or_else(|| Refusal::bad_request(bad()))
 }
 
 /// The prefix of a forwarded request's token id. No token that the node issues has it.

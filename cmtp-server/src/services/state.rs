@@ -111,8 +111,7 @@ impl State {
             KeyState::Value(version) => Ok(version),
             KeyState::Erased(_) => Err(erased(target.target())),
             KeyState::Absent | KeyState::Removed(_) => {
-                let detail = format!("key {} not found", target.target());
-                Err(Refusal::new(Status::NOT_FOUND, detail))
+                Err(Refusal::not_found(format!("key {} not found", target.target())))
             }
         }
     }
@@ -125,7 +124,7 @@ impl State {
             .filter(|it| it.version == version && self.rows.is_live(&view, it, clock::now()))
             .ok_or_else(|| {
                 let detail = format!("version {version} of {} not found", target.target());
-                Refusal::new(Status::NOT_FOUND, detail)
+                Refusal::not_found(detail)
             })
     }
 }

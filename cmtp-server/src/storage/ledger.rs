@@ -276,7 +276,7 @@ impl Ledger {
         let is_stream = piece.entry.entry_type == EntryType::SEGMENT;
         let is_write = piece.entry.opcode.name().is_some_and(|name| name.ends_with('W'));
         let is_forwarded = ForwardedTarget::is_opcode(piece.entry.opcode);
-        let unchecked = Refusal::new(Status::BAD_SERVICE_ANSWER, detail);
+        let unchecked = Refusal::bad_response(detail);
         let (last, entry_type, flags) = if is_stream && is_write {
             let (layer, flags) = mark_cut_write(layer(Step::SEGMENT)?, detail);
             (layer, EntryType::OUTCOME, flags)
@@ -287,7 +287,7 @@ impl Ledger {
             (unchecked.mark(layer(Step::ADMIT)?), EntryType::OUTCOME, EntryFlags::OUTCOME_UNKNOWN)
         } else {
             // [IDM-2] A crash between intent and outcome: `outcome-unknown`.
-            let refusal = Refusal::new(Status::INTERNAL_ERROR, detail);
+            let refusal = Refusal::internal(detail);
             let layer = mark_dispatched(layer(Step::SERVE)?, &refusal);
             (layer, EntryType::OUTCOME, EntryFlags::OUTCOME_UNKNOWN)
         };

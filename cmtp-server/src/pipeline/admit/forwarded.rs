@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cmtp_codec::{Digest, Fqmn, Layer};
 use cmtp_policy::{Decider, Subject};
-use cmtp_spec::{KeyUse, Status, binding};
+use cmtp_spec::{KeyUse, binding};
 
 use crate::pipeline::admit::{
     Admission, NotAdmitted, Presentation, check_fields, check_supported, check_times, decide,
@@ -95,7 +95,7 @@ fn admit(
 
 /// Reads the groups and attributes that the peer attests.
 fn vouched(forward: &Layer) -> Result<Subject, Refusal> {
-    let bad = |cause: String| Refusal::new(Status::BAD_REQUEST, format!("vouched: {cause}"));
+    let bad = |cause: String| Refusal::bad_request(format!("vouched: {cause}"));
     let Some(text) = forward.literal(binding::VOUCHED) else { return Ok(Subject::default()) };
     let subject: Subject = serde_json::from_str(text).map_err(|error| bad(error.to_string()))?;
     subject.check().map_err(|error| bad(error.to_string()))?;
@@ -103,5 +103,5 @@ fn vouched(forward: &Layer) -> Result<Subject, Refusal> {
 }
 
 fn forbidden(detail: &str) -> Refusal {
-    Refusal::new(Status::FORBIDDEN, detail)
+    Refusal::forbidden(detail)
 }

@@ -116,19 +116,20 @@ struct Ending {
 impl Failure {
     /// Returns the error that replaces the peer's response.
     pub(super) fn refusal(&self) -> Refusal {
-        let bad = |detail: String| Refusal::new(Status::BAD_SERVICE_ANSWER, detail);
         match self {
-            Self::Lost => bad("the link to the peer was lost before it responded".into()),
+            Self::Lost => {
+                Refusal::bad_response("the link to the peer was lost before it responded")
+            }
             Self::TimedOut => {
                 Refusal::new(Status::DEADLINE_EXCEEDED, "the peer did not respond in time")
             }
-            Self::Rejected(status) => bad(format!(
+            Self::Rejected(status) => Refusal::bad_response(format!(
                 "the peer responded with {}, which does not tell whether it has executed this write",
                 status.0
             )),
-            Self::Removed => bad("the peer was removed before it responded".into()),
+            Self::Removed => Refusal::bad_response("the peer was removed before it responded"),
             Self::Unusable { cause, .. } => {
-                bad(format!("the peer's response is unusable: {cause}"))
+                Refusal::bad_response(format!("the peer's response is unusable: {cause}"))
             }
         }
     }

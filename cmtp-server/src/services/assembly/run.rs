@@ -151,8 +151,7 @@ fn with_entry(mut outcome: Outcome) -> Result<(Outcome, Changed), Refusal> {
     }
     let salted = entropy::fill(&mut changes.salt).ok();
     let entry = salted.and_then(|()| Draft::note(EntryType::CHANGES, &changes.encode()).ok());
-    let entry = entry
-        .ok_or_else(|| Refusal::new(Status::INTERNAL_ERROR, "cannot generate random numbers"))?;
+    let entry = entry.ok_or_else(|| Refusal::internal("cannot generate random numbers"))?;
     let pending = Arc::new(PendingChanges::new(&entry.seal, changes));
     Ok((outcome, Some((pending, Draft { is_urgent: false, ..entry }))))
 }

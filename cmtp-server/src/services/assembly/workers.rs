@@ -1,6 +1,6 @@
 //! The threads on which contracts run.
 
-use cmtp_spec::{Status, limits};
+use cmtp_spec::limits;
 
 use crate::pool::Pool;
 use crate::refusal::Refusal;
@@ -11,7 +11,7 @@ pub(super) async fn work<T: Send + 'static>(
 ) -> Result<T, Refusal> {
     WORKERS.run(work).await.map_err(|error| {
         tracing::error!(%error, "contract worker failed");
-        Refusal::new(Status::INTERNAL_ERROR, "the node could not run the contract")
+        Refusal::internal("the node could not run the contract")
     })
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_codec::Entry;
-use cmtp_spec::{EntryType, Opcode, Status, limits};
+use cmtp_spec::{EntryType, Opcode, limits};
 use data_encoding::BASE64;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
@@ -32,7 +32,7 @@ impl Audit {
         let from = number(&arguments(args)?, 0)?.unwrap_or(durable);
         if from > durable {
             let detail = format!("entry {from} not found; the next entry is {durable}");
-            return Err(Refusal::new(Status::NOT_FOUND, detail));
+            return Err(Refusal::not_found(detail));
         }
         let tail = AuditTail {
             follower: self.0.clone(),
@@ -138,7 +138,7 @@ fn text(first: u64, entries: &[EntryBytes]) -> String {
 
 fn unreadable(error: &io::Error) -> Refusal {
     tracing::error!(%error, "cannot read the journal for an audit stream");
-    Refusal::new(Status::INTERNAL_ERROR, "cannot read the journal")
+    Refusal::internal("cannot read the journal")
 }
 
 /// Maximum number of lines per read: about one segment.

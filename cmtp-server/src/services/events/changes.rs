@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cmtp_spec::Status;
 use futures::{StreamExt, stream};
 
 use crate::clock;
@@ -78,7 +77,7 @@ impl Feeds {
             Some("erasures") => true,
             Some(other) => {
                 let detail = format!("the field {NOTIFY} is {other:?}; expected erasures");
-                return Err(Refusal::new(Status::BAD_REQUEST, detail));
+                return Err(Refusal::bad_request(detail));
             }
         };
         let feed = Feed {

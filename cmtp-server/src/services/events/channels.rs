@@ -60,7 +60,7 @@ impl Channels {
     fn command(&self, call: &Call<'_>) -> Result<Box<dyn Command>, Refusal> {
         if call.args().is_some() {
             let detail = "an event is the body of its request; send it with --data";
-            return Err(Refusal::new(Status::BAD_REQUEST, detail));
+            return Err(Refusal::bad_request(detail));
         }
         if let Some(verb) = text(call.origin, VERB)? {
             return Ok(Box::new(GroupCommand::read(&self.groups, call, verb)?));
@@ -69,7 +69,7 @@ impl Channels {
         // [EVT-9] The event would be unreadable.
         if channel == AUDIT {
             let detail = "the channel audit is reserved for the node; publish on another channel";
-            return Err(Refusal::new(Status::BAD_REQUEST, detail));
+            return Err(Refusal::bad_request(detail));
         }
         Ok(Box::new(Publish { store: self.store.clone(), channel }))
     }
@@ -133,7 +133,7 @@ impl Reader for Channels {
                 let detail = format!(
                     "unknown verb {other:?} for reading a channel; expected groups or no verb"
                 );
-                Err(Refusal::new(Status::BAD_REQUEST, detail))
+                Err(Refusal::bad_request(detail))
             }
         }
     }

@@ -16,7 +16,6 @@ mod replay;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use cmtp_spec::Status;
 use futures::stream;
 use serde_json::json;
 
@@ -64,7 +63,7 @@ impl Groups {
             Some(other) => {
                 let detail =
                     format!("unknown verb {other:?} for reading a group; expected dead or no verb");
-                Err(Refusal::new(Status::BAD_REQUEST, detail))
+                Err(Refusal::bad_request(detail))
             }
         }
     }
@@ -79,7 +78,7 @@ impl Groups {
         let concurrency =
             usize::try_from(concurrency).ok().filter(|it| (1..=MAX_IN_FLIGHT).contains(it));
         let detail = || format!("at-once must be a number from 1 to {MAX_IN_FLIGHT}");
-        let concurrency = concurrency.ok_or_else(|| Refusal::new(Status::BAD_REQUEST, detail()))?;
+        let concurrency = concurrency.ok_or_else(|| Refusal::bad_request(detail()))?;
         let member = Member::join(self, group, concurrency, budget.account());
         Ok(Reply::lines(
             self.store.lines().send(stream::try_unfold(member, Member::events), budget),

@@ -1,7 +1,7 @@
 //! The second target that some requests to channels must be authorized for.
 
 use cmtp_codec::{Element, Fqmn};
-use cmtp_spec::{Opcode, Status};
+use cmtp_spec::Opcode;
 
 use crate::refusal::Refusal;
 use crate::services::fields::{GROUP, VERB, text};
@@ -12,9 +12,8 @@ use crate::services::service::Call;
 /// Returns the second target of a request, if it has one, and the action that needs it.
 pub(super) fn target(call: &Call<'_>) -> Result<Option<(Fqmn, &'static str)>, Refusal> {
     let (path, is_write) = (key(call.target), call.target.is_write());
-    let bad = |detail: String| Refusal::new(Status::BAD_REQUEST, detail);
     let (target, purpose) = match (is_feed(call.target), is_write) {
-        (true, true) => return Err(bad("a change feed can't be published to".to_owned())),
+        (true, true) => return Err(Refusal::bad_request("a change feed can't be published to")),
         // [EVT-3] A follower of changes MUST be allowed to read their target.
         (true, false) => (registrar::followed(call.target), "following these changes"),
         (false, true) => {
@@ -29,15 +28,18 @@ pub(super) fn target(call: &Call<'_>) -> Result<Option<(Fqmn, &'static str)>, Re
         (false, false) => match text(call.origin, GROUP)? {
             None => return Ok(None),
             Some(name) if name.contains(':') => {
-                return Err(bad(format!("{name} is not a valid group name: it contains a colon")));
+                return Err(Refusal::bad_request(format!(
+                    "{name} is not a valid group name: it contains a colon"
+                )));
             }
             // [GRP-1] A member takes events from the others, so it MUST be allowed to acknowledge
             // them.
             Some(name) => (format!("{}:{path}:{name}", Opcode::EW), "reading as a group member"),
         },
     };
-    let target = Fqmn::parse_target(&target)
-        .map_err(|error| bad(format!("{purpose} needs a valid target, not {target}: {error}")))?;
+    let target = Fqmn::parse_target(&target).map_err(|error| {
+        Refusal::bad_request(format!("{purpose} needs a valid target, not {target}: {error}"))
+    })?;
     Ok(Some((target, purpose)))
 }
 

@@ -1,7 +1,5 @@
 //! Validation of the fields of a read, which would otherwise be silently ignored.
 
-use cmtp_spec::Status;
-
 use crate::refusal::Refusal;
 use crate::services::events::implied::is_feed;
 use crate::services::events::position::PREVIOUS;
@@ -12,7 +10,7 @@ use crate::services::service::Call;
 /// [EVT-9] Checks that the fields of a read fit its target and each other.
 pub(super) fn check(call: &Call<'_>) -> Result<(), Refusal> {
     let has = |name| text(call.origin, name).map(|value| value.is_some());
-    let bad = |detail: &str| Err(Refusal::new(Status::BAD_REQUEST, detail));
+    let bad = |detail: &str| Err(Refusal::bad_request(detail));
     if is_feed(call.target) && (has(GROUP)? || has(VERB)?) {
         return bad("a change feed has no groups and no verbs; follow it without group and verb");
     }

@@ -97,7 +97,7 @@ impl ResumePosition {
             let detail = format!(
                 "the field {PREVIOUS} is {text:?}; expected a number and a time, such as 7 2026-12-24T20:00:00Z"
             );
-            Refusal::new(Status::BAD_REQUEST, detail)
+            Refusal::bad_request(detail)
         })
     }
 }

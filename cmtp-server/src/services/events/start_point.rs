@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use cmtp_codec::{Entry, Layer};
-use cmtp_spec::Status;
 use jiff::Timestamp;
 
 use crate::refusal::Refusal;
@@ -26,7 +25,7 @@ impl StartPoint {
             format!("the field {name} is neither a number nor a time such as 2026-12-24T20:00:00Z")
         };
         text(origin, name)?
-            .map(|text| Self::of(text).ok_or_else(|| Refusal::new(Status::BAD_REQUEST, detail())))
+            .map(|text| Self::of(text).ok_or_else(|| Refusal::bad_request(detail())))
             .transpose()
     }
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use cmtp_codec::{Digest, Entry};
-use cmtp_spec::Status;
 use data_encoding::HEXLOWER_PERMISSIVE;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -36,7 +35,7 @@ impl Service for LogService {
                 Some("proof") => self.proof(call).await?,
                 _ => {
                     let detail = "unknown log target; expected 0xI:log:checkpoint or 0xI:log:proof";
-                    return Err(Refusal::new(Status::NOT_FOUND, detail));
+                    return Err(Refusal::not_found(detail));
                 }
             };
             Ok(Reply::ok("text/plain; charset=utf-8", text))
@@ -74,7 +73,7 @@ impl LogService {
     /// Returns the latest checkpoint, with a consistency proof if the arguments give an earlier
     /// size.
     async fn checkpoint(&self, call: &Call<'_>) -> Result<String, Refusal> {
-        let bad = || Refusal::new(Status::BAD_REQUEST, "arguments: expected none, or [size]");
+        let bad = || Refusal::bad_request("arguments: expected none, or [size]");
         let before = call.args().map_or(Ok(Vec::new()), serde_json::from_str::<Vec<u64>>);
         let before = match before.map_err(|_other| bad())?[..] {
             [] => 0,
@@ -85,12 +84,12 @@ impl LogService {
         if tree.size == 0 {
             // A node that has just started signs its first checkpoint within a second.
             let first = tokio::time::timeout(call.time_left, self.log.beyond(0)).await;
-            let none = || Refusal::new(Status::NOT_FOUND, "the log has no checkpoint yet; retry");
+            let none = || Refusal::not_found("the log has no checkpoint yet; retry");
             tree = first.ok().flatten().ok_or_else(none)?;
         }
         if tree.size < before {
             let detail = format!("the log's checkpoint covers {} entries, not {before}", tree.size);
-            return Err(Refusal::new(Status::NOT_FOUND, detail));
+            return Err(Refusal::not_found(detail));
         }
         self.prove(move |log| log.growth(&tree, before).map(|growth| growth.to_string())).await
     }
@@ -100,23 +99,22 @@ impl LogService {
     async fn proof(&self, call: &Call<'_>) -> Result<String, Refusal> {
         let (seal, index, marked) = read_args(call.args()).ok_or_else(|| {
             let detail = "arguments: expected [\"F as 64 hexadecimal digits\"], optionally followed by its index, and then by the size of a mark";
-            Refusal::new(Status::BAD_REQUEST, detail)
+            Refusal::bad_request(detail)
         })?;
         // Every response that was sent before this request has been written by now.
         let (min_size, written) = (self.min_size(index), self.journal.written());
         // [LOG-8] Do not wait for an entry that does not exist.
         if min_size > written {
             let detail = format!("no entry has that index; the journal has {written} entries");
-            return Err(Refusal::new(Status::NOT_FOUND, detail));
+            return Err(Refusal::not_found(detail));
         }
         let covering = self.log.beyond(min_size.saturating_sub(1));
         let Ok(Some(tree)) = tokio::time::timeout(call.time_left, covering).await else {
-            let detail = "no checkpoint covers this entry yet; retry";
-            return Err(Refusal::new(Status::NOT_FOUND, detail));
+            return Err(Refusal::not_found("no checkpoint covers this entry yet; retry"));
         };
         let Some(index) = index.or_else(|| self.log.find(&seal)) else {
             let detail = "no recent entry has this F; for an older entry, also give its index";
-            return Err(Refusal::new(Status::NOT_FOUND, detail));
+            return Err(Refusal::not_found(detail));
         };
         let entries = self.journal.clone();
         let entry = move || entries.entries(index, 1).map_err(LogError::from);
@@ -126,7 +124,7 @@ impl LogService {
             let detail = format!(
                 "entry {index} has another F; a restore from a backup may have lost the message"
             );
-            return Err(Refusal::new(Status::NOT_FOUND, detail));
+            return Err(Refusal::not_found(detail));
         }
         let keys = Arc::clone(&self.keys.borrow());
         let is_marked = |size| keys.list().marks().any(|mark| mark.size == size);
@@ -165,7 +163,7 @@ impl LogService {
 }
 
 fn no_mark(size: u64) -> Refusal {
-    Refusal::new(Status::NOT_FOUND, format!("no mark of {size} leaves covers that entry"))
+    Refusal::not_found(format!("no mark of {size} leaves covers that entry"))
 }
 
 /// Runs `read` on a thread that may block on the disk.
@@ -175,7 +173,7 @@ async fn blocking<T: Send + 'static>(
     let done = tokio::task::spawn_blocking(read).await;
     let failed = |detail: String| {
         tracing::warn!(error = detail, "cannot read the transparency log");
-        Refusal::new(Status::INTERNAL_ERROR, "cannot read the log")
+        Refusal::internal("cannot read the log")
     };
     done.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))
 }

@@ -3,7 +3,7 @@
 use cmtp_codec::Fqmn;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_policy::{Readings, User, for_every_caller};
-use cmtp_spec::{Status, binding};
+use cmtp_spec::binding;
 
 use crate::refusal::Refusal;
 use crate::services::iam::policies::{PolicyCaller, denied};
@@ -90,10 +90,10 @@ impl Access<'_> {
 /// [TEM-9] Rejects a door's user whom the operator has removed.
 pub(crate) fn check_not_removed(sessions: &Sessions, user: &User) -> Result<(), Refusal> {
     match sessions.has_removed(user.id()) {
-        true => Err(Refusal::new(
-            Status::FORBIDDEN,
-            format!("the node's operator has removed the user {}", user.id()),
-        )),
+        true => Err(Refusal::forbidden(format!(
+            "the node's operator has removed the user {}",
+            user.id()
+        ))),
         false => Ok(()),
     }
 }
@@ -101,7 +101,7 @@ pub(crate) fn check_not_removed(sessions: &Sessions, user: &User) -> Result<(), 
 /// Returns the error for a request that a service may take for `reading`.
 pub(crate) fn as_reading(reading: &Fqmn, cause: &str) -> Refusal {
     let detail = format!("a server may read this path as {}, and {cause}", reading.target());
-    Refusal::new(Status::FORBIDDEN, detail)
+    Refusal::forbidden(detail)
 }
 
 /// Returns the error for a target that the token does not cover.
@@ -117,5 +117,5 @@ pub(crate) fn not_covered(token: &Token, target: &Fqmn) -> Refusal {
         }
         _ => format!("the token does not cover {target}"),
     };
-    Refusal::new(Status::FORBIDDEN, detail)
+    Refusal::forbidden(detail)
 }

@@ -14,7 +14,7 @@ use cmtp_policy::{
     DEFAULT_POLICIES, Decider, Decision, GrantedBy, IS_BUILT_IN, Policies, PolicyError, Question,
     Subject, is_policy_file, passed_over,
 };
-use cmtp_spec::{EntryType, Status, binding, limits};
+use cmtp_spec::{EntryType, binding, limits};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -99,7 +99,7 @@ pub(crate) fn denied(target: &Fqmn, decision: &Decision) -> Refusal {
         [] => format!("no policy of this node permits {target}"),
         forbids => format!("policies of this node deny {target}: {}", forbids.join(" ")),
     };
-    Refusal::new(Status::FORBIDDEN, detail)
+    Refusal::forbidden(detail)
 }
 
 /// The active policy set, and the directory in which the operator edits it.

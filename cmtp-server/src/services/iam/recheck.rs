@@ -148,7 +148,7 @@ impl CallerRights {
             if self.token.peer().is_some() {
                 // The caller has no token to renew. Admission decides on the next attempt.
                 let detail = "the peer's or the caller's rights have just changed";
-                return Refusal::new(Status::UNAVAILABLE, detail).after(1);
+                return Refusal::unavailable(detail).after(1);
             }
             let detail =
                 "the token expired or was revoked while the write was queued; get a new one";
@@ -223,7 +223,7 @@ impl CallerRights {
         let Some(user) = &self.user else { return Ok(()) };
         // [DOR-6] A stream MUST end if its caller is no longer admitted as a door.
         if !self.targets.first().is_some_and(|target| access.policy_caller.is_door(target)) {
-            return Err(Refusal::new(Status::FORBIDDEN, "the caller is no longer a door"));
+            return Err(Refusal::forbidden("the caller is no longer a door"));
         }
         check_not_removed(&self.sessions, user)?;
         access.check_user(user, target, readings)

@@ -67,7 +67,7 @@ impl TeamService {
         if !self.keys.is_operator(&call.caller) {
             return Err(not_operator());
         }
-        let malformed = || Refusal::new(Status::BAD_REQUEST, "expected no argument, or `next`");
+        let malformed = || Refusal::bad_request("expected no argument, or `next`");
         let after = match arguments(call.args())?.as_slice() {
             [] => None,
             [after] => Some(after.as_str().and_then(|it| it.parse().ok()).ok_or_else(malformed)?),
@@ -109,7 +109,7 @@ impl TeamService {
         // [TEM-1] Removing one of the node's own keys would lock the operator out.
         if self.keys.is_operator(&request.key()) {
             let detail = "this DID belongs to the node, so it can't be added or removed";
-            return Err(Refusal::new(Status::BAD_REQUEST, detail));
+            return Err(Refusal::bad_request(detail));
         }
         Ok(request)
     }
@@ -210,7 +210,7 @@ fn check_room(team: &Team, key: &PublicKey, name: &str, now: u64) -> Result<(), 
 
 fn body<M: Message>(call: &Call<'_>) -> Result<M, Refusal> {
     let body = call.origin.data().map_or(&[][..], |body| body.as_ref());
-    M::from_bytes(body).map_err(|error| Refusal::new(Status::BAD_REQUEST, error.to_string()))
+    M::from_bytes(body).map_err(|error| Refusal::bad_request(error.to_string()))
 }
 
 fn conflict(detail: impl Into<String>) -> Refusal {
@@ -218,13 +218,13 @@ fn conflict(detail: impl Into<String>) -> Refusal {
 }
 
 fn not_operator() -> Refusal {
-    Refusal::new(Status::FORBIDDEN, "only the node's operator manages its team: cmtpd member")
+    Refusal::forbidden("only the node's operator manages its team: cmtpd member")
 }
 
 fn no_invitation() -> Refusal {
     let detail = "the invitation has expired, was used or cancelled, or is for another node; ask \
                   the operator for a new one";
-    Refusal::new(Status::FORBIDDEN, detail)
+    Refusal::forbidden(detail)
 }
 
 fn unrecorded() -> Refusal {

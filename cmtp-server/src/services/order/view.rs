@@ -6,8 +6,6 @@ use std::io;
 use std::ops::{Bound, Range};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cmtp_spec::Status;
-
 use crate::refusal::Refusal;
 use crate::storage::index::Index;
 
@@ -105,7 +103,7 @@ pub(crate) fn prefix_end(mut prefix: Vec<u8>) -> Vec<u8> {
 /// Logs a storage error, and returns an internal error that does not reveal it to the caller.
 pub(crate) fn unreadable(error: &io::Error) -> Refusal {
     tracing::error!(%error, "cannot read stored data");
-    Refusal::new(Status::INTERNAL_ERROR, "cannot read stored data")
+    Refusal::internal("cannot read stored data")
 }
 
 #[cfg(test)]

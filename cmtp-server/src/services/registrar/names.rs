@@ -88,7 +88,7 @@ impl Names {
             return Ok(None);
         }
         let tail: Vec<String> = elements.map(|element| element.to_string()).collect();
-        let not_found = |detail: String| Refusal::new(Status::NOT_FOUND, detail);
+        let not_found = |detail: String| Refusal::not_found(detail);
         let missing = || not_found(format!("name {name} not found; {SPELLING}"));
         // [NAM-4] Configured names take precedence.
         let maps_to = match self.configured.get(&name) {

@@ -42,16 +42,16 @@ impl Names {
 impl NameCommand {
     /// Parses `0xRW:VERB:NAME…`.
     fn read(call: &Call<'_>, names: &Names) -> Result<Self, Refusal> {
-        let bad = |detail: String| Refusal::new(Status::BAD_REQUEST, detail);
-        let usage = || bad(USAGE.to_owned());
+        let usage = || Refusal::bad_request(USAGE);
         let mut parts = call.target.target().splitn(4, ':').skip(1);
         let (verb, name, rest) = (parts.next(), parts.next().ok_or_else(usage)?, parts.next());
         let action = match (verb, rest) {
             (Some("register"), Some(target)) => {
                 check(name).map_err(|reason| invalid_name(name, &reason))?;
-                let target = Fqmn::parse_target(target).map_err(|error| bad(error.to_string()))?;
+                let target = Fqmn::parse_target(target)
+                    .map_err(|error| Refusal::bad_request(error.to_string()))?;
                 if target.is_write() {
-                    return Err(bad(format!(
+                    return Err(Refusal::bad_request(format!(
                         "{} is a write, and a name cannot map to a write",
                         target.target()
                     )));
@@ -61,7 +61,8 @@ impl NameCommand {
             (Some("transfer"), Some(to)) => {
                 let to = format!("did:key:{}", to.trim_start_matches("did:key:"));
                 Action::Transfer(
-                    to.parse().map_err(|_not_a_did| bad(format!("{to} is not a DID")))?,
+                    to.parse()
+                        .map_err(|_not_a_did| Refusal::bad_request(format!("{to} is not a DID")))?,
                 )
             }
             (Some("renew"), None) => Action::Renew,
@@ -92,7 +93,7 @@ impl NameCommand {
     /// Returns the current record if the caller owns the name, including during the grace period.
     fn require_owner(&self, before: Option<Record>, now: u64) -> Result<Record, Refusal> {
         let before = before.filter(|it| it.is_taken(now)).ok_or_else(|| {
-            Refusal::new(Status::NOT_FOUND, format!("the name {} is not registered", self.name))
+            Refusal::not_found(format!("the name {} is not registered", self.name))
         })?;
         if before.owner == self.caller { Ok(before) } else { Err(taken(&before)) }
     }
@@ -131,7 +132,7 @@ impl Command for NameCommand {
 }
 
 fn invalid_name(name: &str, reason: &str) -> Refusal {
-    Refusal::new(Status::BAD_REQUEST, format!("{name} is not a valid name: {reason}"))
+    Refusal::bad_request(format!("{name} is not a valid name: {reason}"))
 }
 
 /// [NAM-2] Returns the error that tells a caller who owns the name, since when, and by which

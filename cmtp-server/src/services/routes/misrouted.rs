@@ -1,7 +1,7 @@
 //! Detection of writes that fall through to State but were meant for a service.
 
 use cmtp_codec::{Element, Fqmn, Layer};
-use cmtp_spec::{Status, binding, limits};
+use cmtp_spec::{binding, limits};
 
 use crate::config::read_spelling;
 use crate::refusal::Refusal;
@@ -33,7 +33,7 @@ impl Routes {
         let Some(route) = self.find(key).filter(|it| it.has_role(Role::State)) else {
             let detail =
                 format!("{} is routed to a service; a batch can write only to State", key.target());
-            return Err(Refusal::new(Status::BAD_REQUEST, detail));
+            return Err(Refusal::bad_request(detail));
         };
         misrouted(self, route, key, is_permitted).map_or(Ok(()), Err)
     }
@@ -54,8 +54,7 @@ fn misrouted(
     is_permitted: impl Fn(&Fqmn) -> bool,
 ) -> Option<Refusal> {
     let (opcode, resource) = target.target().split_once(':')?;
-    let refusal =
-        |detail| (!routes.state.holds(target)).then(|| Refusal::new(Status::NOT_FOUND, detail));
+    let refusal = |detail| (!routes.state.holds(target)).then(|| Refusal::not_found(detail));
     let read = Fqmn::parse_target(&read_spelling(target.target()).0).ok()?;
     if serves(routes, &read) {
         let detail = format!(

@@ -87,7 +87,7 @@ fn split(parsed: BatchWrite) -> (Fqmn, Write) {
 }
 
 fn bad(detail: impl Into<String>) -> Refusal {
-    Refusal::new(Status::BAD_REQUEST, detail)
+    Refusal::bad_request(detail)
 }
 
 /// Maximum body size of a batch in bytes. Reading one key makes the node read the whole body.

@@ -14,7 +14,7 @@ pub(crate) fn check_whole(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> 
     }
     if values(origin, "content-range").next().is_some() {
         let detail = "State stores whole values; send all of the value, without content-range";
-        return Err(Refusal::new(Status::BAD_REQUEST, detail));
+        return Err(Refusal::bad_request(detail));
     }
     let is_patch =
         |kind: &[u8]| PATCHES.iter().any(|it| kind.to_ascii_lowercase().starts_with(it.as_bytes()));

@@ -2,7 +2,7 @@
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use aws_lc_rs::error::Unspecified;
-use cmtp_spec::{Status, limits};
+use cmtp_spec::limits;
 use data_encoding::BASE64URL_NOPAD;
 
 use crate::refusal::Refusal;
@@ -15,9 +15,8 @@ pub(super) fn seal(rows: &Rows, call: &Call<'_>, key: &str) -> Result<String, Re
     // No key contains the byte 0.
     text.resize(text.len().max(limits::TARGET_MAX as usize), 0);
     let nonce = secret(rows).and_then(|it| it.seal_in_place_append_tag(list(call), &mut text));
-    let nonce = nonce.map_err(|Unspecified| {
-        Refusal::new(Status::INTERNAL_ERROR, "the node can't encrypt the list's cursor")
-    })?;
+    let nonce = nonce
+        .map_err(|Unspecified| Refusal::internal("the node can't encrypt the list's cursor"))?;
     Ok(format!("{MARK}{}", BASE64URL_NOPAD.encode(&[&nonce.as_ref()[..], &text].concat())))
 }
 
@@ -28,7 +27,7 @@ pub(super) fn position(rows: &Rows, call: &Call<'_>, after: &str) -> Result<Stri
     };
     open(rows, call, cursor).ok_or_else(|| {
         let detail = "the field after is not a cursor of this list; start again without it";
-        Refusal::new(Status::BAD_REQUEST, detail)
+        Refusal::bad_request(detail)
     })
 }
 

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use cmtp_spec::Status;
 use data_encoding::BASE64;
 use tokio::time::Instant;
 
@@ -37,7 +36,7 @@ pub(super) async fn add_values(
         Some("values") => {}
         Some(other) => {
             let detail = format!("the field {INCLUDE} is {other:?}; expected values");
-            return Err(Refusal::new(Status::BAD_REQUEST, detail));
+            return Err(Refusal::bad_request(detail));
         }
     }
     // [LIM-10] The rows stay in memory while values are read. If the budget is exhausted, the

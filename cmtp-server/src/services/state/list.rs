@@ -1,7 +1,7 @@
 //! Paged listings of the keys below a target, and of the versions of a key.
 
 use cmtp_codec::{Fqmn, Layer};
-use cmtp_spec::{Opcode, Status};
+use cmtp_spec::Opcode;
 use serde::Serialize;
 
 use crate::clock;
@@ -65,7 +65,7 @@ impl Verb {
             Some(other) => {
                 let detail =
                     format!("unknown verb {other:?} for reading State; expected list or history");
-                Err(Refusal::new(Status::BAD_REQUEST, detail))
+                Err(Refusal::bad_request(detail))
             }
         }
     }
@@ -113,8 +113,7 @@ pub(super) fn history(rows: &Rows, call: &Call<'_>) -> Result<Reply, Refusal> {
     let mut page = Page::default();
     let mut found = rows.versions(&View::durable(rows.index()), &key, after, limit + 1)?;
     if found.is_empty() {
-        let detail = format!("no versions of {}:{key} found", Opcode::S);
-        return Err(Refusal::new(Status::NOT_FOUND, detail));
+        return Err(Refusal::not_found(format!("no versions of {}:{key} found", Opcode::S)));
     }
     let is_all = found.len() <= limit;
     found.truncate(limit);
@@ -127,7 +126,7 @@ pub(super) fn history(rows: &Rows, call: &Call<'_>) -> Result<Reply, Refusal> {
 fn limit(call: &Call<'_>) -> Result<usize, Refusal> {
     let limit = number(call.origin, LIMIT)?.unwrap_or(PAGE).min(PAGE);
     if limit == 0 {
-        return Err(Refusal::new(Status::BAD_REQUEST, "the field limit is 0; use 1 to 1000"));
+        return Err(Refusal::bad_request("the field limit is 0; use 1 to 1000"));
     }
     Ok(usize::try_from(limit).unwrap_or(usize::MAX))
 }

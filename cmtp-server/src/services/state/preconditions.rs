@@ -28,7 +28,7 @@ impl Preconditions {
                 "*" => None,
                 tags => Some(versions(tags, must_match).ok_or_else(|| {
                     let detail = format!("{name} must be * or entity tags such as \"state-7\"; or use if-state-version");
-                    Refusal::new(Status::BAD_REQUEST, detail)
+                    Refusal::bad_request(detail)
                 })?),
             };
             preconditions.push(Precondition { must_match, versions });

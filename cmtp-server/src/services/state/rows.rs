@@ -6,7 +6,6 @@ use std::time::Duration;
 use aws_lc_rs::hmac;
 use cmtp_codec::journal::{Erasure, Expiry, Record};
 use cmtp_codec::{Digest, Layer};
-use cmtp_spec::Status;
 
 use crate::node_keys::{NodeKeys, keyed_hash};
 use crate::refusal::Refusal;
@@ -244,7 +243,7 @@ fn version_of(row: &[u8]) -> Option<u64> {
 pub(crate) fn ttl(origin: &Layer) -> Result<Option<u64>, Refusal> {
     match number(origin, TTL) {
         Ok(seconds) if seconds != Some(0) => Ok(seconds),
-        _ => Err(Refusal::new(Status::BAD_REQUEST, "ttl must be a number of seconds, at least 1")),
+        _ => Err(Refusal::bad_request("ttl must be a number of seconds, at least 1")),
     }
 }
 

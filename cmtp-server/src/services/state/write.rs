@@ -49,8 +49,7 @@ impl Write {
             KeyState::Removed(version) | KeyState::Erased(version) => (version, true),
         };
         if is_new && self.value.is_none() {
-            let detail = format!("key 0xSW:{} not found", self.key);
-            return Err(Refusal::new(Status::NOT_FOUND, detail));
+            return Err(Refusal::not_found(format!("key 0xSW:{} not found", self.key)));
         }
         // [STT-2] An expected version of 0 matches any key that currently has no value.
         if let Some(expected) = self.expected
@@ -107,7 +106,7 @@ impl Command for Put {
 pub(crate) fn check(call: &Call<'_>, known: &[&str], hint: &str) -> Result<(), Refusal> {
     if call.args().is_some() {
         // A caller that sends the value as an argument has no body, which would remove the key.
-        return Err(Refusal::new(Status::BAD_REQUEST, ARGUMENTS));
+        return Err(Refusal::bad_request(ARGUMENTS));
     }
     let is_unknown = |name: &Name| {
         let is_condition = ["if-", "if_"].iter().any(|it| name.as_str().starts_with(it));
@@ -116,7 +115,7 @@ pub(crate) fn check(call: &Call<'_>, known: &[&str], hint: &str) -> Result<(), R
     match call.origin.fields().find(|field| is_unknown(&field.name)) {
         Some(field) => {
             let detail = format!("State does not support the condition {}; {hint}", field.name);
-            Err(Refusal::new(Status::BAD_REQUEST, detail))
+            Err(Refusal::bad_request(detail))
         }
         None => Ok(()),
     }

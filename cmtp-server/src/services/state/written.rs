@@ -3,7 +3,7 @@
 use cmtp_codec::batch::{self, BatchWrite};
 use cmtp_codec::journal::Record;
 use cmtp_codec::{Fqmn, Layer};
-use cmtp_spec::{FieldIndex, Opcode, Status};
+use cmtp_spec::{FieldIndex, Opcode};
 use serde::{Deserialize, Serialize};
 
 use crate::refusal::Refusal;
@@ -83,7 +83,7 @@ pub(crate) fn is_batch(layer: &Layer) -> Result<bool, Refusal> {
             // Ignoring a misspelled verb would overwrite a value with the batch's body.
             let detail =
                 format!("unknown verb {other:?} for writing State; expected {BATCH} or no verb");
-            Err(Refusal::new(Status::BAD_REQUEST, detail))
+            Err(Refusal::bad_request(detail))
         }
     }
 }

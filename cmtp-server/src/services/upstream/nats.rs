@@ -173,15 +173,11 @@ impl RequestFailure {
             }
             Self::Forbidden => {
                 let detail = "NATS does not let this node publish to the service; its operator must allow the subject";
-                Refusal::new(Status::UNAVAILABLE, detail)
-                    .after(OPERATOR_RETRY_AFTER)
-                    .without_effect()
+                Refusal::unavailable(detail).after(OPERATOR_RETRY_AFTER).without_effect()
             }
             Self::InboxDenied => {
                 let detail = "NATS does not let this node receive responses; its operator must allow the node's inbox";
-                Refusal::new(Status::UNAVAILABLE, detail)
-                    .after(OPERATOR_RETRY_AFTER)
-                    .without_effect()
+                Refusal::unavailable(detail).after(OPERATOR_RETRY_AFTER).without_effect()
             }
             Self::NoResponders => {
                 unavailable("no service is listening for this target").without_effect()
@@ -191,10 +187,10 @@ impl RequestFailure {
                     "the JetStream stream {} acknowledged the request in the service's place; it needs no_ack",
                     printable(&stream)
                 );
-                Refusal::new(Status::BAD_SERVICE_ANSWER, detail)
+                Refusal::bad_response(detail)
             }
             // Not 503, because a retry of the same write would get this recorded response.
-            Self::Lost if is_write => Refusal::new(Status::BAD_SERVICE_ANSWER, LOST),
+            Self::Lost if is_write => Refusal::bad_response(LOST),
             Self::Lost => unavailable(LOST),
         }
     }
@@ -212,7 +208,7 @@ impl From<async_nats::PublishError> for RequestFailure {
 }
 
 fn unavailable(detail: &str) -> Refusal {
-    Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER)
+    Refusal::unavailable(detail).after(RETRY_AFTER)
 }
 
 /// NATS micro headers for an error's status and message.

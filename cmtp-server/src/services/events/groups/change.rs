@@ -28,13 +28,15 @@ impl GroupCommand {
         call: &Call<'_>,
         verb: &str,
     ) -> Result<Self, Refusal> {
-        let bad = |detail: &str| Refusal::new(Status::BAD_REQUEST, detail.to_owned());
-        let group = GroupId::of(groups.store.rows(), call.target)
-            .ok_or_else(|| bad("the group must follow its channel: 0xEW:CHANNEL:GROUP"))?;
+        let group = GroupId::of(groups.store.rows(), call.target).ok_or_else(|| {
+            Refusal::bad_request("the group must follow its channel: 0xEW:CHANNEL:GROUP")
+        })?;
         let events = || {
             let events = text(call.origin, EVENTS)?.and_then(numbers);
             events.ok_or_else(|| {
-                bad("expected 1 to 1000 events as numbers and ranges, such as 3,5-9")
+                Refusal::bad_request(
+                    "expected 1 to 1000 events as numbers and ranges, such as 3,5-9",
+                )
             })
         };
         let action = match verb {
@@ -46,7 +48,9 @@ impl GroupCommand {
                 let to =
                     StartPoint::read(call.origin, TO)?.filter(|to| *to != StartPoint::Number(0));
                 let to = to.ok_or_else(|| {
-                    bad("the field to must give the next event's number, or a time")
+                    Refusal::bad_request(
+                        "the field to must give the next event's number, or a time",
+                    )
                 })?;
                 let last = groups
                     .store
@@ -62,7 +66,7 @@ impl GroupCommand {
                 }
             },
             _ => {
-                return Err(bad(
+                return Err(Refusal::bad_request(
                     "unknown verb for a group; expected ack, nack, bury, start, seek or remove",
                 ));
             }

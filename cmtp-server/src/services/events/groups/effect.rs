@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use cmtp_spec::Status;
-
 use crate::refusal::Refusal;
 use crate::services::events::groups::MAX_IN_FLIGHT;
 use crate::services::events::groups::expiry::ExpiredRuns;
@@ -59,10 +57,9 @@ impl GroupAction {
     ) -> Result<GroupEffect, Refusal> {
         let progress = group.progress(view, expired)?;
         let mut counts = progress.counts.map_or_else(|| group.count(view), Ok)?;
-        let bad = |detail: String| Refusal::new(Status::BAD_REQUEST, detail);
         let events = match self {
             Self::Seek(to) if *to > last + 1 => {
-                return Err(bad(format!("the channel has {last} events")));
+                return Err(Refusal::bad_request(format!("the channel has {last} events")));
             }
             Self::Seek(to) => return seek(group, view, *to, counts),
             Self::Remove => return remove(group, view, progress.stored, counts),
@@ -70,7 +67,7 @@ impl GroupAction {
             Self::Ack(events) | Self::Nack(events, _) | Self::Bury(events) => events,
         };
         if let Some(unpublished) = events.iter().find(|it| **it > last) {
-            return Err(bad(format!("event {unpublished} is not published yet")));
+            return Err(Refusal::bad_request(format!("event {unpublished} is not published yet")));
         }
         // [GRP-2] An event this far ahead was delivered before a seek, and is to be delivered
         // again.
@@ -156,7 +153,7 @@ fn remove(
     counts: Counts,
 ) -> Result<GroupEffect, Refusal> {
     let detail = || format!("the channel {} has no group {}", group.channel, group.name);
-    let position = position.ok_or_else(|| Refusal::new(Status::NOT_FOUND, detail()))?;
+    let position = position.ok_or_else(|| Refusal::not_found(detail()))?;
     let mut dead = Vec::new();
     while let Some(letter) = group.next_dead(view, dead.last().map_or(0, |last| last + 1))? {
         if dead.len() == MAX_LISTED_EVENTS {

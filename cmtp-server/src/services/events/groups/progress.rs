@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use cmtp_codec::{Digest, Fqmn};
-use cmtp_spec::Status;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
@@ -126,7 +125,7 @@ impl GroupId {
     ) -> Result<Vec<Self>, Refusal> {
         let all = Self::new(rows, channel, "").name_row()[..=HALF].to_vec();
         let after = HEXLOWER.decode(after.unwrap_or_default().as_bytes()).map_err(|_not_hex| {
-            Refusal::new(Status::BAD_REQUEST, "the field after is not a cursor of this list")
+            Refusal::bad_request("the field after is not a cursor of this list")
         })?;
         let from = [&all[..], &after, &[0]].concat();
         let found =

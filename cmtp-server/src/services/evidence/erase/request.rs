@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use cmtp_codec::journal::Degree;
-use cmtp_spec::Status;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
@@ -40,11 +39,10 @@ impl Service for Eraser {
         async {
             // [ERA-7] Only the node's root key may request an erasure.
             if call.caller != self.inner.node {
-                let detail = "only the node's operator may erase: cmtpd erase";
-                return Err(Refusal::new(Status::FORBIDDEN, detail));
+                return Err(Refusal::forbidden("only the node's operator may erase: cmtpd erase"));
             }
             let Request { degree, messages, is_list } =
-                Request::read(call).ok_or_else(|| Refusal::new(Status::BAD_REQUEST, USAGE))?;
+                Request::read(call).ok_or_else(|| Refusal::bad_request(USAGE))?;
             // A task of its own finishes the erasure even if the caller disconnects.
             let erasing = tokio::spawn(Arc::clone(&self.inner).erase(messages, degree));
             let results = erasing.await.unwrap_or(Err(EraseError::Journal(JournalError::Failed)));

@@ -2,7 +2,7 @@
 
 use cmtp_codec::http::DoorUser;
 use cmtp_policy::User;
-use cmtp_spec::{Status, binding, limits};
+use cmtp_spec::{binding, limits};
 use data_encoding::BASE64URL_NOPAD;
 use serde_json::Value;
 
@@ -61,7 +61,7 @@ impl Issuers {
             "the door and the node name the users of {name} by different claims; its operator \
              must set user = {own:?} in the door's [[issuer]]"
         );
-        Err(Refusal::new(Status::FORBIDDEN, detail))
+        Err(Refusal::forbidden(detail))
     }
 
     /// [DOR-10] Verifies a token like that of a login, but without a nonce. `now` is in seconds

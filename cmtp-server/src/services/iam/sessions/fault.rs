@@ -107,22 +107,19 @@ impl SessionFault {
                 Refusal::new(Status::TOO_MANY_REQUESTS, "too many handshakes from this address")
                     .after(RATE_RETRY_AFTER)
             }
-            Self::Full => {
-                Refusal::new(Status::UNAVAILABLE, "this node has reached its limit of grants")
-                    .after(limits::GRANT_INTERVAL)
-            }
+            Self::Full => Refusal::unavailable("this node has reached its limit of grants")
+                .after(limits::GRANT_INTERVAL),
             Self::Version => Refusal::new(Status::NOT_IMPLEMENTED, "no common handshake version"),
             Self::Closed => Refusal::new(
                 Status::NOT_IMPLEMENTED,
                 "sessions are disabled on this node; ask its operator for a token",
             ),
-            Self::Removed => Refusal::new(
-                Status::FORBIDDEN,
-                "the node's operator has removed this persona, or its user",
-            ),
-            Self::Auth => Refusal::new(Status::BAD_REQUEST, "a handshake must not include a token"),
+            Self::Removed => {
+                Refusal::forbidden("the node's operator has removed this persona, or its user")
+            }
+            Self::Auth => Refusal::bad_request("a handshake must not include a token"),
             Self::Malformed | Self::Scope | Self::Missing | Self::Origin => {
-                Refusal::new(Status::BAD_REQUEST, "invalid handshake message")
+                Refusal::bad_request("invalid handshake message")
             }
             _ => Refusal::new(Status::TOKEN_INVALID, "no session; restart the handshake")
                 .with_remedy(remedies::CREATE_IDENTITY),

@@ -28,9 +28,7 @@ impl Service for SessionService {
             match call.target.target() {
                 binding::SESSION_LIST => Ok(self.list(call)),
                 binding::SESSION_HANGUP => self.revoke(call).await,
-                other => {
-                    Err(Refusal::new(Status::NOT_FOUND, format!("unknown IAM target {other}")))
-                }
+                other => Err(Refusal::not_found(format!("unknown IAM target {other}"))),
             }
         }
         .boxed()
@@ -56,16 +54,13 @@ impl SessionService {
         let subject = match args.as_slice() {
             [] => call.token_id.to_owned(),
             [serde_json::Value::String(subject)] => subject.clone(),
-            _ => return Err(Refusal::new(Status::BAD_REQUEST, EXPECTED)),
+            _ => return Err(Refusal::bad_request(EXPECTED)),
         };
-        let revoked = self
-            .parse_subject(&subject)
-            .ok_or_else(|| Refusal::new(Status::BAD_REQUEST, EXPECTED))?;
+        let revoked = self.parse_subject(&subject).ok_or_else(|| Refusal::bad_request(EXPECTED))?;
         // [SES-15] A caller may revoke its own sessions, and the node's root key may revoke any.
         // Others get 403.
         if call.caller != self.node && !self.owns(call, &revoked) {
-            let detail = "you may not revoke that token or DID";
-            return Err(Refusal::new(Status::FORBIDDEN, detail));
+            return Err(Refusal::forbidden("you may not revoke that token or DID"));
         }
         // Spawned, so that a journalled revocation takes effect even if the request is cancelled.
         let sessions = Arc::clone(&self.sessions);

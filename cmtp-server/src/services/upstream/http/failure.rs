@@ -3,7 +3,6 @@
 use std::error::Error;
 use std::io;
 
-use cmtp_spec::Status;
 use h2::Reason;
 
 use crate::refusal::{Refusal, deadline_exceeded};
@@ -70,8 +69,8 @@ impl HttpFailure {
 
     /// Returns the error that is sent to the caller, who may retry a read that reached the service.
     pub(super) fn refusal(self, is_read: bool) -> Refusal {
-        let wait = |detail: &str| Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER);
-        let unusable = |detail| Refusal::new(Status::BAD_SERVICE_ANSWER, detail);
+        let wait = |detail: &str| Refusal::unavailable(detail).after(RETRY_AFTER);
+        let unusable = |detail| Refusal::bad_response(detail);
         match self {
             Self::Full => wait("too many requests are waiting for this service").without_effect(),
             Self::Unreachable => wait("the service can't be reached").without_effect(),

@@ -142,7 +142,7 @@ pub(super) fn literal<'a>(origin: &'a Layer, name: &str) -> Result<Option<&'a st
 }
 
 pub(super) fn bad(detail: impl Into<String>) -> Refusal {
-    Refusal::new(Status::BAD_REQUEST, detail).without_effect()
+    Refusal::bad_request(detail).without_effect()
 }
 
 #[cfg(test)]

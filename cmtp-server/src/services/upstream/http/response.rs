@@ -200,9 +200,7 @@ impl ServiceError {
         body: Option<Bytes>,
     ) -> Result<Refusal, Refusal> {
         let salt = || {
-            let none = |_no_entropy| {
-                Refusal::new(Status::INTERNAL_ERROR, "cannot generate random numbers")
-            };
+            let none = |_no_entropy| Refusal::internal("cannot generate random numbers");
             entropy::salt().map_err(none)
         };
         let fields = fields.into_iter().map(|field| Ok((salt()?, field)));

@@ -9,7 +9,7 @@ use cmtp_codec::{
     BusAnswer, Chain, DecodeError, DecodeErrorKind, Digest, Envelope, EnvelopeError, KeyId, Layer,
     MacKey, Proof, PublicKey,
 };
-use cmtp_spec::{BusAuth, BusKind, FieldIndex, Status, limits};
+use cmtp_spec::{BusAuth, BusKind, FieldIndex, limits};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use quick_cache::sync::Cache;
@@ -50,7 +50,7 @@ impl Layered {
     async fn request(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
         let Some(Dispatched { frames, chain }) = call.dispatched else {
             // Every call to a remote service has a dispatch layer, so this is a bug in the node.
-            return Err(Refusal::new(Status::INTERNAL_ERROR, "").without_effect());
+            return Err(Refusal::internal("").without_effect());
         };
         let is_write = call.target.is_write();
         let envelope = self.envelope(BusKind::REQUEST, chain.head(), frames.clone());
@@ -76,7 +76,7 @@ impl Layered {
         match failure {
             RequestFailure::NoResponders if is_write && !is_trusted => {
                 let detail = "NATS reports that no service is listening for this target; the report is not authenticated";
-                Refusal::new(Status::UNAVAILABLE, detail)
+                Refusal::unavailable(detail)
             }
             other => other.refusal(is_write),
         }
@@ -136,7 +136,7 @@ impl Layered {
         self.bus.metrics.rejected.inc();
         // Any NATS client can cause this, so it is counted, and logged only at debug level.
         tracing::debug!(bad = %invalid, key_id = %self.keys.id, "rejected a response from NATS");
-        Refusal::new(Status::BAD_SERVICE_ANSWER, invalid.to_string())
+        Refusal::bad_response(invalid.to_string())
     }
 }
 

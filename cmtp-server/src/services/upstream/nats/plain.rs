@@ -34,7 +34,7 @@ impl Plain {
         let payload = match (call.origin.data(), call.args()) {
             (Some(_), Some(_)) => {
                 let detail = "this service takes a body or arguments, not both";
-                return Err(Refusal::new(Status::BAD_REQUEST, detail).without_effect());
+                return Err(Refusal::bad_request(detail).without_effect());
             }
             (Some(body), None) => body.clone(),
             (None, Some(args)) => Bytes::copy_from_slice(args.as_bytes()),
@@ -69,7 +69,7 @@ impl Plain {
             let bad = || {
                 let detail =
                     format!("field {name}: a value for this service must be one line of text");
-                Refusal::new(Status::BAD_REQUEST, detail).without_effect()
+                Refusal::bad_request(detail).without_effect()
             };
             let value = header_text(&field.value).ok_or_else(bad)?;
             headers.append(name, value);
@@ -101,7 +101,7 @@ impl Plain {
         // [NAT-5] A reply above the node's body limit is 502.
         if message.payload.len() as u64 > self.body_max {
             let detail = "the service's response exceeds this node's size limit";
-            return Err(Refusal::new(Status::BAD_SERVICE_ANSWER, detail));
+            return Err(Refusal::bad_response(detail));
         }
         let fields = headers.iter().flat_map(|(name, values)| {
             values.iter().filter_map(move |value| self.field(name, value))
