@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use cmtp_base::clock::micros;
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
@@ -50,8 +51,7 @@ impl Report {
         self.requests += 1;
         let error = match answer {
             Ok(answer) => {
-                let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
-                self.latency.saturating_record(micros);
+                self.latency.saturating_record(micros(latency));
                 let received = answer.body().map_or(0, |body| body.len());
                 self.bytes += (sent + received) as u64;
                 let status = answer.status();
@@ -68,8 +68,7 @@ impl Report {
     /// directions.
     pub(crate) fn record_unverified(&mut self, latency: Duration, bytes: usize) {
         self.requests += 1;
-        let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
-        self.latency.saturating_record(micros);
+        self.latency.saturating_record(micros(latency));
         self.bytes += bytes as u64;
     }
 

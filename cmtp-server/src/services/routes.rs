@@ -348,7 +348,7 @@ impl Route {
     }
 }
 
-/// [CLU-25] Stands in for the service of a route that a cluster member cannot open.
+/// [CLU-25] Replaces the service of a route that a cluster member cannot open.
 struct Unopened;
 
 impl Planner for Unopened {

@@ -30,7 +30,7 @@ impl Batch {
     pub(crate) fn read(state: &State, call: &Call<'_>) -> Result<Self, Refusal> {
         check(call, &[], "set if_state_version on each key of the batch")?;
         if text(call.origin, TTL)?.is_some() {
-            return Err(bad("set ttl on each value of the batch"));
+            return Err(Refusal::bad_request("set ttl on each value of the batch"));
         }
         let body = call.origin.data().map_or(&[][..], |body| body);
         if body.len() > MAX_BODY_BYTES {
@@ -38,7 +38,8 @@ impl Batch {
                 format!("the batch has {} bytes, but the limit is {MAX_BODY_BYTES}", body.len());
             return Err(Refusal::new(Status::BODY_TOO_LARGE, detail));
         }
-        let parsed = batch::parse(call.target, body).map_err(|error| bad(error.to_string()))?;
+        let parsed = batch::parse(call.target, body)
+            .map_err(|error| Refusal::bad_request(error.to_string()))?;
         let (targets, writes) = parsed.into_iter().map(split).unzip();
         let (rows, values) = (state.rows.clone(), Arc::clone(&state.values));
         Ok(Self { rows, values, writes, targets })
@@ -84,10 +85,6 @@ fn split(parsed: BatchWrite) -> (Fqmn, Write) {
     let value = value.map(|data| Value { data, content_type });
     let write = Write { key: key(&target), value, ttl, expected: if_state_version };
     (target, write)
-}
-
-fn bad(detail: impl Into<String>) -> Refusal {
-    Refusal::bad_request(detail)
 }
 
 /// Maximum body size of a batch in bytes. Reading one key makes the node read the whole body.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use anyhow::{Context, bail};
 use cmtp_client::{Existing, write_whole};
@@ -251,6 +251,5 @@ fn load(file: &Path, name: &str) -> anyhow::Result<Vec<Span>> {
 
 /// Returns the time in milliseconds since 1970.
 pub(super) fn now() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
+    cmtp_base::clock::now() / 1000
 }

@@ -1,8 +1,7 @@
 //! Retry delays on the monotonic clock, so that they are unaffected when the wall clock is set
 //! back.
 
-use std::sync::LazyLock;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cmtp_spec::Opcode;
 
@@ -15,19 +14,13 @@ use crate::services::events::store::EventStore;
 use crate::services::fields::number;
 use crate::services::order::{successful_write, unreadable};
 
-/// Returns the time of the queues, in microseconds of the monotonic clock.
-pub(super) fn now() -> u64 {
-    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-    micros(START.elapsed())
-}
-
-/// Converts the due times of events from the wall clock to that of [`now`].
+/// Converts the due times of events from the wall clock to that of [`clock::monotonic`].
 pub(super) fn convert(
     store: &EventStore,
     group: &GroupId,
     events: &mut [UnfinishedEvent],
 ) -> Result<(), Refusal> {
-    let (wall, now) = (clock::now(), now());
+    let (wall, now) = (clock::now(), clock::monotonic());
     // The events of one write are usually neighbours.
     let mut last = None;
     for event in events {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
+use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::events::groups::claims::{Claims, Lost, Membership};
 use crate::services::events::groups::progress::{GroupId, UnfinishedEvent};
@@ -89,7 +90,7 @@ impl Member {
 
         let (mut ahead, mut unread) = (ReadAhead::new(free), Vec::new().into_iter());
         let (mut offered, mut bytes, mut read, mut blocked_by) = (0, 0, 0, None);
-        let now = delay::now();
+        let now = clock::monotonic();
         while polled.events.len() < free && bytes < SEGMENT {
             if let Some(pending) = queue.next_ready(offered, now) {
                 offered = pending.sequence;

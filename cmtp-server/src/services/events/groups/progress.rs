@@ -29,7 +29,7 @@ pub(crate) struct UnfinishedEvent {
     /// Number of times that it was handed back.
     pub(crate) tries: u32,
     /// Earliest delivery time, in microseconds since 1970. In a queue, it is measured by
-    /// [`delay::now`](super::delay::now).
+    /// [`clock::monotonic`](crate::clock::monotonic).
     pub(crate) not_before: u64,
 }
 

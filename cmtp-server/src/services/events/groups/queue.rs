@@ -112,7 +112,7 @@ impl Queue {
     }
 
     /// Returns the due time of the next delayed event, measured by
-    /// [`delay::now`](super::delay::now).
+    /// [`clock::monotonic`](crate::clock::monotonic).
     pub(super) fn next_due(&self) -> Option<u64> {
         self.delayed.first().map(|(due, _)| *due)
     }
