@@ -74,7 +74,9 @@ fn a_leader_that_lacks_the_file_of_a_route_says_so() {
     let user = User::new(cluster.any());
     drop(secret);
     cluster.command(&["cluster", "transfer", "2"]);
-    let rejected = user.call(&cluster.url("0xS:shop:a"), &["-H", "http-path: /a"]);
+    user.body(&cluster.url("0xS:echo"), &[]);
+    let call = ["call", &cluster.url("0xS:shop:a"), "-H", "http-path: /a"];
+    let rejected = user.command(&call).output().unwrap();
     assert!(rejected.err().contains("cannot open this route"), "{rejected:?}");
     let status = cluster[2].cmtpd(&["status"]).out();
     assert!(status.contains("rejects the requests of a route"), "{status}");
