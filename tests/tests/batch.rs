@@ -223,7 +223,7 @@ async fn an_invalid_batch_is_rejected_and_writes_nothing() {
         (key(r#","value":"x"},{"key":"","value":"y""#), 400, "\"\""),
         (format!("{}{}", "[".repeat(100_000), "]".repeat(100_000)), 400, "can't be read"),
         (many(1_001).to_string(), 400, "more than 1000 keys"),
-        (large.to_string(), 413, "4194304 bytes"),
+        (large.to_string(), 413, "limit is 4194304"),
     ] {
         let answer = send(&all, "0xSW:0x001", &body).await;
         let shown = body.chars().take(80).collect::<String>();

@@ -82,7 +82,7 @@ async fn contract_info_comes_from_the_record_and_is_a_read_across_owners() {
         &query(&bob, "undeclared", info_of(&own)).await,
         "declared that it reads 0xA:code:info:own",
     );
-    has(&query(&narrow, "declared", info_of(&own)).await, "be allowed 0xA:code:info:own");
+    has(&query(&narrow, "declared", info_of(&own)).await, "needs permission for 0xA:code:info:own");
     assert_eq!(
         query(&narrow, "own", info_of(&bob.did)).await,
         json!({ "error": { "no_such_contract": { "addr": bob.did } } }).to_string()

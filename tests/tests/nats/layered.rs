@@ -211,7 +211,7 @@ async fn pinned_service_that_breaks_a_rule_is_rejected() {
             actor: Identity::from_seed(&[9; 32]).unwrap().did(),
             ..layer
         }),
-        ("0xS", "larger", |layer| layer.with_body(salt(), vec![0; 500_001])),
+        ("0xS", "size limit", |layer| layer.with_body(salt(), vec![0; 500_001])),
     ];
     let more = "bus-auth = \"signature\"";
     let scene = Scene::new("body-max = 500000", &route("demo", "demo", more)).await;

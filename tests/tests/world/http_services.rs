@@ -277,7 +277,7 @@ async fn each_failure_reports_its_cause_and_write_outcome() {
         let read = ask(&connection, "GET", &format!("0xS:{target}")).await;
         let status = match target {
             // A read can be retried.
-            "odd:reset" => 503,
+            "odd:reset" | "odd:short" => 503,
             // A read above `body-max` is streamed.
             "odd:endless" => 200,
             _ => status,
