@@ -168,7 +168,7 @@ impl ApiProxy {
         let scheme = if user.as_ref().is_some_and(|it| it.is_https) { "https" } else { "http" };
         let origin = format!("{scheme}://{}", host.unwrap_or("localhost"));
         let proxy = Arc::clone(self);
-        let exchange = self.context.tasks.track_future(async move {
+        let exchange = self.context.track(async move {
             let response = proxy.exchange(&relay, &call.share, &origin).await;
             relay.identify(response.unwrap_or_else(IntoResponse::into_response))
         });

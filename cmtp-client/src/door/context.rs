@@ -1,7 +1,8 @@
 //! The state that all requests of a gateway share.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
+use futures::FutureExt;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -24,4 +25,13 @@ pub(super) struct Context {
     /// The exchanges that continue after their HTTP client has left.
     pub(super) tasks: TaskTracker,
     pub(super) closing: CancellationToken,
+    pub(super) gateway: Weak<dyn Send + Sync>,
+}
+
+impl Context {
+    /// Makes closing wait for an exchange. The gateway lives as long, so that it can still be closed.
+    pub(super) fn track<F: Future>(&self, exchange: F) -> impl Future<Output = F::Output> + use<F> {
+        let gateway = self.gateway.upgrade();
+        self.tasks.track_future(exchange.inspect(move |_| drop(gateway)))
+    }
 }

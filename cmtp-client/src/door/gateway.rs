@@ -1,7 +1,7 @@
 //! Forwarding of HTTP requests to a node, under the door's persona.
 
 use std::hash::{BuildHasher, Hash, RandomState};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use axum::Router;
 use axum::extract::{Request, State};
@@ -63,6 +63,10 @@ pub struct Gateway {
 impl Gateway {
     /// Creates a gateway that sends its requests on `channel`.
     pub fn new(channel: Channel, config: GatewayConfig) -> Arc<Self> {
+        Arc::new_cyclic(|this| Self::build(channel, config, Weak::clone(this)))
+    }
+
+    fn build(channel: Channel, config: GatewayConfig, gateway: Weak<Self>) -> Self {
         let GatewayConfig { mut scope, api, peers, record_recent, warn } = config;
         if let Some(api) = &api {
             scope.include_root(&api.name);
@@ -76,18 +80,19 @@ impl Gateway {
             errors: ErrorLog::new(warn),
             tasks: TaskTracker::new(),
             closing: CancellationToken::new(),
+            gateway,
         });
         let allows_cors = api.as_ref().is_some_and(|api| api.allows_cors);
         let api = api.map(|ApiConfig { name, peer, .. }| {
             Arc::new(ApiProxy { context: Arc::clone(&context), name, peer })
         });
-        Arc::new(Self {
+        Self {
             recent: context.recent.handle(),
             context,
             api,
             allows_cors,
             owners: RandomState::new(),
-        })
+        }
     }
 
     /// Checks that the node offers the API of [`GatewayConfig::api`] to this caller, if there is

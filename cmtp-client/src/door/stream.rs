@@ -69,8 +69,8 @@ impl ResponseStream {
     /// aborted, or ends with a gRPC error.
     pub(super) fn into_body(self) -> Body {
         let (sender, receiver) = mpsc::channel(1);
-        let (tasks, is_write, is_grpc) = (self.context.tasks.clone(), self.is_write, self.is_grpc);
-        tasks.spawn(self.run(sender));
+        let (context, is_write, is_grpc) = (Arc::clone(&self.context), self.is_write, self.is_grpc);
+        tokio::spawn(context.track(self.run(sender)));
         let next = move |receiver: Option<mpsc::Receiver<Part>>| async move {
             let mut receiver = receiver?;
             let last = match receiver.recv().await {
