@@ -63,36 +63,38 @@ pub struct Gateway {
 impl Gateway {
     /// Creates a gateway that sends its requests on `channel`.
     pub fn new(channel: Channel, config: GatewayConfig) -> Arc<Self> {
-        Arc::new_cyclic(|this| Self::build(channel, config, Weak::clone(this)))
-    }
-
-    fn build(channel: Channel, config: GatewayConfig, gateway: Weak<Self>) -> Self {
         let GatewayConfig { mut scope, api, peers, record_recent, warn } = config;
         if let Some(api) = &api {
             scope.include_root(&api.name);
         }
-        let context = Arc::new(Context {
-            backend: Backend::new(channel, peers, api.as_ref().map(|api| Arc::clone(&api.proofs))),
-            scope,
-            memory: Arc::default(),
-            recent: Recent::new(record_recent),
-            warnings: Warnings::new(warn),
-            errors: ErrorLog::new(warn),
-            tasks: TaskTracker::new(),
-            closing: CancellationToken::new(),
-            gateway,
-        });
-        let allows_cors = api.as_ref().is_some_and(|api| api.allows_cors);
-        let api = api.map(|ApiConfig { name, peer, .. }| {
-            Arc::new(ApiProxy { context: Arc::clone(&context), name, peer })
-        });
-        Self {
-            recent: context.recent.handle(),
-            context,
-            api,
-            allows_cors,
-            owners: RandomState::new(),
-        }
+        Arc::new_cyclic(|this: &Weak<Self>| {
+            let context = Arc::new(Context {
+                backend: Backend::new(
+                    channel,
+                    peers,
+                    api.as_ref().map(|api| Arc::clone(&api.proofs)),
+                ),
+                scope,
+                memory: Arc::default(),
+                recent: Recent::new(record_recent),
+                warnings: Warnings::new(warn),
+                errors: ErrorLog::new(warn),
+                tasks: TaskTracker::new(),
+                closing: CancellationToken::new(),
+                gateway: this.clone(),
+            });
+            let allows_cors = api.as_ref().is_some_and(|api| api.allows_cors);
+            let api = api.map(|ApiConfig { name, peer, .. }| {
+                Arc::new(ApiProxy { context: Arc::clone(&context), name, peer })
+            });
+            Self {
+                recent: context.recent.handle(),
+                context,
+                api,
+                allows_cors,
+                owners: RandomState::new(),
+            }
+        })
     }
 
     /// Checks that the node offers the API of [`GatewayConfig::api`] to this caller, if there is

@@ -109,9 +109,7 @@ impl Exchange<'_, '_> {
         unrecorded: Option<Refusal>,
     ) -> Result<(), Fault> {
         if let Some(refusal) = unrecorded {
-            let result = Box::pin(self.reject_without_journal(admission, refusal)).await;
-            self.report(admission);
-            return result;
+            return Box::pin(self.reject_without_journal(admission, refusal)).await;
         }
         let claimed = match self.claims().claim_id(admission).await {
             IdClaim::Claimed(claimed) => Some(claimed),
@@ -124,9 +122,7 @@ impl Exchange<'_, '_> {
             }
             IdClaim::Recorded(_) | IdClaim::Erased => {
                 // [ERA-5] Erased content must not enter the journal again.
-                let result = Box::pin(self.reject_without_journal(admission, erased())).await;
-                self.report(admission);
-                return result;
+                return Box::pin(self.reject_without_journal(admission, erased())).await;
             }
             IdClaim::Rejected(refusal) => {
                 admission.reject(refusal);
@@ -201,7 +197,8 @@ impl Exchange<'_, '_> {
                 .await;
         }
         self.response.rewind_to_origin()?;
-        self.append_rejection(admission, unrecorded(error))?;
+        admission.reject(unrecorded(error));
+        self.append_admit(admission)?;
         self.response.finish_unrecorded(EntryType::REFUSAL, EntryFlags(0)).await
     }
 
@@ -211,17 +208,11 @@ impl Exchange<'_, '_> {
         admission: &mut Admission,
         refusal: Refusal,
     ) -> Result<(), Fault> {
-        self.append_rejection(admission, refusal)?;
-        self.response.finish_unrecorded(EntryType::REFUSAL, EntryFlags(0)).await
-    }
-
-    fn append_rejection(
-        &mut self,
-        admission: &mut Admission,
-        refusal: Refusal,
-    ) -> Result<(), Fault> {
         admission.reject(refusal);
-        self.append_admit(admission).map(drop)
+        self.append_admit(admission)?;
+        let result = self.response.finish_unrecorded(EntryType::REFUSAL, EntryFlags(0)).await;
+        self.report(admission);
+        result
     }
 
     fn append_admit(&mut self, admission: &Admission) -> Result<Layer, Fault> {

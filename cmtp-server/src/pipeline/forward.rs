@@ -9,9 +9,7 @@ use cmtp_codec::http::DoorUser;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Field, Fqmn, Layer};
 use cmtp_policy::{Readings, Subject};
-use cmtp_spec::{
-    EntryFlags, EntryType, FieldIndex, JournalMode, Opcode, Status, Step, binding, limits,
-};
+use cmtp_spec::{FieldIndex, JournalMode, Opcode, Status, Step, binding, limits};
 
 use crate::clock;
 use crate::pipeline::admit;
@@ -19,8 +17,7 @@ use crate::pipeline::authorize::Targets;
 use crate::pipeline::exchange::{Exchange, RETRY_AFTER};
 use crate::pipeline::fault::Fault;
 use crate::pipeline::forward::delivery::{Caller, Delivery, Forwarder};
-use crate::pipeline::response::ResponseBuilder;
-use crate::refusal::{Refusal, mark_dispatched};
+use crate::refusal::Refusal;
 use crate::services::iam::peers::Peer;
 use crate::storage::writes::Claimed;
 
@@ -56,7 +53,10 @@ pub(super) async fn forward(
     let mut forward = response.layer(Step::FORWARD)?.with_public(named);
     let Destination { peer, link, vouched } = match destination {
         Ok(destination) => destination,
-        Err(refusal) => return reject_forward(response, forward, refusal, claimed).await,
+        Err(refusal) => {
+            let is_write = claimed.map(drop).is_some();
+            return response.finish_undispatched(forward, refusal, is_write).await;
+        }
     };
     if let Some(vouched) = vouched {
         forward = forward.with_private(entropy::salt()?, vouched);
@@ -130,23 +130,6 @@ async fn destination(
     // The caller's rights may have ended during the wait.
     targets.rights().check(clock::now())?;
     Ok(Destination { peer, link, vouched })
-}
-
-/// Rejects a request in its forward layer. Nothing was sent, so a write had no effect.
-async fn reject_forward(
-    response: &mut ResponseBuilder<'_>,
-    forward: Layer,
-    refusal: Refusal,
-    claimed: Option<Claimed>,
-) -> Result<(), Fault> {
-    let (layer, flags) = match claimed {
-        Some(_) => (mark_dispatched(forward, &refusal.without_effect()), EntryFlags::NO_EFFECT),
-        None => (refusal.mark(forward), EntryFlags(0)),
-    };
-    drop(claimed);
-    response.append(&layer)?;
-    response.finish(EntryType::REFUSAL, flags).await?;
-    response.flush().await
 }
 
 /// Returns the targets of the methods that a request calls, if it is for a contract.

@@ -391,6 +391,23 @@ impl<'a> ResponseBuilder<'a> {
         self.flush().await
     }
 
+    /// Seals and sends a rejection in `layer`, before anything was sent to a service or a peer.
+    pub(crate) async fn finish_undispatched(
+        &mut self,
+        layer: Layer,
+        refusal: Refusal,
+        is_write: bool,
+    ) -> Result<(), Fault> {
+        let (layer, flags) = match is_write {
+            // [PRC-6] The write was not dispatched, so it certainly had no effect.
+            true => (mark_dispatched(layer, &refusal.without_effect()), EntryFlags::NO_EFFECT),
+            false => (refusal.mark(layer), EntryFlags(0)),
+        };
+        self.append(&layer)?;
+        self.finish(EntryType::REFUSAL, flags).await?;
+        self.flush().await
+    }
+
     /// Seals and sends the result of a read.
     pub(crate) async fn finish_read(&mut self) -> Result<(), Fault> {
         let is_rejected = self.status() >= Status::BAD_REQUEST;

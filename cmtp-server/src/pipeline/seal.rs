@@ -8,7 +8,7 @@ use crate::pipeline::dispatch::Job;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::stream::{Stream, StreamedWrite, is_open_ended};
-use crate::refusal::{Refusal, mark_dispatched};
+use crate::refusal::Refusal;
 use crate::services::plan::{Outcome, Role};
 use crate::services::service::{Effect, Reply};
 use crate::storage::writes::Claimed;
@@ -68,14 +68,7 @@ impl Exchange<'_, '_> {
         drop(claimed);
         let layer = self.response.layer(Step::DISPATCH)?;
         let layer = targets.user_policies().into_iter().fold(layer, Layer::with_public);
-        let (layer, flags) = match targets.admitted.target.is_write() {
-            // [PRC-6] The write was not dispatched, so it certainly had no effect.
-            true => (mark_dispatched(layer, &refusal.without_effect()), EntryFlags::NO_EFFECT),
-            false => (refusal.mark(layer), EntryFlags(0)),
-        };
-        self.response.append(&layer)?;
-        self.response.finish(EntryType::REFUSAL, flags).await?;
-        self.response.flush().await
+        self.response.finish_undispatched(layer, refusal, targets.admitted.target.is_write()).await
     }
 
     /// Moves a request whose reply is a stream to the waiting pool.
