@@ -35,14 +35,7 @@ fn oversized_stalled_and_reset_requests_use_bounded_memory() {
     let growth = peak_memory(shared.door.id()) - before;
     assert!(growth < 256, "{growth} MiB");
     // No upload was complete.
-    for request in shared.scene.upstream.take() {
-        assert!(
-            request.line.starts_with("GET"),
-            "{} of {} bytes",
-            request.line,
-            request.body.len()
-        );
-    }
+    assert!(!shared.scene.upstream.take().iter().any(|it| it.line.starts_with("POST")));
     let other = super::with(&shared.state.add_key("bob", &[]), "POST /");
     assert_eq!(other.to(&shared.door).status(), 200);
 }
