@@ -11,7 +11,9 @@ use super::Shared;
 #[test]
 #[ignore = "tests/run shared-door"]
 fn h2spec_passes() {
-    let shared = Shared::with_tls(PERMIT_ALL, &["--anonymous", "--rate", "100000"]);
+    // A rejection would close its stream, so that h2spec could not reach the limit of streams.
+    let options = ["--anonymous", "--rate", "100000", "--concurrency", "1000"];
+    let shared = Shared::with_tls(PERMIT_ALL, &options);
     let mut h2spec = Command::new(env::var_os("CMTP_H2SPEC").expect("tests/run installs it"));
     h2spec.args([
         "--tls",
