@@ -29,7 +29,7 @@ pub(super) struct Context {
 }
 
 impl Context {
-    /// Makes closing wait for an exchange. The gateway lives as long, so that it can still be closed.
+    /// Keeps the gateway alive during an exchange, and makes `Gateway::close` wait for it.
     pub(super) fn track<F: Future>(&self, exchange: F) -> impl Future<Output = F::Output> + use<F> {
         let gateway = self.gateway.upgrade();
         self.tasks.track_future(exchange.inspect(move |_| drop(gateway)))

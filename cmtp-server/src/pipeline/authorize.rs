@@ -10,9 +10,10 @@ use cmtp_spec::binding;
 use crate::pipeline::admitted::Admitted;
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::live::LiveConfig;
+use crate::pipeline::screen::check_user;
 use crate::refusal::Refusal;
 use crate::services::iam::Iam;
-use crate::services::iam::access::{as_reading, check_not_removed};
+use crate::services::iam::access::as_reading;
 use crate::services::iam::recheck::CallerRights;
 use crate::services::plan::Needs;
 use crate::services::routes::Route;
@@ -58,10 +59,7 @@ impl Targets<'_> {
             }
         }
         let Some(user) = &self.user else { return Ok(()) };
-        check_not_removed(&self.iam.sessions, user)?;
-        self.live.issuers.check_naming(user)?;
-        // [DOR-5] A node MUST evaluate the user, for the target and for each reading.
-        access.check_user(user, self.last(), readings)
+        check_user(self.live, self.iam, access, user, self.last(), readings)
     }
 
     /// Authorizes the second target that the request needs, if it has one.

@@ -178,18 +178,13 @@ impl<'a> Exchange<'a, '_> {
 impl Job<'_> {
     /// Adds the likely cause to a missed deadline, and a similar target to a missing key.
     fn explain(&self, mut refusal: Refusal, targets: &Targets<'_>) -> Refusal {
+        let Targets { live, iam, admitted, .. } = targets;
         let target = targets.last();
         if refusal.status == Status::NOT_FOUND
             && !target.is_write()
-            && is_named_state_key(targets.live, target)
+            && is_named_state_key(live, target)
         {
-            return with_suggestion(
-                refusal,
-                targets.live,
-                targets.iam,
-                &targets.admitted.token,
-                target,
-            );
+            return with_suggestion(refusal, live, iam, &admitted.token, target);
         }
         if refusal != deadline_exceeded() {
             return refusal;

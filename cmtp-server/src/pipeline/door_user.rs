@@ -40,7 +40,6 @@ pub(super) fn read_user(
     if !origin.has(LayerFlags::SIGNED) {
         return Err(Refusal::bad_request("a door must sign its requests"));
     }
-    Ok(Some(Arc::new(
-        User::new(user).map_err(|error| Refusal::bad_request(format!("door-user: {error}")))?,
-    )))
+    let invalid = |error| Refusal::bad_request(format!("door-user: {error}"));
+    Ok(Some(Arc::new(User::new(user).map_err(invalid)?)))
 }

@@ -85,7 +85,7 @@ impl Exchange<'_, '_> {
         let planned = self.plan(&mut targets).and_then(|(route, plan)| {
             targets.needs = plan.needs;
             targets.authorize(route)?;
-            // This rejection belongs in the layer of the reply.
+            // Unlike the errors above, a denied second target is reported in the serve layer.
             let work = targets.authorize_implied().and(plan.work);
             Ok((self.job(route, plan.handling)?, work))
         });

@@ -54,7 +54,8 @@ pub(super) async fn forward(
     let Destination { peer, link, vouched } = match destination {
         Ok(destination) => destination,
         Err(refusal) => {
-            let is_write = claimed.map(drop).is_some();
+            let is_write = claimed.is_some();
+            drop(claimed);
             return response.finish_undispatched(forward, refusal, is_write).await;
         }
     };
@@ -103,11 +104,8 @@ async fn destination(
         return Err(Refusal::bad_request("a request with a door's user cannot be forwarded"));
     }
     // [MSH-28] A forwarder MUST authorize each target that the request reaches at the peer.
-    targets
-        .needs
-        .readings
-        .as_ref()
-        .map_or(Ok(()), |it| admitted.access().check_readings(&admitted.target, it))?;
+    let readings = targets.needs.readings.as_ref();
+    readings.map_or(Ok(()), |it| admitted.access().check_readings(&admitted.target, it))?;
     let vouched = vouched_field(&peer.vouched(subject))?;
 
     // [MSH-8] Without a link or with too many open writes, the forward layer rejects.

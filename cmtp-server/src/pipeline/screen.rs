@@ -11,11 +11,10 @@ use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 
 use crate::pipeline::admit::Admission;
-use crate::pipeline::admitted::Admitted;
 use crate::pipeline::live::LiveConfig;
 use crate::refusal::Refusal;
 use crate::services::iam::Iam;
-use crate::services::iam::access::check_not_removed;
+use crate::services::iam::access::{Access, check_not_removed};
 use crate::storage::quota::Payer;
 
 /// The result of the checks.
@@ -56,10 +55,10 @@ impl Denials {
         // [DOR-15] A door's requests count against the quota of their user.
         let payer = Some(Box::new(Payer::of_user(&account, user.id())));
         let denied = match &admission.outcome {
-            Ok(admitted) => check_not_removed(&iam.sessions, &user)
-                .and_then(|()| live.issuers.check_naming(&user))
-                .and_then(|()| check_user(admitted, &user, origin))
-                .err(),
+            Ok(it) => {
+                let readings = Readings::if_api(&it.target, Some(origin)).unwrap_or_default();
+                check_user(live, iam, it.access(), &user, &it.target, &readings).err()
+            }
             // A `forbid` for every principal denies the door itself.
             Err(refusal) => Some(refusal.clone()),
         };
@@ -90,10 +89,18 @@ fn user_of(origin: &Layer) -> Option<User> {
     User::new(DoorUser::read(origin).ok()??).ok()
 }
 
-/// [DOR-5] Evaluates the user as the dispatch step will.
-fn check_user(admitted: &Admitted, user: &User, origin: &Layer) -> Result<(), Refusal> {
-    let readings = Readings::if_api(&admitted.target, Some(origin)).unwrap_or_default();
-    admitted.access().check_user(user, &admitted.target, &readings)
+/// [DOR-5] A node MUST evaluate the user, for the target and for each reading.
+pub(super) fn check_user(
+    live: &LiveConfig,
+    iam: &Iam,
+    access: Access<'_>,
+    user: &User,
+    target: &Fqmn,
+    readings: &Readings,
+) -> Result<(), Refusal> {
+    check_not_removed(&iam.sessions, user)?;
+    live.issuers.check_naming(user)?;
+    access.check_user(user, target, readings)
 }
 
 /// [HTP-33] Rejects a request with a field that its route lists as secret.

@@ -322,7 +322,7 @@ impl HttpService {
 
     /// [HTP-6] Returns the key by which the service recognizes a repeated write, if it expects one.
     ///
-    /// Go's HTTP client, and so many a proxy, takes the header as permission to repeat a request.
+    /// Proxies that use Go's HTTP client take the header as permission to repeat a request.
     fn idempotency_key(&self, call: &Call<'_>) -> Option<String> {
         // With the caller in it, two callers with the same message id get different keys.
         let id = call.origin.fixed::<16>(FieldIndex::MESSAGE_ID).unwrap_or_default();
