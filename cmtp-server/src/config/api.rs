@@ -23,8 +23,8 @@ pub(crate) struct ApiSettings {
     pub(crate) handles_cors: bool,
     /// Whether a write continues after its client has left.
     pub(crate) finishes_writes: bool,
-    /// Whether a write without `idempotency-key` gets one. By default it does if the route signs.
-    pub(crate) adds_idempotency_key: Option<bool>,
+    /// Whether a write without `idempotency-key` gets one.
+    pub(crate) adds_idempotency_key: bool,
     /// Maximum bytes of the response to a read that the journal stores. It has hashes of the rest.
     pub(crate) journal_body_max: Option<u64>,
     /// Whether the route comes from [`Config::add_api`] and not from a file.
@@ -67,7 +67,7 @@ impl ApiSettings {
             passes_address: entry.client_address.unwrap_or(false),
             handles_cors: entry.cors.unwrap_or(false),
             finishes_writes: entry.finish_writes.unwrap_or(false),
-            adds_idempotency_key: entry.idempotency_key,
+            adds_idempotency_key: entry.idempotency_key.unwrap_or(false),
             journal_body_max: entry.journal_body_max,
             is_added: false,
         }))
@@ -81,7 +81,7 @@ impl ApiSettings {
         entry.client_address = self.passes_address.then_some(true);
         entry.cors = self.handles_cors.then_some(true);
         entry.finish_writes = self.finishes_writes.then_some(true);
-        entry.idempotency_key = self.adds_idempotency_key;
+        entry.idempotency_key = self.adds_idempotency_key.then_some(true);
         entry.journal_body_max = self.journal_body_max;
     }
 }
@@ -188,7 +188,7 @@ mod tests {
     fn an_api_route_survives_serialization() {
         let text = "[[route]]\napi = \"shop\"\nto = [\"http://127.0.0.1:1\", \"unix:/run/b\"]\n\
                     reads = [\"/search*\"]\nsecrets = [\"X-Pin\"]\nhosts = [\"localhost:9000\"]\n\
-                    client-address = true\ncors = true\nfinish-writes = true\nidempotency-key = false\n\
+                    client-address = true\ncors = true\nfinish-writes = true\nidempotency-key = true\n\
                     journal-body-max = 9\nhealth = \"/up\"\nhttp2 = true\nkeepalive = false\nsticky = true";
         let config = Config::from_toml(text).unwrap();
         let again = Config::from_toml(&config.to_toml()).unwrap();

@@ -12,8 +12,8 @@ fn a_write_gets_an_idempotency_key_only_if_the_route_asks_for_it() {
     for (keys, length) in [
         ("", None),
         ("idempotency-key = true", Some(36)),
-        ("sign = true", Some(43)),
-        ("sign = true\nidempotency-key = false", None),
+        ("sign = true", None),
+        ("sign = true\nidempotency-key = true", Some(36)),
     ] {
         let scene = Scene::new(&format!("{SHOP}{keys}"));
         let arrived = scene.passes(&scene.door(&[]), &Call::new("POST /refund"));

@@ -139,7 +139,7 @@ class Verifier:
             service=request.header("cmtp-service") or "",
             message_id=request.header("cmtp-message-id") or "",
             origin=request.header("cmtp-origin") or "",
-            idempotency_key=request.header("idempotency-key"),
+            idempotency_key=_idempotency_key(request),
         )
         if caller.service != self._service:
             raise Rejection(f"the request is for the service {caller.service}, not {self._service}")
@@ -216,3 +216,12 @@ _INPUT = re.compile(
 _SIGNATURE = re.compile(r"cmtp=:([A-Za-z0-9+/]{43}=|[A-Za-z0-9+/]{86}==):")
 # Each reading costs a signature check, and anyone can send ambiguous headers.
 _MAX_READINGS = 16
+
+
+def _idempotency_key(request: Request) -> str | None:
+    """Returns the request's key. A write without one gets a hash of its caller and its ID."""
+    key = request.header("idempotency-key")
+    if key is not None or request.header("cmtp-action") != "write":
+        return key
+    digest = hashlib.sha256(f"{request.header('cmtp-caller')} {request.header('cmtp-message-id')}".encode())
+    return base64.urlsafe_b64encode(digest.digest()).decode().rstrip("=")

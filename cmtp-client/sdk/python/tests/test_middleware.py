@@ -107,8 +107,14 @@ def test_the_application_gets_the_caller(site, service):
         "service": f"0xS:{service.name}:**",
         "message_id": seen["headers"]["cmtp-message-id"],
         "origin": seen["headers"]["cmtp-origin"],
-        "idempotency_key": seen["headers"]["idempotency-key"],
+        "idempotency_key": seen["caller"]["idempotency_key"],
     }
+    # The header would let a proxy repeat the write, so the middleware derives the key.
+    assert "idempotency-key" not in seen["headers"]
+    other = accepted(service.door, "POST", "/v1/orders/7", b"{}")
+    assert len(seen["caller"]["idempotency_key"]) == 43
+    assert seen["caller"]["idempotency_key"] != other["caller"]["idempotency_key"]
+    assert accepted(service.door, "GET", "/v1/orders/7")["caller"]["idempotency_key"] is None
 
 
 def test_paths_are_checked_as_they_were_sent(service):

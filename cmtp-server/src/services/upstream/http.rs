@@ -326,14 +326,13 @@ impl HttpService {
     fn idempotency_key(&self, call: &Call<'_>) -> Option<String> {
         // With the caller in it, two callers with the same message id get different keys.
         let id = call.origin.fixed::<16>(FieldIndex::MESSAGE_ID).unwrap_or_default();
-        let digest = || BASE64URL_NOPAD.encode(&Digest::of(&[&call.caller.0[..], &id].concat()).0);
-        match self.api().map(|api| api.adds_idempotency_key) {
-            None => Some(digest()),
-            // A service that verifies signatures needs the key against replays.
-            Some(None) => self.signer.is_some().then(digest),
-            Some(Some(adds)) => {
-                adds.then(|| api::idempotency_key(&call.caller.0, HEXLOWER.encode(&id).as_bytes()))
+        match self.api() {
+            None => {
+                Some(BASE64URL_NOPAD.encode(&Digest::of(&[&call.caller.0[..], &id].concat()).0))
             }
+            Some(api) => api
+                .adds_idempotency_key
+                .then(|| api::idempotency_key(&call.caller.0, HEXLOWER.encode(&id).as_bytes())),
         }
     }
 

@@ -1,5 +1,7 @@
 // The node's HTTP message signature (RFC 9421), in exactly the form that the node writes.
 
+import { createHash } from "node:crypto";
+
 import { Rejection } from "./rejection.js";
 
 /**
@@ -74,8 +76,15 @@ export class SignedRequest {
       service: text("cmtp-service"),
       messageId: text("cmtp-message-id"),
       origin: text("cmtp-origin"),
-      idempotencyKey: this.header("idempotency-key"),
+      idempotencyKey: this.header("idempotency-key") ?? this.#derivedKey(),
     };
+  }
+
+  /** For a write, returns a hash of its caller and its ID. */
+  #derivedKey() {
+    if (this.header("cmtp-action") !== "write") return undefined;
+    const write = `${this.header("cmtp-caller")} ${this.header("cmtp-message-id")}`;
+    return createHash("sha256").update(write).digest("base64url");
   }
 
   /** @param {string[]} names */
