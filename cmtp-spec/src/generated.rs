@@ -1140,6 +1140,8 @@ pub mod binding {
     pub const SECRET_TRAILER_PREFIX: &str = "cmtp-trailer-";
     /// Literal private field of an origin: the user of a shared door; also that user's tag in policies.
     pub const DOOR_USER: &str = "door-user";
+    /// Literal public field of an admit layer, with the value `true`: the node itself has written the origin.
+    pub const DOOR_IN_NODE: &str = "door-in-node";
     /// Attribute of a grant, and literal private field of an admit layer: the account at an identity provider with which the caller logged in.
     pub const LOGIN_USER: &str = "login-user";
     /// Attribute of a door's user: the claim of their token that names them, unless it is `sub`.

@@ -967,6 +967,8 @@ def grades(message: Message, verdict: Verdict) -> list[str]:
 
     def grade(number: int, layer: Layer) -> str:
         if layer.is_signed and number == 0:
+            if is_door and message.layers[1].get("door-in-node") == b"true":
+                return "recorded by node"
             return "signed by door" if is_door else "signed by caller"
         if layer.is_signed:
             return "signed by forwarder" if layer.step == STEP["forward"] else "signed by service"
