@@ -23,14 +23,17 @@ mod half_close;
 mod headers;
 mod hop;
 mod http2;
+mod local;
 mod location;
 mod memory;
 mod pacing;
 mod problem;
 mod proofs;
+mod received;
 mod recent;
 mod reflection;
 mod relay;
+mod remote;
 mod request;
 mod responder;
 mod response;
@@ -53,3 +56,10 @@ pub use self::responder::Responder;
 pub use self::routes::RoutesError;
 pub use self::scope::Scope;
 pub use self::user::{ClientAddress, Share, User};
+// Only `cmtpd` needs the rest.
+#[doc(hidden)]
+pub use self::{
+    error_log::{ErrorLog, without_keys},
+    local::{JournalIndex, LocalNode, LocalRequest, Sender},
+    routes::Route,
+};

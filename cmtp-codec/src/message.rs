@@ -83,13 +83,16 @@ impl Replay {
     }
 
     /// Returns the label to show for the grade of a layer. For the origin of a
-    /// [door](Replay::door) it is `signed by door` (`[DOR-9]`). A forwarded message also has the
-    /// labels `signed by forwarder` and `vouched by peer`.
+    /// [door](Replay::door) it is `signed by door` (`[DOR-9]`), or `recorded by node`
+    /// (`[DOR-22]`). A forwarded message also has the labels `signed by forwarder` and `vouched by peer`.
     pub fn grade_label(&self, number: usize) -> &'static str {
         let is_forward = || self.message.links[number].step() == Step::FORWARD;
         let is_peers = || self.forwarding().is_some_and(|it| it.vouched.contains(&number));
         let is_door = || self.message.links.get(1).is_some_and(Door::is_admitted_by);
         match self.grade(number) {
+            Grade::SignedByCaller if is_door() && Door::is_in_node(&self.message.links[1]) => {
+                "recorded by node"
+            }
             Grade::SignedByCaller if is_door() => "signed by door",
             Grade::SignedByService if is_forward() => "signed by forwarder",
             Grade::VouchedByNode if is_peers() => "vouched by peer",

@@ -1,11 +1,13 @@
 //! The node's configuration: one TOML file, validated before anything starts.
 
 mod api;
+mod api_keys;
 mod audit;
 mod bus;
 mod error;
 mod http;
 mod http_route;
+mod https;
 mod irma;
 mod issuer_table;
 mod issuers;
@@ -20,6 +22,7 @@ mod shared;
 mod state;
 mod upstream;
 mod upstream_tls;
+mod web_origin;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -33,6 +36,7 @@ use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
 pub(crate) use crate::config::api::ApiSettings;
+pub use crate::config::api_keys::{ApiKey, ApiKeyError, ApiKeyFile, ApiKeysByApi};
 pub use crate::config::audit::AuditSettings;
 use crate::config::audit::AuditTable;
 pub use crate::config::bus::Bus;
@@ -40,6 +44,8 @@ pub use crate::config::error::ConfigError;
 use crate::config::http::{HttpTable, address};
 pub(crate) use crate::config::http_route::is_read;
 pub use crate::config::http_route::{HttpRoute, HttpRouteError};
+pub(crate) use crate::config::https::ANY_HOST;
+pub use crate::config::https::{HttpsSettings, ProxyNetwork};
 pub use crate::config::irma::{IrmaId, IrmaSettings};
 use crate::config::issuer_table::IssuerTable;
 pub use crate::config::issuers::{
@@ -49,8 +55,8 @@ use crate::config::journal::{JournalSettings, JournalTable};
 use crate::config::log::LogTable;
 pub use crate::config::log::{LogSettings, WitnessSettings};
 use crate::config::paths::POLICIES;
-pub(crate) use crate::config::paths::{CLUSTER, INDEX};
-pub use crate::config::paths::{JOURNAL, LOG, MINED};
+pub(crate) use crate::config::paths::{CERTIFICATES, CLUSTER, INDEX};
+pub use crate::config::paths::{DOORS, JOURNAL, LOG, MINED};
 pub use crate::config::peers::{PEERS, PeersError, read_peers, remove_peer, write_peer};
 pub use crate::config::retention::RetentionSettings;
 use crate::config::retention::RetentionTable;
@@ -59,10 +65,11 @@ pub use crate::config::route::{Destination, RouteConfig};
 pub(crate) use crate::config::route::{is_passable, read_spelling, spelled};
 pub use crate::config::session::SessionSettings;
 use crate::config::session::SessionTable;
-pub(crate) use crate::config::shared::shared_part;
+pub(crate) use crate::config::shared::{api_keys_of, shared_part, with_api_keys};
 pub use crate::config::state::StateSettings;
 pub(crate) use crate::config::upstream::{HttpServer, UpstreamSettings};
 pub(crate) use crate::config::upstream_tls::{TlsFiles, TlsSettings};
+pub use crate::config::web_origin::{WebOrigin, WebOriginError};
 use crate::limits::Limits;
 
 /// A node's configuration.
@@ -100,6 +107,11 @@ pub struct Config {
     pub http: Option<SocketAddr>,
     /// Host names besides `localhost` that `/healthz` and `/metrics` accept on a loopback address.
     pub http_hosts: Vec<String>,
+    /// The HTTPS listener for the APIs that have a public host name. `None` disables it.
+    pub https: Option<HttpsSettings>,
+    /// The API keys of a cluster. A single node has them in files.
+    #[doc(hidden)]
+    pub api_keys: Option<ApiKeysByApi>,
     /// Journal settings.
     pub journal: JournalSettings,
     /// Expiry of journalled messages.
@@ -153,6 +165,8 @@ impl Config {
             body_max: limits::BODY_MAX,
             http: None,
             http_hosts: Vec::new(),
+            https: None,
+            api_keys: None,
             journal: JournalSettings::default(),
             retention: RetentionSettings::default(),
             retention_clock_wait: RetentionTable::CLOCK_WAIT,
@@ -207,6 +221,11 @@ impl Config {
         if let Some(http) = file.http {
             let span = http.span();
             (config.http, config.http_hosts) = http.into_inner().settings().map_err(at(span))?;
+        }
+        config.https = file.https;
+        if let Some(https) = &mut config.https {
+            https.cert = https.cert.take().map(|it| found("https.cert", it)).transpose()?;
+            https.key = https.key.take().map(|it| found("https.key", it)).transpose()?;
         }
         if let Some(journal) = file.journal {
             let span = journal.span();
@@ -275,7 +294,8 @@ impl Config {
             _ => None,
         });
         let of_irma = self.irma.iter_mut().flat_map(|it| [&mut it.key, &mut it.secret_file]);
-        for path in of_routes.flatten().chain(of_issuers).chain(of_irma) {
+        let of_https = self.https.iter_mut().flat_map(|it| it.cert.iter_mut().chain(&mut it.key));
+        for path in of_routes.flatten().chain(of_issuers).chain(of_irma).chain(of_https) {
             let beside = folder.join(&*path);
             if !path.exists() && beside.exists() {
                 *path = beside;
@@ -307,6 +327,7 @@ impl Config {
         if !(1..=THREADS_MAX).contains(&self.threads) {
             return Err(ConfigError::Threads { threads: self.threads });
         }
+        self.check_https()?;
         // [NAT-9] Scheme `none` MUST be rejected unless the operator opted in.
         let insecure = |route: &&RouteConfig| route.bus_auth == BusAuth::NONE;
         match self.routes.iter().find(insecure) {
@@ -337,6 +358,7 @@ impl Config {
                 allow_remote: self.http.map(|address| !address.ip().is_loopback()),
                 hosts: self.http_hosts.clone(),
             })),
+            https: self.https.clone(),
             journal: Some(spanned(JournalTable {
                 mode: self.journal.mode.name().map(str::to_owned),
                 segment_bytes: Some(self.journal.segment_bytes),
@@ -392,6 +414,7 @@ struct File {
     bus: Option<Spanned<String>>,
     body_max: Option<u64>,
     http: Option<Spanned<HttpTable>>,
+    https: Option<HttpsSettings>,
     journal: Option<Spanned<JournalTable>>,
     retention: Option<Spanned<RetentionTable>>,
     state: Option<Spanned<StateSettings>>,

@@ -6,13 +6,15 @@ use std::os::fd::{AsFd, AsRawFd};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
-/// Whether half of the descriptors are in use, going by the most recently opened one.
+/// Whether only the reserve of descriptors is left, going by the most recently opened one.
 ///
-/// The other half is reserved for the journal, the log, and the file that each connection may read.
+/// Up to half are reserved for the journal, the log, and the file or the upstream of each request.
 pub(crate) fn are_scarce(newest: &impl AsFd) -> bool {
     // A new descriptor gets the lowest free number.
     let taken = u64::try_from(newest.as_fd().as_raw_fd()).unwrap_or(0);
-    getrlimit(Resource::Nofile).current.is_some_and(|limit| taken >= limit / 2)
+    getrlimit(Resource::Nofile)
+        .current
+        .is_some_and(|limit| taken >= limit - RESERVED_MAX.min(limit / 2))
 }
 
 /// Whether `error` means that descriptors ran out, which implies nothing about the disk or its
@@ -20,3 +22,6 @@ pub(crate) fn are_scarce(newest: &impl AsFd) -> bool {
 pub(crate) fn ran_out(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
+
+/// Twice the default limit of requests in flight.
+const RESERVED_MAX: u64 = 8192;

@@ -16,6 +16,8 @@ mod clock;
 pub mod cluster;
 mod config;
 mod descriptors;
+#[doc(hidden)]
+pub mod https;
 mod limits;
 mod listeners;
 mod node;
@@ -40,9 +42,9 @@ pub mod service {
 
 pub use crate::config::{
     AuditSettings, Binding, Bus, Config, ConfigError, Destination, HttpRoute, HttpRouteError,
-    IrmaId, IrmaSettings, IssuerAlgorithm, IssuerOptions, IssuerSettings, IssuerSettingsError,
-    KeySource, LogSettings, PeersError, RetentionSettings, RouteConfig, SessionSettings,
-    StateSettings, WitnessSettings,
+    HttpsSettings, IrmaId, IrmaSettings, IssuerAlgorithm, IssuerOptions, IssuerSettings,
+    IssuerSettingsError, KeySource, LogSettings, PeersError, ProxyNetwork, RetentionSettings,
+    RouteConfig, SessionSettings, StateSettings, WebOrigin, WebOriginError, WitnessSettings,
 };
 pub use crate::limits::{LimitError, Limits};
 pub use crate::listeners::http::Http;
@@ -70,7 +72,10 @@ pub use crate::storage::log::LogError;
 pub use crate::{
     cluster::backup::back_up,
     cluster::restore::{RestoreError, Restored, replaced_data, restore},
-    config::{JOURNAL, LOG, MINED, PEERS, read_peers, remove_peer, write_peer},
+    config::{
+        ApiKey, ApiKeyError, ApiKeyFile, ApiKeysByApi, DOORS, JOURNAL, LOG, MINED, PEERS,
+        read_peers, remove_peer, write_peer,
+    },
     node::backup::{BackedUp, BackupError},
     node::erase_closed::erase_closed,
     services::evidence::erase::{EraseError, Erased},

@@ -13,7 +13,7 @@ mod peers;
 pub(crate) mod recovery;
 mod reload;
 pub(crate) mod replica;
-mod warnings;
+pub(crate) mod warnings;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,6 +31,7 @@ use crate::node::reload::Backends;
 use crate::node::warnings::WarningSubject;
 use crate::pipeline::Pipeline;
 use crate::pipeline::unauthenticated::refusals::Refusals;
+use crate::services::evidence::log::LogService;
 use crate::services::evidence::retention::{Retention, Rules};
 use crate::services::iam::issuers::Issuers;
 use crate::storage::journal::JournalReport;
@@ -53,6 +54,11 @@ impl Node {
     /// Returns the pipeline that the listeners pass requests to.
     pub(crate) const fn pipeline(&self) -> &Arc<Pipeline> {
         &self.pipeline
+    }
+
+    /// Returns the source of inclusion proofs.
+    pub(crate) const fn log_service(&self) -> &Arc<LogService> {
+        &self.backends.local.shared.log
     }
 
     /// Returns the source of health and metrics reports.

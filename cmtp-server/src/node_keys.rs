@@ -4,6 +4,7 @@
 mod current;
 mod error;
 mod http;
+mod https;
 mod merge;
 mod online;
 mod root;

@@ -13,6 +13,7 @@ pub(crate) mod exchange;
 pub(crate) mod fault;
 mod forward;
 pub(crate) mod handshake;
+pub(crate) mod in_node;
 pub(crate) mod live;
 pub(crate) mod metrics;
 pub(crate) mod outlet;
@@ -33,7 +34,7 @@ use std::time::Instant;
 
 use cmtp_codec::http::Secrets;
 use cmtp_codec::session::SessionTarget;
-use cmtp_codec::{KnownStatements, Layer};
+use cmtp_codec::{Chain, KnownStatements, Layer};
 use parking_lot::RwLock;
 
 use crate::clock;
@@ -114,6 +115,8 @@ pub(crate) struct ReceivedRequest<'a> {
     pub(crate) has_waited: bool,
     /// Whether the request had a FIRST frame.
     pub(crate) is_first_attempt: bool,
+    /// The chain over `origin`, if the node itself has signed that.
+    pub(crate) own_chain: Option<&'a Chain>,
 }
 
 impl Verdict {
@@ -193,7 +196,8 @@ impl Pipeline {
         let now = clock::now();
         let admission =
             Admission::evaluate(&self.iam, &self.unauthenticated, credentials, head, now);
-        let mut screened = self.denials.screen(live, &self.iam, &admission, head.origin, now);
+        let mut screened =
+            self.denials.screen(live, &self.iam, credentials, &admission, head.origin);
         let payer = screened.payer.as_deref().unwrap_or(&credentials.payer);
         screened.unrecorded =
             screened.unrecorded.or_else(|| self.over_quota(live, payer, &admission, now));
@@ -213,6 +217,7 @@ impl Pipeline {
             late_refusal,
             has_waited,
             is_first_attempt,
+            own_chain,
         }: ReceivedRequest<'a>,
         outlet: Outlet<'a>,
     ) -> Result<(), Fault> {
@@ -252,7 +257,13 @@ impl Pipeline {
                     (Ok(_), None) => SignatureCheck::Queued,
                     _ => SignatureCheck::InPlace,
                 };
-                let was_offloaded = exchange.response.begin(check).await?;
+                let was_offloaded = match own_chain {
+                    Some(chain) => {
+                        exchange.response.begin_own(chain);
+                        false
+                    }
+                    None => exchange.response.begin(check).await?,
+                };
                 if has_waited || was_offloaded {
                     // Time has passed since the head was evaluated, so the result may have changed.
                     admission.reevaluate(

@@ -4,42 +4,46 @@
 //! It is a client of a node, and has none of the node's keys. It authenticates each request by an
 //! API key or a bearer token, and signs the request with its own key on behalf of that user.
 //!
+//! The node's own HTTPS listener uses the same `Frontend`, with one `Site` for each API.
+//!
 //! Start from [`SharedDoor`] and [`SharedDoorConfig`].
 
-mod api_keys;
+mod access_log;
 mod browser;
-mod certificate;
-mod credentials;
+pub(crate) mod certificate;
+pub(crate) mod certificates;
+pub(crate) mod credentials;
 mod forwarded;
+pub(crate) mod frontend;
 mod limits;
 mod listener;
 mod metered;
 mod metrics;
-mod proofs;
+mod proof_files;
+pub(crate) mod proofs;
 mod rejections;
-mod request;
+pub(crate) mod site;
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cmtp_client::door::{Gateway, RoutesError};
-use ipnet::IpNet;
+use cmtp_client::door::{Gateway, Problem, RoutesError};
+use cmtp_codec::PublicKey;
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
-pub use self::api_keys::{ApiKey, ApiKeyError, ApiKeyFile};
-pub use self::browser::{WebOrigin, WebOriginError};
 pub use self::certificate::Certificate;
-use self::credentials::Authenticator;
-use self::limits::Limiter;
+use self::certificates::Certificates;
+use self::credentials::KeySource;
+use self::frontend::{Frontend, Sites};
 pub use self::limits::UserLimits;
-use self::metrics::Metrics;
-use self::proofs::ProofLinks;
-use crate::clock;
-use crate::config::Config;
+pub use self::listener::bind;
+use self::proof_files::ProofFiles;
+use self::site::{Site, SiteSettings};
+use crate::config::{ApiKeyFile, Config, ProxyNetwork, WebOrigin};
 pub use crate::pem::CertificateError;
 use crate::services::iam::issuers::{IssuerOpenError, Issuers};
 
@@ -62,7 +66,7 @@ pub struct SharedDoorConfig {
     /// The web pages that may call the API. Default: none.
     pub origins: Vec<WebOrigin>,
     /// The proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` count. Default: none.
-    pub proxies: Vec<IpNet>,
+    pub proxies: Vec<ProxyNetwork>,
     /// The certificate. Default: none, so that the door serves plain HTTP.
     pub certificate: Option<Arc<Certificate>>,
 }
@@ -89,42 +93,60 @@ impl SharedDoorConfig {
 /// A shared door for the API of one [`Gateway`].
 #[derive(Debug)]
 pub struct SharedDoor {
-    gateway: Arc<Gateway>,
-    authenticator: Authenticator,
-    limiter: Limiter,
-    proofs: ProofLinks,
-    origins: Vec<WebOrigin>,
-    /// Whether the route had `cors` when the node was last checked. A stranger must not wait for that.
-    leaves_cors: AtomicBool,
-    proxies: Vec<IpNet>,
-    certificate: Option<Arc<Certificate>>,
-    metrics: Metrics,
+    frontend: Arc<Frontend>,
+    only: Arc<OnlySite>,
+}
+
+/// The one API of a door, under every host name.
+#[derive(Debug)]
+struct OnlySite {
+    site: Arc<Site>,
+    proxies: Arc<[ProxyNetwork]>,
     /// The reason that the door cannot serve calls, if there is one.
     health: watch::Sender<Result<(), String>>,
-    stop: CancellationToken,
 }
 
 impl SharedDoor {
-    /// Creates a door. `gateway` must have an API, and a scope that includes all of it.
-    pub fn new(gateway: Arc<Gateway>, config: SharedDoorConfig) -> Arc<Self> {
-        Arc::new(Self {
-            authenticator: Authenticator::new(config.keys, config.issuers, config.allows_anonymous),
-            limiter: Limiter::new(config.limits, Arc::clone(&gateway)),
-            proofs: ProofLinks::new(config.proofs, &config.proof_secret),
+    /// Creates a door for the node `node`. `gateway` must have an API, and a scope that includes all of it.
+    pub fn new(gateway: Arc<Gateway>, node: PublicKey, config: SharedDoorConfig) -> Self {
+        let site = Site::new(gateway, ProofFiles::new(config.proofs, node, &config.proof_secret));
+        site.configure(SiteSettings {
+            keys: KeySource::File(config.keys),
+            issuers: Arc::new(config.issuers),
+            allows_anonymous: config.allows_anonymous,
+            limits: config.limits,
             origins: config.origins,
-            leaves_cors: AtomicBool::new(false),
-            proxies: config.proxies,
-            certificate: config.certificate,
-            metrics: Metrics::default(),
-            health: watch::Sender::new(Err("the door is starting".to_owned())),
-            stop: CancellationToken::new(),
-            gateway,
-        })
+        });
+        let health = watch::Sender::new(Err("the door is starting".to_owned()));
+        let only =
+            Arc::new(OnlySite { site: Arc::new(site), proxies: config.proxies.into(), health });
+        let certificates = Arc::new(Certificates::default());
+        certificates.use_only(config.certificate);
+        Self { frontend: Arc::new(Frontend::new(only.clone(), certificates)), only }
+    }
+
+    /// Serves the API on `listener`, and `/healthz` and `/metrics` on `monitoring`, until
+    /// [`SharedDoor::stop`]. Returns whether all calls in flight have finished and have their proofs.
+    ///
+    /// # Errors
+    /// If TLS cannot be set up.
+    pub async fn serve(
+        &self,
+        listener: TcpListener,
+        monitoring: Option<TcpListener>,
+    ) -> io::Result<bool> {
+        let background = async {
+            tokio::join!(self.follow_node(), self.frontend.accept_monitoring(monitoring));
+        };
+        tokio::select! {
+            served = self.frontend.serve(listener) => served,
+            () = background => Ok(false),
+        }
     }
 
     /// Makes [`SharedDoor::serve`] finish the requests in flight and return.
     pub fn stop(&self) {
-        self.stop.cancel();
+        self.frontend.stop();
     }
 
     /// Replaces the identity providers with those of `config`. The streams of a provider that was
@@ -133,7 +155,7 @@ impl SharedDoor {
     /// # Errors
     /// [`IssuerOpenError`]. The previous providers then stay in use.
     pub fn reload_issuers(&self, config: &Config) -> Result<(), IssuerOpenError> {
-        self.authenticator.reload_issuers(config)
+        self.only.site.authenticator.reload_issuers(config)
     }
 
     /// Checks that the node accepts this door, and updates the health check.
@@ -141,7 +163,8 @@ impl SharedDoor {
     /// # Errors
     /// [`RoutesError`] gives the cause and the fix.
     pub async fn check_node(&self) -> Result<(), RoutesError> {
-        let checking = self.gateway.check_door();
+        let site = &self.only.site;
+        let checking = site.gateway.check_door();
         tokio::pin!(checking);
         let result = match timeout(NODE_TIMEOUT, &mut checking).await {
             Ok(result) => result,
@@ -151,55 +174,50 @@ impl SharedDoor {
             }
         };
         if result.is_ok() {
-            self.leaves_cors.store(self.gateway.leaves_cors_to_api().await, Ordering::Relaxed);
+            site.leave_cors_to_api(site.gateway.leaves_cors_to_api().await);
         }
         let broken =
-            self.gateway.broken_log().map(|it| format!("the node's log is inconsistent: {it}"));
-        self.set_health(broken.map_or_else(|| result.clone().map_err(|it| it.to_string()), Err));
+            site.gateway.broken_log().map(|it| format!("the node's log is inconsistent: {it}"));
+        let health = broken.map_or_else(|| result.clone().map_err(|it| it.to_string()), Err);
+        self.set_health(
+            health.and_then(|()| site.gateway.check_space().map_err(|it| it.to_string())),
+        );
         result
     }
 
     fn set_health(&self, health: Result<(), String>) {
-        self.metrics.ready.set(health.is_ok().into());
-        match (self.health.send_replace(health.clone()), health) {
+        match (self.only.health.send_replace(health.clone()), health) {
             (Ok(()), Err(cause)) => tracing::warn!("the door cannot serve calls: {cause}"),
             (Err(_), Ok(())) => tracing::info!("the node accepts the door"),
             _ => {}
         }
     }
 
-    fn certificate_warning(&self) -> Option<String> {
-        self.certificate.as_ref()?.expiry_warning(clock::now() / 1_000_000)
+    /// Keeps the health check current. Never returns.
+    async fn follow_node(&self) {
+        loop {
+            // The result goes to the health check and the log.
+            let _reported = self.check_node().await;
+            sleep(INTERVAL).await;
+        }
+    }
+}
+
+impl Sites for OnlySite {
+    fn find(&self, _host: Option<&str>) -> Result<Arc<Site>, Problem> {
+        Ok(Arc::clone(&self.site))
     }
 
-    /// Follows the node, the API keys and the certificate. Never returns.
-    async fn maintain(&self) {
-        let node = async {
-            loop {
-                // The result goes to the health check and the log.
-                let _reported = self.check_node().await;
-                sleep(INTERVAL).await;
-            }
-        };
-        let files = async {
-            let mut reported = None;
-            loop {
-                self.authenticator.reload_keys();
-                self.limiter.forget_idle();
-                if let Some(certificate) = &self.certificate {
-                    let (is_loaded, warning) = (certificate.reload(), self.certificate_warning());
-                    self.metrics.certificate_current.set((is_loaded && warning.is_none()).into());
-                    let expires = certificate.expires().and_then(|it| it.try_into().ok());
-                    self.metrics.certificate_expiry.set(expires.unwrap_or_default());
-                    if let Some(warning) = warning.as_ref().filter(|_| warning != reported) {
-                        tracing::warn!("{warning}");
-                    }
-                    reported = warning;
-                }
-                sleep(INTERVAL).await;
-            }
-        };
-        tokio::join!(node, files);
+    fn all(&self) -> Vec<Arc<Site>> {
+        vec![Arc::clone(&self.site)]
+    }
+
+    fn proxies(&self) -> Arc<[ProxyNetwork]> {
+        Arc::clone(&self.proxies)
+    }
+
+    fn trouble(&self) -> Option<String> {
+        self.health.borrow().clone().err()
     }
 }
 

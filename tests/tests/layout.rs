@@ -8,6 +8,7 @@ use cmtp_tests::{files, root};
 
 /// The node's modules. Each may import only those in later rows.
 const SERVER: &[&[&str]] = &[
+    &["https"],
     &["cluster", "shared_door", "witness"],
     &["listeners"],
     &["node"],
@@ -130,8 +131,8 @@ fn the_http_mapping_uses_the_node_and_the_proofs_through_the_backend() {
     };
     let (mut channel, mut store) = (names("&Channel)"), names("ProofStore"));
     channel.extend(names("Channel,"));
-    channel.retain(|it| !["backend.rs", "gateway.rs", "relay.rs", "routes.rs"].contains(&&**it));
-    store.retain(|it| !["backend.rs", "config.rs", "proofs.rs"].contains(&&**it));
+    channel.retain(|it| !["remote.rs", "gateway.rs", "relay.rs", "routes.rs"].contains(&&**it));
+    store.retain(|it| !["remote.rs", "config.rs", "proofs.rs"].contains(&&**it));
     assert!(channel.is_empty() && store.is_empty(), "{channel:?} {store:?}");
 }
 

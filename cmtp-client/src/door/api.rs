@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::http::{self, HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header, request};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -14,21 +14,23 @@ use cmtp_codec::http::{
 use cmtp_codec::{Field, Fqmn, Layer, PublicKey};
 use cmtp_spec::{Status, Step, binding};
 use percent_encoding::{CONTROLS, utf8_percent_encode};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::door::body::read_body;
 use crate::door::context::Context;
+use crate::door::local::Sender;
 use crate::door::memory::Charge;
 use crate::door::problem::{Problem, http_status};
+use crate::door::received::Received;
 use crate::door::recent::Exchange;
-use crate::door::relay::{NodeResponse, Relay, stream_head};
+use crate::door::relay::Relay;
 use crate::door::response::complete_body;
 use crate::door::routes::Route;
-use crate::door::stream::{ResponseStream, announced_length};
+use crate::door::stream::ResponseStream;
 use crate::door::user::{ClientAddress, Share, User};
 use crate::door::{grpc, headers};
 use crate::message::request::Request;
-use crate::message::response::Answer;
+use crate::message::response::ResponseView;
 
 /// Maps HTTP requests to one API, and its responses back.
 #[derive(Debug)]
@@ -76,6 +78,9 @@ impl ApiProxy {
         let body_max = self.context.backend.body_max().await?;
         let mut route = self.route(user.is_some()).await?;
         let mut request = self.read(&head, &route, is_grpc)?;
+        if let Some(user) = &user {
+            self.context.backend.screen(user, &request.target, body.size_hint().upper())?;
+        }
         let own_share = || Share { memory: Arc::clone(&self.context.memory), owner: 0 };
         let share = user.as_ref().map_or_else(own_share, |user| user.share.clone());
         let reading = read_body(body, body_max, &share.memory);
@@ -83,7 +88,8 @@ impl ApiProxy {
             true => grpc::read_request(reading, &self.context.errors, head.uri.path()).await?,
             false => reading.await?,
         };
-        self.context.backend.check_space(body.len())?;
+        let remote = self.context.backend.remote();
+        remote.map_or(Ok(()), |node| node.check_space(body.len()))?;
         let call = Arc::new(Call { head, body, _charge: charge, user, share, is_grpc });
         let mut may_repeat = self.peer.is_none();
         loop {
@@ -92,7 +98,9 @@ impl ApiProxy {
             if !may_repeat || response.extensions().get::<MayBeOutdated>().is_none() {
                 return Ok(response);
             }
-            self.context.backend.forget(&route).await;
+            if let Some(node) = remote {
+                node.forget(&route).await;
+            }
             route = self.route(call.user.is_some()).await?;
             request = self.read(&call.head, &route, is_grpc)?;
             may_repeat = false;
@@ -108,7 +116,7 @@ impl ApiProxy {
     async fn route(&self, as_door: bool) -> Result<Arc<Route>, Problem> {
         match self.peer {
             Some(_) => Ok(Arc::new(Route::at_peer(&self.name))),
-            None => Ok(self.context.backend.api_route(&self.name, as_door).await?),
+            None => self.context.backend.api_route(&self.name, as_door).await,
         }
     }
 
@@ -134,13 +142,17 @@ impl ApiProxy {
         let Call { head, body, user, is_grpc, .. } = &*call;
         headers.fields.extend(user.as_ref().map_or(Ok(Vec::new()), User::fields)?);
         let address = head.extensions.get::<ClientAddress>().filter(|_| user.is_some());
+        let sender = user
+            .as_ref()
+            .zip(address)
+            .map(|(user, address)| Sender { user: Arc::clone(&user.identity), address: address.0 });
         let address = address.filter(|_| route.api.as_ref().is_some_and(|api| api.address));
         headers.fields.extend(address.and_then(|it| it.field()));
         let is_write = target.is_write();
         let cancel = route.api.as_ref().and_then(|api| api.cancel).filter(|_| is_write);
         let departure = (cancel == Some(true)).then(CancellationToken::new);
         // The server drops this future once the client has left.
-        let _client = departure.clone().map(CancellationToken::drop_guard);
+        let client = departure.clone().map(CancellationToken::drop_guard);
         let request = Request::new(target).valid_for(route.validity(body.len()));
         let mut request = headers.fields.into_iter().fold(request, Request::field);
         if !headers.secrets.is_empty() {
@@ -154,7 +166,7 @@ impl ApiProxy {
                 request.forwarded_to(peer).map_err(|it| Problem::bad_request(it.to_string()))?;
         }
         let relay = Relay {
-            request: self.context.backend.prepare(request).await?,
+            request: self.context.backend.prepare(request, body.len()).await?,
             is_api_post: head.method == Method::POST,
             is_recorded: true,
             method: head.method.clone(),
@@ -169,7 +181,7 @@ impl ApiProxy {
         let origin = format!("{scheme}://{}", host.unwrap_or("localhost"));
         let proxy = Arc::clone(self);
         let exchange = self.context.track(async move {
-            let response = proxy.exchange(&relay, &call.share, &origin).await;
+            let response = proxy.exchange(&relay, sender, &call.share, &origin).await;
             relay.identify(response.unwrap_or_else(IntoResponse::into_response))
         });
         let mut response = match is_write {
@@ -180,6 +192,8 @@ impl ApiProxy {
             })?,
             false => exchange.await,
         };
+        // A stream learns from its body that the client has left.
+        drop(client.map(DropGuard::disarm));
         headers::report_dropped(response.headers_mut(), &dropped);
         self.context.warnings.log_dropped(&dropped, "this name is reserved");
         Ok(response)
@@ -189,50 +203,53 @@ impl ApiProxy {
     async fn exchange(
         &self,
         relay: &Relay,
+        sender: Option<Sender>,
         share: &Share,
         origin: &str,
     ) -> Result<Response, Problem> {
         let Context { backend, warnings, recent, .. } = &*self.context;
-        let (mut response, has_proof) = match backend.call(relay, warnings).await? {
+        let received = backend.call(relay, sender, warnings).await?;
+        let index = received.journal_index();
+        let (mut response, has_proof) = match received {
             // [HTP-33] The request may have a secret header as a field, so it must not be stored.
-            NodeResponse::Complete { answer, .. }
-                if answer.status() == Status::BAD_REQUEST
-                    && answer.refused_at() == Some(Step::ADMIT) =>
+            Received::Complete(complete, _)
+                if complete.view().status() == Status::BAD_REQUEST
+                    && complete.view().refused_at() == Some(Step::ADMIT) =>
             {
-                let mut response = Problem::from_response(&answer, relay.is_write).into_response();
-                if !answer.is_outcome_unknown() {
+                let mut response =
+                    Problem::from_response(complete.view(), relay.is_write).into_response();
+                if !complete.view().is_outcome_unknown() {
                     response.extensions_mut().insert(MayBeOutdated);
                 }
-                (response, false)
+                (response, index.is_some())
             }
-            NodeResponse::Complete { answer, stored } => {
-                let response = Self::complete(&answer, relay, share, origin)
+            Received::Complete(complete, stored) => {
+                let response = Self::complete(complete.view(), relay, share, origin)
                     .unwrap_or_else(IntoResponse::into_response);
-                drop(answer);
+                drop(complete);
                 let (method, status) = (relay.method.as_str(), response.status().as_u16());
                 recent.add(|| {
                     Exchange::new(&relay.request, method, status).with(Some(stored.clone()))
                 });
                 (response, backend.store_proof(relay.id(), share.owner, stored).await)
             }
-            NodeResponse::Streamed(streaming) => {
-                let layer = stream_head(&streaming)?;
-                let (status, headers) = (
-                    http_status(layer.status, false),
-                    response_headers(layer, streaming.secrets(), origin),
-                );
-                let proof = backend
-                    .begin_proof(relay.id(), share.owner, announced_length(&streaming))
-                    .await;
-                let has_proof = proof.is_some();
-                let body = ResponseStream::new(&self.context, *streaming, relay)
-                    .with_proof(proof)
-                    .into_body();
+            Received::Streamed(chunks) => {
+                let layer = chunks.head()?;
+                let status = http_status(layer.status, false);
+                let headers = response_headers(layer, chunks.secrets().into_iter(), origin);
+                let length = chunks.announced_length();
+                let proof = backend.begin_proof(relay.id(), share.owner, length).await;
+                let has_proof = proof.is_some() || index.is_some();
+                let body =
+                    ResponseStream::new(&self.context, chunks, relay).with_proof(proof).into_body();
                 ((status, headers, body).into_response(), has_proof)
             }
         };
         // The proof is stored first, because it is evidence against such a node.
-        backend.check_log_after(relay)?;
+        backend.remote().map_or(Ok(()), |node| node.check_log_after(relay))?;
+        if let Some(index) = index {
+            response.extensions_mut().insert(index);
+        }
         if !has_proof {
             response.headers_mut().insert(PROOF, HeaderValue::from_static("lost"));
         }
@@ -240,7 +257,7 @@ impl ApiProxy {
     }
 
     fn complete(
-        answer: &Answer,
+        answer: ResponseView<'_>,
         relay: &Relay,
         share: &Share,
         origin: &str,

@@ -1,43 +1,39 @@
-//! The node and the store of proofs, as the HTTP mapping uses them: routes, calls, proofs and health.
+//! The node and the store of proofs, as the mapping for an API uses them.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use axum::http::StatusCode;
 use bytes::Bytes;
+use cmtp_codec::Fqmn;
 use cmtp_codec::http::ApiName;
-use cmtp_codec::{Fqmn, PublicKey};
 use uuid::Uuid;
 
-use crate::connection::channel::Channel;
+use crate::door::local;
+use crate::door::local::{LocalNode, Sender};
 use crate::door::problem::Problem;
-use crate::door::proofs::{Owner, PartialProof, ProofStore};
-use crate::door::relay::{CONNECT_TIMEOUT, NodeResponse, Relay};
-use crate::door::routes::{Route, RouteCache, RoutesError};
+use crate::door::proofs::{Owner, PartialProof};
+use crate::door::received::Received;
+use crate::door::relay::Relay;
+use crate::door::remote::RemoteNode;
+use crate::door::routes::Route;
+use crate::door::user::User;
 use crate::door::warnings::Warnings;
 use crate::message::request::{PreparedRequest, Request};
-use crate::trust::known_logs::LogBroken;
-use crate::trust::known_peers::KnownPeers;
-use crate::url::peer::PeerRef;
 
-/// A node at the other end of a [`Channel`].
+/// The node behind a gateway.
 #[derive(Debug)]
-pub(super) struct Backend {
-    channel: Channel,
-    routes: RouteCache,
-    peers: KnownPeers,
-    /// `None` unless the door is for an API.
-    proofs: Option<Arc<ProofStore>>,
-    /// The first inconsistency seen in the node's log.
-    broken: OnceLock<Arc<LogBroken>>,
+pub(super) enum Backend {
+    /// Its responses are verified, and the door stores them.
+    Remote(Box<RemoteNode>),
+    /// The gateway runs in the node, whose journal has the proofs.
+    Local(Arc<dyn LocalNode>),
 }
 
 impl Backend {
-    pub(super) fn new(
-        channel: Channel,
-        peers: KnownPeers,
-        proofs: Option<Arc<ProofStore>>,
-    ) -> Self {
-        Self { channel, routes: RouteCache::default(), peers, proofs, broken: OnceLock::new() }
+    pub(super) fn remote(&self) -> Option<&RemoteNode> {
+        match self {
+            Self::Remote(node) => Some(node),
+            Self::Local(_) => None,
+        }
     }
 
     /// Returns the route of an API. With `as_door`, the node must admit this door as a shared one.
@@ -45,110 +41,76 @@ impl Backend {
         &self,
         name: &ApiName,
         as_door: bool,
-    ) -> Result<Arc<Route>, RoutesError> {
-        self.routes.api(&self.channel, name, as_door).await
+    ) -> Result<Arc<Route>, Problem> {
+        match self {
+            Self::Remote(node) => Ok(Box::pin(node.api_route(name, as_door)).await?),
+            Self::Local(node) => node.route(name),
+        }
     }
 
-    /// Returns the route of a target, from a newer list if the cached one is not sufficient.
-    pub(super) async fn route(
-        &self,
-        target: &Fqmn,
-        is_sufficient: impl Fn(Option<&Route>) -> bool,
-    ) -> Option<Arc<Route>> {
-        self.routes.of_target(&self.channel, target, is_sufficient).await
-    }
-
-    pub(super) async fn forget(&self, outdated: &Arc<Route>) {
-        self.routes.forget(outdated).await;
-    }
-
-    /// Returns the key of one of the node's peers. `notify` learns of a newly pinned one.
-    pub(super) async fn peer(
-        &self,
-        peer: &PeerRef,
-        notify: impl FnOnce(&str),
-    ) -> Result<PublicKey, Problem> {
-        Ok(self.peers.resolve(&self.channel, peer, notify).await?)
-    }
-
-    /// Connects if necessary, and returns the node's limit for a request body in bytes.
+    /// Returns the node's limit for a request body in bytes, once the node is reachable.
     pub(super) async fn body_max(&self) -> Result<u64, Problem> {
-        self.check_log()?;
-        let connection = self.channel.connect_within(CONNECT_TIMEOUT).await;
-        Ok(connection.map_err(|error| Problem::from_error(&error, false))?.settings().body_max)
+        match self {
+            Self::Remote(node) => Box::pin(node.body_max()).await,
+            Self::Local(node) => node.body_max(),
+        }
     }
 
-    /// Signs a request.
-    pub(super) async fn prepare(&self, request: Request) -> Result<PreparedRequest, Problem> {
-        self.channel.prepare(request).await.map_err(|error| Problem::from_error(&error, false))
+    /// Rejects a user before a body of up to `bytes` is read, if the policies are at hand.
+    pub(super) fn screen(
+        &self,
+        user: &User,
+        target: &Fqmn,
+        bytes: Option<u64>,
+    ) -> Result<(), Problem> {
+        match self {
+            Self::Remote(_) => Ok(()),
+            Self::Local(node) => node.screen(&user.identity, target, bytes),
+        }
     }
 
-    /// Sends a request and waits for the head of its response. Call [`Self::check_log_after`]
-    /// before the response leaves.
+    /// Signs a request whose body has `bytes`.
+    pub(super) async fn prepare(
+        &self,
+        request: Request,
+        bytes: usize,
+    ) -> Result<PreparedRequest, Problem> {
+        match self {
+            Self::Remote(node) => Box::pin(node.prepare(request)).await,
+            Self::Local(node) => local::prepare(&**node, request, bytes).await,
+        }
+    }
+
+    /// Sends a request and waits for the head of its response.
     pub(super) async fn call(
         &self,
         relay: &Relay,
+        sender: Option<Sender>,
         warnings: &Warnings,
-    ) -> Result<NodeResponse, Problem> {
-        let received = relay.send(&self.channel).await?;
-        if let NodeResponse::Complete { answer, .. } = &received {
-            warnings.check_token(answer);
+    ) -> Result<Received, Problem> {
+        match self {
+            Self::Remote(node) => Ok(Box::pin(node.call(relay, warnings)).await?.into()),
+            Self::Local(node) => {
+                let sender =
+                    sender.ok_or_else(|| Problem::bad_gateway("the request has no user"))?;
+                Ok(local::call(&**node, relay, sender).await?.into())
+            }
         }
-        Ok(received)
     }
 
-    /// Checks that the proof of a request with a body of `bytes` could be stored.
-    pub(super) fn check_space(&self, bytes: usize) -> Result<(), Problem> {
-        self.proofs.as_ref().map_or(Ok(()), |proofs| proofs.check_space(bytes))
-    }
-
-    /// Stores a proof durably, and returns whether that succeeded.
+    /// Stores a proof durably, and returns whether it is safe.
     pub(super) async fn store_proof(&self, id: Uuid, owner: Owner, proof: Bytes) -> bool {
-        let Some(proofs) = &self.proofs else { return false };
-        proofs.store(id, owner, proof).await
+        let Some(node) = self.remote() else { return true };
+        Box::pin(node.store_proof(id, owner, proof)).await
     }
 
-    /// Starts the proof of a stream. `length` is its minimum size, if known.
+    /// Starts the door's own proof of a stream. `length` is its minimum size, if known.
     pub(super) async fn begin_proof(
         &self,
         id: Uuid,
         owner: Owner,
         length: Option<u64>,
     ) -> Option<PartialProof> {
-        self.proofs.as_ref()?.begin(id, owner, length).await
-    }
-
-    /// Checks that the node is reachable.
-    pub(super) async fn check_connection(&self) -> Result<(), RoutesError> {
-        self.channel
-            .connect()
-            .await
-            .map(drop)
-            .map_err(|error| RoutesError::Call(Arc::new(error.into())))
-    }
-
-    /// Fails if the node's log was found to be inconsistent while `relay` was in flight.
-    pub(super) fn check_log_after(&self, relay: &Relay) -> Result<(), Problem> {
-        // A write may have been executed, which a 502 would deny.
-        self.check_log().map_err(|problem| problem.with_unknown_outcome(relay.is_write))
-    }
-
-    pub(super) fn broken_log(&self) -> Option<&LogBroken> {
-        // The log is checked concurrently with responses. Do not wait for the result.
-        if let Some(broken) = self.channel.broken_log() {
-            self.mark_log_broken(broken);
-        }
-        self.broken.get().map(|broken| &**broken)
-    }
-
-    pub(super) fn mark_log_broken(&self, broken: Arc<LogBroken>) {
-        // Only the first inconsistency is stored.
-        let _known = self.broken.set(broken);
-    }
-
-    fn check_log(&self) -> Result<(), Problem> {
-        let Some(broken) = self.broken_log() else { return Ok(()) };
-        let detail = format!("do not rely on this node: its log is inconsistent: {broken}");
-        Err(Problem::new(StatusCode::BAD_GATEWAY, detail))
+        Box::pin(self.remote()?.begin_proof(id, owner, length)).await
     }
 }

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::door::authority::without_socket_path;
+use crate::door::error_log::ErrorLog;
 use crate::door::gateway::Gateway;
 use crate::door::half_close::HalfClose;
 use crate::door::http2::{self, HEAD_MAX, IDLE_TIMEOUT, PREFACE};
@@ -23,7 +24,7 @@ use crate::door::http2::{self, HEAD_MAX, IDLE_TIMEOUT, PREFACE};
 /// The server side of one HTTP connection. It limits the size of request heads and the idle time.
 #[derive(Debug)]
 pub struct HttpConnection<'a> {
-    gateway: &'a Gateway,
+    errors: &'a ErrorLog,
     router: Router,
     stop: CancellationToken,
     is_unix_socket: bool,
@@ -42,7 +43,13 @@ pub enum ConnectionEnd {
 impl<'a> HttpConnection<'a> {
     /// Creates a connection whose requests go to `router`. Invalid ones are logged by `gateway`.
     pub fn new(gateway: &'a Gateway, router: Router) -> Self {
-        Self { gateway, router, stop: CancellationToken::new(), is_unix_socket: false }
+        Self::logging_to(gateway.as_ref(), router)
+    }
+
+    /// Like [`HttpConnection::new`], for a listener with several gateways.
+    #[doc(hidden)]
+    pub fn logging_to(errors: &'a ErrorLog, router: Router) -> Self {
+        Self { errors, router, stop: CancellationToken::new(), is_unix_socket: false }
     }
 
     /// Accepts a path as the authority of an HTTP/2 request, as gRPC clients send it on a Unix socket.
@@ -64,8 +71,8 @@ impl<'a> HttpConnection<'a> {
             return ConnectionEnd::Close;
         };
         if start.first() == Some(&TLS_HANDSHAKE) {
-            self.gateway
-                .log_rejection("a client speaks TLS to a plain port; use http:// in its URL");
+            self.errors
+                .log(|| "a client speaks TLS to a plain port; use http:// in its URL".to_owned());
             return ConnectionEnd::Close;
         }
         let (reader, writer) = io::split(stream);
@@ -129,7 +136,7 @@ impl<'a> HttpConnection<'a> {
             }
         };
         match result {
-            Err(error) if error.is_parse() => self.gateway.log_rejection(&format!(
+            Err(error) if error.is_parse() => self.errors.log(|| format!(
                 "invalid HTTP request: {error}; percent-encode \", <, >, ` and spaces in the URL, \
                  and send at most {HEADERS_MAX} headers and {HEAD_MAX} bytes before the body"
             )),

@@ -10,7 +10,7 @@ use cmtp_view::printable;
 
 /// A log with a rate limit, so that a client in a retry loop cannot fill the disk.
 #[derive(Debug)]
-pub(super) struct ErrorLog {
+pub struct ErrorLog {
     write: fn(&str),
     window: Mutex<Window>,
 }
@@ -31,7 +31,8 @@ struct Window {
 }
 
 impl ErrorLog {
-    pub(super) fn new(write: fn(&str)) -> Self {
+    /// Creates a log whose lines go to `write`.
+    pub fn new(write: fn(&str)) -> Self {
         Self { write, window: Mutex::new(Window { start: Instant::now(), count: 0 }) }
     }
 
@@ -48,7 +49,8 @@ impl ErrorLog {
         }
     }
 
-    pub(super) fn log(&self, message: impl FnOnce() -> String) {
+    /// Logs a line, unless there are too many.
+    pub fn log(&self, message: impl FnOnce() -> String) {
         let mut window = self.window.lock().unwrap_or_else(PoisonError::into_inner);
         if window.start.elapsed() >= WINDOW {
             if window.count > LINES_MAX {
@@ -64,7 +66,7 @@ impl ErrorLog {
 }
 
 /// Removes the digits of each API key. The key may be that of another door, or be mistyped.
-fn without_keys(text: &str) -> String {
+pub fn without_keys(text: &str) -> String {
     let mut parts = text.split(KEY_PREFIX);
     let start = parts.next().unwrap_or_default().to_owned();
     parts.fold(start, |text, part| {

@@ -7,6 +7,8 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use cmtp_codec::PublicKey;
+use cmtp_codec::http::ApiName;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -17,10 +19,14 @@ use crate::door::config::{ApiConfig, GatewayConfig};
 use crate::door::context::Context;
 use crate::door::error_log::ErrorLog;
 use crate::door::guard::{self, Policy};
+use crate::door::local::LocalNode;
+use crate::door::memory::Memory;
 use crate::door::problem::Problem;
 use crate::door::recent::Recent;
+use crate::door::remote::RemoteNode;
 use crate::door::responder::Responder;
 use crate::door::routes::RoutesError;
+use crate::door::scope::Scope;
 use crate::door::targets::call_target;
 use crate::door::user::{Share, User};
 use crate::door::warnings::Warnings;
@@ -30,7 +36,7 @@ use crate::trust::known_logs::LogBroken;
 /// An HTTP gateway to one node.
 ///
 /// The path of an HTTP request names a target, such as `/0xS:echo`. The gateway checks the target
-/// against its [`Scope`](super::Scope), sends the request on its [`Channel`], and returns the verified response
+/// against its [`Scope`], sends the request on its [`Channel`], and returns the verified response
 /// with a `cmtp-message-id` header. Its own errors are `application/problem+json` (RFC 9457).
 ///
 /// A path such as `/@bank/0xS:rates` names a target at a peer of the node.
@@ -60,6 +66,18 @@ pub struct Gateway {
     owners: RandomState,
 }
 
+/// The parts in which gateways differ.
+struct Parts {
+    backend: Backend,
+    scope: Scope,
+    memory: Arc<Memory>,
+    /// The API's name, and the peer that serves it.
+    api: Option<(ApiName, Option<PublicKey>)>,
+    allows_cors: bool,
+    record_recent: bool,
+    warn: fn(&str),
+}
+
 impl Gateway {
     /// Creates a gateway that sends its requests on `channel`.
     pub fn new(channel: Channel, config: GatewayConfig) -> Arc<Self> {
@@ -67,15 +85,42 @@ impl Gateway {
         if let Some(api) = &api {
             scope.include_root(&api.name);
         }
+        let node = RemoteNode::new(channel, peers, api.as_ref().map(|api| Arc::clone(&api.proofs)));
+        Self::assemble(Parts {
+            backend: Backend::Remote(Box::new(node)),
+            scope,
+            memory: Arc::default(),
+            allows_cors: api.as_ref().is_some_and(|api| api.allows_cors),
+            api: api.map(|ApiConfig { name, peer, .. }| (name, peer)),
+            record_recent,
+            warn,
+        })
+    }
+
+    /// Creates a gateway for the users of the API `name`, inside the node itself. It shares its limit of
+    /// memory with `sibling`.
+    #[doc(hidden)]
+    pub fn in_node(node: Arc<dyn LocalNode>, name: ApiName, sibling: Option<&Self>) -> Arc<Self> {
+        let mut scope = Scope { read: Vec::new(), write: vec![name.below().clone()] };
+        scope.include_root(&name);
+        Self::assemble(Parts {
+            backend: Backend::Local(node),
+            scope,
+            memory: sibling.map(|it| Arc::clone(&it.context.memory)).unwrap_or_default(),
+            api: Some((name, None)),
+            allows_cors: false,
+            record_recent: false,
+            warn: GatewayConfig::default().warn,
+        })
+    }
+
+    fn assemble(parts: Parts) -> Arc<Self> {
+        let Parts { backend, scope, memory, api, allows_cors, record_recent, warn } = parts;
         Arc::new_cyclic(|this: &Weak<Self>| {
             let context = Arc::new(Context {
-                backend: Backend::new(
-                    channel,
-                    peers,
-                    api.as_ref().map(|api| Arc::clone(&api.proofs)),
-                ),
+                backend,
                 scope,
-                memory: Arc::default(),
+                memory,
                 recent: Recent::new(record_recent),
                 warnings: Warnings::new(warn),
                 errors: ErrorLog::new(warn),
@@ -83,17 +128,11 @@ impl Gateway {
                 closing: CancellationToken::new(),
                 gateway: this.clone(),
             });
-            let allows_cors = api.as_ref().is_some_and(|api| api.allows_cors);
-            let api = api.map(|ApiConfig { name, peer, .. }| {
+            let api = api.map(|(name, peer)| {
                 Arc::new(ApiProxy { context: Arc::clone(&context), name, peer })
             });
-            Self {
-                recent: context.recent.handle(),
-                context,
-                api,
-                allows_cors,
-                owners: RandomState::new(),
-            }
+            let recent = context.recent.handle();
+            Self { recent, context, api, allows_cors, owners: RandomState::new() }
         })
     }
 
@@ -104,7 +143,8 @@ impl Gateway {
     /// [`RoutesError`] gives the cause and the fix. Requests fail with it too.
     pub async fn check_api(&self) -> Result<(), RoutesError> {
         let Some(api) = self.api.as_ref().filter(|it| it.peer.is_none()) else { return Ok(()) };
-        self.context.backend.api_route(&api.name, false).await.map(drop)
+        let Some(node) = self.context.backend.remote() else { return Ok(()) };
+        node.api_route(&api.name, false).await.map(drop)
     }
 
     /// Returns the latest exchanges. It is empty unless [`GatewayConfig::record_recent`] is set.
@@ -157,8 +197,17 @@ impl Gateway {
     /// [`RoutesError`] gives the cause and the fix.
     pub async fn check_door(&self) -> Result<(), RoutesError> {
         let api = self.api.as_ref().ok_or(RoutesError::Unsupported)?;
-        self.context.backend.check_connection().await?;
-        self.context.backend.api_route(&api.name, true).await.map(drop)
+        let Some(node) = self.context.backend.remote() else { return Ok(()) };
+        node.check_connection().await?;
+        node.api_route(&api.name, true).await.map(drop)
+    }
+
+    /// Checks that the gateway could store a small proof.
+    ///
+    /// # Errors
+    /// The disk is full, or the directory is not writable.
+    pub fn check_space(&self) -> Result<(), Problem> {
+        self.context.backend.remote().map_or(Ok(()), |node| node.check_space(0))
     }
 
     /// Returns whether the API's route leaves requests from other sites' pages to the API.
@@ -246,19 +295,27 @@ impl Gateway {
                 let detail = "gRPC needs a door for one API; start it with --for API";
                 Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail))
             }
-            None => call_target(&self.context, http).await,
+            None => Box::pin(call_target(&self.context, http)).await,
         }
     }
 
     /// Returns the first inconsistency found in the node's log, if any. From then on, requests fail
     /// with 502.
     pub fn broken_log(&self) -> Option<&LogBroken> {
-        self.context.backend.broken_log()
+        self.context.backend.remote()?.broken_log()
     }
 
     /// Marks the node's log as inconsistent, so that all further requests fail with 502.
     pub fn mark_log_broken(&self, broken: Arc<LogBroken>) {
-        self.context.backend.mark_log_broken(broken);
+        if let Some(node) = self.context.backend.remote() {
+            node.mark_log_broken(broken);
+        }
+    }
+}
+
+impl AsRef<ErrorLog> for Gateway {
+    fn as_ref(&self) -> &ErrorLog {
+        &self.context.errors
     }
 }
 

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::door::error_log::{Cause, ErrorLog};
 use crate::door::headers::DROPPED;
 use crate::door::problem::{Problem, grpc_status};
-use crate::message::response::Answer;
+use crate::message::response::ResponseView;
 
 /// [HTP-25] Returns whether a request is a gRPC call.
 pub(super) fn is_call(request: &Request) -> bool {
@@ -87,8 +87,8 @@ impl Drop for OpenRequest<'_> {
 }
 
 /// Adds the trailers of `answer` to its response, and restores the HTTP status that gRPC uses.
-pub(super) fn complete(mut response: Response, answer: &Answer) -> Response {
-    let mut layers = answer.replay().message.links.iter().rev().filter_map(Link::layer);
+pub(super) fn complete(mut response: Response, answer: ResponseView<'_>) -> Response {
+    let mut layers = answer.message.links.iter().rev().filter_map(Link::layer);
     let mut trailers = trailers(layers.find(|it| matches!(it.step, Step::SERVE | Step::SEGMENT)));
     for (name, value) in answer.secrets() {
         if let Some(Ok(name)) =

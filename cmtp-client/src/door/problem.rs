@@ -15,7 +15,7 @@ use crate::door::error_log::Cause;
 use crate::door::routes::RoutesError;
 use crate::message::error::CallError;
 use crate::message::request::PrepareError;
-use crate::message::response::Answer;
+use crate::message::response::ResponseView;
 
 /// An error from the node or from the door itself. As a response it is `application/problem+json`.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -123,7 +123,7 @@ impl Problem {
 
     /// Converts an error response that has no body, or a stream that was cut before its head was
     /// forwarded.
-    pub(super) fn from_response(answer: &Answer, is_write: bool) -> Self {
+    pub(super) fn from_response(answer: ResponseView<'_>, is_write: bool) -> Self {
         if answer.is_success() {
             let cause = answer.cut_because().unwrap_or_default();
             // The service has accepted a write, which a 502 would deny.
@@ -199,7 +199,7 @@ impl From<PeerLookupError> for Problem {
     fn from(error: PeerLookupError) -> Self {
         match &error {
             PeerLookupError::Channel(error) => Self::from_error(error, false),
-            PeerLookupError::Rejected(answer) => Self::from_response(answer, false),
+            PeerLookupError::Rejected(answer) => Self::from_response(answer.view(), false),
             // A 404 would look like the service's own.
             PeerLookupError::NotListed { .. } => {
                 Self::new(StatusCode::FORBIDDEN, error.to_string())

@@ -1,6 +1,7 @@
 //! The door's store of proofs: one file for each exchange.
 
 mod directory;
+mod erase;
 mod file;
 mod holdings;
 mod log;
@@ -48,6 +49,15 @@ impl ProofStore {
     /// Returns the directory.
     pub fn path(&self) -> &Path {
         self.directory.path()
+    }
+
+    /// Removes the proofs of one user of a shared door, and returns their number. Blocks until running
+    /// doors have synced their latest proofs.
+    ///
+    /// # Errors
+    /// If a file cannot be read or removed.
+    pub fn erase_user(&self, user: &str) -> io::Result<usize> {
+        erase::erase_user(self.path(), user)
     }
 
     /// Checks that a proof with a request body of `bytes` could be stored.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
-use cmtp_codec::{Layer, Link};
+use cmtp_codec::Link;
 use cmtp_spec::{FieldIndex, limits};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -179,14 +179,8 @@ async fn cancel(streaming: &mut Streaming) -> Result<(), CallError> {
 }
 
 /// Returns the error for a client that has left, which only the log sees.
-fn unsent() -> Problem {
+pub(super) fn unsent() -> Problem {
     Problem::new(StatusCode::REQUEST_TIMEOUT, "the client left before the request was sent")
-}
-
-/// Returns the layer with the status and the headers of a streamed response.
-pub(super) fn stream_head(streaming: &Streaming) -> Result<&Layer, Problem> {
-    let missing = || Problem::bad_gateway("the node streams a response without a status");
-    streaming.deciding().ok_or_else(missing)
 }
 
 /// The header with the message id, for finding the exchange in the node's journal or with

@@ -39,7 +39,8 @@ impl Responder {
     }
 
     /// Logs an error of the door or the node, and returns the response to send.
-    pub(super) fn respond(&self, errors: &ErrorLog, result: Result<Response, Problem>) -> Response {
+    #[doc(hidden)]
+    pub fn respond(&self, errors: &ErrorLog, result: Result<Response, Problem>) -> Response {
         let response = result.unwrap_or_else(|problem| {
             let mut response = problem.into_response();
             if self.has_http1_body {

@@ -11,14 +11,13 @@ use cmtp_codec::{Field, Layer};
 use cmtp_spec::FieldIndex;
 use futures::stream;
 
-use crate::connection::streaming::Streaming;
 use crate::door::memory::Memory;
 use crate::door::problem::{Problem, http_status};
-use crate::door::relay::stream_head;
+use crate::door::received::Chunks;
 use crate::door::request::{EXCHANGE, HttpRequest, STATE_TAG};
 use crate::door::routes::Route;
 use crate::door::{headers, location};
-use crate::message::response::Answer;
+use crate::message::response::{Answer, ResponseView};
 
 /// Converts a complete response. The HTTP body is the response's body, or the stored exchange if
 /// the client requested that.
@@ -43,7 +42,8 @@ pub(super) fn whole(
     let has_content = answer.body().is_some_and(|body| !body.is_empty())
         || headers.contains_key(header::CONTENT_TYPE);
     if answer.is_cut() || !answer.is_success() && !has_content {
-        let mut response = Problem::from_response(answer, http_request.is_write).into_response();
+        let mut response =
+            Problem::from_response(answer.view(), http_request.is_write).into_response();
         if is_of_service {
             headers.remove(header::CONTENT_LENGTH);
             headers.remove(header::CONTENT_ENCODING);
@@ -59,17 +59,17 @@ pub(super) fn whole(
     {
         return (StatusCode::NOT_MODIFIED, headers).into_response();
     }
-    let body = complete_body(answer, &http_request.method, &mut headers, memory);
+    let body = complete_body(answer.view(), &http_request.method, &mut headers, memory);
     (status, headers, body).into_response()
 }
 
 /// Returns the status and headers of a streamed response.
 pub(super) fn streamed(
-    streaming: &Streaming,
+    chunks: &Chunks,
     route: Option<&Route>,
 ) -> Result<(StatusCode, HeaderMap), Problem> {
-    let layer = stream_head(streaming)?;
-    let mut headers = headers(layer, streaming.secrets(), route);
+    let layer = chunks.head()?;
+    let mut headers = headers(layer, chunks.secrets().into_iter(), route);
     // These hold the service's own paths.
     headers.remove(header::LOCATION);
     headers.remove(header::CONTENT_LOCATION);
@@ -79,7 +79,7 @@ pub(super) fn streamed(
 /// Returns the body of a complete response, and removes a length from `headers` that the body
 /// itself determines.
 pub(super) fn complete_body(
-    answer: &Answer,
+    answer: ResponseView<'_>,
     method: &Method,
     headers: &mut HeaderMap,
     memory: &Arc<Memory>,

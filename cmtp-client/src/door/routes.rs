@@ -17,7 +17,7 @@ use crate::session::targets_request_with_routes;
 /// A route to a service outside the node.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) struct Route {
+pub struct Route {
     /// A pattern, with the opcode to call it with.
     target: String,
     pub(super) http: bool,

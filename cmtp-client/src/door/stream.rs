@@ -15,17 +15,17 @@ use hyper::body::Frame;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use crate::connection::streaming::Streaming;
 use crate::door::context::Context;
 use crate::door::grpc;
 use crate::door::proofs::PartialProof;
+use crate::door::received::Chunks;
 use crate::door::recent::{EXCHANGE_MAX, Exchange};
 use crate::door::relay::Relay;
 
 /// A streamed response whose head is verified.
 pub(super) struct ResponseStream {
     context: Arc<Context>,
-    streaming: Streaming,
+    chunks: Chunks,
     exchange: Exchange,
     is_write: bool,
     is_grpc: bool,
@@ -45,16 +45,16 @@ enum Part {
 }
 
 impl ResponseStream {
-    pub(super) fn new(context: &Arc<Context>, streaming: Streaming, relay: &Relay) -> Self {
-        let status = streaming.deciding().map_or(0, |layer| layer.status.0);
+    pub(super) fn new(context: &Arc<Context>, chunks: Chunks, relay: &Relay) -> Self {
+        let status = chunks.head().map_or(0, |layer| layer.status.0);
         Self {
             context: Arc::clone(context),
             exchange: Exchange::new(&relay.request, relay.method.as_str(), status),
             is_write: relay.is_write,
             is_grpc: relay.is_grpc,
             must_finish: relay.must_finish,
-            remaining: announced_length(&streaming),
-            streaming,
+            remaining: chunks.announced_length(),
+            chunks,
             proof: None,
             recent: context.recent.is_enabled().then(BytesMut::new),
         }
@@ -91,7 +91,8 @@ impl ResponseStream {
             Ok(Some(last)) => (Some(client), last),
             Ok(None) => {
                 drop(client);
-                if self.proof.is_none() && !self.must_finish || !self.await_seal().await {
+                let has_proof = self.proof.is_some() || matches!(self.chunks, Chunks::Local(_));
+                if !has_proof && !self.must_finish || !self.await_seal().await {
                     return self.abandon().await;
                 }
                 (None, Bytes::new())
@@ -102,11 +103,11 @@ impl ResponseStream {
             }
         };
         self.record().await;
-        let Self { context, streaming, exchange, proof, recent, is_write, is_grpc, .. } = self;
+        let Self { context, chunks, exchange, proof, recent, is_write, is_grpc, .. } = self;
         if let Some(proof) = proof {
             proof.finish().await;
         }
-        let Ok(ending) = streaming.finish().await else { return };
+        let Some(ending) = chunks.finish().await else { return };
         if let (Some(cause), Some(_)) = (ending.cut_because(), &client) {
             context.errors.log(|| ended_early(&exchange, cause));
         }
@@ -115,7 +116,7 @@ impl ResponseStream {
             (true, true) => {
                 Part::Trailers(grpc::cut(ending.cut_because().unwrap_or(CUT), is_write))
             }
-            (true, false) => Part::Trailers(grpc::trailers(ending.last_segment())),
+            (true, false) => Part::Trailers(grpc::trailers(ending.last_segment.as_ref())),
             (false, true) => return,
             (false, false) => Part::End,
         };
@@ -139,22 +140,19 @@ impl ResponseStream {
                 biased;
                 () = self.context.closing.cancelled() => return Ok(None),
                 () = client.closed() => return Ok(None),
-                chunk = self.streaming.next() => chunk.map_err(|error| error.to_string())?,
+                chunk = self.chunks.next() => chunk?,
             };
             let Some(chunk) = chunk else { return Ok(Some(last)) };
-            if !chunk.is_sealed() {
-                continue;
-            }
             if let Some(remaining) = &mut self.remaining {
-                let left = remaining.checked_sub(chunk.data.len() as u64);
+                let left = remaining.checked_sub(chunk.len() as u64);
                 *remaining = left.ok_or("the body exceeds its announced length")?;
             }
             if self.remaining == Some(0) {
-                last = chunk.data;
+                last = chunk;
                 continue;
             }
             let is_sent = tokio::select! {
-                is_sent = send(client, Part::Data(chunk.data), &self.context, &self.exchange) => is_sent,
+                is_sent = send(client, Part::Data(chunk), &self.context, &self.exchange) => is_sent,
                 () = self.context.closing.cancelled() => false,
             };
             if !is_sent {
@@ -174,7 +172,7 @@ impl ResponseStream {
         if self.must_finish && self.record_until(closing).await {
             return true;
         }
-        self.streaming.stop();
+        self.chunks.stop();
         self.record_until(sleep(SEAL_TIMEOUT)).await
     }
 
@@ -186,7 +184,7 @@ impl ResponseStream {
             tokio::select! {
                 biased;
                 () = &mut end => return false,
-                chunk = self.streaming.next() => match chunk {
+                chunk = self.chunks.next() => match chunk {
                     Ok(Some(_)) => {}
                     end => return end.is_ok(),
                 },
@@ -196,7 +194,7 @@ impl ResponseStream {
 
     /// Stores the part of the exchange that has been verified since the last call.
     async fn record(&mut self) {
-        let bytes = self.streaming.take_recorded();
+        let bytes = self.chunks.take_recorded();
         if bytes.is_empty() {
             return;
         }
@@ -216,11 +214,6 @@ impl ResponseStream {
             proof.abandon().await;
         }
     }
-}
-
-/// Returns the length that the service announced for a streamed body.
-pub(super) fn announced_length(streaming: &Streaming) -> Option<u64> {
-    streaming.deciding()?.literal("http-content-length")?.parse().ok()
 }
 
 /// Passes a part to the HTTP client. Returns `false` if the client has left or stopped reading.

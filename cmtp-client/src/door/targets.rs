@@ -11,8 +11,10 @@ use cmtp_codec::mesh::ForwardedTarget;
 use crate::door::body::read_body;
 use crate::door::context::Context;
 use crate::door::problem::Problem;
+use crate::door::received::Chunks;
 use crate::door::recent::Exchange;
 use crate::door::relay::{NodeResponse, Relay};
+use crate::door::remote::RemoteNode;
 use crate::door::request::{HttpRequest, allowed, dropped_headers};
 use crate::door::routes::Route;
 use crate::door::stream::ResponseStream;
@@ -23,27 +25,29 @@ pub(super) async fn call_target(
     context: &Arc<Context>,
     http: Request,
 ) -> Result<Response, Problem> {
+    let node =
+        context.backend.remote().ok_or_else(|| Problem::bad_gateway("the door needs an API"))?;
     let (head, body) = http.into_parts();
-    let target = read_target(context, head.uri.path()).await?;
+    let target = read_target(context, node, head.uri.path()).await?;
     let is_forwarded = ForwardedTarget::is_opcode(target.opcode());
     if head.method == Method::OPTIONS {
         let allow = [(header::ALLOW, allowed(&target))];
         return Ok((StatusCode::NO_CONTENT, allow).into_response());
     }
     context.scope.check(&target)?;
-    let body_max = context.backend.body_max().await?;
+    let body_max = node.body_max().await?;
     let passes_all = |route: Option<&Route>| dropped_headers(&head.headers, route).is_empty();
     // A node does not know the routes of its peers.
     let route = match is_forwarded {
         true => None,
-        false => context.backend.route(&target, passes_all).await,
+        false => node.route(&target, passes_all).await,
     };
     let route = route.as_deref();
     let mut http_request = HttpRequest::read(target.clone(), &head, route)?;
     let (body, _charge) = read_body(body, body_max, &context.memory).await?;
     http_request.set_body(body)?;
     let relay = Relay {
-        request: context.backend.prepare(http_request.request.clone()).await?,
+        request: node.prepare(http_request.request.clone()).await?,
         is_api_post: false,
         is_recorded: context.recent.is_enabled(),
         method: head.method.clone(),
@@ -53,8 +57,8 @@ pub(super) async fn call_target(
         departure: None,
         must_finish: false,
     };
-    let received = context.backend.call(&relay, &context.warnings).await?;
-    context.backend.check_log_after(&relay)?;
+    let received = node.call(&relay, &context.warnings).await?;
+    node.check_log_after(&relay)?;
     // Anyone may register a name, so the scope applies to its target too.
     context.scope.check_resolved(&target, received.resolved())?;
     let mut response = match received {
@@ -66,8 +70,9 @@ pub(super) async fn call_target(
             response
         }
         NodeResponse::Streamed(streaming) => {
-            let (status, headers) = response::streamed(&streaming, route)?;
-            (status, headers, ResponseStream::new(context, *streaming, &relay).into_body())
+            let chunks = Chunks::Remote(streaming);
+            let (status, headers) = response::streamed(&chunks, route)?;
+            (status, headers, ResponseStream::new(context, chunks, &relay).into_body())
                 .into_response()
         }
     };
@@ -82,11 +87,11 @@ pub(super) async fn call_target(
 }
 
 /// Returns the target to send for a path. `/@peer/` becomes a `0xP` or `0xPW` target.
-async fn read_target(context: &Context, path: &str) -> Result<Fqmn, Problem> {
+async fn read_target(context: &Context, node: &RemoteNode, path: &str) -> Result<Fqmn, Problem> {
     let read = target::read_with_peer(path);
     let (peer, inner) = read.map_err(|error| Problem::bad_request(error.to_string()))?;
     let Some(peer) = peer else { return Ok(inner) };
-    let peer = context.backend.peer(&peer, |message| context.warnings.log(message));
+    let peer = node.peer(&peer, |message| context.warnings.log(message));
     let target = ForwardedTarget { peer: peer.await?, inner }.to_fqmn();
     target.map_err(|error| Problem::bad_request(error.to_string()))
 }

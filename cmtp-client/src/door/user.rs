@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
+use bytes::Bytes;
 use cmtp_codec::Field;
 use cmtp_codec::http::DoorUser;
 use cmtp_spec::binding;
@@ -24,6 +25,19 @@ impl Share {
     /// Returns whether a body of the user is still in memory.
     pub fn is_in_use(&self) -> bool {
         Arc::strong_count(&self.memory) > 1
+    }
+
+    /// Waits until the user has few enough unread responses to be sent another.
+    ///
+    /// # Errors
+    /// The user has read nothing for minutes.
+    pub async fn wait_for_room(&self) -> Result<(), Problem> {
+        self.memory.reserve(0).await.map(drop)
+    }
+
+    /// Charges a part of a response to the user until it is sent.
+    pub fn charge(&self, bytes: Bytes) -> Bytes {
+        self.memory.charge(bytes)
     }
 }
 

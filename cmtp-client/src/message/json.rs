@@ -59,7 +59,11 @@ pub fn json(replay: &Replay) -> Value {
         json!(origin.and_then(|layer| layer.text(FieldIndex::TARGET))),
     );
     if let Some(door) = replay.door() {
-        view.insert("door".to_owned(), json!({ "did": door.key.to_string(), "user": door.user }));
+        let mut json = json!({ "did": door.key.to_string(), "user": door.user });
+        if door.is_in_node {
+            json["in_node"] = json!(true);
+        }
+        view.insert("door".to_owned(), json);
     }
     if let Some(attestation) = Attestation::of(replay) {
         view.insert("forwarding".to_owned(), forwarding(&attestation));

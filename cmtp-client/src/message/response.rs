@@ -36,28 +36,27 @@ impl Answer {
 
     /// Returns the status.
     pub fn status(&self) -> Status {
-        self.replay.message.status()
+        self.view().status()
     }
 
     /// Returns whether the status is below 400.
     pub fn is_success(&self) -> bool {
-        is_success(self.status())
+        self.view().is_success()
     }
 
     /// Returns the body: that of the serving layer, followed by those of its segments.
     pub fn body(&self) -> Option<Bytes> {
-        response_body(&self.replay.message)
+        self.view().body()
     }
 
     /// Returns whether this is a stream that ended early. See [`crate::Ending::is_cut`].
     pub fn is_cut(&self) -> bool {
-        self.last_before_check().is_some_and(|last| last.flags().0 & LayerFlags::CUT.0 != 0)
+        self.view().is_cut()
     }
 
     /// Returns the reason that the stream ended early. See [`crate::Ending::cut_because`].
     pub fn cut_because(&self) -> Option<&str> {
-        let last = self.last_before_check().filter(|_| self.is_cut())?;
-        last.layer()?.text(FieldIndex::DETAIL)
+        self.view().cut_because()
     }
 
     /// Returns the step that rejected the request, or `None` on success.
@@ -66,22 +65,19 @@ impl Answer {
     /// [`Step::RESOLVE`] and [`Step::DISPATCH`]. At other steps, such an error is only a service's
     /// claim. For a forwarded request, the step may be the peer's: see [`Answer::is_from_peer`].
     pub fn refused_at(&self) -> Option<Step> {
-        self.status_details().refused_at()
+        self.view().refused_at()
     }
 
     /// Returns whether the request was forwarded, and the status is from the peer instead of the
     /// called node. The caller's session and token have no bearing on such a status.
     pub fn is_from_peer(&self) -> bool {
-        self.status_details().is_from_peer()
+        self.view().is_from_peer()
     }
 
     /// [MSH-25] Returns whether this is the 409 for a forwarded write that has no outcome yet. Send
     /// the same request again later to fetch the outcome.
     pub fn is_still_open(&self) -> bool {
-        let message = &self.replay.message;
-        self.status() == Status::RUNNING
-            && message.opcode() == Some(Opcode::PW)
-            && check_layer(message).is_none()
+        self.view().is_still_open()
     }
 
     /// Returns the fields of the layer that set the status.
@@ -93,13 +89,7 @@ impl Answer {
     ///
     /// They came on the node's connection, but only their names are signed and stored.
     pub fn secrets(&self) -> impl Iterator<Item = (&str, &Bytes)> {
-        self.serve_layer().into_iter().flat_map(|layer| self.secrets.of_layer(layer))
-    }
-
-    /// Returns the layer with the service's headers. A later segment may override its status.
-    pub(crate) fn serve_layer(&self) -> Option<&Layer> {
-        let mut layers = self.replay.message.links.iter().rev().filter_map(Link::layer);
-        layers.find(|layer| layer.step == Step::SERVE)
+        self.view().secrets()
     }
 
     /// Returns the value of a numeric field, such as `state-version`.
@@ -111,21 +101,17 @@ impl Answer {
     /// Returns the remedy, a keyword that tells a program what to do next. Defaults to the remedy
     /// of the status.
     pub fn remedy(&self) -> Option<&str> {
-        // [IDM-10] Older nodes say `new-id` even if they executed an earlier attempt.
-        self.status_details().remedy().map(|remedy| {
-            let is_unsafe = remedy == remedies::NEW_ID.0 && self.hides_earlier_attempt();
-            if is_unsafe { remedies::LOOK_BEFORE_RETRY.0 } else { remedy }
-        })
+        self.view().remedy()
     }
 
     /// Returns the human-readable error message.
     pub fn detail(&self) -> Option<&str> {
-        self.status_details().detail()
+        self.view().detail()
     }
 
     /// Returns the seconds to wait before a retry, if the node specified them.
     pub fn retry_after(&self) -> Option<u64> {
-        self.status_details().retry_after()
+        self.view().retry_after()
     }
 
     /// Returns whether and how the request may be retried.
@@ -134,7 +120,7 @@ impl Answer {
         match self.status_details().retry() {
             _ if self.is_recorded() => Retry::Never,
             // [IDM-10] A new request could execute the write twice.
-            Retry::New if self.hides_earlier_attempt() => Retry::Never,
+            Retry::New if self.view().hides_earlier_attempt() => Retry::Never,
             retry => retry,
         }
     }
@@ -143,12 +129,12 @@ impl Answer {
     ///
     /// A rejection that follows an attempt with an unknown outcome is not final.
     pub fn is_final(&self) -> bool {
-        matches!(self.retry(), Retry::Never | Retry::New) && !self.follows_unknown()
+        matches!(self.retry(), Retry::Never | Retry::New) && !self.view().follows_unknown()
     }
 
     /// Returns whether the node replayed the response that it recorded for an earlier attempt.
     pub fn is_recorded(&self) -> bool {
-        self.replay.message.seal.recorded
+        self.view().is_recorded()
     }
 
     /// Returns whether a write may have taken effect despite the error status.
@@ -156,9 +142,7 @@ impl Answer {
     /// This happens if the node can't tell, if an earlier attempt ended without a response, or if
     /// the write [is still open](Answer::is_still_open).
     pub fn is_outcome_unknown(&self) -> bool {
-        self.follows_unknown() && self.is_write()
-            || self.is_still_open()
-            || self.status_details().is_outcome_unknown()
+        self.view().is_outcome_unknown()
     }
 
     /// Returns the verdict. Every response is authentic, except a rejection before the node
@@ -178,34 +162,129 @@ impl Answer {
         self.replay.to_saved()
     }
 
-    /// [MSH-20] A check layer follows the last segment of a forwarded stream.
-    fn last_before_check(&self) -> Option<&Link> {
-        self.replay.message.links.iter().rfind(|link| link.step() != Step::CHECK)
-    }
-
-    /// Returns whether a resent write was rejected at admission, which says nothing about the
-    /// earlier attempt.
-    fn hides_earlier_attempt(&self) -> bool {
-        self.follows_unknown() && self.refused_at() == Some(Step::ADMIT) && self.is_write()
-    }
-
-    fn is_write(&self) -> bool {
-        let origin = self.replay.message.links.first().and_then(Link::layer);
-        let target = origin.and_then(|origin| origin.text(FieldIndex::TARGET));
-        target.is_some_and(|it| Fqmn::parse_target(it).is_ok_and(|it| it.is_write()))
-    }
-
-    fn follows_unknown(&self) -> bool {
-        self.has_unknown_attempt && !self.is_success() && !self.is_recorded()
-    }
-
     pub(crate) fn status_details(&self) -> StatusDetails<'_> {
-        let message = &self.replay.message;
+        self.view().status_details()
+    }
+
+    pub(crate) fn view(&self) -> ResponseView<'_> {
+        let Self { replay, secrets, has_unknown_attempt } = self;
+        ResponseView {
+            message: &replay.message,
+            secrets,
+            has_unknown_attempt: *has_unknown_attempt,
+        }
+    }
+}
+
+/// The meaning of a complete response, whoever has verified or built it. [`Answer`] documents the methods.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ResponseView<'a> {
+    pub(crate) message: &'a Message,
+    pub(crate) secrets: &'a Secrets,
+    pub(crate) has_unknown_attempt: bool,
+}
+
+impl<'a> ResponseView<'a> {
+    pub(crate) fn status(self) -> Status {
+        self.message.status()
+    }
+
+    pub(crate) fn is_success(self) -> bool {
+        is_success(self.status())
+    }
+
+    pub(crate) fn body(self) -> Option<Bytes> {
+        response_body(self.message)
+    }
+
+    pub(crate) fn is_cut(self) -> bool {
+        self.last_before_check().is_some_and(|last| last.flags().0 & LayerFlags::CUT.0 != 0)
+    }
+
+    pub(crate) fn cut_because(self) -> Option<&'a str> {
+        let last = self.last_before_check().filter(|_| self.is_cut())?;
+        last.layer()?.text(FieldIndex::DETAIL)
+    }
+
+    pub(crate) fn refused_at(self) -> Option<Step> {
+        self.status_details().refused_at()
+    }
+
+    pub(crate) fn is_from_peer(self) -> bool {
+        self.status_details().is_from_peer()
+    }
+
+    pub(crate) fn is_still_open(self) -> bool {
+        let message = self.message;
+        self.status() == Status::RUNNING
+            && message.opcode() == Some(Opcode::PW)
+            && check_layer(message).is_none()
+    }
+
+    pub(crate) fn secrets(self) -> impl Iterator<Item = (&'a str, &'a Bytes)> {
+        self.serve_layer().into_iter().flat_map(move |layer| self.secrets.of_layer(layer))
+    }
+
+    pub(crate) fn remedy(self) -> Option<&'a str> {
+        // [IDM-10] Older nodes say `new-id` even if they executed an earlier attempt.
+        self.status_details().remedy().map(|remedy| {
+            let is_unsafe = remedy == remedies::NEW_ID.0 && self.hides_earlier_attempt();
+            if is_unsafe { remedies::LOOK_BEFORE_RETRY.0 } else { remedy }
+        })
+    }
+
+    pub(crate) fn detail(self) -> Option<&'a str> {
+        self.status_details().detail()
+    }
+
+    pub(crate) fn retry_after(self) -> Option<u64> {
+        self.status_details().retry_after()
+    }
+
+    pub(crate) fn is_recorded(self) -> bool {
+        self.message.seal.recorded
+    }
+
+    pub(crate) fn is_outcome_unknown(self) -> bool {
+        self.follows_unknown() && self.is_write()
+            || self.is_still_open()
+            || self.status_details().is_outcome_unknown()
+    }
+
+    pub(crate) fn status_details(self) -> StatusDetails<'a> {
+        let message = self.message;
         StatusDetails {
             status: self.status(),
             layer: deciding_layer(message),
             check: check_layer(message),
         }
+    }
+
+    /// Returns the layer with the service's headers. A later segment may override its status.
+    pub(crate) fn serve_layer(self) -> Option<&'a Layer> {
+        let mut layers = self.message.links.iter().rev().filter_map(Link::layer);
+        layers.find(|layer| layer.step == Step::SERVE)
+    }
+
+    /// [MSH-20] A check layer follows the last segment of a forwarded stream.
+    fn last_before_check(self) -> Option<&'a Link> {
+        self.message.links.iter().rfind(|link| link.step() != Step::CHECK)
+    }
+
+    /// Returns whether a resent write was rejected at admission, which says nothing about the
+    /// earlier attempt.
+    pub(crate) fn hides_earlier_attempt(self) -> bool {
+        self.follows_unknown() && self.refused_at() == Some(Step::ADMIT) && self.is_write()
+    }
+
+    fn is_write(self) -> bool {
+        let origin = self.message.links.first().and_then(Link::layer);
+        let target = origin.and_then(|origin| origin.text(FieldIndex::TARGET));
+        target.is_some_and(|it| Fqmn::parse_target(it).is_ok_and(|it| it.is_write()))
+    }
+
+    pub(crate) fn follows_unknown(self) -> bool {
+        self.has_unknown_attempt && !self.is_success() && !self.is_recorded()
     }
 }
 

@@ -16,6 +16,12 @@ pub struct ApiName {
     below: Pattern,
 }
 
+impl std::hash::Hash for ApiName {
+    fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
+        self.name.hash(state);
+    }
+}
+
 impl ApiName {
     /// Returns the name as text.
     pub fn as_str(&self) -> &str {

@@ -109,6 +109,8 @@ pub struct Door {
     pub key: PublicKey,
     /// The user that the door names, unless that field is withheld or invalid.
     pub user: Option<DoorUser>,
+    /// Whether it is the node's own HTTPS listener, so that the request is only the node's word.
+    pub is_in_node: bool,
 }
 
 impl Door {
@@ -119,7 +121,13 @@ impl Door {
         Self::is_admitted_by(admit).then(|| Self {
             key: origin.actor(),
             user: origin.layer().and_then(|origin| DoorUser::read(origin).ok()?),
+            is_in_node: Self::is_in_node(admit),
         })
+    }
+
+    /// [DOR-22]
+    pub(crate) fn is_in_node(admit: &Link) -> bool {
+        admit.layer().and_then(|admit| admit.literal(binding::DOOR_IN_NODE)) == Some("true")
     }
 
     pub(crate) fn is_admitted_by(admit: &Link) -> bool {
@@ -128,9 +136,18 @@ impl Door {
     }
 }
 
-/// `signed by door DID; the door says that USER asked`.
+/// `signed by door DID; the door says that USER asked`, or `recorded by the node, which says that USER asked`.
 impl std::fmt::Display for Door {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match (&self.user, self.is_in_node) {
+            (Some(user), true) => {
+                return write!(f, "recorded by the node, which says that {} asked", user.id);
+            }
+            (None, true) => {
+                return f.write_str("recorded by the node; this file does not name the user");
+            }
+            (_, false) => {}
+        }
         write!(f, "signed by door {}; ", self.key)?;
         match &self.user {
             Some(user) => write!(f, "the door says that {} asked", user.id),

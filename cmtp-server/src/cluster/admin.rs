@@ -16,8 +16,11 @@ use tokio::time::sleep;
 use crate::cluster::control::{Control, LeaderCommand, LeaderKeys};
 use crate::cluster::error::{ClusterError, at};
 use crate::cluster::identity::MemberFile;
-use crate::config::{Config, PEERS, shared_part};
+use crate::config::{
+    ApiKeysByApi, Config, ConfigError, PEERS, api_keys_of, shared_part, with_api_keys,
+};
 use crate::listeners::quic::member::MemberPort;
+use crate::node::NodeError;
 use crate::node::epoch::SharedSettings;
 use crate::node::replica::Digests;
 use crate::node_keys::{NodeKeys, RootKey, Rotation, RotationTime, Succession};
@@ -132,8 +135,42 @@ impl Admin {
         }
         if has_config && shared_part(&config.to_toml()) != shared_part(&current.config) {
             new.config = config.to_toml();
+            if let Some(keys) = api_keys_of(&current.config).map_err(NodeError::from)? {
+                new.config = with_api_keys(&new.config, &keys).map_err(NodeError::from)?;
+            }
         }
         Ok(Plan { current, new })
+    }
+
+    /// [DOR-25] Returns the API keys of each public API, and of each API that once was.
+    pub async fn api_keys(&self) -> Result<ApiKeysByApi, ClusterError> {
+        let current: SharedSettings = self.command(LeaderCommand::Settings).await?;
+        Ok(api_keys_in(&current).map_err(NodeError::from)?)
+    }
+
+    /// Commits a change of the API keys. `change` runs again if the settings have changed meanwhile.
+    pub async fn change_api_keys<T, E: From<ClusterError>>(
+        &self,
+        mut change: impl FnMut(&mut ApiKeysByApi) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let invalid = |error| ClusterError::from(NodeError::Config(error));
+        for _ in 0..CHANGE_ATTEMPTS {
+            let current: SharedSettings = self.command(LeaderCommand::Settings).await?;
+            let mut keys = api_keys_in(&current).map_err(invalid)?;
+            let result = change(&mut keys)?;
+            let config = with_api_keys(&current.config, &keys).map_err(invalid)?;
+            let replaces = current.digest();
+            if self
+                .command(LeaderCommand::Apply {
+                    settings: SharedSettings { config, ..current },
+                    replaces,
+                })
+                .await?
+            {
+                return Ok(result);
+            }
+        }
+        Err(ClusterError::Conflict("settings").into())
     }
 
     /// [CLU-25] Asks each member whether it can use the new settings, and then commits them. Returns
@@ -265,6 +302,15 @@ impl Admin {
     }
 }
 
+fn api_keys_in(settings: &SharedSettings) -> Result<ApiKeysByApi, ConfigError> {
+    let mut config = Config::default().with_shared(&settings.config)?;
+    let mut keys = config.api_keys.take().unwrap_or_default();
+    for api in config.public_apis() {
+        keys.entry(api.name.to_string()).or_default();
+    }
+    Ok(keys)
+}
+
 impl Plan {
     /// Returns the change as a unified diff, which is empty if nothing changes.
     pub fn diff(&self) -> String {
@@ -305,4 +351,5 @@ fn peers_text(settings: &SharedSettings) -> String {
 /// Time that a command waits for a leader: enough for a hand-over and a repeated election.
 const LEADER_WAIT: Duration = Duration::from_secs(15);
 const LEADER_POLL: Duration = Duration::from_millis(100);
+const CHANGE_ATTEMPTS: usize = 20;
 const ROTATE_ATTEMPTS: usize = 3;

@@ -26,6 +26,7 @@ use crate::listeners::http::{Http, Pages};
 use crate::listeners::quic::client_port::{ClientPort, Duty};
 use crate::listeners::quic::member::{MemberPort, MemberTls};
 use crate::listeners::quic::relay::RelayHub;
+use crate::node::Node;
 use crate::node::backup::is_copy;
 use crate::node::epoch::Standby;
 use crate::services::Services;
@@ -206,6 +207,12 @@ impl Member {
     /// Returns the system's error if the address cannot be bound.
     pub async fn http(&self, listen: SocketAddr) -> io::Result<Http> {
         Http::bind_pages(self.state.clone(), listen).await
+    }
+
+    /// Returns a function that gives the node while this member leads.
+    pub(crate) fn leading_node(&self) -> impl Fn() -> Option<Arc<Node>> + Send + Sync + use<> {
+        let leadership = self.state.leadership.subscribe();
+        move || leadership.borrow().as_ref().map(|it| Arc::clone(&it.node))
     }
 
     /// Asks [`Member::run`] to return. A leader hands over to another member first.

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cmtp_base::files::{Existing, sync_directory, write_whole};
+use cmtp_base::files::{Existing, directory_of, sync_directory, write_whole};
 use cmtp_codec::PolicyFiles;
 use cmtp_codec::PublicKey;
 use cmtp_codec::mesh::PeerList;
@@ -15,11 +15,12 @@ use crate::clock;
 use crate::cluster::error::{ClusterError, at};
 use crate::cluster::identity::{self, is_member, raft_directory};
 use crate::cluster::progress::lacks_first_copy;
-use crate::config::{CLUSTER, Config, PEERS, shared_part, write_peer};
+use crate::config::{ApiKeyFile, CLUSTER, Config, PEERS, api_keys_of, shared_part, write_peer};
 use crate::node::backup::{is_copy, mark_as_copy};
 use crate::node::keys::EMPTY_MARK;
 use crate::node::replica::{Replica, is_importing};
 use crate::node_keys::{RootKey, Rotation, RotationTime, Succession};
+use crate::services::iam::listener_policy::ListenerPolicy;
 use crate::storage::cluster::{Directory, Salvage};
 use crate::storage::journal::JournalMetrics;
 
@@ -109,6 +110,7 @@ fn write_settings(replica: &Replica, data: &Path) -> io::Result<()> {
     if let Some(config) = replica.note(EntryType::CONFIG)? {
         let shared = shared_part(&String::from_utf8_lossy(&config));
         write_whole(&data.join(RECOVERED_CONFIG), shared.as_bytes(), Existing::Replace)?;
+        write_api_keys(&String::from_utf8_lossy(&config), data)?;
     }
     let Some(listing) = replica.note(EntryType::POLICY)?.filter(|it| !it.is_empty()) else {
         return Ok(());
@@ -119,7 +121,18 @@ fn write_settings(replica: &Replica, data: &Path) -> io::Result<()> {
     fs::create_dir(&directory)?;
     files
         .iter()
+        .filter(|(name, _)| *name != ListenerPolicy::FILE)
         .try_for_each(|(name, text)| write_whole(&directory.join(name), text, Existing::Replace))
+}
+
+/// Writes out the API keys of a `config` entry. This member's own files may have removed ones.
+fn write_api_keys(entry: &str, data: &Path) -> io::Result<()> {
+    for (api, keys) in api_keys_of(entry).map_err(io::Error::other)?.into_iter().flatten() {
+        let file = ApiKeyFile::in_node(data, &api.parse().map_err(io::Error::other)?);
+        fs::create_dir_all(directory_of(file.path()))?;
+        write_whole(file.path(), &serde_json::to_vec_pretty(&keys)?, Existing::Replace)?;
+    }
+    Ok(())
 }
 
 /// Writes out the journal's peers. This member's own directory of peers may be outdated.

@@ -3,6 +3,7 @@
 use cmtp_codec::http::{ApiName, ApiPath, is_dropped};
 use hyper::http::uri::Authority;
 
+use super::https::{EXPECTED_HOST, public_host};
 use super::route::{RouteEntry, is_passable};
 use super::upstream::{HttpServer, To};
 use super::{Config, ConfigError, Destination, HttpRoute, HttpRouteError, RouteConfig};
@@ -17,6 +18,8 @@ pub(crate) struct ApiSettings {
     pub(crate) secrets: Vec<String>,
     /// Values of a caller's `host` header that the service may get.
     pub(crate) hosts: Vec<String>,
+    /// The host names under which the HTTPS listener serves the API. The service gets them too.
+    pub(crate) public: Vec<String>,
     /// Whether the service gets the client's address.
     pub(crate) passes_address: bool,
     /// Whether doors leave requests from other sites' pages to the service.
@@ -59,11 +62,14 @@ impl ApiSettings {
         if !hosts.iter().all(|host| host.parse::<Authority>().is_ok() && !host.contains('@')) {
             return invalid("hosts", "expected hosts such as \"localhost\" or \"127.0.0.1:9000\"");
         }
+        let public = entry.public.iter().flatten().map(|host| public_host(host));
+        let Some(public) = public.collect() else { return invalid("public", EXPECTED_HOST) };
         Ok(Some(Self {
             name: name.parse()?,
             reads,
             secrets,
             hosts,
+            public,
             passes_address: entry.client_address.unwrap_or(false),
             handles_cors: entry.cors.unwrap_or(false),
             finishes_writes: entry.finish_writes.unwrap_or(false),
@@ -78,6 +84,7 @@ impl ApiSettings {
         (entry.api, entry.target) = (Some(self.name.to_string()), String::new());
         (entry.reads, entry.secrets) = (list(&self.reads), list(&self.secrets));
         entry.hosts = list(&self.hosts);
+        entry.public = list(&self.public);
         entry.client_address = self.passes_address.then_some(true);
         entry.cors = self.handles_cors.then_some(true);
         entry.finish_writes = self.finishes_writes.then_some(true);
@@ -92,6 +99,7 @@ pub(super) fn first_api_key(entry: &RouteEntry) -> Option<&'static str> {
         ("reads", entry.reads.is_some()),
         ("secrets", entry.secrets.is_some()),
         ("hosts", entry.hosts.is_some()),
+        ("public", entry.public.is_some()),
         ("client-address", entry.client_address.is_some()),
         ("cors", entry.cors.is_some()),
         ("finish-writes", entry.finish_writes.is_some()),
@@ -157,7 +165,8 @@ impl Config {
     pub(crate) fn local_apis(&self) -> Vec<ApiName> {
         // A Unix socket has its own permissions.
         let is_open = |it: &HttpServer| matches!(it, HttpServer::Tcp { .. }) && it.is_local();
-        let is_local = self.listen.ip().to_canonical().is_loopback();
+        // The permit would cover every user of the HTTPS listener too.
+        let is_local = self.listen.ip().to_canonical().is_loopback() && self.https.is_none();
         let apis = self.routes.iter().filter_map(api_of);
         apis.filter(|(http, api)| is_local && api.is_added && http.servers.iter().all(is_open))
             .map(|(_, api)| api.name.clone())
@@ -165,7 +174,7 @@ impl Config {
     }
 }
 
-fn api_of(route: &RouteConfig) -> Option<(&HttpRoute, &ApiSettings)> {
+pub(super) fn api_of(route: &RouteConfig) -> Option<(&HttpRoute, &ApiSettings)> {
     let Destination::Http(http) = route.service() else { return None };
     Some((http, http.api.as_ref()?))
 }

@@ -12,3 +12,7 @@ pub(crate) const POLICIES: &str = "policies";
 pub const MINED: &str = "mined";
 /// The directory of a cluster member's identity and Raft log.
 pub(crate) const CLUSTER: &str = "cluster";
+/// The directory with the API keys of the HTTPS listener, in one subdirectory for each API.
+pub const DOORS: &str = "doors";
+/// The directory of the certificates that the node has obtained or made.
+pub(crate) const CERTIFICATES: &str = "certificates";

@@ -2,7 +2,7 @@
 
 use cmtp_spec::JournalMode;
 
-use crate::config::{Config, ConfigError};
+use crate::config::{ApiKeysByApi, Config, ConfigError};
 
 impl Config {
     /// [CLU-25] Returns the configuration that is in force on this member, given the text of the
@@ -10,7 +10,8 @@ impl Config {
     pub(crate) fn with_shared(&self, entry: &str) -> Result<Self, ConfigError> {
         // The limits are local too, but those of the entry cap its `body-max`.
         let mut config = Self::from_toml(&without(entry, &LOCAL_KEYS[1..]))?;
-        let Self { listen, threads, data, bus, http, http_hosts, policy, limits, .. } =
+        config.api_keys = Some(api_keys_of(entry)?.unwrap_or_default());
+        let Self { listen, threads, data, bus, http, http_hosts, https, policy, limits, .. } =
             self.clone();
         config.journal.segment_bytes = self.journal.segment_bytes;
         // [CLU-8] A receipt of mode `async` is signed before the commit.
@@ -24,6 +25,7 @@ impl Config {
             insecure_bus,
             http,
             http_hosts,
+            https,
             compiler,
             policy,
             limits,
@@ -32,22 +34,42 @@ impl Config {
     }
 }
 
-/// Returns the text of a `config` entry without the settings that each member has for itself.
+/// Returns the text of a `config` entry without the API keys, and without the settings that each
+/// member has for itself.
 pub(crate) fn shared_part(entry: &str) -> String {
     without(entry, &LOCAL_KEYS)
+}
+
+/// [DOR-25] Returns the API keys in the text of a `config` entry, unless it has never had any.
+pub(crate) fn api_keys_of(entry: &str) -> Result<Option<ApiKeysByApi>, ConfigError> {
+    let invalid = |error| ConfigError::from_parser(error, entry);
+    let keys = entry.parse::<toml::Table>().map_err(invalid)?.remove(API_KEYS);
+    keys.map(toml::Value::try_into).transpose().map_err(invalid)
+}
+
+/// Returns the text of a `config` entry with other API keys.
+pub(crate) fn with_api_keys(entry: &str, keys: &ApiKeysByApi) -> Result<String, ConfigError> {
+    let mut table: toml::Table =
+        entry.parse().map_err(|error| ConfigError::from_parser(error, entry))?;
+    let keys = toml::Value::try_from(keys)
+        .map_err(|error| ConfigError::Toml { message: error.to_string() })?;
+    table.insert(API_KEYS.to_owned(), keys);
+    Ok(table.to_string())
 }
 
 fn without(entry: &str, keys: &[&str]) -> String {
     // The parser of the configuration reports invalid text.
     let Ok(mut table) = entry.parse::<toml::Table>() else { return entry.to_owned() };
-    table.retain(|key, _| !keys.contains(&key));
+    table.retain(|key, _| !keys.contains(&key) && key != API_KEYS);
     if let Some(journal) = table.get_mut("journal").and_then(toml::Value::as_table_mut) {
         journal.remove("segment-bytes");
     }
     table.to_string()
 }
 
-const LOCAL_KEYS: [&str; 7] = ["limits", "listen", "threads", "data", "bus", "http", "policy"];
+const LOCAL_KEYS: [&str; 8] =
+    ["limits", "listen", "threads", "data", "bus", "http", "https", "policy"];
+const API_KEYS: &str = "api-keys";
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]

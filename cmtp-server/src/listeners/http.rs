@@ -88,6 +88,11 @@ impl Http {
         Self { hosts: hosts.into(), ..self }
     }
 
+    /// Replaces the content of the endpoints with one that is built on it.
+    pub(crate) fn map_pages(self, map: impl FnOnce(Arc<dyn Pages>) -> Arc<dyn Pages>) -> Self {
+        Self { node: map(self.node), ..self }
+    }
+
     /// Returns the bound address.
     ///
     /// # Errors

@@ -23,7 +23,7 @@ use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::PublicKey;
 
 use crate::clock::now;
-use crate::config::{CLUSTER, INDEX, JOURNAL, LOG, MINED, PEERS};
+use crate::config::{CLUSTER, DOORS, INDEX, JOURNAL, LOG, MINED, PEERS};
 use crate::node::backup::files::{
     chown_like_data, chown_tree, copy_dir, copy_file, create_private_dir, ignore_missing,
 };
@@ -181,18 +181,15 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
         // Earlier logs are no longer written to.
         copy_dir(&data.join(LOG), &to.join(LOG), &skips_log, &mut left_out)?;
     }
-    let has_peers = data.join(PEERS).is_dir();
-    if has_peers {
-        // The general copy would leave out a peer with the name `lock` or `journal`.
+    let by_name = Vec::from_iter([PEERS, DOORS].into_iter().filter(|it| data.join(it).is_dir()));
+    for directory in &by_name {
+        // The general copy would leave out a peer or an API with the name `lock` or `journal`.
         let is_temporary =
             |name: &str| name.starts_with(TEMPORARY_PREFIX) || name.ends_with(".lock");
-        copy_dir(&data.join(PEERS), &to.join(PEERS), &is_temporary, &mut left_out)?;
+        copy_dir(&data.join(directory), &to.join(directory), &is_temporary, &mut left_out)?;
     }
     let is_copied = |name: &str| {
-        EXCLUDED.contains(&name)
-            || name == MINED
-            || name == PEERS && has_peers
-            || is_transient(name)
+        EXCLUDED.contains(&name) || name == MINED || by_name.contains(&name) || is_transient(name)
     };
     copy_dir(data, to, &is_copied, &mut left_out)?;
     for name in KEYS {

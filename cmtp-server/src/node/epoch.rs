@@ -11,7 +11,7 @@ use cmtp_policy::Policies;
 use cmtp_spec::EntryType;
 
 use crate::clock::now;
-use crate::config::{Config, LOG, PeersError, read_peers};
+use crate::config::{ApiKeyFile, Config, LOG, PeersError, api_keys_of, read_peers, with_api_keys};
 use crate::node::Node;
 use crate::node::error::{NodeError, unless_full};
 use crate::node::monitor::Counters;
@@ -22,6 +22,7 @@ use crate::node::replica::Replica;
 use crate::node_keys::NodeKeys;
 use crate::services::Services;
 use crate::services::iam::issuers::Issuers;
+use crate::services::iam::listener_policy::ListenerPolicy;
 use crate::services::iam::peers;
 use crate::services::iam::policies::ActivePolicies;
 use crate::services::routes::Routes;
@@ -91,6 +92,8 @@ impl Standby {
         // A journal without a policy entry is from a node that authorized by scope alone.
         let policy =
             note(EntryType::POLICY)?.map_or_else(|| Policies::none().note().into(), Vec::from);
+        // The leader adds that policy, so the operator's commands do not see it.
+        let policy = ListenerPolicy::default().add_to_note(&policy)?;
         let peers = note(EntryType::PEERS)?.and_then(|entry| unless_empty(&entry));
         Ok(SharedSettings { config: String::from_utf8_lossy(&config).into_owned(), policy, peers })
     }
@@ -119,10 +122,11 @@ impl Standby {
     ) -> Result<Node, NodeError> {
         let replica = &self.replica;
         replica.blocking(Replica::settle).await.map_err(RebuildError::from)?;
-        let settings = self.settings()?;
+        let settings = self.settings()?.with_first_api_keys(&self.local)?;
         let config = self.local.with_shared(&settings.config)?;
-        let policies = Policies::from_note(&settings.policy)?;
         let (keys, history) = (replica.journal().signing(), replica.storage.history());
+        let settings = settings.with_listener(&config, &keys)?;
+        let policies = Policies::from_note(&settings.policy)?;
         replica.check_current(&keys).map_err(RebuildError::from)?;
         let RecoveredState { notes, grants, erased, unfinished } =
             RecoveredState::load(&history, replica.index(), now())?;
@@ -176,7 +180,28 @@ impl SharedSettings {
 
     /// Reads the policy directory of `config`.
     pub(crate) fn policy_of(config: &Config) -> Result<Vec<u8>, NodeError> {
-        Ok(ActivePolicies::open(config)?.get().policies().note().to_vec())
+        Ok(ActivePolicies::open(config, ListenerPolicy::default())?
+            .get()
+            .policies()
+            .note()
+            .to_vec())
+    }
+
+    /// [DOR-25] Adds the API keys that this member had as a single node, unless the cluster has ever had any.
+    fn with_first_api_keys(mut self, local: &Config) -> Result<Self, NodeError> {
+        if api_keys_of(&self.config)?.is_none() {
+            let keys = ApiKeyFile::all_in_node(&local.data)?;
+            if keys.values().any(|keys| !keys.is_empty()) {
+                self.config = with_api_keys(&self.config, &keys)?;
+            }
+        }
+        Ok(self)
+    }
+
+    /// [DOR-21] Adds the policy of the HTTPS listener.
+    fn with_listener(mut self, config: &Config, keys: &NodeKeys) -> Result<Self, NodeError> {
+        self.policy = ListenerPolicy::new(config, keys)?.add_to_note(&self.policy)?;
+        Ok(self)
     }
 
     /// Reads the peers in the data directory of `config`.
@@ -272,6 +297,7 @@ impl Node {
             return Ok(false);
         }
         let config = standby.local.with_shared(&settings.config)?;
+        let settings = settings.clone().with_listener(&config, &self.pipeline.iam.keys.get())?;
         let (iam, policies) = (&self.pipeline.iam, Policies::from_note(&settings.policy)?);
         policies.check(iam.policies.get().policies())?;
         let peers = settings.checked_peers(&self.did())?;
@@ -279,7 +305,7 @@ impl Node {
         let notes = NodeNotes::read(standby.replica.index()).map_err(RebuildError::from)?;
         // [POL-10] A set MUST be journalled before it takes effect.
         settings.journal(&self.pipeline.ledger.journal, &notes).await?;
-        iam.policies.replace(policies);
+        iam.policies.replace(policies).await;
         self.pipeline.set_live(live);
         self.apply_peers(peers).await?;
         Ok(true)
@@ -307,6 +333,7 @@ impl Node {
         }
         self.announce(&newer, live);
         self.retire(&newer).await?;
+        self.enrol_listener(&before.config).await?;
         Ok(true)
     }
 }

@@ -17,6 +17,9 @@ use crate::storage::log::LogError;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeError {
+    /// A file of API keys cannot be read.
+    #[error(transparent)]
+    ApiKeys(#[from] crate::config::ApiKeyError),
     /// The node's keys cannot be loaded or used.
     #[error(transparent)]
     Key(#[from] NodeKeysError),

@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::clock::now;
-use crate::config::{CLUSTER, Config, INDEX, JOURNAL, LOG, read_peers};
+use crate::config::{ApiKeyFile, CLUSTER, Config, INDEX, JOURNAL, LOG, read_peers};
 use crate::node::Node;
 use crate::node::backup;
 use crate::node::error::{NodeError, unless_full};
@@ -26,6 +26,7 @@ use crate::services::evidence::erase::Eraser;
 use crate::services::evidence::log::LogService;
 use crate::services::iam::Iam;
 use crate::services::iam::issuers::Issuers;
+use crate::services::iam::listener_policy::ListenerPolicy;
 use crate::services::iam::peers::Peers;
 use crate::services::iam::policies::ActivePolicies;
 use crate::services::iam::sessions::{GrantLimits, Grants, SessionService, Sessions};
@@ -87,7 +88,7 @@ impl Node {
         if keys.is_member() || config.data.join(CLUSTER).exists() {
             return Err(NodeError::Member { data: config.data.clone() });
         }
-        let policies = ActivePolicies::open(config)?;
+        let policies = ActivePolicies::open(config, ListenerPolicy::new(config, &keys)?)?;
         let peers = read_peers(&config.data)?;
         let counters = Counters::default();
         let folder = config.data.join(JOURNAL);
@@ -365,6 +366,14 @@ async fn open_log(
     tracing::warn!(
         "values erased and sessions revoked after the backup are back, and so are removed members and used invitations; repeat those runs of cmtpd erase, cmtpd revoke and cmtpd member"
     );
+    for (api, keys) in ApiKeyFile::all_in_node(&config.data).unwrap_or_default() {
+        let names: Vec<_> = keys.iter().map(|key| key.name.as_str()).collect();
+        tracing::warn!(
+            api,
+            keys = names.join(" "),
+            "the API keys of the backup work again; check for ones that you have removed since"
+        );
+    }
     let opened = Draft::opened(number, text.as_bytes()).map_err(RebuildError::from)?;
     journal.record(opened).await.map_err(RebuildError::from)?;
     let log = open(number, &KnownCheckpoints::default(), Cosigners::new(&config.log.witnesses))?;

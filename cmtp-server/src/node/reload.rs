@@ -15,6 +15,7 @@ use crate::node_keys::{KEYS_ANNOUNCEMENT_DELAY, NodeKeys, NodeKeysError};
 use crate::pipeline::live::LiveConfig;
 use crate::services::Local;
 use crate::services::iam::issuers::Issuers;
+use crate::services::iam::listener_policy::ListenerPolicy;
 use crate::services::registrar::Names;
 use crate::services::routes::Routes;
 use crate::services::upstream::nats::Bus;
@@ -46,6 +47,7 @@ impl Node {
             self.pipeline.ledger.note(EntryType::CONFIG, config.to_toml().as_bytes()).await?;
             *noted = Some(digest(config));
         }
+        self.enrol_listener(config).await?;
         self.pipeline.set_live(live);
         let is_reached = match (&self.backends.bus, &config.bus) {
             (Some(bus), config::Bus::Nats(url)) => {
@@ -60,6 +62,7 @@ impl Node {
             ("data", before.data == config.data),
             ("bus", is_reached),
             ("http", before.http == config.http),
+            ("https.listen", before.https_address() == config.https_address()),
             ("http.hosts", before.http_hosts == config.http_hosts),
             ("policy", before.policy == config.policy),
             ("audit", before.audit == config.audit),
@@ -86,7 +89,8 @@ impl Node {
             return Err(NodeKeysError::OtherRoot { path: self.data.clone() }.into());
         }
         if number <= self.pipeline.iam.keys.with(|keys| keys.list().number) {
-            return Ok(false);
+            // The last switch may have failed at this step.
+            return self.enrol_listener(&self.pipeline.live().config).await.map(|()| false);
         }
         let before = self.pipeline.live();
         let note = Draft::note(EntryType::KEYS, &newer.key_list().to_bytes());
@@ -105,8 +109,15 @@ impl Node {
         let noted = self.pipeline.ledger.journal.noted().await.map_err(RebuildError::from);
         noted.or_else(unless_full)?;
         self.retire(&newer).await?;
+        self.enrol_listener(&before.config).await?;
         tracing::info!(number, "switched to a new key list");
         Ok(true)
+    }
+
+    /// [DOR-21] Makes the listener's policy match the public APIs of `config` and the current keys.
+    pub(super) async fn enrol_listener(&self, config: &Config) -> Result<(), NodeError> {
+        let policy = ListenerPolicy::new(config, &self.pipeline.iam.keys.get())?;
+        self.pipeline.iam.policies.set_listener(&self.pipeline.ledger, policy).await
     }
 
     /// Sends new keys to clients and services, and uses them for tokens and new requests.

@@ -19,6 +19,8 @@ pub(crate) enum WarningSubject {
     Clock,
     /// The configuration file.
     Configuration,
+    /// The HTTPS listener.
+    Https,
     /// The keys in the data directory.
     Keys,
     /// The session that the node opens with itself.

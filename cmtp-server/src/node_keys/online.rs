@@ -13,6 +13,7 @@ use cmtp_spec::{KeyUse, limits};
 use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::node_keys::error::NodeKeysError;
+use crate::node_keys::https::{LINKS, OLD_LINKS};
 use crate::node_keys::root::RootKey;
 use crate::node_keys::{LOG_KEY, NodeKeys, OWN_PERSONA, RETIRED, Secrets, random};
 
@@ -111,13 +112,15 @@ impl OnlineKeys {
     }
 
     /// [NKY-13] Replaces the secret. Everything derived from the old one becomes invalid, except
-    /// the hash keys that identify erased data.
-    pub(super) fn replace_secret(&mut self) -> Result<(), NodeKeysError> {
+    /// the hash keys that identify erased data, and [DOR-24] the links to proofs up to the time `until`.
+    pub(super) fn replace_secret(&mut self, until: u64) -> Result<(), NodeKeysError> {
         let secrets = Secrets::new(&self.secret, self.stored.clone());
         let own = SigningKey::from_seed(&secrets.derived(OWN_PERSONA))?.public();
         let mut stored: Vec<_> =
             ERASED.iter().map(|&purpose| (purpose.to_owned(), secrets.derived(purpose))).collect();
-        stored.extend(self.stored.drain(..).filter(|(purpose, _)| purpose == RETIRED));
+        let is_kept = |purpose: &str| purpose == RETIRED || purpose.starts_with(OLD_LINKS);
+        stored.extend(self.stored.drain(..).filter(|(purpose, _)| is_kept(purpose)));
+        stored.push((format!("{OLD_LINKS}{until}"), secrets.derived(LINKS)));
         stored.push((RETIRED.to_owned(), own.0));
         (self.stored, self.secret) = (stored, random()?);
         Ok(())

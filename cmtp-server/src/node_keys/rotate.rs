@@ -73,7 +73,7 @@ pub(super) fn next(
     }
     let mut keys = retire(&online.list.keys, rotation, moment);
     if rotation.at_once {
-        online.replace_secret()?;
+        online.replace_secret(moment.expiry(KeyUse::LAYER, PICKUP_DELAY))?;
     }
     // [NKY-12] A holder of the old key can put any time in a seal, but cannot add to this tree.
     let marked_until = match rotation.at_once {

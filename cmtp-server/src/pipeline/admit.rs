@@ -277,7 +277,10 @@ pub(crate) fn admit_fields(
         Field::digest(FieldIndex::POLICY_DIGEST, policy),
     ];
     let decided = decided.map(|it| Field::bytes(FieldIndex::POLICIES, it.to_owned()));
-    always.into_iter().chain(decided).collect()
+    // [DOR-21]
+    let in_node =
+        credentials.is_in_node.then(|| Field::new(binding::DOOR_IN_NODE, "true").ok()).flatten();
+    always.into_iter().chain(decided).chain(in_node).collect()
 }
 
 /// A rejection and, if the policies caused it, their decision.

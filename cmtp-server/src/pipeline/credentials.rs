@@ -34,6 +34,8 @@ pub(crate) struct Credentials {
     pub(crate) address: IpAddr,
     /// The node at the other end, if the connection is a link.
     pub(crate) peer: Option<PublicKey>,
+    /// Whether the caller is the node's own HTTPS listener. `address` then stands for one of its users.
+    pub(crate) is_in_node: bool,
     /// The account that the peer's journal entries are charged to.
     pub(crate) payer: Payer,
     /// The address's usage of the shared pools.
@@ -64,6 +66,7 @@ impl Credentials {
             session_exporter,
             address,
             peer: None,
+            is_in_node: false,
             payer: Payer::new(address),
             account,
             bad_max,
@@ -72,6 +75,16 @@ impl Credentials {
             signatures: SignatureQueue::default(),
             admitted: Mutex::default(),
             door: OnceLock::new(),
+        }
+    }
+
+    /// [DOR-21] Creates the state for one user of the HTTPS listener. All users share `tokens`.
+    pub(super) fn in_node(address: IpAddr, account: Arc<Account>, tokens: PresentedTokens) -> Self {
+        Self {
+            exporter_digest: Digest::ZERO,
+            is_in_node: true,
+            tokens,
+            ..Self::new([0; 32], None, address, account, 0)
         }
     }
 

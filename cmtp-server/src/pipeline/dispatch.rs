@@ -67,7 +67,15 @@ impl<'a> Exchange<'a, '_> {
     }
 
     /// Sets the deadline, and starts to watch for what may end the work early.
-    pub(super) fn job(&mut self, route: &'a Route, handling: Handling) -> Result<Job<'a>, Refusal> {
+    pub(super) fn job(
+        &mut self,
+        route: &'a Route,
+        mut handling: Handling,
+    ) -> Result<Job<'a>, Refusal> {
+        // An HTTP client would not repeat an interrupted read.
+        if self.credentials.is_in_node && handling.on_stop == OnStop::Repeat {
+            handling.on_stop = OnStop::Finish;
+        }
         let time = self.response.now();
         // [NAT-6] A deadline is the earlier of the route's time and the origin's `not-after`.
         let time_left = route.timeout.min(admit::time_left(self.response.origin, time)?);

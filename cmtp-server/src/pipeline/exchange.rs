@@ -159,6 +159,10 @@ impl Exchange<'_, '_> {
     fn report(&self, admission: &Admission) {
         let (status, took) = (self.response.status(), self.started.elapsed());
         self.pipeline.metrics.record_response(self.response.opcode(), status, took);
+        // The HTTPS listener logs its requests itself.
+        if self.credentials.is_in_node {
+            return;
+        }
         // Without a token the actor is only a claim, so the address alone identifies the caller.
         let caller = admission.token_accepted.then_some(self.response.origin.actor);
         let user = tracing::enabled!(target: "access", tracing::Level::DEBUG)

@@ -6,7 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use cmtp_spec::{CloseCode, limits};
 use quinn::{SendStream, VarInt};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::clock::in_time;
 use crate::pipeline::budget::RequestBudget;
@@ -16,24 +18,36 @@ use crate::refusal::Refusal;
 
 /// The sending side of a request stream.
 pub(crate) struct Outlet<'a> {
-    /// `None` if the request has no caller any more.
-    pub(crate) stream: Option<&'a mut SendStream>,
+    pub(crate) caller: Caller<'a>,
     /// Time for the caller to read each [`PIECE`] of a response.
     pub(crate) answer_timeout: Duration,
     /// Tells the listener that the request has started waiting.
     pub(crate) on_wait: &'a (dyn Fn() + Send + Sync),
-    pub(crate) stops: &'a Stops,
+}
+
+/// The receiver of a response.
+pub(crate) enum Caller<'a> {
+    /// A request stream, and the STOP frames of its connection.
+    Quic(&'a mut SendStream, &'a Stops),
+    /// The HTTPS listener, which cancels the token in place of a STOP frame.
+    InNode(&'a mpsc::Sender<Bytes>, &'a CancellationToken),
+    /// The request has no caller any more.
+    Absent,
 }
 
 impl<'a> Outlet<'a> {
     /// Returns an outlet that accepts any response, and is never stopped.
-    pub(crate) fn discarding(stops: &'a Stops) -> Self {
-        Self { stream: None, answer_timeout: Duration::ZERO, on_wait: &|| (), stops }
+    pub(crate) fn discarding() -> Self {
+        Self { caller: Caller::Absent, answer_timeout: Duration::ZERO, on_wait: &|| () }
     }
 
     /// Starts to accept a STOP frame for this stream.
     pub(crate) fn stop_signal(&self) -> StopSignal<'a> {
-        self.stops.watch(self.stream.as_ref().map_or(0, |it| VarInt::from(it.id()).into_inner()))
+        match &self.caller {
+            Caller::Quic(stream, stops) => stops.watch(VarInt::from(stream.id()).into_inner()),
+            Caller::InNode(_, stop) => StopSignal::new((*stop).clone()),
+            Caller::Absent => StopSignal::new(CancellationToken::new()),
+        }
     }
 
     /// Writes a response, or one piece of a streamed response.
@@ -42,8 +56,15 @@ impl<'a> Outlet<'a> {
     /// [`Fault::Timeout`] if the caller is too slow, which resets the stream. [`Fault::Gone`] if
     /// the caller has left.
     pub(crate) async fn write(&mut self, mut bytes: Bytes) -> Result<(), Fault> {
-        let Some(stream) = self.stream.as_deref_mut() else { return Ok(()) };
         let ends = || Instant::now() + self.answer_timeout;
+        let stream = match &mut self.caller {
+            Caller::Quic(stream, _) => stream,
+            Caller::InNode(frames, _) => {
+                let sent = in_time(ends, frames.send(bytes)).await;
+                return sent.map_err(|_elapsed| Fault::Timeout)?.map_err(|_closed| Fault::Gone);
+            }
+            Caller::Absent => return Ok(()),
+        };
         while !bytes.is_empty() {
             let piece =
                 if bytes.len() < 2 * PIECE { mem::take(&mut bytes) } else { bytes.split_to(PIECE) };
@@ -58,11 +79,18 @@ impl<'a> Outlet<'a> {
 
     /// Waits until the caller stops the stream.
     pub(crate) fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
-        let stopped = self.stream.as_ref().map(|stream| stream.stopped());
+        let (stopped, frames) = match &self.caller {
+            Caller::Quic(stream, _) => (Some(stream.stopped()), None),
+            Caller::InNode(frames, _) => (None, Some((*frames).clone())),
+            Caller::Absent => (None, None),
+        };
         async {
-            let Some(stopped) = stopped else { return std::future::pending().await };
-            // A lost connection counts as a stop.
-            let _why = stopped.await;
+            match (stopped, frames) {
+                // A lost connection counts as a stop.
+                (Some(stopped), _) => drop(stopped.await),
+                (_, Some(frames)) => frames.closed().await,
+                _ => std::future::pending().await,
+            }
         }
     }
 

@@ -135,6 +135,13 @@ impl<'a> ResponseBuilder<'a> {
         Ok(is_queued)
     }
 
+    /// Adds an origin that the node itself has signed. `chain` holds only that layer.
+    pub(super) fn begin_own(&mut self, chain: &Chain) {
+        debug_assert_eq!(Chain::default().push_layer(self.origin), Ok(chain.head()));
+        self.message.begin_own(self.origin, chain);
+        self.origin_hash = chain.head();
+    }
+
     /// Adds the admit and forward layers of a peer after [`ResponseBuilder::begin`].
     ///
     /// [MSH-15] The entries MUST have the opcode `inner`, and be journalled in mode `wal`.

@@ -10,7 +10,9 @@ use cmtp_spec::{FieldIndex, limits};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 
+use crate::clock;
 use crate::pipeline::admit::Admission;
+use crate::pipeline::credentials::Credentials;
 use crate::pipeline::live::LiveConfig;
 use crate::refusal::Refusal;
 use crate::services::iam::Iam;
@@ -43,17 +45,22 @@ impl Denials {
         &self,
         live: &LiveConfig,
         iam: &Iam,
+        credentials: &Credentials,
         admission: &Admission,
         origin: &Layer,
-        now: u64,
     ) -> Screened {
         let unrecorded = exposed_secret(live, admission, origin);
         let Some(user) = admission.is_from_door(origin).then(|| user_of(origin)).flatten() else {
             return Screened { unrecorded, ..Screened::default() };
         };
-        let account = Digest::of(&[&origin.actor.0, user.id().as_bytes()].concat());
+        // [DOR-23] The HTTPS listener has credentials for each user, and for each anonymous address.
+        let account = || match credentials.is_in_node {
+            true => Digest::of(credentials.address.to_string().as_bytes()),
+            false => Digest::of(&[&origin.actor.0, user.id().as_bytes()].concat()),
+        };
         // [DOR-15] A door's requests count against the quota of their user.
-        let payer = Some(Box::new(Payer::of_user(&account, user.id())));
+        let payer =
+            (!credentials.is_in_node).then(|| Box::new(Payer::of_user(&account(), user.id())));
         let denied = match &admission.outcome {
             Ok(it) => {
                 let readings = Readings::if_api(&it.target, Some(origin)).unwrap_or_default();
@@ -62,8 +69,9 @@ impl Denials {
             // A `forbid` for every principal denies the door itself.
             Err(refusal) => Some(refusal.clone()),
         };
-        let unrecorded = unrecorded
-            .or_else(|| denied.clone().filter(|_| !self.may_record(account, origin, now)));
+        let unrecorded = unrecorded.or_else(|| {
+            denied.clone().filter(|_| !self.may_record(account(), origin, clock::now()))
+        });
         Screened {
             unrecorded,
             denied: denied.filter(|_| admission.outcome.is_ok()).map(Box::new),

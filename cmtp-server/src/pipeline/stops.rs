@@ -11,8 +11,8 @@ pub(crate) struct Stops(Mutex<HashMap<u64, CancellationToken>>);
 
 /// A streamed response's entry in [`Stops`], removed on drop.
 pub(crate) struct StopSignal<'a> {
-    stops: &'a Stops,
-    stream: u64,
+    /// The table and the stream id, unless the caller is in this process.
+    entry: Option<(&'a Stops, u64)>,
     token: CancellationToken,
 }
 
@@ -21,7 +21,7 @@ impl Stops {
     pub(crate) fn watch(&self, stream: u64) -> StopSignal<'_> {
         let token = CancellationToken::new();
         self.0.lock().insert(stream, token.clone());
-        StopSignal { stops: self, stream, token }
+        StopSignal { entry: Some((self, stream)), token }
     }
 
     /// [QUI-30] Ends the response on `stream`. Any other stream id is ignored.
@@ -33,6 +33,11 @@ impl Stops {
 }
 
 impl StopSignal<'_> {
+    /// Creates a signal that has no entry, and is received once `token` is cancelled.
+    pub(crate) const fn new(token: CancellationToken) -> Self {
+        Self { entry: None, token }
+    }
+
     pub(crate) fn is_received(&self) -> bool {
         self.token.is_cancelled()
     }
@@ -45,6 +50,8 @@ impl StopSignal<'_> {
 
 impl Drop for StopSignal<'_> {
     fn drop(&mut self) {
-        self.stops.0.lock().remove(&self.stream);
+        if let Some((stops, stream)) = self.entry {
+            stops.0.lock().remove(&stream);
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! Tracking of requests in progress, for startup and graceful shutdown.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ pub(crate) struct Traffic {
     /// The calls to HTTP services that a stop waits for before it stops accepting reads. Closed when
     /// the stop begins.
     http_calls: TaskTracker,
+    stop_began: OnceLock<Instant>,
     /// The requests in progress.
     pub(crate) exchanges: TaskTracker,
     /// False while only IAM is available.
@@ -31,6 +33,7 @@ impl Default for Traffic {
             drain: CancellationToken::new(),
             last_moment: CancellationToken::new(),
             http_calls: TaskTracker::new(),
+            stop_began: OnceLock::new(),
             exchanges: TaskTracker::new(),
             serves,
         }
@@ -53,6 +56,7 @@ impl Traffic {
     /// Returns the number that did not finish.
     pub(crate) async fn drain(&self, timeout: Duration) -> usize {
         let start = Instant::now();
+        self.stop_began.get_or_init(|| start);
         // [QUI-31] A long call must not make all reads wait for the next start.
         self.http_calls.close();
         let _elapsed = timeout_at(start + timeout / 6 * 5, self.http_calls.wait()).await;
@@ -68,6 +72,11 @@ impl Traffic {
     /// Whether the node has begun to stop. It then accepts no writes.
     pub(crate) fn is_draining(&self) -> bool {
         self.http_calls.is_closed()
+    }
+
+    /// Whether a write that begins now has most of the stop's time to finish.
+    pub(crate) fn has_time_for_write(&self) -> bool {
+        self.stop_began.get().is_none_or(|began| began.elapsed() < WRITE_GRACE)
     }
 
     /// Registers a call to an HTTP service, unless the node has begun to stop.
@@ -98,3 +107,5 @@ impl Traffic {
 }
 
 const READ_GRACE: Duration = Duration::from_secs(3);
+/// Covers the usual stop, in which no long call is in flight.
+const WRITE_GRACE: Duration = Duration::from_secs(3);

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod issuers;
+pub(crate) mod listener_policy;
 mod local_apis;
 pub(crate) mod peers;
 pub(crate) mod policies;

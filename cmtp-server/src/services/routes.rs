@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::config::{
-    Bus, Config, Destination, HttpRouteError, RouteConfig, read_spelling, spelled,
+    ApiSettings, Bus, Config, Destination, HttpRouteError, RouteConfig, read_spelling, spelled,
 };
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
@@ -226,6 +226,11 @@ impl Routes {
     /// Whether all upstreams of some HTTP route have failed recently.
     pub(crate) fn has_failing_service(&self) -> bool {
         self.upstreams.iter().any(|it| it.is_failing())
+    }
+
+    /// Returns the APIs whose upstreams have all failed recently.
+    pub(crate) fn failing_apis(&self) -> impl Iterator<Item = &ApiSettings> {
+        self.upstreams.iter().filter(|it| it.is_failing()).filter_map(|it| it.api())
     }
 
     /// Returns the route for a request. If `target` has none, a listing or batch uses the route of

@@ -1,37 +1,12 @@
 //! Headers for browsers and caches: CORS and `Cache-Control`.
 
-use std::str::FromStr;
-
 use axum::extract::Request;
 use axum::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use cmtp_client::door::Problem;
-use url::Url;
 
-/// An origin whose pages may call the API, such as `https://app.example.com`, or `*` for all.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WebOrigin(String);
-
-impl FromStr for WebOrigin {
-    type Err = WebOriginError;
-
-    fn from_str(text: &str) -> Result<Self, WebOriginError> {
-        if text == ANY {
-            return Ok(Self(text.to_owned()));
-        }
-        let url = Url::parse(text).ok().filter(|url| url.has_host() && !text.contains('*'));
-        let url = url.filter(|url| matches!(url.path(), "" | "/") && url.query().is_none());
-        let url = url.ok_or(WebOriginError)?;
-        // Apps have origins such as `capacitor://localhost`, which the URL standard calls opaque.
-        Ok(Self(format!("{}://{}", url.scheme(), url.authority())))
-    }
-}
-
-/// An invalid [`WebOrigin`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("expected an origin without a path, such as https://app.example.com, or * for all")]
-pub struct WebOriginError;
+use crate::config::WebOrigin;
 
 /// The CORS headers that the response to one request needs.
 #[derive(Debug)]
@@ -56,7 +31,8 @@ impl Cors {
             is_same_origin && *origin == "null"
                 || hosts.is_some_and(|(origin, host)| origin.eq_ignore_ascii_case(host.as_bytes()))
         };
-        let is_listed = |origin: &[u8]| origins.iter().any(|listed| listed.0.as_bytes() == origin);
+        let is_listed =
+            |origin: &[u8]| origins.iter().any(|listed| listed.as_str().as_bytes() == origin);
         match headers.get(header::ORIGIN).filter(|origin| !is_own(origin)) {
             None if origins.is_empty() => Self::Off,
             None => Self::SameOrigin,
@@ -184,28 +160,14 @@ fn remove_all(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
     }
 }
 
-const ANY: &str = "*";
+const ANY: &str = WebOrigin::ANY;
 const PREFLIGHT_SECONDS: u32 = 600;
-const FOREIGN_PAGE: &str = "pages of this origin may not call the API; the door's operator can allow them with --cors, or with cors = true in the route";
+const FOREIGN_PAGE: &str = "pages of this origin may not call the API; the operator can allow them with --cors or https.cors, or with cors = true in the route";
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
-
-    #[test]
-    fn origins_are_stored_as_browsers_send_them() {
-        for (text, origin) in [
-            ("HTTPS://App.Example.com:443/", Ok("https://app.example.com")),
-            ("http://localhost:3000", Ok("http://localhost:3000")),
-            ("capacitor://localhost", Ok("capacitor://localhost")),
-            ("app.example.com", Err(WebOriginError)),
-            ("https://*.example.com", Err(WebOriginError)),
-            ("https://example.com/app", Err(WebOriginError)),
-        ] {
-            assert_eq!(text.parse(), origin.map(|it| WebOrigin(it.to_owned())), "{text}");
-        }
-    }
 
     #[test]
     fn only_private_caches_may_store_a_response() {

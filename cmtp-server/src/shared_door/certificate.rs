@@ -1,19 +1,21 @@
-//! The door's TLS certificate, which follows its files.
+//! A TLS certificate, which follows its files.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_base::text;
 use parking_lot::Mutex;
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::aws_lc_rs::{Ticketer, default_provider};
-use rustls::pki_types::UnixTime;
-use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
+use rustls::CertificateError::{ExpiredContext, NotValidYetContext};
+use rustls::Error::InvalidCertificate;
+use rustls::RootCertStore;
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::pki_types::{ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
-use rustls::{RootCertStore, ServerConfig};
-use tokio_rustls::TlsAcceptor;
 
+use crate::clock;
 use crate::pem::{CertificateError, ReadFile, certified_key};
 
 /// A certificate chain and its private key, from two PEM files.
@@ -49,9 +51,9 @@ impl Certificate {
         Ok(Self { chain, key, read_file, current, trouble: Mutex::default() })
     }
 
-    /// Loads the files again, and returns whether they are in use. Invalid ones change nothing, so a
+    /// Loads the files again. Invalid ones change nothing, so a
     /// renewal may replace one file after the other.
-    pub(super) fn reload(&self) -> bool {
+    pub(super) fn reload(&self) {
         let result = certified_key(&self.chain, &self.key, self.read_file)
             .map_err(|error| error.to_string());
         let before = std::mem::replace(&mut *self.trouble.lock(), result.as_ref().err().cloned());
@@ -65,55 +67,75 @@ impl Certificate {
                 if before.as_ref() != Some(&error) {
                     tracing::warn!("the previous certificate stays in use: {error}");
                 }
-                return false;
             }
         }
-        true
     }
 
-    /// Returns the end of the certificate's validity, in seconds since 1970.
-    pub(super) fn expires(&self) -> Option<u64> {
-        let current = Arc::clone(&self.current.lock());
+    /// Returns the certificate's validity, in seconds since 1970.
+    pub(crate) fn validity(&self) -> Option<Range<u64>> {
+        let current = self.current();
         let own = ParsedCertificate::try_from(current.cert.first()?).ok()?;
-        // rustls reveals the date only in this error.
-        let (never, roots) =
-            (UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX)), RootCertStore::empty());
-        match verify_server_cert_signed_by_trust_anchor(&own, &roots, &[], never, &[]) {
-            Err(rustls::Error::InvalidCertificate(rustls::CertificateError::ExpiredContext {
-                not_after,
-                ..
-            })) => Some(not_after.as_secs()),
-            _ => None,
-        }
+        // rustls reveals the dates only in its errors.
+        let bound = |seconds| {
+            let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+            match verify_server_cert_signed_by_trust_anchor(
+                &own,
+                &RootCertStore::empty(),
+                &[],
+                time,
+                &[],
+            ) {
+                Err(InvalidCertificate(ExpiredContext { not_after, .. })) => {
+                    Some(not_after.as_secs())
+                }
+                Err(InvalidCertificate(NotValidYetContext { not_before, .. })) => {
+                    Some(not_before.as_secs())
+                }
+                _ => None,
+            }
+        };
+        Some(bound(0).unwrap_or_default()..bound(u64::MAX)?)
     }
 
-    /// Returns the warning for a certificate that has expired at `now`, in seconds since 1970.
+    /// Returns whether the certificate has less than a third of its time left.
+    pub(crate) fn is_due(&self) -> bool {
+        let now = clock::now() / 1_000_000;
+        self.validity().is_none_or(|it| now + it.end.saturating_sub(it.start) / 3 >= it.end)
+    }
+
+    /// Returns whether the certificate is for the host name or address `host`.
+    pub(crate) fn covers(&self, host: &str) -> bool {
+        let current = self.current();
+        let own = current.cert.first().and_then(|it| ParsedCertificate::try_from(it).ok());
+        own.zip(ServerName::try_from(host).ok())
+            .is_some_and(|(own, host)| verify_server_name(&own, &host).is_ok())
+    }
+
+    /// Returns whether the files were in order when they were last loaded.
+    pub(super) fn is_loaded(&self) -> bool {
+        self.trouble.lock().is_none()
+    }
+
+    /// Returns the warning for a certificate that is near or past its end at `now`, in seconds since 1970.
     pub(super) fn expiry_warning(&self, now: u64) -> Option<String> {
-        let end =
-            jiff::Timestamp::from_second(self.expires().filter(|end| *end < now)?.try_into().ok()?)
-                .ok()?;
-        Some(format!(
-            "the certificate in {} expired at {end}, so clients reject it; renew it",
-            self.chain.display()
-        ))
+        let Range { start, end } = self.validity()?;
+        // ACME renews when a third is left, so half of that means that it fails.
+        if now + (end.saturating_sub(start) / 6).min(WARNING_SECONDS) <= end {
+            return None;
+        }
+        let (file, time) =
+            (self.chain.display(), jiff::Timestamp::from_second(end.try_into().ok()?).ok()?);
+        Some(match end < now {
+            true => format!(
+                "the certificate in {file} expired at {time}, so clients reject it; renew it"
+            ),
+            false => format!("the certificate in {file} expires at {time}; renew it"),
+        })
     }
 
-    pub(super) fn acceptor(self: Arc<Self>) -> Result<TlsAcceptor, rustls::Error> {
-        let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
-            .with_safe_default_protocol_versions()?
-            .with_no_client_auth()
-            .with_cert_resolver(self);
-        config.alpn_protocols = vec![HTTP2.to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
-        config.ticketer = Ticketer::new()?;
-        Ok(TlsAcceptor::from(Arc::new(config)))
-    }
-}
-
-impl ResolvesServerCert for Certificate {
-    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.current.lock()))
+    pub(super) fn current(&self) -> Arc<CertifiedKey> {
+        Arc::clone(&self.current.lock())
     }
 }
 
-/// The ALPN name of HTTP/2.
-pub(super) const HTTP2: &[u8] = b"h2";
+const WARNING_SECONDS: u64 = 14 * 86_400;

@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::collections::HashMap;
-use std::future::pending;
 use std::sync::Arc;
 
 use axum::extract::Request;
@@ -18,22 +17,42 @@ use quick_cache::sync::Cache;
 use tokio::sync::watch;
 
 use crate::clock;
-use crate::config::Config;
+use crate::config::{ApiKey, ApiKeyFile, Config};
 use crate::services::iam::issuers::{BearerError, IssuerOpenError, Issuers};
-use crate::shared_door::api_keys::{ApiKey, ApiKeyFile};
 
-/// The credentials that a door accepts.
+/// The credentials that a site accepts.
 #[derive(Debug)]
 pub(super) struct Authenticator {
-    file: ApiKeyFile,
-    /// The stamp of the file when it was last read.
-    loaded: Mutex<Option<Option<FileStamp>>>,
+    file: Mutex<Option<KeyFile>>,
     /// The users of the API keys, by the key's hash.
     keys: watch::Sender<HashMap<String, Arc<DoorUser>>>,
     issuers: watch::Sender<Arc<Issuers>>,
     /// Verified tokens, each with the second at which it must be verified again.
     tokens: Cache<Digest, (Identity, u64)>,
-    pub(super) allows_anonymous: bool,
+    allows_anonymous: watch::Sender<bool>,
+}
+
+/// The place of a site's API keys.
+pub(crate) enum KeySource {
+    /// A file, whose changes apply from the next request on.
+    File(ApiKeyFile),
+    Fixed(Vec<ApiKey>),
+}
+
+#[derive(Debug)]
+struct KeyFile {
+    file: ApiKeyFile,
+    /// The stamp of the file when it was last read.
+    loaded: Option<Option<FileStamp>>,
+    /// The error of the last attempt to read it.
+    error: Option<String>,
+}
+
+impl Default for Authenticator {
+    fn default() -> Self {
+        let (file, keys, issuers, allows_anonymous) = Default::default();
+        Self { file, keys, issuers, tokens: Cache::new(TOKENS_MAX), allows_anonymous }
+    }
 }
 
 /// An authenticated user, and the credential that their request depends on.
@@ -57,10 +76,26 @@ enum Credential {
 }
 
 impl Authenticator {
-    pub(super) fn new(file: ApiKeyFile, issuers: Issuers, allows_anonymous: bool) -> Self {
-        let (loaded, keys) = Default::default();
-        let issuers = watch::Sender::new(Arc::new(issuers));
-        Self { file, loaded, keys, issuers, tokens: Cache::new(TOKENS_MAX), allows_anonymous }
+    pub(super) fn configure(&self, keys: KeySource, issuers: Arc<Issuers>, allows_anonymous: bool) {
+        *self.file.lock() = match keys {
+            KeySource::File(file) => Some(KeyFile { file, loaded: None, error: None }),
+            KeySource::Fixed(keys) => {
+                self.set_keys(keys);
+                None
+            }
+        };
+        self.issuers.send_replace(issuers);
+        self.allows_anonymous.send_replace(allows_anonymous);
+    }
+
+    pub(super) fn allows_anonymous(&self) -> bool {
+        *self.allows_anonymous.borrow()
+    }
+
+    /// Returns the reason that all API keys are rejected, if there is one.
+    pub(super) fn trouble(&self) -> Option<String> {
+        self.reload_keys();
+        Some(format!("all API keys are rejected: {}", self.file.lock().as_ref()?.error.as_ref()?))
     }
 
     /// Returns the user of a request, and removes the door's own credentials from its headers.
@@ -135,9 +170,13 @@ impl Authenticator {
     /// Returns a future that ends once the credential of `identity` is no longer valid.
     pub(super) fn lapsed(&self, identity: Identity) -> impl Future<Output = &'static str> + use<> {
         let (mut keys, mut current) = (self.keys.subscribe(), self.issuers.subscribe());
+        let mut allows_anonymous = self.allows_anonymous.subscribe();
         async move {
             match identity.credential {
-                Credential::None => pending().await,
+                Credential::None => {
+                    let _or_stopped = allows_anonymous.wait_for(|it| !it).await;
+                    "anonymous calls are no longer allowed"
+                }
                 Credential::Key { hash } => {
                     let _or_stopped =
                         keys.wait_for(|it| it.get(&hash) != Some(&identity.user)).await;
@@ -167,21 +206,26 @@ impl Authenticator {
 
     /// Reads the file of API keys if it has changed.
     pub(super) fn reload_keys(&self) {
-        let mut loaded = self.loaded.lock();
-        let stamp = self.file.stamp();
+        let mut file = self.file.lock();
+        let Some(KeyFile { file, loaded, error }) = &mut *file else { return };
+        let stamp = file.stamp();
         if *loaded == Some(stamp) {
             return;
         }
-        // Keeping the old keys could keep one that was removed.
-        let keys = self.file.list().inspect_err(|error| {
-            if loaded.is_some() {
-                tracing::error!("all API keys are rejected: {error}");
-            }
-        });
+        let keys = file.list();
+        let before = std::mem::replace(error, keys.as_ref().err().map(ToString::to_string));
+        if let (None, Some(error)) = (before, &*error) {
+            tracing::error!("all API keys are rejected: {error}");
+        }
         // A lack of file descriptors passes, so a failed read is repeated.
         *loaded = keys.is_ok().then_some(stamp);
-        let users = keys.into_iter().flatten().map(|key| (key.sha256.clone(), key.user().into()));
-        self.keys.send_replace(users.collect());
+        // Keeping the old keys could keep one that was removed.
+        self.set_keys(keys.unwrap_or_default());
+    }
+
+    fn set_keys(&self, keys: Vec<ApiKey>) {
+        self.keys
+            .send_replace(keys.iter().map(|key| (key.sha256.clone(), key.user().into())).collect());
     }
 
     /// [DOR-11] Rejects a request that has one of the door's keys in another place, from where it
@@ -256,7 +300,7 @@ impl Authenticator {
     }
 
     fn anonymous(&self, otherwise: &str) -> Result<Identity, Problem> {
-        if !self.allows_anonymous {
+        if !self.allows_anonymous() {
             return Err(unauthorized(otherwise));
         }
         let user = Arc::new(DoorUser::with_id(DoorUser::ANONYMOUS.to_owned()));

@@ -3,8 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 
 use axum::http::HeaderMap;
-use ipnet::IpNet;
 
+use crate::config::ProxyNetwork;
 use crate::share::networks::address_key;
 
 /// The HTTP client of a request.
@@ -22,7 +22,7 @@ impl Client {
         peer: IpAddr,
         has_tls: bool,
         headers: &mut HeaderMap,
-        proxies: &[IpNet],
+        proxies: &[ProxyNetwork],
     ) -> Self {
         if !is_proxy(peer, proxies) {
             return Self { ip: peer, address: address_key(peer), is_https: has_tls };
@@ -49,8 +49,8 @@ impl Client {
     }
 }
 
-pub(super) fn is_proxy(address: IpAddr, proxies: &[IpNet]) -> bool {
-    proxies.iter().any(|proxy| proxy.contains(&address.to_canonical()))
+pub(super) fn is_proxy(address: IpAddr, proxies: &[ProxyNetwork]) -> bool {
+    proxies.iter().any(|proxy| proxy.0.contains(&address.to_canonical()))
 }
 
 /// Some proxies add the port.

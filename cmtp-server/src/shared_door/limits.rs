@@ -28,6 +28,20 @@ pub struct UserLimits {
 }
 
 impl UserLimits {
+    /// Returns the default limits, with those that are given in their place.
+    pub fn with(
+        rate: Option<NonZeroU32>,
+        in_flight: Option<NonZeroU32>,
+        daily_bytes: Option<NonZeroU64>,
+    ) -> Self {
+        let default = Self::default();
+        Self {
+            rate: rate.unwrap_or(default.rate),
+            in_flight: in_flight.unwrap_or(default.in_flight),
+            daily_bytes: daily_bytes.unwrap_or(default.daily_bytes),
+        }
+    }
+
     fn request_rate(self) -> Rate {
         let tokens = u64::from(self.rate.get());
         Rate { burst: 2 * tokens, tokens, period: SECOND }
@@ -59,7 +73,7 @@ pub(super) enum Party {
 /// The accounts of all parties that are active or not fully refilled.
 #[derive(Debug)]
 pub(super) struct Limiter {
-    limits: UserLimits,
+    limits: Mutex<UserLimits>,
     gateway: Arc<Gateway>,
     accounts: Mutex<HashMap<Party, Arc<Account>>>,
 }
@@ -73,6 +87,8 @@ pub(super) struct Account {
     in_flight: Arc<Semaphore>,
     /// Limits the requests that wait for `in_flight` to as many again.
     waiting: Semaphore,
+    /// Held while a part of a proof is read, whose size is not known before.
+    turn: tokio::sync::Mutex<()>,
     pub(super) share: Share,
 }
 
@@ -84,20 +100,29 @@ pub(super) struct Permit {
 }
 
 impl Limiter {
-    pub(super) fn new(limits: UserLimits, gateway: Arc<Gateway>) -> Self {
-        Self { limits, gateway, accounts: Mutex::default() }
+    pub(super) fn new(gateway: Arc<Gateway>) -> Self {
+        Self { limits: Mutex::default(), gateway, accounts: Mutex::default() }
+    }
+
+    /// Changes the limits. If they differ, every party starts with a new account.
+    pub(super) fn set_limits(&self, limits: UserLimits) {
+        let mut accounts = self.accounts.lock();
+        if std::mem::replace(&mut *self.limits.lock(), limits) != limits {
+            accounts.clear();
+        }
     }
 
     pub(super) fn account(&self, party: Party) -> Arc<Account> {
-        let limits = self.limits;
-        let slots = Semaphore::MAX_PERMITS.min(limits.in_flight.get() as usize);
         let new = |party: &Party| {
+            let limits = *self.limits.lock();
+            let slots = Semaphore::MAX_PERMITS.min(limits.in_flight.get() as usize);
             Arc::new(Account {
                 limits,
                 requests: Mutex::default(),
                 bytes: Mutex::default(),
                 in_flight: Arc::new(Semaphore::new(slots)),
                 waiting: Semaphore::new(slots),
+                turn: tokio::sync::Mutex::default(),
                 share: self.gateway.share(party),
             })
         };
@@ -110,8 +135,8 @@ impl Limiter {
         self.accounts.lock().retain(|_, account| {
             Arc::strong_count(account) > 1
                 || account.share.is_in_use()
-                || account.requests.lock().used(self.limits.request_rate(), now) > 0
-                || account.bytes.lock().used(self.limits.byte_rate(), now) > 0
+                || account.requests.lock().used(account.limits.request_rate(), now) > 0
+                || account.bytes.lock().used(account.limits.byte_rate(), now) > 0
         });
     }
 }
@@ -134,6 +159,12 @@ impl Account {
             sleep(delay).await;
         }
         Ok(Permit { account: self, _slot: slot })
+    }
+
+    /// Waits until the party may have one more part of a proof in memory.
+    pub(super) async fn take_turn(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, Problem> {
+        let turn = self.turn.lock().await;
+        self.share.wait_for_room().await.map(|()| turn)
     }
 
     async fn wait_for_slot(&self) -> Option<OwnedSemaphorePermit> {

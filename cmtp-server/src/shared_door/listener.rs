@@ -1,61 +1,83 @@
-//! The door's TCP connections, and its graceful stop.
+//! A listener's TCP connections, and its graceful stop.
 
 use std::convert::Infallible;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use cmtp_base::accept::{Accepted, AtLimit, accept_loop};
 use cmtp_client::door::{ConnectionEnd, HttpConnection};
-use tokio::net::{TcpListener, TcpStream};
+use futures::future::join_all;
+use rustix::io::Errno;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::task::TaskTracker;
 
+use crate::descriptors;
 use crate::share::networks::address_key;
-use crate::shared_door::SharedDoor;
-use crate::shared_door::certificate::HTTP2;
+use crate::shared_door::certificates::{ACME, HTTP2};
 use crate::shared_door::forwarded::is_proxy;
+use crate::shared_door::frontend::{Connection, Frontend};
 use crate::shared_door::rejections::Rejections;
 use crate::weak_map::WeakMap;
 
-impl SharedDoor {
-    /// Serves the API on `listener`, and `/healthz` and `/metrics` on `monitoring`, until
-    /// [`SharedDoor::stop`]. Returns whether all calls in flight have finished and have their proofs.
-    ///
-    /// # Errors
-    /// If TLS cannot be set up.
-    pub async fn serve(
-        self: &Arc<Self>,
-        listener: TcpListener,
-        monitoring: Option<TcpListener>,
-    ) -> io::Result<bool> {
-        let tls = self.certificate.clone().map(|it| it.acceptor()).transpose();
-        let (tls, connections) = (tls.map_err(io::Error::other)?, TaskTracker::new());
+/// Listens on a TCP address. `[::]` stands for all addresses, also on a machine without IPv6.
+///
+/// # Errors
+/// The error names the address.
+pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    let listen = |address: SocketAddr| {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(BACKLOG)
+    };
+    let listened = listen(address).or_else(|error| match Errno::from_io_error(&error) {
+        Some(Errno::AFNOSUPPORT) if address.ip().is_unspecified() => {
+            listen((Ipv4Addr::UNSPECIFIED, address.port()).into())
+        }
+        _ => Err(error),
+    });
+    listened.map_err(|error| {
+        let is_privileged = error.kind() == io::ErrorKind::PermissionDenied;
+        let hint =
+            if is_privileged { "; a port below 1024 needs CAP_NET_BIND_SERVICE" } else { "" };
+        io::Error::new(error.kind(), format!("can't listen on {address}: {error}{hint}"))
+    })
+}
+
+impl Frontend {
+    /// Serves until [`Self::stop`]. Returns whether all calls in flight have finished and have their proofs.
+    pub(crate) async fn serve(self: &Arc<Self>, listener: TcpListener) -> io::Result<bool> {
+        let tls = Arc::clone(&self.certificates).acceptor().map_err(io::Error::other)?;
+        let connections = TaskTracker::new();
         let serving = async {
             self.stop.run_until_cancelled(self.accept(listener, tls, &connections)).await;
             connections.close();
+            // A request may be on its way, also on a connection that is still in its handshake.
+            let _idle_ones_remain = timeout(LAST_REQUEST_TIMEOUT, connections.wait()).await;
+            self.closing.cancel();
             // Streams may never end by themselves, so they are cut after a while.
             let _streams_remain = timeout(DRAIN_TIMEOUT, connections.wait()).await;
-            let is_finished = timeout(WRITE_TIMEOUT, self.gateway.close()).await.is_ok();
+            let sites = self.sites.all();
+            let closing = join_all(sites.iter().map(|site| site.gateway.close()));
+            let is_finished = timeout(WRITE_TIMEOUT, closing).await.is_ok();
             let _slow_readers_remain = timeout(FLUSH_TIMEOUT, connections.wait()).await;
             is_finished
         };
-        let background = async {
-            tokio::join!(self.maintain(), self.accept_monitoring(monitoring));
-        };
         tokio::select! {
             is_finished = serving => Ok(is_finished),
-            () = background => Ok(false),
+            () = self.maintain() => Ok(false),
         }
     }
 
     async fn accept(
         self: &Arc<Self>,
         listener: TcpListener,
-        tls: Option<TlsAcceptor>,
+        tls: TlsAcceptor,
         connections: &TaskTracker,
     ) -> Infallible {
         // Each connection holds a reference to the value of its address.
@@ -64,16 +86,23 @@ impl SharedDoor {
             let Accepted { stream, peer, is_over_limit, .. } = accepted;
             let peer = peer.ip().to_canonical();
             let address = addresses.get_or_insert_with(address_key(peer), || ());
-            let is_crowded =
-                Arc::strong_count(&address) > PER_ADDRESS_MAX && !is_proxy(peer, &self.proxies);
+            let is_crowded = Arc::strong_count(&address) > PER_ADDRESS_MAX
+                && !is_proxy(peer, &self.sites.proxies());
             if is_crowded || is_over_limit {
                 self.reject(&format!(
                     "closed a connection from {peer}: the limit is {PER_ADDRESS_MAX} for an \
-                     address that --proxy does not name, and {CONNECTIONS_MAX} in all"
+                     address that is not a trusted proxy, and {CONNECTIONS_MAX} in all"
                 ));
                 return None;
             }
-            let (door, tls) = (Arc::clone(self), tls.clone());
+            if self.spares_descriptors && descriptors::are_scarce(&stream) {
+                self.reject(&format!(
+                    "closed a connection from {peer}: the remaining file descriptors are reserved for the journal; raise the open file limit"
+                ));
+                return None;
+            }
+            let (door, tls) =
+                (Arc::clone(self), (!self.certificates.is_plain()).then(|| tls.clone()));
             Some(connections.track_future(async move {
                 door.metrics.connections.inc();
                 let rejections = Rejections::default();
@@ -105,16 +134,19 @@ impl SharedDoor {
         #[cfg(target_os = "linux")]
         let _optional = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_MAX);
         let door = Arc::clone(self);
-        let router = Router::new().fallback(move |request| door.respond(peer, rejections, request));
-        let http = HttpConnection::new(&self.gateway, router).until(self.stop.clone());
+        let connection = Connection { peer, has_tls: tls.is_some(), rejections };
+        let router = Router::new().fallback(move |request| door.respond(connection, request));
+        let http = HttpConnection::logging_to(&self.errors, router).until(self.closing.clone());
         let end = match tls {
             None => http.serve(&mut stream).await,
             Some(tls) => {
                 let handshake = timeout(HANDSHAKE_TIMEOUT, tls.accept(&mut stream));
-                match self.stop.run_until_cancelled(handshake).await {
+                match self.closing.run_until_cancelled(handshake).await {
                     Some(Ok(Ok(tls))) if tls.get_ref().1.alpn_protocol() == Some(HTTP2) => {
                         http.serve_http2(tls).await
                     }
+                    // RFC 8737 section 3: the handshake is the whole response.
+                    Some(Ok(Ok(tls))) if tls.get_ref().1.alpn_protocol() == Some(ACME) => return,
                     Some(Ok(Ok(tls))) => http.serve(tls).await,
                     // A load balancer's health check closes the connection without a handshake.
                     Some(Ok(Err(error))) if error.kind() == io::ErrorKind::InvalidData => {
@@ -130,12 +162,12 @@ impl SharedDoor {
         }
     }
 
-    async fn accept_monitoring(self: &Arc<Self>, listener: Option<TcpListener>) {
+    pub(super) async fn accept_monitoring(self: &Arc<Self>, listener: Option<TcpListener>) {
         let Some(listener) = listener else { return };
         let start = |Accepted { stream, .. }: Accepted<TcpStream, SocketAddr>| {
             let door = Arc::clone(self);
             Some(async move {
-                HttpConnection::new(&door.gateway, door.monitoring()).serve(stream).await;
+                HttpConnection::logging_to(&door.errors, door.monitoring()).serve(stream).await;
             })
         };
         match accept_loop(|| listener.accept(), MONITORING_MAX, AtLimit::Wait, start).await {}
@@ -143,13 +175,14 @@ impl SharedDoor {
 
     fn reject(&self, message: &str) {
         self.metrics.rejected_connections.inc();
-        self.gateway.log_rejection(message);
+        self.errors.log(|| message.to_owned());
     }
 }
 
 const CONNECTIONS_MAX: usize = 16_384;
 /// Enough for an office behind one address.
 const PER_ADDRESS_MAX: usize = 2048;
+const BACKLOG: u32 = 4096;
 const MONITORING_MAX: usize = 64;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for which a client may read nothing of a response.
@@ -157,7 +190,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 #[cfg(target_os = "linux")]
 const UNSENT_MAX: u32 = 128 << 10;
-/// The three waits of a stop. Together they are below the unit's `TimeoutStopSec`.
+/// The four waits of a stop. Together they are below the unit's `TimeoutStopSec`.
+const LAST_REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(50);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);

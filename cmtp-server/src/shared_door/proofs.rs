@@ -1,103 +1,139 @@
-//! The download of proofs. Each is served only to the user whose call it proves.
+//! The download of proofs, as a file or as a page. Each is served only to the user whose call it proves.
 
-use std::path::PathBuf;
+use std::fmt::Debug;
+use std::io;
+use std::sync::Arc;
 
-use aws_lc_rs::constant_time::verify_slices_are_equal;
-use aws_lc_rs::hmac;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderValue, Method, StatusCode, header, request};
 use axum::response::{IntoResponse, Response};
-use bytes::BytesMut;
-use cmtp_client::door::{Problem, ProofFile};
-use cmtp_codec::http::DoorUser;
-use data_encoding::HEXLOWER;
-use futures::stream;
-use tokio::fs::File;
-use tokio::io::AsyncReadExt;
-use uuid::Uuid;
+use bytes::{Bytes, BytesMut};
+use cmtp_client::door::Problem;
+use cmtp_codec::PublicKey;
+use cmtp_view::{Expectations, evaluate};
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
 
-/// The names under which proofs are served.
+use crate::shared_door::limits::Account;
+
+/// A store of proofs that names each one for its user.
 ///
-/// A name is the message id and a MAC of it and the user. So it needs no table, and the public log,
-/// which has the id, does not reveal it.
-#[derive(Debug)]
-pub(super) struct ProofLinks {
-    directory: PathBuf,
-    key: hmac::Key,
+/// [DOR-13] A name begins with the message id in hexadecimal, and ends with a MAC that covers the user.
+/// It thus needs no table, and the public log, which has the id, does not reveal it.
+pub(crate) trait ProofSource: Debug + Send + Sync {
+    /// Returns the name of the proof of a response to `user`, if it has one.
+    fn name(&self, response: &Response, user: &str) -> Option<String>;
+
+    /// Opens the proof `name`, if it is of `user` or of an anonymous call. With `allows_partial`, it may
+    /// lack its final seal.
+    fn open<'a>(
+        &'a self,
+        name: &'a str,
+        user: &'a str,
+        allows_partial: bool,
+    ) -> BoxFuture<'a, Result<Proof, Problem>>;
 }
 
-impl ProofLinks {
-    pub(super) fn new(directory: PathBuf, secret: &[u8; 32]) -> Self {
-        Self { directory, key: hmac::Key::new(hmac::HMAC_SHA256, secret) }
-    }
+/// A proof that is being read.
+pub(crate) struct Proof {
+    /// The node that has signed it.
+    pub(crate) node: PublicKey,
+    pub(crate) file_name: String,
+    pub(crate) length: Option<u64>,
+    pub(crate) start: Bytes,
+    /// The remaining parts, each of which is read when it is polled.
+    pub(crate) rest: BoxStream<'static, io::Result<Bytes>>,
+}
 
-    /// Adds `cmtp-proof` to the response of an exchange, unless it reports a lost proof.
-    pub(super) fn add_link(&self, headers: &mut HeaderMap, user: &str) {
-        let id = headers.get("cmtp-message-id");
-        let Some(id) = id.and_then(|id| Uuid::try_parse_ascii(id.as_bytes()).ok()) else { return };
-        if let Ok(link) = HeaderValue::try_from(format!("{PREFIX}{}", self.name(id, user))) {
-            headers.entry("cmtp-proof").or_insert(link);
-        }
+/// Adds `cmtp-proof` to the response of an exchange, unless it reports a lost proof.
+pub(super) fn add_link(source: &dyn ProofSource, response: &mut Response, user: &str) {
+    if let Some(Ok(link)) =
+        source.name(response, user).map(|name| HeaderValue::try_from([PREFIX, &name].concat()))
+    {
+        response.headers_mut().entry("cmtp-proof").or_insert(link);
     }
+}
 
-    /// Responds to a request of `user` for the proof `name`.
-    pub(super) async fn serve(
-        &self,
-        name: &str,
-        user: &str,
-        method: &Method,
-        allows_partial: bool,
-    ) -> Result<Response, Problem> {
-        if ![Method::GET, Method::HEAD].contains(method) {
-            let problem = Problem::new(StatusCode::METHOD_NOT_ALLOWED, "a proof can only be read");
-            return Err(problem.with_header(header::ALLOW, HeaderValue::from_static("GET, HEAD")));
-        }
-        // [DOR-13] A door MUST NOT serve a proof to another user.
-        let is_own = |id: &Uuid| {
-            [user, DoorUser::ANONYMOUS].iter().any(|user| {
-                verify_slices_are_equal(self.name(*id, user).as_bytes(), name.as_bytes()).is_ok()
-            })
-        };
-        let id = name.get(..32).and_then(|id| Uuid::try_parse(id).ok()).filter(is_own);
-        let id = id.ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, NOT_YOURS))?;
-        // The partial file comes first, because it is renamed to the complete one.
-        let partial = self.open(id, false).await?;
-        let (file, name) = match (self.open(id, true).await?, partial) {
-            (Some(complete), _) => complete,
-            (None, Some(partial)) if allows_partial => partial,
-            (None, Some(_)) => return Err(Problem::new(StatusCode::CONFLICT, INCOMPLETE)),
-            (None, None) => return Err(Problem::new(StatusCode::GONE, GONE)),
-        };
-        let length = file.metadata().await.map_err(unreadable)?.len();
-        let chunks = stream::try_unfold(file.take(length), async |mut file| {
-            let mut chunk = BytesMut::with_capacity(CHUNK);
-            let read = file.read_buf(&mut chunk).await;
-            read.map(|read| (read > 0).then(|| (chunk.freeze(), file)))
-        });
-        let headers = [
-            (header::CONTENT_TYPE, "application/cmtp".to_owned()),
-            (header::CONTENT_LENGTH, length.to_string()),
-            (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{name}\"")),
-            (header::CACHE_CONTROL, "private, no-store".to_owned()),
-            (header::X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
-        ];
-        Ok((headers, Body::from_stream(chunks)).into_response())
+/// Responds to a request of `user` for the proof `name`.
+pub(super) async fn serve(
+    source: &dyn ProofSource,
+    name: &str,
+    head: &request::Parts,
+    user: &str,
+    account: &Arc<Account>,
+) -> Result<Response, Problem> {
+    if ![Method::GET, Method::HEAD].contains(&head.method) {
+        let problem = Problem::new(StatusCode::METHOD_NOT_ALLOWED, "a proof can only be read");
+        return Err(problem.with_header(header::ALLOW, HeaderValue::from_static("GET, HEAD")));
     }
+    let allows_partial = head.uri.query() == Some("partial");
+    let accepts_html =
+        head.headers.get(header::ACCEPT).is_some_and(|it| it.as_bytes().starts_with(b"text/html"));
+    let _turn = account.take_turn().await?;
+    let mut proof = source.open(name, user, allows_partial).await?;
+    let mut response = match accepts_html && !allows_partial {
+        true => page(&mut proof).await?.map(|page| page_response(account.share.charge(page))),
+        false => None,
+    }
+    .unwrap_or_else(|| download(proof, account));
+    let headers = response.headers_mut();
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-store"));
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    Ok(response)
+}
 
-    /// Returns a proof's file and its name, if it exists.
-    async fn open(&self, id: Uuid, is_complete: bool) -> Result<Option<(File, String)>, Problem> {
-        let name = ProofFile::name(id, is_complete);
-        match File::open(self.directory.join(&name)).await {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            file => Ok(Some((file.map_err(unreadable)?, name))),
-        }
-    }
+fn download(
+    Proof { file_name, length, start, rest, .. }: Proof,
+    account: &Arc<Account>,
+) -> Response {
+    let start = stream::iter([Ok(account.share.charge(start))]);
+    let rest = stream::try_unfold((rest, Arc::clone(account)), async |(mut rest, account)| {
+        let turn = account.take_turn().await.map_err(io::Error::other)?;
+        let part = rest.try_next().await?.map(|part| account.share.charge(part));
+        drop(turn);
+        Ok::<_, io::Error>(part.map(|part| (part, (rest, account))))
+    });
+    let headers = [
+        (header::CONTENT_TYPE, "application/cmtp".to_owned()),
+        (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{file_name}\"")),
+    ];
+    let mut response = (headers, Body::from_stream(start.chain(rest))).into_response();
+    response.headers_mut().extend(length.map(|length| (header::CONTENT_LENGTH, length.into())));
+    response
+}
 
-    fn name(&self, id: Uuid, user: &str) -> String {
-        let tag = hmac::sign(&self.key, &[id.as_bytes(), user.as_bytes()].concat());
-        format!("{}{}", id.simple(), HEXLOWER.encode(&tag.as_ref()[..16]))
+/// Verifies and renders a proof. Returns `None` if it is too large for a page, or does not verify.
+async fn page(proof: &mut Proof) -> Result<Option<Bytes>, Problem> {
+    if proof.start.len() > PAGE_MAX {
+        return Ok(None);
     }
+    let mut stored = BytesMut::from(&proof.start[..]);
+    while stored.len() <= PAGE_MAX
+        && let Some(part) = proof.rest.try_next().await.map_err(unreadable)?
+    {
+        stored.extend_from_slice(&part);
+    }
+    proof.start = stored.freeze();
+    let (stored, node, name) = (proof.start.clone(), proof.node, proof.file_name.clone());
+    let render = move || {
+        let stored = Some(stored).filter(|it| it.len() <= PAGE_MAX)?;
+        let exchange = evaluate(stored.clone(), &Expectations::of_node(node)).exchange?;
+        Some(cmtp_view::page_with_download(&exchange.replay, &name, &stored).into())
+    };
+    tokio::task::spawn_blocking(render).await.map_err(|error| unreadable(error.into()))
+}
+
+fn page_response(page: Bytes) -> Response {
+    // The page has the API's origin and shows its data. It forbids scripts itself too.
+    let policy = "sandbox allow-downloads; frame-ancestors 'none'";
+    let headers = [
+        (header::CONTENT_TYPE, "text/html; charset=utf-8"),
+        (header::CONTENT_SECURITY_POLICY, policy),
+        (header::REFERRER_POLICY, "no-referrer"),
+    ];
+    (headers, page).into_response()
 }
 
 /// Returns the name of the proof that a request is for, if it is for one.
@@ -105,15 +141,35 @@ pub(super) fn requested(request: &Request) -> Option<&str> {
     request.uri().path().strip_prefix(PREFIX)
 }
 
-fn unreadable(error: std::io::Error) -> Problem {
-    Problem::unavailable(format!("the door can't read the proof: {error}"))
+/// [DOR-20] Returns whether a person has followed a link to a proof. The page that had the link can't
+/// read the response.
+pub(super) fn is_followed_link(request: &Request) -> bool {
+    requested(request).is_some()
+        && request.method() == Method::GET
+        && request.headers().get("sec-fetch-dest").is_some_and(|it| it == "document")
 }
 
-/// The start of the door's own paths.
+/// Shortens the path of a proof to its message id.
+pub(super) fn without_secret(path: &str) -> &str {
+    path.find(PREFIX).and_then(|at| path.get(..at + PREFIX.len() + 32)).unwrap_or(path)
+}
+
+pub(crate) fn not_yours() -> Problem {
+    let detail = "there is no such proof of yours; use the credentials of the call, and the address that served it";
+    Problem::new(StatusCode::NOT_FOUND, detail)
+}
+
+pub(crate) fn incomplete() -> Problem {
+    let detail = "the response has not ended, or it ended without a final seal; try again later, or add \
+                  ?partial for the part that is sealed";
+    Problem::new(StatusCode::CONFLICT, detail)
+}
+
+pub(crate) fn unreadable(error: io::Error) -> Problem {
+    Problem::unavailable(format!("can't read the proof: {error}"))
+}
+
+/// The start of the listener's own paths.
 const PREFIX: &str = "/.cmtp/";
-const NOT_YOURS: &str = "this door has no such proof of yours; use the credentials of the call, and \
-                         the door that served it";
-const INCOMPLETE: &str = "the response has not ended, or it ended without a final seal; try again \
-                          later, or add ?partial for the part that is sealed";
-const GONE: &str = "the door no longer has this proof, or the node never responded to the call";
-const CHUNK: usize = 64 << 10;
+/// Maximum size of a proof that a browser gets as a page, in bytes.
+const PAGE_MAX: usize = 1 << 20;

@@ -452,16 +452,21 @@ impl Journal {
     pub(crate) fn read(&self, pieces: &[u64]) -> Result<MessageReader, ReadError> {
         let mut message = MessageReader::new(self.signing().sealers());
         for &index in pieces {
-            let commit = self.store.read(index)?;
-            let offset = index.checked_sub(commit.first).and_then(|it| usize::try_from(it).ok());
-            let missing = || io::Error::new(io::ErrorKind::NotFound, format!("entry {index}"));
-            let offset = offset.ok_or_else(missing)?;
-            let origin = log_origin(&self.node, self.store.log_of(commit.first));
-            let receipt = commit.receipt(&origin, offset).ok_or_else(missing)?;
-            let piece = commit.pieces.get(offset).ok_or_else(missing)?;
-            message.push(piece, receipt)?;
+            let (piece, receipt) = self.piece_with_receipt(index)?;
+            message.push(&piece, receipt)?;
         }
         Ok(message)
+    }
+
+    /// Reads the piece of entry `index`, and the receipt that its caller got.
+    pub(crate) fn piece_with_receipt(&self, index: u64) -> io::Result<(Record, Receipt)> {
+        let mut commit = self.store.read(index)?;
+        let offset = index.checked_sub(commit.first).and_then(|it| usize::try_from(it).ok());
+        let missing = || io::Error::new(io::ErrorKind::NotFound, format!("entry {index}"));
+        let offset = offset.filter(|it| *it < commit.pieces.len()).ok_or_else(missing)?;
+        let origin = log_origin(&self.node, self.store.log_of(commit.first));
+        let receipt = commit.receipt(&origin, offset).ok_or_else(missing)?;
+        Ok((commit.pieces.swap_remove(offset), receipt))
     }
 
     /// Returns the time of the newest entry, in microseconds since 1970. If the clock shows an

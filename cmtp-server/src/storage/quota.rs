@@ -54,6 +54,10 @@ impl Payer {
         Self { user: Some(id.to_owned()), ..Self::new(address.into()) }
     }
 
+    pub(crate) const fn address(&self) -> IpAddr {
+        self.address
+    }
+
     /// Sets a daily quota in bytes. `None` restores the node's default.
     pub(crate) fn set_daily_max(&self, bytes: Option<u64>) {
         self.daily_max.store(bytes.unwrap_or(u64::MAX), Ordering::Relaxed);

@@ -40,6 +40,16 @@ impl Log {
         Ok(Self { path, file, ids: Vec::new(), size: 0, first_write: None })
     }
 
+    /// Lists the logs in `directory` that have proofs.
+    pub(super) fn in_use(directory: &Path) -> io::Result<Vec<PathBuf>> {
+        let is_log = |entry: &fs::DirEntry| {
+            entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes())
+                && entry.metadata().is_ok_and(|it| it.len() > 0)
+        };
+        let entries = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
+        Ok(entries.into_iter().filter(is_log).map(|entry| entry.path()).collect())
+    }
+
     /// Restores the proofs of doors that crashed.
     pub(super) fn recover(directory: &Directory) -> io::Result<()> {
         for entry in fs::read_dir(directory.path())? {

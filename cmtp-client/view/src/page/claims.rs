@@ -118,6 +118,9 @@ fn proved_claims(replay: &Replay) -> Vec<Markup> {
     for (number, link) in links.filter(|(_, link)| link.step() != Step::SEGMENT) {
         let key = || id(&link.actor().to_string());
         match replay.grade(number) {
+            Grade::SignedByCaller if replay.door().is_some_and(|door| door.is_in_node) => {
+                proved.push(html! { "The node recorded exactly this request." });
+            }
             Grade::SignedByCaller if replay.door().is_some() => {
                 proved.push(
                     html! { "The door with the key " (key()) " signed exactly this request." },
@@ -172,8 +175,11 @@ fn open_claims(replay: &Replay) -> Vec<String> {
             "That the caller sent this request: it is unsigned, so only the node attests it.",
         );
     }
-    if replay.door().is_some() {
-        open.push("That the user sent this request: the user signed nothing, so only the door attests it.");
+    if let Some(door) = replay.door() {
+        open.push(match door.is_in_node {
+            true => "That the user sent this request: the user signed nothing, so only the node attests it.",
+            false => "That the user sent this request: the user signed nothing, so only the door attests it.",
+        });
     }
     let is_dispatched = replay.message.links.iter().any(|link| link.step() == Step::DISPATCH);
     let is_by_service = |(link, grade): (&Link, Grade)| {

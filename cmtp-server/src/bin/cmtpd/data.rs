@@ -86,6 +86,13 @@ impl Data {
         owner::as_operator(|| std::fs::read(self.config.as_ref()?).ok())
     }
 
+    /// Returns whether the command line names a node. CMTPD_DATA may be set for other commands.
+    pub(crate) fn is_named_by_flag(&self) -> bool {
+        let is_from_variable =
+            |data: &PathBuf| std::env::var_os("CMTPD_DATA").is_some_and(|it| it == *data);
+        self.has_config() || self.data.as_ref().is_some_and(|data| !is_from_variable(data))
+    }
+
     pub(crate) const fn has_config(&self) -> bool {
         self.config.is_some()
     }

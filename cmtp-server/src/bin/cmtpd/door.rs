@@ -2,17 +2,27 @@
 
 mod enrol;
 mod key;
+mod key_store;
 mod reload;
 mod serve;
 mod state;
 
+use std::time::Duration;
+
+use anyhow::Context;
 use clap::{Args, Subcommand};
+use cmtp_client::door::{ProofLimits, ProofStore};
 use serde_json::json;
 
+use crate::amounts::count;
 use crate::door::state::StateArgs;
 use crate::output::Output;
+use crate::terminal::note;
 
 /// Run a shared door, an HTTPS proxy for callers who install nothing.
+///
+/// A node can do this itself: see `cmtpd serve --https`. Use a door to keep the node's keys off the
+/// public machine, or to have a second process that verifies and stores each response.
 ///
 /// The door serves one API of a node over HTTP/1.1, HTTP/2 and gRPC. Callers send an API key, or a
 /// bearer token of an identity provider in the `[[issuer]]` tables of --config. The door signs each
@@ -47,6 +57,21 @@ pub(crate) struct Door {
 #[derive(Subcommand)]
 enum Command {
     Key(key::Key),
+    /// Permanently remove a user's proofs from a door's directory.
+    ///
+    /// The node's journal has its own copies. Erase those with `cmtpd erase --user`.
+    ///
+    ///   cmtpd door erase --for orders --user api_key/billing
+    #[command(verbatim_doc_comment)]
+    Erase {
+        /// The user, such as api_key/billing or corp/ada.
+        #[arg(long, value_name = "USER", value_parser = crate::erase::user_id)]
+        user: String,
+        #[command(flatten)]
+        state: StateArgs,
+        #[command(flatten)]
+        output: Output,
+    },
     /// Print the policy that lets a door serve its API.
     ///
     /// Save it in the node's policy directory, or apply it to a cluster with `cmtpd cluster apply`.
@@ -67,6 +92,16 @@ impl Door {
         match self.command {
             None => self.serve.run()?,
             Some(Command::Key(key)) => key.run()?,
+            Some(Command::Erase { user, state, output }) => {
+                let mut limits = ProofLimits::default();
+                (limits.bytes, limits.age) = (u64::MAX, Duration::MAX);
+                let directory = state.open_existing()?.directory.join("proofs");
+                let erase =
+                    || ProofStore::open(&directory, limits, |line| note(line))?.erase_user(&user);
+                let removed = erase().with_context(|| directory.display().to_string())?;
+                let text = format!("removed {} of {user}", count(removed, "proof", "proofs"));
+                output.print(&json!({ "user": user, "removed": removed }), text)?;
+            }
             Some(Command::Policy { state, output }) => {
                 let state = state.open()?;
                 let (did, policy) = (state.identity.did().to_string(), enrol::policy(&state));

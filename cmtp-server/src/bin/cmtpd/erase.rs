@@ -13,8 +13,9 @@ use std::time::Duration;
 use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use cmtp_client::Request;
-use cmtp_codec::Fqmn;
+use cmtp_codec::http::DoorUser;
 use cmtp_codec::mesh::PeerList;
+use cmtp_codec::{Digest, Fqmn};
 use cmtp_server::{Degree, Erased, cluster, erase_closed, is_in_use, read_peers, replaced_data};
 use cmtp_spec::limits;
 use serde::Deserialize;
@@ -56,6 +57,12 @@ use crate::terminal::{confirm, note, print_line};
 ///   cmtpd erase --forget --of 0xS:0x001:color --yes
 ///   cmtpd erase --forget --of did:key:z6Mk… --mentions
 ///
+/// --user erases the calls of one user of the HTTPS listener or of a shared door, on all APIs. It ends
+/// their open streams, but does not remove their API key or erase the access log. For a door's own
+/// files, also run `cmtpd door erase`.
+///
+///   cmtpd erase --forget --user api_key/billing
+///
 /// --name erases the requests that gave a name to a member or an invitation. The member keeps its
 /// groups, or stays removed. --of erases a person's name too.
 ///
@@ -90,7 +97,7 @@ pub(crate) struct Erase {
     forget: bool,
     /// Message to erase: a seal (64 hex digits), an entry index, or a message ID (32 hex digits,
     /// hyphens optional).
-    #[arg(value_name = "SEAL|INDEX|ID", required_unless_present_any = ["of", "name"])]
+    #[arg(value_name = "SEAL|INDEX|ID", required_unless_present_any = ["of", "name", "user"])]
     message: Option<String>,
     /// Erase all messages of a person (did:key:z6Mk…) or of a target (0xS:0x001:color).
     #[arg(long, value_name = "DID|TARGET", conflicts_with = "message")]
@@ -98,11 +105,14 @@ pub(crate) struct Erase {
     /// Erase a name that was given with `cmtpd member`.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["message", "of"])]
     name: Option<String>,
+    /// Erase all calls of a user, such as api_key/billing or corp/ada.
+    #[arg(long, value_name = "USER", value_parser = user_id, conflicts_with_all = ["message", "of", "name"])]
+    user: Option<String>,
     /// With --of, also erase other messages that contain the DID, or the target without its opcode,
     /// as text.
     #[arg(long, conflicts_with = "message")]
     mentions: bool,
-    /// With --of or --name, print what would be erased and change nothing.
+    /// With --of, --user or --name, print what would be erased and change nothing.
     #[arg(long, conflicts_with = "message")]
     dry_run: bool,
     #[command(flatten)]
@@ -119,6 +129,7 @@ pub(crate) struct Erase {
 impl Erase {
     pub(crate) fn run(mut self) -> anyhow::Result<()> {
         self.of = self.of.or(self.name.as_deref().map(Subject::name));
+        self.of = self.of.or(self.user.as_deref().map(Subject::user));
         let (degree, word) =
             if self.forget { (Degree::Forget, "forget") } else { (Degree::Redact, "redact") };
         // Fails if there is no journal, instead of creating one.
@@ -144,6 +155,8 @@ impl Erase {
         // An erased message no longer matches, so any earlier erasure may be this command's.
         let mut earlier = None;
         let mut readable = Ok(());
+        // An open stream is not a message yet, so the plan does not show it.
+        let mut has_streams = false;
         let (description, mut messages) = match (&self.of, &self.message) {
             (Some(subject), _) => {
                 let plan = plan(subject)?;
@@ -157,8 +170,9 @@ impl Erase {
                 to_forget =
                     subject.persona().filter(|_| plan.asks_contracts).map(|it| (subject, it));
                 let messages = plan.seals(|_| true);
+                has_streams = self.user.is_some() && is_in_use(&journal)?;
                 earlier = plan.last_erasure.filter(|_| is_member);
-                if messages.is_empty() && to_forget.is_none() {
+                if messages.is_empty() && to_forget.is_none() && !has_streams {
                     readable?;
                     return confirm_earlier(&directory, subject, earlier);
                 }
@@ -181,6 +195,16 @@ impl Erase {
             let confirmed: HashSet<String> = messages.iter().cloned().collect();
             let added = plan(subject)?.seals(|target| target.starts_with("0xA:code:forget:"));
             messages.extend(added.into_iter().filter(|seal| !confirmed.contains(seal)));
+        }
+        if let Some(subject) = self.of.as_ref().filter(|_| has_streams) {
+            runtime.block_on(end_streams(&directory, &self.root, &subject.text))?;
+            if is_member {
+                cluster::wait_for_catch_up(&directory)?;
+            }
+            messages = plan(subject)?.seals(|_| true);
+            if messages.is_empty() && failures.is_empty() {
+                return confirm_earlier(&directory, subject, earlier);
+            }
         }
         let results = runtime.block_on(async {
             match erase_closed(&directory, word, &messages).await {
@@ -214,6 +238,16 @@ impl Erase {
             note(error);
         }
         bail!("{} not erased:\n{}", failures.len(), failures.join("\n"))
+    }
+}
+
+/// Parses the value of `--user`.
+pub(crate) fn user_id(text: &str) -> Result<String, String> {
+    match text.trim() {
+        id if id == DoorUser::ANONYMOUS || id.contains('/') => Ok(id.to_owned()),
+        name => {
+            Err(format!("a user has a source and a name, such as api_key/{name} or corp/{name}"))
+        }
     }
 }
 
@@ -279,6 +313,15 @@ fn describe_copy(erased: &Erased, peers: &PeerList) -> String {
 enum ListResult {
     Erased(Erased),
     Failed { error: String },
+}
+
+/// [ERA-12] Ends a user's open streams, and gives the node time to journal their ends.
+async fn end_streams(data: &Path, root: &Root, user: &str) -> anyhow::Result<()> {
+    let digest = Digest::of(user.as_bytes()).to_string();
+    let target = Fqmn::parse("0xIW:erase")?.with_words(["end-streams", &digest])?;
+    operator::call_as_root(data, root, target, TIMEOUT).await?;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    Ok(())
 }
 
 /// Sends the erasure to the running node.

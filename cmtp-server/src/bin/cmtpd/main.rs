@@ -33,6 +33,7 @@ mod serve;
 mod service_manager;
 mod sessions;
 mod status;
+mod tcp;
 mod team;
 mod terminal;
 mod witness;

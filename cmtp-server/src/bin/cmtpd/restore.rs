@@ -74,7 +74,7 @@ impl Restore {
             false => "  start the node with `cmtpd serve`",
         }.to_owned());
         lines.push(
-            "  repeat each later revocation, erasure and change of members, peers or policies"
+            "  repeat each later revocation, erasure and change of members, peers, policies or API keys"
                 .to_owned(),
         );
         if !has_later_keys {

@@ -1,5 +1,6 @@
 //! `cmtpd serve`.
 
+mod https;
 mod joining;
 mod member;
 
@@ -17,13 +18,16 @@ use cmtp_client::session::{Login, LoginError};
 use cmtp_client::{Client, ClientConfig, ConnectError, TokenError, Trust, Untrusted};
 use cmtp_codec::PublicKey;
 use cmtp_codec::http::ApiName;
+use cmtp_server::https::Https;
 use cmtp_server::{Bound, Bus, Config, Http, Listener, Node, NodeError, raise_descriptor_limit};
 use cmtp_spec::limits;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
+use crate::serve::https::{HttpsFlags, Serving};
 use crate::serve::joining::MemberFlags;
+use crate::tcp::{Inherited, read_certificate};
 use crate::terminal::{self, print_line};
 use crate::{address_file, owner, service_manager};
 
@@ -44,7 +48,8 @@ use crate::{address_file, owner, service_manager};
 /// With --members, a machine that is not a member yet waits until it can join.
 ///
 ///   cmtpd serve
-///   cmtpd serve --api orders=http://127.0.0.1:8080
+///   cmtpd serve --api orders=http://127.0.0.1:8080 --https localhost:8443
+///   cmtpd serve --api orders=http://127.0.0.1:8080 --https api.example.com --acme
 ///   cmtpd serve --config cmtpd.toml --http 127.0.0.1:9433
 ///   cmtpd serve --listen 0.0.0.0:4433 --data /var/lib/cmtpd --log json --access-log
 ///   cmtpd serve --bus nats://127.0.0.1:4222 --config cmtpd.toml
@@ -60,11 +65,13 @@ pub(crate) struct Serve {
     /// Serve an HTTP API, such as orders=http://127.0.0.1:8080; may be repeated.
     ///
     /// This is short for a route with `api` and `to`. Repeat a name to give it several upstreams.
-    /// Callers use the API through `cmtp door --for NAME`. If the node and the API both listen on
-    /// loopback addresses, every caller may use the API until one of your policies names it.
-    /// Otherwise a policy must permit 0xS:NAME.
+    /// Callers use the API through --https, or through `cmtp door --for NAME`. A policy must permit
+    /// them 0xS:NAME. Without --https, and if the node and the API both listen on loopback addresses,
+    /// every caller may use the API until one of your policies names it.
     #[arg(long, value_name = "NAME=URL", value_parser = api)]
     api: Vec<(ApiName, String)>,
+    #[command(flatten)]
+    https: HttpsFlags,
     /// UDP address to listen on; port 0 picks a free port [default: 127.0.0.1:4433]
     #[arg(long, value_name = "ADDRESS", value_parser = socket_address, overrides_with = "listen")]
     listen: Option<SocketAddr>,
@@ -110,7 +117,8 @@ pub(crate) struct Serve {
     log: LogFormat,
     /// Log one line per response, with the caller, address, target, status, duration and traceparent.
     ///
-    /// Arguments, other fields and bodies are not logged. The log still contains personal data, so store
+    /// For the HTTPS listener, it has the user, address, method, host, path, status, size and duration.
+    /// Queries, arguments, other fields and bodies are not logged. The log still contains personal data, so store
     /// it no longer than you need it.
     #[arg(long)]
     access_log: bool,
@@ -157,7 +165,8 @@ impl Serve {
             format!("invalid filter RUST_LOG={filter} (example: cmtp_server=debug)")
         })?;
         // This may change the user, which must precede all other threads.
-        owner::assume(&self.config()?.data)?;
+        let (inherited, config) = (Inherited::take()?, self.config()?);
+        owner::assume(&config.data)?;
         let lines = terminal::start_log();
         let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(lines.clone());
         match self.log {
@@ -171,7 +180,18 @@ impl Serve {
         if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
             tracing::debug!(%error, "can't disable transparent huge pages");
         }
-        let served = runtime()?.block_on(serve(self));
+        // HTTP connections use all cores. QUIC then gets threads of its own.
+        let runtime = match config.https {
+            Some(_) => {
+                Builder::new_multi_thread().thread_name("cmtpd-https").enable_all().build()?
+            }
+            None => runtime()?,
+        };
+        let served = runtime.block_on(serve(self, inherited));
+        // A request to a certificate authority must not delay the exit.
+        if config.https.is_some() {
+            runtime.shutdown_timeout(Duration::from_secs(1));
+        }
         lines.flush();
         served
     }
@@ -195,6 +215,7 @@ impl Serve {
                 format!("--api {name} (for other settings, use a [[route]] in --config)")
             })?;
         }
+        self.https.apply(&mut config)?;
         config.insecure_bus = self.insecure_bus;
         config.follow_log = self.follow_log;
         config.compiler = (!self.interpret).then_some(crate::compile::ARGUMENT);
@@ -234,15 +255,24 @@ impl Signals {
     }
 }
 
-async fn serve(options: Serve) -> anyhow::Result<()> {
+async fn serve(options: Serve, inherited: Inherited) -> anyhow::Result<()> {
     // Handle SIGHUP first, so that an early one is neither missed nor fatal.
     let hangup = signal(SignalKind::hangup()).context("can't install signal handlers")?;
     let config = options.config()?;
     let member = owner::as_operator(|| options.member.config())?;
+    config.check()?;
+    let listen = || {
+        let setting = "--https HOST:PORT or https.listen";
+        config.https_address().map(|address| inherited.or_listen(address, setting)).transpose()
+    };
     if member.is_some() || cmtp_server::cluster::is_member(&config.data) {
-        return member::serve(&options, &config, member, hangup).await;
+        return member::serve(&options, &config, member, hangup, listen()?).await;
     }
     let node = Arc::new(Node::open(&config).await?);
+    let port = listen()?;
+    https::prepare(&node, &config).await?;
+    let https =
+        port.as_ref().map(|_| Https::of_node(&node, &config, read_certificate)).transpose()?;
     // Until here a stop signal kills the process. That is safe, and reading a long journal can
     // take minutes.
     let mut signals = Signals::new(hangup).context("can't install signal handlers")?;
@@ -251,19 +281,20 @@ async fn serve(options: Serve) -> anyhow::Result<()> {
     let report = node.journal_report();
     tracing::info!(entries = report.entries, torn = report.torn, "the journal is open");
     let mut sockets = Bound::sockets(&node, config.listen, config.threads)?.into_iter();
-    let first = sockets.next().context("no socket was bound")?;
-    let listener = Arc::new(first.listen()?);
-    let address = listener.address()?;
+    let here = https.is_none().then(|| sockets.next()).flatten();
+    let here = here.map(Bound::listen).transpose()?.map(Arc::new);
     let others = sockets.map(ListenerThread::start).collect::<anyhow::Result<Vec<_>>>()?;
+    let listener = here.as_ref().or(others.first().map(|it| &it.listener));
+    let listener = Arc::clone(listener.context("no socket was bound")?);
+    let address = listener.address()?;
     if let Some(listen) = config.http {
-        serve_http(Http::bind(Arc::clone(&node), listen).await, &config)?;
+        serve_http(Http::bind(Arc::clone(&node), listen).await, &config, https.as_deref())?;
     }
-    let running = tokio::spawn({
-        let listener = Arc::clone(&listener);
-        async move { listener.run().await }
-    });
+    let running = here.map(|listener| tokio::spawn(async move { listener.run().await }));
     boot(&node, address, config.session.is_open).await?;
     let published = address_file::write(&config.data, address);
+    let serving =
+        https.zip(port).map(|(https, port)| Serving::start(https, port, &config)).transpose()?;
     // Announce the node only when startup can no longer fail.
     announce(&options, address, did)?;
     let maintenance = tokio::spawn({
@@ -289,7 +320,7 @@ async fn serve(options: Serve) -> anyhow::Result<()> {
     if failed.is_none() {
         tracing::info!("stopping: accepting no more requests, and finishing those in flight");
         tokio::select! {
-            left = listener.drain(Duration::from_secs(limits::DRAIN_TIMEOUT)) => match left {
+            left = drain(&node, &listener, serving) => match left {
                 0 => tracing::info!("all requests have finished"),
                 left => tracing::warn!(left, "some requests did not finish in time and were cancelled"),
             },
@@ -301,7 +332,7 @@ async fn serve(options: Serve) -> anyhow::Result<()> {
     }
     listener.close().await;
     others.into_iter().for_each(ListenerThread::join);
-    running.abort();
+    running.iter().for_each(tokio::task::JoinHandle::abort);
     maintenance.abort();
     drop(published);
     node.summarize().await;
@@ -312,9 +343,25 @@ async fn serve(options: Serve) -> anyhow::Result<()> {
     }
 }
 
+/// Waits for the requests in flight, and returns the number that did not finish in time.
+async fn drain(node: &Node, listener: &Listener, serving: Option<Serving>) -> usize {
+    let time = Duration::from_secs(limits::DRAIN_TIMEOUT);
+    let https = async {
+        let Some(serving) = serving else { return };
+        serving.https.stop_with(node).await;
+        serving.finish().await;
+    };
+    tokio::join!(listener.drain(time), tokio::time::timeout(time, https)).0
+}
+
 /// Serves the HTTP endpoints, if their address could be bound.
-fn serve_http(bound: std::io::Result<Http>, config: &Config) -> anyhow::Result<()> {
+fn serve_http(
+    bound: std::io::Result<Http>,
+    config: &Config,
+    https: Option<&Https>,
+) -> anyhow::Result<()> {
     let http = bound.with_context(|| http_error(config))?;
+    let http = https.into_iter().fold(http, |http, https| https.report_to(http));
     tracing::info!(address = %http.address()?, "/healthz and /metrics are served");
     tokio::spawn(http.with_hosts(&config.http_hosts).run());
     Ok(())
@@ -473,7 +520,10 @@ async fn reload(options: &Serve, node: &Node) {
         tracing::error!(%error, "can't reload the keys; the previous keys stay in use");
     }
     let reloaded = match options.config() {
-        Ok(config) => node.reload(&config).await.map_err(anyhow::Error::from),
+        Ok(config) => match node.reload(&config).await {
+            Ok(unchanged) => https::prepare(node, &config).await.map(|()| unchanged),
+            Err(error) => Err(error.into()),
+        },
         Err(error) => Err(error),
     };
     match reloaded {
@@ -510,7 +560,7 @@ store (0xS:ADDRESS:KEY, 0xSW:ADDRESS:KEY).
 Policies decide which requests within a token's scope are allowed (see `cmtpd policy --help`). They reload without a \
 signal.
 
-SIGHUP reloads the configuration file and the node's keys. Changes to listen, threads, data, [http], [audit], [log], \
+SIGHUP reloads the configuration file and the node's keys. Changes to listen, threads, data, https.listen, [http], [audit], [log], \
 [policy], [limits] and journal.segment-bytes need a restart. So does enabling or disabling NATS.";
 
 #[cfg(test)]

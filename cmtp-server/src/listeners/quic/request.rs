@@ -10,7 +10,7 @@ use crate::listeners::quic::incoming::Incoming;
 use crate::listeners::quic::state::ConnectionState;
 use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::fault::{Fault, code};
-use crate::pipeline::outlet::Outlet;
+use crate::pipeline::outlet::{Caller, Outlet};
 use crate::pipeline::{Pipeline, ReceivedRequest};
 
 /// An accepted request stream.
@@ -69,10 +69,9 @@ async fn respond<'n>(
     let (limits, credentials) = (&pipeline.limits, &state.credentials);
     let on_wait = || state.begin_wait(limits);
     let outlet = Outlet {
-        stream: Some(send),
+        caller: Caller::Quic(send, &state.stops),
         answer_timeout: limits.answer_timeout,
         on_wait: &on_wait,
-        stops: &state.stops,
     };
     if credentials.peer.is_some() {
         if pipeline.traffic.is_draining() {
@@ -117,6 +116,7 @@ async fn respond<'n>(
         late_refusal,
         has_waited,
         is_first_attempt,
+        own_chain: None,
     };
     pipeline.respond(&live, credentials, share, received, outlet).await
 }

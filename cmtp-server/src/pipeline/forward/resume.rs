@@ -11,7 +11,6 @@ use crate::pipeline::fault::Fault;
 use crate::pipeline::forward::delivery::{Delivery, Forwarder};
 use crate::pipeline::outlet::Outlet;
 use crate::pipeline::response::ResponseBuilder;
-use crate::pipeline::stops::Stops;
 use crate::services::service::Dispatched;
 use crate::storage::writes::Claimed;
 
@@ -58,9 +57,9 @@ impl Pipeline {
         // Without a caller, the response counts against the peer's limits and quota.
         let payer = Credentials::address_of(&target.peer);
         let credentials = &Credentials::new([0; 32], None, payer, self.budget.account(payer), 0);
-        let (live, stops) = (&*self.live(), Stops::default());
+        let live = &*self.live();
         let share = &mut self.budget.share(&credentials.account);
-        let outlet = Outlet::discarding(&stops);
+        let outlet = Outlet::discarding();
         let mut response = ResponseBuilder::new(&self.ledger, live, outlet, credentials, origin);
         response.resume(message.chain(), intent);
         let mut forwarder = Forwarder { pipeline: self, live, share, response: &mut response };

@@ -82,6 +82,12 @@ impl MessageBuffer {
         Ok(hash)
     }
 
+    /// Like [`Self::begin`], for an origin whose `chain` is known.
+    pub(super) fn begin_own(&mut self, origin: &Layer, chain: &Chain) {
+        self.chain = *chain;
+        self.store_origin(origin);
+    }
+
     /// Runs `work`, which processes `bytes` bytes of the message, on another thread.
     ///
     /// The future is boxed because this is rare and would otherwise enlarge every exchange.

@@ -1,6 +1,7 @@
 //! `0xI:log`: checkpoints and proofs of the transparency log. See `cmtp-spec/spec/18-log.md`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cmtp_codec::{Digest, Entry};
 use data_encoding::HEXLOWER_PERMISSIVE;
@@ -24,6 +25,14 @@ pub(crate) struct LogService {
     pub(crate) keys: watch::Receiver<Arc<NodeKeys>>,
     /// Limits the service to one proof at a time, so that proofs cannot monopolize the CPU.
     pub(crate) prover: Semaphore,
+}
+
+/// The entry that an inclusion proof is requested for.
+pub(crate) struct Wanted {
+    pub(crate) seal: Digest,
+    pub(crate) index: Option<u64>,
+    /// The size of the marked tree that the proof must be in.
+    pub(crate) marked: Option<u64>,
 }
 
 impl Service for LogService {
@@ -101,6 +110,15 @@ impl LogService {
             let detail = "arguments: expected [\"F as 64 hexadecimal digits\"], optionally followed by its index, and then by the size of a mark";
             Refusal::bad_request(detail)
         })?;
+        self.inclusion_proof(Wanted { seal, index, marked }, call.time_left).await
+    }
+
+    /// Returns the inclusion proof of an entry, after waiting up to `patience` for a checkpoint.
+    pub(crate) async fn inclusion_proof(
+        &self,
+        Wanted { seal, index, marked }: Wanted,
+        patience: Duration,
+    ) -> Result<String, Refusal> {
         // Every response that was sent before this request has been written by now.
         let (min_size, written) = (self.min_size(index), self.journal.written());
         // [LOG-8] Do not wait for an entry that does not exist.
@@ -109,7 +127,7 @@ impl LogService {
             return Err(Refusal::not_found(detail));
         }
         let covering = self.log.beyond(min_size.saturating_sub(1));
-        let Ok(Some(tree)) = tokio::time::timeout(call.time_left, covering).await else {
+        let Ok(Some(tree)) = tokio::time::timeout(patience, covering).await else {
             return Err(Refusal::not_found("no checkpoint covers this entry yet; retry"));
         };
         let Some(index) = index.or_else(|| self.log.find(&seal)) else {

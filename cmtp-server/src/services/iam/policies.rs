@@ -23,6 +23,7 @@ use tokio::sync::{Mutex, watch};
 
 use crate::config::Config;
 use crate::refusal::Refusal;
+use crate::services::iam::listener_policy::ListenerPolicy;
 use crate::services::iam::local_apis::{load_policies, log_if_open};
 use crate::services::iam::peers::Peer;
 use crate::services::iam::sessions::Sessions;
@@ -132,12 +133,14 @@ struct Watcher {
     is_failure_logged: bool,
     /// Files that look like policies but are not part of the set.
     ignored: Vec<String>,
+    /// The part of the active set that is not from the directory.
+    listener: ListenerPolicy,
 }
 
 impl ActivePolicies {
     /// Loads the initial set. Creates the default directory, with example policies, if it is
     /// missing.
-    pub(crate) fn open(config: &Config) -> Result<Self, PolicyError> {
+    pub(crate) fn open(config: &Config, listener: ListenerPolicy) -> Result<Self, PolicyError> {
         let dir = config.policy_folder();
         if !IS_BUILT_IN {
             tracing::warn!("built without policies: only token scopes are enforced");
@@ -161,7 +164,7 @@ impl ActivePolicies {
         let local_apis = config.local_apis();
         let policies = match load_policies(&dir, &local_apis) {
             Err(_missing) if !IS_BUILT_IN && !dir.exists() => Policies::none(),
-            loaded => loaded?,
+            loaded => listener.add_to(loaded?)?,
         };
         log_active(&dir, &policies);
         let mut watcher = Watcher {
@@ -170,6 +173,7 @@ impl ActivePolicies {
             is_journalled: false,
             is_failure_logged: false,
             ignored: Vec::new(),
+            listener,
         };
         watcher.warn_ignored(&dir);
         let active = watch::Sender::new(Arc::new(Decider::new(policies)));
@@ -192,6 +196,7 @@ impl ActivePolicies {
             is_journalled: true,
             is_failure_logged: false,
             ignored: Vec::new(),
+            listener: ListenerPolicy::in_note(policies.note()),
         };
         Self {
             dir: PathBuf::new(),
@@ -204,7 +209,8 @@ impl ActivePolicies {
     }
 
     /// Activates a set that the cluster has journalled.
-    pub(crate) fn replace(&self, policies: Policies) {
+    pub(crate) async fn replace(&self, policies: Policies) {
+        self.watcher.lock().await.listener = ListenerPolicy::in_note(policies.note());
         self.count_reload(true);
         self.active.send_replace(Arc::new(Decider::new(policies)));
     }
@@ -282,6 +288,27 @@ impl ActivePolicies {
         self.load(ledger, &mut watcher).await;
     }
 
+    /// Journals and activates another policy for the HTTPS listener, beside the active ones.
+    pub(crate) async fn set_listener<E>(
+        &self,
+        ledger: &Ledger,
+        listener: ListenerPolicy,
+    ) -> Result<(), E>
+    where
+        E: From<PolicyError> + From<RebuildError>,
+    {
+        let mut watcher = self.watcher.lock().await;
+        if watcher.listener == listener {
+            return Ok(());
+        }
+        let policies = Policies::from_note(&listener.add_to_note(self.get().policies().note())?)?;
+        // [POL-10] A set MUST be journalled before it takes effect.
+        journal_set(ledger, &policies).await?;
+        self.active.send_replace(Arc::new(Decider::new(policies)));
+        watcher.listener = listener;
+        Ok(())
+    }
+
     /// Journals the active set, unless it is already the last one journalled.
     pub(crate) async fn journal_initial(
         &self,
@@ -316,7 +343,9 @@ impl ActivePolicies {
 
     async fn load(&self, ledger: &Ledger, watcher: &mut Watcher) {
         let (dir, local_apis) = (self.dir.clone(), self.local_apis.clone());
-        let loading = tokio::task::spawn_blocking(move || load_policies(&dir, &local_apis));
+        let listener = watcher.listener.clone();
+        let loading =
+            tokio::task::spawn_blocking(move || listener.add_to(load_policies(&dir, &local_apis)?));
         // If the task panicked, nothing was loaded.
         let Ok(loaded) = loading.await else { return };
         if self.stamps().await != watcher.last {
@@ -537,7 +566,7 @@ mod tests {
         let error = Node::open(&config).await.err().unwrap().to_string();
         assert!(error.contains("default.cedar, line 1, policy old"), "{error}");
         // An older release accepted this set.
-        let store = ActivePolicies::open(&config).unwrap();
+        let store = ActivePolicies::open(&config, ListenerPolicy::default()).unwrap();
         let digest = store.get().policies().digest();
         assert!(store.check(Some(digest)).is_ok() && store.check(None).is_err());
 

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use cmtp_base::entropy::{self, NoEntropy};
+use cmtp_codec::Digest;
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::Record;
 use cmtp_codec::session::{GrantName, Message, Random};
@@ -52,13 +53,22 @@ pub(crate) struct Sessions {
     revocations: watch::Sender<u64>,
     /// Counter of team changes. Admissions that are cached or in progress compare it.
     team_version: AtomicU64,
+    /// [ERA-12] The digests of the users whose streams the operator has ended, in order.
+    ended_users: Mutex<Vec<Digest>>,
 }
 
 impl Sessions {
     pub(crate) fn new(journal: Arc<Journal>, grants: Grants) -> Result<Self, NoEntropy> {
         let (cookies, revocations) = (Cookies::random()?, watch::Sender::new(0));
         let (grants, team_version) = (Mutex::new(grants), AtomicU64::new(0));
-        Ok(Self { journal, cookies, grants, revocations, team_version })
+        Ok(Self {
+            journal,
+            cookies,
+            grants,
+            revocations,
+            team_version,
+            ended_users: Mutex::default(),
+        })
     }
 
     /// Returns whether a verified token was revoked or its grant has ended.
@@ -85,6 +95,22 @@ impl Sessions {
     /// [TEM-9] Returns whether the operator has removed the user `id` of a shared door.
     pub(crate) fn has_removed(&self, id: &str) -> bool {
         self.grants.lock().has_removed(Some(id))
+    }
+
+    /// [ERA-12] Ends the open streams of the user whose id has this digest.
+    pub(crate) fn end_streams(&self, user: Digest) {
+        self.ended_users.lock().push(user);
+        self.revocations.send_modify(|count| *count += 1);
+    }
+
+    /// Returns the number of calls to [`Self::end_streams`] so far.
+    pub(crate) fn endings(&self) -> usize {
+        self.ended_users.lock().len()
+    }
+
+    /// Returns whether the streams of the user `id` were ended after the first `endings` calls.
+    pub(crate) fn has_ended_streams(&self, id: &str, endings: usize) -> bool {
+        self.ended_users.lock().iter().skip(endings).any(|it| *it == Digest::of(id.as_bytes()))
     }
 
     /// Returns the active grant of a session token, or `None` for an operator token.

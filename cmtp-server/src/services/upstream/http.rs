@@ -188,7 +188,7 @@ impl HttpService {
         self.connections.start_checks();
     }
 
-    fn api(&self) -> Option<&ApiSettings> {
+    pub(crate) fn api(&self) -> Option<&ApiSettings> {
         self.api.as_ref().map(|api| &api.settings)
     }
 

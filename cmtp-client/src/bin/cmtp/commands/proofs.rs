@@ -186,7 +186,10 @@ fn table(proofs: &[Proof]) -> String {
 
 /// Parses all or part of a message id, and returns its digits in lower case.
 pub(crate) fn id_digits(typed: &str) -> anyhow::Result<String> {
-    let digits = text::value(typed).replace('-', "").to_ascii_lowercase();
+    let typed = text::value(typed);
+    // A link to a proof begins with the id.
+    let linked = typed.split_once(PROOF_LINK).and_then(|(_, name)| name.get(..32));
+    let digits = linked.unwrap_or(typed).replace('-', "").to_ascii_lowercase();
     ensure!(
         (1..=32).contains(&digits.len()) && digits.bytes().all(|it| it.is_ascii_hexdigit()),
         "expected a message id, or its first or last digits; to search by path, use --path"
@@ -211,3 +214,6 @@ fn limit(typed: &str) -> anyhow::Result<usize> {
 /// Maximum number of files with the same time that are read to order them. A copy of a directory
 /// may give all files one time.
 const TIE_MAX: usize = 256;
+
+/// The start of the path in the header `cmtp-proof`.
+pub(crate) const PROOF_LINK: &str = "/.cmtp/";

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use anyhow::Context;
 use cmtp_client::{Existing, write_whole};
 use cmtp_codec::http::DoorUser;
-use cmtp_server::Config;
+use cmtp_server::{ApiKey, Config};
 
 use crate::door::state::State;
 use crate::owner;
@@ -31,7 +31,8 @@ pub(super) fn create_first_key(state: &State) -> anyhow::Result<()> {
         // A damaged file should stop the start, not the first call.
         return Ok(keys.list().map(drop)?);
     }
-    let (key, secret) = keys.add("default", [state.api.to_string()].into())?;
+    let (key, secret) =
+        keys.change(|keys| ApiKey::add(keys, "default", [state.api.to_string()].into()))?;
     print_line(format_args!("API key of {}, shown only once: {secret}", key.user().id))
 }
 

@@ -5,18 +5,19 @@ use std::collections::BTreeSet;
 use clap::{Args, Subcommand};
 use cmtp_client::program::table;
 use cmtp_codec::http::DoorUser;
-use cmtp_server::shared_door::ApiKey;
+use cmtp_server::ApiKey;
 use serde_json::{Value, json};
 
 use crate::amounts;
+use crate::door::key_store::KeyStoreArgs;
 use crate::door::state::StateArgs;
 use crate::output::{Output, print_json};
 use crate::terminal::{note, print_line};
 
-/// Create, list and remove the API keys of a door.
+/// Create, list and remove API keys, for `cmtpd serve --https` or for a door.
 ///
-/// Changes apply to a running door from the next request on. Keys belong to one door, which stores
-/// only their hashes.
+/// Changes apply from the next request on. A key works for one API, and only its hash is stored. If
+/// both the node and a door serve the API, choose the node with --data, or the door with --state.
 ///
 ///   cmtpd door key add billing --for orders
 ///   cmtpd door key list --for orders
@@ -35,10 +36,11 @@ enum Command {
     /// Create an API key and print it. It can't be shown again.
     ///
     /// Policies see the user Persona::"api_key/NAME", in Group::"api_key/GROUP" for each group. The
-    /// policy that a door generates permits the group that is named like the API.
+    /// policy from the first start permits the group that is named like the API.
     ///
     ///   cmtpd door key add billing --for orders
     ///   cmtpd door key add dashboard --for orders --group readers
+    ///   cmtpd door key add billing --for orders --next
     #[command(verbatim_doc_comment)]
     Add {
         /// Name of the key, such as the program that uses it.
@@ -46,8 +48,11 @@ enum Command {
         /// Group of the key; may be repeated [default: the name of the API]
         #[arg(long, value_name = "GROUP")]
         group: Vec<String>,
+        /// Give an existing user a second key. Once they use it, remove the first with --old.
+        #[arg(long, conflicts_with = "group")]
+        next: bool,
         #[command(flatten)]
-        state: StateArgs,
+        store: KeyStoreArgs,
         #[command(flatten)]
         output: Output,
     },
@@ -57,7 +62,7 @@ enum Command {
     #[command(verbatim_doc_comment)]
     List {
         #[command(flatten)]
-        state: StateArgs,
+        store: KeyStoreArgs,
         #[command(flatten)]
         output: Output,
     },
@@ -68,8 +73,11 @@ enum Command {
     Remove {
         /// Name of the key.
         name: String,
+        /// Remove only the first of the user's two keys.
+        #[arg(long)]
+        old: bool,
         #[command(flatten)]
-        state: StateArgs,
+        store: KeyStoreArgs,
         #[command(flatten)]
         output: Output,
     },
@@ -78,23 +86,30 @@ enum Command {
 impl Key {
     pub(super) fn run(self) -> anyhow::Result<()> {
         match self.command {
-            Command::Add { name, group, state, output } => {
-                let state = state.open_known()?;
+            Command::Add { name, group, next, store, output } => {
+                let store = store.open(StateArgs::open_known)?;
                 let mut groups: BTreeSet<_> = group.iter().map(|it| local(it).to_owned()).collect();
                 if groups.is_empty() {
-                    groups.insert(state.api.to_string());
+                    groups.insert(store.api.to_string());
                 }
-                let (key, secret) = state.keys().add(local(&name), groups)?;
+                let (key, secret) = store.change(|keys| match next {
+                    true => ApiKey::add_next(keys, local(&name)),
+                    false => ApiKey::add(keys, local(&name), groups.clone()),
+                })?;
                 let mut json = to_json(&key);
                 json["key"] = json!(secret);
                 output.print(&json, secret)?;
                 note(format_args!("added {} in {}", key.user().id, groups_text(&key)));
                 Ok(())
             }
-            Command::List { state, output } => list(&state.open_existing()?.keys().list()?, output),
-            Command::Remove { name, state, output } => {
-                let key = state.open_existing()?.keys().remove(local(&name))?;
-                output.print(&to_json(&key), format_args!("removed {}", key.user().id))
+            Command::List { store, output } => {
+                list(&store.open(StateArgs::open_existing)?.list()?, output)
+            }
+            Command::Remove { name, old, store, output } => {
+                let store = store.open(StateArgs::open_existing)?;
+                let key = store.change(|keys| ApiKey::remove(keys, local(&name), old))?;
+                let which = if old { "the first key of " } else { "" };
+                output.print(&to_json(&key), format_args!("removed {which}{}", key.user().id))
             }
         }
     }

@@ -1,8 +1,8 @@
 //! The start and the stop of a shared door.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::num::{NonZeroU32, NonZeroU64};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,10 +16,8 @@ use cmtp_client::session::Login;
 use cmtp_client::{CallUrlError, Caller, Channel, Client, Home, NodeUrl, text};
 use cmtp_codec::PublicKey;
 use cmtp_codec::session::ScopeTexts;
-use cmtp_server::shared_door::{Certificate, SharedDoor, SharedDoorConfig, WebOrigin};
-use cmtp_server::{Config, Issuers, cluster, raise_descriptor_limit};
-use ipnet::IpNet;
-use tokio::net::{TcpListener, TcpSocket};
+use cmtp_server::shared_door::{Certificate, SharedDoor, SharedDoorConfig, UserLimits};
+use cmtp_server::{Config, Issuers, ProxyNetwork, WebOrigin, cluster, raise_descriptor_limit};
 use tokio::time::sleep;
 use tracing_subscriber::EnvFilter;
 
@@ -27,6 +25,7 @@ use crate::data::Data;
 use crate::door::state::{State, StateArgs};
 use crate::door::{enrol, reload};
 use crate::serve::socket_address;
+use crate::tcp::{Inherited, listen, read_certificate};
 use crate::terminal::{self, note, print_line};
 use crate::{address_file, owner, service_manager};
 
@@ -63,8 +62,8 @@ pub(super) struct Serve {
     #[arg(long, value_name = "ORIGIN")]
     cors: Vec<WebOrigin>,
     /// Address or network of a proxy whose X-Forwarded-For and -Proto count; may be repeated.
-    #[arg(long, value_name = "CIDR", value_parser = network)]
-    proxy: Vec<IpNet>,
+    #[arg(long, value_name = "CIDR")]
+    proxy: Vec<ProxyNetwork>,
     /// Requests a second for each user; a burst may have twice as many [default: 50]
     #[arg(long, value_name = "COUNT")]
     rate: Option<NonZeroU32>,
@@ -84,11 +83,18 @@ pub(super) struct Serve {
     /// TCP address for /healthz and /metrics, such as 127.0.0.1:9434.
     #[arg(long, value_name = "ADDRESS", value_parser = socket_address)]
     http: Option<SocketAddr>,
+    /// Log one line per request, with the user, address, method, path, status, size and duration.
+    #[arg(long)]
+    access_log: bool,
 }
 
 impl Serve {
     pub(super) fn run(self) -> anyhow::Result<()> {
-        let filter = text::variable("RUST_LOG")?.unwrap_or_else(|| "info".to_owned());
+        let mut filter = text::variable("RUST_LOG")?.unwrap_or_else(|| "info".to_owned());
+        if self.access_log {
+            filter += ",access=debug";
+        }
+        let inherited = Inherited::take()?;
         let filter =
             EnvFilter::try_new(&filter).with_context(|| format!("invalid RUST_LOG={filter}"))?;
         // This may change the user, which must precede all other threads.
@@ -103,18 +109,19 @@ impl Serve {
         let served = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
             .build()?
-            .block_on(self.serve(state));
+            .block_on(self.serve(state, inherited));
         log.flush();
         served
     }
 
-    async fn serve(self, state: State) -> anyhow::Result<()> {
+    async fn serve(self, state: State, inherited: Inherited) -> anyhow::Result<()> {
         let mut shutdown = Shutdown::listen_as_server()?;
         let hangup = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup())?;
         let certificate = self.certificate()?;
         let node = self.data.foreign_config()?;
         let config = self.config(&state, &node, certificate)?;
-        let listener = listen(self.listen.context("--listen is required")?, "--listen")?;
+        let listener =
+            inherited.or_listen(self.listen.context("--listen is required")?, "--listen")?;
         let monitoring = self.http.map(|address| listen(address, "--http")).transpose()?;
         let caller = caller(&state)?;
         let starting = self.start(&state, &node, &caller, config);
@@ -152,8 +159,11 @@ impl Serve {
 
     fn certificate(&self) -> anyhow::Result<Option<Arc<Certificate>>> {
         let Some((chain, key)) = self.cert.as_ref().zip(self.key.as_ref()) else { return Ok(None) };
-        let read = |file: &Path, max| owner::read_named(file, || text::read(file, max));
-        Ok(Some(Arc::new(Certificate::load_with(text::path(chain)?, text::path(key)?, read)?)))
+        Ok(Some(Arc::new(Certificate::load_with(
+            text::path(chain)?,
+            text::path(key)?,
+            read_certificate,
+        )?)))
     }
 
     fn config(
@@ -167,11 +177,8 @@ impl Serve {
         config.issuers = Issuers::open(node)?;
         (config.allows_anonymous, config.certificate) = (self.anonymous, certificate);
         (config.origins, config.proxies) = (self.cors.clone(), self.proxy.clone());
-        let limits = &mut config.limits;
-        limits.rate = self.rate.unwrap_or(limits.rate);
-        limits.in_flight = self.concurrency.unwrap_or(limits.in_flight);
-        limits.daily_bytes =
-            self.daily_bytes.and_then(NonZeroU64::new).unwrap_or(limits.daily_bytes);
+        let daily_bytes = self.daily_bytes.and_then(NonZeroU64::new);
+        config.limits = UserLimits::with(self.rate, self.concurrency, daily_bytes);
         Ok(config)
     }
 
@@ -182,9 +189,10 @@ impl Serve {
         node: &Config,
         caller: &Caller,
         config: SharedDoorConfig,
-    ) -> anyhow::Result<Arc<SharedDoor>> {
+    ) -> anyhow::Result<SharedDoor> {
         let channel = self.connect(node, caller).await?;
-        let door = SharedDoor::new(self.gateway(state, &config, channel)?, config);
+        let did = channel.node().await.context("the node has not identified itself")?;
+        let door = SharedDoor::new(self.gateway(state, &config, channel)?, did, config);
         let is_local = self.node.is_none() && !cluster::is_member(&node.data);
         let is_new = is_local && enrol::install_policy(state, node)?;
         let started = Instant::now();
@@ -272,32 +280,6 @@ fn caller(state: &State) -> anyhow::Result<Caller> {
     Ok(Client::for_service(home, identity, Login { scope, ..Login::default() })?)
 }
 
-fn listen(address: SocketAddr, flag: &str) -> anyhow::Result<TcpListener> {
-    let listen = || {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-        socket.set_reuseaddr(true)?;
-        socket.bind(address)?;
-        socket.listen(BACKLOG)
-    };
-    listen().map_err(|error| {
-        let is_privileged = error.kind() == std::io::ErrorKind::PermissionDenied;
-        let hint =
-            if is_privileged { "; a port below 1024 needs CAP_NET_BIND_SERVICE" } else { "" };
-        anyhow::anyhow!(
-            "can't listen on {address}: {error}{hint}; choose another address with {flag}"
-        )
-    })
-}
-
-/// Parses the value of `--proxy`.
-fn network(text: &str) -> Result<IpNet, &'static str> {
-    let address = || text.parse::<IpAddr>().map(IpNet::from);
-    text.parse()
-        .or_else(|_| address())
-        .or(Err("expected an address or a network, such as 10.0.0.0/8"))
-}
-
 /// Time for the node to start, and again to load a new policy.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(250);
-const BACKLOG: u32 = 4096;

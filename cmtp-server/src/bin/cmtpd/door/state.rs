@@ -11,8 +11,7 @@ use clap::Args;
 use cmtp_client::{Existing, Identity, entropy, text, write_whole};
 use cmtp_codec::Digest;
 use cmtp_codec::http::ApiName;
-use cmtp_server::Config;
-use cmtp_server::shared_door::ApiKeyFile;
+use cmtp_server::{ApiKeyFile, Config};
 use data_encoding::HEXLOWER;
 
 use crate::owner;
@@ -23,7 +22,7 @@ use crate::terminal::note;
 pub(super) struct StateArgs {
     /// Name of the node's API, such as orders [default: the only one in --state]
     #[arg(long = "for", value_name = "API")]
-    api: Option<ApiName>,
+    pub(super) api: Option<ApiName>,
     /// Directory with a subdirectory for each door [default: ~/.local/share/cmtpd-door]
     #[arg(long, value_name = "DIR", env = "CMTPD_DOOR_STATE")]
     state: Option<PathBuf>,
@@ -80,11 +79,25 @@ impl StateArgs {
         self.open()
     }
 
+    /// Returns whether the user has named the directory.
+    pub(super) const fn is_given(&self) -> bool {
+        self.state.is_some()
+    }
+
+    /// Lists the APIs that have a door.
+    pub(super) fn doors(&self) -> anyhow::Result<Vec<ApiName>> {
+        Ok(doors_in(&self.parent()?))
+    }
+
+    fn parent(&self) -> anyhow::Result<PathBuf> {
+        match &self.state {
+            Some(path) => text::path(path).context("--state"),
+            None => Ok(Config::default().data.with_file_name("cmtpd-door")),
+        }
+    }
+
     fn locate(&self) -> anyhow::Result<(PathBuf, ApiName)> {
-        let parent = match &self.state {
-            Some(path) => text::path(path).context("--state")?,
-            None => Config::default().data.with_file_name("cmtpd-door"),
-        };
+        let parent = self.parent()?;
         owner::assume(&parent)?;
         let api = match (&self.api, &doors_in(&parent)[..]) {
             (Some(api), _) | (None, [api]) => api.clone(),
@@ -104,7 +117,7 @@ fn doors_in(parent: &Path) -> Vec<ApiName> {
 
 impl State {
     pub(super) fn keys(&self) -> ApiKeyFile {
-        ApiKeyFile::new(self.directory.join("api-keys.json"))
+        ApiKeyFile::new(self.directory.join(ApiKeyFile::NAME))
     }
 }
 

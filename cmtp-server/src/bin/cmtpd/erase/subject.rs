@@ -1,7 +1,8 @@
-//! The person or target of `--of`, or the name of `--name`, and the rules that select its messages.
+//! The person or target of `--of`, the user of `--user` or the name of `--name`, and the rules that select its messages.
 
 use std::str::FromStr;
 
+use cmtp_codec::http::DoorUser;
 use cmtp_codec::team::Naming;
 use cmtp_codec::{Fqmn, Layer, PublicKey, encode_segment};
 use cmtp_spec::{FieldIndex, Step};
@@ -26,6 +27,8 @@ enum Kind {
     Person(PublicKey, [String; 3]),
     /// A target in its read form.
     Target(String),
+    /// A user of a door, whose id is `text`.
+    User,
     /// A member's name, which is `text`.
     Name,
 }
@@ -41,10 +44,14 @@ impl Subject {
         Self::new(&name, &name, Kind::Name)
     }
 
+    pub(super) fn user(id: &str) -> Self {
+        Self::new(id, id, Kind::User)
+    }
+
     pub(super) const fn persona(&self) -> Option<PublicKey> {
         match &self.kind {
             Kind::Person(persona, _) => Some(*persona),
-            Kind::Target(_) | Kind::Name => None,
+            Kind::Target(_) | Kind::User | Kind::Name => None,
         }
     }
 
@@ -54,7 +61,7 @@ impl Subject {
         match &self.kind {
             Kind::Person(_, dids) => target.split(':').any(|it| dids.iter().any(|did| did == it)),
             Kind::Target(above) => is_within(target, above),
-            Kind::Name => false,
+            Kind::User | Kind::Name => false,
         }
     }
 
@@ -63,6 +70,10 @@ impl Subject {
         let is_party = match &self.kind {
             Kind::Person(persona, dids) => is_party(exchange, persona, dids),
             Kind::Target(_) => false,
+            // A request that admission rejected has no door, and still has the user's data.
+            Kind::User => exchange.message.origin().is_some_and(|origin| {
+                DoorUser::read(origin).ok().flatten().is_some_and(|user| user.id == self.text)
+            }),
             Kind::Name => exchange
                 .message
                 .origin()

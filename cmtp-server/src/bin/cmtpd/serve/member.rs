@@ -1,13 +1,18 @@
 //! `cmtpd serve` for a cluster member.
 
 use std::thread;
+use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use cmtp_server::cluster::{ClientPort, ClusterError, Joiner, Member, MemberConfig};
+use cmtp_server::https::Https;
 use cmtp_server::{Config, JournalOpenError, NodeError, Services};
+use tokio::net::TcpListener;
 use tokio::signal::unix::Signal;
 
+use crate::serve::https::Serving;
 use crate::serve::{Command, Serve, Signals, announce, joining, runtime, serve_http};
+use crate::tcp::read_certificate;
 use crate::{address_file, service_manager};
 
 pub(super) async fn serve(
@@ -15,6 +20,7 @@ pub(super) async fn serve(
     config: &Config,
     own: Option<MemberConfig>,
     hangup: Signal,
+    port: Option<TcpListener>,
 ) -> anyhow::Result<()> {
     ensure!(
         !config.follow_log,
@@ -54,15 +60,25 @@ pub(super) async fn serve(
         thread.spawn(move || anyhow::Ok(runtime()?.block_on(port.run())?))
     };
     let threads = ports.map(spawn).collect::<Result<Vec<_>, _>>()?;
+    let https =
+        port.as_ref().map(|_| Https::of_member(&member, config, read_certificate)).transpose()?;
     if let Some(listen) = config.http {
-        serve_http(member.http(listen).await, config)?;
+        serve_http(member.http(listen).await, config, https.as_deref())?;
     }
     let _published = address_file::write(&config.data, address);
+    let serving =
+        https.zip(port).map(|(https, port)| Serving::start(https, port, config)).transpose()?;
     // Members start in any order, so do not wait for a leader.
     announce(options, address, member.did())?;
     let running = async {
         let first = async { first.run().await.inspect_err(|_| member.stop()) };
-        tokio::join!(member.run(), first)
+        let ended = tokio::join!(member.run(), first);
+        if let Some(serving) = serving {
+            // The member has drained, so only the last responses are left to send.
+            serving.https.stop();
+            let _slow_readers_remain = tokio::time::timeout(FLUSH_TIMEOUT, serving.finish()).await;
+        }
+        ended
     };
     let (failure, listened) = tokio::select! {
         ended = running => ended,
@@ -110,4 +126,5 @@ async fn watch_signals(member: &Member, signals: &mut Signals) {
     signals.stop().await;
 }
 
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 const APPLY: &str = "change the configuration and the policies with `cmtpd cluster apply`";

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use cmtp_codec::Digest;
 use cmtp_codec::journal::Degree;
+use data_encoding::HEXLOWER;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
@@ -34,12 +36,23 @@ impl Request {
     }
 }
 
+/// [ERA-12] Returns the digest of the user whose streams a request ends, if it is such a request.
+fn user_to_end(call: &Call<'_>) -> Option<Digest> {
+    let [verb, user]: [String; 2] = serde_json::from_str(call.args()?).ok()?;
+    let user = HEXLOWER.decode(user.as_bytes()).ok()?.try_into().ok()?;
+    (verb == "end-streams").then_some(Digest(user))
+}
+
 impl Service for Eraser {
     fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
         async {
             // [ERA-7] Only the node's root key may request an erasure.
             if call.caller != self.inner.node {
                 return Err(Refusal::forbidden("only the node's operator may erase: cmtpd erase"));
+            }
+            if let Some(user) = user_to_end(call) {
+                self.inner.sessions.iter().for_each(|sessions| sessions.end_streams(user));
+                return Ok(Reply::ok("application/json", "{}"));
             }
             let Request { degree, messages, is_list } =
                 Request::read(call).ok_or_else(|| Refusal::bad_request(USAGE))?;

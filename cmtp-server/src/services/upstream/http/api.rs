@@ -10,6 +10,7 @@ use hyper::Method;
 use hyper::header::{HOST, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::uri::{Authority, Scheme};
 
+use crate::config::ANY_HOST;
 use crate::config::{ApiSettings, HttpRoute, HttpServer};
 use crate::refusal::Refusal;
 use crate::services::plan::Request;
@@ -155,7 +156,8 @@ impl ApiMapper {
         let is_plain = host.as_str() == host.host()
             || host.port().is_some_and(|port| host == *format!("{}:{port}", host.host()));
         let is_local = self.is_local && is_loopback_host(host.host());
-        if is_plain && (is_local || self.settings.hosts.iter().any(is_listed)) {
+        let public = self.settings.public.iter().filter(|it| *it != ANY_HOST);
+        if is_plain && (is_local || self.settings.hosts.iter().chain(public).any(is_listed)) {
             headers.insert(HOST, value);
             let scheme = if is_https { "https" } else { "http" };
             headers.insert("x-forwarded-proto", HeaderValue::from_static(scheme));

@@ -142,7 +142,11 @@ impl Request {
 
     /// Returns who attests [`Self::user`].
     pub(super) fn user_source(&self) -> &'static str {
-        if Door::of(&self.links).is_some() { "the door" } else { "the node" }
+        if Door::of(&self.links).is_some_and(|door| !door.is_in_node) {
+            "the door"
+        } else {
+            "the node"
+        }
     }
 
     pub(super) fn is_write(&self) -> bool {

@@ -7,12 +7,12 @@ use std::path::PathBuf;
 
 use anyhow::{Context, anyhow};
 use clap::{Args, ValueEnum};
-use cmtp_client::{Existing, text, write_whole};
+use cmtp_client::{Existing, write_whole};
 use cmtp_codec::PublicKey;
 
 use crate::commands::audit::commits::Source;
 use crate::commands::audit::request::Content;
-use crate::commands::audit::show::find::{Found, find};
+use crate::commands::audit::show::find::{Found, Wanted, find};
 use crate::commands::audit::show::view::{Part, View};
 use crate::commands::verify;
 use crate::exit::{Exit, Failure, Outcome};
@@ -21,8 +21,8 @@ use crate::terminal::{self, BodyOut};
 /// Print or save the message of a journal entry.
 ///
 /// Verifies the message, and prints its caller, request and response with their fields and bodies.
-/// ENTRY is a number from `cmtp audit search` or from a receipt. Any entry of a message selects the
-/// whole message. For an erased or expired message, it prints what remains.
+/// ENTRY is a number from `cmtp audit search` or from a receipt, a message ID, or the link in the
+/// header cmtp-proof. Any entry of a message selects the whole message. For an erased or expired message, it prints what remains.
 ///
 ///   cmtp audit show archive --keys archive.keys 20
 ///   cmtp audit show archive --keys archive.keys 20 31 --json
@@ -39,9 +39,9 @@ use crate::terminal::{self, BodyOut};
 pub(crate) struct Show {
     #[command(flatten)]
     source: Source,
-    /// Numbers of the entries.
-    #[arg(required = true, value_name = "ENTRY", value_parser = text::number)]
-    entries: Vec<u64>,
+    /// Numbers of the entries, message IDs, or links to proofs.
+    #[arg(required = true, value_name = "ENTRY")]
+    entries: Vec<Wanted>,
     /// DID of the node to trust [default: every node in CMTP_HOME/known_nodes]
     #[arg(long, value_name = "DID", value_parser = crate::did_web::parse_pin)]
     pin: Option<PublicKey>,
@@ -72,7 +72,16 @@ impl Show {
         if let Some(path) = &self.save {
             terminal::check_parent_dir("--save", path)?;
         }
-        for (number, found) in find(&self.source, &self.entries)?.iter().enumerate() {
+        let found = find(&self.source, &self.entries)?;
+        if found.len() > 1 && (self.save.is_some() || self.body.is_some()) {
+            let entries: Vec<_> = found.iter().map(|it| it.request.index.to_string()).collect();
+            return Err(anyhow!(
+                "several messages have this ID; choose one of the entries {}",
+                entries.join(", ")
+            )
+            .into());
+        }
+        for (number, found) in found.iter().enumerate() {
             if number > 0 && !self.json {
                 terminal::write_line("")?;
             }

@@ -47,7 +47,7 @@ pub(super) struct Filter {
     /// Only requests forwarded to or from this peer. --target then also matches the peer's targets.
     #[arg(long, value_name = "NAME|DID")]
     peer: Option<String>,
-    /// Only the message with this ID, or with an ID that starts or ends with these digits.
+    /// Only the message with this ID or link from cmtp-proof, or with an ID that starts or ends with these digits.
     #[arg(long, value_name = "ID", value_parser = message_id)]
     id: Option<String>,
 }
@@ -195,7 +195,9 @@ impl Filter {
 }
 
 fn message_id(typed: &str) -> anyhow::Result<String> {
-    id_digits(typed).ok().context("expected a message ID, or its first or last digits")
+    id_digits(typed)
+        .ok()
+        .context("expected a message ID, a link from cmtp-proof, or an ID's first or last digits")
 }
 
 fn name(typed: &str) -> anyhow::Result<String> {

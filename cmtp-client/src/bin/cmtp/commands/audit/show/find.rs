@@ -1,16 +1,20 @@
 //! Reassembly of selected messages from a journal.
 
 use std::collections::BTreeMap;
+use std::str::FromStr;
 
 use anyhow::anyhow;
 use bytes::Bytes;
+use cmtp_client::text;
 use cmtp_codec::journal::{Commit, MessageReader, Sealers};
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{KeyList, Link};
 use cmtp_spec::EntryType;
+use uuid::Uuid;
 
 use crate::commands::audit::commits::{Commits, Source};
 use crate::commands::audit::request::{Names, Request};
+use crate::commands::proofs::PROOF_LINK;
 use crate::exit::{Failure, Outcome};
 use crate::terminal::say;
 
@@ -21,6 +25,30 @@ pub(super) struct Found {
     pub(super) links: Vec<Link>,
     /// The message as a file, unless it has not ended or nothing remains of it.
     pub(super) stored: Option<Bytes>,
+}
+
+/// A message as the user names it.
+#[derive(Clone, Copy)]
+pub(super) enum Wanted {
+    Entry(u64),
+    /// Every message with this id, or the one at the entry that a link names.
+    Id(Uuid, Option<u64>),
+}
+
+impl FromStr for Wanted {
+    type Err = &'static str;
+
+    fn from_str(typed: &str) -> Result<Self, Self::Err> {
+        let expected = "expected the number of an entry, a message ID, or the link in cmtp-proof";
+        let Some((_, name)) = text::value(typed).split_once(PROOF_LINK) else {
+            let id = Uuid::try_parse(text::value(typed)).map(|id| Self::Id(id, None));
+            return id.or_else(|_| text::number(typed).map(Self::Entry)).or(Err(expected));
+        };
+        let id = name.get(..32).and_then(|id| Uuid::try_parse(id).ok()).ok_or(expected)?;
+        // The node's own link continues with the number of its log, the entry and a MAC. A door's is shorter.
+        let index = name.get(..88).and_then(|name| u64::from_str_radix(name.get(40..56)?, 16).ok());
+        Ok(Self::Id(id, index))
+    }
 }
 
 /// The state of the pass that collects the records.
@@ -36,8 +64,11 @@ struct Collector {
 }
 
 /// Returns the messages that have these entries, each once, in the order of the journal.
-pub(super) fn find(source: &Source, entries: &[u64]) -> Outcome<Vec<Found>> {
-    let messages = first_entries(source, entries)?.into_iter().map(|it| (it, None)).collect();
+pub(super) fn find(source: &Source, wanted: &[Wanted]) -> Outcome<Vec<Found>> {
+    let messages = first_entries(source, &entries_of(source, wanted)?)?
+        .into_iter()
+        .map(|it| (it, None))
+        .collect();
     let commits = Commits::open(source)?;
     let sealers = Sealers::new(commits.journal.node());
     let mut collector =
@@ -57,6 +88,39 @@ pub(super) fn find(source: &Source, entries: &[u64]) -> Outcome<Vec<Found>> {
         Ok(Found { request, links, stored })
     });
     found.collect()
+}
+
+/// Returns an entry of each wanted message.
+fn entries_of(source: &Source, wanted: &[Wanted]) -> Outcome<Vec<u64>> {
+    let mut entries = Vec::new();
+    let mut ids = BTreeMap::new();
+    for wanted in wanted {
+        match *wanted {
+            Wanted::Entry(index) => entries.push(index),
+            Wanted::Id(id, index) => _ = ids.insert(id, (index, false)),
+        }
+    }
+    if ids.is_empty() {
+        return Ok(entries);
+    }
+    let mut commits = Commits::open(source)?;
+    while let Some(commit) = commits.read()? {
+        for (index, record) in
+            (commit.first..).zip(&commit.pieces).filter(|(_, it)| it.entry.is_of_message())
+        {
+            if let Some((linked, is_found)) =
+                ids.get_mut(&Uuid::from_bytes(record.entry.message_id))
+                && linked.is_none_or(|linked| linked == index)
+            {
+                entries.push(index);
+                *is_found = true;
+            }
+        }
+    }
+    match ids.iter().find(|(_, (_, is_found))| !is_found) {
+        Some((id, _)) => Err(anyhow!("{}: there is no message {id}", source.path.display()).into()),
+        None => Ok(entries),
+    }
 }
 
 /// Returns the first entry of the message that each entry belongs to.

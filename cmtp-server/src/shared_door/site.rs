@@ -1,83 +1,128 @@
-//! One HTTP request: origin check, authentication, limits, and then the API or a proof.
+//! One API and its users: origin check, authentication, limits, and then the API or a proof.
 
-use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::Response;
-use cmtp_client::door::{ClientAddress, Problem, Responder, User};
+use cmtp_client::door::{Gateway, Problem, User};
 use cmtp_codec::http::DoorUser;
 use futures::FutureExt;
+use parking_lot::RwLock;
 
+use crate::config::WebOrigin;
+use crate::services::iam::issuers::Issuers;
+use crate::shared_door::access_log::AccessLine;
 use crate::shared_door::browser::{
     Cors, is_cross_site, is_for_shared_caches, make_private, vary_by_user,
 };
-use crate::shared_door::credentials::{Identity, check_no_password, offer_basic, unauthorized};
+use crate::shared_door::credentials::{
+    Authenticator, Identity, KeySource, check_no_password, unauthorized,
+};
 use crate::shared_door::forwarded::Client;
-use crate::shared_door::limits::{Party, Permit};
+use crate::shared_door::limits::{Limiter, Party, Permit, UserLimits};
 use crate::shared_door::metered::{Metered, Role};
+use crate::shared_door::proofs::{self, ProofSource};
 use crate::shared_door::rejections::Rejections;
-use crate::shared_door::{SharedDoor, proofs};
 
-impl SharedDoor {
-    /// Responds to a request on a connection from `peer`.
-    pub(super) async fn respond(
-        self: Arc<Self>,
-        peer: IpAddr,
-        rejections: Rejections,
-        mut request: Request,
-    ) -> Response {
-        if request.uri().path() == HEALTH {
-            return rejections.limit(self.health_response(false));
+/// The gateway to one API, with the credentials and the limits of its users.
+#[derive(Debug)]
+pub(crate) struct Site {
+    pub(crate) gateway: Arc<Gateway>,
+    pub(super) authenticator: Authenticator,
+    limiter: Limiter,
+    proofs: Box<dyn ProofSource>,
+    origins: RwLock<Vec<WebOrigin>>,
+    /// Whether the route had `cors` when the node was last checked. A stranger must not wait for that.
+    leaves_cors: AtomicBool,
+}
+
+/// The settings of a [`Site`], which may change while it serves.
+pub(crate) struct SiteSettings {
+    pub(crate) keys: KeySource,
+    pub(crate) issuers: Arc<Issuers>,
+    pub(crate) allows_anonymous: bool,
+    pub(crate) limits: UserLimits,
+    pub(crate) origins: Vec<WebOrigin>,
+}
+
+/// The facts about a request that are not in it.
+pub(super) struct Visit<'a> {
+    pub(super) client: Client,
+    pub(super) rejections: &'a Rejections,
+    pub(super) is_grpc: bool,
+    pub(super) line: &'a mut AccessLine,
+}
+
+impl Site {
+    /// Creates a site that admits nobody until [`Self::configure`].
+    pub(crate) fn new(gateway: Arc<Gateway>, proofs: impl ProofSource + 'static) -> Self {
+        Self {
+            authenticator: Authenticator::default(),
+            limiter: Limiter::new(Arc::clone(&gateway)),
+            proofs: Box::new(proofs),
+            origins: RwLock::default(),
+            leaves_cors: AtomicBool::new(false),
+            gateway,
         }
-        let (started, responder) = (Instant::now(), Responder::begin(&mut request));
-        let has_tls = self.certificate.is_some();
-        let client = Client::of(peer, has_tls, request.headers_mut(), &self.proxies);
-        request.extensions_mut().insert(ClientAddress(client.ip));
-        let mut cors = Cors::of(request.headers(), client.is_https, &self.origins);
-        if cors.is_cross_origin()
-            && self.origins.is_empty()
-            && self.leaves_cors.load(Ordering::Relaxed)
+    }
+
+    /// Applies `settings`. The streams of users who are no longer admitted end.
+    pub(crate) fn configure(&self, settings: SiteSettings) {
+        self.authenticator.configure(settings.keys, settings.issuers, settings.allows_anonymous);
+        self.limiter.set_limits(settings.limits);
+        *self.origins.write() = settings.origins;
+    }
+
+    pub(crate) fn leave_cors_to_api(&self, leaves_cors: bool) {
+        self.leaves_cors.store(leaves_cors, Ordering::Relaxed);
+    }
+
+    /// Applies a change of the API keys to open streams, and frees idle accounts.
+    pub(super) fn maintain(&self) {
+        self.authenticator.reload_keys();
+        self.limiter.forget_idle();
+    }
+
+    pub(super) fn cors(&self, request: &Request, client: Client) -> Cors {
+        let origins = self.origins.read();
+        let cors = Cors::of(request.headers(), client.is_https, &origins);
+        if cors.is_cross_origin() && origins.is_empty() && self.leaves_cors.load(Ordering::Relaxed)
         {
-            cors = Cors::left_to_api(&request, self.authenticator.allows_anonymous);
+            return Cors::left_to_api(request, self.authenticator.allows_anonymous());
         }
-        let checked = if cors.is_cross_origin() || is_cross_site(request.headers()) {
-            check_no_password(request.headers())
-        } else {
-            Ok(())
-        };
-        let result = match checked.and_then(|()| cors.check(&request)).transpose() {
-            Some(result) => result,
-            None => self.call(client, &rejections, request, responder.is_grpc()).await.map(
-                |mut response| {
-                    cors.remove_from(response.headers_mut());
-                    response
-                },
-            ),
-        };
-        let status = result.as_ref().map_or_else(Problem::status, Response::status);
-        self.metrics.record(status, started.elapsed());
-        let is_rejected = result.is_err();
-        let mut response = responder.finish(&self.gateway, result);
-        if is_rejected && response.status() == StatusCode::UNAUTHORIZED {
-            offer_basic(response.headers_mut());
+        cors
+    }
+
+    pub(super) async fn respond(
+        &self,
+        request: Request,
+        cors: &Cors,
+        visit: Visit<'_>,
+    ) -> Result<Response, Problem> {
+        if (cors.is_cross_origin() || is_cross_site(request.headers()))
+            && !proofs::is_followed_link(&request)
+        {
+            check_no_password(request.headers())?;
         }
-        cors.add_to(response.headers_mut());
-        if is_rejected { rejections.limit(response) } else { response }
+        if let Some(preflight) = cors.check(&request)? {
+            return Ok(preflight);
+        }
+        let mut response = self.call(request, visit).await?;
+        cors.remove_from(response.headers_mut());
+        Ok(response)
     }
 
     async fn call(
         &self,
-        client: Client,
-        rejections: &Rejections,
         mut request: Request,
-        is_grpc: bool,
+        Visit { client, rejections, is_grpc, line }: Visit<'_>,
     ) -> Result<Response, Problem> {
         let identity = self.authenticate(client, &mut request).await?;
+        line.set_user(&identity.user.id);
         let is_anonymous = identity.user.id == DoorUser::ANONYMOUS;
         let party = match is_anonymous {
             true => Party::Anonymous(client.address),
@@ -94,9 +139,7 @@ impl SharedDoor {
         let mut response = match proofs::requested(&request).map(str::to_owned) {
             Some(name) => {
                 let (head, _) = request.into_parts();
-                self.proofs
-                    .serve(&name, user, &head.method, head.uri.query() == Some("partial"))
-                    .await?
+                Box::pin(proofs::serve(&*self.proofs, &name, &head, user, &permit.account)).await?
             }
             None => {
                 let request =
@@ -107,7 +150,7 @@ impl SharedDoor {
         // [DOR-13] A shared cache would give one anonymous caller's link to all others.
         let is_shared = is_anonymous && is_for_shared_caches(response.headers());
         if !is_shared {
-            self.proofs.add_link(response.headers_mut(), user);
+            proofs::add_link(&*self.proofs, &mut response, user);
         }
         if !is_grpc {
             vary_by_user(response.headers_mut());
@@ -146,6 +189,9 @@ impl SharedDoor {
     }
 
     fn metered(&self, body: Body, identity: &Identity, permit: &Arc<Permit>, role: Role) -> Body {
+        if body.is_end_stream() && role == Role::Request {
+            return body;
+        }
         Body::new(Metered {
             body: Some(body),
             permit: Arc::clone(permit),
@@ -167,5 +213,3 @@ fn head_size(request: &Request, user: &DoorUser) -> usize {
 
 /// About the bytes of the layers of an exchange without headers and bodies.
 const LAYERS_SIZE: usize = 2048;
-/// The health check for a load balancer, which needs no credentials.
-const HEALTH: &str = "/.cmtp/healthz";

@@ -1,7 +1,7 @@
-//! The file of a door's API keys. It has only their hashes.
+//! The API keys of one API, and their file. Only their hashes are stored.
 
-use std::collections::BTreeSet;
-use std::fs::File;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -9,12 +9,16 @@ use cmtp_base::entropy;
 use cmtp_base::files::{Existing, FileStamp, directory_of, write_whole};
 use cmtp_base::text::{self, TextError};
 use cmtp_codec::Digest;
-use cmtp_codec::http::DoorUser;
+use cmtp_codec::http::{ApiName, DoorUser};
 use cmtp_spec::limits;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
 use crate::clock;
+use crate::config::paths::DOORS;
+
+/// The keys of several APIs, by the name of the API.
+pub type ApiKeysByApi = BTreeMap<String, Vec<ApiKey>>;
 
 /// A file with API keys. Changes are atomic and durable, and several processes may make them.
 #[derive(Clone, Debug)]
@@ -33,13 +37,13 @@ pub struct ApiKey {
     /// The time of creation, in seconds since 1970.
     pub created: u64,
     /// SHA-256 of the key, in hexadecimal.
-    pub(super) sha256: String,
+    pub(crate) sha256: String,
 }
 
 impl ApiKey {
     /// The start of every key.
     pub const PREFIX: &'static str = "cmtp_";
-    pub(super) const LENGTH: usize = Self::PREFIX.len() + 2 * RANDOM_BYTES;
+    pub(crate) const LENGTH: usize = Self::PREFIX.len() + 2 * RANDOM_BYTES;
 
     /// Returns the user that the key stands for.
     pub fn user(&self) -> DoorUser {
@@ -48,17 +52,86 @@ impl ApiKey {
         user
     }
 
-    pub(super) fn has_form(text: &[u8]) -> bool {
+    /// Adds a new user's key to `keys`, and returns it with its secret.
+    ///
+    /// # Errors
+    /// If a name is invalid or taken.
+    pub fn add(
+        keys: &mut Vec<Self>,
+        name: &str,
+        groups: BTreeSet<String>,
+    ) -> Result<(Self, String), ApiKeyError> {
+        if let Some(name) = groups.iter().map(String::as_str).chain([name]).find(|it| !is_name(it))
+        {
+            return Err(ApiKeyError::Name(name.to_owned()));
+        }
+        if groups.len() > GROUPS_MAX {
+            return Err(ApiKeyError::Groups);
+        }
+        if keys.iter().any(|key| key.name == name) {
+            return Err(ApiKeyError::Taken(name.to_owned()));
+        }
+        Self::push(keys, name, groups)
+    }
+
+    /// Adds a second key for the user `name`, with the same groups.
+    ///
+    /// # Errors
+    /// Unless the user has exactly one key.
+    pub fn add_next(keys: &mut Vec<Self>, name: &str) -> Result<(Self, String), ApiKeyError> {
+        match Vec::from_iter(keys.iter().filter(|key| key.name == name))[..] {
+            [] => Err(ApiKeyError::Unknown(name.to_owned())),
+            [first] => {
+                let groups = first.groups.clone();
+                Self::push(keys, name, groups)
+            }
+            _ => Err(ApiKeyError::HasTwo(name.to_owned())),
+        }
+    }
+
+    /// Removes the keys of the user `name`, and returns the first. With `only_old`, the second stays.
+    ///
+    /// # Errors
+    /// If there is no such key, or with `only_old` no second one.
+    pub fn remove(keys: &mut Vec<Self>, name: &str, only_old: bool) -> Result<Self, ApiKeyError> {
+        let first = keys.iter().position(|key| key.name == name);
+        let first = first.ok_or_else(|| ApiKeyError::Unknown(name.to_owned()))?;
+        if only_old && keys.iter().filter(|key| key.name == name).count() == 1 {
+            return Err(ApiKeyError::HasOne(name.to_owned()));
+        }
+        let removed = keys.remove(first);
+        keys.retain(|key| only_old || key.name != name);
+        Ok(removed)
+    }
+
+    fn push(
+        keys: &mut Vec<Self>,
+        name: &str,
+        groups: BTreeSet<String>,
+    ) -> Result<(Self, String), ApiKeyError> {
+        let mut random = [0; RANDOM_BYTES];
+        entropy::fill(&mut random)?;
+        let secret = format!("{}{}", Self::PREFIX, HEXLOWER.encode(&random));
+        let (created, sha256) = (clock::now() / 1_000_000, Self::hash(secret.as_bytes()));
+        let key = Self { name: name.to_owned(), groups, created, sha256 };
+        keys.push(key.clone());
+        Ok((key, secret))
+    }
+
+    pub(crate) fn has_form(text: &[u8]) -> bool {
         let digits = text.strip_prefix(Self::PREFIX.as_bytes());
         text.len() == Self::LENGTH && digits.is_some_and(|it| it.iter().all(u8::is_ascii_hexdigit))
     }
 
-    pub(super) fn hash(secret: &[u8]) -> String {
+    pub(crate) fn hash(secret: &[u8]) -> String {
         HEXLOWER.encode(&Digest::of(secret).0)
     }
 }
 
 impl ApiKeyFile {
+    /// The name of the file in the directory of its API.
+    pub const NAME: &'static str = "api-keys.json";
+
     /// Uses the file at `path`, which need not exist. Its directory must.
     pub const fn new(path: PathBuf) -> Self {
         Self { path }
@@ -82,53 +155,30 @@ impl ApiKeyFile {
             .map_err(|source| ApiKeyError::Invalid { path: self.path.clone(), source })
     }
 
-    /// Creates a key, and returns it with its secret.
-    ///
-    /// # Errors
-    /// If a name is invalid or taken, or the file cannot be changed.
-    pub fn add(
-        &self,
-        name: &str,
-        groups: BTreeSet<String>,
-    ) -> Result<(ApiKey, String), ApiKeyError> {
-        if let Some(name) = groups.iter().map(String::as_str).chain([name]).find(|it| !is_name(it))
-        {
-            return Err(ApiKeyError::Name(name.to_owned()));
-        }
-        if groups.len() > GROUPS_MAX {
-            return Err(ApiKeyError::Groups);
-        }
-        let mut random = [0; RANDOM_BYTES];
-        entropy::fill(&mut random).map_err(|error| self.io(io::Error::other(error)))?;
-        let secret = format!("{}{}", ApiKey::PREFIX, HEXLOWER.encode(&random));
-        let (created, sha256) = (clock::now() / 1_000_000, ApiKey::hash(secret.as_bytes()));
-        let key = ApiKey { name: name.to_owned(), groups, created, sha256 };
-        self.change(|keys| {
-            if keys.iter().any(|key| key.name == name) {
-                return Err(ApiKeyError::Taken(name.to_owned()));
-            }
-            keys.push(key.clone());
-            Ok(())
-        })?;
-        Ok((key, secret))
+    /// Returns the file of `api` in the data directory of a node.
+    pub fn in_node(data: &Path, api: &ApiName) -> Self {
+        Self::new(data.join(DOORS).join(api.as_str()).join(Self::NAME))
     }
 
-    /// Removes a key.
+    /// Reads the keys of every API in the data directory of a node.
     ///
     /// # Errors
-    /// If there is no such key, or the file cannot be changed.
-    pub fn remove(&self, name: &str) -> Result<ApiKey, ApiKeyError> {
-        self.change(|keys| {
-            let at = keys.iter().position(|key| key.name == name);
-            Ok(keys.remove(at.ok_or_else(|| ApiKeyError::Unknown(name.to_owned()))?))
-        })
+    /// If a file exists but is unreadable or invalid.
+    pub fn all_in_node(data: &Path) -> Result<ApiKeysByApi, ApiKeyError> {
+        let entries = fs::read_dir(data.join(DOORS)).into_iter().flatten().flatten();
+        let apis = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<ApiName>().ok());
+        apis.map(|api| Ok((api.to_string(), Self::in_node(data, &api).list()?))).collect()
     }
 
-    pub(super) fn stamp(&self) -> Option<FileStamp> {
+    pub(crate) fn stamp(&self) -> Option<FileStamp> {
         FileStamp::of(&self.path)
     }
 
-    fn change<T>(
+    /// Applies `change` to the keys, and stores the result.
+    ///
+    /// # Errors
+    /// If `change` fails, or the file cannot be changed.
+    pub fn change<T>(
         &self,
         change: impl FnOnce(&mut Vec<ApiKey>) -> Result<T, ApiKeyError>,
     ) -> Result<T, ApiKeyError> {
@@ -161,8 +211,17 @@ pub enum ApiKeyError {
     #[error("a key may have at most {GROUPS_MAX} groups")]
     Groups,
     /// A key with this name exists.
-    #[error("a key named {0} exists; choose another name, or remove that key first")]
+    #[error("a key named {0} exists; choose another name, or replace the key with --next")]
     Taken(String),
+    /// The user already has a second key.
+    #[error("{0} already has two keys; remove the first: cmtpd door key remove {0} --old")]
+    HasTwo(String),
+    /// The user has no second key.
+    #[error("{0} has only one key; add its replacement first: cmtpd door key add {0} --next")]
+    HasOne(String),
+    /// The system provides no random numbers.
+    #[error(transparent)]
+    Randomness(#[from] entropy::NoEntropy),
     /// No key has this name.
     #[error("there is no key named {0:?}; see `cmtpd door key list`")]
     Unknown(String),

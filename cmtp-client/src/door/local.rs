@@ -1,0 +1,294 @@
+//! Exchanges with a node in the same process. See `cmtp-spec/spec/33-shared-door.md`.
+//!
+//! The node's response is decoded but not verified, because the node has just made it.
+
+use std::collections::VecDeque;
+use std::fmt::Debug;
+use std::future::poll_fn;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::task::Poll;
+
+use axum::http::StatusCode;
+use bytes::Bytes;
+use cmtp_base::clock;
+use cmtp_codec::http::{ApiName, DoorUser, Secrets};
+use cmtp_codec::{
+    Assembler, Chain, Fqmn, FrameReader, Layer, Link, Message, Part, PublicKey, Seal, Source,
+};
+use cmtp_spec::{JournalMode, Step, limits};
+use futures::future::BoxFuture;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use crate::door::problem::Problem;
+use crate::door::relay::{Relay, unsent};
+use crate::door::routes::Route;
+use crate::identity::Identity;
+use crate::message::request::{PreparedRequest, Request};
+
+/// The node that a [`Gateway`](super::Gateway) runs in. Only `cmtpd` implements it.
+pub trait LocalNode: Debug + Send + Sync {
+    /// Returns the route of an API, as the node would list it for a door.
+    ///
+    /// # Errors
+    /// The node does not serve that API now.
+    fn route(&self, api: &ApiName) -> Result<Arc<Route>, Problem>;
+
+    /// Returns the limit for a request body in bytes.
+    ///
+    /// # Errors
+    /// The node cannot record an exchange now.
+    fn body_max(&self) -> Result<u64, Problem>;
+
+    /// Decides whether to read a body of up to `bytes`.
+    ///
+    /// # Errors
+    /// The policies deny the user, and the body may be large.
+    fn screen(&self, user: &DoorUser, target: &Fqmn, bytes: Option<u64>) -> Result<(), Problem>;
+
+    /// Returns the identity that signs requests, and the node's DID.
+    ///
+    /// # Errors
+    /// The node does not serve now.
+    fn signer(&self) -> Result<(Arc<Identity>, PublicKey), Problem>;
+
+    /// Returns the future that executes a request once. It must be polled to its end, and fails if the
+    /// response gets no final seal.
+    fn execute(&self, request: LocalRequest) -> BoxFuture<'static, Result<(), Problem>>;
+}
+
+/// A request that was signed in this process.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct LocalRequest {
+    /// Layer 0.
+    pub origin: Arc<Layer>,
+    /// The hash chain over `origin`.
+    pub chain: Chain,
+    /// The secret headers.
+    pub secrets: Option<Arc<Secrets>>,
+    /// The party that the request is charged to.
+    pub sender: Sender,
+    /// Takes the frames of the response, each time up to a seal. It closes once the client has left.
+    pub frames: mpsc::Sender<Bytes>,
+    /// Cancelled in place of a STOP frame.
+    pub stop: CancellationToken,
+}
+
+/// The user of a request, and their address.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Sender {
+    /// The user.
+    pub user: Arc<DoorUser>,
+    /// The address of the HTTP client.
+    pub address: IpAddr,
+}
+
+/// The index of the journal entry with a response's first seal, as an extension of the HTTP response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JournalIndex(pub u64);
+
+/// A complete response, or the head of a stream.
+pub(super) enum LocalResponse {
+    Complete(Box<(Message, Secrets)>),
+    Streamed(Box<LocalStream>),
+}
+
+/// A streamed response. Dropping it ends the stream.
+pub(super) struct LocalStream {
+    reader: PartReader,
+    pub(super) head: Option<Layer>,
+    pub(super) secrets: Secrets,
+    pub(super) index: Option<JournalIndex>,
+    pub(super) stop: CancellationToken,
+    pub(super) last_segment: Option<Layer>,
+    /// The bodies under the first seal.
+    first: VecDeque<Bytes>,
+    is_over: bool,
+}
+
+/// Runs an exchange, and decodes its frames.
+struct PartReader {
+    /// `None` once the exchange has ended, or has a task of its own.
+    running: Option<BoxFuture<'static, Result<(), Problem>>>,
+    is_write: bool,
+    frames: mpsc::Receiver<Bytes>,
+    reader: FrameReader,
+    assembler: Assembler,
+}
+
+/// Signs a request whose body has `bytes`.
+pub(super) async fn prepare(
+    node: &dyn LocalNode,
+    request: Request,
+    bytes: usize,
+) -> Result<PreparedRequest, Problem> {
+    let (identity, audience) = node.signer()?;
+    // [DOR-21] Any other mode could lose the only proof.
+    let prepare =
+        move || request.journal(JournalMode::WAL).prepare(&identity, audience, clock::now());
+    let prepared = match bytes <= HASHED_IN_PLACE_MAX {
+        true => prepare(),
+        false => tokio::task::spawn_blocking(prepare)
+            .await
+            .map_err(|_stopped| Problem::unavailable("the node is stopping"))?,
+    };
+    prepared.map_err(|error| Problem::from_error(&error.into(), false))
+}
+
+/// Executes a request, and waits for the first seal of its response.
+pub(super) async fn call(
+    node: &dyn LocalNode,
+    relay: &Relay,
+    sender: Sender,
+) -> Result<LocalResponse, Problem> {
+    let stop = relay.departure.clone().unwrap_or_default();
+    if stop.is_cancelled() {
+        return Err(unsent());
+    }
+    let PreparedRequest { origin, chain, secrets, .. } = &relay.request;
+    let (frames, receiver) = mpsc::channel(1);
+    let request = LocalRequest {
+        origin: Arc::clone(origin),
+        chain: *chain,
+        secrets: secrets.clone(),
+        sender,
+        frames,
+        stop: stop.clone(),
+    };
+    let mut reader = PartReader::new(node.execute(request), receiver, relay.is_write);
+    let (mut links, mut secrets) = (Vec::with_capacity(LAYERS), Secrets::default());
+    links.push(Link::Layer(Layer::clone(origin)));
+    loop {
+        match reader.next().await? {
+            Part::Link(link) => links.push(*link),
+            Part::Secrets(sent) => secrets = sent,
+            Part::Interim(seal) => {
+                reader.detach();
+                let layers = || links.iter().skip(1).filter_map(Link::layer);
+                return Ok(LocalResponse::Streamed(Box::new(LocalStream {
+                    reader,
+                    head: layers().find(|layer| layer.step == Step::SERVE).cloned(),
+                    secrets,
+                    index: JournalIndex::of(&seal),
+                    stop,
+                    last_segment: None,
+                    first: layers().filter_map(body_of).collect(),
+                    is_over: false,
+                })));
+            }
+            Part::Seal(seal) => {
+                let message = Message { links, interims: Vec::new(), seal: *seal };
+                return Ok(LocalResponse::Complete(Box::new((message, secrets))));
+            }
+            _ => {}
+        }
+    }
+}
+
+impl JournalIndex {
+    /// Returns `None` for a response that was not journalled.
+    pub(super) fn of(seal: &Seal) -> Option<Self> {
+        let receipt = seal.receipt.as_ref()?;
+        Some(Self(receipt.statement.first_index? + u64::from(receipt.offset)))
+    }
+}
+
+impl LocalStream {
+    /// Returns the next bytes, or `None` after the final seal. Cancel safe.
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
+        while self.first.is_empty() && !self.is_over {
+            match self.reader.next().await? {
+                Part::Link(link) => {
+                    if let Link::Layer(layer @ Layer { step: Step::SEGMENT, .. }) = *link {
+                        self.first.extend(body_of(&layer));
+                        self.last_segment = Some(layer);
+                    }
+                }
+                Part::Seal(_) => self.is_over = true,
+                _ => {}
+            }
+        }
+        Ok(self.first.pop_front())
+    }
+}
+
+impl PartReader {
+    fn new(
+        running: BoxFuture<'static, Result<(), Problem>>,
+        frames: mpsc::Receiver<Bytes>,
+        is_write: bool,
+    ) -> Self {
+        let assembler = Assembler::new(Source::Answer, limits::STORED_MAX);
+        Self { running: Some(running), is_write, frames, reader: FrameReader::new(0), assembler }
+    }
+
+    /// Returns the next part. Cancel safe.
+    async fn next(&mut self) -> Result<Part, Problem> {
+        let broken = |cause: &dyn ToString, is_write| {
+            Problem::new(StatusCode::INTERNAL_SERVER_ERROR, cause.to_string())
+                .with_unknown_outcome(is_write)
+        };
+        loop {
+            while let Some(frame) =
+                self.reader.next_frame().map_err(|it| broken(&it, self.is_write))?
+            {
+                if let Some(part) =
+                    self.assembler.take(frame).map_err(|it| broken(&it, self.is_write))?
+                {
+                    return Ok(part);
+                }
+            }
+            let bytes = self.receive().await?.ok_or_else(|| broken(&NO_SEAL, self.is_write))?;
+            self.reader.push_bytes(bytes);
+        }
+    }
+
+    /// Drives the exchange until it sends frames. That needs no task, and so no further wake-up.
+    async fn receive(&mut self) -> Result<Option<Bytes>, Problem> {
+        poll_fn(|context| {
+            if let Some(running) = &mut self.running {
+                let Poll::Ready(result) = running.as_mut().poll(context) else {
+                    return self
+                        .frames
+                        .try_recv()
+                        .map_or(Poll::Pending, |bytes| Poll::Ready(Ok(Some(bytes))));
+                };
+                self.running = None;
+                result?;
+            }
+            self.frames.poll_recv(context).map(Ok)
+        })
+        .await
+    }
+
+    /// Lets the exchange continue in a task of its own.
+    fn detach(&mut self) {
+        if let Some(running) = self.running.take()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(running);
+        }
+    }
+}
+
+impl Drop for PartReader {
+    fn drop(&mut self) {
+        // [JRN-2] A started exchange runs to its end, even if the client has left.
+        self.frames.close();
+        self.detach();
+    }
+}
+
+fn body_of(layer: &Layer) -> Option<Bytes> {
+    layer.data().filter(|data| !data.is_empty()).cloned()
+}
+
+const NO_SEAL: &str = "the response ended without a seal";
+/// The layers of a write: origin, admit, dispatch, serve and commit.
+const LAYERS: usize = 5;
+/// Hashing more bytes would delay the thread's other requests by over a millisecond.
+const HASHED_IN_PLACE_MAX: usize = 256 << 10;

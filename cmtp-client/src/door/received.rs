@@ -1,0 +1,151 @@
+//! A node's response in the form that the HTTP mapping needs, from either kind of node.
+
+use bytes::Bytes;
+use cmtp_codec::http::Secrets;
+use cmtp_codec::{Layer, Message};
+use cmtp_spec::{FieldIndex, LayerFlags};
+
+use crate::connection::streaming::Streaming;
+use crate::door::local::{JournalIndex, LocalResponse, LocalStream};
+use crate::door::problem::Problem;
+use crate::door::relay::NodeResponse;
+use crate::message::response::{Answer, ResponseView};
+
+/// A response whose head may be forwarded.
+pub(super) enum Received {
+    /// It comes with the exchange in stored form, if the gateway stores exchanges.
+    Complete(Complete, Bytes),
+    Streamed(Chunks),
+}
+
+/// A response with its final seal.
+pub(super) enum Complete {
+    Remote(Box<Answer>),
+    Local(Box<(Message, Secrets)>),
+}
+
+/// A streamed response. Dropping it cancels the request.
+pub(super) enum Chunks {
+    Remote(Box<Streaming>),
+    Local(Box<LocalStream>),
+}
+
+/// The end of a stream that has its final seal.
+pub(super) struct StreamEnd {
+    pub(super) last_segment: Option<Layer>,
+}
+
+impl Received {
+    pub(super) fn journal_index(&self) -> Option<JournalIndex> {
+        match self {
+            Self::Complete(Complete::Local(local), _) => JournalIndex::of(&local.0.seal),
+            Self::Streamed(Chunks::Local(stream)) => stream.index,
+            _ => None,
+        }
+    }
+}
+
+impl From<NodeResponse> for Received {
+    fn from(response: NodeResponse) -> Self {
+        match response {
+            NodeResponse::Complete { answer, stored } => {
+                Self::Complete(Complete::Remote(answer), stored)
+            }
+            NodeResponse::Streamed(streaming) => Self::Streamed(Chunks::Remote(streaming)),
+        }
+    }
+}
+
+impl From<LocalResponse> for Received {
+    fn from(response: LocalResponse) -> Self {
+        match response {
+            LocalResponse::Complete(local) => Self::Complete(Complete::Local(local), Bytes::new()),
+            LocalResponse::Streamed(stream) => Self::Streamed(Chunks::Local(stream)),
+        }
+    }
+}
+
+impl Complete {
+    pub(super) fn view(&self) -> ResponseView<'_> {
+        match self {
+            Self::Remote(answer) => answer.view(),
+            Self::Local(local) => {
+                ResponseView { message: &local.0, secrets: &local.1, has_unknown_attempt: false }
+            }
+        }
+    }
+}
+
+impl Chunks {
+    /// Returns the layer with the status and the headers.
+    pub(super) fn head(&self) -> Result<&Layer, Problem> {
+        let head = match self {
+            Self::Remote(streaming) => streaming.deciding(),
+            Self::Local(stream) => stream.head.as_ref(),
+        };
+        head.ok_or_else(|| Problem::bad_gateway("the node streams a response without a status"))
+    }
+
+    pub(super) fn secrets(&self) -> Vec<(&str, &Bytes)> {
+        match self {
+            Self::Remote(streaming) => streaming.secrets().collect(),
+            Self::Local(stream) => {
+                stream.head.iter().flat_map(|head| stream.secrets.of_layer(head)).collect()
+            }
+        }
+    }
+
+    /// Returns the length that the service announced for the body.
+    pub(super) fn announced_length(&self) -> Option<u64> {
+        self.head().ok()?.literal("http-content-length")?.parse().ok()
+    }
+
+    /// Returns the next sealed bytes, or `None` after the final seal. Cancel safe.
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, String> {
+        let streaming = match self {
+            Self::Remote(streaming) => streaming,
+            Self::Local(stream) => return stream.next().await.map_err(|error| error.to_string()),
+        };
+        loop {
+            match streaming.next().await.map_err(|error| error.to_string())? {
+                Some(chunk) if !chunk.is_sealed() => {}
+                chunk => return Ok(chunk.map(|chunk| chunk.data)),
+            }
+        }
+    }
+
+    /// Asks the node to end the stream with a final seal.
+    pub(super) fn stop(&self) {
+        match self {
+            Self::Remote(streaming) => streaming.stop(),
+            Self::Local(stream) => stream.stop.cancel(),
+        }
+    }
+
+    /// Returns the next bytes of the stored form, if the gateway stores the exchange.
+    pub(super) fn take_recorded(&mut self) -> Bytes {
+        match self {
+            Self::Remote(streaming) => streaming.take_recorded(),
+            Self::Local(_) => Bytes::new(),
+        }
+    }
+
+    /// Returns the end of a stream that has been read.
+    pub(super) async fn finish(self) -> Option<StreamEnd> {
+        let last_segment = match self {
+            Self::Remote(streaming) => streaming.finish().await.ok()?.last_segment().cloned(),
+            Self::Local(stream) => stream.last_segment,
+        };
+        Some(StreamEnd { last_segment })
+    }
+}
+
+impl StreamEnd {
+    pub(super) fn is_cut(&self) -> bool {
+        self.last_segment.as_ref().is_some_and(|layer| layer.has(LayerFlags::CUT))
+    }
+
+    pub(super) fn cut_because(&self) -> Option<&str> {
+        self.last_segment.as_ref().filter(|_| self.is_cut())?.text(FieldIndex::DETAIL)
+    }
+}

@@ -1,0 +1,146 @@
+//! The place of an API's keys: a door's directory, a node's data directory, or a cluster.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use cmtp_codec::http::ApiName;
+use cmtp_server::cluster::{self, Admin};
+use cmtp_server::{ApiKey, ApiKeyError, ApiKeyFile, DOORS};
+
+use crate::data::Data;
+use crate::door::state::{State, StateArgs};
+
+/// The flags that select the keys of a door, or of the node's HTTPS listener.
+#[derive(Args)]
+pub(super) struct KeyStoreArgs {
+    #[command(flatten)]
+    state: StateArgs,
+    #[command(flatten)]
+    data: Data,
+}
+
+/// The keys of one API.
+pub(super) struct KeyStore {
+    pub(super) api: ApiName,
+    place: Place,
+}
+
+enum Place {
+    File(ApiKeyFile),
+    /// The data directory of a running member.
+    Cluster(PathBuf),
+}
+
+impl KeyStoreArgs {
+    /// Finds the keys. `open_door` opens a door's directory, if they are not the node's.
+    pub(super) fn open(
+        &self,
+        open_door: fn(&StateArgs) -> anyhow::Result<State>,
+    ) -> anyhow::Result<KeyStore> {
+        let of_door = || {
+            open_door(&self.state).map(|it| KeyStore { place: Place::File(it.keys()), api: it.api })
+        };
+        let wanted = |apis: &[ApiName]| {
+            self.state.api.as_ref().map_or(!apis.is_empty(), |api| apis.contains(api))
+        };
+        let names_node = self.data.is_named_by_flag();
+        if self.state.is_given() && !names_node {
+            return of_door();
+        }
+        let (has_door, path) = (!names_node && wanted(&self.state.doors()?), self.data.path());
+        let is_member = path.as_ref().is_ok_and(|path| cluster::is_member(path));
+        let public = match &path {
+            Ok(path) if is_member => match public_in_cluster(path) {
+                // A door on a member's machine works while that member is down.
+                Err(_) if has_door => Vec::new(),
+                public => public?,
+            },
+            Ok(path) => public_in(path),
+            Err(_) => Vec::new(),
+        };
+        if !names_node && (public.is_empty() || has_door && !wanted(&public)) {
+            return of_door();
+        }
+        ensure!(
+            !has_door,
+            "both the node and a door have API keys; choose the node with --data, or the door with --state"
+        );
+        let names = public.iter().map(ApiName::as_str).collect::<Vec<_>>().join(", ");
+        let api = match (&self.state.api, &public[..]) {
+            (_, []) => bail!(
+                "the node in {} serves no API over HTTPS; start it with --https first",
+                path?.display()
+            ),
+            (Some(api), _) if !public.contains(api) => {
+                bail!("the node does not serve {api} over HTTPS, only {names}")
+            }
+            (Some(api), _) | (None, [api]) => api.clone(),
+            (None, _) => bail!("name the API with --for; the node serves {names}"),
+        };
+        let data = self.data.directory()?;
+        let place = if is_member {
+            Place::Cluster(data)
+        } else {
+            Place::File(ApiKeyFile::in_node(&data, &api))
+        };
+        Ok(KeyStore { api, place })
+    }
+}
+
+impl KeyStore {
+    pub(super) fn list(&self) -> anyhow::Result<Vec<ApiKey>> {
+        match &self.place {
+            Place::File(file) => Ok(file.list()?),
+            Place::Cluster(data) => {
+                let mut keys = with_admin(data, async |admin| Ok(admin.api_keys().await?))?;
+                Ok(keys.remove(self.api.as_str()).unwrap_or_default())
+            }
+        }
+    }
+
+    /// Applies `change`, and returns once the result is durable and in force.
+    pub(super) fn change<T>(
+        &self,
+        change: impl Fn(&mut Vec<ApiKey>) -> Result<T, ApiKeyError>,
+    ) -> anyhow::Result<T> {
+        match &self.place {
+            Place::File(file) => Ok(file.change(change)?),
+            Place::Cluster(data) => with_admin(data, async |admin| {
+                admin
+                    .change_api_keys(|keys| {
+                        Ok(change(keys.entry(self.api.to_string()).or_default())?)
+                    })
+                    .await
+            }),
+        }
+    }
+}
+
+/// Lists the APIs that a single node has ever served over HTTPS.
+fn public_in(data: &Path) -> Vec<ApiName> {
+    let entries = fs::read_dir(data.join(DOORS)).into_iter().flatten().flatten();
+    let mut apis: Vec<ApiName> =
+        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+    apis.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
+    apis
+}
+
+fn public_in_cluster(data: &Path) -> anyhow::Result<Vec<ApiName>> {
+    let keys = with_admin(data, async |admin| Ok(admin.api_keys().await?))?;
+    Ok(keys.keys().filter_map(|api| api.parse().ok()).collect())
+}
+
+fn with_admin<T>(
+    data: &Path,
+    call: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.context("can't start the runtime")?.block_on(async {
+        let admin = Admin::open(data)?;
+        let result = call(&admin).await;
+        admin.close().await;
+        result
+    })
+}

@@ -1,0 +1,155 @@
+//! The HTTPS listener of `cmtpd serve`: its flags, its start and its stop.
+
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use cmtp_client::text;
+use cmtp_codec::http::ApiName;
+use cmtp_server::https::{Https, prepare_apis};
+use cmtp_server::{ApiKeyFile, Config, HttpsSettings, Node};
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+
+use crate::owner;
+use crate::terminal::note;
+
+/// The flags that turn the listener on or off, and choose its certificate.
+#[derive(Args)]
+pub(super) struct HttpsFlags {
+    /// Serve the API over HTTPS under this host name, such as api.example.com or localhost:8443.
+    ///
+    /// With several APIs, repeat the flag as in --https orders=orders.example.com. For localhost, the
+    /// node makes its own certificate and listens only on this machine. Create API keys with `cmtpd
+    /// door key add`. The value `off` overrides the table [https] of the configuration file.
+    #[arg(long, value_name = "[API=]HOST[:PORT]")]
+    https: Vec<Public>,
+    /// Get and renew the certificates from Let's Encrypt, or from this ACME directory.
+    ///
+    /// This accepts the certificate authority's terms. It must reach the listener on port 443.
+    #[arg(long, value_name = "URL", num_args = 0..=1, default_missing_value = HttpsSettings::LETS_ENCRYPT)]
+    acme: Option<String>,
+    /// PEM file with the certificate for --https and its intermediates. Reloaded when it changes.
+    #[arg(long, value_name = "FILE", requires = "key", conflicts_with = "acme")]
+    cert: Option<PathBuf>,
+    /// PEM file with the certificate's private key.
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    key: Option<PathBuf>,
+}
+
+/// A value of `--https`.
+#[derive(Clone)]
+enum Public {
+    Off,
+    Host { api: Option<ApiName>, host: String, port: Option<u16> },
+}
+
+/// A listener that serves.
+pub(super) struct Serving {
+    pub(super) https: Arc<Https>,
+    task: JoinHandle<std::io::Result<()>>,
+}
+
+impl HttpsFlags {
+    /// Overrides the settings of the configuration file.
+    pub(super) fn apply(&self, config: &mut Config) -> anyhow::Result<()> {
+        let mut ports = Vec::new();
+        for public in &self.https {
+            let Public::Host { api, host, port } = public else {
+                config.https = None;
+                return Ok(());
+            };
+            config.add_public_host(api.as_ref(), host)?;
+            ports.extend(*port);
+        }
+        ports.dedup();
+        ensure!(ports.len() <= 1, "--https names several ports, but all APIs share one");
+        let address = config.https_address();
+        let Some(https) = &mut config.https else {
+            ensure!(
+                self.acme.is_none() && self.cert.is_none(),
+                "name the host of the certificate with --https"
+            );
+            return Ok(());
+        };
+        if let Some((address, port)) = address.zip(ports.pop()) {
+            https.listen = Some((address.ip(), port).into());
+        }
+        if self.acme.is_some() || self.cert.is_some() {
+            (https.acme, https.plain) = (self.acme.clone(), false);
+            https.cert = self.cert.as_deref().map(text::path).transpose()?;
+            https.key = self.key.as_deref().map(text::path).transpose()?;
+        }
+        Ok(())
+    }
+}
+
+impl FromStr for Public {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text == "off" {
+            return Ok(Self::Off);
+        }
+        let (api, place) =
+            text.split_once('=').map_or((None, text), |(api, place)| (Some(api), place));
+        let api = api.map(str::parse::<ApiName>).transpose().map_err(|error| error.to_string())?;
+        let place = place.strip_prefix("https://").unwrap_or(place).trim_end_matches('/');
+        let (host, port) = match place.rsplit_once(':').filter(|_| !place.ends_with(']')) {
+            Some((host, port)) => (host, Some(port.parse().or(Err(EXPECTED))?)),
+            None => (place, None),
+        };
+        if host.is_empty() || host.bytes().all(|byte| byte.is_ascii_digit()) {
+            return Err(EXPECTED.to_owned());
+        }
+        Ok(Self::Host { api, host: host.to_owned(), port })
+    }
+}
+
+/// Gives each new public API its directory and its policy.
+pub(super) async fn prepare(node: &Node, config: &Config) -> anyhow::Result<()> {
+    if config.https.is_some() {
+        prepare_apis(node, config, |write| owner::in_policy_folder(config, write))?;
+        node.reload_policies().await;
+    }
+    Ok(())
+}
+
+impl Serving {
+    /// Starts to serve on `port`, and tells the operator how to call.
+    pub(super) fn start(
+        https: Arc<Https>,
+        port: TcpListener,
+        config: &Config,
+    ) -> anyhow::Result<Self> {
+        let address = port.local_addr().context("the HTTPS port")?;
+        tracing::info!(%address, "the HTTPS listener is up");
+        for (api, url) in https.urls(config, address.port()) {
+            note(format_args!("serving {api} on {url}"));
+            let keys = api.parse().map(|api| ApiKeyFile::in_node(&config.data, &api));
+            if keys.is_ok_and(|keys| !keys.path().exists()) {
+                note(format_args!("  create an API key: cmtpd door key add NAME --for {api}"));
+            }
+        }
+        if let Some(file) = Https::self_signed(config) {
+            note(owner::with_named_paths(format!(
+                "  trust the certificate: curl --cacert {}",
+                file.display()
+            )));
+        }
+        let serving = Arc::clone(&https);
+        Ok(Self { https, task: tokio::spawn(async move { serving.serve(port).await }) })
+    }
+
+    /// Waits until the listener has stopped, and its requests have finished.
+    pub(super) async fn finish(self) {
+        if let Ok(Err(error)) = self.task.await {
+            tracing::error!(%error, "the HTTPS listener failed");
+        }
+    }
+}
+
+const EXPECTED: &str =
+    "expected a host name and an optional port, such as api.example.com or localhost:8443";

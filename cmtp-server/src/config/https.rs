@@ -1,0 +1,229 @@
+//! The `[https]` table, and the host names of the APIs that it serves.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::num::{NonZeroU32, NonZeroU64};
+use std::path::PathBuf;
+use std::str::FromStr;
+
+use cmtp_codec::http::ApiName;
+use ipnet::IpNet;
+use rustls::pki_types::DnsName;
+use serde::{Deserialize, Serialize};
+
+use crate::config::api::api_of;
+use crate::config::http::address;
+use crate::config::{ApiSettings, Config, ConfigError, WebOrigin};
+
+/// Settings of the node's HTTPS listener.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct HttpsSettings {
+    /// TCP address. Default: port 443, on the loopback interface if all host names are local.
+    #[serde(deserialize_with = "address")]
+    pub listen: Option<SocketAddr>,
+    /// `letsencrypt`, or the directory URL of another ACME certificate authority.
+    pub acme: Option<String>,
+    /// PEM file with the certificate and its intermediates.
+    pub cert: Option<PathBuf>,
+    /// PEM file with the certificate's private key.
+    pub key: Option<PathBuf>,
+    /// Whether to serve plain HTTP, behind a load balancer that terminates TLS.
+    pub plain: bool,
+    /// The names of the identity providers whose bearer tokens are accepted.
+    pub issuers: Vec<String>,
+    /// Whether callers without credentials are the user `anonymous`.
+    pub anonymous: bool,
+    /// The origins whose web pages may call the APIs.
+    pub cors: Vec<WebOrigin>,
+    /// The proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` count.
+    pub proxies: Vec<ProxyNetwork>,
+    /// Requests a second for each user.
+    pub rate: Option<NonZeroU32>,
+    /// Requests and streams in flight for each user.
+    pub concurrency: Option<NonZeroU32>,
+    /// Bytes that each user may transfer a day.
+    pub daily_bytes: Option<NonZeroU64>,
+}
+
+/// The address or network of a trusted proxy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct ProxyNetwork(pub(crate) IpNet);
+
+impl HttpsSettings {
+    /// The value of `acme` for Let's Encrypt.
+    pub const LETS_ENCRYPT: &'static str = "letsencrypt";
+
+    /// Returns the directory URL of the certificate authority.
+    pub(crate) fn acme_directory(&self) -> Option<&str> {
+        let acme = self.acme.as_deref()?;
+        Some(if acme == Self::LETS_ENCRYPT {
+            instant_acme::LetsEncrypt::Production.url()
+        } else {
+            acme
+        })
+    }
+
+    /// Whether the node makes its own certificate.
+    pub(crate) const fn is_self_signed(&self) -> bool {
+        self.acme.is_none() && self.cert.is_none() && !self.plain
+    }
+}
+
+impl Config {
+    /// Serves an API over HTTPS under the name `host`, as `cmtpd serve --https` does. Without `api`,
+    /// there must be exactly one.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if the host name is invalid, or there is no such API.
+    pub fn add_public_host(
+        &mut self,
+        api: Option<&ApiName>,
+        host: &str,
+    ) -> Result<(), ConfigError> {
+        let host =
+            public_host(host).ok_or_else(|| invalid(format!("{host:?}: {EXPECTED_HOST}")))?;
+        let apis = self.routes.iter_mut().filter_map(|route| route.to.http_mut()?.api.as_mut());
+        let mut apis: Vec<_> = apis.filter(|it| api.is_none_or(|api| it.name == *api)).collect();
+        match (&mut apis[..], api) {
+            ([only], _) if only.public.contains(&host) => {}
+            ([only], _) => only.public.push(host),
+            ([], Some(api)) => {
+                return Err(invalid(format!("there is no API {api}; add --api {api}=URL")));
+            }
+            ([], None) => return Err(invalid("there is no API to serve; add --api NAME=URL")),
+            _ => {
+                return Err(invalid(format!(
+                    "there are several APIs; name one, as in --https NAME={host}"
+                )));
+            }
+        }
+        self.https.get_or_insert_default();
+        Ok(())
+    }
+
+    /// Returns the address of the HTTPS listener, if there is one.
+    pub fn https_address(&self) -> Option<SocketAddr> {
+        let is_local =
+            self.public_hosts().next().is_some() && self.public_hosts().all(is_local_host);
+        let ip: IpAddr =
+            if is_local { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        Some(self.https.as_ref()?.listen.unwrap_or((ip, PORT).into()))
+    }
+
+    /// Returns the APIs that have a host name.
+    pub(crate) fn public_apis(&self) -> impl Iterator<Item = &ApiSettings> {
+        self.routes
+            .iter()
+            .filter_map(api_of)
+            .map(|(_, api)| api)
+            .filter(|api| !api.public.is_empty())
+    }
+
+    /// Returns the host names of all APIs.
+    pub(crate) fn public_hosts(&self) -> impl Iterator<Item = &str> {
+        self.public_apis().flat_map(|api| &api.public).map(String::as_str)
+    }
+
+    pub(super) fn check_https(&self) -> Result<(), ConfigError> {
+        let mut hosts: Vec<_> = self.public_hosts().collect();
+        hosts.sort_unstable();
+        if let Some([host, _]) = hosts.array_windows().find(|[one, next]| one == next) {
+            return Err(invalid(format!(
+                "the host name {host} is public twice; give each API its own"
+            )));
+        }
+        let Some(https) = &self.https else { return Ok(()) };
+        if https.cert.is_some() != https.key.is_some() {
+            return Err(invalid("set both cert and key"));
+        }
+        if [https.acme.is_some(), https.cert.is_some(), https.plain]
+            .iter()
+            .filter(|it| **it)
+            .count()
+            > 1
+        {
+            return Err(invalid("set only one of acme, cert and plain"));
+        }
+        if let Some(url) = https.acme_directory().filter(|url| !url.starts_with("https://")) {
+            return Err(invalid(format!(
+                "acme is {url:?}; expected \"letsencrypt\" or the https URL of a directory"
+            )));
+        }
+        let is_unfit = |host: &&&str| {
+            is_local_host(host) || **host == ANY_HOST || host.parse::<IpAddr>().is_ok()
+        };
+        if let Some(host) = hosts.iter().find(is_unfit).filter(|_| https.acme.is_some()) {
+            return Err(invalid(format!(
+                "ACME gives no certificate for {host}; use a domain name, or leave out acme"
+            )));
+        }
+        if let Some(host) = hosts.iter().find(|host| https.is_self_signed() && !is_local_host(host))
+        {
+            return Err(invalid(format!(
+                "{host} needs a certificate; pass --acme to get one, or --cert and --key. Behind a load \
+                 balancer that terminates TLS, set plain = true under [https]"
+            )));
+        }
+        if let Some(name) =
+            https.issuers.iter().find(|name| !self.issuers.iter().any(|it| it.name == **name))
+        {
+            return Err(invalid(format!(
+                "issuers lists {name:?}, but no [[issuer]] table has that name"
+            )));
+        }
+        Ok(())
+    }
+}
+
+impl FromStr for ProxyNetwork {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+        network.map(Self).or(Err("expected an address or a network, such as 10.0.0.0/8"))
+    }
+}
+
+impl TryFrom<String> for ProxyNetwork {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
+    }
+}
+
+impl From<ProxyNetwork> for String {
+    fn from(network: ProxyNetwork) -> Self {
+        network.0.to_string()
+    }
+}
+
+/// Returns a host name as clients send it: in lower-case ASCII, without brackets or a final dot.
+pub(super) fn public_host(text: &str) -> Option<String> {
+    if let Ok(address) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
+        return Some(address.to_string());
+    }
+    if text == ANY_HOST {
+        return Some(text.to_owned());
+    }
+    let name = idna::domain_to_ascii(text.strip_suffix('.').unwrap_or(text)).ok()?;
+    DnsName::try_from(name.as_str()).is_ok().then_some(name)
+}
+
+fn is_local_host(host: &str) -> bool {
+    host == "localhost"
+        || host.ends_with(".localhost")
+        || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
+}
+
+fn invalid(message: impl Into<String>) -> ConfigError {
+    ConfigError::Toml { message: format!("https: {}", message.into()) }
+}
+
+/// The host name that stands for all others.
+pub(crate) const ANY_HOST: &str = "*";
+pub(super) const EXPECTED_HOST: &str =
+    "expected host names without a scheme or a port, such as \"api.example.com\"";
+const PORT: u16 = 443;

@@ -1,0 +1,245 @@
+//! The node's HTTPS listener: a shared door in the node's own process, for several APIs. See
+//! `cmtp-spec/spec/33-shared-door.md`.
+//!
+//! It stores nothing but certificates. Each exchange is in the journal, from which its proof is served.
+//!
+//! Start from [`Https`].
+
+mod acme;
+mod directories;
+mod hosts;
+mod link;
+mod node;
+mod proofs;
+mod self_signed;
+mod tls;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cmtp_base::files::{Existing, directory_of, write_whole};
+use tokio::net::TcpListener;
+use tokio::time::sleep;
+
+pub use self::directories::prepare_apis;
+use self::hosts::Hosts;
+use self::node::InProcess;
+use self::tls::Tls;
+use crate::cluster::Member;
+use crate::config::Config;
+use crate::listeners::http::{Http, Pages};
+use crate::node::Node;
+use crate::node::warnings::WarningSubject;
+use crate::node_keys::NodeKeys;
+use crate::pem::{CertificateError, ReadFile};
+use crate::shared_door::frontend::Frontend;
+
+/// The HTTPS listener of a single node, or of a cluster member in any role.
+pub struct Https {
+    frontend: Arc<Frontend>,
+    hosts: Arc<Hosts>,
+    tls: Tls,
+}
+
+/// An error that prevents the listener from starting.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum HttpsError {
+    /// No user could be judged.
+    #[error(
+        "the HTTPS listener needs policies to decide on its users, and this build has none; build with the feature cedar"
+    )]
+    NoPolicies,
+    /// A cluster member has no certificate.
+    #[error(
+        "a cluster member needs https.cert and https.key, or https.plain; it gets no certificate by itself"
+    )]
+    MemberCertificate,
+    /// A certificate cannot be loaded.
+    #[error(transparent)]
+    Certificate(#[from] CertificateError),
+    /// A certificate cannot be made.
+    #[error("can't make a certificate: {0}")]
+    Generate(#[from] rcgen::Error),
+    /// A file cannot be written.
+    #[error("can't write {}: {source}", path.display())]
+    Write {
+        /// The file.
+        path: PathBuf,
+        /// The system's error.
+        source: io::Error,
+    },
+}
+
+impl Https {
+    /// Creates the listener of a single node. `read_file` reads the certificate files that `config` names.
+    ///
+    /// # Errors
+    /// [`HttpsError`] names the cause.
+    pub fn of_node(
+        node: &Arc<Node>,
+        config: &Config,
+        read_file: ReadFile,
+    ) -> Result<Arc<Self>, HttpsError> {
+        if !node.pipeline().iam.policies.get().policies().are_asked() {
+            return Err(HttpsError::NoPolicies);
+        }
+        let node = Arc::clone(node);
+        Self::new(InProcess::new(move || Some(Arc::clone(&node))), config, read_file)
+    }
+
+    /// Like [`Https::of_node`], for a member. It rejects every request while it does not lead.
+    ///
+    /// # Errors
+    /// [`HttpsError`] names the cause.
+    pub fn of_member(
+        member: &Member,
+        config: &Config,
+        read_file: ReadFile,
+    ) -> Result<Arc<Self>, HttpsError> {
+        if !cmtp_policy::IS_BUILT_IN {
+            return Err(HttpsError::NoPolicies);
+        }
+        if config.https.as_ref().is_some_and(|https| https.cert.is_none() && !https.plain) {
+            return Err(HttpsError::MemberCertificate);
+        }
+        Self::new(InProcess::new(member.leading_node()), config, read_file)
+    }
+
+    fn new(node: InProcess, config: &Config, read_file: ReadFile) -> Result<Arc<Self>, HttpsError> {
+        let hosts = Arc::new(Hosts::new(node, config));
+        let tls = Tls::new(config, read_file);
+        tls.apply(config, hosts.node.keys().as_deref())?;
+        let frontend = Frontend::new(hosts.clone(), Arc::clone(&tls.certificates)).beside_journal();
+        Ok(Arc::new(Self { frontend: Arc::new(frontend), hosts, tls }))
+    }
+
+    /// Returns the URL of each API that has a host name in `config`, if the listener has this `port`.
+    pub fn urls(&self, config: &Config, port: u16) -> Vec<(String, String)> {
+        let (scheme, usual) =
+            if self.tls.certificates.is_plain() { ("http", 80) } else { ("https", 443) };
+        let port = if port == usual { String::new() } else { format!(":{port}") };
+        let url = |host: &String| match host.contains(':') {
+            true => format!("{scheme}://[{host}]{port}"),
+            false => format!("{scheme}://{host}{port}"),
+        };
+        config
+            .public_apis()
+            .flat_map(|api| api.public.iter().map(|host| (api.name.to_string(), url(host))))
+            .collect()
+    }
+
+    /// Returns the file that clients must trust, if the node has made its own certificate.
+    pub fn self_signed(config: &Config) -> Option<PathBuf> {
+        config.https.as_ref()?.is_self_signed().then(|| self_signed::path(&config.data))
+    }
+
+    /// Serves until [`Https::stop`], and then until the requests in flight have finished.
+    ///
+    /// # Errors
+    /// If TLS cannot be set up.
+    pub async fn serve(&self, listener: TcpListener) -> io::Result<()> {
+        tokio::select! {
+            served = self.frontend.serve(listener) => served.map(drop),
+            () = self.follow_node() => Ok(()),
+            () = self.tls.keep_issued() => Ok(()),
+        }
+    }
+
+    /// Stops accepting connections.
+    pub fn stop(&self) {
+        self.frontend.stop();
+    }
+
+    /// Waits until `node` has stopped accepting requests, and then does so too.
+    pub async fn stop_with(&self, node: &Node) {
+        node.pipeline().traffic.draining().await;
+        self.stop();
+    }
+
+    /// Adds the listener's health and metrics to the node's endpoints.
+    pub fn report_to(&self, http: Http) -> Http {
+        http.map_pages(|node| Arc::new(WithListener { node, frontend: Arc::clone(&self.frontend) }))
+    }
+
+    /// Applies reloads to the certificates, and keeps the node's warnings current. Never returns.
+    async fn follow_node(&self) {
+        loop {
+            if let Ok(current) = self.hosts.node.current() {
+                let applied = self.tls.apply(&current.live.config, Some(&current.live.keys));
+                let mut warnings = self.hosts.warnings();
+                warnings.extend(
+                    applied.err().map(|it| format!("the previous certificate stays in use: {it}")),
+                );
+                warnings.extend(self.tls.warnings());
+                warnings.extend(self.frontend.own_trouble().filter(|it| !warnings.contains(it)));
+                current.node.set_warning(
+                    WarningSubject::Https,
+                    (!warnings.is_empty()).then(|| warnings.join("; ")),
+                );
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+}
+
+/// The endpoints of a node that has the listener.
+struct WithListener {
+    node: Arc<dyn Pages>,
+    frontend: Arc<Frontend>,
+}
+
+impl Pages for WithListener {
+    fn trouble(&self) -> Option<String> {
+        // A restart would not fix the listener's own trouble, so that is among the warnings.
+        self.node.trouble()
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.node.warnings()
+    }
+
+    fn metrics_text(&self) -> String {
+        let text = self.node.metrics_text();
+        [text.strip_suffix("# EOF\n").unwrap_or(&text), &self.frontend.metrics_text()].concat()
+    }
+
+    fn keys(&self) -> Arc<NodeKeys> {
+        self.node.keys()
+    }
+
+    fn log_root(&self) -> PathBuf {
+        self.node.log_root()
+    }
+}
+
+/// Writes a file that only its owner can read, and creates its directory.
+fn write_private(path: &Path, content: &[u8]) -> Result<(), HttpsError> {
+    let write = || {
+        directories::create_private(directory_of(path))?;
+        write_whole(path, content, Existing::Replace)
+    };
+    write().map_err(|source| HttpsError::Write { path: path.to_owned(), source })
+}
+
+const INTERVAL: Duration = Duration::from_millis(500);
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use cmtp_policy::Policies;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_listener_does_not_start_without_policies() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = Config::new(dir.path());
+        let node = Arc::new(Node::open(&config).await.unwrap());
+        node.pipeline().iam.policies.replace(Policies::none()).await;
+        let started = Https::of_node(&node, &config, cmtp_base::text::read);
+        assert!(matches!(started, Err(HttpsError::NoPolicies)));
+    }
+}

@@ -1,0 +1,146 @@
+//! Proofs from the journal, in the stored form of `cmtp-spec/spec/12-stored.md`.
+
+mod pieces;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use axum::response::Response;
+use bytes::{Bytes, BytesMut};
+use cmtp_client::door::{JournalIndex, Problem, ProofFile};
+use cmtp_codec::http::{ApiName, DoorUser};
+use cmtp_codec::{Frame, Seal};
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, stream};
+use tokio::task::spawn_blocking;
+use uuid::Uuid;
+
+use self::pieces::{Missing, Piece, Pieces, Query};
+use crate::https::link::{Holder, Link};
+use crate::https::node::InProcess;
+use crate::node::Node;
+use crate::node_keys::NodeKeys;
+use crate::services::evidence::log::Wanted;
+use crate::shared_door::proofs::{Proof, ProofSource, incomplete, not_yours, unreadable};
+
+/// The proofs of one API's calls.
+#[derive(Debug)]
+pub(super) struct JournalProofs {
+    node: Arc<InProcess>,
+    api: ApiName,
+}
+
+impl JournalProofs {
+    pub(super) const fn new(node: Arc<InProcess>, api: ApiName) -> Self {
+        Self { node, api }
+    }
+
+    async fn read(&self, name: &str, user: &str, allows_partial: bool) -> Result<Proof, Problem> {
+        let current = self.node.latest()?;
+        // [DOR-13] The MAC is checked before anything is read.
+        let mut users = [user, DoorUser::ANONYMOUS].into_iter();
+        let found = users.find_map(|user| {
+            Some((current.links.read(name, Holder { api: &self.api, user })?, user))
+        });
+        let ((link, until), user) = found.ok_or_else(not_yours)?;
+        let (node, query) = (
+            Arc::clone(&current.node),
+            Query { link, until, user: user.to_owned(), allows_partial },
+        );
+        let opening = spawn_blocking(move || Pieces::open(node.pipeline(), &query));
+        let pieces = opening.await.map_err(|error| unreadable(error.into()))??;
+        let file_name = ProofFile::name(Uuid::from_bytes(link.id), !pieces.is_open);
+        let (start, pieces) = next(&current.node, pieces).await?;
+        let length = pieces.is_none().then_some(start.len() as u64);
+        let rest =
+            stream::try_unfold((Arc::clone(&current.node), pieces), async |(node, pieces)| {
+                let Some(pieces) = pieces else { return Ok(None) };
+                let (part, pieces) = next(&node, pieces).await.map_err(io::Error::other)?;
+                Ok(Some((part, (node, pieces))))
+            });
+        Ok(Proof { node: current.node.did(), file_name, length, start, rest: rest.fuse().boxed() })
+    }
+}
+
+impl ProofSource for JournalProofs {
+    fn name(&self, response: &Response, user: &str) -> Option<String> {
+        let JournalIndex(index) = *response.extensions().get()?;
+        let id = Uuid::try_parse_ascii(response.headers().get("cmtp-message-id")?.as_bytes());
+        let (id, current) = (id.ok()?.into_bytes(), self.node.latest().ok()?);
+        let log = current.node.pipeline().ledger.journal.log_number();
+        current.links.name(Link { id, log, index }, Holder { api: &self.api, user })
+    }
+
+    fn open<'a>(
+        &'a self,
+        name: &'a str,
+        user: &'a str,
+        allows_partial: bool,
+    ) -> BoxFuture<'a, Result<Proof, Problem>> {
+        self.read(name, user, allows_partial).boxed()
+    }
+}
+
+/// Returns the next part of a proof, and the reader unless that part is the last.
+async fn next(node: &Node, mut pieces: Pieces) -> Result<(Bytes, Option<Pieces>), Problem> {
+    let reading = spawn_blocking(move || (pieces.next(), pieces));
+    let (piece, pieces) = reading.await.map_err(|error| unreadable(error.into()))?;
+    let (mut frames, mut seal, index) = match piece? {
+        Piece::Earlier(frames) => return Ok((frames.freeze(), Some(pieces))),
+        Piece::Last { frames, seal, index } => (frames, seal, index),
+        Piece::None => return Ok((Bytes::new(), None)),
+    };
+    seal.proof = inclusion_proof(node, &pieces.keys, &seal, index).await;
+    // A damaged log must not make the file invalid.
+    if seal.proof.is_some()
+        && let Err(error) = pieces.verifier.seal(Seal::clone(&seal))
+    {
+        tracing::warn!(%error, index, "serving a proof without its inclusion proof, which does not verify");
+        seal.proof = None;
+    }
+    Frame::Seal(seal).encode(&mut frames);
+    Ok((BytesMut::freeze(frames), None))
+}
+
+/// Returns the proof that entry `index` is in the log, if a checkpoint covers it yet.
+async fn inclusion_proof(node: &Node, keys: &NodeKeys, seal: &Seal, index: u64) -> Option<Bytes> {
+    // [NKY-12] The seal of a key that may be stolen counts only in a marked tree.
+    let mut trees = vec![None];
+    if keys.list().is_marked(&seal.key) {
+        trees = keys
+            .list()
+            .marks()
+            .map(|mark| mark.size)
+            .filter(|size| *size > index)
+            .map(Some)
+            .collect();
+        trees.sort_unstable();
+    }
+    // A restore may have lost the trees of some marks.
+    for marked in trees {
+        let wanted = Wanted { seal: seal.hash, index: Some(index), marked };
+        if let Ok(proof) = node.log_service().inclusion_proof(wanted, Duration::ZERO).await {
+            return Some(proof.into());
+        }
+    }
+    None
+}
+
+impl From<Missing> for Problem {
+    fn from(missing: Missing) -> Self {
+        match missing {
+            Missing::Forged => not_yours(),
+            Missing::Open => incomplete(),
+            Missing::Erased => {
+                Self::new(StatusCode::GONE, "the exchange was erased, or has expired")
+            }
+            Missing::Lost => Self::new(
+                StatusCode::GONE,
+                "the exchange was lost when the node was restored from a backup",
+            ),
+            Missing::Unreadable(error) => unreadable(error),
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! The certificate that the node makes for `localhost`.
+//!
+//! It is no certificate authority, so a client that trusts it trusts nothing else.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair};
+
+use crate::config::CERTIFICATES;
+use crate::https::{HttpsError, write_private};
+use crate::shared_door::Certificate;
+
+/// Returns the file of the certificate, which has no secret.
+pub(super) fn path(data: &Path) -> PathBuf {
+    data.join(CERTIFICATES).join("localhost.pem")
+}
+
+/// Loads the certificate. Makes a new one if it lacks one of `hosts`, or is near its end.
+pub(super) fn load_or_create(data: &Path, hosts: &[String]) -> Result<Certificate, HttpsError> {
+    let (chain, key) = (path(data), path(data).with_extension("key"));
+    let is_fit = |it: &Certificate| hosts.iter().all(|host| it.covers(host)) && !it.is_due();
+    if let Some(stored) = Certificate::load(chain.clone(), key.clone()).ok().filter(is_fit) {
+        return Ok(stored);
+    }
+    let mut names = [hosts, &["localhost", "127.0.0.1", "::1"].map(str::to_owned)].concat();
+    names.sort_unstable();
+    names.dedup();
+    let mut params = CertificateParams::new(names)?;
+    params.distinguished_name.push(DnType::CommonName, "cmtpd on localhost");
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    params.not_before = (SystemTime::now() - DAY).into();
+    params.not_after = (SystemTime::now() + DAYS * DAY).into();
+    let pair = KeyPair::generate()?;
+    let certificate = params.self_signed(&pair)?;
+    write_private(&key, pair.serialize_pem().as_bytes())?;
+    write_private(&chain, certificate.pem().as_bytes())?;
+    Ok(Certificate::load(chain, key)?)
+}
+
+const DAY: Duration = Duration::from_secs(86_400);
+/// Apple's systems reject a certificate for more than 825 days.
+const DAYS: u32 = 820;

@@ -1,0 +1,200 @@
+//! The entrance for the node's own HTTPS listener: `cmtp-spec/spec/33-shared-door.md`.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cmtp_client::Identity;
+use cmtp_client::door::{LocalRequest, Sender};
+use cmtp_codec::http::{ApiName, DoorUser, Secrets};
+use cmtp_codec::session::ScopeTexts;
+use cmtp_codec::{Auth, Digest, Fqmn};
+use cmtp_policy::{Readings, User};
+use cmtp_spec::limits;
+use quick_cache::sync::Cache;
+
+use crate::clock;
+use crate::pipeline::admit::RequestHead;
+use crate::pipeline::credentials::Credentials;
+use crate::pipeline::fault::Fault;
+use crate::pipeline::live::LiveConfig;
+use crate::pipeline::outlet::{Caller, Outlet};
+use crate::pipeline::screen::{DENIED_BODY_MAX, check_user};
+use crate::pipeline::{Pipeline, ReceivedRequest, Verdict};
+use crate::refusal::Refusal;
+use crate::services::iam::access::Access;
+use crate::services::iam::presented::PresentedTokens;
+use crate::services::iam::token::{Grant, Token};
+use crate::share::networks::address_key;
+use crate::storage::quota::Payer;
+
+/// The listener's key and its token, for one configuration.
+pub(crate) struct Session {
+    pub(crate) identity: Arc<Identity>,
+    token: Arc<Token>,
+    auth: Auth,
+    /// The time from which the token should be replaced, in microseconds since 1970.
+    due: u64,
+}
+
+/// The state that a QUIC caller has in its connection, for each user of the listener.
+pub(crate) struct Users {
+    /// Streams outlive their token if they find a newer one here.
+    tokens: PresentedTokens,
+    credentials: Cache<Party, Arc<Credentials>>,
+}
+
+/// [DOR-23]
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Party {
+    User(String),
+    Anonymous(IpAddr),
+}
+
+/// The reason that a request has no sealed response.
+pub(crate) enum Unsealed {
+    /// Nothing was executed or journalled.
+    Rejected(Refusal),
+    Failed(Fault),
+}
+
+impl Session {
+    /// Issues a token for the listener, and presents it for all `users`.
+    pub(crate) fn open(pipeline: &Pipeline, users: &Users) -> Result<Self, String> {
+        let keys = &*pipeline.iam.keys.get();
+        let text = |error: &dyn ToString| error.to_string();
+        let identity = keys.listener_identity().map_err(|it| text(&it))?;
+        // Only requests for an API reach this entrance, and the policies decide on those.
+        let scope =
+            ScopeTexts { read: vec![SERVICES.to_owned()], write: vec![SERVICES.to_owned()] };
+        let scope = scope.parse().map_err(|it| text(&it))?;
+        let (now, lifetime) = (clock::now(), Duration::from_secs(limits::TOKEN_LIFETIME_MAX));
+        let minted = Grant { to: identity.did(), scope, lifetime }.mint(keys, now / 1_000_000);
+        let minted = minted.map_err(|it| text(&it))?;
+        let token = Arc::new(pipeline.iam.verify(minted.as_bytes(), now).map_err(|it| text(&it))?);
+        let digest = Digest::of(minted.as_bytes());
+        users.tokens.insert(digest, Arc::clone(&token));
+        let due = now + clock::micros(lifetime / 2);
+        Ok(Self { identity: Arc::new(identity), token, auth: Auth::Known(digest), due })
+    }
+
+    /// Whether the token needs no replacement yet.
+    pub(crate) fn is_fresh(&self, pipeline: &Pipeline) -> bool {
+        let now = clock::now();
+        now < self.due && pipeline.iam.holds(&self.token, now).is_ok()
+    }
+
+    /// Whether the active policies admit the listener as a door of `api`.
+    pub(crate) fn is_enrolled(&self, pipeline: &Pipeline, api: &ApiName) -> bool {
+        let policies = pipeline.iam.policies.get();
+        policies.policies().doors().iter().any(|it| it.door == self.token.holder && it.api == *api)
+    }
+
+    /// [DOR-16] Rejects a denied user unless their body has at most a few `bytes`.
+    pub(crate) fn screen(
+        &self,
+        pipeline: &Pipeline,
+        user: &DoorUser,
+        target: &Fqmn,
+        bytes: Option<u64>,
+    ) -> Result<(), Refusal> {
+        if bytes.is_some_and(|bytes| bytes <= DENIED_BODY_MAX) {
+            return Ok(());
+        }
+        let iam = &pipeline.iam;
+        let policy_caller = &iam.policy_caller(&self.token, &iam.policies.get());
+        let user = User::new(user.clone()).map_err(|it| Refusal::bad_request(it.to_string()))?;
+        let readings = Readings::of_target(target).unwrap_or_default();
+        check_user(
+            &pipeline.live(),
+            iam,
+            Access { token: &self.token, policy_caller },
+            &user,
+            target,
+            &readings,
+        )
+    }
+
+    /// Takes a request of the listener through the same steps as any other.
+    pub(crate) async fn respond(
+        &self,
+        pipeline: &Pipeline,
+        live: &LiveConfig,
+        users: &Users,
+        request: &LocalRequest,
+    ) -> Result<(), Unsealed> {
+        let _exchange = pipeline.traffic.exchanges.token();
+        let (credentials, origin) =
+            (users.credentials(pipeline, &request.sender), &*request.origin);
+        let verdict =
+            pipeline.evaluate(live, &credentials, RequestHead { auth: Some(&self.auth), origin });
+        // [QUI-31] A write that begins now might not finish in time.
+        if verdict.is_write() && !pipeline.traffic.has_time_for_write() {
+            return Err(Unsealed::Rejected(
+                Refusal::unavailable("the node is stopping; the request was not sent").after(1),
+            ));
+        }
+        // [DOR-23] The body is already signed, so it can't be left out of an entry.
+        if origin.data().map_or(0, Bytes::len) as u64 > DENIED_BODY_MAX
+            && let Verdict::Request { admission, screened } = &verdict
+            && let Some(refusal) = admission.outcome.as_ref().err().or(screened.denied.as_deref())
+        {
+            return Err(Unsealed::Rejected(refusal.clone()));
+        }
+        let no_secrets = Secrets::default();
+        let received = ReceivedRequest {
+            verdict,
+            origin,
+            secrets: request.secrets.as_deref().unwrap_or(&no_secrets),
+            late_refusal: None,
+            has_waited: false,
+            // [IDM-12] The listener never sends an id twice.
+            is_first_attempt: true,
+            own_chain: Some(&request.chain),
+        };
+        let caller = Caller::InNode(&request.frames, &request.stop);
+        let outlet =
+            Outlet { caller, answer_timeout: pipeline.limits.answer_timeout, on_wait: &|| () };
+        let mut share = pipeline.budget.share(&credentials.account);
+        pipeline
+            .respond(live, &credentials, &mut share, received, outlet)
+            .await
+            .map_err(Unsealed::Failed)
+    }
+}
+
+impl Default for Users {
+    fn default() -> Self {
+        Self { tokens: PresentedTokens::default(), credentials: Cache::new(USERS_CACHED) }
+    }
+}
+
+impl Users {
+    fn credentials(
+        &self,
+        pipeline: &Pipeline,
+        Sender { user, address, .. }: &Sender,
+    ) -> Arc<Credentials> {
+        let party = match user.id == DoorUser::ANONYMOUS {
+            true => Party::Anonymous(address_key(*address)),
+            false => Party::User(user.id.clone()),
+        };
+        self.credentials.get(&party).unwrap_or_else(|| {
+            let payer = match &party {
+                Party::Anonymous(address) => Payer::new(*address),
+                Party::User(id) => Payer::of_user(&Digest::of(id.as_bytes()), id),
+            };
+            let account = pipeline.budget.account(payer.address());
+            let mut credentials =
+                Credentials::in_node(payer.address(), account, self.tokens.clone());
+            credentials.payer = payer;
+            let credentials = Arc::new(credentials);
+            self.credentials.insert(party, Arc::clone(&credentials));
+            credentials
+        })
+    }
+}
+
+const SERVICES: &str = "0xS:**";
+const USERS_CACHED: usize = 16_384;

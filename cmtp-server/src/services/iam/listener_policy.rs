@@ -1,0 +1,61 @@
+//! [DOR-21] The policy with which the node enrols its own HTTPS listener as a door.
+//!
+//! It is journalled with the operator's policies, so auditors reach the same decisions. It is never
+//! written to their directory, where it would outlast the listener's key.
+
+use cmtp_codec::PolicyFiles;
+use cmtp_policy::{Policies, PolicyError};
+
+use crate::config::Config;
+use crate::node_keys::{NodeKeys, NodeKeysError};
+
+/// The text of the policy file. It is empty if no API is public.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ListenerPolicy(String);
+
+impl ListenerPolicy {
+    pub(crate) const FILE: &'static str = "cmtpd-https.cedar";
+
+    pub(crate) fn new(config: &Config, keys: &NodeKeys) -> Result<Self, NodeKeysError> {
+        if config.public_apis().next().is_none() {
+            return Ok(Self::default());
+        }
+        let did = keys.listener_identity()?.did();
+        let permits = config.public_apis().map(|api| {
+            let (name, root) = (&api.name, api.name.root());
+            format!("@door(\"{name}\")\npermit (principal == Persona::\"{did}\", action, resource in Fqmn::\"{root}\");\n")
+        });
+        Ok(Self(permits.collect()))
+    }
+
+    /// Returns the policy that is in the content of a `policy` entry.
+    pub(crate) fn in_note(note: &[u8]) -> Self {
+        let files = PolicyFiles::from_listing(note).unwrap_or_default();
+        let own = files.iter().find(|(name, _)| *name == Self::FILE);
+        Self(own.map(|(_, text)| String::from_utf8_lossy(text).into_owned()).unwrap_or_default())
+    }
+
+    /// Returns the content of a `policy` entry with this policy in place of any earlier one.
+    pub(crate) fn add_to_note(&self, note: &[u8]) -> Result<Vec<u8>, PolicyError> {
+        // An empty entry means that no policies are evaluated.
+        if note.is_empty() || Self::in_note(note) == *self {
+            return Ok(note.to_vec());
+        }
+        let mut files = PolicyFiles::default();
+        for (name, text) in
+            PolicyFiles::from_listing(note)?.iter().filter(|(name, _)| *name != Self::FILE)
+        {
+            files.insert(name, text.clone())?;
+        }
+        if !self.0.is_empty() {
+            files.insert(Self::FILE, self.0.clone())?;
+        }
+        Ok(files.listing())
+    }
+
+    /// Like [`Self::add_to_note`], for a parsed set.
+    pub(crate) fn add_to(&self, policies: Policies) -> Result<Policies, PolicyError> {
+        let note = self.add_to_note(policies.note())?;
+        if note == policies.note() { Ok(policies) } else { Policies::from_note(&note) }
+    }
+}

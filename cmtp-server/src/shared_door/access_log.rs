@@ -1,0 +1,117 @@
+//! The access log: one line for each request, once its response has ended.
+
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Instant;
+
+use axum::body::{Body, HttpBody};
+use axum::extract::Request;
+use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::response::Response;
+use bytes::Bytes;
+use cmtp_client::door::without_keys;
+use hyper::body::{Frame, SizeHint};
+use tracing::Level;
+
+use crate::shared_door::proofs;
+
+/// The line of one request, or nothing if the access log is off. It is written on drop.
+pub(super) struct AccessLine(Option<Box<Fields>>);
+
+struct Fields {
+    started: Instant,
+    from: IpAddr,
+    user: Option<String>,
+    method: Method,
+    host: Option<String>,
+    path: String,
+    status: u16,
+    bytes: u64,
+    id: Option<HeaderValue>,
+}
+
+/// A response body that counts its bytes.
+struct Counted {
+    body: Body,
+    fields: Box<Fields>,
+}
+
+impl AccessLine {
+    pub(super) fn start(request: &Request, from: IpAddr) -> Self {
+        let shown = |text: &str| {
+            let text = without_keys(text);
+            text[..text.floor_char_boundary(TEXT_MAX)].to_owned()
+        };
+        let fields = || Fields {
+            started: Instant::now(),
+            from,
+            user: None,
+            method: request.method().clone(),
+            host: request.headers().get(header::HOST).and_then(|it| it.to_str().ok()).map(shown),
+            path: shown(proofs::without_secret(request.uri().path())),
+            status: CLIENT_LEFT,
+            bytes: 0,
+            id: None,
+        };
+        Self(tracing::enabled!(target: "access", Level::DEBUG).then(|| Box::new(fields())))
+    }
+
+    pub(super) fn set_user(&mut self, user: &str) {
+        self.0.iter_mut().for_each(|fields| fields.user = Some(user.to_owned()));
+    }
+
+    /// Passes the line to the body of `response`.
+    pub(super) fn finish(self, status: StatusCode, response: Response) -> Response {
+        let Some(mut fields) = self.0 else { return response };
+        fields.status = status.as_u16();
+        fields.id = response.headers().get("cmtp-message-id").cloned();
+        response.map(|body| Body::new(Counted { body, fields }))
+    }
+}
+
+impl Drop for Fields {
+    fn drop(&mut self) {
+        tracing::debug!(
+            target: "access",
+            id = self.id.as_ref().and_then(|id| id.to_str().ok()).map(tracing::field::display),
+            user = self.user.as_deref(),
+            from = %self.from,
+            method = self.method.as_str(),
+            host = self.host.as_deref(),
+            path = self.path,
+            status = self.status,
+            bytes = self.bytes,
+            micros = self.started.elapsed().as_micros(),
+            "answered"
+        );
+    }
+}
+
+impl HttpBody for Counted {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+        let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
+        self.fields.bytes += data.map_or(0, |data| data.len() as u64);
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// The status that nginx logs for a client that has left without a response.
+const CLIENT_LEFT: u16 = 499;
+/// Maximum bytes of a path or a host name in a line.
+const TEXT_MAX: usize = 1024;

@@ -1,0 +1,132 @@
+//! The certificates of a listener, and the choice among them in a TLS handshake.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+use rustls::ServerConfig;
+use rustls::crypto::aws_lc_rs::{Ticketer, default_provider};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use tokio_rustls::TlsAcceptor;
+
+use crate::clock;
+use crate::shared_door::Certificate;
+
+/// The certificates that are in use. Without any setting, the listener serves plain HTTP.
+#[derive(Debug, Default)]
+pub(crate) struct Certificates {
+    choice: RwLock<Choice>,
+    /// RFC 8737: the certificate that proves control of a name, while a certificate authority checks it.
+    challenges: RwLock<HashMap<String, Arc<CertifiedKey>>>,
+}
+
+#[derive(Debug, Default)]
+enum Choice {
+    #[default]
+    Plain,
+    /// One certificate for all names, which follows its files.
+    Only(Arc<Certificate>),
+    /// A name that has no certificate yet maps to `None`.
+    ByName(BTreeMap<String, Option<Arc<Certificate>>>),
+}
+
+impl Certificates {
+    /// Uses one certificate for all names, or else plain HTTP.
+    pub(crate) fn use_only(&self, certificate: Option<Arc<Certificate>>) {
+        *self.choice.write() = certificate.map_or(Choice::Plain, Choice::Only);
+    }
+
+    pub(crate) fn use_by_name(&self, certificates: BTreeMap<String, Option<Arc<Certificate>>>) {
+        *self.choice.write() = Choice::ByName(certificates);
+    }
+
+    /// Sets or clears the response to a challenge for `name`.
+    pub(crate) fn set_challenge(&self, name: &str, response: Option<CertifiedKey>) {
+        match response {
+            Some(response) => self.challenges.write().insert(name.to_owned(), Arc::new(response)),
+            None => self.challenges.write().remove(name),
+        };
+    }
+
+    pub(crate) fn is_plain(&self) -> bool {
+        matches!(*self.choice.read(), Choice::Plain)
+    }
+
+    pub(super) fn reload(&self) {
+        if let Choice::Only(certificate) = &*self.choice.read() {
+            certificate.reload();
+        }
+    }
+
+    /// Returns the reason that every client rejects the handshake, if there is one.
+    pub(super) fn trouble(&self) -> Option<String> {
+        let (all, now) = (self.all(), clock::now() / 1_000_000);
+        let is_valid = |it: &Arc<Certificate>| it.validity().is_none_or(|it| now <= it.end);
+        if self.is_plain() || all.iter().any(is_valid) {
+            return None;
+        }
+        all.first().map_or_else(
+            || Some("there is no certificate yet".to_owned()),
+            |it| it.expiry_warning(now),
+        )
+    }
+
+    /// Returns a warning for each certificate that is near or past its end.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let now = clock::now() / 1_000_000;
+        self.all().iter().filter_map(|it| it.expiry_warning(now)).collect()
+    }
+
+    /// Returns whether every name has a certificate that is valid and matches its files.
+    pub(super) fn are_current(&self) -> bool {
+        let has_gap = matches!(&*self.choice.read(), Choice::ByName(all) if all.values().any(Option::is_none));
+        let has_expired = self.first_expiry().is_some_and(|end| end < clock::now() / 1_000_000);
+        !has_gap && !has_expired && self.all().iter().all(|it| it.is_loaded())
+    }
+
+    /// Returns the earliest end of a certificate, in seconds since 1970.
+    pub(super) fn first_expiry(&self) -> Option<u64> {
+        self.all().iter().filter_map(|it| Some(it.validity()?.end)).min()
+    }
+
+    pub(super) fn acceptor(self: Arc<Self>) -> Result<TlsAcceptor, rustls::Error> {
+        let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth()
+            .with_cert_resolver(self);
+        config.alpn_protocols = [HTTP2, b"http/1.1", b"http/1.0", ACME].map(Vec::from).into();
+        config.ticketer = Ticketer::new()?;
+        Ok(TlsAcceptor::from(Arc::new(config)))
+    }
+
+    fn all(&self) -> Vec<Arc<Certificate>> {
+        match &*self.choice.read() {
+            Choice::Plain => Vec::new(),
+            Choice::Only(certificate) => vec![Arc::clone(certificate)],
+            Choice::ByName(all) => all.values().flatten().cloned().collect(),
+        }
+    }
+}
+
+impl ResolvesServerCert for Certificates {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        if hello.alpn().is_some_and(|offered| offered.eq([ACME])) {
+            return self.challenges.read().get(hello.server_name()?).cloned();
+        }
+        match &*self.choice.read() {
+            Choice::Plain => None,
+            Choice::Only(certificate) => Some(certificate.current()),
+            // A health check may connect by address.
+            Choice::ByName(all) => match hello.server_name().and_then(|name| all.get(name)) {
+                Some(own) => Some(own.as_ref()?.current()),
+                None => Some(all.values().flatten().next()?.current()),
+            },
+        }
+    }
+}
+
+/// The ALPN name of HTTP/2.
+pub(super) const HTTP2: &[u8] = b"h2";
+/// The ALPN name of the challenge TLS-ALPN-01.
+pub(super) const ACME: &[u8] = b"acme-tls/1";

@@ -1,0 +1,157 @@
+//! The part of a listener that all of its APIs share, and the first and last step of each request.
+
+use std::fmt::Debug;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::extract::Request;
+use axum::http::{HeaderValue, StatusCode, Version, header};
+use axum::response::Response;
+use cmtp_client::door::{ClientAddress, ErrorLog, Problem, Responder};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use crate::config::ProxyNetwork;
+use crate::shared_door::access_log::AccessLine;
+use crate::shared_door::browser::Cors;
+use crate::shared_door::certificates::Certificates;
+use crate::shared_door::credentials::offer_basic;
+use crate::shared_door::forwarded::Client;
+use crate::shared_door::metrics::Metrics;
+use crate::shared_door::rejections::Rejections;
+use crate::shared_door::site::{Site, Visit};
+
+/// The APIs behind a listener. Every method is quick, and gives the state that is in force now.
+pub(crate) trait Sites: Debug + Send + Sync {
+    /// Returns the API for the value of a `Host` header.
+    fn find(&self, host: Option<&str>) -> Result<Arc<Site>, Problem>;
+
+    fn all(&self) -> Vec<Arc<Site>>;
+
+    /// Returns the proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` count.
+    fn proxies(&self) -> Arc<[ProxyNetwork]>;
+
+    /// Returns the reason that the node cannot serve calls, if there is one.
+    fn trouble(&self) -> Option<String>;
+}
+
+/// The connections, certificates, metrics and logs of one listener.
+#[derive(Debug)]
+pub(crate) struct Frontend {
+    pub(super) sites: Arc<dyn Sites>,
+    pub(super) certificates: Arc<Certificates>,
+    pub(super) metrics: Metrics,
+    pub(super) errors: ErrorLog,
+    /// Whether file descriptors are left to a journal in this process.
+    pub(super) spares_descriptors: bool,
+    /// Cancelled when the listener stops accepting connections.
+    pub(super) stop: CancellationToken,
+    /// Cancelled a moment later, when it closes its idle connections.
+    pub(super) closing: CancellationToken,
+}
+
+/// The connection of a request.
+#[derive(Clone)]
+pub(super) struct Connection {
+    pub(super) peer: IpAddr,
+    pub(super) has_tls: bool,
+    pub(super) rejections: Rejections,
+}
+
+impl Frontend {
+    pub(crate) fn new(sites: Arc<dyn Sites>, certificates: Arc<Certificates>) -> Self {
+        Self {
+            sites,
+            certificates,
+            metrics: Metrics::default(),
+            errors: ErrorLog::new(|line| tracing::warn!("{line}")),
+            spares_descriptors: false,
+            stop: CancellationToken::new(),
+            closing: CancellationToken::new(),
+        }
+    }
+
+    /// Rejects connections that would leave a journal too few file descriptors.
+    pub(crate) fn beside_journal(self) -> Self {
+        Self { spares_descriptors: true, ..self }
+    }
+
+    pub(crate) fn stop(&self) {
+        self.stop.cancel();
+    }
+
+    /// Returns the reason that no call can succeed, if there is one.
+    pub(crate) fn trouble(&self) -> Option<String> {
+        let stopping = self.stop.is_cancelled().then(|| "the door is stopping".to_owned());
+        stopping.or_else(|| self.sites.trouble()).or_else(|| self.own_trouble())
+    }
+
+    /// Like [`Self::trouble`], without the state of the node.
+    pub(crate) fn own_trouble(&self) -> Option<String> {
+        let keys = || self.sites.all().iter().find_map(|site| site.authenticator.trouble());
+        self.certificates.trouble().or_else(keys)
+    }
+
+    pub(super) async fn respond(
+        self: Arc<Self>,
+        connection: Connection,
+        mut request: Request,
+    ) -> Response {
+        let Connection { peer, has_tls, rejections } = connection;
+        if request.uri().path() == HEALTH {
+            return rejections.limit(self.health_response(false));
+        }
+        let (started, responder) = (Instant::now(), Responder::begin(&mut request));
+        let is_http1 = request.version() != Version::HTTP_2;
+        let client = Client::of(peer, has_tls, request.headers_mut(), &self.sites.proxies());
+        request.extensions_mut().insert(ClientAddress(client.ip));
+        let mut line = AccessLine::start(&request, client.ip);
+        let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
+        let (result, cors) = match self.sites.find(host) {
+            Ok(site) => {
+                let cors = site.cors(&request, client);
+                let visit = Visit {
+                    client,
+                    rejections: &rejections,
+                    is_grpc: responder.is_grpc(),
+                    line: &mut line,
+                };
+                (site.respond(request, &cors, visit).await, cors)
+            }
+            Err(problem) => (Err(problem), Cors::Off),
+        };
+        let status = result.as_ref().map_or_else(Problem::status, Response::status);
+        self.metrics.record(status, started.elapsed());
+        let is_rejected = result.is_err();
+        let mut response = responder.respond(&self.errors, result);
+        if is_rejected && response.status() == StatusCode::UNAUTHORIZED {
+            offer_basic(response.headers_mut());
+        }
+        cors.add_to(response.headers_mut());
+        // A client that is told so does not send its next request into a closing connection.
+        if is_http1 && self.stop.is_cancelled() {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        line.finish(status, if is_rejected { rejections.limit(response) } else { response })
+    }
+
+    /// Follows the API keys and the certificates. Never returns.
+    pub(super) async fn maintain(&self) {
+        let mut reported = Vec::new();
+        loop {
+            self.sites.all().iter().for_each(|site| site.maintain());
+            self.certificates.reload();
+            let warnings = self.certificates.warnings();
+            for warning in warnings.iter().filter(|it| !reported.contains(*it)) {
+                tracing::warn!("{warning}");
+            }
+            reported = warnings;
+            sleep(INTERVAL).await;
+        }
+    }
+}
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// The health check for a load balancer, which needs no credentials.
+const HEALTH: &str = "/.cmtp/healthz";
