@@ -22,6 +22,21 @@ shared_door() {
     RUST_LOG=warn cargo test --workspace --test all --locked -- shared_door:: grpc:: --ignored --show-output
 }
 
+long_suite https "the tests of the shared door, with h2spec, gRPC and the applications, against the node's own listener"
+https() {
+    tests/install nextest python javascript parity grpc h2spec apps
+    cargo build --profile test --workspace --locked --bins --test all
+    CMTP_DOOR=node cargo nextest run --cargo-profile test --workspace --test all --locked --run-ignored all \
+        --filterset 'test(/shared_door|^apps::|^grpc::tools::grpcurl/)' 9>&-
+}
+
+long_suite https-released "the release before the HTTPS listener verifies its proofs and opens its data"
+https_released() {
+    tests/install released
+    cargo build --profile test --workspace --locked --bins --test all
+    CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" cargo test --workspace --test all --locked -- api::https::start:: --ignored
+}
+
 long_suite apps "git, boto3 with SeaweedFS, and Temporal, called directly and through both doors"
 apps() {
     tests/install apps

@@ -9,18 +9,29 @@ use std::sync::mpsc::{self, Receiver};
 
 use tempfile::NamedTempFile;
 
-use crate::{Home, Node, signal};
+use crate::{Home, Node, binary, signal};
 
-/// A `cmtp door --for` or a `cmtpd door` on a free loopback port, killed on drop.
+/// A `cmtp door --for` or a `cmtpd door` on a free loopback port, killed on drop, or a node's own
+/// HTTPS listener.
 #[derive(Debug)]
 pub struct ApiDoor {
     /// The address and port, such as `127.0.0.1:40123`.
     pub address: String,
     /// The directory of the proofs.
     pub proofs: PathBuf,
-    process: Child,
-    log: NamedTempFile,
+    kind: Kind,
+    log: PathBuf,
     output: Mutex<Receiver<String>>,
+}
+
+#[derive(Debug)]
+enum Kind {
+    Process {
+        child: Child,
+        _log: NamedTempFile,
+    },
+    /// The process id and the data directory of a node.
+    InNode(u32, PathBuf),
 }
 
 impl ApiDoor {
@@ -68,7 +79,8 @@ impl ApiDoor {
         });
         std::thread::spawn(move || lines.try_for_each(|it| sender.send(it)));
         let output = Mutex::new(output);
-        let mut door = Self { address: String::new(), proofs, process, log, output };
+        let (log, kind) = (log.path().to_owned(), Kind::Process { child: process, _log: log });
+        let mut door = Self { address: String::new(), proofs, kind, log, output };
         door.address = address.unwrap_or_else(|| panic!("{}", door.log()));
         door
     }
@@ -88,7 +100,36 @@ impl ApiDoor {
 
     /// Returns the file for the value of a `cmtp-message-id` header.
     pub fn proof(&self, id: &str) -> PathBuf {
-        self.proofs.join(format!("{id}.cmtp"))
+        let file = self.proofs.join(format!("{id}.cmtp"));
+        if let Kind::InNode(_, data) = &self.kind {
+            let mut show = Command::new(binary("cmtp"));
+            show.args(["audit", "show"]).arg(data).args([id, "--save"]).arg(&file);
+            show.env("CMTP_HOME", &self.proofs);
+            // A stream whose client has left gets its final seal a moment later.
+            crate::witness::until("the journal has the message", || {
+                show.output().ok()?.status.success().then_some(())
+            });
+        }
+        file
+    }
+
+    /// Returns the HTTPS listener of a node that [`Node::relaunch`] has started. Proofs that are taken from
+    /// its journal go to `proofs`.
+    pub fn in_node(node: &Node, port: u16, proofs: PathBuf) -> Self {
+        let (kind, log) =
+            (Kind::InNode(node.id(), node.data().to_owned()), node.data().join("stderr"));
+        Self {
+            address: format!("127.0.0.1:{port}"),
+            proofs,
+            kind,
+            log,
+            output: Mutex::new(mpsc::channel().1),
+        }
+    }
+
+    /// Returns whether this is a node's own listener.
+    pub const fn is_in_node(&self) -> bool {
+        matches!(self.kind, Kind::InNode(..))
     }
 
     /// Returns what the door has written to standard error so far.
@@ -96,7 +137,7 @@ impl ApiDoor {
     /// # Panics
     /// If the log cannot be read.
     pub fn log(&self) -> String {
-        fs::read_to_string(self.log.path()).expect("the log is text")
+        fs::read_to_string(&self.log).expect("the log is text")
     }
 
     /// Waits for the next line of standard output that contains `start`, and returns the rest of it.
@@ -111,7 +152,10 @@ impl ApiDoor {
 
     /// Returns the process id.
     pub fn id(&self) -> u32 {
-        self.process.id()
+        match &self.kind {
+            Kind::Process { child, .. } => child.id(),
+            Kind::InNode(id, _) => *id,
+        }
     }
 
     /// Stops the door with SIGTERM, and waits until it has exited.
@@ -128,14 +172,19 @@ impl ApiDoor {
     /// # Panics
     /// If it cannot be waited for.
     pub fn wait(&mut self) -> ExitStatus {
-        self.process.wait().expect("the door is a child process")
+        let Kind::Process { child, .. } = &mut self.kind else {
+            panic!("the node owns its listener")
+        };
+        child.wait().expect("the door is a child process")
     }
 }
 
 impl Drop for ApiDoor {
     fn drop(&mut self) {
-        // The process may have exited already.
-        let _ended = self.process.kill();
-        let _ended = self.process.wait();
+        if let Kind::Process { child, .. } = &mut self.kind {
+            // The process may have exited already.
+            let _ended = child.kill();
+            let _ended = child.wait();
+        }
     }
 }

@@ -38,6 +38,7 @@ use std::ffi::OsStr;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
@@ -55,7 +56,7 @@ pub use crate::volume::{Ballast, Frozen, Volume};
 /// A `cmtpd serve`, on a free loopback port, with a data directory of its own.
 #[derive(Debug)]
 pub struct Node {
-    child: Option<Child>,
+    child: Mutex<Option<Child>>,
     /// `address:port`; the same after a restart.
     pub address: String,
     /// `did:key:…`.
@@ -103,7 +104,7 @@ impl Node {
         let wrapper: Vec<String> = wrapper.iter().map(|&word| word.to_owned()).collect();
         let (child, address, did) =
             spawn(data, &format!("127.0.0.1:{}", reserve_port()), &wrapper)?;
-        let child = Some(child);
+        let child = Mutex::new(Some(child));
         Some(Self { child, address, did, data: data.to_owned(), _folder: None, wrapper })
     }
 
@@ -116,12 +117,19 @@ impl Node {
         std::fs::write(data.join("cmtpd.toml"), config).expect("the configuration is written");
         let (child, address, did) =
             spawn(data, listen, &wrapper).expect("cmtpd says that it listens");
-        Self { child: Some(child), address, did, data: data.to_owned(), _folder: None, wrapper }
+        Self {
+            child: Mutex::new(Some(child)),
+            address,
+            did,
+            data: data.to_owned(),
+            _folder: None,
+            wrapper,
+        }
     }
 
     /// Whether it was started, and not killed since.
-    pub const fn is_started(&self) -> bool {
-        self.child.is_some()
+    pub fn is_started(&self) -> bool {
+        self.child().is_some()
     }
 
     /// Starts a node and captures its most detailed log for [`Node::into_log`].
@@ -153,19 +161,43 @@ impl Node {
     /// If the node does not come up.
     pub fn restart(&mut self) {
         let spawned = spawn(&self.data, &self.address, &self.wrapper);
-        self.child = Some(spawned.expect("cmtpd says that it listens").0);
+        *self.child() = Some(spawned.expect("cmtpd says that it listens").0);
+    }
+
+    /// Stops the node, and starts it with its log appended to the file `stderr` in its data directory.
+    ///
+    /// # Panics
+    /// If it does not start.
+    pub fn relaunch(&self) {
+        let mut child = self.child();
+        if let Some(mut running) =
+            child.take().and_then(|mut it| it.try_wait().ok()?.is_none().then_some(it))
+        {
+            signal(running.id(), "TERM");
+            running.wait().expect("it ends");
+        }
+        let log = self.data.join("stderr");
+        let logging =
+            ["sh", "-c", "exec 2>>\"$0\"; exec \"$@\"", log.to_str().expect("a path is text")];
+        let wrapper = [&logging.map(str::to_owned)[..], &self.wrapper].concat();
+        let spawned = spawn(&self.data, &self.address, &wrapper);
+        *child = Some(spawned.unwrap_or_else(|| panic!("{:?}", std::fs::read_to_string(log))).0);
+    }
+
+    fn child(&self) -> MutexGuard<'_, Option<Child>> {
+        self.child.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Kills it as `kill -9` does.
     pub fn kill(&mut self) {
-        self.child.take().iter_mut().for_each(stop);
+        self.child().take().iter_mut().for_each(stop);
     }
 
     /// Returns a stopped node with its data in `data`.
     pub fn stopped(data: &Path) -> Self {
         let (address, did) = (String::new(), String::new());
         Self {
-            child: None,
+            child: Mutex::new(None),
             address,
             did,
             data: data.to_owned(),
@@ -179,7 +211,7 @@ impl Node {
     /// # Panics
     /// If there is no such process.
     pub fn id(&self) -> u32 {
-        self.child.as_ref().expect("the node was started").id()
+        self.child().as_ref().expect("the node was started").id()
     }
 
     /// Returns the peak resident memory of the process, in MiB.
@@ -219,7 +251,7 @@ impl Node {
     /// # Panics
     /// If the exit status is unavailable.
     pub fn wait(&mut self) -> std::process::ExitStatus {
-        self.child.as_mut().expect("the node was started").wait().expect("it ends")
+        self.child().as_mut().expect("the node was started").wait().expect("it ends")
     }
 
     /// Runs `cmtpd` with this node's data directory.

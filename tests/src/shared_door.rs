@@ -1,19 +1,24 @@
 //! The command line and the files of a shared door. [`ApiDoor::shared`] starts one.
+//!
+//! With `CMTP_DOOR=node`, [`DoorState::start`] uses the node's own HTTPS listener instead.
 
-use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::Command;
+use std::{env, fs};
 
 use tempfile::TempDir;
 
 use crate::door::ApiDoor;
-use crate::{Node, binary, stdout_of};
+use crate::{Node, binary, reserve_port, stdout_of};
 
 /// The state directory of a shared door, with a certificate for `localhost`.
 #[derive(Debug)]
 pub struct DoorState {
     api: String,
     directory: TempDir,
+    /// The port of the node's listener.
+    port: u16,
 }
 
 impl DoorState {
@@ -23,7 +28,7 @@ impl DoorState {
     /// If it cannot be written.
     pub fn new(api: &str) -> Self {
         let directory = tempfile::tempdir().expect("the temporary directory is writable");
-        let state = Self { api: api.to_owned(), directory };
+        let state = Self { api: api.to_owned(), directory, port: reserve_port() };
         state.renew_certificate();
         state
     }
@@ -62,8 +67,73 @@ impl DoorState {
         stdout_of(self.command(&["key", "add", name]).args(options)).trim().to_owned()
     }
 
-    /// Starts the door for a node on this machine, with TLS unless `options` has `--plain`.
+    /// Returns whether the tests run against the node's own listener.
+    pub fn is_in_node() -> bool {
+        env::var_os("CMTP_DOOR").is_some_and(|it| it == "node")
+    }
+
+    /// Starts a shared door, or restarts the node with the same settings for its own listener.
+    ///
+    /// # Panics
+    /// If it does not start.
     pub fn start(&self, node: &Node, options: &[&str]) -> ApiDoor {
+        if !Self::is_in_node() {
+            return self.start_process(node, options);
+        }
+        let (api, doors) = (&self.api, node.data().join("doors"));
+        let permit = format!(
+            r#"permit (principal in Group::"api_key/{api}", action, resource in Fqmn::"0xS:{api}");"#
+        );
+        fs::write(node.data().join("policies/keys.cedar"), permit).expect("a policy directory");
+        for directory in [&doors, &self.file(api), &self.file("saved")] {
+            fs::create_dir_all(directory).expect("the directory is writable");
+        }
+        let _exists = symlink(self.file(api), doors.join(api));
+        self.configure(node, options);
+        node.relaunch();
+        ApiDoor::in_node(node, self.port, self.file("saved"))
+    }
+
+    /// Adds the table `[https]` that has the effect of a door's `options` to the node's configuration.
+    ///
+    /// # Panics
+    /// If there is no such key.
+    pub fn configure(&self, node: &Node, options: &[&str]) {
+        let (mut keys, mut tables) =
+            (vec![format!("listen = \"127.0.0.1:{}\"", self.port)], String::new());
+        let mut words = options.iter();
+        while let Some(name) = words.next().and_then(|flag| flag.strip_prefix("--")) {
+            let mut value = || *words.next().expect("a value");
+            match name {
+                "plain" | "anonymous" => keys.push(format!("{name} = true")),
+                "rate" | "concurrency" => keys.push(format!("{name} = {}", value())),
+                "daily-bytes" => keys.push(format!("{name} = {}", value().replace("MB", "000000"))),
+                "cors" => keys.push(format!("cors = [{:?}]", value())),
+                "proxy" => keys.push(format!("proxies = [{:?}]", value())),
+                "http" => tables += &format!("[http]\nlisten = {:?}\n", value()),
+                "config" => tables += &fs::read_to_string(value()).expect("a file"),
+                _ => panic!("the listener has no --{name}"),
+            }
+        }
+        keys.extend(tables.contains("name = \"corp\"").then(|| "issuers = [\"corp\"]".to_owned()));
+        if !options.contains(&"--plain") {
+            keys.push(format!(
+                "cert = {:?}\nkey = {:?}",
+                self.file("cert.pem"),
+                self.file("key.pem")
+            ));
+        }
+        let (file, route) = (node.data().join("cmtpd.toml"), format!("api = \"{}\"\n", self.api));
+        let text = fs::read_to_string(&file).expect("the node has a configuration");
+        let base = match text.split_once("\n[https]\n") {
+            Some((base, _)) => base.to_owned(),
+            None => text.replacen(&route, &format!("{route}public = [\"*\"]\n"), 1),
+        };
+        fs::write(file, format!("{base}\n[https]\n{}\n{tables}", keys.join("\n"))).expect("a file");
+    }
+
+    /// Starts `cmtpd door` for a node on this machine, with TLS unless `options` has `--plain`.
+    pub fn start_process(&self, node: &Node, options: &[&str]) -> ApiDoor {
         let mut command = self.command(options);
         command.arg("--data").arg(node.data());
         if !options.contains(&"--plain") {

@@ -11,6 +11,7 @@ mod downloads;
 mod headers;
 mod hops;
 mod http2;
+mod https;
 mod message;
 mod methods;
 mod paths;

@@ -55,7 +55,8 @@ fn compare(client: &str, port: u16) {
     assert_eq!(run("own", &own.url(""), &[]), direct);
     let options = [("CERTIFICATE", &*state.file("cert.pem")), ("API_KEY", Path::new(&key))];
     assert_eq!(run("shared", &format!("https://localhost:{}", shared.port()), &options), direct);
-    for door in [own, shared] {
+    stdout_of(home.command().args(["audit", "verify", "--pin", &node.did]).arg(node.data()));
+    for door in [own, shared].into_iter().filter(|door| !door.is_in_node()) {
         let proofs = files(&door.proofs, &["cmtp"]);
         assert!(!proofs.is_empty());
         stdout_of(home.command().args(["verify", "--pin", &node.did]).args(proofs));

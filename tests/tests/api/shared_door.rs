@@ -14,6 +14,7 @@ mod tokens;
 
 use std::fs;
 
+use cmtp_tests::Node;
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::issuer::{issuer, keys_of, sign};
 use cmtp_tests::shared_door::DoorState;
@@ -38,6 +39,7 @@ struct Shared {
     door: ApiDoor,
     /// An API key of the user `api_key/ada`.
     key: String,
+    options: Vec<String>,
 }
 
 impl Shared {
@@ -52,6 +54,20 @@ impl Shared {
 
     /// `keys` are further lines of the route.
     fn with_route(keys: &str, policy: &str, options: &[&str]) -> Self {
+        Self::started_by(DoorState::start, keys, policy, options)
+    }
+
+    /// Always starts `cmtpd door`, for a test of its own process, files or policy.
+    fn process(policy: &str, options: &[&str]) -> Self {
+        Self::started_by(DoorState::start_process, "", policy, &[&["--plain"], options].concat())
+    }
+
+    fn started_by(
+        start: fn(&DoorState, &Node, &[&str]) -> ApiDoor,
+        keys: &str,
+        policy: &str,
+        options: &[&str],
+    ) -> Self {
         let scene =
             Scene::with_policy(&format!("{SHOP}timeout-ms = 120000\n{keys}\n"), policy, &[]);
         let state = DoorState::new("shop");
@@ -60,7 +76,19 @@ impl Shared {
         fs::write(&config, issuer(state.file("corp.jwks").to_str().unwrap())).unwrap();
         let key = state.add_key("ada", &[]);
         let options = [&["--config", config.to_str().unwrap()], options].concat();
-        Self { door: state.start(&scene.node, &options), scene, state, key }
+        let door = start(&state, &scene.node, &options);
+        Self { door, scene, key, options: options.into_iter().map(str::to_owned).collect(), state }
+    }
+
+    /// Applies a change of `door.toml`, which a door notices by itself.
+    fn reload(&self) {
+        if self.door.is_in_node() {
+            self.state.configure(
+                &self.scene.node,
+                &Vec::from_iter(self.options.iter().map(String::as_str)),
+            );
+            self.scene.node.signal("HUP");
+        }
     }
 
     /// Returns a request of `api_key/ada`.

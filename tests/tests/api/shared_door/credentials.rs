@@ -133,7 +133,7 @@ fn an_idempotency_key_belongs_to_its_user_at_every_door() {
     let state = DoorState::new("shop");
     let config = shared.state.file("door.toml");
     let second =
-        state.start(&shared.scene.node, &["--plain", "--config", config.to_str().unwrap()]);
+        state.start_process(&shared.scene.node, &["--plain", "--config", config.to_str().unwrap()]);
     let seen = |user, door| {
         let call = with(&token(user, &["staff"]), "POST /pay").header("idempotency-key", "1");
         shared.scene.passes(door, &call).header("idempotency-key").to_owned()

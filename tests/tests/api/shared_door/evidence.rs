@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use cmtp_tests::{stdout_of, until};
+use cmtp_tests::{OutputExt, stdout_of, until};
 use serde_json::Value;
 
 use super::super::client::Call;
@@ -15,7 +15,9 @@ fn a_proof_is_served_only_to_its_user() {
     let response = shared.call("POST /orders").body("1 tea").to(&shared.door);
     let (get, id) = (format!("GET {}", response.header("cmtp-proof")), response.id());
     assert_eq!(response.header("cache-control"), "private");
-    shared.door.stop();
+    if !shared.door.is_in_node() {
+        shared.door.stop();
+    }
     shared.door = shared.state.start(&shared.scene.node, &["--plain"]);
     let proof = shared.call(&get).to(&shared.door);
     assert_eq!((proof.status(), proof.header("content-type")), (200, "application/cmtp"));
@@ -29,7 +31,11 @@ fn a_proof_is_served_only_to_its_user() {
     for name in [id, &simple, &simple.repeat(2), &format!("{id}.cmtp"), "../door.key"] {
         assert_eq!(status(shared.call(&format!("GET /.cmtp/{name}"))), 404, "{name}");
     }
-    fs::remove_file(shared.door.proof(id)).unwrap();
+    let erased = match shared.door.is_in_node() {
+        true => shared.scene.node.cmtpd(&["erase", "--redact", id, "--yes"]),
+        false => shared.state.command(&["erase", "--user", "api_key/ada"]).output().unwrap(),
+    };
+    erased.succeeded();
     assert_eq!(status(shared.call(&get)), 410);
 }
 
@@ -48,7 +54,7 @@ async fn the_proof_of_a_stream_is_complete_with_the_stream() {
 
 #[tokio::test]
 async fn one_user_cannot_displace_the_proofs_of_another() {
-    let shared = Shared::new("", &["--keep-max", "1MB"]);
+    let shared = Shared::process("", &["--keep-max", "1MB"]);
     let light = shared.call("GET /").to(&shared.door);
     let heavy = with(&shared.state.add_key("bob", &[]), "POST /").body(vec![7; 200_000]);
     let ids: Vec<_> = (0..8).map(|_| heavy.to(&shared.door).id().to_owned()).collect();
@@ -58,7 +64,7 @@ async fn one_user_cannot_displace_the_proofs_of_another() {
 
 #[test]
 fn open_streams_cannot_displace_the_proofs_of_another_user() {
-    let shared = Shared::new("", &["--keep-max", "1MB"]);
+    let shared = Shared::process("", &["--keep-max", "1MB"]);
     let (bob, call) = (shared.state.add_key("bob", &[]), shared.call("POST /"));
     let before = call.to(&shared.door);
     shared.scene.upstream.take_one();
@@ -77,7 +83,7 @@ fn open_streams_cannot_displace_the_proofs_of_another_user() {
 #[test]
 fn every_view_says_that_the_door_signed() {
     // [DOR-9]
-    let shared = Shared::new("", &[]);
+    let shared = Shared::process("", &[]);
     let (home, node) = (&shared.scene.home, &shared.scene.node);
     let cmtp = |arguments: &[&str]| stdout_of(home.command().args(arguments));
     let denied = with(&shared.state.add_key("bob", &["--group", "none"]), "POST /");

@@ -93,6 +93,9 @@ async fn a_thousand_users_stream_while_one_floods_and_cancels() {
     for stream in &mut streams {
         assert_eq!(stream.client.part().unwrap(), b"data: 1\n\n");
     }
+    if door.is_in_node() {
+        return;
+    }
     let sessions = shared.scene.node.cmtpd(&["sessions", "--json"]).out();
     let door_key = upstream.take()[0].header("cmtp-caller").to_owned();
     assert_eq!(sessions.matches(&door_key).count(), 1, "{sessions}");

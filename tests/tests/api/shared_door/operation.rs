@@ -25,7 +25,7 @@ fn curl(state: &DoorState, door: &ApiDoor, key: &str) -> Command {
 #[tokio::test]
 async fn the_first_start_needs_only_a_certificate_and_follows_its_renewal() {
     let (scene, state) = (Scene::new(SHOP), DoorState::new("shop"));
-    let door = state.start(&scene.node, &[]);
+    let door = state.start_process(&scene.node, &[]);
     let key = door.output_after("shown only once: ");
     for (flag, line) in [("--http1.1", "HTTP/1.1 200"), ("--http2", "HTTP/2 200")] {
         let cookies = [flag, "--header", "cookie: a=1", "--header", "cookie: b=2"];
@@ -92,7 +92,7 @@ fn only_listed_pages_may_call() {
 #[tokio::test]
 async fn health_and_metrics_follow_the_node() {
     let monitoring = format!("127.0.0.1:{}", reserve_port());
-    let mut shared = Shared::new("", &["--http", &monitoring]);
+    let mut shared = Shared::process("", &["--http", &monitoring]);
     let page = |path: &str| Call::new(&format!("GET {path}")).try_to(&monitoring).unwrap();
     shared.passes(&shared.call("GET /"));
     shared.rejects(&Call::new("GET /"), 401);
@@ -113,7 +113,7 @@ async fn health_and_metrics_follow_the_node() {
 
 #[tokio::test]
 async fn a_stop_finishes_the_writes_in_flight() {
-    let mut shared = Shared::new("", &[]);
+    let mut shared = Shared::process("", &[]);
     let sent = shared.call("POST /").header(HOLD, "1").send(&shared.door.address).unwrap();
     let held = shared.scene.upstream.held();
     signal(shared.door.id(), "TERM");
@@ -130,7 +130,7 @@ async fn a_door_serves_a_cluster_through_a_change_of_leader() {
     let (upstream, state) = (Upstream::start(), DoorState::new("shop"));
     let mut cluster = Cluster::start(&SHOP.replace("UPSTREAM", &upstream.url()), 3);
     let key = state.add_key("ada", &[]);
-    let door = state.start(cluster.any(), &["--plain", "--node", &cluster.url("")]);
+    let door = state.start_process(cluster.any(), &["--plain", "--node", &cluster.url("")]);
     let policy = stdout_of(&mut state.command(&["policy"]));
     assert!(door.log().contains(&policy), "{}", door.log());
     let status = || with(&key, "POST /").to(&door).status();

@@ -77,7 +77,7 @@ async fn only_an_enrolled_door_names_users_and_they_gain_nothing_from_its_token(
 #[test]
 fn a_stream_ends_once_its_user_or_its_door_is_no_longer_permitted() {
     // [DOR-6]
-    let mut shared = Shared::new(PERMIT_ALL, &[]);
+    let mut shared = Shared::process(PERMIT_ALL, &[]);
     let (denied, mut kept) = (shared.stream(&token("bob", &[])), shared.stream(&shared.key));
     shared.scene.add_policy(r#"forbid (principal == Persona::"corp/bob", action, resource);"#);
     denied.client.assert_broken();
@@ -94,7 +94,7 @@ fn a_stream_ends_once_its_user_or_its_door_is_no_longer_permitted() {
     shared.rejects(&shared.call("GET /"), 403);
     // A restart does not undo the removal.
     shared.door.stop();
-    shared.door = shared.state.start(&shared.scene.node, &["--plain"]);
+    shared.door = shared.state.start_process(&shared.scene.node, &["--plain"]);
     assert!(own().is_none() && shared.door.log().contains("@door(\"shop\")"));
     shared.rejects(&shared.call("GET /"), 403);
     shared.scene.audit();

@@ -31,7 +31,11 @@ fn a_search_names_the_user_and_finds_other_spellings_of_a_path() {
     let patch = only("--user api_key/ada");
     assert_eq!(patch["path"], "/orders/7?force=1");
     let shown = audit("show", &patch["index"].to_string());
-    assert!(shown.contains("\nuser     api_key/ada, according to the door\n"), "{shown}");
+    let source = if shared.door.is_in_node() { "node" } else { "door" };
+    assert!(
+        shown.contains(&format!("\nuser     api_key/ada, according to the {source}\n")),
+        "{shown}"
+    );
     assert!(shown.contains("\n  5 teas\n"), "{shown}");
 
     // A stream has an entry for each segment, and one line.

@@ -22,6 +22,7 @@ fn call_with(more: Value) -> Call {
 fn configure(shared: &Shared, line: &str, call: &Call, status: u16) {
     let file = shared.state.file("door.toml");
     fs::write(&file, fs::read_to_string(&file).unwrap() + line + "\n").unwrap();
+    shared.reload();
     until("the door reloads", || (call.to(&shared.door).status() == status).then_some(()));
     shared.scene.upstream.take();
 }
@@ -66,9 +67,12 @@ fn a_removed_provider_ends_its_tokens_and_streams() {
     let stream = shared.stream(&ada);
     let file = shared.state.file("door.toml");
     fs::write(&file, "[[issuer").unwrap();
-    until("the door reports the file", || shared.door.log().contains("stay in use").then_some(()));
+    shared.reload();
+    let warning = if shared.door.is_in_node() { "is still active" } else { "stay in use" };
+    until("the door reports the file", || shared.door.log().contains(warning).then_some(()));
     shared.passes(&with(&ada, "GET /"));
     fs::write(&file, "").unwrap();
+    shared.reload();
     stream.client.assert_broken();
     shared.rejects(&with(&ada, "GET /"), 401);
 }
@@ -149,7 +153,7 @@ fn a_key_for_an_unknown_api_is_rejected() {
 
 #[test]
 fn an_expired_certificate_is_reported() {
-    let (shared, state) = (Shared::new("", &[]), DoorState::new("shop"));
+    let (scene, state) = (Scene::new(SHOP), DoorState::new("shop"));
     let mut parameters = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
     parameters.not_after = rcgen::date_time_ymd(2020, 1, 1);
     let key = rcgen::KeyPair::generate().unwrap();
@@ -166,13 +170,14 @@ fn an_expired_certificate_is_reported() {
     .unwrap();
     fs::write(state.file("key.pem"), pem("PRIVATE KEY", &key.serialize_der())).unwrap();
     let address = format!("127.0.0.1:{}", cmtp_tests::reserve_port());
-    let door = state.start(&shared.scene.node, &["--http", &address]);
+    let door = state.start(&scene.node, &["--http", &address]);
     until("the door warns", || door.log().contains("expired at 2020-01-01").then_some(()));
     let page = |path| Call::new(path).try_to(&address).unwrap().text();
-    assert!(page("GET /healthz").contains("warning: the certificate"));
+    until("the health check says so", || page("GET /healthz").contains("expired at").then_some(()));
     let metrics = page("GET /metrics");
     assert!(
         metrics.contains("certificate_current 0")
+            && metrics.contains("door_ready 0")
             && metrics.contains("timestamp_seconds 1577836800"),
         "{metrics}"
     );
@@ -181,7 +186,7 @@ fn an_expired_certificate_is_reported() {
 #[test]
 fn the_door_and_the_node_name_users_alike() {
     // [DOR-19]
-    let shared = Shared::new(STAFF, &[]);
+    let shared = Shared::process(STAFF, &[]);
     let table = fs::read_to_string(shared.state.file("door.toml")).unwrap();
     let config = shared.scene.node.data().join("cmtpd.toml");
     let own = fs::read_to_string(&config).unwrap() + &table + "user = \"login\"\n";

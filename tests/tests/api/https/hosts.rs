@@ -1,0 +1,114 @@
+//! Several APIs on one port, their keys, and reloads.
+
+use std::fs;
+
+use cmtp_tests::issuer::{issuer, keys_of, sign};
+use cmtp_tests::load::entries;
+use cmtp_tests::witness::until;
+use cmtp_tests::{OutputExt, reserve_port};
+use serde_json::json;
+
+use super::super::client::Call;
+use super::{CONFIG, Public, add_key, with};
+
+#[test]
+fn each_host_name_has_its_own_api_keys_and_links() {
+    // [DOR-13]
+    let public = Public::with_config(&CONFIG.replace('*', "Shop.test"), None);
+    let to = |host, call: Call| public.send(&call.header("host", host));
+    let bank = format!(
+        "[[route]]\napi = \"bank\"\nto = \"{}\"\npublic = [\"bank.test\"]\n",
+        public.scene.upstream.url()
+    );
+    public.reload(|config| bank + &config);
+    let bank_key = add_key(&public.scene.node, &["ada", "--for", "bank"]);
+    let link = to("SHOP.test.:443", public.call("GET /")).header("cmtp-proof").to_owned();
+    assert_eq!(to("bank.test", with(&bank_key, "GET /")).status(), 200);
+    let arrived = public.scene.upstream.take();
+    assert_eq!(
+        [arrived[1].header("cmtp-target"), arrived[1].header("host")],
+        ["0xS:bank", "bank.test"]
+    );
+
+    let before = entries(&public.scene.node).len();
+    assert_eq!(to("bank.test", public.call("GET /")).status(), 401);
+    assert_eq!(to("other.test", public.call("GET /")).status(), 421);
+    assert_eq!(to("other.test", Call::new("GET /.cmtp/healthz")).status(), 200);
+    // Both users are called api_key/ada.
+    let get = format!("GET {link}");
+    assert_eq!(to("bank.test", with(&bank_key, &get)).status(), 404);
+    assert_eq!(to("shop.test", with(&add_key(&public.scene.node, &["bob"]), &get)).status(), 404);
+    assert_eq!(to("shop.test", public.call(&get)).status(), 200);
+    assert_eq!(
+        (entries(&public.scene.node).len(), public.scene.upstream.take().len()),
+        (before, 0)
+    );
+    let unknown = public.scene.node.cmtpd(&["door", "key", "add", "cy", "--for", "shpo"]);
+    assert!(unknown.exited(1).err().contains("only bank, shop"));
+    public.scene.audit();
+}
+
+#[test]
+fn wrong_keys_are_limited_by_address() {
+    let public = Public::with_config(&CONFIG.replace("100000", "2"), None);
+    let statuses: Vec<_> =
+        (0..30).map(|_| public.send(&with("cmtp_0000", "GET /")).status()).collect();
+    assert!(statuses[0] == 401 && statuses.contains(&429), "{statuses:?}");
+    public.link(&public.call("GET /"));
+}
+
+#[test]
+fn a_key_is_replaced_without_a_gap() {
+    // [DOR-12]
+    let public = Public::new("");
+    let (node, link) = (&public.scene.node, public.link(&public.call("GET /")));
+    let remove = |old: &[&str]| node.cmtpd(&[&["door", "key", "remove", "ada"], old].concat());
+    assert!(remove(&["--old"]).exited(1).err().contains("--next"));
+    let next = add_key(node, &["ada", "--next"]);
+    let ((old, _), (mut kept, _)) =
+        (public.stream(public.call("GET /")), public.stream(with(&next, "GET /")));
+    remove(&["--old"]).succeeded();
+    assert_eq!(public.get(&link).status(), 401);
+    old.client.assert_broken();
+    kept.pass("data: 1\n\n");
+    assert_eq!(public.send(&with(&next, &format!("GET {link}"))).status(), 200);
+    let third = add_key(node, &["ada", "--next"]);
+    remove(&[]).succeeded();
+    assert_eq!([next, third].map(|key| public.send(&with(&key, "GET /")).status()), [401; 2]);
+}
+
+#[test]
+fn a_reload_changes_who_is_admitted_and_keeps_other_streams() {
+    // [DOR-23]
+    let port = reserve_port();
+    let config = format!(
+        "[http]\nlisten = \"127.0.0.1:{port}\"\n[limits]\naddress-journal-max = 100000\n{CONFIG}"
+    );
+    let public = Public::with_config(&config, None);
+    let jwks = public.scene.home.file("jwks");
+    fs::write(&jwks, keys_of(1)).unwrap();
+    let now = cmtp_tests::wire::now() / 1_000_000;
+    let claims = json!({ "iss": "https://login.example", "aud": "cmtp-node-1", "iat": now, "exp": now + 3600, "sub": "bob" });
+    let bob = with(&sign(1, &claims), "GET /");
+    let (mut kept, _) = public.stream(public.call("GET /"));
+    // An issuer for logins is none for the listener.
+    public.reload(|config| issuer(jwks.to_str().unwrap()) + &config);
+    assert_eq!([&bob, &Call::new("GET /")].map(|call| public.send(call).status()), [401; 2]);
+
+    let keys = "anonymous = true\nissuers = [\"corp\"]\nproxies = [\"127.0.0.1\"]\n";
+    public.reload(|config| config + keys);
+    public.scene.add_policy(r#"permit (principal, action, resource in Fqmn::"0xS:shop");"#);
+    let page = |path: &str| {
+        Call::new(&format!("GET {path}")).try_to(&format!("127.0.0.1:{port}")).unwrap().text()
+    };
+    until("the node warns", || page("/healthz").contains("permits every principal").then_some(()));
+    assert!(page("/metrics").contains("\ncmtp_door_requests_total{status=\"401\"} 2\n"));
+    let from = |address| Call::new("POST /").header("x-forwarded-for", address);
+    public.link(&from("192.0.2.1").body(vec![7; 200_000]));
+    assert_eq!(["192.0.2.1", "198.51.100.1"].map(|it| public.send(&from(it)).status()), [429, 200]);
+
+    let streams = [bob, Call::new("GET /")].map(|call| public.stream(call).0);
+    public.reload(|config| config.replace(keys, ""));
+    streams.into_iter().for_each(|stream| stream.client.assert_broken());
+    kept.pass("data: 1\n\n");
+}

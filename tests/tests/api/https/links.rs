@@ -1,0 +1,198 @@
+//! The life of a link to a proof.
+
+use std::sync::Mutex;
+use std::{fs, thread};
+
+use cmtp_codec::LogInclusion;
+use cmtp_spec::Step;
+use cmtp_tests::clock::Clock;
+use cmtp_tests::witness::until;
+use cmtp_tests::{OutputExt, reserve_port};
+
+use super::super::client::Call;
+use super::super::scene::response_body;
+use super::super::upstream::Upstream;
+use super::{CONFIG, Public, add_key, authentic, with};
+
+const FAST_LOG: &str = "[log]\ninterval-ms = 100\n";
+
+/// Returns the links of a read, a write, and a finished stream of each kind.
+fn links_of_each_kind(public: &Public) -> Vec<String> {
+    let mut links = Vec::from(["GET /a", "POST /a"].map(|line| public.link(&public.call(line))));
+    for line in ["GET /events", "POST /events"] {
+        let (mut stream, link) = public.stream(public.call(line));
+        for event in ["data: 1\n\n", "data: 2\n\n"] {
+            stream.pass(event);
+            public.link(&public.call("GET /between"));
+        }
+        assert_eq!(
+            [public.get(&link).status(), public.get(&format!("{link}?partial")).status()],
+            [409, 200]
+        );
+        stream.upstream.chunk("");
+        stream.client.finish().unwrap();
+        let body = response_body(&public.scene.layers(public.get(&link).body));
+        assert_eq!(body, b"data: 1\n\ndata: 2\n\n");
+        links.push(link);
+    }
+    links
+}
+
+#[test]
+fn links_outlast_both_rotations_and_a_rebuilt_index() {
+    // [DOR-24] [NKY-12]
+    let mut public = Public::new(FAST_LOG);
+    let mut links = links_of_each_kind(&public);
+    let mut callers = Vec::new();
+    for (rotations, flags) in [(1, &[][..]), (2, &["--now"])] {
+        until("the log has the last call", || {
+            (public.proof(links.last()?).standing != LogInclusion::Promised).then_some(())
+        });
+        public.scene.node.cmtpd(&[&["keys", "rotate"], flags].concat()).succeeded();
+        until("the node switches", || {
+            (public.log().matches("switched to a new key").count() == rotations).then_some(())
+        });
+        links.push(public.link(&public.call("POST /later")));
+        callers.push(
+            public
+                .scene
+                .upstream
+                .take()
+                .iter()
+                .map(|it| it.header("cmtp-caller").to_owned())
+                .next_back(),
+        );
+        links.iter().for_each(|link| drop(public.proof(link)));
+    }
+    assert_ne!(callers[0], callers[1]);
+    public.scene.node.kill();
+    fs::remove_file(public.scene.node.data().join("index")).unwrap();
+    public.scene.node.restart();
+    links.iter().for_each(|link| drop(public.proof(link)));
+    public.scene.audit();
+}
+
+#[test]
+fn every_link_that_a_client_got_outlasts_a_kill_under_load() {
+    // [DOR-21]
+    let mut public = Public::new("[journal]\nmode = \"async\"\nsegment-bytes = 262144\n");
+    let links = Mutex::new(Vec::new());
+    let mut streams = Vec::new();
+    for round in 1..=cmtp_tests::size(2, 20) {
+        streams.push(public.stream(public.call("POST /events")));
+        let (address, key) = (&public.door.address, &public.key);
+        thread::scope(|scope| {
+            for line in ["GET /a", "POST /a"].repeat(4) {
+                let links = &links;
+                scope.spawn(move || {
+                    while let Ok(response) = with(key, line).try_to(address) {
+                        links.lock().unwrap().push(response.header("cmtp-proof").to_owned());
+                    }
+                });
+            }
+            until("there is load", || (links.lock().unwrap().len() > 100 * round).then_some(()));
+            public.scene.node.kill();
+        });
+        public.scene.node.restart();
+    }
+    links.into_inner().unwrap().iter().for_each(|link| drop(public.proof(link)));
+    for (_, link) in streams {
+        assert_eq!(public.proof(&link).message.links.last().unwrap().step(), Step::SEGMENT);
+    }
+    public.scene.audit();
+}
+
+#[test]
+fn a_restore_keeps_keys_and_earlier_links_and_accepts_writes() {
+    // [DOR-24]
+    let mut public = Public::new(FAST_LOG);
+    let (kept, backup) = (links_of_each_kind(&public), public.scene.home.file("backup"));
+    public.scene.node.cmtpd(&["backup", backup.to_str().unwrap()]).succeeded();
+    let lost: Vec<_> = (0..8).map(|_| public.link(&public.call("GET /lost"))).collect();
+    public.scene.node.kill();
+    public.scene.node.cmtpd(&["restore", backup.to_str().unwrap()]).succeeded();
+    public.scene.node.restart();
+    assert!(public.log().contains("keys=\"ada\""), "{}", public.log());
+    // These take the entries that the lost links name.
+    for _ in 0..8 {
+        public.proof(&public.link(&public.call("POST /new")));
+    }
+    assert!(lost.iter().all(|link| public.get(link).status() == 410));
+    for link in kept {
+        until("the proof is from the old log", || {
+            (public.proof(&link).standing != LogInclusion::Promised).then_some(())
+        });
+    }
+}
+
+#[test]
+fn the_erasure_of_a_user_ends_their_streams_and_spares_others() {
+    // [ERA-12]
+    let public = Public::new("");
+    let bob = add_key(&public.scene.node, &["bob"]);
+    let bobs = public.link(&with(&bob, "POST /a").body("of bob, who mentions api_key/ada"));
+    let mut links = vec![public.link(&public.call("POST /a").body("private"))];
+    let ((mut stream, link), (mut kept, _)) =
+        (public.stream(public.call("GET /")), public.stream(with(&bob, "GET /")));
+    stream.pass("data: private\n\n");
+    links.push(link);
+    public.scene.node.cmtpd(&["erase", "--forget", "--user", "api_key/ada", "--yes"]).succeeded();
+    stream.client.assert_broken();
+    kept.pass("data: 1\n\n");
+    assert!(links.iter().all(|link| public.get(link).status() == 410));
+    assert_eq!(public.send(&with(&bob, &format!("GET {bobs}"))).status(), 200);
+    assert!(!public.scene.journal_has("private"));
+    public.scene.audit();
+}
+
+#[test]
+fn a_link_lasts_as_long_as_its_message() {
+    // [DOR-24]
+    let (clock, upstream, data, port) =
+        (Clock::new(), Upstream::start(), tempfile::tempdir().unwrap(), reserve_port());
+    let config = CONFIG.replace("UPSTREAM", &upstream.url()).replace("PORT", &port.to_string());
+    let retention =
+        "[journal]\nsegment-bytes = 262144\n[retention]\nage = \"30d\"\nclock-wait = \"0s\"\n";
+    let node = clock.start(data.path(), &[&config, FAST_LOG, retention].concat()).unwrap();
+    let key = add_key(&node, &["ada"]);
+    let get = |path: &str| {
+        with(&key, &format!("GET {path}")).try_to(&format!("127.0.0.1:{port}")).unwrap()
+    };
+    let link = get("/old").header("cmtp-proof").to_owned();
+    clock.set("+29d");
+    let later = get("/later").header("cmtp-proof").to_owned();
+    authentic(&node.did, get(&link));
+    clock.set("+31d");
+    until("the message expires", || (get(&link).status() == 410).then_some(()));
+    authentic(&node.did, get(&later));
+}
+
+#[test]
+fn a_browser_may_follow_a_link_from_another_site_with_a_password() {
+    // [DOR-20]
+    let public = Public::new("");
+    let link = public.link(&public.call("POST /a").body("<script>1</script>"));
+    let password =
+        format!("Basic {}", data_encoding::BASE64.encode(format!(":{}", public.key).as_bytes()));
+    let from_page = |path: &str, destination| {
+        let headers = [
+            ("authorization", &*password),
+            ("sec-fetch-site", "cross-site"),
+            ("accept", "text/html"),
+        ];
+        public.send(
+            &Call::new(&format!("GET {path}"))
+                .headers(&headers)
+                .header("sec-fetch-dest", destination),
+        )
+    };
+    let page = from_page(&link, "document");
+    assert!(
+        page.header("content-security-policy").contains("sandbox")
+            && page.text().contains("&lt;script")
+    );
+    assert_eq!(
+        [from_page(&link, "script").status(), from_page("/a", "document").status()],
+        [403; 2]
+    );
+}
