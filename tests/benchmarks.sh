@@ -82,6 +82,21 @@ door_speed() {
         ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
 }
 
+named_suite gateways "the node's HTTPS listener beside nginx, Caddy and Traefik"
+gateways() {
+    tests/install gateways
+    cargo build --release --workspace --locked --bins
+    python3 -B tests/bench/gateways.py "$CARGO_TARGET_DIR/release" "$CARGO_TARGET_DIR/gateways/bin" \
+        --nginx "$CARGO_TARGET_DIR/nginx/nginx" ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
+}
+
+named_suite https-memory "the HTTPS listener's memory with 10,000 idle connections, and over a million calls"
+https_memory() {
+    tests/install door-speed
+    cargo build --release --workspace --locked --bins
+    python3 -B tests/bench/https_memory.py "$CARGO_TARGET_DIR/release" --nginx "$CARGO_TARGET_DIR/nginx/nginx"
+}
+
 named_suite mesh-speed "a forwarded call beside a direct signed call"
 mesh_speed() {
     cargo build --release --workspace --locked --bins

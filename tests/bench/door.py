@@ -50,10 +50,11 @@ class Servers(ExitStack):
         self.folder, self.cmtpd, self.nginx_program = folder, cmtpd, nginx
         self.cert, self.key = folder / "cert.pem", folder / "key.pem"
         request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost"
+        request += " -addext subjectAltName=DNS:localhost"
         run("openssl", *request.split(), "-out", self.cert, "-keyout", self.key)
 
-    def start(self, name: str, address: str, *command: str | Path) -> None:
-        """Starts a program, and waits until it listens on a TCP address."""
+    def start(self, name: str, address: str, *command: str | Path) -> int:
+        """Starts a program, waits until it listens on a TCP address, and returns its process id."""
         log = self.folder / f"{name}.log"
         with log.open("w") as output:
             process = self.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, stderr=output))
@@ -67,8 +68,9 @@ class Servers(ExitStack):
             socket.create_connection((host, int(port))).close()
 
         retry(connect)
+        return process.pid
 
-    def nginx(self, name: str, address: str, workers: str, servers: str) -> None:
+    def nginx(self, name: str, address: str, workers: str, servers: str) -> int:
         kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
         temporary = "".join(f"{kind}_temp_path {kind};" for kind in kinds)
         config = self.folder / f"{name}.conf"
@@ -76,7 +78,7 @@ class Servers(ExitStack):
             daemon off; worker_processes {workers}; pid {name}.pid; error_log stderr; events {{}}
             http {{ access_log off; keepalive_requests 1000000000; {temporary} {servers} }}
         """)
-        self.start(name, address, self.nginx_program, "-e", "stderr", "-p", self.folder, "-c", config)
+        return self.start(name, address, self.nginx_program, "-e", "stderr", "-p", self.folder, "-c", config)
 
     def http_service(self) -> str:
         address = free_address()
