@@ -34,6 +34,7 @@ pages! {
     guides_events: "docs/guides/events.md",
     guides_fuzzing: "docs/guides/fuzzing.md",
     guides_http_services: "docs/guides/http-services.md",
+    guides_https: "docs/guides/https.md",
     guides_implementing: "docs/guides/implementing.md",
     guides_key_value: "docs/guides/key-value.md",
     guides_mesh: "docs/guides/mesh.md",
