@@ -4,6 +4,8 @@
 #   scrape_configs:
 #     - job_name: cmtpd
 #       static_configs: [{targets: ["127.0.0.1:9433"]}]   # cmtpd serve --http 127.0.0.1:9433
+#     - job_name: cmtpd-door                              # only for a shared door
+#       static_configs: [{targets: ["127.0.0.1:9434"]}]   # cmtpd door --http 127.0.0.1:9434
 #
 # /metrics describes each metric. /healthz and `cmtpd status` report the current problems.
 
@@ -95,6 +97,68 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} receives {{ $value | humanize }} invalid tokens per second"
           description: An attacker may be guessing tokens, or clients still use tokens from before a key rotation. See docs/operations/incidents.md.
+
+      - alert: CmtpdDoorDown
+        expr: up{job="cmtpd-door"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The shared door {{ $labels.instance }} is not responding
+          description: The door is not running, or not at the scraped address. Check its log.
+
+      # A node's HTTPS listener and a shared door export the metrics of the next six rules.
+      # A cluster's followers are never ready.
+      - alert: CmtpdHttpsNotReady
+        expr: cmtp_door_ready == 0 unless cmtpd_cluster_is_leader == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot serve HTTPS calls"
+          description: The cause is in /healthz on the scraped address.
+
+      - alert: CmtpdHttpsCertificateFailing
+        expr: cmtp_door_certificate_current == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A certificate of {{ $labels.instance }} is missing, invalid or expired
+          description: Check the log for the cause. See docs/guides/https.md.
+
+      # Lower the threshold if your certificates last under a month.
+      - alert: CmtpdHttpsCertificateExpires
+        expr: cmtp_door_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A certificate of {{ $labels.instance }} has {{ $value | humanizeDuration }} left
+          description: Replace its files. With ACME, run `cmtpd status` to see why the renewal fails.
+
+      # This includes the API's own errors.
+      - alert: CmtpdHttpsErrorRate
+        expr: |
+          sum by (instance) (rate(cmtp_door_requests_total{status=~"5.."}[5m]))
+            / sum by (instance) (rate(cmtp_door_requests_total[5m])) > 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the HTTPS responses of {{ $labels.instance }} are server errors"
+          description: "Check the upstreams. `--access-log` logs each response."
+
+      - alert: CmtpdHttpsRejectsUsers
+        expr: sum by (instance, status) (rate(cmtp_door_requests_total{status=~"401|429"}[5m])) > 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} responds with {{ $labels.status }} {{ $value | humanize }} times per second"
+          description: "A client has invalid credentials, or exceeds its limits. `--access-log` shows its address."
+
+      - alert: CmtpdHttpsRejectsConnections
+        expr: rate(cmtp_door_rejected_connections_total[5m]) > 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} rejects {{ $value | humanize }} connections per second"
+          description: Clients exceed a connection limit, or fail the TLS handshake. Check the log for the cause.
 
       # Only a node with peers exports the metrics of the next two rules.
       - alert: CmtpdPeerDown
