@@ -2,6 +2,7 @@
 
 mod api;
 mod cluster;
+mod https;
 mod mesh;
 
 use std::net::SocketAddr;
@@ -30,8 +31,8 @@ use crate::terminal::print_line;
 
 /// Run a demo that starts a node, calls it, verifies responses and detects forgeries.
 ///
-/// The demo uses a real node, HTTP API and door, with real QUIC connections and keys. It runs in a
-/// temporary directory on free loopback ports, and leaves nothing behind.
+/// The demo uses a real node, HTTP API and door, with real TLS and QUIC connections. It runs in
+/// temporary directories on free loopback ports, and leaves nothing behind.
 ///
 ///   cmtpd demo
 ///   cmtpd demo --nats nats://127.0.0.1:4222      # with a service on a NATS server
@@ -75,16 +76,22 @@ async fn demo(nats: Option<BusUrl>) -> anyhow::Result<()> {
         ))?;
     }
 
+    if cmtp_policy::IS_BUILT_IN {
+        print_https_call(http_api.address, &https::call_over_https(http_api.address).await?)?;
+    } else {
+        print_line("1  This build has no policies, so it can't serve an API over HTTPS.\n")?;
+    }
+
     let mut settings = config;
     let running = RunningNode::start(&settings).await?;
     let (did, address) = (running.node.did(), running.listener.address()?);
     print_line(format_args!(
-        "1  A node listens on {address}. Its new key gives it this DID:\n   {did}\n"
+        "2  Callers can also sign for themselves. Another node listens on {address}, with this DID:\n   {did}"
     ))?;
 
     let identity = Arc::new(Identity::ephemeral()?);
     let token = grant(data.path(), identity.did())?;
-    print_line("2  A new identity gets a token for APIs, values, names, events and contracts:")?;
+    print_line("   A new identity gets a token for APIs, values, names, events and contracts:")?;
     print_line(format_args!(
         "   {}\n   The token has {} bytes and works only with this identity's key.\n",
         identity.did(),
@@ -213,11 +220,28 @@ async fn demo(nats: Option<BusUrl>) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Prints the commands that correspond to a call over HTTPS, and their results.
+fn print_https_call(upstream: SocketAddr, call: &ProvenCall) -> anyhow::Result<()> {
+    let ProvenCall { address, body, proof_size } = call;
+    let host = format!("localhost:{}", address.port());
+    print_line(format_args!(
+        "1  An unmodified HTTP API runs behind a node. Its customer needs only an API key:
+   cmtpd serve --api {name}=http://{upstream} --https {host}
+   KEY=$(cmtpd door key add {user} --for {name})
+   curl https://{host}{path} -H \"Authorization: Bearer $KEY\"
+   {body}
+   The header cmtp-proof links to a proof of the call ({proof_size} bytes). It is authentic.\n",
+        name = api::NAME,
+        user = https::USER,
+        path = api::PATH,
+    ))
+}
+
 /// Prints the commands that correspond to a call through the door, and their results.
 fn print_api_call(upstream: SocketAddr, node: SocketAddr, call: &ProvenCall) -> anyhow::Result<()> {
-    let (name, path, ProvenCall { door, body, proof_size }) = (api::NAME, api::PATH, call);
+    let (name, path, ProvenCall { address: door, body, proof_size }) = (api::NAME, api::PATH, call);
     print_line(format_args!(
-        "3  An unmodified HTTP API runs behind the node. Its caller changes only the base URL:
+        "3  The caller's own door signs each request to the API, and verifies each response:
    cmtpd serve --api {name}=http://{upstream}
    cmtp door cmtp://{node} --for {name} --listen {door}
    curl http://{door}{path}
@@ -395,7 +419,5 @@ fn indent(text: &str) -> String {
 const SUBJECT: &str = "demo.hello";
 
 const NEXT: &str = "Next, put your own API behind a node:
-   cmtpd serve --api orders=http://127.0.0.1:8080 &
-   cmtp door cmtp://127.0.0.1 --for orders --listen 127.0.0.1:9000 &
-   curl http://127.0.0.1:9000/
-   cmtp verify $(cmtp proofs --last)";
+   cmtpd serve --api orders=http://127.0.0.1:8080 --https localhost:8443
+   It prints how to create an API key, and how curl can trust its certificate.";

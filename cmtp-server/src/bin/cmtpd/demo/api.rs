@@ -48,9 +48,10 @@ impl HttpServer {
     }
 }
 
-/// An HTTP call through a door, whose proof was verified.
+/// An HTTP call whose proof was verified.
 pub(super) struct ProvenCall {
-    pub(super) door: SocketAddr,
+    /// The address that the client called.
+    pub(super) address: SocketAddr,
     pub(super) body: String,
     /// The size of the proof file in bytes.
     pub(super) proof_size: usize,
@@ -78,7 +79,7 @@ pub(super) async fn call_through_door(
 
     let proof = fs::read(directory.path().join(format!("{}.cmtp", response.message_id)))?;
     verify_proof(&proof, node, &response.body)?;
-    Ok(ProvenCall { door, body: response.body, proof_size: proof.len() })
+    Ok(ProvenCall { address: door, body: response.body, proof_size: proof.len() })
 }
 
 struct HttpResponse {
@@ -96,7 +97,7 @@ fn http_get(url: &str) -> anyhow::Result<HttpResponse> {
 }
 
 /// Checks that `node` signed a request for [`PATH`] together with the `body` that the client got.
-fn verify_proof(proof: &[u8], node: PublicKey, body: &str) -> anyhow::Result<()> {
+pub(super) fn verify_proof(proof: &[u8], node: PublicKey, body: &str) -> anyhow::Result<()> {
     let replay = Unverified::from_stored(proof.to_vec())?.verify(Some(&node))?;
     ensure!(replay.verdict == Verdict::Authentic, "the proof is {:?}", replay.verdict);
     let path = replay.message.origin().and_then(|origin| origin.literal(binding::HTTP_PATH));
@@ -111,4 +112,4 @@ fn verify_proof(proof: &[u8], node: PublicKey, body: &str) -> anyhow::Result<()>
 pub(super) const NAME: &str = "orders";
 pub(super) const PATH: &str = "/v1/orders/7";
 const ORDER: &str = r#"{"id": 7, "status": "shipped"}"#;
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
