@@ -89,6 +89,7 @@ impl Exchange<'_, '_> {
             let work = targets.authorize_implied().and(plan.work);
             Ok((self.job(route, plan.handling)?, work))
         });
+        targets.user.iter().for_each(|user| iam.sessions.user_calls.add(user));
         let (mut job, work) = match planned {
             Ok(planned) => planned,
             Err(refusal) => {

@@ -11,6 +11,7 @@ pub(crate) mod recheck;
 pub(crate) mod sessions;
 pub(crate) mod team;
 pub(crate) mod token;
+mod user_calls;
 
 use std::sync::{Arc, LazyLock};
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use cmtp_client::Request;
-use cmtp_codec::http::DoorUser;
+use cmtp_codec::http::{ApiName, DoorUser};
 use cmtp_codec::mesh::PeerList;
 use cmtp_codec::{Digest, Fqmn};
 use cmtp_server::{Degree, Erased, cluster, erase_closed, is_in_use, read_peers, replaced_data};
@@ -57,11 +57,11 @@ use crate::terminal::{confirm, note, print_line};
 ///   cmtpd erase --forget --of 0xS:0x001:color --yes
 ///   cmtpd erase --forget --of did:key:z6Mk… --mentions
 ///
-/// --user erases the calls of one user of the HTTPS listener or of a shared door, on all APIs. It ends
-/// their open streams, but does not remove their API key or erase the access log. For a door's own
-/// files, also run `cmtpd door erase`.
+/// --user erases the calls of one user of the HTTPS listener or of a shared door. It ends their open
+/// streams, but does not remove their API key or erase the access log. For a door's own files, also
+/// run `cmtpd door erase`.
 ///
-///   cmtpd erase --forget --user api_key/billing
+///   cmtpd erase --forget --user api_key/billing --for orders
 ///
 /// --name erases the requests that gave a name to a member or an invitation. The member keeps its
 /// groups, or stays removed. --of erases a person's name too.
@@ -108,6 +108,9 @@ pub(crate) struct Erase {
     /// Erase all calls of a user, such as api_key/billing or corp/ada.
     #[arg(long, value_name = "USER", value_parser = user_id, conflicts_with_all = ["message", "of", "name"])]
     user: Option<String>,
+    /// With --user, erase only the calls to this API. Required if several APIs have a key of that name.
+    #[arg(long = "for", value_name = "API", requires = "user")]
+    api: Option<ApiName>,
     /// With --of, also erase other messages that contain the DID, or the target without its opcode,
     /// as text.
     #[arg(long, conflicts_with = "message")]
@@ -129,7 +132,7 @@ pub(crate) struct Erase {
 impl Erase {
     pub(crate) fn run(mut self) -> anyhow::Result<()> {
         self.of = self.of.or(self.name.as_deref().map(Subject::name));
-        self.of = self.of.or(self.user.as_deref().map(Subject::user));
+        self.of = self.of.or(self.user.as_deref().map(|id| Subject::user(id, self.api.as_ref())));
         let (degree, word) =
             if self.forget { (Degree::Forget, "forget") } else { (Degree::Redact, "redact") };
         // Fails if there is no journal, instead of creating one.
@@ -167,6 +170,10 @@ impl Erase {
                     return readable;
                 }
                 note(plan.text(TARGETS_SHOWN));
+                self.ensure_one_owner(&plan)?;
+                if plan.unfinished > 0 && !is_in_use(&journal)? {
+                    readable = readable.and(Err(anyhow!(UNFINISHED)));
+                }
                 to_forget =
                     subject.persona().filter(|_| plan.asks_contracts).map(|it| (subject, it));
                 let messages = plan.seals(|_| true);
@@ -197,11 +204,16 @@ impl Erase {
             messages.extend(added.into_iter().filter(|seal| !confirmed.contains(seal)));
         }
         if let Some(subject) = self.of.as_ref().filter(|_| has_streams) {
-            runtime.block_on(end_streams(&directory, &self.root, &subject.text))?;
+            let open = runtime.block_on(end_calls(&directory, &self.root, &subject.text))?;
+            failures.extend((open > 0).then(|| {
+                format!("{} still in flight; run this again later", count(open, "call", "calls"))
+            }));
             if is_member {
                 cluster::wait_for_catch_up(&directory)?;
             }
-            messages = plan(subject)?.seals(|_| true);
+            let plan = plan(subject)?;
+            self.ensure_one_owner(&plan)?;
+            messages = plan.seals(|_| true);
             if messages.is_empty() && failures.is_empty() {
                 return confirm_earlier(&directory, subject, earlier);
             }
@@ -238,6 +250,18 @@ impl Erase {
             note(error);
         }
         bail!("{} not erased:\n{}", failures.len(), failures.join("\n"))
+    }
+
+    /// Fails if the plan has the calls of several API keys, which may belong to different customers.
+    fn ensure_one_owner(&self, plan: &Plan<'_>) -> anyhow::Result<()> {
+        let source = self.user.as_deref().and_then(|id| id.split('/').next());
+        let apis = Vec::from_iter(plan.apis.iter().map(String::as_str));
+        ensure!(
+            source != Some(DoorUser::API_KEY) || apis.len() <= 1,
+            "several APIs have a key of this name; choose one with --for: {}",
+            apis.join(", ")
+        );
+        Ok(())
     }
 }
 
@@ -315,13 +339,23 @@ enum ListResult {
     Failed { error: String },
 }
 
-/// [ERA-12] Ends a user's open streams, and gives the node time to journal their ends.
-async fn end_streams(data: &Path, root: &Root, user: &str) -> anyhow::Result<()> {
+/// [ERA-12] Ends a user's streams, and waits for their calls. Returns the number still in flight.
+async fn end_calls(data: &Path, root: &Root, user: &str) -> anyhow::Result<usize> {
+    #[derive(Deserialize)]
+    struct Ended {
+        open: usize,
+    }
+
+    let erase = Fqmn::parse("0xIW:erase")?;
     let digest = Digest::of(user.as_bytes()).to_string();
-    let target = Fqmn::parse("0xIW:erase")?.with_words(["end-streams", &digest])?;
-    operator::call_as_root(data, root, target, TIMEOUT).await?;
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    Ok(())
+    let request = Request::new(erase.clone().with_words(["end-streams", &digest])?);
+    let operator = Operator::root(data, root, usize::MAX).await?;
+    let response = operator.exchange(request.valid_for(TIMEOUT)).await?;
+    // Anyone who guesses the user's id could confirm it by that digest.
+    let seal = response.replay().message.seal.hash.to_string();
+    operator.call(erase.with_words(["redact", &seal])?, TIMEOUT).await?;
+    operator.close().await;
+    Ok(serde_json::from_slice::<Ended>(&response.body().unwrap_or_default())?.open)
 }
 
 /// Sends the erasure to the running node.
@@ -359,6 +393,8 @@ async fn erase_on_node(
     Ok(results)
 }
 
+const UNFINISHED: &str = "the node stopped in the middle of calls, which may also match; start it \
+                          so that it closes them, and run this again";
 /// Timeout of an erase request: enough to read 70 bytes of each of a few hundred million entries.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// Bytes reserved per message in a request and in its response. With the default body limit, a

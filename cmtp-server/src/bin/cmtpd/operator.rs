@@ -81,9 +81,14 @@ impl Operator {
 
     /// Sends a request and returns the body of a successful response.
     pub(crate) async fn send(&self, request: Request) -> anyhow::Result<Bytes> {
+        Ok(self.exchange(request).await?.body().unwrap_or_default())
+    }
+
+    /// Like [`Self::send`], but returns the whole response.
+    pub(crate) async fn exchange(&self, request: Request) -> anyhow::Result<Answer> {
         let response = self.connection.call(request).await?;
         ensure!(response.is_success(), "{}", response.detail().unwrap_or_default());
-        Ok(response.body().unwrap_or_default())
+        Ok(response)
     }
 
     /// Returns the largest body that the node accepts, in bytes.

@@ -38,8 +38,6 @@ pub(crate) struct CallerRights {
     readings: Option<Arc<(Fqmn, Readings)>>,
     /// The user on whose behalf a shared door calls.
     user: Option<Arc<User>>,
-    /// The value of [`Sessions::endings`] at the start.
-    endings: usize,
 }
 
 /// The tokens that authorize a stream at one moment. Take a new one for each use.
@@ -78,7 +76,6 @@ impl CallerRights {
             aliases: Vec::new(),
             readings: None,
             user: None,
-            endings: iam.sessions.endings(),
         }
     }
 
@@ -229,7 +226,7 @@ impl CallerRights {
             return Err(Refusal::forbidden("the caller is no longer a door"));
         }
         check_not_removed(&self.sessions, user)?;
-        if self.sessions.has_ended_streams(user.id(), self.endings) {
+        if self.sessions.user_calls.is_ending(user.id()) {
             return Err(Refusal::forbidden("the operator has ended the user's streams"));
         }
         access.check_user(user, target, readings)

@@ -15,6 +15,7 @@ mod stored_grant;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use cmtp_base::entropy::{self, NoEntropy};
 use cmtp_codec::Digest;
@@ -41,6 +42,7 @@ pub(crate) use crate::services::iam::sessions::replay::{Unreadable, rows};
 pub(crate) use crate::services::iam::sessions::service::SessionService;
 pub(crate) use crate::services::iam::sessions::stored_grant::{StoredGrant, grant_of_consent};
 use crate::services::iam::token::{Token, TokenKind};
+use crate::services::iam::user_calls::UserCalls;
 use crate::storage::journal::{Draft, Journal, JournalError};
 
 /// A node's grants, revocations and team.
@@ -53,8 +55,7 @@ pub(crate) struct Sessions {
     revocations: watch::Sender<u64>,
     /// Counter of team changes. Admissions that are cached or in progress compare it.
     team_version: AtomicU64,
-    /// [ERA-12] The digests of the users whose streams the operator has ended, in order.
-    ended_users: Mutex<Vec<Digest>>,
+    pub(crate) user_calls: UserCalls,
 }
 
 impl Sessions {
@@ -67,7 +68,7 @@ impl Sessions {
             grants,
             revocations,
             team_version,
-            ended_users: Mutex::default(),
+            user_calls: UserCalls::default(),
         })
     }
 
@@ -97,20 +98,12 @@ impl Sessions {
         self.grants.lock().has_removed(Some(id))
     }
 
-    /// [ERA-12] Ends the open streams of the user whose id has this digest.
-    pub(crate) fn end_streams(&self, user: Digest) {
-        self.ended_users.lock().push(user);
+    /// [ERA-12] Cuts the streams of the user whose id has this digest, and waits up to `timeout` for
+    /// their calls in flight. Returns the number that have not ended.
+    pub(crate) async fn end_calls(&self, user: Digest, timeout: Duration) -> usize {
+        let ending = self.user_calls.begin_ending(user);
         self.revocations.send_modify(|count| *count += 1);
-    }
-
-    /// Returns the number of calls to [`Self::end_streams`] so far.
-    pub(crate) fn endings(&self) -> usize {
-        self.ended_users.lock().len()
-    }
-
-    /// Returns whether the streams of the user `id` were ended after the first `endings` calls.
-    pub(crate) fn has_ended_streams(&self, id: &str, endings: usize) -> bool {
-        self.ended_users.lock().iter().skip(endings).any(|it| *it == Digest::of(id.as_bytes()))
+        ending.wait(timeout).await
     }
 
     /// Returns the active grant of a session token, or `None` for an operator token.

@@ -1,6 +1,6 @@
 //! The plan of `erase --of`, computed in one pass over the journal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use cmtp_client::{PrintableJson, printable};
@@ -29,6 +29,10 @@ pub(super) struct Plan<'a> {
     pub(super) last_erasure: Option<u64>,
     /// The first message that cannot be read, and may therefore be the subject's.
     pub(super) unreadable: Option<JournalFault>,
+    /// The number of messages without a final entry, which no plan can select.
+    pub(super) unfinished: u64,
+    /// The APIs at which the subject has messages of its own.
+    pub(super) apis: BTreeSet<String>,
 }
 
 /// The owner of a value or an event.
@@ -65,6 +69,8 @@ impl<'a> Plan<'a> {
             asks_contracts: false,
             last_erasure: None,
             unreadable: None,
+            unfinished: 0,
+            apis: BTreeSet::new(),
         };
         let (mut contracts, mut names) = (Contracts::default(), Names::default());
         let check = check_journal(journal, node, |entry| {
@@ -82,12 +88,14 @@ impl<'a> Plan<'a> {
             let is_erased = is_owned || is_listed && with_mentions;
             plan.track(&exchange, is_erased);
             names.learn(entry, &exchange, subject, is_listed);
+            plan.apis.extend(exchange.api().filter(|_| is_owned).map(str::to_owned));
             if is_listed {
                 let list = if is_erased { &mut plan.messages } else { &mut plan.mentions };
                 let target = exchange.target;
                 list.push(Selected { entry: entry.index, seal: entry.entry.seal, target });
             }
         })?;
+        plan.unfinished = check.open;
         plan.unreadable = check.faults.into_iter().find(|fault| {
             matches!(fault.what, JournalFaultKind::Record(_) | JournalFaultKind::NoBeginning)
         });

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use cmtp_codec::http::DoorUser;
+use cmtp_codec::http::{ApiName, DoorUser};
 use cmtp_codec::team::Naming;
 use cmtp_codec::{Fqmn, Layer, PublicKey, encode_segment};
 use cmtp_spec::{FieldIndex, Step};
@@ -27,8 +27,8 @@ enum Kind {
     Person(PublicKey, [String; 3]),
     /// A target in its read form.
     Target(String),
-    /// A user of a door, whose id is `text`.
-    User,
+    /// A user of a door, whose id is `text`, at one API or at all.
+    User(Option<ApiName>),
     /// A member's name, which is `text`.
     Name,
 }
@@ -44,14 +44,14 @@ impl Subject {
         Self::new(&name, &name, Kind::Name)
     }
 
-    pub(super) fn user(id: &str) -> Self {
-        Self::new(id, id, Kind::User)
+    pub(super) fn user(id: &str, api: Option<&ApiName>) -> Self {
+        Self::new(id, id, Kind::User(api.cloned()))
     }
 
     pub(super) const fn persona(&self) -> Option<PublicKey> {
         match &self.kind {
             Kind::Person(persona, _) => Some(*persona),
-            Kind::Target(_) | Kind::User | Kind::Name => None,
+            Kind::Target(_) | Kind::User(_) | Kind::Name => None,
         }
     }
 
@@ -61,7 +61,7 @@ impl Subject {
         match &self.kind {
             Kind::Person(_, dids) => target.split(':').any(|it| dids.iter().any(|did| did == it)),
             Kind::Target(above) => is_within(target, above),
-            Kind::User | Kind::Name => false,
+            Kind::User(_) | Kind::Name => false,
         }
     }
 
@@ -70,8 +70,9 @@ impl Subject {
         let is_party = match &self.kind {
             Kind::Person(persona, dids) => is_party(exchange, persona, dids),
             Kind::Target(_) => false,
+            Kind::User(Some(api)) if exchange.api() != Some(api.as_str()) => false,
             // A request that admission rejected has no door, and still has the user's data.
-            Kind::User => exchange.message.origin().is_some_and(|origin| {
+            Kind::User(_) => exchange.message.origin().is_some_and(|origin| {
                 DoorUser::read(origin).ok().flatten().is_some_and(|user| user.id == self.text)
             }),
             Kind::Name => exchange

@@ -49,6 +49,11 @@ impl<'a> RecordedExchange<'a> {
         Self { message, target: at_server(server, inner.clone()), inner, server, is_write }
     }
 
+    /// Returns the name of the API, if the target is on an API route.
+    pub(super) fn api(&self) -> Option<&str> {
+        self.target.strip_prefix("0xS:")?.split(':').next()
+    }
+
     /// The layers that are not erased.
     pub(super) fn layers(&self) -> impl Iterator<Item = &'a Layer> + use<'a> {
         self.message.links.iter().filter_map(Link::layer)

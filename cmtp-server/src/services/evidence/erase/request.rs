@@ -1,6 +1,7 @@
 //! The service `0xIW:erase`: its requests and responses.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cmtp_codec::Digest;
 use cmtp_codec::journal::Degree;
@@ -50,9 +51,9 @@ impl Service for Eraser {
             if call.caller != self.inner.node {
                 return Err(Refusal::forbidden("only the node's operator may erase: cmtpd erase"));
             }
-            if let Some(user) = user_to_end(call) {
-                self.inner.sessions.iter().for_each(|sessions| sessions.end_streams(user));
-                return Ok(Reply::ok("application/json", "{}"));
+            if let Some((user, sessions)) = user_to_end(call).zip(self.inner.sessions.as_ref()) {
+                let open = sessions.end_calls(user, ENDING_TIMEOUT.min(call.time_left / 2)).await;
+                return Ok(Reply::ok("application/json", json!({ "open": open }).to_string()));
             }
             let Request { degree, messages, is_list } =
                 Request::read(call).ok_or_else(|| Refusal::bad_request(USAGE))?;
@@ -80,5 +81,7 @@ impl Service for Eraser {
     }
 }
 
+/// Time for which a request waits for a user's calls to end.
+const ENDING_TIMEOUT: Duration = Duration::from_secs(10);
 const USAGE: &str = "expected the argument redact or forget, then a seal, an entry or a message id: \
                      one as the second argument, or a JSON array of them as the body";
