@@ -61,7 +61,8 @@ pub(super) fn of_service<'a>(
     secrets: impl Iterator<Item = (&'a str, &'a Bytes)>,
 ) -> HeaderMap {
     let fields = layer.fields().filter_map(|field| Some((header_name(field)?, &field.value)));
-    let mut headers = HeaderMap::new();
+    // The door adds about five headers of its own.
+    let mut headers = HeaderMap::with_capacity(24);
     for (name, value) in
         fields.chain(secrets.filter(|(name, _)| !is_reserved(name) || is_signature(name)))
     {

@@ -386,7 +386,7 @@ impl HttpService {
 /// [HTP-24] Whether a service that leaves this body unread might execute it as the next request on
 /// the connection, which no policy has authorized.
 fn may_be_read_as_request(method: &Method, body: &[u8]) -> bool {
-    let has_request_line = || body.windows(5).any(|bytes| bytes == b"HTTP/");
+    let has_request_line = || memchr::memmem::find(body, b"HTTP/").is_some();
     !body.is_empty() && (!METHODS_WITH_BODY.contains(method) || has_request_line())
 }
 

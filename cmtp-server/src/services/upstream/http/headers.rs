@@ -25,7 +25,8 @@ impl HeaderFilter {
     /// Converts a request's fields and secrets to headers.
     pub(super) fn request(&self, origin: &Layer, secrets: &Secrets) -> Result<HeaderMap, Refusal> {
         self.check_secrets(origin, secrets)?;
-        let mut headers = HeaderMap::new();
+        // The node adds about ten headers of its own.
+        let mut headers = HeaderMap::with_capacity(24);
         let mut append = |name: &str, value: &[u8]| {
             // [HTP-34] A service may take such a header for the word of its proxy.
             if matches!(self, Self::Api { trusted, .. } if is_dropped(name, trusted)) {
