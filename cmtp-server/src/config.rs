@@ -54,9 +54,10 @@ pub use crate::config::issuers::{
 use crate::config::journal::{JournalSettings, JournalTable};
 use crate::config::log::LogTable;
 pub use crate::config::log::{LogSettings, WitnessSettings};
+pub(crate) use crate::config::paths::DOORS;
 use crate::config::paths::POLICIES;
 pub(crate) use crate::config::paths::{CERTIFICATES, CLUSTER, INDEX};
-pub use crate::config::paths::{DOORS, JOURNAL, LOG, MINED};
+pub use crate::config::paths::{JOURNAL, LOG, MINED};
 pub use crate::config::peers::{PEERS, PeersError, read_peers, remove_peer, write_peer};
 pub use crate::config::retention::RetentionSettings;
 use crate::config::retention::RetentionTable;

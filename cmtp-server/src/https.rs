@@ -17,18 +17,19 @@ mod tls;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cmtp_base::files::{Existing, directory_of, write_whole};
 use tokio::net::TcpListener;
 use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
 
 pub use self::directories::prepare_apis;
 use self::hosts::Hosts;
 use self::node::InProcess;
 use self::tls::Tls;
 use crate::cluster::Member;
-use crate::config::Config;
+use crate::config::{ANY_HOST, Config};
 use crate::listeners::http::{Http, Pages};
 use crate::node::Node;
 use crate::node::warnings::WarningSubject;
@@ -122,6 +123,7 @@ impl Https {
             if self.tls.certificates.is_plain() { ("http", 80) } else { ("https", 443) };
         let port = if port == usual { String::new() } else { format!(":{port}") };
         let url = |host: &String| match host.contains(':') {
+            _ if host == ANY_HOST => format!("{scheme}://ANY-HOST{port}"),
             true => format!("{scheme}://[{host}]{port}"),
             false => format!("{scheme}://{host}{port}"),
         };
@@ -141,8 +143,11 @@ impl Https {
     /// # Errors
     /// If TLS cannot be set up.
     pub async fn serve(&self, listener: TcpListener) -> io::Result<()> {
+        // The other two write files, and a slow disk must not delay new connections.
+        let frontend = Arc::clone(&self.frontend);
+        let serving = tokio::spawn(async move { frontend.serve(listener).await });
         tokio::select! {
-            served = self.frontend.serve(listener) => served.map(drop),
+            served = AbortOnDropHandle::new(serving) => served?.map(drop),
             () = self.follow_node() => Ok(()),
             () = self.tls.keep_issued() => Ok(()),
         }
@@ -166,8 +171,13 @@ impl Https {
 
     /// Applies reloads to the certificates, and keeps the node's warnings current. Never returns.
     async fn follow_node(&self) {
+        let mut last_led = Instant::now();
         loop {
+            if last_led.elapsed() > LAST_CALL_TIME {
+                self.hosts.node.release();
+            }
             if let Ok(current) = self.hosts.node.current() {
+                last_led = Instant::now();
                 let applied = self.tls.apply(&current.live.config, Some(&current.live.keys));
                 let mut warnings = self.hosts.warnings();
                 warnings.extend(
@@ -224,6 +234,8 @@ fn write_private(path: &Path, content: &[u8]) -> Result<(), HttpsError> {
     write().map_err(|source| HttpsError::Write { path: path.to_owned(), source })
 }
 
+/// Time for which the calls of a former leader can still get their links.
+const LAST_CALL_TIME: Duration = Duration::from_secs(5);
 const INTERVAL: Duration = Duration::from_millis(500);
 
 #[cfg(test)]

@@ -73,8 +73,8 @@ pub use crate::{
     cluster::backup::back_up,
     cluster::restore::{RestoreError, Restored, replaced_data, restore},
     config::{
-        ApiKey, ApiKeyError, ApiKeyFile, ApiKeysByApi, DOORS, JOURNAL, LOG, MINED, PEERS,
-        read_peers, remove_peer, write_peer,
+        ApiKey, ApiKeyError, ApiKeyFile, ApiKeysByApi, JOURNAL, LOG, MINED, PEERS, read_peers,
+        remove_peer, write_peer,
     },
     node::backup::{BackedUp, BackupError},
     node::erase_closed::erase_closed,

@@ -65,8 +65,12 @@ impl ErrorLog {
     }
 }
 
-/// Removes the digits of each API key. The key may be that of another door, or be mistyped.
+/// Removes the digits of each API key, and the secret of a proof's path. The key may be that of
+/// another door, or be mistyped.
 pub fn without_keys(text: &str) -> String {
+    let id_end = text.find(PROOF_PREFIX).map(|at| at + PROOF_PREFIX.len() + ID_DIGITS);
+    let (start, rest) = id_end.and_then(|end| text.split_at_checked(end)).unwrap_or((text, ""));
+    let text = [start, rest.trim_start_matches(|it: char| it.is_ascii_hexdigit())].concat();
     let mut parts = text.split(KEY_PREFIX);
     let start = parts.next().unwrap_or_default().to_owned();
     parts.fold(start, |text, part| {
@@ -77,6 +81,9 @@ pub fn without_keys(text: &str) -> String {
 }
 
 const KEY_PREFIX: &str = "cmtp_";
+const PROOF_PREFIX: &str = "/.cmtp/";
+/// The length of the message id with which the name of a proof begins.
+const ID_DIGITS: usize = 32;
 const KEY_DIGITS_MIN: usize = 16;
 /// At most `LINES_MAX` lines are logged in each `WINDOW`.
 const WINDOW: Duration = Duration::from_secs(10);

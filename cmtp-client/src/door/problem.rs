@@ -53,6 +53,12 @@ impl Problem {
         }
     }
 
+    /// Creates a 421 for a `Host` that is not served. The protocol's own 421 has another meaning.
+    pub fn misdirected(detail: impl Into<String>) -> Self {
+        let title = "Misdirected Request".to_owned();
+        Self { title, remedy: None, ..Self::new(StatusCode::MISDIRECTED_REQUEST, detail) }
+    }
+
     pub(super) fn bad_request(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, detail)
     }

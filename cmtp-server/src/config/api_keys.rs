@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use cmtp_base::entropy;
 use cmtp_base::files::{Existing, FileStamp, directory_of, write_whole};
@@ -131,6 +132,8 @@ impl ApiKey {
 impl ApiKeyFile {
     /// The name of the file in the directory of its API.
     pub const NAME: &'static str = "api-keys.json";
+    /// The time for which a listener relies on one look at the file.
+    pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
     /// Uses the file at `path`, which need not exist. Its directory must.
     pub const fn new(path: PathBuf) -> Self {
@@ -160,13 +163,21 @@ impl ApiKeyFile {
         Self::new(data.join(DOORS).join(api.as_str()).join(Self::NAME))
     }
 
+    /// Lists the APIs that a single node has ever served over HTTPS.
+    pub fn apis_in_node(data: &Path) -> Vec<ApiName> {
+        let entries = fs::read_dir(data.join(DOORS)).into_iter().flatten().flatten();
+        let mut apis: Vec<ApiName> =
+            entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+        apis.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
+        apis
+    }
+
     /// Reads the keys of every API in the data directory of a node.
     ///
     /// # Errors
     /// If a file exists but is unreadable or invalid.
     pub fn all_in_node(data: &Path) -> Result<ApiKeysByApi, ApiKeyError> {
-        let entries = fs::read_dir(data.join(DOORS)).into_iter().flatten().flatten();
-        let apis = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<ApiName>().ok());
+        let apis = Self::apis_in_node(data).into_iter();
         apis.map(|api| Ok((api.to_string(), Self::in_node(data, &api).list()?))).collect()
     }
 
@@ -174,7 +185,7 @@ impl ApiKeyFile {
         FileStamp::of(&self.path)
     }
 
-    /// Applies `change` to the keys, and stores the result.
+    /// Applies `change` to the keys, and stores the result. It is in force for every later request.
     ///
     /// # Errors
     /// If `change` fails, or the file cannot be changed.
@@ -192,6 +203,7 @@ impl ApiKeyFile {
             return Err(ApiKeyError::Full);
         }
         write_whole(&self.path, &json, Existing::Replace).map_err(|error| self.io(error))?;
+        std::thread::sleep(Self::CHECK_INTERVAL);
         Ok(result)
     }
 

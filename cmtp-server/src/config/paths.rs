@@ -13,6 +13,6 @@ pub const MINED: &str = "mined";
 /// The directory of a cluster member's identity and Raft log.
 pub(crate) const CLUSTER: &str = "cluster";
 /// The directory with the API keys of the HTTPS listener, in one subdirectory for each API.
-pub const DOORS: &str = "doors";
+pub(crate) const DOORS: &str = "doors";
 /// The directory of the certificates that the node has obtained or made.
 pub(crate) const CERTIFICATES: &str = "certificates";

@@ -1,5 +1,6 @@
 //! Certificates from an ACME certificate authority (RFC 8555), by the challenge TLS-ALPN-01 (RFC 8737).
 
+use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -64,11 +65,28 @@ impl Authority {
     }
 
     /// Obtains and stores a certificate with a new key. The listener must be serving `certificates`.
+    ///
+    /// A certificate that can't be stored waits in `unsaved` for the next call, because authorities
+    /// issue only a few in a week.
     pub(super) async fn issue(
         &self,
         host: &str,
         certificates: &Certificates,
+        unsaved: &mut HashMap<String, String>,
     ) -> Result<Certificate, AcmeError> {
+        let content = match unsaved.remove(host).filter(|it| it.starts_with(&self.stamp)) {
+            Some(content) => content,
+            None => self.order(host, certificates).await?,
+        };
+        if let Err(error) = write_private(&self.file(host), content.as_bytes()) {
+            unsaved.insert(host.to_owned(), content);
+            return Err(error.into());
+        }
+        Ok(Certificate::load(self.file(host), self.file(host)).map_err(HttpsError::from)?)
+    }
+
+    /// Returns the content of the file for a new certificate.
+    async fn order(&self, host: &str, certificates: &Certificates) -> Result<String, AcmeError> {
         let identifiers = [Identifier::Dns(host.to_owned())];
         let ordered = self.account().await?.new_order(&NewOrder::new(&identifiers)).await;
         if let Err(instant_acme::Error::Api(problem)) = &ordered
@@ -79,11 +97,12 @@ impl Authority {
         }
         let mut order = ordered?;
         prove_control(&mut order, host, certificates).await?;
-        let key = order.finalize().await?;
-        let chain = order.poll_certificate(&POLLING).await?;
+        // From here on, an attempt counts against the authority's limits.
+        let counted = |error: instant_acme::Error| AcmeError::Order(error.to_string());
+        let key = order.finalize().await.map_err(counted)?;
+        let chain = order.poll_certificate(&POLLING).await.map_err(counted)?;
         // One file, so that a crash can't leave a certificate with another's key.
-        write_private(&self.file(host), format!("{}{key}{chain}", self.stamp).as_bytes())?;
-        Ok(Certificate::load(self.file(host), self.file(host)).map_err(HttpsError::from)?)
+        Ok(format!("{}{key}{chain}", self.stamp))
     }
 
     /// Loads the account, or registers one. That accepts the authority's terms.

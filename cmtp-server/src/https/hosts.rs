@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-use axum::http::StatusCode;
 use cmtp_client::door::{Gateway, Problem};
 use cmtp_codec::Fqmn;
 use cmtp_codec::http::{ApiName, DoorUser};
@@ -146,9 +145,7 @@ impl Sites for Hosts {
         let table = self.table.read();
         let named = host.and_then(|host| table.by_host.get(&host_name(host)));
         let site = named.or_else(|| table.by_host.get(ANY_HOST)).cloned();
-        site.ok_or_else(|| {
-            Problem::new(StatusCode::MISDIRECTED_REQUEST, "no API is served under this host name")
-        })
+        site.ok_or_else(|| Problem::misdirected("no API is served under this host name"))
     }
 
     fn all(&self) -> Vec<Arc<Site>> {

@@ -74,6 +74,13 @@ impl InProcess {
         latest.map_or_else(|| self.current(), Ok)
     }
 
+    /// Lets go of a node that no longer leads, so that its tasks end.
+    pub(super) fn release(&self) {
+        if (self.source)().is_none() {
+            *self.current.write() = None;
+        }
+    }
+
     pub(super) fn keys(&self) -> Option<Arc<NodeKeys>> {
         Some((self.source)()?.pipeline().iam.keys.get())
     }

@@ -14,6 +14,7 @@ use cmtp_codec::http::{ApiName, DoorUser};
 use cmtp_codec::{Frame, Seal};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
+use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use uuid::Uuid;
 
@@ -49,8 +50,7 @@ impl JournalProofs {
             Arc::clone(&current.node),
             Query { link, until, user: user.to_owned(), allows_partial },
         );
-        let opening = spawn_blocking(move || Pieces::open(node.pipeline(), &query));
-        let pieces = opening.await.map_err(|error| unreadable(error.into()))??;
+        let pieces = on_reader(move || Pieces::open(node.pipeline(), &query)).await??;
         let file_name = ProofFile::name(Uuid::from_bytes(link.id), !pieces.is_open);
         let (start, pieces) = next(&current.node, pieces).await?;
         let length = pieces.is_none().then_some(start.len() as u64);
@@ -85,8 +85,7 @@ impl ProofSource for JournalProofs {
 
 /// Returns the next part of a proof, and the reader unless that part is the last.
 async fn next(node: &Node, mut pieces: Pieces) -> Result<(Bytes, Option<Pieces>), Problem> {
-    let reading = spawn_blocking(move || (pieces.next(), pieces));
-    let (piece, pieces) = reading.await.map_err(|error| unreadable(error.into()))?;
+    let (piece, pieces) = on_reader(move || (pieces.next(), pieces)).await?;
     let (mut frames, mut seal, index) = match piece? {
         Piece::Earlier(frames) => return Ok((frames.freeze(), Some(pieces))),
         Piece::Last { frames, seal, index } => (frames, seal, index),
@@ -102,6 +101,15 @@ async fn next(node: &Node, mut pieces: Pieces) -> Result<(Bytes, Option<Pieces>)
     }
     Frame::Seal(seal).encode(&mut frames);
     Ok((BytesMut::freeze(frames), None))
+}
+
+/// Runs `read` on one of a few threads, so that downloads leave the disk and the cores to calls.
+async fn on_reader<T: Send + 'static>(
+    read: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Problem> {
+    static READERS: Semaphore = Semaphore::const_new(4);
+    let _reader = READERS.acquire().await;
+    spawn_blocking(read).await.map_err(|error| unreadable(error.into()))
 }
 
 /// Returns the proof that entry `index` is in the log, if a checkpoint covers it yet.

@@ -1,6 +1,6 @@
 //! The source of the listener's certificates: files, the node itself, or a certificate authority.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,12 +121,13 @@ impl Tls {
 
     /// Obtains each certificate that is missing or due, one at a time. Never returns.
     pub(super) async fn keep_issued(&self) {
+        let mut unsaved = HashMap::new();
         loop {
             let Some((authority, host)) = self.next_due() else {
                 sleep(INTERVAL).await;
                 continue;
             };
-            let result = authority.issue(&host, &self.certificates).await;
+            let result = authority.issue(&host, &self.certificates, &mut unsaved).await;
             self.certificates.set_challenge(&host, None);
             let mut state = self.state.lock();
             // A reload may have changed the authority meanwhile.

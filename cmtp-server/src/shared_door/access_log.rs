@@ -14,8 +14,6 @@ use cmtp_client::door::without_keys;
 use hyper::body::{Frame, SizeHint};
 use tracing::Level;
 
-use crate::shared_door::proofs;
-
 /// The line of one request, or nothing if the access log is off. It is written on drop.
 pub(super) struct AccessLine(Option<Box<Fields>>);
 
@@ -49,7 +47,7 @@ impl AccessLine {
             user: None,
             method: request.method().clone(),
             host: request.headers().get(header::HOST).and_then(|it| it.to_str().ok()).map(shown),
-            path: shown(proofs::without_secret(request.uri().path())),
+            path: shown(request.uri().path()),
             status: CLIENT_LEFT,
             bytes: 0,
             id: None,

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
@@ -17,7 +18,7 @@ use quick_cache::sync::Cache;
 use tokio::sync::watch;
 
 use crate::clock;
-use crate::config::{ApiKey, ApiKeyFile, Config};
+use crate::config::{ApiKey, ApiKeyError, ApiKeyFile, Config};
 use crate::services::iam::issuers::{BearerError, IssuerOpenError, Issuers};
 
 /// The credentials that a site accepts.
@@ -44,6 +45,8 @@ struct KeyFile {
     file: ApiKeyFile,
     /// The stamp of the file when it was last read.
     loaded: Option<Option<FileStamp>>,
+    /// The time just before the last look at the file.
+    checked: Option<Instant>,
     /// The error of the last attempt to read it.
     error: Option<String>,
 }
@@ -78,7 +81,9 @@ enum Credential {
 impl Authenticator {
     pub(super) fn configure(&self, keys: KeySource, issuers: Arc<Issuers>, allows_anonymous: bool) {
         *self.file.lock() = match keys {
-            KeySource::File(file) => Some(KeyFile { file, loaded: None, error: None }),
+            KeySource::File(file) => {
+                Some(KeyFile { file, loaded: None, checked: None, error: None })
+            }
             KeySource::Fixed(keys) => {
                 self.set_keys(keys);
                 None
@@ -94,6 +99,7 @@ impl Authenticator {
 
     /// Returns the reason that all API keys are rejected, if there is one.
     pub(super) fn trouble(&self) -> Option<String> {
+        self.file.lock().iter_mut().for_each(|file| file.checked = None);
         self.reload_keys();
         Some(format!("all API keys are rejected: {}", self.file.lock().as_ref()?.error.as_ref()?))
     }
@@ -207,7 +213,12 @@ impl Authenticator {
     /// Reads the file of API keys if it has changed.
     pub(super) fn reload_keys(&self) {
         let mut file = self.file.lock();
-        let Some(KeyFile { file, loaded, error }) = &mut *file else { return };
+        let Some(KeyFile { file, loaded, checked, error }) = &mut *file else { return };
+        let now = Instant::now();
+        if checked.is_some_and(|checked| now - checked < ApiKeyFile::CHECK_INTERVAL) {
+            return;
+        }
+        *checked = Some(now);
         let stamp = file.stamp();
         if *loaded == Some(stamp) {
             return;
@@ -218,7 +229,7 @@ impl Authenticator {
             tracing::error!("all API keys are rejected: {error}");
         }
         // A lack of file descriptors passes, so a failed read is repeated.
-        *loaded = keys.is_ok().then_some(stamp);
+        *loaded = matches!(keys, Ok(_) | Err(ApiKeyError::Invalid { .. })).then_some(stamp);
         // Keeping the old keys could keep one that was removed.
         self.set_keys(keys.unwrap_or_default());
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use cmtp_client::door::{Gateway, Problem, Share};
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
 use crate::clock::monotonic;
@@ -88,7 +88,7 @@ pub(super) struct Account {
     /// Limits the requests that wait for `in_flight` to as many again.
     waiting: Semaphore,
     /// Held while a part of a proof is read, whose size is not known before.
-    turn: tokio::sync::Mutex<()>,
+    turn: Arc<tokio::sync::Mutex<()>>,
     pub(super) share: Share,
 }
 
@@ -122,7 +122,7 @@ impl Limiter {
                 bytes: Mutex::default(),
                 in_flight: Arc::new(Semaphore::new(slots)),
                 waiting: Semaphore::new(slots),
-                turn: tokio::sync::Mutex::default(),
+                turn: Arc::default(),
                 share: self.gateway.share(party),
             })
         };
@@ -162,8 +162,8 @@ impl Account {
     }
 
     /// Waits until the party may have one more part of a proof in memory.
-    pub(super) async fn take_turn(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, Problem> {
-        let turn = self.turn.lock().await;
+    pub(super) async fn take_turn(&self) -> Result<OwnedMutexGuard<()>, Problem> {
+        let turn = Arc::clone(&self.turn).lock_owned().await;
         self.share.wait_for_room().await.map(|()| turn)
     }
 

@@ -14,7 +14,7 @@ use rustix::io::Errno;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::descriptors;
 use crate::share::networks::address_key;
@@ -68,10 +68,11 @@ impl Frontend {
             let _slow_readers_remain = timeout(FLUSH_TIMEOUT, connections.wait()).await;
             is_finished
         };
-        tokio::select! {
-            is_finished = serving => Ok(is_finished),
-            () = self.maintain() => Ok(false),
-        }
+        // It reads files, and a slow disk must not delay new connections.
+        let frontend = Arc::clone(self);
+        let _maintenance =
+            AbortOnDropHandle::new(tokio::spawn(async move { frontend.maintain().await }));
+        Ok(serving.await)
     }
 
     async fn accept(
@@ -136,6 +137,8 @@ impl Frontend {
         let door = Arc::clone(self);
         let connection = Connection { peer, has_tls: tls.is_some(), rejections };
         let router = Router::new().fallback(move |request| door.respond(connection, request));
+        // Without this, axum converts the handler again for each request.
+        let router = router.with_state(());
         let http = HttpConnection::logging_to(&self.errors, router).until(self.closing.clone());
         let end = match tls {
             None => http.serve(&mut stream).await,

@@ -1,6 +1,7 @@
 //! The download of proofs, as a file or as a page. Each is served only to the user whose call it proves.
 
 use std::fmt::Debug;
+use std::future::ready;
 use std::io;
 use std::sync::Arc;
 
@@ -15,6 +16,8 @@ use cmtp_view::{Expectations, evaluate};
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
 
 use crate::shared_door::limits::Account;
 
@@ -43,9 +46,11 @@ pub(crate) struct Proof {
     pub(crate) file_name: String,
     pub(crate) length: Option<u64>,
     pub(crate) start: Bytes,
-    /// The remaining parts, each of which is read when it is polled.
-    pub(crate) rest: BoxStream<'static, io::Result<Bytes>>,
+    /// The remaining parts, each of which is read when it is polled. A part may be empty.
+    pub(crate) rest: Parts,
 }
+
+type Parts = BoxStream<'static, io::Result<Bytes>>;
 
 /// Adds `cmtp-proof` to the response of an exchange, unless it reports a lost proof.
 pub(super) fn add_link(source: &dyn ProofSource, response: &mut Response, user: &str) {
@@ -58,8 +63,8 @@ pub(super) fn add_link(source: &dyn ProofSource, response: &mut Response, user: 
 
 /// Responds to a request of `user` for the proof `name`.
 pub(super) async fn serve(
-    source: &dyn ProofSource,
-    name: &str,
+    source: &Arc<dyn ProofSource>,
+    name: String,
     head: &request::Parts,
     user: &str,
     account: &Arc<Account>,
@@ -71,58 +76,105 @@ pub(super) async fn serve(
     let allows_partial = head.uri.query() == Some("partial");
     let accepts_html =
         head.headers.get(header::ACCEPT).is_some_and(|it| it.as_bytes().starts_with(b"text/html"));
-    let _turn = account.take_turn().await?;
-    let mut proof = source.open(name, user, allows_partial).await?;
-    let mut response = match accepts_html && !allows_partial {
-        true => page(&mut proof).await?.map(|page| page_response(account.share.charge(page))),
-        false => None,
+    let (source, user) = (Arc::clone(source), user.to_owned());
+    let opening = async move {
+        let mut proof = source.open(&name, &user, allows_partial).await?;
+        Ok((std::mem::take(&mut proof.start), proof))
+    };
+    let (start, mut proof) = read_in_turn(account, opening).await?;
+    proof.start = start;
+    if head.method == Method::HEAD {
+        // The read was as costly as for a GET.
+        account.take_bytes(proof.start.len())?;
     }
-    .unwrap_or_else(|| download(proof, account));
+    let mut response = match accepts_html && !allows_partial {
+        true => page_or_download(proof, account).await?,
+        false => download(proof, account),
+    };
     let headers = response.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-store"));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     Ok(response)
 }
 
+/// Runs `read` in the user's turn, and charges the bytes that it returns to their memory.
+///
+/// A read on another thread can't be cancelled. So it keeps the turn after the client has left, and
+/// its bytes count as sent.
+async fn read_in_turn<T: Send + 'static>(
+    account: &Arc<Account>,
+    read: impl Future<Output = Result<(Bytes, T), Problem>> + Send + 'static,
+) -> Result<(Bytes, T), Problem> {
+    let turn = account.take_turn().await?;
+    let (sender, receiver) = oneshot::channel();
+    let account = Arc::clone(account);
+    tokio::spawn(async move {
+        let result = read.await.map(|(bytes, rest)| (account.share.charge(bytes), rest));
+        if let Err(Ok((unsent, _))) = sender.send(result) {
+            let _or_in_debt = account.take_bytes(unsent.len());
+        }
+        drop(turn);
+    });
+    receiver.await.map_err(|stopped| unreadable(io::Error::other(stopped)))?
+}
+
+/// Returns the next part, and the parts after it unless the proof has ended.
+async fn next_part(
+    account: &Arc<Account>,
+    mut rest: Parts,
+) -> Result<(Bytes, Option<Parts>), Problem> {
+    read_in_turn(account, async {
+        let part = rest.try_next().await.map_err(unreadable)?;
+        Ok(part.map_or((Bytes::new(), None), |part| (part, Some(rest))))
+    })
+    .await
+}
+
 fn download(
     Proof { file_name, length, start, rest, .. }: Proof,
     account: &Arc<Account>,
 ) -> Response {
-    let start = stream::iter([Ok(account.share.charge(start))]);
-    let rest = stream::try_unfold((rest, Arc::clone(account)), async |(mut rest, account)| {
-        let turn = account.take_turn().await.map_err(io::Error::other)?;
-        let part = rest.try_next().await?.map(|part| account.share.charge(part));
-        drop(turn);
-        Ok::<_, io::Error>(part.map(|part| (part, (rest, account))))
+    let rest = stream::try_unfold((rest, Arc::clone(account)), async |(rest, account)| {
+        let (part, rest) = next_part(&account, rest).await?;
+        Ok::<_, Problem>(rest.map(|rest| (part, (rest, account))))
     });
+    let parts = stream::iter([Ok(start)]).chain(rest).try_filter(|it| ready(!it.is_empty()));
     let headers = [
         (header::CONTENT_TYPE, "application/cmtp".to_owned()),
         (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{file_name}\"")),
     ];
-    let mut response = (headers, Body::from_stream(start.chain(rest))).into_response();
+    let mut response = (headers, Body::from_stream(parts)).into_response();
     response.headers_mut().extend(length.map(|length| (header::CONTENT_LENGTH, length.into())));
     response
 }
 
-/// Verifies and renders a proof. Returns `None` if it is too large for a page, or does not verify.
-async fn page(proof: &mut Proof) -> Result<Option<Bytes>, Problem> {
+/// Verifies and renders a proof. Returns its file if it is too large for a page, or does not verify.
+async fn page_or_download(mut proof: Proof, account: &Arc<Account>) -> Result<Response, Problem> {
     if proof.start.len() > PAGE_MAX {
-        return Ok(None);
+        return Ok(download(proof, account));
     }
     let mut stored = BytesMut::from(&proof.start[..]);
-    while stored.len() <= PAGE_MAX
-        && let Some(part) = proof.rest.try_next().await.map_err(unreadable)?
-    {
+    let mut rest = Some(proof.rest);
+    while let Some(parts) = rest.take_if(|_| stored.len() <= PAGE_MAX) {
+        let (part, later) = next_part(account, parts).await?;
         stored.extend_from_slice(&part);
+        rest = later;
     }
-    proof.start = stored.freeze();
+    let is_whole = rest.is_none();
+    proof.rest = rest.unwrap_or_else(|| stream::empty().boxed());
+    proof.start = account.share.charge(stored.freeze());
     let (stored, node, name) = (proof.start.clone(), proof.node, proof.file_name.clone());
     let render = move || {
-        let stored = Some(stored).filter(|it| it.len() <= PAGE_MAX)?;
+        let stored = Some(stored).filter(|_| is_whole)?;
         let exchange = evaluate(stored.clone(), &Expectations::of_node(node)).exchange?;
-        Some(cmtp_view::page_with_download(&exchange.replay, &name, &stored).into())
+        Some(Bytes::from(cmtp_view::page_with_download(&exchange.replay, &name, &stored)))
     };
-    tokio::task::spawn_blocking(render).await.map_err(|error| unreadable(error.into()))
+    let rendering = async {
+        let page = spawn_blocking(render).await.map_err(|error| unreadable(error.into()))?;
+        Ok((page.unwrap_or_default(), ()))
+    };
+    let (page, ()) = read_in_turn(account, rendering).await?;
+    Ok(if page.is_empty() { download(proof, account) } else { page_response(page) })
 }
 
 fn page_response(page: Bytes) -> Response {
@@ -147,11 +199,6 @@ pub(super) fn is_followed_link(request: &Request) -> bool {
     requested(request).is_some()
         && request.method() == Method::GET
         && request.headers().get("sec-fetch-dest").is_some_and(|it| it == "document")
-}
-
-/// Shortens the path of a proof to its message id.
-pub(super) fn without_secret(path: &str) -> &str {
-    path.find(PREFIX).and_then(|at| path.get(..at + PREFIX.len() + 32)).unwrap_or(path)
 }
 
 pub(crate) fn not_yours() -> Problem {

@@ -34,7 +34,7 @@ pub(crate) struct Site {
     pub(crate) gateway: Arc<Gateway>,
     pub(super) authenticator: Authenticator,
     limiter: Limiter,
-    proofs: Box<dyn ProofSource>,
+    proofs: Arc<dyn ProofSource>,
     origins: RwLock<Vec<WebOrigin>>,
     /// Whether the route had `cors` when the node was last checked. A stranger must not wait for that.
     leaves_cors: AtomicBool,
@@ -63,7 +63,7 @@ impl Site {
         Self {
             authenticator: Authenticator::default(),
             limiter: Limiter::new(Arc::clone(&gateway)),
-            proofs: Box::new(proofs),
+            proofs: Arc::new(proofs),
             origins: RwLock::default(),
             leaves_cors: AtomicBool::new(false),
             gateway,
@@ -139,7 +139,7 @@ impl Site {
         let mut response = match proofs::requested(&request).map(str::to_owned) {
             Some(name) => {
                 let (head, _) = request.into_parts();
-                Box::pin(proofs::serve(&*self.proofs, &name, &head, user, &permit.account)).await?
+                Box::pin(proofs::serve(&self.proofs, name, &head, user, &permit.account)).await?
             }
             None => {
                 let request =

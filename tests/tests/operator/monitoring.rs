@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::process::Command;
 
 use cmtp_tests::help::run;
 use cmtp_tests::http::get;
+use cmtp_tests::shared_door::DoorState;
 use cmtp_tests::witness::{Site, Witness};
 use cmtp_tests::{Home, NatsServer, Node, OutputExt, python, reserve_port, root};
 use serde_json::Value;
@@ -50,7 +52,7 @@ fn named(expression: &str) -> (BTreeSet<String>, BTreeSet<String>) {
                 let close = if word == "[" { ']' } else { '"' };
                 rest = rest.split_once(close).unwrap().1;
             }
-            "and" => {}
+            "and" | "unless" => {}
             _ if !next.is_alphabetic() || behind.starts_with('(') || behind.starts_with(" by") => {}
             _ if depth > 0 || is_grouping => drop(labels.insert(word.to_owned())),
             _ => drop(metrics.insert(word.to_owned())),
@@ -73,13 +75,18 @@ fn alerts_and_dashboard_use_only_exported_metrics() {
     // Enable every feature, so that the node exports every metric.
     let (server, site) = (NatsServer::start(), Site::new());
     let witness = Witness::start(&site.logs());
-    let config = format!("bus = \"{}\"\n{}", server.url, site.config(&[&witness]));
+    let (files, port) = (DoorState::new("shop"), reserve_port());
+    let (cert, key) = (files.file("cert.pem"), files.file("key.pem"));
+    let https = format!("[https]\nlisten = \"127.0.0.1:{port}\"\ncert = {cert:?}\nkey = {key:?}\n");
+    let config = format!("bus = \"{}\"\n{https}{}", server.url, site.config(&[&witness]));
     let (data, address) = (site.data(), format!("127.0.0.1:{}", reserve_port()));
     let peer = format!("cmtp://{}@127.0.0.1:{}", Home::new().did, reserve_port());
     run("cmtpd", &["peer", "add", "bank", &peer, "--data", data.to_str().unwrap()]);
     run("cmtpd", &["cluster", "init", "--address", &address, "--data", data.to_str().unwrap()]);
     let node = Node::start_in(&data, &config, &[]);
     assert!(node.cmtpd(&["status"]).status.success());
+    let url = format!("https://127.0.0.1:{port}/");
+    Command::new("curl").args(["-sk", &url]).output().unwrap().succeeded();
     let shown = String::from_utf8(get(site.http, "/metrics").unwrap().1).unwrap();
     let is_shown = |metric: &str| {
         let types = shown.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));

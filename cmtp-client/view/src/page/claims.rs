@@ -164,6 +164,11 @@ fn proved_claims(replay: &Replay) -> Vec<Markup> {
 
 fn open_claims(replay: &Replay) -> Vec<String> {
     let mut open = Vec::new();
+    let seal = &replay.message.seal;
+    let keys = seal.keys.clone().and_then(|keys| keys.verify().ok());
+    if replay.verdict == Verdict::Consistent && keys.is_some_and(|it| it.is_marked(&seal.key)) {
+        open.push("That the node signed it: the key was replaced as possibly compromised.");
+    }
     if replay.verdict == Verdict::Consistent {
         open.push(
             "That this is the node you expect: compare its DID with the one from its operator.",

@@ -103,8 +103,10 @@ fn rows<'a>(replay: &'a Replay, spans: &[Span]) -> Vec<Row<'a>> {
             };
         };
         let forwarded = attestation.as_ref().and_then(|it| forwarded_title(it, number, link));
+        let is_recorded = number == 0 && replay.door().is_some_and(|door| door.is_in_node);
+        let recorded = is_recorded.then_some("The node recorded the request");
         Row {
-            title: forwarded.unwrap_or_else(|| step_title(link)),
+            title: forwarded.or(recorded).unwrap_or_else(|| step_title(link)),
             label: format!("{number} {} · {}", link.step(), replay.grade_label(number)),
             tone: tone(link),
             link: Some(link),

@@ -16,7 +16,7 @@ use cmtp_codec::http::DoorUser;
 use cmtp_codec::mesh::{ForwardedTarget, PeerList};
 use cmtp_codec::team::{ListedMember, MemberState, user_key};
 use cmtp_codec::{Fqmn, PolicyName};
-use cmtp_server::{Config, Destination};
+use cmtp_server::{ApiKeyFile, Config, Destination};
 use cmtp_spec::Opcode;
 use serde_json::json;
 
@@ -115,7 +115,7 @@ struct Explain {
     /// DID of the caller, or a member's name.
     #[arg(long = "as", value_name = "NAME|DID", value_parser = Who::parse, required_unless_present = "user")]
     principal: Option<Who>,
-    /// User of a shared door, such as corp/ada, api_key/billing or anonymous.
+    /// User of the HTTPS listener or a shared door, such as corp/ada, api_key/billing or anonymous.
     #[arg(long, value_name = "ID", value_parser = user, conflicts_with_all = ["principal", "granted"])]
     user: Option<String>,
     /// Peer that forwards the request. --group and --attribute are then what that peer attests.
@@ -159,10 +159,11 @@ impl Check {
         let has_local = policies.groups().any(|group| !group.contains('/'));
         let team = if has_local { team::fetch_if_possible(&data.directory()?) } else { None };
         let warning = |group: &str| group_warning(group, config.as_ref(), team.as_deref());
+        let public = data.path().map(|data| ApiKeyFile::apis_in_node(&data)).unwrap_or_default();
         let warnings: Vec<String> = policies
             .groups()
             .filter_map(warning)
-            .chain(door_warnings(&policies))
+            .chain(door_warnings(&policies, &public))
             .chain(name_warnings(&policies))
             .collect();
         if self.output.is_json() {

@@ -88,7 +88,7 @@ pub(crate) struct Serve {
     /// responses.
     #[arg(long)]
     insecure_bus: bool,
-    /// Number of threads that serve connections, 1 to 256 [default: 1]
+    /// Number of threads that serve QUIC connections, 1 to 256 [default: 1]
     ///
     /// Each connection stays on one thread. A client whose address changes may reach another thread
     /// and must reconnect, which the client library does. The journal and NATS use their own

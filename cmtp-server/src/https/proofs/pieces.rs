@@ -106,10 +106,11 @@ impl Pieces {
         })
     }
 
-    /// Returns the frames up to the next seal.
+    /// Returns the frames up to the next seal, or fewer if that is far away.
     pub(super) fn next(&mut self) -> Result<Piece, Missing> {
         let mut frames = BytesMut::new();
-        while let Some((index, record, receipt)) = self.next_record()? {
+        let pause_at = self.searched + SEARCHED_PER_PART;
+        while let Some((index, record, receipt)) = self.next_record(pause_at)? {
             self.append(&record, &mut frames)?;
             match record.entry.entry_type {
                 EntryType::INTENT => {}
@@ -126,11 +127,16 @@ impl Pieces {
                 }
             }
         }
-        if self.is_open { Ok(Piece::None) } else { Err(Missing::Open) }
+        match self.is_open {
+            true => Ok(Piece::None),
+            false if self.searched >= pause_at => Ok(Piece::Earlier(frames)),
+            false => Err(Missing::Open),
+        }
     }
 
-    /// Reads the message's next entry. Those of a stream are found among the later entries by their id.
-    fn next_record(&mut self) -> io::Result<Option<(u64, Record, Receipt)>> {
+    /// Reads the message's next entry. Those of a stream are found among the later entries by their id,
+    /// up to the index `until`.
+    fn next_record(&mut self, until: u64) -> io::Result<Option<(u64, Record, Receipt)>> {
         loop {
             while let Some(index) = self.found.pop_front() {
                 let (record, receipt) = self.journal.piece_with_receipt(index)?;
@@ -139,8 +145,11 @@ impl Pieces {
                     return Ok(Some((index, record, receipt)));
                 }
             }
+            if self.is_open || self.searched >= until {
+                return Ok(None);
+            }
             let entries = self.journal.follow().entries(self.searched, SEARCHED_AT_ONCE)?;
-            if entries.is_empty() || self.is_open {
+            if entries.is_empty() {
                 return Ok(None);
             }
             let is_own = |bytes| {
@@ -210,3 +219,5 @@ fn damaged(cause: impl ToString) -> Missing {
 
 /// About 300 kB of entries.
 const SEARCHED_AT_ONCE: usize = 4096;
+/// After this many entries, a download lets others read, and ends if its client has left.
+const SEARCHED_PER_PART: u64 = 16 * SEARCHED_AT_ONCE as u64;

@@ -3,6 +3,8 @@
 //! It is journalled with the operator's policies, so auditors reach the same decisions. It is never
 //! written to their directory, where it would outlast the listener's key.
 
+use std::io;
+
 use cmtp_codec::PolicyFiles;
 use cmtp_policy::{Policies, PolicyError};
 
@@ -53,8 +55,18 @@ impl ListenerPolicy {
         Ok(files.listing())
     }
 
-    /// Like [`Self::add_to_note`], for a parsed set.
+    /// Fails if the operator's own `policies` have a file that this policy would replace.
+    pub(crate) fn check_name_is_free(policies: &Policies) -> Result<(), PolicyError> {
+        if Self::in_note(policies.note()) == Self::default() {
+            return Ok(());
+        }
+        let source = io::Error::other("the node reserves this name; rename the file");
+        Err(PolicyError::Io { name: Self::FILE.to_owned(), source })
+    }
+
+    /// Like [`Self::add_to_note`], for the operator's own set.
     pub(crate) fn add_to(&self, policies: Policies) -> Result<Policies, PolicyError> {
+        Self::check_name_is_free(&policies)?;
         let note = self.add_to_note(policies.note())?;
         if note == policies.note() { Ok(policies) } else { Policies::from_note(&note) }
     }

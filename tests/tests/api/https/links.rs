@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::{fs, thread};
 
-use cmtp_codec::LogInclusion;
+use cmtp_codec::{Digest, LogInclusion};
 use cmtp_spec::Step;
 use cmtp_tests::clock::Clock;
 use cmtp_tests::witness::until;
@@ -11,7 +11,7 @@ use cmtp_tests::{OutputExt, reserve_port};
 
 use super::super::client::Call;
 use super::super::scene::response_body;
-use super::super::upstream::Upstream;
+use super::super::upstream::{HOLD, Upstream};
 use super::{CONFIG, Public, add_key, authentic, with};
 
 const FAST_LOG: &str = "[log]\ninterval-ms = 100\n";
@@ -136,13 +136,87 @@ fn the_erasure_of_a_user_ends_their_streams_and_spares_others() {
         (public.stream(public.call("GET /")), public.stream(with(&bob, "GET /")));
     stream.pass("data: private\n\n");
     links.push(link);
-    public.scene.node.cmtpd(&["erase", "--forget", "--user", "api_key/ada", "--yes"]).succeeded();
+    public.scene.node.cmtpd(&ERASE_ADA).succeeded();
     stream.client.assert_broken();
     kept.pass("data: 1\n\n");
     assert!(links.iter().all(|link| public.get(link).status() == 410));
     assert_eq!(public.send(&with(&bob, &format!("GET {bobs}"))).status(), 200);
     assert!(!public.scene.journal_has("private"));
     public.scene.audit();
+}
+
+const ERASE_ADA: [&str; 5] = ["erase", "--forget", "--user", "api_key/ada", "--yes"];
+
+#[test]
+fn an_erasure_waits_for_a_call_in_flight_and_leaves_no_trace_of_the_user() {
+    // [ERA-12]
+    let public = Public::new("");
+    let (mut stream, _) = public.stream(public.call("GET /"));
+    stream.pass("data: 1\n\n");
+    let call = public.call("POST /a").header(HOLD, "1").body("private");
+    let sent = call.send(&public.door.address).unwrap();
+    let held = public.scene.upstream.held();
+    thread::scope(|scope| {
+        let erasing = scope.spawn(|| public.scene.node.cmtpd(&ERASE_ADA));
+        // The cut shows that the erasure has begun.
+        stream.client.assert_broken();
+        held.respond(200, &[], b"done");
+        erasing.join().unwrap().succeeded();
+    });
+    let response = sent.response().unwrap();
+    assert_eq!(public.get(response.head.header("cmtp-proof")).status(), 410);
+    assert!(!public.scene.journal_has("private"));
+    assert!(!public.scene.journal_has(&Digest::of(b"api_key/ada").to_string()));
+    public.scene.audit();
+}
+
+#[test]
+fn an_erasure_fails_while_a_call_of_the_user_is_unfinished() {
+    // [ERA-12]
+    let mut public = Public::new("");
+    let link = public.link(&public.call("GET /a"));
+    let call = public.call("POST /a").header(HOLD, "1").body("private");
+    let _sent = call.send(&public.door.address).unwrap();
+    let _held = public.scene.upstream.held();
+    let fails_with = |public: &Public, text: &str| {
+        let output = public.scene.node.cmtpd(&ERASE_ADA);
+        assert!(!output.status.success() && output.err().contains(text), "{}", output.err());
+    };
+    fails_with(&public, "1 call still in flight");
+    assert_eq!(public.get(&link).status(), 410);
+    public.scene.node.signal("KILL");
+    public.scene.node.wait();
+    fails_with(&public, "start it so that it closes them");
+    public.scene.node.restart();
+    public.scene.node.cmtpd(&ERASE_ADA).succeeded();
+    assert!(!public.scene.journal_has("private"));
+}
+
+#[test]
+fn an_erasure_does_not_mix_up_keys_of_one_name() {
+    let other = "[[route]]\napi = \"bank\"\nto = \"UPSTREAM\"\npublic = [\"bank.test\"]\n";
+    let public = Public::with_config(&format!("{other}{CONFIG}"), None);
+    let key = add_key(&public.scene.node, &["ada", "--for", "bank"]);
+    let at_bank = |line: &str| with(&key, line).header("host", "bank.test");
+    let (shops, banks) = (public.link(&public.call("GET /a")), public.link(&at_bank("GET /a")));
+    let unclear = public.scene.node.cmtpd(&ERASE_ADA);
+    assert!(!unclear.status.success() && unclear.err().contains("--for: bank, shop"));
+    assert_eq!(public.get(&shops).status(), 200);
+    public.scene.node.cmtpd(&[&ERASE_ADA[..], &["--for", "shop"]].concat()).succeeded();
+    assert_eq!(public.get(&shops).status(), 410);
+    assert_eq!(public.send(&at_bank(&format!("GET {banks}"))).status(), 200);
+}
+
+#[test]
+fn reading_a_proof_counts_against_the_daily_bytes_even_if_it_is_not_sent() {
+    let public = Public::new("daily-bytes = 2500000\n");
+    let link = public.link(&public.call("POST /a").body(vec![b'x'; 1_000_000]));
+    let statuses = [(); 3].map(|()| public.send(&public.call(&format!("HEAD {link}"))).status());
+    assert_eq!((statuses[0], statuses[2]), (200, 429));
+    // [DOR-13] The rest of a link is a credential.
+    let (id, secret) = link.split_at("/.cmtp/".len() + 32);
+    until("the error is logged", || public.log().contains(&format!("429 HEAD {id}")).then_some(()));
+    assert!(!public.log().contains(secret));
 }
 
 #[test]

@@ -99,7 +99,8 @@ impl Key {
                 let mut json = to_json(&key);
                 json["key"] = json!(secret);
                 output.print(&json, secret)?;
-                note(format_args!("added {} in {}", key.user().id, groups_text(&key)));
+                let which = if next { "a second key for " } else { "" };
+                note(format_args!("added {which}{} in {}", key.user().id, groups_text(&key)));
                 Ok(())
             }
             Command::List { store, output } => {

@@ -1,16 +1,16 @@
 //! The place of an API's keys: a door's directory, a node's data directory, or a cluster.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use cmtp_codec::http::ApiName;
 use cmtp_server::cluster::{self, Admin};
-use cmtp_server::{ApiKey, ApiKeyError, ApiKeyFile, DOORS};
+use cmtp_server::{ApiKey, ApiKeyError, ApiKeyFile};
 
 use crate::data::Data;
 use crate::door::state::{State, StateArgs};
+use crate::terminal::note;
 
 /// The flags that select the keys of a door, or of the node's HTTPS listener.
 #[derive(Args)]
@@ -29,6 +29,8 @@ pub(super) struct KeyStore {
 
 enum Place {
     File(ApiKeyFile),
+    /// The file of a door that no flag has chosen. The operator may have meant a node's.
+    DefaultDoor(ApiKeyFile),
     /// The data directory of a running member.
     Cluster(PathBuf),
 }
@@ -40,7 +42,9 @@ impl KeyStoreArgs {
         open_door: fn(&StateArgs) -> anyhow::Result<State>,
     ) -> anyhow::Result<KeyStore> {
         let of_door = || {
-            open_door(&self.state).map(|it| KeyStore { place: Place::File(it.keys()), api: it.api })
+            let door = open_door(&self.state)?;
+            let place = if self.state.is_given() { Place::File } else { Place::DefaultDoor };
+            Ok(KeyStore { place: place(door.keys()), api: door.api })
         };
         let wanted = |apis: &[ApiName]| {
             self.state.api.as_ref().map_or(!apis.is_empty(), |api| apis.contains(api))
@@ -57,7 +61,7 @@ impl KeyStoreArgs {
                 Err(_) if has_door => Vec::new(),
                 public => public?,
             },
-            Ok(path) => public_in(path),
+            Ok(path) => ApiKeyFile::apis_in_node(path),
             Err(_) => Vec::new(),
         };
         if !names_node && (public.is_empty() || has_door && !wanted(&public)) {
@@ -92,7 +96,7 @@ impl KeyStoreArgs {
 impl KeyStore {
     pub(super) fn list(&self) -> anyhow::Result<Vec<ApiKey>> {
         match &self.place {
-            Place::File(file) => Ok(file.list()?),
+            Place::File(file) | Place::DefaultDoor(file) => Ok(file.list()?),
             Place::Cluster(data) => {
                 let mut keys = with_admin(data, async |admin| Ok(admin.api_keys().await?))?;
                 Ok(keys.remove(self.api.as_str()).unwrap_or_default())
@@ -107,6 +111,15 @@ impl KeyStore {
     ) -> anyhow::Result<T> {
         match &self.place {
             Place::File(file) => Ok(file.change(change)?),
+            Place::DefaultDoor(file) => {
+                let changed = file.change(change)?;
+                note(format_args!(
+                    "changed {}, which only `cmtpd door` uses; for `cmtpd serve --https`, start the node and pass its \
+                     --data or --config",
+                    file.path().display()
+                ));
+                Ok(changed)
+            }
             Place::Cluster(data) => with_admin(data, async |admin| {
                 admin
                     .change_api_keys(|keys| {
@@ -116,15 +129,6 @@ impl KeyStore {
             }),
         }
     }
-}
-
-/// Lists the APIs that a single node has ever served over HTTPS.
-fn public_in(data: &Path) -> Vec<ApiName> {
-    let entries = fs::read_dir(data.join(DOORS)).into_iter().flatten().flatten();
-    let mut apis: Vec<ApiName> =
-        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
-    apis.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
-    apis
 }
 
 fn public_in_cluster(data: &Path) -> anyhow::Result<Vec<ApiName>> {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use cmtp_client::policy::{DoorPolicy, GrantedBy, Policies, Question, Subject, User};
-use cmtp_codec::Fqmn;
-use cmtp_codec::http::DoorUser;
+use cmtp_client::policy::{GrantedBy, Policies, Question, Subject, User};
+use cmtp_codec::http::{ApiName, DoorUser};
+use cmtp_codec::{Fqmn, PublicKey};
 
 /// Returns a warning for each `forbid` that matches a door but spares some user. The node evaluates
-/// the door first, so that user would be rejected too.
-pub(super) fn door_warnings(policies: &Policies) -> BTreeSet<String> {
+/// the door first, so that user would be rejected too. `public` has the APIs of the HTTPS listener,
+/// which is a door without a file.
+pub(super) fn door_warnings(policies: &Policies, public: &[ApiName]) -> BTreeSet<String> {
     let member_of = |group: &str| {
         let mut user = DoorUser::with_id(DoorUser::ANONYMOUS.to_owned());
         user.groups.insert(group.to_owned());
@@ -16,11 +17,13 @@ pub(super) fn door_warnings(policies: &Policies) -> BTreeSet<String> {
     };
     let users: Vec<_> = policies.groups().filter_map(member_of).collect();
     let mut warnings = BTreeSet::new();
-    for door in policies.doors() {
-        for target in targets(policies, door) {
+    let doors = policies.doors().iter().map(|it| (&it.api, Some(it.door)));
+    for (api, door) in doors.chain(public.iter().map(|api| (api, None))) {
+        for target in targets(policies, api) {
             let (subject, granted) = (&Subject::default(), GrantedBy::Session);
             let decision = policies.decide(&Question {
-                principal: door.door,
+                // No policy of the operator names the listener's key.
+                principal: door.unwrap_or(PublicKey([0; 32])),
                 subject,
                 granted,
                 target: &target,
@@ -29,22 +32,28 @@ pub(super) fn door_warnings(policies: &Policies) -> BTreeSet<String> {
                 users.iter().any(|user| !policies.decide_user(user, &target).policies.contains(id))
             };
             let forbids = decision.policies.iter().filter(|_| !decision.is_allowed);
-            warnings.extend(forbids.filter(is_spared).map(|id| warning(id, door)));
+            warnings.extend(forbids.filter(is_spared).map(|id| warning(id, api, door)));
         }
     }
     warnings
 }
 
 /// Returns the API's root and the targets below it that the policies name, as reads and writes.
-fn targets(policies: &Policies, door: &DoorPolicy) -> Vec<Fqmn> {
-    let root = door.api.root().to_string();
+fn targets(policies: &Policies, api: &ApiName) -> Vec<Fqmn> {
+    let root = api.root().to_string();
     let below = format!("{root}:");
     let named = policies.resources().filter(|name| name.starts_with(&below)).chain([root.as_str()]);
     let forms = named.flat_map(|name| [name.to_owned(), name.replacen("0xS:", "0xSW:", 1)]);
     forms.filter_map(|name| Fqmn::parse_target(&name).ok()).collect()
 }
 
-fn warning(id: &str, DoorPolicy { door, api, .. }: &DoorPolicy) -> String {
+fn warning(id: &str, api: &ApiName, door: Option<PublicKey>) -> String {
+    let Some(door) = door else {
+        return format!(
+            "policy {id} also forbids the HTTPS listener of {api}, and so all of its users; add this \
+             to the policy: when {{ principal.hasTag(\"door-user\") }}"
+        );
+    };
     format!(
         "policy {id} also forbids the door of {api}, and so all of its users; add this to the \
          policy: unless {{ principal == Persona::\"{door}\" }}"

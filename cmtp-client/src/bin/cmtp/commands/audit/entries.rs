@@ -94,7 +94,7 @@ pub(crate) struct Selection {
     /// Only readable messages from the team member with this name.
     #[arg(long, value_name = "NAME")]
     member: Option<String>,
-    /// Only readable messages of this user of a shared door or a login, such as corp/ada.
+    /// Only readable messages of this user, such as api_key/billing or corp/ada.
     #[arg(long, value_name = "ID")]
     user: Option<String>,
     /// Only readable messages forwarded to or from this peer: its name on this node, or its DID.

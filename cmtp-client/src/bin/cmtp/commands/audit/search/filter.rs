@@ -41,7 +41,7 @@ pub(super) struct Filter {
     /// Only requests from this caller: a whole DID, or the part that a line shows.
     #[arg(long, value_name = "DID")]
     caller: Option<String>,
-    /// Only requests of this user of a shared door or a login, such as corp/ada.
+    /// Only requests of this user, such as api_key/billing or corp/ada.
     #[arg(long, value_name = "ID")]
     user: Option<String>,
     /// Only requests forwarded to or from this peer. --target then also matches the peer's targets.
