@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use cmtp_base::files::sync_directory;
-use cmtp_codec::{Mark, PublicKey};
+use cmtp_codec::PublicKey;
 use cmtp_spec::KeyUse;
 
 use crate::clock;
@@ -124,17 +124,18 @@ fn prepare(
     staging: &Path,
     root: &RootKey,
 ) -> Result<Restored, RestoreError> {
-    let entries = match NodeKeys::load(backup) {
+    let tree = match NodeKeys::load(backup) {
         // The first format has only the root key.
         Err(NodeKeysError::Lost { .. }) => {
-            copy_dir(backup, staging, &|name| name == INDEX, &mut Vec::new()).map(|()| 0)?
+            copy_dir(backup, staging, &|name| name == INDEX, &mut Vec::new())
+                .map(|()| EMPTY_MARK)?
         }
-        loaded => loaded.map(|_| copy_data(backup, staging, 0))??.entries,
+        loaded => loaded.map(|_| copy_data(backup, staging, 0))??.tree,
     };
     let keys = NodeKeys::load_or_create(staging)?;
     // A backup that has lost its online keys looks like one of the first format.
     newest_checkpoint(&staging.join(LOG), &keys).map_err(RestoreError::ForeignLog)?;
-    mark_as_copy(staging, entries).map_err(at(staging))?;
+    mark_as_copy(staging, tree.size).map_err(at(staging))?;
     let mut earlier = replaced_data(data).map_err(at(data))?;
     earlier.push(data.to_owned());
     for directory in &earlier {
@@ -144,7 +145,11 @@ fn prepare(
     let later: Vec<_> = later.filter(|it| it.public() == keys.public()).collect();
     let last_entry = last_time(&staging.join(JOURNAL), &keys.public()).map_err(at(staging))?;
     if later.iter().any(|it| it.list() != keys.list()) {
-        adopt(&later, &keys, staging, root, RotationTime { now: clock::now(), last_entry })?;
+        let moment = RotationTime { now: clock::now(), last_entry };
+        let rotation = &Rotation { uses: Vec::new(), at_once: false };
+        // [NKY-18] The backup's last responses may be in no checkpoint.
+        let succession = Succession { root, rotation, log: tree, moment, number_min: 0 };
+        keys.merged(&later, &succession)?.save(staging, keys.is_member())?;
     }
     let key_list =
         if keys.is_member() { leave_cluster(staging, root)? } else { renew(staging, root)? };
@@ -171,21 +176,6 @@ fn keep_root_key_location(earlier: &[PathBuf], staging: &Path) -> io::Result<()>
         fs::copy(&last, staging.join(name))?;
     }
     remove_if_present(&staging.join(if name == ROOT_KEY { ROOT_NOTE } else { ROOT_KEY }))
-}
-
-/// Merges the `later` keys of the replaced data into those of the backup.
-fn adopt(
-    later: &[NodeKeys],
-    keys: &NodeKeys,
-    staging: &Path,
-    root: &RootKey,
-    moment: RotationTime,
-) -> Result<(), RestoreError> {
-    let tree = newest_checkpoint(&staging.join(LOG), keys)?;
-    let log = tree.map_or(EMPTY_MARK, |(_, tree)| Mark { size: tree.size, root: tree.root });
-    let rotation = &Rotation { uses: Vec::new(), at_once: false };
-    let merged = keys.merged(later, &Succession { root, rotation, log, moment, number_min: 0 })?;
-    Ok(merged.save(staging, keys.is_member())?)
 }
 
 /// Signs a list that replaces all lost ones, and returns its number.

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cmtp_base::files::{Existing, write_whole};
-use cmtp_codec::PublicKey;
+use cmtp_codec::{Mark, PublicKey};
 
 use crate::clock::now;
 use crate::config::{CLUSTER, DOORS, INDEX, JOURNAL, LOG, MINED, PEERS};
@@ -58,6 +58,8 @@ pub struct BackedUp {
     /// Files that are not the node's and could not be copied: sockets, dangling links, unreadable
     /// files.
     pub left_out: Vec<PathBuf>,
+    /// The tree of all copied entries.
+    pub(crate) tree: Mark,
 }
 
 /// Copies the data directory for [`crate::back_up`]. Fails if the copy would have fewer than
@@ -211,6 +213,7 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
         node,
         entries,
         last_entry,
+        tree: tree.whole(),
         logged,
         bytes,
         is_running,

@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use cmtp_codec::{Digest, Mark};
+
 use crate::config::LOG;
 use crate::node::backup::{BackupError, at};
 use crate::node_keys::NodeKeys;
@@ -14,6 +16,8 @@ use crate::storage::log::{CHECKPOINT, LogError, SignedTree, read};
 pub(super) struct LogCopy {
     dir: PathBuf,
     edge: Edge,
+    /// The tree of all entries, once there are more than the checkpoint has.
+    beyond: Option<Edge>,
     signed: Option<SignedTree>,
 }
 
@@ -26,13 +30,18 @@ impl LogCopy {
         number: Option<u32>,
     ) -> Result<Self, BackupError> {
         let Some(number) = number else {
-            return Ok(Self { dir: PathBuf::new(), edge: Edge::default(), signed: None });
+            return Ok(Self {
+                dir: PathBuf::new(),
+                edge: Edge::default(),
+                beyond: None,
+                signed: None,
+            });
         };
         let relative = Path::new(LOG).join(number.to_string());
         let path = data.join(&relative).join(CHECKPOINT);
         let note = fs::read_to_string(&path).map_err(at(&path))?;
         let signed = Some(read(&note, &keys.log_key(number)?)?);
-        Ok(Self { dir: to.join(relative), edge: Edge::default(), signed })
+        Ok(Self { dir: to.join(relative), edge: Edge::default(), beyond: None, signed })
     }
 
     /// Appends entries that start at index `first`, skipping those that the tree already has.
@@ -40,11 +49,21 @@ impl LogCopy {
         let size = self.signed.as_ref().map_or(0, |signed| signed.size);
         let mut full = Vec::new();
         for (index, entry) in (first..).zip(entries) {
-            if index == self.edge.size() && index < size {
-                self.edge.push(entry, &mut full);
+            let (edge, tiles) = match index < size {
+                true => (&mut self.edge, &mut full),
+                false => (self.beyond.get_or_insert_with(|| self.edge.clone()), &mut Vec::new()),
+            };
+            if index == edge.size() {
+                edge.push(entry, tiles);
             }
         }
         full.iter().try_for_each(|file| self.write(file))
+    }
+
+    /// Returns the tree of all entries, including those that no checkpoint covers.
+    pub(super) fn whole(&self) -> Mark {
+        let edge = self.beyond.as_ref().unwrap_or(&self.edge);
+        Mark { size: edge.size(), root: Digest(edge.root().0) }
     }
 
     /// Verifies the tree against the checkpoint, and writes the partial tiles and the checkpoint.
