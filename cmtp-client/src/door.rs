@@ -60,6 +60,7 @@ pub use self::user::{ClientAddress, Share, User};
 #[doc(hidden)]
 pub use self::{
     error_log::{ErrorLog, without_keys},
-    local::{JournalIndex, LocalNode, LocalRequest, Sender},
+    local::{CutCause, JournalIndex, LocalNode, LocalRequest, Sender},
     routes::Route,
+    user::SentId,
 };

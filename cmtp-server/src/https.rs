@@ -180,9 +180,10 @@ impl Https {
                 last_led = Instant::now();
                 let applied = self.tls.apply(&current.live.config, Some(&current.live.keys));
                 let mut warnings = self.hosts.warnings();
-                warnings.extend(
-                    applied.err().map(|it| format!("the previous certificate stays in use: {it}")),
-                );
+                let error = applied.err().map(|it| it.to_string());
+                let error = error.or_else(|| self.tls.certificates.reload_error());
+                warnings
+                    .extend(error.map(|it| format!("the previous certificate stays in use: {it}")));
                 warnings.extend(self.tls.warnings());
                 warnings.extend(self.frontend.own_trouble().filter(|it| !warnings.contains(it)));
                 current.node.set_warning(

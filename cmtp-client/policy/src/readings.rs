@@ -1,6 +1,7 @@
 //! The targets that a request reaches besides the one that it names. The node, a forwarder, an
 //! auditor and `cmtpd policy explain` all evaluate this list. See `cmtp-spec/spec/26-http.md`.
 
+use std::borrow::Cow;
 use std::iter;
 use std::sync::Arc;
 
@@ -36,10 +37,12 @@ impl Readings {
     pub fn if_api(target: &Fqmn, origin: Option<&Layer>) -> Option<Self> {
         let mut elements = target.target().split(':').skip(1);
         let api: ApiName = elements.next()?.parse().ok()?;
-        let own =
-            format!("/{}", elements.map(|it| it.replace('/', "%2F")).collect::<Vec<_>>().join("/"));
-        let path = origin.and_then(|it| it.literal(binding::HTTP_PATH)).unwrap_or(&own);
-        let path = ApiPath::parse(path).ok().filter(|_| is_service(target))?;
+        let own = || {
+            format!("/{}", elements.map(|it| it.replace('/', "%2F")).collect::<Vec<_>>().join("/"))
+        };
+        let path = origin.and_then(|it| it.literal(binding::HTTP_PATH));
+        let path = path.map_or_else(|| Cow::Owned(own()), Cow::Borrowed);
+        let path = ApiPath::parse(&path).ok().filter(|_| is_service(target))?;
         let mut readings = Self::of(target, &api, &path);
         if let Some(origin) = origin {
             // The route rejects an invalid one.

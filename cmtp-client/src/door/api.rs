@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::body::{Body, HttpBody};
 use axum::http::{self, HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header, request};
 use axum::response::{IntoResponse, Response};
@@ -27,7 +28,7 @@ use crate::door::relay::Relay;
 use crate::door::response::complete_body;
 use crate::door::routes::Route;
 use crate::door::stream::ResponseStream;
-use crate::door::user::{ClientAddress, Share, User};
+use crate::door::user::{ClientAddress, SentId, Share, User};
 use crate::door::{grpc, headers};
 use crate::message::request::Request;
 use crate::message::response::ResponseView;
@@ -176,6 +177,9 @@ impl ApiProxy {
             departure,
             must_finish: cancel == Some(false),
         };
+        if let Some(SentId(id)) = head.extensions.get() {
+            id.get_or_init(|| relay.id());
+        }
         let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
         let scheme = if user.as_ref().is_some_and(|it| it.is_https) { "https" } else { "http" };
         let origin = format!("{scheme}://{}", host.unwrap_or("localhost"));
@@ -240,9 +244,10 @@ impl ApiProxy {
                 let length = chunks.announced_length();
                 let proof = backend.begin_proof(relay.id(), share.owner, length).await;
                 let has_proof = proof.is_some() || index.is_some();
+                let cut_cause = chunks.cut_cause().cloned();
                 let body =
                     ResponseStream::new(&self.context, chunks, relay).with_proof(proof).into_body();
-                ((status, headers, body).into_response(), has_proof)
+                ((status, headers, cut_cause.map(Extension), body).into_response(), has_proof)
             }
         };
         // The proof is stored first, because it is evidence against such a node.

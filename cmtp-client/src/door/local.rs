@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::future::poll_fn;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 
 use axum::http::StatusCode;
@@ -75,7 +75,14 @@ pub struct LocalRequest {
     pub frames: mpsc::Sender<Bytes>,
     /// Cancelled in place of a STOP frame.
     pub stop: CancellationToken,
+    /// The reason for `stop`, or for closing `frames`.
+    pub cut_cause: CutCause,
 }
+
+/// The reason that the listener has ended a stream whose client did not ask for that. The proof states
+/// it. It is an extension of the HTTP response.
+#[derive(Clone, Debug, Default)]
+pub struct CutCause(Arc<OnceLock<&'static str>>);
 
 /// The user of a request, and their address.
 #[derive(Clone, Debug)]
@@ -104,6 +111,7 @@ pub(super) struct LocalStream {
     pub(super) secrets: Secrets,
     pub(super) index: Option<JournalIndex>,
     pub(super) stop: CancellationToken,
+    pub(super) cut_cause: CutCause,
     pub(super) last_segment: Option<Layer>,
     /// The bodies under the first seal.
     first: VecDeque<Bytes>,
@@ -151,6 +159,7 @@ pub(super) async fn call(
     }
     let PreparedRequest { origin, chain, secrets, .. } = &relay.request;
     let (frames, receiver) = mpsc::channel(1);
+    let cut_cause = CutCause::default();
     let request = LocalRequest {
         origin: Arc::clone(origin),
         chain: *chain,
@@ -158,6 +167,7 @@ pub(super) async fn call(
         sender,
         frames,
         stop: stop.clone(),
+        cut_cause: cut_cause.clone(),
     };
     let mut reader = PartReader::new(node.execute(request), receiver, relay.is_write);
     let (mut links, mut secrets) = (Vec::with_capacity(LAYERS), Secrets::default());
@@ -175,6 +185,7 @@ pub(super) async fn call(
                     secrets,
                     index: JournalIndex::of(&seal),
                     stop,
+                    cut_cause,
                     last_segment: None,
                     first: layers().filter_map(body_of).collect(),
                     is_over: false,
@@ -186,6 +197,18 @@ pub(super) async fn call(
             }
             _ => {}
         }
+    }
+}
+
+impl CutCause {
+    /// Sets the reason, unless there is one.
+    pub fn set(&self, reason: &'static str) {
+        self.0.get_or_init(|| reason);
+    }
+
+    /// Returns the reason, if there is one.
+    pub fn get(&self) -> Option<&'static str> {
+        self.0.get().copied()
     }
 }
 

@@ -53,6 +53,11 @@ impl Problem {
         }
     }
 
+    /// Returns whether a response is an error of the door or the node, and not of a service.
+    pub fn is_in(response: &Response) -> bool {
+        response.extensions().get::<Cause>().is_some()
+    }
+
     /// Creates a 421 for a `Host` that is not served. The protocol's own 421 has another meaning.
     pub fn misdirected(detail: impl Into<String>) -> Self {
         let title = "Misdirected Request".to_owned();

@@ -6,7 +6,7 @@ use cmtp_codec::{Layer, Message};
 use cmtp_spec::{FieldIndex, LayerFlags};
 
 use crate::connection::streaming::Streaming;
-use crate::door::local::{JournalIndex, LocalResponse, LocalStream};
+use crate::door::local::{CutCause, JournalIndex, LocalResponse, LocalStream};
 use crate::door::problem::Problem;
 use crate::door::relay::NodeResponse;
 use crate::message::response::{Answer, ResponseView};
@@ -111,6 +111,14 @@ impl Chunks {
                 Some(chunk) if !chunk.is_sealed() => {}
                 chunk => return Ok(chunk.map(|chunk| chunk.data)),
             }
+        }
+    }
+
+    /// Returns the place for the reason of a stop, if the node can take one.
+    pub(super) fn cut_cause(&self) -> Option<&CutCause> {
+        match self {
+            Self::Remote(_) => None,
+            Self::Local(stream) => Some(&stream.cut_cause),
         }
     }
 

@@ -90,6 +90,9 @@ impl ResponseStream {
         let (client, last) = match forwarded {
             Ok(Some(last)) => (Some(client), last),
             Ok(None) => {
+                if let Some(cause) = self.chunks.cut_cause().filter(|_| !client.is_closed()) {
+                    cause.set(if self.context.closing.is_cancelled() { STOPPING } else { UNREAD });
+                }
                 drop(client);
                 let has_proof = self.proof.is_some() || matches!(self.chunks, Chunks::Local(_));
                 if !has_proof && !self.must_finish || !self.await_seal().await {
@@ -98,6 +101,7 @@ impl ResponseStream {
                 (None, Bytes::new())
             }
             Err(cause) => {
+                self.chunks.cut_cause().iter().for_each(|cause| cause.set(UNUSABLE));
                 self.context.errors.log(|| ended_early(&self.exchange, &cause));
                 return self.abandon().await;
             }
@@ -236,6 +240,9 @@ fn ended_early(Exchange { method, target, id, .. }: &Exchange, cause: &str) -> S
 }
 
 const CUT: &str = "the stream was cut";
+const STOPPING: &str = "the node is stopping";
+const UNREAD: &str = "the client stopped reading";
+const UNUSABLE: &str = "the node could not pass the response on";
 /// Time for a client to read a chunk. It is below the node's limit, after which no seal would come.
 const READ_TIMEOUT: Duration = Duration::from_secs(limits::ANSWER_TIMEOUT - 10);
 const WRITE_GRACE: Duration = Duration::from_secs(1);

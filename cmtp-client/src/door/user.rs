@@ -2,13 +2,14 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use axum::http::StatusCode;
 use bytes::Bytes;
 use cmtp_codec::Field;
 use cmtp_codec::http::DoorUser;
 use cmtp_spec::binding;
+use uuid::Uuid;
 
 use crate::door::memory::Memory;
 use crate::door::problem::Problem;
@@ -40,6 +41,10 @@ impl Share {
         self.memory.charge(bytes)
     }
 }
+
+/// An extension of an HTTP request that gets its first message id, even if no response follows.
+#[derive(Clone, Debug, Default)]
+pub struct SentId(pub Arc<OnceLock<Uuid>>);
 
 /// An authenticated user of a shared door, for one HTTP request.
 #[derive(Clone)]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -202,9 +202,24 @@ impl ApiKeyFile {
         if json.len() as u64 > FILE_MAX {
             return Err(ApiKeyError::Full);
         }
-        write_whole(&self.path, &json, Existing::Replace).map_err(|error| self.io(error))?;
+        let written = write_whole(&self.path, &json, Existing::Replace);
+        written.or_else(|error| self.shrink_in_place(json, error)).map_err(|it| self.io(it))?;
         std::thread::sleep(Self::CHECK_INTERVAL);
         Ok(result)
+    }
+
+    /// Overwrites the file with shorter content, so that a full disk can't keep a leaked key in force.
+    /// A crash meanwhile leaves an invalid file, which admits nobody.
+    fn shrink_in_place(&self, mut json: Vec<u8>, error: io::Error) -> io::Result<()> {
+        let is_full = matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
+        let length = fs::metadata(&self.path).map_or(0, |it| it.len() as usize);
+        if !is_full || json.len() >= length {
+            return Err(error);
+        }
+        json.resize(length, b' ');
+        let mut file = File::options().write(true).open(&self.path)?;
+        file.write_all(&json)?;
+        file.sync_all()
     }
 
     fn io(&self, source: io::Error) -> ApiKeyError {

@@ -112,6 +112,11 @@ impl Config {
         Some(self.https.as_ref()?.listen.unwrap_or((ip, PORT).into()))
     }
 
+    /// Returns whether an API has a host name.
+    pub fn has_public_api(&self) -> bool {
+        self.public_apis().next().is_some()
+    }
+
     /// Returns the APIs that have a host name.
     pub(crate) fn public_apis(&self) -> impl Iterator<Item = &ApiSettings> {
         self.routes
@@ -161,8 +166,9 @@ impl Config {
         }
         if let Some(host) = hosts.iter().find(|host| https.is_self_signed() && !is_local_host(host))
         {
+            let acme = if is_unfit(&host) { "" } else { "--acme to get one, or " };
             return Err(invalid(format!(
-                "{host} needs a certificate; pass --acme to get one, or --cert and --key. Behind a load \
+                "{host} needs a certificate; pass {acme}--cert and --key. Behind a load \
                  balancer that terminates TLS, set plain = true under [https]"
             )));
         }

@@ -16,12 +16,17 @@ pub(super) fn path(data: &Path) -> PathBuf {
     data.join(CERTIFICATES).join("localhost.pem")
 }
 
-/// Loads the certificate. Makes a new one if it lacks one of `hosts`, or is near its end.
+/// Loads the certificate. Makes a new one if clients of `hosts` would reject it, or it is near its end.
 pub(super) fn load_or_create(data: &Path, hosts: &[String]) -> Result<Certificate, HttpsError> {
     let (chain, key) = (path(data), path(data).with_extension("key"));
-    let is_fit = |it: &Certificate| hosts.iter().all(|host| it.covers(host)) && !it.is_due();
-    if let Some(stored) = Certificate::load(chain.clone(), key.clone()).ok().filter(is_fit) {
+    let is_fit = |it: &Certificate| it.defect().is_none() && !it.is_due();
+    let stored =
+        Certificate::load(chain.clone(), key.clone()).map(|it| it.for_hosts(hosts.to_vec()));
+    if let Some(stored) = stored.ok().filter(is_fit) {
         return Ok(stored);
+    }
+    if chain.exists() {
+        tracing::warn!(file = %chain.display(), "replacing the local certificate; clients must trust the new one");
     }
     let mut names = [hosts, &["localhost", "127.0.0.1", "::1"].map(str::to_owned)].concat();
     names.sort_unstable();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::config::{CERTIFICATES, Config};
+use crate::config::{ANY_HOST, CERTIFICATES, Config};
 use crate::https::acme::{AcmeError, Authority};
 use crate::https::{HttpsError, self_signed};
 use crate::node_keys::NodeKeys;
@@ -35,7 +35,7 @@ struct State {
 #[derive(Clone, PartialEq, Eq)]
 enum Source {
     Plain,
-    Files { chain: PathBuf, key: PathBuf },
+    Files { chain: PathBuf, key: PathBuf, hosts: Vec<String> },
     SelfSigned { hosts: Vec<String> },
     Acme { authority: Authority, hosts: Vec<String> },
 }
@@ -69,7 +69,7 @@ impl Tls {
         let hosts = config.public_hosts().map(str::to_owned).collect();
         let source =
             match (https.cert.clone().zip(https.key.clone()), https.acme_directory().zip(keys)) {
-                (Some((chain, key)), _) => Source::Files { chain, key },
+                (Some((chain, key)), _) => Source::Files { chain, key, hosts },
                 (_, Some((url, keys))) => Source::Acme {
                     authority: Authority::new(url, self.data.join(CERTIFICATES), keys),
                     hosts,
@@ -79,17 +79,18 @@ impl Tls {
             };
         let mut state = self.state.lock();
         if state.source.as_ref() == Some(&source)
-            && !state.self_signed.as_ref().is_some_and(|it| it.is_due())
+            && !state.self_signed.as_ref().is_some_and(|it| it.is_due() || it.defect().is_some())
         {
             return Ok(());
         }
         let mut new = State::default();
         match &source {
             Source::Plain => self.certificates.use_only(None),
-            Source::Files { chain, key } => {
+            Source::Files { chain, key, hosts } => {
+                let hosts = hosts.iter().filter(|it| *it != ANY_HOST).cloned().collect();
                 let certificate =
                     Certificate::load_with(chain.clone(), key.clone(), self.read_file)?;
-                self.certificates.use_only(Some(Arc::new(certificate)));
+                self.certificates.use_only(Some(Arc::new(certificate.for_hosts(hosts))));
             }
             Source::SelfSigned { hosts } => {
                 new.self_signed = Some(Arc::new(self_signed::load_or_create(&self.data, hosts)?));

@@ -153,7 +153,7 @@ impl Session {
             is_first_attempt: true,
             own_chain: Some(&request.chain),
         };
-        let caller = Caller::InNode(&request.frames, &request.stop);
+        let caller = Caller::InNode(request);
         let outlet =
             Outlet { caller, answer_timeout: pipeline.limits.answer_timeout, on_wait: &|| () };
         let mut share = pipeline.budget.share(&credentials.account);

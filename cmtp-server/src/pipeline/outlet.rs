@@ -4,9 +4,9 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cmtp_client::door::LocalRequest;
 use cmtp_spec::{CloseCode, limits};
 use quinn::{SendStream, VarInt};
-use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -29,8 +29,8 @@ pub(crate) struct Outlet<'a> {
 pub(crate) enum Caller<'a> {
     /// A request stream, and the STOP frames of its connection.
     Quic(&'a mut SendStream, &'a Stops),
-    /// The HTTPS listener, which cancels the token in place of a STOP frame.
-    InNode(&'a mpsc::Sender<Bytes>, &'a CancellationToken),
+    /// The HTTPS listener.
+    InNode(&'a LocalRequest),
     /// The request has no caller any more.
     Absent,
 }
@@ -45,7 +45,7 @@ impl<'a> Outlet<'a> {
     pub(crate) fn stop_signal(&self) -> StopSignal<'a> {
         match &self.caller {
             Caller::Quic(stream, stops) => stops.watch(VarInt::from(stream.id()).into_inner()),
-            Caller::InNode(_, stop) => StopSignal::new((*stop).clone()),
+            Caller::InNode(request) => StopSignal::new(request.stop.clone()),
             Caller::Absent => StopSignal::new(CancellationToken::new()),
         }
     }
@@ -59,7 +59,7 @@ impl<'a> Outlet<'a> {
         let ends = || Instant::now() + self.answer_timeout;
         let stream = match &mut self.caller {
             Caller::Quic(stream, _) => stream,
-            Caller::InNode(frames, _) => {
+            Caller::InNode(LocalRequest { frames, .. }) => {
                 let sent = in_time(ends, frames.send(bytes)).await;
                 return sent.map_err(|_elapsed| Fault::Timeout)?.map_err(|_closed| Fault::Gone);
             }
@@ -81,7 +81,7 @@ impl<'a> Outlet<'a> {
     pub(crate) fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
         let (stopped, frames) = match &self.caller {
             Caller::Quic(stream, _) => (Some(stream.stopped()), None),
-            Caller::InNode(frames, _) => (None, Some((*frames).clone())),
+            Caller::InNode(request) => (None, Some(request.frames.clone())),
             Caller::Absent => (None, None),
         };
         async {
@@ -91,6 +91,14 @@ impl<'a> Outlet<'a> {
                 (_, Some(frames)) => frames.closed().await,
                 _ => std::future::pending().await,
             }
+        }
+    }
+
+    /// Returns the request, if its caller is the HTTPS listener.
+    pub(crate) const fn in_node(&self) -> Option<&'a LocalRequest> {
+        match self.caller {
+            Caller::InNode(request) => Some(request),
+            _ => None,
         }
     }
 

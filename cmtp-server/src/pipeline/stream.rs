@@ -114,7 +114,18 @@ impl Stream<'_, '_> {
         write: Option<StreamedWrite>,
     ) -> Result<(), Fault> {
         let trailers = self.trailers.take();
+        let keys = self.caller_rights.keys().clone();
         let end = self.send_segments(response, traffic, write.as_ref().map(|it| it.ends)).await?;
+        let end = match (end, response.outlet.in_node()) {
+            // The caller is the listener, and a proof must not blame its user.
+            (StreamEnd::Cut(NO_TOKEN), Some(_)) => StreamEnd::Cut(LISTENER_REPLACED),
+            (StreamEnd::Cut(why @ (STOPPED | GONE)), Some(request)) => {
+                StreamEnd::Cut(request.cut_cause.get().unwrap_or(why))
+            }
+            (end, _) => end,
+        };
+        // [NKY-12] New keys end streams a moment before they seal. The old ones may be marked.
+        response.wait_for_keys(keys.with(|keys| keys.list().number)).await;
         if let Some(write) = write {
             return write.finish(end, trailers, response).await;
         }
@@ -315,6 +326,7 @@ fn append_segment(response: &mut ResponseBuilder<'_>, body: Bytes) -> Result<(),
 
 /// [STA-3] The message does not reveal why the token is invalid.
 const NO_TOKEN: &str = "you have no valid token on this connection any more";
+const LISTENER_REPLACED: &str = "the node has replaced or revoked the key of its HTTPS listener";
 pub(super) const STOPPING: &str = "the node is stopping";
 const DENIED: &str = "this node's policies no longer permit the stream";
 pub(super) const TOO_LONG: &str = "the stream has reached its limit of segments";

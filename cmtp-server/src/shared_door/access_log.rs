@@ -10,7 +10,7 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
-use cmtp_client::door::without_keys;
+use cmtp_client::door::{SentId, without_keys};
 use hyper::body::{Frame, SizeHint};
 use tracing::Level;
 
@@ -27,6 +27,8 @@ struct Fields {
     status: u16,
     bytes: u64,
     id: Option<HeaderValue>,
+    /// The id of a request that gets no response.
+    sent: SentId,
 }
 
 /// A response body that counts its bytes.
@@ -36,7 +38,7 @@ struct Counted {
 }
 
 impl AccessLine {
-    pub(super) fn start(request: &Request, from: IpAddr) -> Self {
+    pub(super) fn start(request: &mut Request, from: IpAddr) -> Self {
         let shown = |text: &str| {
             let text = without_keys(text);
             text[..text.floor_char_boundary(TEXT_MAX)].to_owned()
@@ -51,8 +53,13 @@ impl AccessLine {
             status: CLIENT_LEFT,
             bytes: 0,
             id: None,
+            sent: SentId::default(),
         };
-        Self(tracing::enabled!(target: "access", Level::DEBUG).then(|| Box::new(fields())))
+        let fields = tracing::enabled!(target: "access", Level::DEBUG).then(|| Box::new(fields()));
+        if let Some(fields) = &fields {
+            request.extensions_mut().insert(fields.sent.clone());
+        }
+        Self(fields)
     }
 
     pub(super) fn set_user(&mut self, user: &str) {
@@ -70,6 +77,8 @@ impl AccessLine {
 
 impl Drop for Fields {
     fn drop(&mut self) {
+        let sent = || HeaderValue::try_from(self.sent.0.get()?.to_string()).ok();
+        self.id = self.id.take().or_else(sent);
         tracing::debug!(
             target: "access",
             id = self.id.as_ref().and_then(|id| id.to_str().ok()).map(tracing::field::display),

@@ -24,6 +24,8 @@ pub struct Certificate {
     chain: PathBuf,
     key: PathBuf,
     read_file: ReadFile,
+    /// The names that clients expect, as far as they are known.
+    hosts: Vec<String>,
     current: Mutex<Arc<CertifiedKey>>,
     /// The error of the last reload.
     trouble: Mutex<Option<String>>,
@@ -48,19 +50,27 @@ impl Certificate {
         read_file: ReadFile,
     ) -> Result<Self, CertificateError> {
         let current = Mutex::new(Arc::new(certified_key(&chain, &key, read_file)?));
-        Ok(Self { chain, key, read_file, current, trouble: Mutex::default() })
+        Ok(Self { chain, key, read_file, hosts: Vec::new(), current, trouble: Mutex::default() })
     }
 
-    /// Loads the files again. Invalid ones change nothing, so a
-    /// renewal may replace one file after the other.
+    /// Sets the names that the certificate must cover.
+    pub(crate) fn for_hosts(self, hosts: Vec<String>) -> Self {
+        Self { hosts, ..self }
+    }
+
+    /// Loads the files again. Invalid ones change nothing, so a renewal may replace one file after the
+    /// other. Nor does a certificate that clients would reject, while they accept the current one.
     pub(super) fn reload(&self) {
-        let result = certified_key(&self.chain, &self.key, self.read_file)
-            .map_err(|error| error.to_string());
+        let loaded = Self::load_with(self.chain.clone(), self.key.clone(), self.read_file);
+        let result = loaded.map_err(|error| error.to_string()).and_then(|new| {
+            let new = new.for_hosts(self.hosts.clone());
+            new.defect().filter(|_| self.defect().is_none()).map_or(Ok(new.current()), Err)
+        });
         let before = std::mem::replace(&mut *self.trouble.lock(), result.as_ref().err().cloned());
         match result {
             Ok(new) if new.cert == self.current.lock().cert => {}
             Ok(new) => {
-                *self.current.lock() = Arc::new(new);
+                *self.current.lock() = new;
                 tracing::info!(file = %self.chain.display(), "loaded a new certificate");
             }
             Err(error) => {
@@ -111,25 +121,42 @@ impl Certificate {
             .is_some_and(|(own, host)| verify_server_name(&own, &host).is_ok())
     }
 
-    /// Returns whether the files were in order when they were last loaded.
-    pub(super) fn is_loaded(&self) -> bool {
-        self.trouble.lock().is_none()
+    /// Returns the error of the last reload, if it failed.
+    pub(super) fn reload_error(&self) -> Option<String> {
+        self.trouble.lock().clone()
     }
 
-    /// Returns the warning for a certificate that is near or past its end at `now`, in seconds since 1970.
-    pub(super) fn expiry_warning(&self, now: u64) -> Option<String> {
+    /// Returns the reason that the clients of some host name reject the certificate, if there is one.
+    pub(crate) fn defect(&self) -> Option<String> {
+        self.time_defect().or_else(|| {
+            let host = self.hosts.iter().find(|host| !self.covers(host))?;
+            let file = self.chain.display();
+            Some(format!("the certificate in {file} is not for {host}, so clients reject it"))
+        })
+    }
+
+    /// Returns the reason that all clients reject the certificate now, if there is one.
+    pub(super) fn time_defect(&self) -> Option<String> {
         let Range { start, end } = self.validity()?;
-        // ACME renews when a third is left, so half of that means that it fails.
-        if now + (end.saturating_sub(start) / 6).min(WARNING_SECONDS) <= end {
-            return None;
+        let (file, now) = (self.chain.display(), clock::now() / 1_000_000);
+        if now + CLOCK_SKEW_SECONDS < start {
+            let time = timestamp(start)?;
+            return Some(format!(
+                "the certificate in {file} is not valid before {time}, so clients reject it"
+            ));
         }
-        let (file, time) =
-            (self.chain.display(), jiff::Timestamp::from_second(end.try_into().ok()?).ok()?);
-        Some(match end < now {
-            true => format!(
-                "the certificate in {file} expired at {time}, so clients reject it; renew it"
-            ),
-            false => format!("the certificate in {file} expires at {time}; renew it"),
+        let time = timestamp(end).filter(|_| end < now)?;
+        Some(format!("the certificate in {file} expired at {time}, so clients reject it; renew it"))
+    }
+
+    /// Returns the warning for a certificate that has a defect, or is near its end.
+    pub(super) fn warning(&self) -> Option<String> {
+        self.defect().or_else(|| {
+            let Range { start, end } = self.validity()?;
+            // ACME renews when a third is left, so half of that means that it fails.
+            let notice = (end.saturating_sub(start) / 6).min(WARNING_SECONDS);
+            let time = timestamp(end).filter(|_| clock::now() / 1_000_000 + notice > end)?;
+            Some(format!("the certificate in {} expires at {time}; renew it", self.chain.display()))
         })
     }
 
@@ -138,4 +165,10 @@ impl Certificate {
     }
 }
 
+fn timestamp(seconds: u64) -> Option<jiff::Timestamp> {
+    jiff::Timestamp::from_second(seconds.try_into().ok()?).ok()
+}
+
+/// A new certificate may begin slightly after this machine's time.
+const CLOCK_SKEW_SECONDS: u64 = 60;
 const WARNING_SECONDS: u64 = 14 * 86_400;

@@ -10,7 +10,6 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tokio_rustls::TlsAcceptor;
 
-use crate::clock;
 use crate::shared_door::Certificate;
 
 /// The certificates that are in use. Without any setting, the listener serves plain HTTP.
@@ -61,28 +60,30 @@ impl Certificates {
 
     /// Returns the reason that every client rejects the handshake, if there is one.
     pub(super) fn trouble(&self) -> Option<String> {
-        let (all, now) = (self.all(), clock::now() / 1_000_000);
-        let is_valid = |it: &Arc<Certificate>| it.validity().is_none_or(|it| now <= it.end);
-        if self.is_plain() || all.iter().any(is_valid) {
+        let all = self.all();
+        if self.is_plain() || all.iter().any(|it| it.time_defect().is_none()) {
             return None;
         }
-        all.first().map_or_else(
-            || Some("there is no certificate yet".to_owned()),
-            |it| it.expiry_warning(now),
-        )
+        let none = || Some("there is no certificate yet".to_owned());
+        all.first().map_or_else(none, |it| it.time_defect())
     }
 
-    /// Returns a warning for each certificate that is near or past its end.
+    /// Returns a warning for each certificate that clients reject, or soon will.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let now = clock::now() / 1_000_000;
-        self.all().iter().filter_map(|it| it.expiry_warning(now)).collect()
+        self.all().iter().filter_map(|it| it.warning()).collect()
+    }
+
+    /// Returns the reason that changed files are not in use, if there is one.
+    pub(crate) fn reload_error(&self) -> Option<String> {
+        self.all().iter().find_map(|it| it.reload_error())
     }
 
     /// Returns whether every name has a certificate that is valid and matches its files.
     pub(super) fn are_current(&self) -> bool {
         let has_gap = matches!(&*self.choice.read(), Choice::ByName(all) if all.values().any(Option::is_none));
-        let has_expired = self.first_expiry().is_some_and(|end| end < clock::now() / 1_000_000);
-        !has_gap && !has_expired && self.all().iter().all(|it| it.is_loaded())
+        !has_gap
+            && self.reload_error().is_none()
+            && self.all().iter().all(|it| it.defect().is_none())
     }
 
     /// Returns the earliest end of a certificate, in seconds since 1970.

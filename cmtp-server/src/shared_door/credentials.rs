@@ -235,8 +235,12 @@ impl Authenticator {
     }
 
     fn set_keys(&self, keys: Vec<ApiKey>) {
-        self.keys
-            .send_replace(keys.iter().map(|key| (key.sha256.clone(), key.user().into())).collect());
+        let new: HashMap<_, Arc<DoorUser>> =
+            keys.iter().map(|key| (key.sha256.clone(), key.user().into())).collect();
+        let old = self.keys.send_replace(new.clone());
+        for (_, user) in old.iter().filter(|(hash, _)| !new.contains_key(*hash)).take(LOGGED_MAX) {
+            tracing::info!(user = user.id, "an API key is no longer accepted");
+        }
     }
 
     /// [DOR-11] Rejects a request that has one of the door's keys in another place, from where it
@@ -263,7 +267,7 @@ impl Authenticator {
     }
 
     fn key(&self, key: &[u8]) -> Result<Identity, Problem> {
-        let unknown = || invalid_token("this door does not know the API key");
+        let unknown = || invalid_token("this server does not know the API key");
         let hash = ApiKey::has_form(key).then(|| ApiKey::hash(key)).ok_or_else(unknown)?;
         let user = self.keys.borrow().get(&hash).cloned().ok_or_else(unknown)?;
         Ok(Identity { user, credential: Credential::Key { hash } })
@@ -302,7 +306,7 @@ impl Authenticator {
             }
             Err(BearerError::Foreign) => self.anonymous(FOREIGN_TOKEN),
             Err(BearerError::NoKeys) => {
-                Err(Problem::unavailable("the door can't load the keys of the token's issuer"))
+                Err(Problem::unavailable("the server can't load the keys of the token's issuer"))
             }
             Err(BearerError::Invalid(cause)) => {
                 Err(invalid_token(format!("invalid token: {cause}")))
@@ -412,7 +416,9 @@ const NO_CREDENTIALS: &str =
     "no credentials; send an API key or a token as `Authorization: Bearer …`";
 const MISPLACED_KEY: &str =
     "send the API key only as `Authorization: Bearer …`, as `X-Api-Key: …` or as a password";
-const FOREIGN_TOKEN: &str = "the bearer token is neither an API key nor a JWT of an identity provider that this door trusts";
+/// Maximum number of lines for one change of the API keys.
+const LOGGED_MAX: usize = 100;
+const FOREIGN_TOKEN: &str = "the bearer token is neither an API key nor a JWT of an identity provider that this server trusts";
 /// Time for which a verified token is not verified again, so also the delay after a provider has
 /// withdrawn a key.
 const CACHE_SECONDS: u64 = 60;

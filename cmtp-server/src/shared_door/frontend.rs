@@ -83,7 +83,7 @@ impl Frontend {
 
     /// Returns the reason that no call can succeed, if there is one.
     pub(crate) fn trouble(&self) -> Option<String> {
-        let stopping = self.stop.is_cancelled().then(|| "the door is stopping".to_owned());
+        let stopping = self.stop.is_cancelled().then(|| "the listener is stopping".to_owned());
         stopping.or_else(|| self.sites.trouble()).or_else(|| self.own_trouble())
     }
 
@@ -106,7 +106,7 @@ impl Frontend {
         let is_http1 = request.version() != Version::HTTP_2;
         let client = Client::of(peer, has_tls, request.headers_mut(), &self.sites.proxies());
         request.extensions_mut().insert(ClientAddress(client.ip));
-        let mut line = AccessLine::start(&request, client.ip);
+        let mut line = AccessLine::start(&mut request, client.ip);
         let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
         let (result, cors) = match self.sites.find(host) {
             Ok(site) => {

@@ -11,6 +11,7 @@ use cmtp_base::accept::{Accepted, AtLimit, accept_loop};
 use cmtp_client::door::{ConnectionEnd, HttpConnection};
 use futures::future::join_all;
 use rustix::io::Errno;
+use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
@@ -143,7 +144,10 @@ impl Frontend {
         let end = match tls {
             None => http.serve(&mut stream).await,
             Some(tls) => {
-                let handshake = timeout(HANDSHAKE_TIMEOUT, tls.accept(&mut stream));
+                let handshake = timeout(HANDSHAKE_TIMEOUT, async {
+                    reject_plain_http(&mut stream).await?;
+                    tls.accept(&mut stream).await
+                });
                 match self.closing.run_until_cancelled(handshake).await {
                     Some(Ok(Ok(tls))) if tls.get_ref().1.alpn_protocol() == Some(HTTP2) => {
                         http.serve_http2(tls).await
@@ -182,6 +186,20 @@ impl Frontend {
     }
 }
 
+/// Responds to a client that has left out TLS, which could not read an alert.
+async fn reject_plain_http(stream: &mut TcpStream) -> io::Result<()> {
+    let mut first = [0];
+    if stream.peek(&mut first).await? == 0 || !first[0].is_ascii_uppercase() {
+        return Ok(());
+    }
+    stream.write_all(NEEDS_TLS.as_bytes()).await?;
+    // Closing with an unread request would reset the connection.
+    let _or_reset = stream.try_read(&mut [0; 4096]);
+    Err(io::Error::new(io::ErrorKind::InvalidData, "the client speaks plain HTTP"))
+}
+
+const NEEDS_TLS: &str = "HTTP/1.0 400 Bad Request\r\ncontent-type: text/plain\r\n\r\n\
+                         This port expects TLS; use https:// in the URL.\n";
 const CONNECTIONS_MAX: usize = 16_384;
 /// Enough for an office behind one address.
 const PER_ADDRESS_MAX: usize = 2048;

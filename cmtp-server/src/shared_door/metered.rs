@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
-use cmtp_client::door::Problem;
+use cmtp_client::door::{CutCause, Problem};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper::body::{Frame, SizeHint};
@@ -22,6 +22,7 @@ pub(super) struct Metered {
     /// Ends once the user's credential is no longer valid, and gives the reason.
     pub(super) lapsed: BoxFuture<'static, &'static str>,
     pub(super) role: Role,
+    pub(super) cut_cause: Option<CutCause>,
     /// The number of frames that have passed.
     pub(super) frames: u64,
 }
@@ -36,7 +37,8 @@ pub(super) enum Role {
 
 impl Metered {
     /// Drops the inner body, which stops its exchange.
-    fn end(&mut self, problem: Problem) -> Result<Frame<Bytes>, axum::Error> {
+    fn end(&mut self, problem: Problem, reason: &'static str) -> Result<Frame<Bytes>, axum::Error> {
+        self.cut_cause.iter().for_each(|cause| cause.set(reason));
         self.body = None;
         match self.role {
             Role::GrpcResponse => Ok(Frame::trailers(problem.grpc_trailers())),
@@ -63,7 +65,7 @@ impl HttpBody for Metered {
             && !matches!(polled, Poll::Ready(None))
             && let Poll::Ready(reason) = this.lapsed.poll_unpin(context)
         {
-            return Poll::Ready(Some(this.end(unauthorized(reason))));
+            return Poll::Ready(Some(this.end(unauthorized(reason), reason)));
         }
         let frame = ready!(polled);
         this.frames += 1;
@@ -72,7 +74,7 @@ impl HttpBody for Metered {
             && is_stream
         {
             return Poll::Ready(Some(
-                this.end(problem.with_unknown_outcome(this.role != Role::Request)),
+                this.end(problem.with_unknown_outcome(this.role != Role::Request), NO_BYTES),
             ));
         }
         Poll::Ready(frame)
@@ -86,3 +88,5 @@ impl HttpBody for Metered {
         self.body.as_ref().map(HttpBody::size_hint).unwrap_or_default()
     }
 }
+
+const NO_BYTES: &str = "the user has reached the limit of bytes a day";

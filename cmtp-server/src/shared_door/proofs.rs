@@ -135,7 +135,11 @@ fn download(
     account: &Arc<Account>,
 ) -> Response {
     let rest = stream::try_unfold((rest, Arc::clone(account)), async |(rest, account)| {
-        let (part, rest) = next_part(&account, rest).await?;
+        let (part, rest) = next_part(&account, rest).await.inspect_err(|problem| {
+            if problem.status().is_server_error() {
+                tracing::warn!("a download ended early: {problem}");
+            }
+        })?;
         Ok::<_, Problem>(rest.map(|rest| (part, (rest, account))))
     });
     let parts = stream::iter([Ok(start)]).chain(rest).try_filter(|it| ready(!it.is_empty()));

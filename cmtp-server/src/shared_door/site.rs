@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, header};
 use axum::response::Response;
-use cmtp_client::door::{Gateway, Problem, User};
+use cmtp_client::door::{CutCause, Gateway, Problem, User};
 use cmtp_codec::http::DoorUser;
 use futures::FutureExt;
 use parking_lot::RwLock;
@@ -136,16 +136,23 @@ impl Site {
         };
         rejections.accept();
         let user = &identity.user.id;
-        let mut response = match proofs::requested(&request).map(str::to_owned) {
+        let may_have_password = is_anonymous && waits_for_challenge(&request);
+        let result = match proofs::requested(&request).map(str::to_owned) {
             Some(name) => {
                 let (head, _) = request.into_parts();
-                Box::pin(proofs::serve(&self.proofs, name, &head, user, &permit.account)).await?
+                Box::pin(proofs::serve(&self.proofs, name, &head, user, &permit.account)).await
             }
             None => {
                 let request =
-                    request.map(|body| self.metered(body, &identity, &permit, Role::Request));
-                self.gateway.call_for(self.user(&identity, &permit, client, head), request).await?
+                    request.map(|body| self.metered(body, &identity, &permit, Role::Request, None));
+                self.gateway.call_for(self.user(&identity, &permit, client, head), request).await
             }
+        };
+        let mut response = match result {
+            result if may_have_password && is_denied(&result) => {
+                return Err(unauthorized(NEEDS_KEY));
+            }
+            result => result?,
         };
         // [DOR-13] A shared cache would give one anonymous caller's link to all others.
         let is_shared = is_anonymous && is_for_shared_caches(response.headers());
@@ -159,7 +166,8 @@ impl Site {
             make_private(response.headers_mut());
         }
         let role = if is_grpc { Role::GrpcResponse } else { Role::Response };
-        Ok(response.map(|body| self.metered(body, &identity, &permit, role)))
+        let cut_cause = response.extensions_mut().remove();
+        Ok(response.map(|body| self.metered(body, &identity, &permit, role, cut_cause)))
     }
 
     /// [DOR-10] Identifies the user before the body is read. Failures are limited by address.
@@ -188,7 +196,14 @@ impl Site {
         User { identity: Arc::clone(&identity.user), share, is_https: client.is_https, admit }
     }
 
-    fn metered(&self, body: Body, identity: &Identity, permit: &Arc<Permit>, role: Role) -> Body {
+    fn metered(
+        &self,
+        body: Body,
+        identity: &Identity,
+        permit: &Arc<Permit>,
+        role: Role,
+        cut_cause: Option<CutCause>,
+    ) -> Body {
         if body.is_end_stream() && role == Role::Request {
             return body;
         }
@@ -197,8 +212,25 @@ impl Site {
             permit: Arc::clone(permit),
             lapsed: self.authenticator.lapsed(identity.clone()).boxed(),
             role,
+            cut_cause,
             frames: 0,
         })
+    }
+}
+
+/// Returns whether the client sends a password only after a 401, as git and browsers do.
+fn waits_for_challenge(request: &Request) -> bool {
+    let agent = request.headers().get(header::USER_AGENT);
+    let is_git = agent.is_some_and(|it| it.as_bytes().starts_with(b"git/"));
+    (is_git || proofs::is_followed_link(request))
+        && !request.headers().contains_key(header::AUTHORIZATION)
+}
+
+/// Returns whether the policies have denied a call, or a proof is another user's.
+fn is_denied(result: &Result<Response, Problem>) -> bool {
+    match result {
+        Ok(response) => response.status() == StatusCode::FORBIDDEN && Problem::is_in(response),
+        Err(problem) => [StatusCode::FORBIDDEN, StatusCode::NOT_FOUND].contains(&problem.status()),
     }
 }
 
@@ -211,5 +243,6 @@ fn head_size(request: &Request, user: &DoorUser) -> usize {
     LAYERS_SIZE + 2 * request.uri().path().len() + target + headers.chain(subject).sum::<usize>()
 }
 
+const NEEDS_KEY: &str = "anonymous callers may not do this; send an API key as the password";
 /// About the bytes of the layers of an exchange without headers and bodies.
 const LAYERS_SIZE: usize = 2048;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Args;
-use cmtp_server::{BackedUp, back_up};
+use cmtp_server::{ApiKeyFile, BackedUp, back_up};
 use serde_json::json;
 
 use crate::data::Data;
@@ -66,6 +66,9 @@ impl Backup {
             left_out,
             ..
         } = backed_up?;
+        if let Err(error) = ApiKeyFile::all_in_node(&directory) {
+            note(format_args!("warning: the backup has no usable copy of some API keys: {error}"));
+        }
         if may_be_behind {
             note(format_args!(
                 "warning: this member is stopped, so it may be behind its cluster; the backup has {entries} entries, \

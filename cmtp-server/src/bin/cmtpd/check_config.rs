@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Args;
+use cmtp_server::shared_door::Certificate;
 use cmtp_server::{
     Bus, Config, ConfigError, Destination, IrmaCheck, IssuerCheck, KeySource, NodeError, Services,
 };
@@ -44,6 +45,7 @@ impl CheckConfig {
             .map_err(anyhow::Error::from)
             .and_then(|()| Ok(check_routes(&config)?))
             .and_then(|()| check_issuers(&config))
+            .and_then(|()| check_certificate(&config))
             .with_context(|| self.file.display().to_string())?;
         if self.output.is_json() {
             let effective: serde_json::Value = toml::from_str(&config.to_toml())?;
@@ -53,6 +55,11 @@ impl CheckConfig {
         }
         Ok(())
     }
+}
+
+fn check_certificate(config: &Config) -> anyhow::Result<()> {
+    let files = config.https.as_ref().and_then(|it| it.cert.clone().zip(it.key.clone()));
+    Ok(files.map(|(chain, key)| Certificate::load(chain, key)).transpose().map(drop)?)
 }
 
 /// Checks that each route has a destination.

@@ -103,6 +103,11 @@ impl CallerRights {
         Self { user: user.cloned(), ..self }
     }
 
+    /// Returns the keys that the token is verified with.
+    pub(crate) const fn keys(&self) -> &CurrentKeys {
+        &self.keys
+    }
+
     pub(crate) const fn is_door(&self) -> bool {
         self.user.is_some()
     }

@@ -1,6 +1,7 @@
 //! Several APIs on one port, their keys, and reloads.
 
 use std::fs;
+use std::process::Command;
 
 use cmtp_tests::issuer::{issuer, keys_of, sign};
 use cmtp_tests::load::entries;
@@ -111,4 +112,48 @@ fn a_reload_changes_who_is_admitted_and_keeps_other_streams() {
     public.reload(|config| config.replace(keys, ""));
     streams.into_iter().for_each(|stream| stream.client.assert_broken());
     kept.pass("data: 1\n\n");
+}
+
+#[test]
+fn clients_that_wait_for_a_challenge_get_one_although_anonymous_calls_are_allowed() {
+    let public = Public::new("anonymous = true\n");
+    let link = public.link(&public.call("GET /"));
+    let git = Call::new("GET /repo.git/info/refs").header("user-agent", "git/2.39.5");
+    let browser = Call::new(&format!("GET {link}")).header("sec-fetch-dest", "document");
+    for response in [git, browser].map(|call| public.send(&call)) {
+        assert_eq!(response.status(), 401, "{response}");
+        assert!(response.to_string().contains("Basic"), "{response}");
+    }
+    assert_eq!(public.send(&Call::new("GET /")).status(), 403);
+}
+
+#[test]
+fn a_certificate_that_clients_reject_does_not_replace_a_good_one() {
+    let files = tempfile::tempdir().unwrap();
+    let file = files.path().join("both.pem");
+    let write = |host: &str, years: [i32; 2]| {
+        let mut params = rcgen::CertificateParams::new([host.to_owned()]).unwrap();
+        [params.not_before, params.not_after] = years.map(|year| rcgen::date_time_ymd(year, 1, 1));
+        let key = rcgen::KeyPair::generate().unwrap();
+        fs::write(&file, params.self_signed(&key).unwrap().pem() + &key.serialize_pem()).unwrap();
+    };
+    write("localhost", [2000, 3000]);
+    let trusted = files.path().join("trusted.pem");
+    fs::copy(&file, &trusted).unwrap();
+    let config = CONFIG.replace("plain = true", &format!("cert = {file:?}\nkey = {file:?}"));
+    let public = Public::with_config(&config.replace('*', "localhost"), None);
+    let url =
+        format!("https://{}/.cmtp/healthz", public.door.address.replace("127.0.0.1", "localhost"));
+    for (host, years, cause) in [
+        ("other.test", [2000, 3000], "is not for localhost"),
+        ("localhost", [2000, 2001], "expired at"),
+        ("localhost", [2999, 3000], "is not valid before"),
+    ] {
+        write(host, years);
+        until(cause, || public.log().contains(cause).then_some(()));
+        let mut curl = Command::new("curl");
+        curl.args(["-sSf", &url, "--cacert"]).arg(&trusted).output().unwrap().succeeded();
+    }
+    let plain = Command::new("curl").args(["-s", &url.replace("https", "http")]).output().unwrap();
+    assert!(plain.out().contains("use https://"), "{plain:?}");
 }

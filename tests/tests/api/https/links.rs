@@ -3,8 +3,8 @@
 use std::sync::Mutex;
 use std::{fs, thread};
 
-use cmtp_codec::{Digest, LogInclusion};
-use cmtp_spec::Step;
+use cmtp_codec::{Digest, LogInclusion, Unverified, Verdict};
+use cmtp_spec::{FieldIndex, Step};
 use cmtp_tests::clock::Clock;
 use cmtp_tests::witness::until;
 use cmtp_tests::{OutputExt, reserve_port};
@@ -143,6 +143,56 @@ fn the_erasure_of_a_user_ends_their_streams_and_spares_others() {
     assert_eq!(public.send(&with(&bob, &format!("GET {bobs}"))).status(), 200);
     assert!(!public.scene.journal_has("private"));
     public.scene.audit();
+}
+
+/// Returns the reason that the stream in a proof was cut.
+fn cut_because(public: &Public, link: &str) -> String {
+    until("the stream has ended", || (public.get(link).status() == 200).then_some(()));
+    let proof = public.proof(link);
+    let last = proof.message.links.last().unwrap().layer().unwrap();
+    last.text(FieldIndex::DETAIL).unwrap().to_owned()
+}
+
+#[test]
+fn the_proof_of_a_stream_that_the_operator_cut_is_authentic_and_says_so() {
+    // [DOR-12] [NKY-12]
+    let mut public = Public::new("");
+    let open = |public: &Public| ["GET /", "POST /"].map(|line| public.stream(public.call(line)));
+    let streams = open(&public);
+    public.scene.node.cmtpd(&["keys", "rotate", "--now"]).succeeded();
+    until("the node switches", || public.log().contains("switched to a new key").then_some(()));
+    for (stream, link) in streams {
+        stream.client.assert_broken();
+        assert!(cut_because(&public, &link).contains("the node has replaced"));
+    }
+    let streams = open(&public);
+    public.scene.node.cmtpd(&["door", "key", "remove", "ada"]).succeeded();
+    public.key = add_key(&public.scene.node, &["ada"]);
+    for (stream, link) in streams {
+        stream.client.assert_broken();
+        assert!(cut_because(&public, &link).contains("the API key was removed"));
+    }
+    assert!(public.log().contains("an API key is no longer accepted"));
+}
+
+#[test]
+fn the_last_calls_of_a_backup_outlast_a_later_theft_and_a_restore() {
+    // [NKY-18]
+    let mut public = Public::new("[log]\ninterval-ms = 5000\n");
+    let backup = public.scene.home.file("backup");
+    let links = ["GET /a", "POST /a"].map(|line| public.link(&public.call(line)));
+    public.scene.node.cmtpd(&["backup", backup.to_str().unwrap()]).succeeded();
+    public.scene.node.kill();
+    public.scene.node.cmtpd(&["keys", "rotate", "--now"]).succeeded();
+    public.scene.node.cmtpd(&["restore", backup.to_str().unwrap()]).succeeded();
+    public.scene.node.restart();
+    for link in links {
+        until("the proof is authentic", || {
+            let proof = Unverified::from_stored(public.get(&link).body).unwrap();
+            let replay = proof.verify(Some(&public.scene.node.did.parse().unwrap())).unwrap();
+            (replay.verdict == Verdict::Authentic).then_some(())
+        });
+    }
 }
 
 const ERASE_ADA: [&str; 5] = ["erase", "--forget", "--user", "api_key/ada", "--yes"];

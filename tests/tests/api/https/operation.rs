@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fs, thread};
 
 use cmtp_tests::witness::until;
-use cmtp_tests::{Running, Volume, binary, reserve_port, signal};
+use cmtp_tests::{OutputExt, Running, Volume, binary, reserve_port, signal};
 
 use super::super::client::Call;
 use super::super::upstream::HOLD;
@@ -24,6 +24,7 @@ fn a_write_whose_client_leaves_is_cancelled_and_journalled() {
     held.assert_closed();
     assert_eq!(until("the write has an outcome", || public.scene.outcome(&id))["status"], 499);
     until("the access log has it", || public.log().contains("status=499").then_some(()));
+    assert!(public.log().replace('-', "").contains(&format!("id={id}")), "{}", public.log());
 }
 
 #[test]
@@ -34,6 +35,7 @@ fn the_api_gets_nothing_while_the_disk_is_full() {
         &format!("{CONFIG}[journal]\nsegment-bytes = 1048576\n"),
         Some(volume.path()),
     );
+    let leaked = super::add_key(&public.scene.node, &["leaked"]);
     let (link, ballast) = (public.link(&public.call("GET /")), volume.fill());
     let write = public.call("POST /").body(vec![7; 100_000]);
     assert!((0..1000).any(|_| public.send(&write).status() == 507));
@@ -44,6 +46,8 @@ fn the_api_gets_nothing_while_the_disk_is_full() {
     assert!(public.scene.upstream.take().is_empty());
     assert_eq!(public.send(&Call::new("GET /.cmtp/healthz")).status(), 503);
     public.proof(&link);
+    public.scene.node.cmtpd(&["door", "key", "remove", "leaked"]).succeeded();
+    assert_eq!(public.send(&super::with(&leaked, "GET /")).status(), 401);
     drop(ballast);
     until("the node recovers", || {
         (public.send(&public.call("GET /")).status() == 200).then_some(())

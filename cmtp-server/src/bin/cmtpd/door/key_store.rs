@@ -81,7 +81,7 @@ impl KeyStoreArgs {
                 bail!("the node does not serve {api} over HTTPS, only {names}")
             }
             (Some(api), _) | (None, [api]) => api.clone(),
-            (None, _) => bail!("name the API with --for; the node serves {names}"),
+            (None, _) => bail!("name the API with --for; the node has served {names}"),
         };
         let data = self.data.directory()?;
         let place = if is_member {

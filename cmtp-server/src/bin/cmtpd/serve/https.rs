@@ -58,6 +58,7 @@ impl HttpsFlags {
         let mut ports = Vec::new();
         for public in &self.https {
             let Public::Host { api, host, port } = public else {
+                ensure!(self.https.len() == 1, "--https off can't be combined with a host name");
                 config.https = None;
                 return Ok(());
             };
@@ -72,6 +73,11 @@ impl HttpsFlags {
                 self.acme.is_none() && self.cert.is_none(),
                 "name the host of the certificate with --https"
             );
+            if config.has_public_api() {
+                tracing::warn!(
+                    "a route has `public`, but nothing serves it; add the table [https]"
+                );
+            }
             return Ok(());
         };
         if let Some((address, port)) = address.zip(ports.pop()) {

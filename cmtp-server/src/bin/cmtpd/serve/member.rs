@@ -117,7 +117,9 @@ fn advise(error: ClusterError) -> anyhow::Error {
 async fn watch_signals(member: &Member, signals: &mut Signals) {
     while let Command::Reload = signals.next().await {
         service_manager::reloading();
-        tracing::warn!("a member reloads nothing on SIGHUP; {APPLY}");
+        tracing::warn!(
+            "a member reloads nothing on SIGHUP; {APPLY}, and restart it to change [https]"
+        );
         service_manager::ready();
     }
     service_manager::stopping();

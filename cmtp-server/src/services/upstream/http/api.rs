@@ -150,7 +150,9 @@ impl ApiMapper {
         let Some(value) = headers.remove(HOST) else { return };
         let Ok(host) = Authority::try_from(value.as_bytes()) else { return };
         let is_listed = |listed: &String| {
-            [host.as_str(), host.host()].iter().any(|it| it.eq_ignore_ascii_case(listed))
+            [host.as_str(), host.host(), host.host().trim_end_matches('.')]
+                .iter()
+                .any(|it| it.eq_ignore_ascii_case(listed))
         };
         // A parser may read `localhost:x` or `a@localhost` as another host.
         let is_plain = host.as_str() == host.host()
