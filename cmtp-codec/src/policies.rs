@@ -134,7 +134,7 @@ impl PolicyName {
     pub fn of(target: &Fqmn) -> Self {
         let opcode = read_form(target.opcode()).name().unwrap_or_default();
         let rest = target.target().split_once(':').map_or("", |(_, rest)| rest);
-        Self { text: format!("{opcode}:{rest}") }
+        Self { text: [opcode, ":", rest].concat() }
     }
 
     /// Returns the name as text.

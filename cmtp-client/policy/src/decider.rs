@@ -72,7 +72,7 @@ impl Decider {
     /// Hashes every input of a decision except the policies. Targets that the policies cannot tell
     /// apart share a key, so the first write to a new State key needs no evaluation.
     fn key(&self, kind: u8, principal: &[u8], subject: &Subject, target: &Fqmn) -> Digest {
-        let mut text = Vec::with_capacity(128);
+        let mut text = Vec::with_capacity(256);
         text.push(kind);
         text.extend((principal.len() as u64).to_be_bytes());
         text.extend(principal);

@@ -147,10 +147,13 @@ pub(super) fn make_private(headers: &mut HeaderMap) {
         !["", "public", "private", "s-maxage"].contains(&name.as_str())
     };
     let kept = lines.flat_map(|line| line.split(',')).map(str::trim).filter(is_for_all_caches);
-    let value =
-        HeaderValue::try_from(["private"].into_iter().chain(kept).collect::<Vec<_>>().join(", "));
+    let kept: String = kept.flat_map(|directive| [", ", directive]).collect();
+    let value = (!kept.is_empty()).then(|| HeaderValue::try_from(format!("private{kept}")).ok());
     remove_all(headers, is_for_cdn);
-    headers.insert(header::CACHE_CONTROL, value.unwrap_or(HeaderValue::from_static("private")));
+    headers.insert(
+        header::CACHE_CONTROL,
+        value.flatten().unwrap_or(HeaderValue::from_static("private")),
+    );
 }
 
 fn remove_all(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {

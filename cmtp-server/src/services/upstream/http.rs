@@ -352,7 +352,7 @@ impl HttpService {
         ];
         for (name, value) in caller.headers().chain(own) {
             // The values are DIDs, digits and printable ASCII, so this succeeds.
-            if let Ok(value) = HeaderValue::from_str(&value) {
+            if let Ok(value) = HeaderValue::try_from(value) {
                 headers.insert(name, value);
             }
         }
