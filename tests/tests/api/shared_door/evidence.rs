@@ -11,7 +11,8 @@ use super::{Shared, with};
 #[test]
 fn a_proof_is_served_only_to_its_user() {
     // [DOR-13]
-    let mut shared = Shared::new("", &[]);
+    let mut shared =
+        Shared::new(r#"permit (principal, action, resource in Fqmn::"0xI:erase");"#, &[]);
     let response = shared.call("POST /orders").body("1 tea").to(&shared.door);
     let (get, id) = (format!("GET {}", response.header("cmtp-proof")), response.id());
     assert_eq!(response.header("cache-control"), "private");
