@@ -77,7 +77,7 @@ impl<'a> HttpConnection<'a> {
         }
         let (reader, writer) = io::split(stream);
         let stream = io::join((&start[..]).chain(reader), writer);
-        match start == PREFACE {
+        match start.starts_with(PREFACE) {
             true => self.serve_http2(stream).await,
             false => self.serve_http1(stream).await,
         }
@@ -149,15 +149,16 @@ impl<'a> HttpConnection<'a> {
     }
 }
 
-/// Reads until the bytes are HTTP/2's preface, or cannot become it.
+/// Reads until the bytes begin with HTTP/2's preface, or cannot.
 async fn read_start(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
-    let mut start = Vec::with_capacity(PREFACE.len());
+    // If hyper gets only a part of the first head, it doubles its buffer for good.
+    let mut start = Vec::with_capacity(FIRST_READ);
     while start.len() < PREFACE.len() && PREFACE.starts_with(&start) {
-        let missing = (PREFACE.len() - start.len()) as u64;
-        if stream.take(missing).read_buf(&mut start).await? == 0 {
+        if stream.read_buf(&mut start).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
+    start.shrink_to_fit();
     Ok(start)
 }
 
@@ -165,4 +166,6 @@ async fn read_start(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>
 const HEADERS_MAX: usize = cmtp_spec::limits::FIELDS_MAX as usize;
 /// The first byte that a TLS client sends.
 const TLS_HANDSHAKE: u8 = 0x16;
+/// Enough for the head of nearly any request.
+const FIRST_READ: usize = 2048;
 const LINGER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -105,7 +105,8 @@ impl Frontend {
             }
             let (door, tls) =
                 (Arc::clone(self), (!self.certificates.is_plain()).then(|| tls.clone()));
-            Some(connections.track_future(async move {
+            // Boxed, because the task would have two copies of this large future.
+            Some(connections.track_future(Box::pin(async move {
                 door.metrics.connections.inc();
                 let rejections = Rejections::default();
                 tokio::select! {
@@ -116,7 +117,7 @@ impl Frontend {
                 }
                 door.metrics.connections.dec();
                 drop(address);
-            }))
+            })))
         };
         accept_loop(|| listener.accept(), CONNECTIONS_MAX, AtLimit::Reject, start).await
     }
