@@ -46,8 +46,8 @@ def measure_idle(node: Gateway, key: str) -> None:
 
 def call(connection: ssl.SSLSocket, request: bytes) -> None:
     connection.sendall(request)
-    if not connection.recv(8192).startswith(b"HTTP/1.1 200"):
-        sys.exit("a call failed")
+    if not (response := connection.recv(8192)).startswith(b"HTTP/1.1 200"):
+        sys.exit(f"a call failed: {response or 'the node closed the connection'!r}")
 
 
 def measure_calls(node: Gateway, key: str, body: Path) -> None:
