@@ -23,7 +23,7 @@ pub(super) struct HttpsFlags {
     ///
     /// With several APIs, repeat the flag as in --https orders=orders.example.com. For localhost, the
     /// node makes its own certificate and listens only on this machine. Create API keys with `cmtpd
-    /// door key add`. The value `off` overrides the table [https] of the configuration file.
+    /// door key add`. The value `off` overrides the table `[https]` of the configuration file.
     #[arg(long, value_name = "[API=]HOST[:PORT]")]
     https: Vec<Public>,
     /// Get and renew the certificates from Let's Encrypt, or from this ACME directory.
