@@ -58,7 +58,11 @@ fn settings_come_from_the_journal() {
     until("the member is unhealthy", || {
         http::get(port, "/healthz").unwrap().0.contains(" 503 ").then_some(())
     });
-    assert!(fails(&cluster[2], &["cluster", "status"]).contains("no leader"));
+    // It is unhealthy a moment before it gives up the leadership.
+    until("the member knows no leader", || {
+        cluster[2].cmtpd(&["cluster", "status"]).err().contains("no leader").then_some(())
+    });
+    fails(&cluster[2], &["cluster", "status"]);
     cluster.stop(2);
     assert_eq!(settings(&cluster[2]), before);
 }
