@@ -439,14 +439,9 @@ impl<'a> ResponseBuilder<'a> {
         Ok(std::mem::take(&mut self.pieces))
     }
 
-    /// Waits briefly until the journal seals with key list `number` or a later one.
-    pub(crate) async fn wait_for_keys(&self, number: u64) {
-        for _ in 0..200 {
-            if self.ledger.journal.signing().list().number >= number {
-                return;
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-        }
+    /// Returns the number of the key list that the journal seals with.
+    pub(crate) fn key_list(&self) -> u64 {
+        self.ledger.journal.signing().list().number
     }
 
     /// [NKY-6] Journals the layers since the last seal, sealed with the current signing key.

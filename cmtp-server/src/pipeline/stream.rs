@@ -125,7 +125,11 @@ impl Stream<'_, '_> {
             (end, _) => end,
         };
         // [NKY-12] New keys end streams a moment before they seal. The old ones may be marked.
-        response.wait_for_keys(keys.with(|keys| keys.list().number)).await;
+        let announced = keys.with(|keys| keys.list().number);
+        let deadline = Instant::now() + NEW_KEYS_TIMEOUT;
+        while response.key_list() < announced && Instant::now() < deadline {
+            sleep(GATHER_INTERVAL).await;
+        }
         if let Some(write) = write {
             return write.finish(end, trailers, response).await;
         }
@@ -338,6 +342,8 @@ pub(super) const GONE: &str = "the caller disconnected";
 /// Time between two seals of a stream. Users notice no delay, and it costs at most 20 syncs a
 /// second.
 const GATHER_INTERVAL: Duration = Duration::from_millis(50);
+/// Time within which the journal seals with keys that the node has announced.
+const NEW_KEYS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of streams from one address that can be sealed at that rate.
 const STREAMS_PER_INTERVAL: u64 = 32;
 /// Maximum bytes in a segment's body, which bounds the data that is not sealed yet.
