@@ -58,6 +58,8 @@ def streams() -> Iterator[Seed]:
         yield name, frame(SEAL if group["frame"] == "seal" else INTERIM, bytes.fromhex(case["input"]))
     for name, _, case in cases("stored"):
         yield name, bytes.fromhex(case["input"])[len(MAGIC):]
+    for name, _, case in cases("input"):
+        yield name, bytes.fromhex("".join(piece["frame"] for piece in case["pieces"]))
 
 
 def message() -> Iterator[Seed]:
@@ -111,7 +113,8 @@ def stored() -> Iterator[Seed]:
         yield name, bytes.fromhex(case["input"])
     for name, group, case in cases("message"):
         if group["type"] == "answer":
-            yield name, MAGIC + bytes.fromhex(case["origin"] + case["input"])
+            version = b"\1" if b"http-input" in bytes.fromhex(case["origin"]) else b"\0"  # DUP-12
+            yield name, MAGIC[:-1] + version + bytes.fromhex(case["origin"] + case["input"])
 
 
 def audit() -> Iterator[Seed]:

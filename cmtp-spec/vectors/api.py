@@ -76,7 +76,7 @@ def is_secret(header: str, listed: list[str]) -> bool:
     dashed = re.sub(r"[^0-9A-Za-z]", "-", header)
     if dashed == "idempotency-key":
         return False
-    named = ["cookie", "set-cookie", *(re.sub(r"[^0-9A-Za-z]", "-", name) for name in listed)]
+    named = ["cookie", "set-cookie", "sec-websocket-protocol", *(re.sub(r"[^0-9A-Za-z]", "-", name) for name in listed)]
     return dashed in named or any(word in dashed for word in SECRET_WORDS)
 
 

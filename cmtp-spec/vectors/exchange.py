@@ -182,7 +182,7 @@ def make_seal(layers: list[Layer]) -> Seal:
 def check(keys: KeyList, request: bytes, answer: bytes) -> None:
     """What node and client check of all this."""
     KeyList.decode(keys.encode()).check(KEYS["root"])
-    auth, origin = read_request(request)
+    auth, origin, _ = read_request(request)
     taken = read_token(auth.token.decode(), KEYS["root"], keys.valid("token", T0), T0 // 1_000_000)
     assert taken["holder"] == origin.actor.hex()
     verify_signature(origin.actor, "auth", E + KEYS["root"] + H(auth.token), auth.signature)

@@ -17,6 +17,8 @@ import api
 import api_cases
 import caller
 import contracts
+import duplex
+import duplex_cases
 import ed25519
 import exchange
 import http_signature
@@ -27,6 +29,7 @@ import session
 import verdict as shown_verdict
 import tokens
 from bus import *
+from duplex_cases import run_input
 from identity import *
 from logins import run_invitation, run_irma_text
 from mesh import run_forwarded, run_forwarded_target, run_link, run_link_request, run_link_sign, run_peers
@@ -121,6 +124,12 @@ def decoded(one: Frame, stream: str, case: dict) -> dict:
             headers = decode_secrets(payload)
             same(payload, encode_secrets(headers))
             return {"headers": [[name.decode(), value.hex()] for name, value in headers]}
+        case "input":
+            piece = duplex.Piece.decode(payload)
+            same(payload, piece.encode())
+            return piece.json()
+        case "credit":
+            return {"size": duplex.decode_credit(payload)}
         case "keys":
             keys = KeyList.decode(payload)
             same(payload, keys.encode())
@@ -362,8 +371,10 @@ def run_process(group, case):
 
 
 def run_request(group, case):
-    auth, origin = read_request(case["input"])
+    auth, origin, pieces = read_request(case["input"])
     origin.check_chain(0, ZERO)
+    if duplex.is_duplex(origin):
+        duplex.check_pieces(origin, pieces)
     return {"auth": auth is not None, "hash": origin.hash(0, ZERO).hex()}
 
 
@@ -550,9 +561,12 @@ def compute(group: dict, case: dict) -> dict:
 
 class File:
     def __init__(self, name: str, **notes: tuple[str, str, str]):
+        self.name, self.groups, self.count, self.notes = name, [], 0, {}
+        self.note(**notes)
+
+    def note(self, **notes: tuple[str, str, str]) -> None:
         """`notes`: flag = (bug type, description, rule ids)."""
-        self.name, self.groups, self.count = name, [], 0
-        self.notes = {flag: {"bugType": bug, "description": text, "rules": rules.split()} for flag, (bug, text, rules) in notes.items()}
+        self.notes |= {flag: {"bugType": bug, "description": text, "rules": rules.split()} for flag, (bug, text, rules) in notes.items()}
 
     def group(self, type: str, **keys) -> None:
         self.groups.append({"type": type, **keys, "tests": []})
@@ -884,7 +898,7 @@ def make_frame() -> File:
     f.group("frame", stream="stored")
     f.case("SECRETS in a file", "WrongStream", "FRM-5", input=secrets(COOKIE))
     f.case("STOP in a file", "WrongStream", "FRM-5", input=frame("stop", varint(0)))
-    return f
+    return duplex_cases.add_frames(f)
 
 
 def make_field() -> File:
@@ -1846,7 +1860,7 @@ def make_stored() -> File:
     case("magic alone", "Shape", MAGIC, "STO-1")
     case("another magic", "Shape", flip(data, 0), "STO-10")
     case("another magic: line ends converted", "Shape", data.replace(b"\r\n", b"\n", 1), "STO-10")
-    case("version 1", "Shape", MAGIC + b"\1" + data[9:], "STO-6")
+    case("version 2", "Shape", MAGIC + b"\2" + data[9:], "STO-6")
     case("the version in two bytes", "Shape", MAGIC + b"\x40\0" + data[9:], "CNV-1")
     first = len(MAGIC) + 1
     case("an unknown frame of odd type", "Shape", data[:first] + Frame(0x21, b"").encode() + data[first:], "STO-2")
@@ -1870,7 +1884,7 @@ def make_stored() -> File:
     case("a streamed write", "Whole", message([*begun, step("segment", time=5000, flags=COMPLETE), step("commit", time=6000)], [5], opcode=0x21, type=2))
     lost = step("segment", 502, time=5000, flags=CUT, fields=[("remedy", "look-before-retry"), ("outcome-unknown", b"")])
     case("a streamed write that was cut", "Whole", message([*begun, lost], [5], opcode=0x21, type=2, flags=ENTRY_FLAG["cut"] | ENTRY_FLAG["outcome-unknown"]))
-    return f
+    return duplex_cases.add_stored(f)
 
 
 def make_verdict() -> File:
@@ -1910,7 +1924,7 @@ def make_verdict() -> File:
 
     header, frames = base.encode()[:9], base.encode()[9:]
     changed = frames.replace(b"hi", b"ho")
-    case("a later version", "Newer", header[:8] + b"\1" + frames, shown_verdict.NEWER)
+    case("a later version", "Newer", header[:8] + b"\2" + frames, shown_verdict.NEWER)
     case("an unknown step", "Newer", message(stack(*read[:2], replace(step("serve"), step=999), read[2])), shown_verdict.NEWER)
     for number in (0x3d, 0x3e):
         unknown = varint(number) + varint(1) + b"x"
@@ -2179,7 +2193,7 @@ def make_process() -> File:
                         ("segment segment+complete", "PRC-1"), ("segment segment+cut?", "PRC-1"), ("segment commit", "PRC-5"), ("segment segment=502?", "PRC-5"),
                         ("segment segment=502+cut", "PRC-6"), ("segment=502+cut? commit", "PRC-10"), ("commit segment+complete", "PRC-1")):
         case("0xSW", f"origin! admit dispatch serve=200 {end}", "StreamedWrite", expect)
-    return f
+    return duplex_cases.add_processes(f, case)
 
 
 def make_message() -> File:
@@ -2360,7 +2374,7 @@ def make_message() -> File:
     ask("FIRST twice", "Order", first * 2 + bare.encode(), "FRM-23")
     ask("FIRST after the origin", "Order", bare.encode() + first, "QUI-19?")
     ask("STOP after the origin", "Order", bare.encode() + frame("stop", varint(0)), "FRM-5")
-    return f
+    return duplex_cases.add_messages(f)
 
 
 def unlogged_exchanges():
@@ -2962,7 +2976,7 @@ FILES = [make_varint, make_frame, make_field, make_leaf, make_body, make_layer, 
          make_consistency, make_policy, make_token, lambda: make_identity(File), lambda: policies.make(File), lambda: caller.make(File, key_list, seed, T0),
          lambda: http_signature.make(File, seed, T0), lambda: contracts.make(File),
          lambda: api_cases.add_cases(File("api", **api_cases.NOTES)), lambda: api_cases.add_key_cases(File("idempotency-key", **api_cases.KEY_NOTES)),
-         *(lambda make=make: make(File) for make in session.MAKERS), lambda: logins.make(File), lambda: mesh_cases.make(File)]
+         *(lambda make=make: make(File) for make in session.MAKERS), lambda: logins.make(File), lambda: mesh_cases.make(File), lambda: duplex_cases.make(File)]
 
 
 def cases(data: dict) -> dict[int, tuple]:

@@ -108,6 +108,8 @@ def check_process(opcode: int, layers: list) -> None:
     segments = [layer for layer in layers if layer.step == STEP["segment"]]
     require(all(bool(segment.flags & (COMPLETE | CUT)) == (segment is segments[-1]) for segment in segments), "PRC-5",
             "the last segment, and no other, carries complete or cut")
+    steps = [layer.step for layer in layers if layer.step in (STEP["input"], STEP["segment"])]
+    require(not segments or steps[-1] == STEP["segment"], "PRC-5", "an input layer after the last segment")
     require(all(before.status < 400 or after.step == STEP["check"] for before, after in zip(layers, layers[1:])), "PRC-10",
             "a layer other than check after a refusal")
     if PROCESS[name] in ("write", "event", "agreed"):

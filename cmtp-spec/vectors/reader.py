@@ -8,13 +8,13 @@ Reading has three outcomes: a value, `Incomplete` (the bytes so far are the begi
 which carries the id of the rule that was broken. Whatever can be read can be written again: every class has `encode`.
 
     message = Message.decode(data)                 a stored file: chapter 12
-    verdict = verify(message, pin=root_key)        chapters 4, 5, 13 and 34
+    verdict = verify(message, pin=root_key)        chapters 4, 5, 13, 34 and 35
     findings = process_findings(message)           chapter 7
     read_request(data), read_answer(origin, data)  one direction of a request stream: chapter 9
     parse_fqmn(b"0xS:echo"), subject(fqmn), Pattern(b"0xS:**").covers(fqmn, "read")
 
 The sections follow the chapters. Beside it: base.py (registry, varints), ed25519.py (chapter 5), fqmn.py (chapter 6), process.py
-(chapter 7), log.py (chapter 18, and trees); all their names are also names of this module.
+(chapter 7), log.py (chapter 18, and trees); all their names are also names of this module. duplex.py has chapter 35.
 """
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ import sys
 from dataclasses import dataclass, field as default, replace
 from pathlib import Path
 
+import duplex
 from base import *
 from ed25519 import *
 from fqmn import *
@@ -279,7 +280,8 @@ class Layer:
         with exactly(end) as cursor:
             form = cursor.u(8)
             require(form in (0, 1), "FRM-9", "END has form 0 or 1")
-            require(form == 0 or (stream == "stored" and body is None), "FRM-9", "a withheld body may not stand here")
+            may_withhold = stream == "stored" or self.step == STEP["input"]                   # DUP-11
+            require(form == 0 or (may_withhold and body is None), "FRM-9", "a withheld body may not stand here")
             if form:
                 self.body_withheld = cursor.take(32)
             else:
@@ -303,7 +305,8 @@ class Layer:
         flags, origin = self.flags, self.step == STEP["origin"]
         require(not flags & ~sum(FLAG.values()), "LAY-1", "a flag bit that is not listed")
         require(not flags & BODY_UNREAD or number == 0 and not flags & (BODY | SIGNED), "LAY-2", "body-unread may not stand here")
-        require(not flags & (COMPLETE | CUT) or self.step == STEP["segment"], "LAY-3", "complete and cut are for segments")
+        require(not flags & CUT or self.step == STEP["segment"], "LAY-3", "cut is for segments")
+        require(not flags & COMPLETE or self.step in (STEP["segment"], STEP["input"]), "LAY-3", "complete is for segments and input")
         require(flags & (COMPLETE | CUT) != COMPLETE | CUT, "LAY-3", "complete and cut stand together")
         require(origin == (number == 0), "LAY-4", "layer 0, and no other, is the origin")
         require(number or self.status == 0, "LAY-4", "the origin has status 0")
@@ -631,6 +634,7 @@ class Message:
     layers: list[Layer] = default(default_factory=list)
     interims: list[tuple[int, Seal]] = default(default_factory=list)
     seal: Seal | None = None
+    version: int | None = None       # that of the file; None: the one that DUP-12 recommends
 
     @classmethod
     def decode(cls, data: bytes) -> Message:
@@ -639,15 +643,16 @@ class Message:
         require(data[:8] == MAGIC, "STO-10", "not a stored message")
         with exactly(data[8:], "STO-1") as cursor:
             version = cursor.varint()
-            require(version == BINDING["version"], "STO-6", f"version {version}")
+            require(version in (BINDING["version"], duplex.DUPLEX_VERSION), "STO-6", f"version {version}")
             assembler = Assembler("stored")
             while cursor:
                 assembler.feed(read_frame(cursor, "stored"))
         require(assembler.message.seal, "STO-1", "no SEAL")
-        return assembler.message
+        duplex.check_version(version, assembler.message.layers)
+        return replace(assembler.message, version=version)
 
     def encode(self) -> bytes:
-        parts = [MAGIC, varint(BINDING["version"])]
+        parts = [MAGIC, varint(duplex.stored_version(self.layers) if self.version is None else self.version)]
         for number, layer in enumerate(self.layers, 1):
             parts += [layer.encode()] + [interim.encode() for after, interim in self.interims if after == number]
         return b"".join(parts + [self.seal.encode()])
@@ -683,7 +688,8 @@ class Assembler:
         self.stream, self.message = stream, message or Message()
         self.open: Layer | None = None
         self.pieces: list[bytes] = []
-        self.unknown = self.segments = 0
+        self.unknown = self.segments = self.credits = 0
+        self.input: list[duplex.Piece] = []
         self.secrets: list[tuple[bytes, bytes]] = []
 
     def feed(self, frame: Frame) -> None:
@@ -696,7 +702,7 @@ class Assembler:
         require(not message.seal, "STO-1" if self.stream == "stored" else "QUI-19", "a frame after SEAL", "unexpected")
         if frame.name in ("body", "end"):
             require(self.open, "FRM-8", f"{frame.name} without an open layer")
-        elif frame.name != "secrets":
+        elif frame.name not in ("secrets", "input", "credit"):
             require(not self.open, "FRM-7", f"{frame.name} within a layer")
         getattr(self, f"_{frame.name}")(frame.payload)
 
@@ -714,7 +720,8 @@ class Assembler:
 
     def _append(self, layer: Layer) -> None:
         self.message.layers.append(layer)
-        self.segments += layer.step == STEP["segment"]
+        self.segments += layer.step in (STEP["segment"], STEP["input"])
+        self.credits -= layer.step == STEP["input"]
         within(self.segments, "segments-max", "LAY-7")
         within(len(self.message.layers) - self.segments, "layers-max", "LAY-7")
 
@@ -741,9 +748,27 @@ class Assembler:
         self.message.seal = Seal.decode(payload, "seal", self.stream, len(layers), unread)
 
     def _secrets(self, payload: bytes) -> None:
-        follows_origin = len(self.message.layers) == 1 and not self.open
-        require(follows_origin and not self.secrets, "FRM-22", "SECRETS follows the origin, once", "unexpected")
+        require(not self.input, "DUP-2", "SECRETS after INPUT", "unexpected")
+        has_place = not self.open and (len(self.message.layers) == 1 or self._follows_input())
+        require(has_place and not self.secrets, "FRM-22", "SECRETS follows the origin or an input layer, once", "unexpected")
         self.secrets = decode_secrets(payload)
+
+    def _follows_input(self) -> bool:
+        """Whether an input layer and its INTERIM came last, and no serve layer before them (DUP-3)."""
+        steps, interims = [layer.step for layer in self.message.layers], self.message.interims
+        return steps[-1:] == [STEP["input"]] and STEP["serve"] not in steps and bool(interims) and interims[-1][0] == len(steps)
+
+    def _input(self, payload: bytes) -> None:
+        require(self.message.layers and not self.open, "DUP-2", "INPUT before the origin's end", "unexpected")
+        require(duplex.is_duplex(self.message.layers[0]), "QUI-19", "INPUT, and the origin has no http-input", "unexpected")
+        require(not self.input or not self.input[-1].total, "DUP-2", "INPUT after the last piece", "unexpected")
+        self.input.append(duplex.Piece.decode(payload))
+
+    def _credit(self, payload: bytes) -> None:
+        require(not self.open, "DUP-3", "CREDIT within a layer", "unexpected")
+        require(duplex.is_duplex(self.message.layers[0]), "DUP-3", "CREDIT, and the origin has no http-input", "unexpected")
+        duplex.decode_credit(payload)
+        self.credits = within(self.credits + 1, "credits-max", "DUP-5")
 
     def _auth(self, payload: bytes) -> None:
         raise Malformed("QUI-9", "AUTH comes first, and once", "unexpected")
@@ -760,8 +785,8 @@ def _frames(data: bytes):
         yield frame
 
 
-def read_request(data: bytes) -> tuple[Auth | None, Layer]:
-    """All that a client sends on a request stream."""
+def read_request(data: bytes) -> tuple[Auth | None, Layer, list[duplex.Piece]]:
+    """All that a client sends on a request stream: AUTH, the origin, and the input of a duplex call, not yet verified."""
     assembler, auth, first, has_first = Assembler("request"), None, True, False
     for frame in _frames(data):
         if frame.name == "auth" and first:
@@ -771,19 +796,20 @@ def read_request(data: bytes) -> tuple[Auth | None, Layer]:
             has_first, first = True, False
             continue
         first = first and frame.name is None                             # FRM-2
+        require(frame.name != "credit", "FRM-5", "CREDIT in a request", "unexpected")
         done = assembler.message.layers and not assembler.open
-        require(not done or frame.name in (None, "secrets"), "QUI-19", "a frame after the origin's end", "unexpected")
+        require(not done or frame.name in (None, "secrets", "input"), "QUI-19", "a frame after the origin's end", "unexpected")
         assembler.feed(frame)
     require(assembler.message.layers, "QUI-18", "no origin")
     require(not assembler.open, "QUI-18", "the stream ends within the origin")
-    return auth, assembler.message.layers[0]
+    return auth, assembler.message.layers[0], assembler.input
 
 
 def read_answer(origin: Layer, data: bytes) -> Message:
     """All that a node sends on a request stream; gives the whole message, the origin included, not yet verified."""
     assembler = Assembler("request", Message([origin]))
     for frame in _frames(data):
-        require(frame.name != "auth", "FRM-5", "AUTH in an answer", "unexpected")
+        require(frame.name not in ("auth", "input"), "FRM-5", f"{frame.name} in an answer", "unexpected")
         assembler.feed(frame)
     require(not assembler.open, "QUI-18", "the stream ends within a layer")
     message = assembler.message
@@ -819,7 +845,7 @@ def verify(message: Message, pin: bytes | None = None, keys: KeyList | None = No
     hashes = chain(message.layers)
     seal = seal_hash("seal", message.seal.key, len(hashes), hashes[-1])
     verdict = Verdict("invalid", hashes=hashes, seal=seal)
-    heads = message.seal.heads()
+    heads, inputs = message.seal.heads(), duplex.InputChain(message.layers[0], hashes[0])
     try:
         for verdict.place, (listed, hash) in enumerate(zip(heads, hashes)):
             require(listed == hash, "STO-7", "not the hash listed in heads")
@@ -827,6 +853,8 @@ def verify(message: Message, pin: bytes | None = None, keys: KeyList | None = No
             layer.check_chain(verdict.place, hashes[verdict.place - 1] if verdict.place else ZERO)
             if layer.step == STEP["check"]:
                 verdict.vouched = _check_peer_seal(message, verdict.place, hashes)
+            if layer.step == STEP["input"]:
+                inputs.check(layer)
         verdict.place = "interim"
         for count, interim in message.interims:
             _check_seal(message, interim, count, hashes)
@@ -1021,6 +1049,8 @@ def main(arguments: list[str]) -> int:
     for number, (layer, grade) in enumerate(zip(message.layers, grades(message, verdict))):
         print(f"  {number:3} {STEP_NAME.get(layer.step, hex(layer.step)):9} {layer.status:3} {verdict.hashes[number].hex()[:16]} {grade}")
     print(f"  seal {verdict.seal.hex()} by {did_of(message.seal.key)}")
+    for remark in duplex.input_remarks(message.layers):
+        print(f"  {remark}")
     finding = process_findings(message)
     print(f"  process: {finding or 'ok'}")
     return int(verdict.verdict == "invalid")

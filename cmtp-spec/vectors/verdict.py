@@ -4,6 +4,7 @@ from __future__ import annotations
 from urllib.parse import unquote
 
 from base import FRAME, FRAME_NAME, ITEM, KEY_USE, STEP, Cursor, Malformed, varint
+from duplex import DUPLEX_VERSION
 from reader import KeyList, Message, process_findings, verify
 
 NEWER = "needs a newer version"
@@ -13,7 +14,7 @@ MAGIC_LENGTH = 8
 def judge(file: bytes, pin: bytes, other: KeyList | None) -> tuple[str, str | None]:
     """Returns the verdict, and the HTTP request to show. `other` is a key list from elsewhere."""
     try:
-        if file[MAGIC_LENGTH] != 0:
+        if file[MAGIC_LENGTH] not in (0, DUPLEX_VERSION):
             return NEWER, None
         known = _without_unknown(file)
         message = Message.decode(known)
