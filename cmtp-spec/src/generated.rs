@@ -163,7 +163,7 @@ crate::registry! {
         SIGNED = 0x0001, "signed", "The actor's signature over the layer hash follows.";
         BODY = 0x0002, "body", "The layer has a body, which may be empty.";
         BODY_UNREAD = 0x0004, "body-unread", "Layer 0 only: the node rejected the request without reading its body.";
-        COMPLETE = 0x0008, "complete", "Segment only: the service finished the stream.";
+        COMPLETE = 0x0008, "complete", "Segment: the service finished the stream; input: the caller finished its input.";
         CUT = 0x0010, "cut", "Segment only: the stream ended early.";
     }
 }
@@ -182,7 +182,9 @@ crate::registry! {
         GOAWAY = 0x12, "goaway", "Identifies the first request stream that will not be processed.";
         KEYS = 0x14, "keys", "The node's key list.";
         CHECKPOINT = 0x15, "checkpoint", "The log's latest checkpoint, with a consistency proof from the one that the client has stored.";
+        INPUT = 0x16, "input", "A signed piece of a duplex call's input.";
         SECRETS = 0x17, "secrets", "HTTP headers with credentials; not part of the message.";
+        CREDIT = 0x18, "credit", "Allows one piece of input; not part of the message.";
         STOP = 0x19, "stop", "Asks the node to end a streamed response and seal it.";
         FIRST = 0x1b, "first", "States that no earlier attempt of this write can have taken effect; not part of the message.";
     }
@@ -312,6 +314,7 @@ crate::registry! {
         CHECK = 0x0009, "check", "Another node's seal and receipt were verified.";
         SEGMENT = 0x000a, "segment", "A chunk of a streamed response.";
         PROPOSE = 0x000b, "propose", "Consensus accepted a proposal.";
+        INPUT = 0x000c, "input", "A piece of the bytes that the caller sent after its origin.";
     }
 }
 
@@ -384,11 +387,11 @@ pub mod limits {
     ///
     /// Unit: frames.
     pub const UNKNOWN_FRAMES_MAX: u64 = 16;
-    /// Maximum number of layers in a message, not counting segments.
+    /// Maximum number of layers in a message, not counting segments and input layers.
     ///
     /// Unit: layers.
     pub const LAYERS_MAX: u64 = 64;
-    /// Maximum number of segments in a message.
+    /// Maximum number of segments and input layers in a message.
     ///
     /// Unit: layers.
     pub const SEGMENTS_MAX: u64 = 1_048_576;
@@ -984,6 +987,30 @@ pub mod limits {
     ///
     /// Unit: seconds.
     pub const PEER_LOG_INTERVAL: u64 = 60;
+    /// Maximum size of a piece of input.
+    ///
+    /// Unit: bytes.
+    pub const PIECE_MAX: u64 = 1_048_576;
+    /// Maximum payload of INPUT: a piece, with its signature, salt and total.
+    ///
+    /// Unit: bytes.
+    pub const INPUT_FRAME_MAX: u64 = 1_048_713;
+    /// Maximum payload of CREDIT: one varint.
+    ///
+    /// Unit: bytes.
+    pub const CREDIT_FRAME_MAX: u64 = 8;
+    /// Maximum number of credits of one call whose input layer has not been sent.
+    ///
+    /// Unit: pieces.
+    pub const CREDITS_MAX: u64 = 16;
+    /// Maximum time without a byte in a duplex call; below `id-window`, after which an auditor reports an open intent.
+    ///
+    /// Unit: seconds.
+    pub const DUPLEX_IDLE_MAX: u64 = 1_800;
+    /// Maximum number of connections from one API route to its upstreams for duplex calls.
+    ///
+    /// Unit: connections.
+    pub const DUPLEX_CONNECTIONS: u64 = 4_096;
 }
 
 /// Fuel prices for contracts: `spec/30-contracts.md`.
@@ -1008,7 +1035,7 @@ pub mod prices {
 
 /// Constants of the bindings: `spec/09-quic.md`, `spec/11-nats.md`, `spec/12-stored.md`.
 pub mod binding {
-    /// Protocol version in every layer core and in the stored form.
+    /// Protocol version in every layer core, and in the stored form except under DUP-12.
     pub const VERSION: u16 = 0;
     /// TLS application protocol name (RFC 7301).
     pub const ALPN: &str = "cmtp/0";
@@ -1184,6 +1211,16 @@ pub mod binding {
     pub const PEER_KEYS: &str = "peer-keys";
     /// Header of a forwarded request to an HTTP or plain NATS service: the forwarder's DID.
     pub const PEER_HEADER: &str = "cmtp-peer";
+    /// Literal public field of an origin: the call is a duplex call, and its input has this length.
+    pub const HTTP_INPUT: &str = "http-input";
+    /// Literal public field of an input layer: the caller's signature, 64 bytes.
+    pub const INPUT_SIGNATURE: &str = "input-signature";
+    /// Literal private field of the last input layer: the length and the SHA-256 of all input.
+    pub const INPUT_TOTAL: &str = "input-total";
+    /// `http-method` of a duplex call that is a WebSocket.
+    pub const WEBSOCKET_METHOD: &str = "WEBSOCKET";
+    /// Start of a WebSocket subprotocol that carries a credential for a shared door.
+    pub const BEARER_PROTOCOL: &str = "cmtp.bearer.";
 }
 
 /// First eight bytes of every hash pre-image: `spec/04-hashing.md`.
@@ -1210,6 +1247,8 @@ pub mod tags {
     pub const OUTSIDE_NONCE: [u8; 8] = *b"cmtp0/on";
     /// Pre-image of the code that binds an IRMA signature to a connection, a node and a persona.
     pub const IRMA_LOGIN: [u8; 8] = *b"cmtp0/ir";
+    /// Pre-image of a piece of a duplex call's input.
+    pub const INPUT: [u8; 8] = *b"cmtp0/in";
 }
 
 /// Uses of signatures: `spec/05-signatures.md`.
@@ -1242,6 +1281,8 @@ pub mod uses {
     pub const INVITATION: &str = "invitation";
     /// Payload: exporter, server's root key, forwarder's root key; signer: a TLS key of the forwarder.
     pub const LINK: &str = "link";
+    /// Payload: the hash U of a piece of input (chapter 35); signer: the origin's actor.
+    pub const INPUT: &str = "input";
 }
 
 /// NATS headers sent to a plain service: `spec/11-nats.md`.
@@ -1380,8 +1421,9 @@ const WORK: Process = Process::Alt(&[
     Process::Seq(&[Process::Step(Step::SERVE), Process::Star(&Process::Step(Step::SEGMENT))]),
     Process::Seq(&[
         Process::Step(Step::DISPATCH),
+        Process::Star(&Process::Step(Step::INPUT)),
         Process::Step(Step::SERVE),
-        Process::Star(&Process::Step(Step::SEGMENT)),
+        Process::Star(&Process::Alt(&[Process::Step(Step::INPUT), Process::Step(Step::SEGMENT)])),
     ]),
     Process::Step(Step::ASSEMBLE),
 ]);
