@@ -23,6 +23,7 @@ mod half_close;
 mod headers;
 mod hop;
 mod http2;
+mod input;
 mod local;
 mod location;
 mod memory;
@@ -31,6 +32,7 @@ mod problem;
 mod proofs;
 mod received;
 mod recent;
+mod recording;
 mod reflection;
 mod relay;
 mod remote;
@@ -44,6 +46,7 @@ mod target;
 mod targets;
 mod user;
 mod warnings;
+mod websocket;
 
 pub use self::config::{ApiConfig, GatewayConfig};
 pub use self::connection::{ConnectionEnd, HttpConnection};
@@ -63,4 +66,7 @@ pub use self::{
     local::{CutCause, JournalIndex, LocalNode, LocalRequest, Sender},
     routes::Route,
     user::SentId,
+    websocket::WebSocket,
 };
+#[doc(hidden)]
+pub use crate::message::input::{InputReceiver, InputSender, input_channel};

@@ -3,6 +3,7 @@
 pub(crate) mod attempts;
 pub(crate) mod ending;
 pub(crate) mod error;
+pub(crate) mod input;
 pub(crate) mod json;
 pub(crate) mod pending;
 pub(crate) mod recorder;

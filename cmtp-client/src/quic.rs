@@ -5,6 +5,7 @@ pub(crate) mod control;
 pub(crate) mod error;
 pub(crate) mod exchange;
 pub(crate) mod outgoing;
+pub(crate) mod pieces;
 pub(crate) mod response_reader;
 pub(crate) mod tls;
 pub(crate) mod wire;

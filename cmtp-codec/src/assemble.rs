@@ -14,6 +14,7 @@ use crate::error::DecodeErrorKind as Kind;
 use crate::field::Private;
 use crate::frame::{Auth, Frame};
 use crate::http::Secrets;
+use crate::input::{Piece, is_duplex};
 use crate::layer::Layer;
 use crate::mesh::FORWARDED_LAYERS;
 use crate::seal::Seal;
@@ -45,6 +46,10 @@ pub enum Part {
     Seal(Box<Seal>),
     /// A SECRETS frame.
     Secrets(Secrets),
+    /// An INPUT frame.
+    Input(Box<Piece>),
+    /// A CREDIT frame.
+    Credit(u64),
 }
 
 /// Assembles one message, frame by frame.
@@ -58,6 +63,14 @@ pub struct Assembler {
     authenticated: bool,
     has_secrets: bool,
     is_first_attempt: bool,
+    /// Whether the request is a duplex call whose last piece has not arrived.
+    takes_input: bool,
+    /// Whether a piece has arrived.
+    has_input: bool,
+    has_serve: bool,
+    /// Whether the last frame was an INTERIM after an input layer.
+    follows_input: bool,
+    last_step: Step,
     unread: bool,
     sealed: bool,
     number: u32,
@@ -90,6 +103,11 @@ impl Assembler {
             authenticated: false,
             has_secrets: false,
             is_first_attempt: false,
+            takes_input: false,
+            has_input: false,
+            has_serve: false,
+            follows_input: false,
+            last_step: Step::ORIGIN,
             unread: false,
             sealed: false,
             // The response does not repeat the origin.
@@ -136,11 +154,17 @@ impl Assembler {
             Frame::Seal(seal) => self.on_seal(seal).map(Some),
             Frame::Secrets(secrets) => self.on_secrets(secrets).map(Some),
             Frame::First => self.on_first().map(|()| None),
+            Frame::Input(piece) => self.on_input(piece).map(Some),
+            // [DUP-3] CREDIT MAY appear anywhere in a response, except within a layer.
+            Frame::Credit(size) if self.source == Source::Answer && self.open.is_none() => {
+                Ok(Some(Part::Credit(size)))
+            }
             // [FRM-5] A known frame on a stream where its row does not list it is an error.
             Frame::Settings(_)
             | Frame::Goaway(_)
             | Frame::Keys(_)
             | Frame::Checkpoint(_)
+            | Frame::Credit(_)
             | Frame::Stop(_) => Err(Kind::Unexpected),
         }
     }
@@ -200,12 +224,24 @@ impl Assembler {
 
     fn on_secrets(&mut self, secrets: Secrets) -> Result<Part, Kind> {
         // [FRM-22] SECRETS MAY appear once, between layer 0 and layer 1, and MUST NOT be stored.
-        let follows_origin = self.number == 1 && self.open.is_none();
-        if self.source == Source::Stored || !follows_origin || self.has_secrets || self.is_link {
+        let follows_origin = self.number == 1 && self.open.is_none() && !self.has_input;
+        // [DUP-3] In a response, it MAY also follow an input layer before the serve layer.
+        let is_in_place = follows_origin || self.follows_input && !self.has_serve;
+        if self.source == Source::Stored || !is_in_place || self.has_secrets || self.is_link {
             return Err(Kind::Unexpected);
         }
         self.has_secrets = true;
         Ok(Part::Secrets(secrets))
+    }
+
+    fn on_input(&mut self, piece: Box<Piece>) -> Result<Part, Kind> {
+        // [DUP-2] INPUT follows only the origin of a duplex call, up to the last piece.
+        if !self.takes_input || self.open.is_some() {
+            return Err(Kind::Unexpected);
+        }
+        self.has_input = true;
+        self.takes_input = piece.total.is_none();
+        Ok(Part::Input(piece))
     }
 
     fn on_layer(&mut self, layer: Box<Layer>) -> Result<Option<Part>, Kind> {
@@ -224,6 +260,7 @@ impl Assembler {
         }
         if layer.step == Step::ORIGIN {
             check_origin(&layer)?;
+            self.takes_input = self.source == Source::Request && !self.is_link && is_duplex(&layer);
             self.unread = layer.has(LayerFlags::BODY_UNREAD);
         }
         if layer.has(LayerFlags::BODY) {
@@ -251,10 +288,12 @@ impl Assembler {
 
     fn on_end(&mut self, end: End) -> Result<Part, Kind> {
         let OpenLayer { mut layer, data } = self.open.take().ok_or(Kind::Unexpected)?;
+        let is_returned_input = self.source == Source::Answer && layer.step == Step::INPUT;
         layer.body = match end.body {
             Body::Present { salt, .. } => Body::Present { salt, data: data.into_bytes() },
             // [FRM-9] Form 1 MUST NOT appear on a request stream and MUST NOT follow a BODY frame.
-            Body::Withheld(_) if self.source != Source::Stored => {
+            // [DUP-11] The exception is an input layer in a response.
+            Body::Withheld(_) if self.source != Source::Stored && !is_returned_input => {
                 return Err(Kind::WithheldOnStream);
             }
             Body::Withheld(_) if !data.is_empty() => return Err(Kind::Unexpected),
@@ -283,6 +322,7 @@ impl Assembler {
 
     fn on_interim(&mut self, seal: Box<Seal>) -> Result<Part, Kind> {
         self.check_seal_position(&seal)?;
+        self.follows_input = self.last_step == Step::INPUT;
         Ok(Part::Interim(seal))
     }
 
@@ -326,14 +366,17 @@ impl Assembler {
             return Err(Kind::Unexpected);
         }
         let (count, limit) = match step {
-            Step::SEGMENT => (&mut self.segments, limits::SEGMENTS_MAX),
+            Step::SEGMENT | Step::INPUT => (&mut self.segments, limits::SEGMENTS_MAX),
             _ => (&mut self.layers, limits::LAYERS_MAX),
         };
-        // [LAY-7] At most `segments-max` segments and `layers-max` other layers.
+        // [LAY-7] At most `segments-max` segments and input layers, and `layers-max` other layers.
         if *count >= limit {
             return Err(Kind::LimitExceeded);
         }
         *count += 1;
+        self.last_step = step;
+        self.follows_input = false;
+        self.has_serve |= step == Step::SERVE;
         Ok(())
     }
 

@@ -150,9 +150,9 @@ pub(crate) fn check_flags(flags: LayerFlags, step: Step, number: u32) -> Result<
     // [LAY-2] `body-unread` MUST appear only on layer 0, and never with `body` or `signed`.
     let unread = has(LayerFlags::BODY_UNREAD)
         && (number > 0 || has(LayerFlags::BODY) || has(LayerFlags::SIGNED));
-    // [LAY-3] `complete` and `cut` MUST appear only on `segment` layers, and never together.
+    // [LAY-3] `cut` MUST appear only on segments, `complete` also on input, and never both.
     let (complete, cut) = (has(LayerFlags::COMPLETE), has(LayerFlags::CUT));
-    let ends = complete && cut || (complete || cut) && step != Step::SEGMENT;
+    let ends = complete && cut || (cut || complete && step != Step::INPUT) && step != Step::SEGMENT;
     if unread || ends { Err(Kind::FlagsDisagree) } else { Ok(()) }
 }
 

@@ -140,6 +140,12 @@ pub enum DecodeErrorKind {
     /// Data follows the SEAL (QUI-19, STO-1).
     #[error("unexpected bytes after the SEAL")]
     AfterSeal,
+    /// A CREDIT frame allows no bytes (DUP-5).
+    #[error("a CREDIT frame of 0 bytes")]
+    EmptyCredit,
+    /// A stored file has version 1 without a duplex call, or input without that version (DUP-12).
+    #[error("the file's version does not match its layers")]
+    WrongVersion,
     /// A stored file contains an unknown frame (STO-2).
     #[error("unknown frame type in a stored file")]
     UnknownInFile,

@@ -63,7 +63,7 @@ impl Name {
     /// Returns the class, public or private, that a client uses for this field by default.
     pub fn default_class(&self) -> FieldClass {
         let literal = || match self.as_str() {
-            binding::HTTP_METHOD => FieldClass::Public,
+            binding::HTTP_METHOD | binding::HTTP_INPUT => FieldClass::Public,
             _ => FieldClass::Private,
         };
         self.index().and_then(FieldIndex::field).map_or_else(literal, |field| field.class)

@@ -11,6 +11,7 @@ use crate::error::{DecodeError, DecodeErrorKind as Kind};
 use crate::framing::{Header, write, write_measured};
 use crate::hash::Digest;
 use crate::http::Secrets;
+use crate::input::Piece;
 use crate::key::Signature;
 use crate::keylist::KeyList;
 use crate::layer::Layer;
@@ -50,6 +51,10 @@ pub enum Frame {
     Stop(u64),
     /// The statement that no earlier attempt of this write can have taken effect.
     First,
+    /// A piece of a duplex call's input.
+    Input(Box<Piece>),
+    /// The permission to send one piece of up to this many bytes.
+    Credit(u64),
 }
 
 /// The payload of an AUTH frame: a token and proof of possession of its key
@@ -99,9 +104,15 @@ impl Frame {
             FrameType::CORE => Self::Core(Box::new(RedactedLayer::decode(payload, base)?)),
             FrameType::AUTH => Self::Auth(Auth::decode(payload, base)?),
             FrameType::SETTINGS => Self::Settings(decode_settings(payload, base)?),
-            FrameType::GOAWAY => Self::Goaway(decode_stream(payload, base)?),
-            FrameType::STOP => Self::Stop(decode_stream(payload, base)?),
+            FrameType::GOAWAY => Self::Goaway(decode_number(payload, base)?),
+            FrameType::STOP => Self::Stop(decode_number(payload, base)?),
             FrameType::FIRST => Self::First,
+            FrameType::INPUT => Self::Input(Box::new(Piece::decode(payload, base)?)),
+            FrameType::CREDIT => match decode_number(payload, base)? {
+                0 => return Err(Kind::EmptyCredit.at(base)),
+                size if size > limits::PIECE_MAX => return Err(Kind::LimitExceeded.at(base)),
+                size => Self::Credit(size),
+            },
             FrameType::SECRETS => Self::Secrets(Secrets::decode(payload, base)?),
             FrameType::KEYS => Self::Keys(KeyList::decode(payload, base)?),
             FrameType::CHECKPOINT => {
@@ -145,6 +156,11 @@ impl Frame {
             }
             Self::Stop(stream) => write(FrameType::STOP, out, |out| varint::write(*stream, out)),
             Self::First => write(FrameType::FIRST, out, |_| {}),
+            Self::Input(piece) => {
+                piece.encode_head(out);
+                out.put_slice(&piece.data);
+            }
+            Self::Credit(size) => write(FrameType::CREDIT, out, |out| varint::write(*size, out)),
             Self::Secrets(secrets) => write(FrameType::SECRETS, out, |out| secrets.encode(out)),
             Self::Keys(keys) => write(FrameType::KEYS, out, |out| keys.encode(out)),
             Self::Checkpoint(growth) => write(FrameType::CHECKPOINT, out, |out| {
@@ -170,6 +186,8 @@ impl Frame {
             Self::Secrets(_) => FrameType::SECRETS,
             Self::Stop(_) => FrameType::STOP,
             Self::First => FrameType::FIRST,
+            Self::Input(_) => FrameType::INPUT,
+            Self::Credit(_) => FrameType::CREDIT,
         }
     }
 }
@@ -190,6 +208,7 @@ pub struct FrameReader {
     buffer: BytesMut,
     offset: u64,
     skipped: u64,
+    takes_input: bool,
 }
 
 impl FrameReader {
@@ -197,6 +216,13 @@ impl FrameReader {
     /// reported positions.
     pub fn new(offset: u64) -> Self {
         Self { offset, ..Self::default() }
+    }
+
+    /// Accepts INPUT frames. They are far larger than any other, so they are rejected from their
+    /// header by default.
+    #[must_use]
+    pub fn with_input(self) -> Self {
+        Self { takes_input: true, ..self }
     }
 
     /// Appends received bytes.
@@ -225,6 +251,9 @@ impl FrameReader {
         loop {
             let header = Header::read(&self.buffer).map_err(|kind| kind.at(self.offset))?;
             let Some(Header { frame, length, payload }) = header else { return Ok(None) };
+            if frame == FrameType::INPUT && !self.takes_input {
+                return Err(Kind::Unexpected.at(self.offset));
+            }
             if self.buffer.len() < length + payload {
                 return Ok(None);
             }
@@ -242,6 +271,11 @@ impl FrameReader {
                 return Err(Kind::TooManyUnknown.at(start));
             }
         }
+    }
+
+    /// Moves the undecoded bytes to a new buffer, so that the memory of earlier frames is freed with them.
+    pub fn shrink(&mut self) {
+        self.buffer = BytesMut::from(&self.buffer[..]);
     }
 
     /// Returns the type of the next frame, once enough bytes have arrived.
@@ -274,11 +308,11 @@ impl FrameReader {
     }
 }
 
-fn decode_stream(payload: &Bytes, base: u64) -> Result<u64, DecodeError> {
+fn decode_number(payload: &Bytes, base: u64) -> Result<u64, DecodeError> {
     let mut cursor = Cursor::new(payload, base);
-    let stream = cursor.varint()?;
+    let number = cursor.varint()?;
     cursor.finish()?;
-    Ok(stream)
+    Ok(number)
 }
 
 fn decode_settings(payload: &Bytes, base: u64) -> Result<Vec<(SettingId, u64)>, DecodeError> {

@@ -28,11 +28,17 @@ pub(crate) fn write_measured(
 ) {
     let header = varint::length_of(frame.0) + varint::length_of(length as u64);
     out.reserve(header + length);
-    varint::write(frame.0, out);
-    varint::write(length as u64, out);
+    write_header(frame, length, out);
     let start = out.len();
     payload(out);
     debug_assert_eq!(out.len() - start, length, "payload length differs from the header");
+}
+
+/// Writes the header of a frame whose payload is `length` bytes.
+#[inline]
+pub(crate) fn write_header(frame: FrameType, length: usize, out: &mut BytesMut) {
+    varint::write(frame.0, out);
+    varint::write(length as u64, out);
 }
 
 /// A decoded frame header.
@@ -87,6 +93,8 @@ const fn payload_limit(frame: FrameType) -> Option<u64> {
         FrameType::SECRETS => limits::SECRETS_FRAME_MAX,
         FrameType::STOP => limits::STOP_FRAME_MAX,
         FrameType::FIRST => limits::FIRST_FRAME_MAX,
+        FrameType::INPUT => limits::INPUT_FRAME_MAX,
+        FrameType::CREDIT => limits::CREDIT_FRAME_MAX,
         _ => return None,
     })
 }

@@ -52,6 +52,7 @@ mod frame;
 mod framing;
 pub mod hash;
 pub mod http;
+pub mod input;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod journal;
 mod key;
@@ -120,7 +121,7 @@ pub use crate::redact::Withheld;
 pub use crate::refusal::refusal_fields;
 pub use crate::revocation::{Revocation, RevocationError};
 pub use crate::seal::Seal;
-pub use crate::stored::{StoredError, without_unknown_parts};
+pub use crate::stored::{StoredError, StoredHeader, without_unknown_parts};
 pub use crate::subject::{SubjectError, SubjectTooLong, check_subject, subject};
 pub use crate::trust::{Unverified, Verified};
 pub use crate::varint::MAX as VARINT_MAX;

@@ -5,6 +5,7 @@ use cmtp_spec::{FieldIndex, Opcode, Status, Step};
 use crate::chain::{Link, LinkError};
 use crate::hash::Digest;
 use crate::http::Door;
+use crate::input::InputError;
 use crate::key::SignatureError;
 use crate::layer::Layer;
 use crate::log::LogProofError;
@@ -287,6 +288,9 @@ pub enum Fault {
     /// A check layer does not prove the server's layers.
     #[error(transparent)]
     PeerSeal(PeerSealError),
+    /// An input layer is invalid.
+    #[error(transparent)]
+    Input(InputError),
     /// The inclusion proof (R1) is invalid.
     #[error("the inclusion proof: {0}")]
     Proof(LogProofError),

@@ -176,6 +176,12 @@ pub enum ProcessError {
         /// The segment that claims to be the last.
         layer: usize,
     },
+    /// An input layer follows the last segment (PRC-5).
+    #[error("layer {layer} is input, but follows the last segment")]
+    InputAfterEnd {
+        /// The input layer.
+        layer: usize,
+    },
     /// A write failed after dispatch and does not report its effect (PRC-6).
     #[error(
         "layer {layer} ends a dispatched write but carries neither `outcome-unknown` nor \
@@ -212,6 +218,7 @@ impl ProcessError {
             | Self::Unsigned { layer, .. }
             | Self::OpenStream { layer }
             | Self::EndBeforeEnd { layer }
+            | Self::InputAfterEnd { layer }
             | Self::EffectUnsaid { layer }
             | Self::EffectTwice { layer }
             | Self::EffectMisplaced { layer } => *layer,
@@ -223,7 +230,9 @@ impl ProcessError {
         match self {
             Self::UnknownOpcode(_) => "PRC-3",
             Self::Unexpected { .. } | Self::EndsEarly { .. } | Self::Unsigned { .. } => "PRC-1",
-            Self::OpenStream { .. } | Self::EndBeforeEnd { .. } => "PRC-5",
+            Self::OpenStream { .. } | Self::EndBeforeEnd { .. } | Self::InputAfterEnd { .. } => {
+                "PRC-5"
+            }
             Self::EffectUnsaid { .. } | Self::EffectTwice { .. } | Self::EffectMisplaced { .. } => {
                 "PRC-6"
             }
@@ -280,6 +289,10 @@ fn check_no_opcode(opcode: Opcode, steps: &[StepTaken]) -> Result<(), ProcessErr
 fn check_segments(steps: &[StepTaken]) -> Result<(), ProcessError> {
     let last = steps.iter().rposition(|current| current.step == Step::SEGMENT);
     for (layer, current) in steps.iter().enumerate() {
+        // [PRC-5] An input layer MUST NOT follow the last segment.
+        if current.step == Step::INPUT && last.is_some_and(|last| last < layer) {
+            return Err(ProcessError::InputAfterEnd { layer });
+        }
         if current.step != Step::SEGMENT {
             continue;
         }

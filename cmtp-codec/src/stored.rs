@@ -4,12 +4,14 @@ mod newer;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use cmtp_spec::{FrameType, binding, limits};
+use cmtp_spec::{FrameType, Step, binding, limits};
 
 use crate::assemble::{Assembler, Part, Source};
 use crate::error::{DecodeError, DecodeErrorKind as Kind};
 use crate::frame::FrameReader;
 use crate::framing;
+use crate::input::is_duplex;
+use crate::layer::Layer;
 use crate::message::{Message, Place, Replay};
 pub use crate::stored::newer::without_unknown_parts;
 use crate::trust::{Unverified, Verified};
@@ -27,31 +29,75 @@ impl Unverified<Message> {
         if file.len() as u64 > limits::STORED_MAX {
             return Err(in_header(Kind::LimitExceeded.at(0)));
         }
+        let header = StoredHeader::read(&file).map_err(in_header)?;
+        // A slice would share the buffer, and the reader would then copy it.
+        file.advance(StoredHeader::LENGTH);
+        let message = read_frames(file, StoredHeader::LENGTH as u64)?;
+        // [DUP-12] Input needs version 1, which only a duplex call may have.
+        let may_be_duplex = message.origin().is_none_or(is_duplex) || has_input(&message);
+        let is_right = if header.is_duplex { may_be_duplex } else { !has_input(&message) };
+        if !is_right {
+            return Err(in_header(Kind::WrongVersion.at(binding::STORED_MAGIC.len() as u64)));
+        }
+        Ok(Self::new(message))
+    }
+}
+
+/// The start of a stored message: the magic bytes and the version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredHeader {
+    is_duplex: bool,
+}
+
+impl StoredHeader {
+    /// The size in bytes. A version below 64 is a varint of one byte.
+    pub const LENGTH: usize = binding::STORED_MAGIC.len() + 1;
+
+    /// Returns the header for a message that begins with `origin`.
+    pub fn for_origin(origin: &Layer) -> Self {
+        Self { is_duplex: is_duplex(origin) }
+    }
+
+    fn of(message: &Message) -> Self {
+        Self { is_duplex: message.origin().is_some_and(is_duplex) || has_input(message) }
+    }
+
+    /// Reads the start of a file.
+    ///
+    /// # Errors
+    /// The file is no stored message, or has an unknown version.
+    pub fn read(file: &[u8]) -> Result<Self, DecodeError> {
         let magic = binding::STORED_MAGIC;
         // [STO-10] A file that does not start with the magic bytes MUST be rejected.
-        let rest = file.strip_prefix(&magic).ok_or(in_header(Kind::BadMagic.at(0)))?;
-        let after_magic = magic.len() as u64;
-        let header = match varint::read(rest) {
-            varint::Read::Value(version, length) if version == u64::from(binding::VERSION) => {
-                magic.len() + length
+        let rest = file.strip_prefix(&magic).ok_or(Kind::BadMagic.at(0))?;
+        let kind = match varint::read(rest) {
+            varint::Read::Value(version @ (0 | 1), _) => {
+                return Ok(Self { is_duplex: version == 1 });
             }
             // [STO-6] Another version MUST be rejected with an error that names it.
-            varint::Read::Value(..) => return Err(in_header(Kind::UnknownVersion.at(after_magic))),
-            varint::Read::Incomplete => return Err(in_header(Kind::EndsEarly.at(after_magic))),
-            varint::Read::NotMinimal => return Err(in_header(Kind::NotMinimal.at(after_magic))),
+            varint::Read::Value(..) => Kind::UnknownVersion,
+            varint::Read::Incomplete => Kind::EndsEarly,
+            varint::Read::NotMinimal => Kind::NotMinimal,
         };
-        // A slice would share the buffer, and the reader would then copy it.
-        file.advance(header);
-        read_frames(file, header as u64).map(Self::new)
+        Err(kind.at(magic.len() as u64))
     }
+
+    /// Writes the header.
+    pub fn encode(self, out: &mut BytesMut) {
+        out.put_slice(&binding::STORED_MAGIC);
+        out.put_u8(self.is_duplex.into());
+    }
+}
+
+fn has_input(message: &Message) -> bool {
+    message.links.iter().any(|link| link.step() == Step::INPUT)
 }
 
 impl Message {
     /// Encodes the message in stored form.
     pub fn to_stored(&self) -> Bytes {
         let mut out = BytesMut::new();
-        out.put_slice(&binding::STORED_MAGIC);
-        varint::write(u64::from(binding::VERSION), &mut out);
+        StoredHeader::of(self).encode(&mut out);
         let mut interims = self.interims.iter().peekable();
         for (number, link) in (1..).zip(&self.links) {
             link.encode(&mut out);
@@ -124,8 +170,8 @@ fn read_frames(frames: Bytes, base: u64) -> Result<Message, StoredError> {
             Some(Part::Link(link)) => links.push(*link),
             Some(Part::Interim(seal)) => interims.push((assembler.number(), *seal)),
             Some(Part::Seal(seal)) => sealed = Some(*seal),
-            // The assembler has already rejected AUTH and SECRETS in a stored message.
-            Some(Part::Auth(_) | Part::Secrets(_)) | None => {}
+            // The assembler has already rejected these in a stored message.
+            Some(Part::Auth(_) | Part::Secrets(_) | Part::Input(_) | Part::Credit(_)) | None => {}
         }
     }
     let at_end = |kind: Kind| StoredError {

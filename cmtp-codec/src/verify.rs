@@ -14,6 +14,7 @@ use cmtp_spec::{FieldIndex, KeyUse, Opcode, Status, Step};
 
 use crate::chain::{Chain, Link};
 use crate::hash::Digest;
+use crate::input::{InputChain, InputError, InputLength};
 use crate::key::PublicKey;
 use crate::keylist::KeyList;
 use crate::layer::Layer;
@@ -68,6 +69,8 @@ pub struct Verifier {
     request: Option<OriginFields>,
     steps: Vec<StepTaken>,
     forward: Option<Box<ForwardState>>,
+    /// Set if the origin begins a duplex call, or is withheld.
+    input: Option<Box<InputChain>>,
     clocks: Vec<Clock>,
     resolutions: Resolutions,
     known: Arc<KnownStatements>,
@@ -124,6 +127,7 @@ impl Verifier {
             request: None,
             steps: Vec::new(),
             forward: None,
+            input: None,
             clocks: Vec::new(),
             resolutions: Resolutions::default(),
             known: Arc::default(),
@@ -260,6 +264,13 @@ impl Verifier {
             .push(link)
             .map_err(|error| Invalid { place: Place::Layer(number), fault: Fault::Link(error) })?;
         self.track(number, link);
+        if link.step() == Step::INPUT {
+            let input = self.input.as_mut().zip(self.chain.core());
+            let pushed =
+                input.map_or(Err(InputError::Unexpected), |(it, core)| it.push(link, core));
+            pushed
+                .map_err(|it| Invalid { place: Place::Layer(number), fault: Fault::Input(it) })?;
+        }
         if link.step() == Step::CHECK {
             self.check_peer_seal(link).map_err(|error| Invalid {
                 place: Place::Layer(number),
@@ -279,6 +290,9 @@ impl Verifier {
         self.track_forward(link);
         if number == 0 {
             self.request = link.layer().map(OriginFields::read);
+            let length = link.layer().map_or(Some(InputLength(None)), InputLength::of);
+            self.input =
+                length.map(|it| Box::new(InputChain::new(link.actor(), self.chain.head(), it)));
         } else if let Some(clock) = self.clocks.iter_mut().find(|clock| clock.key == link.actor()) {
             clock.tick(position, link.time());
         }

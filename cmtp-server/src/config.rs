@@ -35,7 +35,7 @@ use cmtp_spec::{BusAuth, Opcode, binding, limits};
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
-pub(crate) use crate::config::api::ApiSettings;
+pub(crate) use crate::config::api::{ApiSettings, StoreMax};
 pub use crate::config::api_keys::{ApiKey, ApiKeyError, ApiKeyFile, ApiKeysByApi};
 pub use crate::config::audit::AuditSettings;
 use crate::config::audit::AuditTable;

@@ -46,6 +46,7 @@ pub struct NodeKeys {
     secrets: Secrets,
     text: SecretText,
     is_member: bool,
+    takes_duplex: bool,
 }
 
 /// The content of the online keys file, which is redacted in debug output.
@@ -140,6 +141,22 @@ impl NodeKeys {
         self.is_member
     }
 
+    /// Returns whether the node takes duplex calls: it is new, or its operator has upgraded it.
+    pub const fn takes_duplex(&self) -> bool {
+        self.takes_duplex
+    }
+
+    /// [DUP-22] Returns the same keys for a node that takes duplex calls, without storing them.
+    pub(crate) fn with_duplex(&self) -> Result<Self, NodeKeysError> {
+        let keys = Self::new(OnlineKeys { takes_duplex: true, ..self.online()? })?;
+        keys.ok_or(NodeKeysError::Crypto(SignatureError::Mismatch))
+    }
+
+    /// Returns whether these keys replace `older`: by their list, or else by an upgrade.
+    pub(crate) fn replaces(&self, older: &Self) -> bool {
+        (self.list.number, self.takes_duplex) > (older.list.number, older.takes_duplex)
+    }
+
     /// Stores the keys in the data directory `data`, for a cluster member or a single node.
     pub(crate) fn save(&self, data: &Path, is_member: bool) -> Result<(), NodeKeysError> {
         OnlineKeys { is_member, ..self.online()? }.save(data, Existing::Replace)
@@ -159,7 +176,7 @@ impl NodeKeys {
     /// Returns `None` if the list's signature is invalid or the list lacks one of the keys.
     fn new(online: OnlineKeys) -> Result<Option<Self>, NodeKeysError> {
         let text = SecretText(online.to_text());
-        let OnlineKeys { seeds, secret, stored, list, is_member } = online;
+        let OnlineKeys { seeds, secret, stored, list, is_member, takes_duplex } = online;
         let Ok(list) = list.verify() else { return Ok(None) };
         let keys = Self {
             tls: SigningKey::from_seed(&seeds.tls)?,
@@ -170,6 +187,7 @@ impl NodeKeys {
             list,
             text,
             is_member,
+            takes_duplex,
         };
         let is_listed = |key_use| keys.list.lists(key_use, &keys.current(key_use));
         let is_complete = USES.into_iter().all(is_listed);
@@ -184,8 +202,14 @@ impl NodeKeys {
         let seeds =
             online::Seeds { tls: *seed, token: *seed, layer: *seed, log: root.derived(LOG_KEY) };
         let list = KeyList::sign(root.key(), 1, online::legacy_keys(&root)?);
-        let online =
-            OnlineKeys { seeds, secret: *seed, stored: Vec::new(), list, is_member: false };
+        let online = OnlineKeys {
+            seeds,
+            secret: *seed,
+            stored: Vec::new(),
+            list,
+            is_member: false,
+            takes_duplex: true,
+        };
         Self::new(online)?.ok_or(NodeKeysError::Crypto(SignatureError::Mismatch))
     }
 

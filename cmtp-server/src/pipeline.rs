@@ -9,6 +9,7 @@ pub(crate) mod credentials;
 pub(crate) mod directory;
 mod dispatch;
 mod door_user;
+mod duplex;
 pub(crate) mod exchange;
 pub(crate) mod fault;
 mod forward;
@@ -32,10 +33,11 @@ pub(crate) mod unauthenticated;
 use std::sync::Arc;
 use std::time::Instant;
 
+use cmtp_client::door::InputReceiver;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::session::SessionTarget;
 use cmtp_codec::{Chain, KnownStatements, Layer};
-use parking_lot::RwLock;
+use tokio::sync::watch;
 
 use crate::clock;
 use crate::limits::Limits;
@@ -79,7 +81,7 @@ pub(crate) struct Pipeline {
     /// The receipts of peers that were verified last.
     peer_statements: Arc<KnownStatements>,
     denials: Denials,
-    live: RwLock<Arc<LiveConfig>>,
+    live: watch::Sender<Arc<LiveConfig>>,
 }
 
 /// The subsystems that a [`Pipeline`] is built from.
@@ -117,6 +119,8 @@ pub(crate) struct ReceivedRequest<'a> {
     pub(crate) is_first_attempt: bool,
     /// The chain over `origin`, if the node itself has signed that.
     pub(crate) own_chain: Option<&'a Chain>,
+    /// Set for a duplex call.
+    pub(crate) input: Option<&'a InputReceiver>,
 }
 
 impl Verdict {
@@ -168,18 +172,18 @@ impl Pipeline {
             budget: Budget::new(&limits),
             limits,
             metrics: RequestMetrics::default(),
-            live: RwLock::new(Arc::new(live)),
+            live: watch::Sender::new(Arc::new(live)),
         }
     }
 
     /// Returns the current configuration.
     pub(crate) fn live(&self) -> Arc<LiveConfig> {
-        Arc::clone(&self.live.read())
+        Arc::clone(&self.live.borrow())
     }
 
     /// Replaces the configuration for new requests.
     pub(crate) fn set_live(&self, live: LiveConfig) {
-        *self.live.write() = Arc::new(live);
+        self.live.send_replace(Arc::new(live));
     }
 
     /// Evaluates a request's head.
@@ -218,6 +222,7 @@ impl Pipeline {
             has_waited,
             is_first_attempt,
             own_chain,
+            input,
         }: ReceivedRequest<'a>,
         outlet: Outlet<'a>,
     ) -> Result<(), Fault> {
@@ -232,6 +237,7 @@ impl Pipeline {
             share,
             secrets,
             is_first_attempt,
+            input,
             started: Instant::now(),
             response: ResponseBuilder::new(&self.ledger, live, outlet, credentials, origin)
                 .paid_by(payer.as_deref()),

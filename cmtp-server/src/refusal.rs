@@ -119,6 +119,12 @@ pub(crate) fn deadline_exceeded() -> Refusal {
     Refusal::new(Status::DEADLINE_EXCEEDED, "the service did not respond in time")
 }
 
+/// Returns the error for a request body above its route's limit of `max` bytes.
+pub(crate) fn upload_too_large(max: u64) -> Refusal {
+    let detail = format!("the body exceeds {max} bytes, which is the route's upload-max");
+    Refusal::new(Status::BODY_TOO_LARGE, detail)
+}
+
 /// Marks `layer` as the last of a write that failed at or after dispatch and was not committed.
 pub(crate) fn mark_dispatched(layer: Layer, refusal: &Refusal) -> Layer {
     if refusal.no_effect {

@@ -7,6 +7,7 @@ pub(crate) mod events;
 pub(crate) mod evidence;
 mod fields;
 pub(crate) mod iam;
+pub(crate) mod input;
 pub(crate) mod operator;
 pub(crate) mod order;
 pub(crate) mod plan;

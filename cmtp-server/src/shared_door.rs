@@ -23,6 +23,7 @@ mod proof_files;
 pub(crate) mod proofs;
 mod rejections;
 pub(crate) mod site;
+mod websocket;
 
 use std::io;
 use std::path::PathBuf;

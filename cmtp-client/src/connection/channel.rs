@@ -137,6 +137,12 @@ impl Channel {
         Self { inner: Arc::clone(&self.inner), peer: None }
     }
 
+    /// Returns the identity that signs requests.
+    #[cfg(feature = "door")]
+    pub(crate) fn identity(&self) -> Arc<crate::identity::Identity> {
+        self.inner.client.shared_identity()
+    }
+
     /// Addresses a request to the channel's peer, if it has one.
     pub(crate) fn address(&self, request: Request) -> Result<Request, PrepareError> {
         match self.peer {

@@ -233,6 +233,11 @@ impl Client {
         &self.identity
     }
 
+    #[cfg(feature = "door")]
+    pub(crate) fn shared_identity(&self) -> Arc<Identity> {
+        Arc::clone(&self.identity)
+    }
+
     pub(crate) fn logs(&self) -> &KnownLogs {
         &self.logs
     }

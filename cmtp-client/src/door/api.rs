@@ -1,26 +1,26 @@
 //! The door as a reverse proxy for one API. See `cmtp-spec/spec/26-http.md`.
 
+mod body;
+mod request;
+
 use std::sync::Arc;
 
 use axum::Extension;
 use axum::body::{Body, HttpBody};
-use axum::http::{self, HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header, request};
+use axum::http::request::Parts;
+use axum::http::{self, HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use cmtp_codec::http::grpc::is_standard_read;
-use cmtp_codec::http::{
-    ApiName, ApiPath, Headers, is_dropped, is_reserved, is_safe_method, is_secret,
-    is_service_error, is_signature, is_supported_method, strip_origin,
-};
-use cmtp_codec::{Field, Fqmn, Layer, PublicKey};
+use cmtp_codec::http::{ApiName, is_service_error, strip_origin};
+use cmtp_codec::{Layer, PublicKey};
 use cmtp_spec::{Status, Step, binding};
-use percent_encoding::{CONTROLS, utf8_percent_encode};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::door::body::read_body;
+use crate::door::api::body::{BodyLimits, CallBody};
+use crate::door::api::request::ApiRequest;
 use crate::door::context::Context;
+use crate::door::input::InputKind;
 use crate::door::local::Sender;
-use crate::door::memory::Charge;
 use crate::door::problem::{Problem, http_status};
 use crate::door::received::Received;
 use crate::door::recent::Exchange;
@@ -29,7 +29,7 @@ use crate::door::response::complete_body;
 use crate::door::routes::Route;
 use crate::door::stream::ResponseStream;
 use crate::door::user::{ClientAddress, SentId, Share, User};
-use crate::door::{grpc, headers};
+use crate::door::{grpc, headers, websocket};
 use crate::message::request::Request;
 use crate::message::response::ResponseView;
 
@@ -44,9 +44,8 @@ pub(super) struct ApiProxy {
 
 /// An HTTP request that has been read, and the resources that it holds.
 struct Call {
-    head: request::Parts,
-    body: Bytes,
-    _charge: Charge,
+    head: Parts,
+    body: CallBody,
     user: Option<User>,
     share: Share,
     is_grpc: bool,
@@ -55,16 +54,6 @@ struct Call {
 /// Marks the rejection of a request that had no effect, and that newer routes may change.
 #[derive(Clone, Copy)]
 struct MayBeOutdated;
-
-/// An HTTP request without its body, in CMTP terms.
-struct ApiRequest {
-    target: Fqmn,
-    /// Every target that a server might take the path for.
-    readings: Vec<Fqmn>,
-    headers: Headers,
-    /// The reserved headers that the client may have expected to pass.
-    dropped: Vec<String>,
-}
 
 impl ApiProxy {
     /// Forwards a request to the API, and stores the proof before the response leaves.
@@ -84,14 +73,16 @@ impl ApiProxy {
         }
         let own_share = || Share { memory: Arc::clone(&self.context.memory), owner: 0 };
         let share = user.as_ref().map_or_else(own_share, |user| user.share.clone());
-        let reading = read_body(body, body_max, &share.memory);
-        let (body, charge) = match is_grpc {
-            true => grpc::read_request(reading, &self.context.errors, head.uri.path()).await?,
-            false => reading.await?,
-        };
+        let limits =
+            BodyLimits { max: body_max, memory: &share.memory, is_grpc, has_user: user.is_some() };
+        let body = self.read_body(&head, body, &mut route, limits).await?;
+        if body.input.is_some() {
+            // The route may be newer.
+            request = self.read(&head, &route, is_grpc)?;
+        }
         let remote = self.context.backend.remote();
-        remote.map_or(Ok(()), |node| node.check_space(body.len()))?;
-        let call = Arc::new(Call { head, body, _charge: charge, user, share, is_grpc });
+        remote.map_or(Ok(()), |node| node.check_space(body.whole.len()))?;
+        let call = Arc::new(Call { head, body, user, share, is_grpc });
         let mut may_repeat = self.peer.is_none();
         loop {
             deadline.map_or(Ok(()), |it| grpc::add_timeout(&mut request.headers, it))?;
@@ -122,12 +113,7 @@ impl ApiProxy {
     }
 
     /// Converts the head of a request, and checks it against the door's scope.
-    fn read(
-        &self,
-        head: &request::Parts,
-        route: &Route,
-        is_grpc: bool,
-    ) -> Result<ApiRequest, Problem> {
+    fn read(&self, head: &Parts, route: &Route, is_grpc: bool) -> Result<ApiRequest, Problem> {
         let request = ApiRequest::read(head, &self.name, route, is_grpc)?;
         request.readings.iter().try_for_each(|it| self.context.scope.check_path(&self.name, it))?;
         Ok(request)
@@ -140,7 +126,8 @@ impl ApiProxy {
         ApiRequest { target, mut headers, dropped, .. }: ApiRequest,
         call: Arc<Call>,
     ) -> Result<Response, Problem> {
-        let Call { head, body, user, is_grpc, .. } = &*call;
+        let Call { head, body: CallBody { whole: body, input, .. }, user, is_grpc, .. } = &*call;
+        headers.fields.extend(input.as_ref().map(|input| input.length.field()));
         headers.fields.extend(user.as_ref().map_or(Ok(Vec::new()), User::fields)?);
         let address = head.extensions.get::<ClientAddress>().filter(|_| user.is_some());
         let sender = user
@@ -151,7 +138,8 @@ impl ApiProxy {
         headers.fields.extend(address.and_then(|it| it.field()));
         let is_write = target.is_write();
         let cancel = route.api.as_ref().and_then(|api| api.cancel).filter(|_| is_write);
-        let departure = (cancel == Some(true)).then(CancellationToken::new);
+        let departure =
+            (cancel == Some(true) || input.is_some() && !is_write).then(CancellationToken::new);
         // The server drops this future once the client has left.
         let client = departure.clone().map(CancellationToken::drop_guard);
         let request = Request::new(target).valid_for(route.validity(body.len()));
@@ -166,8 +154,14 @@ impl ApiProxy {
             request =
                 request.forwarded_to(peer).map_err(|it| Problem::bad_request(it.to_string()))?;
         }
+        let (mut request, signer) = self.context.backend.prepare(request, body.len()).await?;
+        if let Some(input) = input {
+            input.start(&mut request, signer, self.context.stopping.clone());
+        }
+        let has_task = is_write || input.is_some();
         let relay = Relay {
-            request: self.context.backend.prepare(request, body.len()).await?,
+            request,
+            input: input.as_ref().map(|it| (Arc::clone(it), route.stored_input(it.kind))),
             is_api_post: head.method == Method::POST,
             is_recorded: true,
             method: head.method.clone(),
@@ -188,11 +182,11 @@ impl ApiProxy {
             let response = proxy.exchange(&relay, sender, &call.share, &origin).await;
             relay.identify(response.unwrap_or_else(IntoResponse::into_response))
         });
-        let mut response = match is_write {
-            // A write gets its proof even if the client leaves.
+        let mut response = match has_task {
+            // A write or a duplex call gets its proof even if the client leaves.
             true => tokio::spawn(exchange).await.map_err(|panic| {
                 Problem::new(StatusCode::INTERNAL_SERVER_ERROR, panic.to_string())
-                    .with_unknown_outcome(true)
+                    .with_unknown_outcome(is_write)
             })?,
             false => exchange.await,
         };
@@ -211,8 +205,8 @@ impl ApiProxy {
         share: &Share,
         origin: &str,
     ) -> Result<Response, Problem> {
-        let Context { backend, warnings, recent, .. } = &*self.context;
-        let received = backend.call(relay, sender, warnings).await?;
+        let Context { backend, recent, .. } = &*self.context;
+        let received = backend.call(relay, sender, share.owner, &self.context).await?;
         let index = received.journal_index();
         let (mut response, has_proof) = match received {
             // [HTP-33] The request may have a secret header as a field, so it must not be stored.
@@ -227,26 +221,35 @@ impl ApiProxy {
                 }
                 (response, index.is_some())
             }
-            Received::Complete(complete, stored) => {
+            Received::Complete(complete, proof) => {
+                // The node sees only that the input broke off, and the door knows why.
+                let failure = || relay.input.as_ref()?.0.failure();
+                let explain = |problem| {
+                    let is_unknown = relay.is_write && complete.view().is_outcome_unknown();
+                    failure().map_or(problem, |it| it.with_unknown_outcome(is_unknown))
+                };
                 let response = Self::complete(complete.view(), relay, share, origin)
-                    .unwrap_or_else(IntoResponse::into_response);
+                    .unwrap_or_else(|problem| explain(problem).into_response());
                 drop(complete);
                 let (method, status) = (relay.method.as_str(), response.status().as_u16());
-                recent.add(|| {
-                    Exchange::new(&relay.request, method, status).with(Some(stored.clone()))
-                });
-                (response, backend.store_proof(relay.id(), share.owner, stored).await)
+                let recorded = backend.store(relay.id(), share.owner, proof).await;
+                recent.add(|| Exchange::new(&relay.request, method, status).with(recorded.recent));
+                (response, recorded.has_proof)
             }
-            Received::Streamed(chunks) => {
+            Received::Streamed(chunks, recording) => {
                 let layer = chunks.head()?;
-                let status = http_status(layer.status, false);
-                let headers = response_headers(layer, chunks.secrets().into_iter(), origin);
-                let length = chunks.announced_length();
-                let proof = backend.begin_proof(relay.id(), share.owner, length).await;
-                let has_proof = proof.is_some() || index.is_some();
+                let mut status = http_status(layer.status, false);
+                let mut headers = response_headers(layer, chunks.secrets().into_iter(), origin);
+                let kind = relay.input.as_ref().map(|(input, _)| input.kind);
+                if kind == Some(InputKind::WebSocket)
+                    && layer.status.0 == StatusCode::SWITCHING_PROTOCOLS
+                {
+                    status = StatusCode::SWITCHING_PROTOCOLS;
+                    websocket::accept(&mut headers);
+                }
+                let has_proof = recording.has_proof() || index.is_some();
                 let cut_cause = chunks.cut_cause().cloned();
-                let body =
-                    ResponseStream::new(&self.context, chunks, relay).with_proof(proof).into_body();
+                let body = ResponseStream::new(&self.context, chunks, recording, relay).into_body();
                 ((status, headers, cut_cause.map(Extension), body).into_response(), has_proof)
             }
         };
@@ -282,58 +285,6 @@ impl ApiProxy {
         let body = complete_body(answer, &relay.method, &mut headers, &share.memory);
         let response = (http_status(answer.status(), false), headers, body).into_response();
         Ok(if relay.is_grpc { grpc::complete(response, answer) } else { response })
-    }
-}
-
-impl ApiRequest {
-    fn read(
-        head: &request::Parts,
-        api: &ApiName,
-        listed: &Route,
-        is_grpc: bool,
-    ) -> Result<Self, Problem> {
-        let route = listed.api.as_ref().ok_or_else(|| Problem::bad_gateway("not an API route"))?;
-        if is_grpc && !route.grpc {
-            let detail = "gRPC does not pass to a peer or through an older node; ask the operator to upgrade the node";
-            return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail));
-        }
-        let method = head.method.as_str();
-        if !is_supported_method(method) {
-            let detail = format!("the method {method} cannot pass through the door");
-            return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail));
-        }
-        // Some clients send bytes outside ASCII as they are.
-        let text = utf8_percent_encode(head.uri.path(), CONTROLS).to_string();
-        let path = ApiPath::parse(&text)
-            .map_err(|error| Problem::new(http_status(error.status(), false), error.to_string()))?;
-        // [HTP-18] [HTP-25]
-        let is_listed_read = || {
-            head.method == Method::POST && path.is_listed_read(&route.reads)
-                || is_grpc && is_standard_read(&text) && head.uri.query().is_none()
-        };
-        let is_write = !is_safe_method(method) && !is_listed_read();
-        let (target, readings) = (path.target(api, is_write), path.readings(api, is_write));
-        let (mut headers, mut dropped) = (Headers::default(), Vec::new());
-        for (name, value) in [(binding::HTTP_METHOD, method), (binding::HTTP_PATH, &text)] {
-            let field = Field::new(name, value.to_owned());
-            headers.fields.push(field.map_err(|error| Problem::bad_request(error.to_string()))?);
-        }
-        headers.fields.extend(headers::query_field(&head.uri)?);
-        // [HTP-20] Every header passes, unless it is reserved.
-        for (name, value) in headers::end_to_end(&head.headers) {
-            let is_own_signature = route.signatures && is_signature(name);
-            let is_blocked =
-                is_reserved(name) && !is_own_signature || is_dropped(name, &listed.headers);
-            if is_blocked && !["host", "idempotency-key"].contains(&name) {
-                dropped.extend((!headers::is_for_this_hop(name)).then(|| name.to_owned()));
-            } else if is_secret(name, &route.secrets) {
-                headers.push_secret(name, value)?;
-            } else {
-                headers.push(name, value)?;
-            }
-        }
-        dropped.dedup();
-        Ok(Self { target, readings, headers, dropped })
     }
 }
 

@@ -2,21 +2,22 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use cmtp_codec::Fqmn;
 use cmtp_codec::http::ApiName;
 use uuid::Uuid;
 
+use crate::door::context::Context;
 use crate::door::local;
 use crate::door::local::{LocalNode, Sender};
 use crate::door::problem::Problem;
-use crate::door::proofs::{Owner, PartialProof};
-use crate::door::received::Received;
+use crate::door::proofs::Owner;
+use crate::door::received::{Proof, Received};
+use crate::door::recording::Recorded;
 use crate::door::relay::Relay;
 use crate::door::remote::RemoteNode;
 use crate::door::routes::Route;
 use crate::door::user::User;
-use crate::door::warnings::Warnings;
+use crate::identity::Identity;
 use crate::message::request::{PreparedRequest, Request};
 
 /// The node behind a gateway.
@@ -69,14 +70,14 @@ impl Backend {
         }
     }
 
-    /// Signs a request whose body has `bytes`.
+    /// Signs a request whose body has `bytes`, and returns it with the identity that has signed it.
     pub(super) async fn prepare(
         &self,
         request: Request,
         bytes: usize,
-    ) -> Result<PreparedRequest, Problem> {
+    ) -> Result<(PreparedRequest, Arc<Identity>), Problem> {
         match self {
-            Self::Remote(node) => Box::pin(node.prepare(request)).await,
+            Self::Remote(node) => Ok((Box::pin(node.prepare(request)).await?, node.signer())),
             Self::Local(node) => local::prepare(&**node, request, bytes).await,
         }
     }
@@ -86,31 +87,29 @@ impl Backend {
         &self,
         relay: &Relay,
         sender: Option<Sender>,
-        warnings: &Warnings,
+        owner: Owner,
+        context: &Context,
     ) -> Result<Received, Problem> {
         match self {
-            Self::Remote(node) => Ok(Box::pin(node.call(relay, warnings)).await?.into()),
+            Self::Remote(node) => Box::pin(node.call_api(relay, owner, context)).await,
             Self::Local(node) => {
                 let sender =
                     sender.ok_or_else(|| Problem::bad_gateway("the request has no user"))?;
-                Ok(local::call(&**node, relay, sender).await?.into())
+                local::call(&**node, relay, sender).await
             }
         }
     }
 
-    /// Stores a proof durably, and returns whether it is safe.
-    pub(super) async fn store_proof(&self, id: Uuid, owner: Owner, proof: Bytes) -> bool {
-        let Some(node) = self.remote() else { return true };
-        Box::pin(node.store_proof(id, owner, proof)).await
-    }
-
-    /// Starts the door's own proof of a stream. `length` is its minimum size, if known.
-    pub(super) async fn begin_proof(
-        &self,
-        id: Uuid,
-        owner: Owner,
-        length: Option<u64>,
-    ) -> Option<PartialProof> {
-        Box::pin(self.remote()?.begin_proof(id, owner, length)).await
+    /// Stores a proof durably, unless that is done.
+    pub(super) async fn store(&self, id: Uuid, owner: Owner, proof: Proof) -> Recorded {
+        match (proof, self.remote()) {
+            (Proof::Written(recorded), _) => recorded,
+            (Proof::Whole(proof), Some(node)) => {
+                let has_proof = Box::pin(node.store_proof(id, owner, proof.clone())).await;
+                Recorded { has_proof, recent: Some(proof) }
+            }
+            // The journal has it.
+            (Proof::Whole(_), None) => Recorded { has_proof: true, recent: None },
+        }
     }
 }

@@ -1,53 +1,126 @@
 //! Reading of an HTTP request's body.
 
 use std::error::Error;
-use std::iter;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{iter, mem};
 
-use axum::body::{Body, HttpBody};
+use axum::body::{Body, BodyDataStream, HttpBody};
 use axum::http::StatusCode;
 use bytes::{Bytes, BytesMut};
 use cmtp_spec::limits;
-use futures::StreamExt;
-use tokio::time::{Instant, timeout};
+use futures::stream::{self, BoxStream, StreamExt};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::door::memory::{Charge, Memory};
 use crate::door::problem::Problem;
 
-/// Reads a body of at most `max` bytes. The request is signed as a whole, so it cannot be streamed.
+/// A request body that is read into memory, because an origin is signed as a whole.
+pub(super) struct BodyReader {
+    parts: BodyDataStream,
+    length: Option<u64>,
+    read: BytesMut,
+    /// The part after `read`, until it fits.
+    pending: Bytes,
+    charge: Option<Charge>,
+}
+
+/// The reason that a body is not in memory.
+pub(super) enum Unread {
+    /// It is too large or too slow, but a duplex call could pass it.
+    Open(Problem),
+    Broken(Problem),
+}
+
+/// Reads a body of at most `max` bytes.
 pub(super) async fn read_body(
     body: Body,
     max: u64,
     memory: &Arc<Memory>,
-) -> Result<(Bytes, Charge), Problem> {
-    let too_large = || {
-        let detail = format!(
-            "the body exceeds the node's limit of {max} bytes; upload it in parts, or ask the \
-             node's operator to raise body-max"
-        );
-        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail)
-    };
-    let announced = Some(body.size_hint().lower()).filter(|length| *length <= max);
-    let announced = announced.and_then(|it| usize::try_from(it).ok()).ok_or_else(too_large)?;
-    let mut charge = memory.reserve(announced).await?;
-    let mut parts = body.into_data_stream();
-    let mut body = BytesMut::with_capacity(announced);
-    let mut pace = Pace::default();
-    while let Some(part) = pace.wait(parts.next(), memory).await? {
-        let part = part.map_err(|error| unreadable(&error))?;
-        let length = body.len() + part.len();
-        if length as u64 > max {
-            return Err(too_large());
-        }
-        if length / PROGRESS > body.len() / PROGRESS {
-            pace.since_progress = Duration::ZERO;
-        }
-        charge.arrived(length).await?;
-        body.extend_from_slice(&part);
+) -> Result<(Bytes, Option<Charge>), Problem> {
+    let mut reader = BodyReader::new(body);
+    match reader.read(max, memory, |_| None).await {
+        Ok(()) => Ok(reader.into_whole()),
+        Err(Unread::Open(problem) | Unread::Broken(problem)) => Err(problem),
     }
-    Ok((body.freeze(), charge))
+}
+
+impl BodyReader {
+    pub(super) fn new(body: Body) -> Self {
+        let length = body.size_hint().exact();
+        let (read, pending) = Default::default();
+        Self { parts: body.into_data_stream(), length, read, pending, charge: None }
+    }
+
+    /// Reads up to `max` bytes. `patience` gets the bytes so far, and returns the time at which to stop
+    /// waiting for more.
+    pub(super) async fn read(
+        &mut self,
+        max: u64,
+        memory: &Arc<Memory>,
+        mut patience: impl FnMut(&[u8]) -> Option<Instant>,
+    ) -> Result<(), Unread> {
+        let announced = Some(self.length.unwrap_or_default()).filter(|length| *length <= max);
+        let announced = announced.and_then(|it| usize::try_from(it).ok());
+        let announced = announced.ok_or_else(|| too_large(max))?;
+        let charge = self.charge.insert(memory.reserve(announced).await.map_err(Unread::Open)?);
+        self.read.reserve(announced);
+        let mut pace = Pace::default();
+        loop {
+            let next = pace.wait(self.parts.next(), memory);
+            let part = match patience(&self.read) {
+                Some(until) => {
+                    timeout_at(until, next).await.unwrap_or_else(|_late| Err(still_open()))
+                }
+                None => next.await,
+            };
+            let Some(part) = part.map_err(Unread::Open)? else { return Ok(()) };
+            self.pending = part.map_err(|error| Unread::Broken(unreadable(&error)))?;
+            let length = self.read.len() + self.pending.len();
+            if length as u64 > max {
+                return Err(too_large(max));
+            }
+            if length / PROGRESS > self.read.len() / PROGRESS {
+                pace.since_progress = Duration::ZERO;
+            }
+            charge.arrived(length).await.map_err(Unread::Open)?;
+            self.read.extend_from_slice(&mem::take(&mut self.pending));
+        }
+    }
+
+    /// Returns a body that has been read to its end.
+    pub(super) fn into_whole(self) -> (Bytes, Option<Charge>) {
+        (self.read.freeze(), self.charge)
+    }
+
+    /// Returns the length that the client has announced.
+    pub(super) const fn length(&self) -> Option<u64> {
+        self.length
+    }
+
+    /// Returns all parts of the body, from its start. The memory of those that were read is released
+    /// once they have passed.
+    pub(super) fn into_parts(self) -> BoxStream<'static, Result<Bytes, Problem>> {
+        let read = match self.charge {
+            Some(charge) => charge.attach(self.read.freeze()),
+            None => Bytes::new(),
+        };
+        let rest = self.parts.map(|part| part.map_err(|error| unreadable(&error)));
+        stream::iter([read, self.pending]).map(Ok).chain(rest).boxed()
+    }
+}
+
+fn too_large(max: u64) -> Unread {
+    let detail = format!(
+        "the body exceeds the node's limit of {max} bytes; upload it in parts, or ask the node's \
+         operator to raise body-max"
+    );
+    Unread::Open(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail))
+}
+
+fn still_open() -> Problem {
+    Problem::new(StatusCode::REQUEST_TIMEOUT, "the request is still open")
 }
 
 /// The time for which a body has waited for its client. A wait for memory is not the client's fault.
@@ -107,7 +180,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
-    use futures::stream;
     use tokio::time::sleep;
 
     use super::*;

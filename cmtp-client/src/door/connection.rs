@@ -1,11 +1,14 @@
 //! One HTTP/1.1 or HTTP/2 connection of a door, with its limits.
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::Body;
 use axum::http::{Request, Version};
+use bytes::Bytes;
+use futures::TryFutureExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
@@ -20,6 +23,7 @@ use crate::door::error_log::ErrorLog;
 use crate::door::gateway::Gateway;
 use crate::door::half_close::HalfClose;
 use crate::door::http2::{self, HEAD_MAX, IDLE_TIMEOUT, PREFACE};
+use crate::door::websocket::Tunnel;
 
 /// The server side of one HTTP connection. It limits the size of request heads and the idle time.
 #[derive(Debug)]
@@ -120,21 +124,33 @@ impl<'a> HttpConnection<'a> {
         http.max_buf_size(HEAD_MAX).max_header_size(HEAD_MAX).max_headers(HEADERS_MAX);
         let (router, is_http_10) = (TowerToHyperService::new(self.router), AtomicBool::new(false));
         let half_close = HalfClose::default();
+        let tunnel = Tunnel::default();
         let service = service_fn(|request: Request<Incoming>| {
             is_http_10.store(request.version() == Version::HTTP_10, Ordering::Relaxed);
-            router.call(half_close.watch(request))
+            let responding = match Tunnel::is_handshake(&request) {
+                true => router.call(tunnel.offer(request)),
+                false => router.call(half_close.watch(request).map(Body::new)),
+            };
+            responding.map_ok(|mut response| {
+                tunnel.take_output(&mut response);
+                response
+            })
         });
-        let result = {
+        let (result, early) = {
             let mut connection =
-                pin!(http.serve_connection(TokioIo::new(half_close.wrap(&mut stream)), service));
-            match self.stop.run_until_cancelled(&mut connection).await {
+                http.serve_connection(TokioIo::new(half_close.wrap(&mut stream)), service);
+            let result = match self.stop.run_until_cancelled(&mut connection).await {
                 Some(result) => result,
                 None => {
-                    connection.as_mut().graceful_shutdown();
-                    connection.await
+                    Pin::new(&mut connection).graceful_shutdown();
+                    (&mut connection).await
                 }
-            }
+            };
+            // A copy, so that an idle WebSocket does not keep the whole buffer.
+            (result, Bytes::copy_from_slice(&connection.into_parts().read_buf))
         };
+        // Boxed, because few connections need it.
+        Box::pin(tunnel.run(&mut stream, early)).await;
         match result {
             Err(error) if error.is_parse() => self.errors.log(|| format!(
                 "invalid HTTP request: {error}; percent-encode \", <, >, ` and spaces in the URL, \

@@ -25,6 +25,8 @@ pub(super) struct Context {
     /// The exchanges that continue after their HTTP client has left.
     pub(super) tasks: TaskTracker,
     pub(super) closing: CancellationToken,
+    /// Cancelled with `closing`, or before it, to cut the conversations.
+    pub(super) stopping: CancellationToken,
     pub(super) gateway: Weak<dyn Send + Sync>,
 }
 

@@ -30,6 +30,7 @@ use crate::door::scope::Scope;
 use crate::door::targets::call_target;
 use crate::door::user::{Share, User};
 use crate::door::warnings::Warnings;
+use crate::door::websocket::{self, WebSocket};
 use crate::door::{grpc, hop, reflection};
 use crate::trust::known_logs::LogBroken;
 
@@ -116,6 +117,7 @@ impl Gateway {
 
     fn assemble(parts: Parts) -> Arc<Self> {
         let Parts { backend, scope, memory, api, allows_cors, record_recent, warn } = parts;
+        let closing = CancellationToken::new();
         Arc::new_cyclic(|this: &Weak<Self>| {
             let context = Arc::new(Context {
                 backend,
@@ -125,7 +127,8 @@ impl Gateway {
                 warnings: Warnings::new(warn),
                 errors: ErrorLog::new(warn),
                 tasks: TaskTracker::new(),
-                closing: CancellationToken::new(),
+                stopping: closing.child_token(),
+                closing,
                 gateway: this.clone(),
             });
             let api = api.map(|(name, peer)| {
@@ -216,6 +219,12 @@ impl Gateway {
         api.handles_cors().await
     }
 
+    /// Cuts all WebSockets and full-duplex gRPC calls, which may never end by themselves. Call this when
+    /// a graceful stop begins.
+    pub fn end_conversations(&self) {
+        self.context.stopping.cancel();
+    }
+
     /// Ends all streamed responses, and waits until the exchanges in flight are over and their
     /// proofs are stored. New requests are rejected with 503.
     pub async fn close(&self) {
@@ -278,7 +287,16 @@ impl Gateway {
             hop::check_host(&http)?;
         }
         hop::check_transfer_coding(http.headers())?;
-        guard::check_upgrade(http.headers())?;
+        if websocket::is_requested(http.headers()) {
+            let unsupported = |cause| Err(websocket::unsupported().because(cause));
+            match (&self.api, http.extensions().get::<WebSocket>()) {
+                (None, _) => return unsupported("start a door for one API with --for API"),
+                (_, None) => {
+                    return unsupported("a handshake is a GET over HTTP/1.1, without a body");
+                }
+                _ => {}
+            }
+        }
         if let Some(response) = self.api.as_ref().and_then(|_| hop::answer_options(&mut http)) {
             return Ok(response);
         }

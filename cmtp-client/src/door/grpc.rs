@@ -1,6 +1,7 @@
 //! gRPC through the door: deadlines, trailers and status codes. See `cmtp-spec/spec/26-http.md`.
 
 use std::future::ready;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -16,8 +17,10 @@ use cmtp_spec::{Status, Step, binding, limits};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use tokio::time::Instant;
 
+use crate::door::body::{BodyReader, Unread};
 use crate::door::error_log::{Cause, ErrorLog};
 use crate::door::headers::DROPPED;
+use crate::door::memory::Memory;
 use crate::door::problem::{Problem, grpc_status};
 use crate::message::response::ResponseView;
 
@@ -49,38 +52,65 @@ pub(super) fn add_timeout(headers: &mut Headers, deadline: Instant) -> Result<()
     Ok(headers.push(grpc::TIMEOUT, grpc::format_timeout(left).as_bytes())?)
 }
 
-/// Awaits the body of a call, and explains a failure that a full-duplex client causes.
-pub(super) async fn read_request<T>(
-    reading: impl Future<Output = Result<T, Problem>>,
-    errors: &ErrorLog,
-    path: &str,
-) -> Result<T, Problem> {
-    let mut open = OpenRequest { errors, path, since: Some(Instant::now()) };
-    let result = reading.await;
-    open.since = None;
-    result.map_err(|problem| match problem.status() {
-        StatusCode::REQUEST_TIMEOUT => {
-            let seconds = limits::BODY_TIMEOUT;
-            let detail = format!("the request was still open after {seconds} s; {NO_DUPLEX}");
-            Problem::new(StatusCode::NOT_IMPLEMENTED, detail)
+/// Reads the body of a call. With `may_stream`, it stops waiting for a client that keeps its request
+/// open.
+pub(super) async fn read_request(
+    reader: &mut BodyReader,
+    max: u64,
+    memory: &Arc<Memory>,
+    may_stream: bool,
+    open: OpenRequest<'_>,
+) -> Result<(), Unread> {
+    let started = Instant::now();
+    let mut until = None;
+    let patience = |read: &[u8]| match read.split_first_chunk::<5>() {
+        _ if !may_stream => None,
+        None if read.is_empty() => Some(started + SILENCE_MAX),
+        Some(([_, length @ ..], message))
+            if message.len() >= u32::from_be_bytes(*length) as usize =>
+        {
+            Some(*until.get_or_insert_with(|| Instant::now() + END_DELAY_MAX))
         }
-        _ => problem,
+        _ => None,
+    };
+    let result = reader.read(max, memory, patience).await;
+    open.close();
+    result.map_err(|unread| match unread {
+        Unread::Open(problem) if problem.status() == StatusCode::REQUEST_TIMEOUT => {
+            let detail =
+                format!("the request was still open after {} s; {NO_DUPLEX}", limits::BODY_TIMEOUT);
+            Unread::Open(Problem::new(StatusCode::NOT_IMPLEMENTED, detail))
+        }
+        unread => unread,
     })
 }
 
 /// A request whose body is being read. A client that gives up first sees only its own deadline, so
 /// the reason goes to the log.
-struct OpenRequest<'a> {
+pub(super) struct OpenRequest<'a> {
     errors: &'a ErrorLog,
     path: &'a str,
-    since: Option<Instant>,
+    /// The reason that the route takes no duplex call, if it takes none.
+    cause: Option<&'static str>,
+    since: Instant,
+}
+
+impl<'a> OpenRequest<'a> {
+    pub(super) fn new(errors: &'a ErrorLog, path: &'a str, cause: Option<&'static str>) -> Self {
+        Self { errors, path, cause, since: Instant::now() }
+    }
+
+    fn close(mut self) {
+        self.cause = None;
+    }
 }
 
 impl Drop for OpenRequest<'_> {
     fn drop(&mut self) {
-        if self.since.is_some_and(|since| since.elapsed() >= Duration::from_secs(1)) {
+        if let Some(cause) = self.cause.filter(|_| self.since.elapsed() >= SILENCE_MAX) {
             let path = &self.path[..self.path.floor_char_boundary(200)];
-            let message = || format!("{path}: the client left with its request open; {NO_DUPLEX}");
+            let message =
+                || format!("{path}: the client left with its request open; {NO_DUPLEX}; {cause}");
             self.errors.log(message);
         }
     }
@@ -139,5 +169,8 @@ pub(super) fn convert_error(mut response: Response) -> Response {
     response.map(|_problem| Body::empty())
 }
 
-const NO_DUPLEX: &str = "full-duplex streams cannot pass through the door, because a request is \
-                         signed as a whole before it is sent";
+const NO_DUPLEX: &str = "full-duplex streams cannot pass here";
+/// Time after its head within which a call with one request has begun to send it.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+/// Time after its message within which such a call has ended its request.
+const END_DELAY_MAX: Duration = Duration::from_millis(50);

@@ -46,18 +46,6 @@ pub(super) fn add_default_headers(headers: &mut HeaderMap) {
     }
 }
 
-/// Rejects a WebSocket handshake, which would otherwise reach the service as a plain request. Other
-/// upgrades, such as `h2c`, are optional and ignored.
-pub(super) fn check_upgrade(headers: &HeaderMap) -> Result<(), Problem> {
-    let offers = headers.get_all(header::UPGRADE).iter().filter_map(|it| it.to_str().ok());
-    if offers.flat_map(|it| it.split(',')).any(|it| it.trim().eq_ignore_ascii_case("websocket")) {
-        let detail = "WebSockets cannot pass through the door; use server-sent events, or connect \
-                      to the service directly";
-        return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail));
-    }
-    Ok(())
-}
-
 /// Rejects a request for another host or from another site's page.
 pub(super) fn check(uri: &Uri, headers: &HeaderMap, policy: Policy) -> Result<(), Problem> {
     let host = single(headers, &header::HOST)?;

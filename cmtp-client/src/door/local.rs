@@ -23,9 +23,12 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::door::problem::Problem;
+use crate::door::received::{Chunks, Complete, Proof, Received};
+use crate::door::recording::Recording;
 use crate::door::relay::{Relay, unsent};
 use crate::door::routes::Route;
 use crate::identity::Identity;
+use crate::message::input::InputReceiver;
 use crate::message::request::{PreparedRequest, Request};
 
 /// The node that a [`Gateway`](super::Gateway) runs in. Only `cmtpd` implements it.
@@ -69,6 +72,8 @@ pub struct LocalRequest {
     pub chain: Chain,
     /// The secret headers.
     pub secrets: Option<Arc<Secrets>>,
+    /// Set for a duplex call.
+    pub input: Option<Arc<InputReceiver>>,
     /// The party that the request is charged to.
     pub sender: Sender,
     /// Takes the frames of the response, each time up to a seal. It closes once the client has left.
@@ -97,12 +102,6 @@ pub struct Sender {
 /// The index of the journal entry with a response's first seal, as an extension of the HTTP response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JournalIndex(pub u64);
-
-/// A complete response, or the head of a stream.
-pub(super) enum LocalResponse {
-    Complete(Box<(Message, Secrets)>),
-    Streamed(Box<LocalStream>),
-}
 
 /// A streamed response. Dropping it ends the stream.
 pub(super) struct LocalStream {
@@ -133,11 +132,13 @@ pub(super) async fn prepare(
     node: &dyn LocalNode,
     request: Request,
     bytes: usize,
-) -> Result<PreparedRequest, Problem> {
+) -> Result<(PreparedRequest, Arc<Identity>), Problem> {
     let (identity, audience) = node.signer()?;
     // [DOR-21] Any other mode could lose the only proof.
-    let prepare =
-        move || request.journal(JournalMode::WAL).prepare(&identity, audience, clock::now());
+    let prepare = move || {
+        let prepared = request.journal(JournalMode::WAL).prepare(&identity, audience, clock::now());
+        prepared.map(|prepared| (prepared, identity))
+    };
     let prepared = match bytes <= HASHED_IN_PLACE_MAX {
         true => prepare(),
         false => tokio::task::spawn_blocking(prepare)
@@ -147,23 +148,24 @@ pub(super) async fn prepare(
     prepared.map_err(|error| Problem::from_error(&error.into(), false))
 }
 
-/// Executes a request, and waits for the first seal of its response.
+/// Executes a request, and waits for the head of its response.
 pub(super) async fn call(
     node: &dyn LocalNode,
     relay: &Relay,
     sender: Sender,
-) -> Result<LocalResponse, Problem> {
+) -> Result<Received, Problem> {
     let stop = relay.departure.clone().unwrap_or_default();
     if stop.is_cancelled() {
         return Err(unsent());
     }
-    let PreparedRequest { origin, chain, secrets, .. } = &relay.request;
+    let PreparedRequest { origin, chain, secrets, input, .. } = &relay.request;
     let (frames, receiver) = mpsc::channel(1);
     let cut_cause = CutCause::default();
     let request = LocalRequest {
         origin: Arc::clone(origin),
         chain: *chain,
         secrets: secrets.clone(),
+        input: input.clone(),
         sender,
         frames,
         stop: stop.clone(),
@@ -172,28 +174,37 @@ pub(super) async fn call(
     let mut reader = PartReader::new(node.execute(request), receiver, relay.is_write);
     let (mut links, mut secrets) = (Vec::with_capacity(LAYERS), Secrets::default());
     links.push(Link::Layer(Layer::clone(origin)));
+    let mut index = None;
     loop {
         match reader.next().await? {
+            Part::Link(link) if link.step() == Step::INPUT => {}
             Part::Link(link) => links.push(*link),
             Part::Secrets(sent) => secrets = sent,
             Part::Interim(seal) => {
+                index = index.or(JournalIndex::of(&seal));
+                if !links.iter().any(|link| link.step() == Step::SERVE) {
+                    continue;
+                }
                 reader.detach();
                 let layers = || links.iter().skip(1).filter_map(Link::layer);
-                return Ok(LocalResponse::Streamed(Box::new(LocalStream {
+                let stream = Box::new(LocalStream {
                     reader,
                     head: layers().find(|layer| layer.step == Step::SERVE).cloned(),
                     secrets,
-                    index: JournalIndex::of(&seal),
+                    index,
                     stop,
                     cut_cause,
                     last_segment: None,
                     first: layers().filter_map(body_of).collect(),
                     is_over: false,
-                })));
+                });
+                return Ok(Received::Streamed(Chunks::Local(stream), Recording::default()));
             }
             Part::Seal(seal) => {
+                let index = index.or(JournalIndex::of(&seal));
                 let message = Message { links, interims: Vec::new(), seal: *seal };
-                return Ok(LocalResponse::Complete(Box::new((message, secrets))));
+                let outline = Complete::Outline(Box::new((message, secrets)), index);
+                return Ok(Received::Complete(outline, Proof::Whole(Bytes::new())));
             }
             _ => {}
         }

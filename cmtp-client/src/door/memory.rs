@@ -110,7 +110,7 @@ impl Memory {
         charge.bytes = bytes;
         charge.excess = excess;
         charge.is_response = true;
-        Bytes::from_owner(ChargedBody { body, _charge: charge })
+        charge.attach(body)
     }
 }
 
@@ -125,6 +125,11 @@ impl Charge {
             overdraft: None,
             parents_overdraft: None,
         }
+    }
+
+    /// Keeps the charge until the last copy of `body` is dropped.
+    pub(super) fn attach(self, body: Bytes) -> Bytes {
+        Bytes::from_owner(ChargedBody { body, _charge: self })
     }
 
     /// Grows the charge to `bytes` in total, if they fit.

@@ -123,6 +123,11 @@ impl Problem {
         Self::unavailable(detail).with_unknown_outcome(self.is_outcome_unknown)
     }
 
+    /// Adds a cause or a fix to the detail.
+    pub(super) fn because(self, cause: &str) -> Self {
+        Self { detail: format!("{}; {cause}", self.detail), ..self }
+    }
+
     pub(super) fn with_remedy(self, remedy: Remedy) -> Self {
         Self { remedy: Some(remedy.0.to_owned()), ..self }
     }

@@ -72,6 +72,11 @@ impl ProofStore {
         })
     }
 
+    /// Returns the bytes of input that a proof may have, so that it has room for its other layers.
+    pub(super) fn input_max(&self) -> u64 {
+        self.directory.size_max() / 2
+    }
+
     /// Stores a proof durably, and returns whether that succeeded.
     pub(super) async fn store(&self, id: Uuid, owner: Owner, proof: Bytes) -> bool {
         if proof.len() <= LOGGED_MAX {

@@ -6,22 +6,31 @@ use cmtp_codec::{Layer, Message};
 use cmtp_spec::{FieldIndex, LayerFlags};
 
 use crate::connection::streaming::Streaming;
-use crate::door::local::{CutCause, JournalIndex, LocalResponse, LocalStream};
+use crate::door::local::{CutCause, JournalIndex, LocalStream};
 use crate::door::problem::Problem;
+use crate::door::recording::{Recorded, Recording};
 use crate::door::relay::NodeResponse;
 use crate::message::response::{Answer, ResponseView};
 
 /// A response whose head may be forwarded.
 pub(super) enum Received {
-    /// It comes with the exchange in stored form, if the gateway stores exchanges.
-    Complete(Complete, Bytes),
-    Streamed(Chunks),
+    Complete(Complete, Proof),
+    Streamed(Chunks, Recording),
 }
 
 /// A response with its final seal.
 pub(super) enum Complete {
     Remote(Box<Answer>),
-    Local(Box<(Message, Secrets)>),
+    /// It has only the layers that the HTTP response needs. The index is that of a local node's journal.
+    Outline(Box<(Message, Secrets)>, Option<JournalIndex>),
+}
+
+/// The proof of a complete response.
+pub(super) enum Proof {
+    /// The exchange in stored form, if the gateway stores exchanges.
+    Whole(Bytes),
+    /// The proof of a duplex call, which was written as it arrived.
+    Written(Recorded),
 }
 
 /// A streamed response. Dropping it cancels the request.
@@ -38,8 +47,8 @@ pub(super) struct StreamEnd {
 impl Received {
     pub(super) fn journal_index(&self) -> Option<JournalIndex> {
         match self {
-            Self::Complete(Complete::Local(local), _) => JournalIndex::of(&local.0.seal),
-            Self::Streamed(Chunks::Local(stream)) => stream.index,
+            Self::Complete(Complete::Outline(_, index), _) => *index,
+            Self::Streamed(Chunks::Local(stream), _) => stream.index,
             _ => None,
         }
     }
@@ -49,18 +58,11 @@ impl From<NodeResponse> for Received {
     fn from(response: NodeResponse) -> Self {
         match response {
             NodeResponse::Complete { answer, stored } => {
-                Self::Complete(Complete::Remote(answer), stored)
+                Self::Complete(Complete::Remote(answer), Proof::Whole(stored))
             }
-            NodeResponse::Streamed(streaming) => Self::Streamed(Chunks::Remote(streaming)),
-        }
-    }
-}
-
-impl From<LocalResponse> for Received {
-    fn from(response: LocalResponse) -> Self {
-        match response {
-            LocalResponse::Complete(local) => Self::Complete(Complete::Local(local), Bytes::new()),
-            LocalResponse::Streamed(stream) => Self::Streamed(Chunks::Local(stream)),
+            NodeResponse::Streamed(streaming) => {
+                Self::Streamed(Chunks::Remote(streaming), Recording::default())
+            }
         }
     }
 }
@@ -69,9 +71,11 @@ impl Complete {
     pub(super) fn view(&self) -> ResponseView<'_> {
         match self {
             Self::Remote(answer) => answer.view(),
-            Self::Local(local) => {
-                ResponseView { message: &local.0, secrets: &local.1, has_unknown_attempt: false }
-            }
+            Self::Outline(outline, _) => ResponseView {
+                message: &outline.0,
+                secrets: &outline.1,
+                has_unknown_attempt: false,
+            },
         }
     }
 }
@@ -97,20 +101,14 @@ impl Chunks {
 
     /// Returns the length that the service announced for the body.
     pub(super) fn announced_length(&self) -> Option<u64> {
-        self.head().ok()?.literal("http-content-length")?.parse().ok()
+        announced_length(self.head().ok()?)
     }
 
-    /// Returns the next sealed bytes, or `None` after the final seal. Cancel safe.
+    /// Returns the next sealed bytes, which may be empty, or `None` after the final seal. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, String> {
-        let streaming = match self {
-            Self::Remote(streaming) => streaming,
-            Self::Local(stream) => return stream.next().await.map_err(|error| error.to_string()),
-        };
-        loop {
-            match streaming.next().await.map_err(|error| error.to_string())? {
-                Some(chunk) if !chunk.is_sealed() => {}
-                chunk => return Ok(chunk.map(|chunk| chunk.data)),
-            }
+        match self {
+            Self::Remote(streaming) => streaming.next_sealed().await.map_err(|it| it.to_string()),
+            Self::Local(stream) => stream.next().await.map_err(|error| error.to_string()),
         }
     }
 
@@ -156,4 +154,9 @@ impl StreamEnd {
     pub(super) fn cut_because(&self) -> Option<&str> {
         self.last_segment.as_ref().filter(|_| self.is_cut())?.text(FieldIndex::DETAIL)
     }
+}
+
+/// Returns the length that a service has announced in the serve layer of a stream.
+pub(super) fn announced_length(head: &Layer) -> Option<u64> {
+    head.literal("http-content-length")?.parse().ok()
 }

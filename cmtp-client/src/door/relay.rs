@@ -1,6 +1,7 @@
 //! One exchange with the node, up to the head of its response.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode};
@@ -15,6 +16,7 @@ use uuid::Uuid;
 use crate::connection::channel::{Channel, ChannelError};
 use crate::connection::retry::RetryBackoff;
 use crate::connection::streaming::Streaming;
+use crate::door::input::Input;
 use crate::door::problem::Problem;
 use crate::message::error::CallError;
 use crate::message::request::PreparedRequest;
@@ -36,9 +38,11 @@ pub(super) struct Relay {
     pub(super) departure: Option<CancellationToken>,
     /// Whether the response is read to its end even if the client has left.
     pub(super) must_finish: bool,
+    /// Set for a duplex call, with the bytes of it that the journal stores.
+    pub(super) input: Option<(Arc<Input>, u64)>,
 }
 
-/// A complete response, or a streamed one whose head is verified.
+/// A complete response, a streamed one whose head is verified, or a duplex call that has credit.
 pub(super) enum NodeResponse {
     Complete {
         answer: Box<Answer>,
@@ -67,7 +71,7 @@ impl Relay {
     }
 
     /// Waits until the client of a write has left.
-    async fn departed(&self) {
+    pub(super) async fn departed(&self) {
         match &self.departure {
             Some(departure) => departure.cancelled().await,
             None => pending().await,
@@ -117,8 +121,10 @@ impl Relay {
             };
             // [IDM-2] The node recognizes a repeated write. [HTP-14] It would send a read again.
             let may_repeat = self.is_write || !self.is_api_post && !is_unknown;
-            let is_safe = may_repeat || !error.is_outcome_unknown();
-            is_unknown |= error.is_outcome_unknown();
+            // [DUP-13] A client MUST NOT send the origin again once it has received a CREDIT.
+            let has_input = self.request.input.as_ref().is_some_and(|input| input.has_started());
+            let is_safe = (may_repeat || !error.is_outcome_unknown()) && !has_input;
+            is_unknown |= error.is_outcome_unknown() || has_input;
             let until = *retry_until.get_or_insert_with(|| Instant::now() + CONNECT_TIMEOUT);
             let is_in_time =
                 |wait: &Duration| Instant::now() + *wait < until && !self.request.is_over();
@@ -143,7 +149,7 @@ impl Relay {
         }
         tokio::select! {
             biased;
-            head = streaming.wait_for_head() => head?,
+            head = streaming.wait_for_credit() => head?,
             () = self.departed() => match streaming.is_sent() || is_unknown {
                 true => Box::pin(cancel(&mut streaming)).await?,
                 false => return Ok(None),

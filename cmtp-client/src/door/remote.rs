@@ -8,12 +8,18 @@ use cmtp_codec::http::ApiName;
 use cmtp_codec::{Fqmn, PublicKey};
 use uuid::Uuid;
 
-use crate::connection::channel::Channel;
+use crate::connection::channel::{Channel, ChannelError};
+use crate::connection::streaming::Streaming;
+use crate::door::context::Context;
 use crate::door::problem::Problem;
-use crate::door::proofs::{Owner, PartialProof, ProofStore};
+use crate::door::proofs::{Owner, ProofStore};
+use crate::door::received::{Chunks, Complete, Proof, Received, announced_length};
+use crate::door::recording::Recording;
 use crate::door::relay::{CONNECT_TIMEOUT, NodeResponse, Relay};
 use crate::door::routes::{Route, RouteCache, RoutesError};
 use crate::door::warnings::Warnings;
+use crate::identity::Identity;
+use crate::message::error::CallError;
 use crate::message::request::{PreparedRequest, Request};
 use crate::trust::known_logs::LogBroken;
 use crate::trust::known_peers::KnownPeers;
@@ -62,6 +68,10 @@ impl RemoteNode {
         self.routes.forget(outdated).await;
     }
 
+    pub(super) async fn forget_unless_new(&self, route: &Arc<Route>) {
+        self.routes.forget_unless_new(route).await;
+    }
+
     /// Returns the key of one of the node's peers. `notify` learns of a newly pinned one.
     pub(super) async fn peer(
         &self,
@@ -108,14 +118,50 @@ impl RemoteNode {
         proofs.store(id, owner, proof).await
     }
 
-    /// Starts the proof of a stream. `length` is its minimum size, if known.
-    pub(super) async fn begin_proof(
+    /// Like [`Self::call`], for an API. The proof of a stream or of a duplex call is written as it
+    /// arrives, for `owner`.
+    pub(super) async fn call_api(
         &self,
-        id: Uuid,
+        relay: &Relay,
         owner: Owner,
-        length: Option<u64>,
-    ) -> Option<PartialProof> {
-        self.proofs.as_ref()?.begin(id, owner, length).await
+        context: &Context,
+    ) -> Result<Received, Problem> {
+        let mut streaming = match self.call(relay, &context.warnings).await? {
+            NodeResponse::Streamed(streaming) => streaming,
+            complete => return Ok(complete.into()),
+        };
+        let length = streaming.deciding().and_then(announced_length);
+        let proof = match &self.proofs {
+            Some(proofs) => proofs.begin(relay.id(), owner, length).await,
+            None => None,
+        };
+        let mut recording = Recording::new(proof, context.recent.is_enabled());
+        if let Some((_, stored)) = &relay.input {
+            let room = self.proofs.as_ref().map_or(0, |proofs| proofs.input_max());
+            streaming.limit_recorded_input(room.min(*stored));
+        }
+        let failed = |error: CallError| {
+            Problem::from_error(&ChannelError::from(error).after(true), relay.is_write)
+        };
+        if let Err(error) = record_input(&mut streaming, relay, &mut recording).await {
+            recording.append(streaming.take_recorded()).await;
+            recording.abandon().await;
+            return Err(failed(error));
+        }
+        if !streaming.is_over() {
+            return Ok(Received::Streamed(Chunks::Remote(streaming), recording));
+        }
+        recording.append(streaming.take_recorded()).await;
+        let recorded = recording.finish().await;
+        let ending = streaming.finish().await.map_err(failed)?;
+        let outline = ending.into_outline(relay.request.origin().clone());
+        let outline = outline.ok_or_else(|| failed(CallError::Lost))?;
+        Ok(Received::Complete(Complete::Outline(Box::new(outline), None), Proof::Written(recorded)))
+    }
+
+    /// Returns the identity that signs requests.
+    pub(super) fn signer(&self) -> Arc<Identity> {
+        self.channel.identity()
     }
 
     /// Checks that the node is reachable.
@@ -151,4 +197,26 @@ impl RemoteNode {
         let detail = format!("do not rely on this node: its log is inconsistent: {broken}");
         Err(Problem::new(StatusCode::BAD_GATEWAY, detail))
     }
+}
+
+/// Records a duplex call until its response has a head.
+async fn record_input(
+    streaming: &mut Streaming,
+    relay: &Relay,
+    recording: &mut Recording,
+) -> Result<(), CallError> {
+    let mut has_stopped = false;
+    while !streaming.is_over() && !streaming.has_streamed_head() {
+        recording.append(streaming.take_recorded()).await;
+        tokio::select! {
+            biased;
+            // [HTP-37] A node that has sent CREDIT knows the call, so one STOP is enough.
+            () = relay.departed(), if !has_stopped => {
+                streaming.stop();
+                has_stopped = true;
+            }
+            waited = streaming.wait_for_recorded() => waited?,
+        }
+    }
+    Ok(())
 }

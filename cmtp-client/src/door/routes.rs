@@ -12,6 +12,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::connection::channel::{Channel, ChannelError};
+use crate::door::input::InputKind;
 use crate::session::targets_request_with_routes;
 
 /// A route to a service outside the node.
@@ -50,6 +51,18 @@ pub(super) struct ApiRoute {
     /// Whether a client's own message signature passes.
     #[serde(default)]
     pub(super) signatures: bool,
+    /// Whether the route takes duplex calls.
+    #[serde(default)]
+    duplex: bool,
+    /// Whether it also takes those that are not WebSockets.
+    #[serde(default)]
+    uploads: bool,
+    /// The bytes of an upload that the journal stores.
+    #[serde(default, rename = "store-max")]
+    store_max: u64,
+    /// Whether only the node's data directory prevents duplex calls.
+    #[serde(default, rename = "needs-upgrade")]
+    needs_upgrade: bool,
 }
 
 impl Route {
@@ -65,6 +78,26 @@ impl Route {
             api: Some(api),
             door: false,
         }
+    }
+
+    /// [DUP-1] Returns the reason that the route takes no duplex call of this kind, if it takes none.
+    pub(super) fn lacks(&self, kind: InputKind) -> Option<&'static str> {
+        match &self.api {
+            Some(api) if api.needs_upgrade => Some(
+                "WebSockets, full-duplex gRPC and large uploads pass once the node's operator has run `cmtpd upgrade`",
+            ),
+            Some(api) if api.uploads || api.duplex && kind == InputKind::WebSocket => None,
+            Some(api) if api.duplex => {
+                Some("the API's route signs requests, so it needs whole bodies")
+            }
+            _ => Some("the API's route has duplex = false, or is at a peer or an older node"),
+        }
+    }
+
+    /// Returns the bytes of input that the journal stores for a call of this kind.
+    pub(super) fn stored_input(&self, kind: InputKind) -> u64 {
+        let api = self.api.as_ref().filter(|_| kind == InputKind::Upload);
+        api.map_or(u64::MAX, |api| api.store_max)
     }
 
     /// Returns how long a request must stay valid, so that the route's timeout is the one that
@@ -143,6 +176,15 @@ impl RouteCache {
             it.routes.iter().flatten().any(|it| Arc::ptr_eq(&it.route, outdated))
         };
         self.0.lock().await.take_if(has_route);
+    }
+
+    /// Like [`Self::forget`], unless the listing is so new that no other would be better.
+    pub(super) async fn forget_unless_new(&self, route: &Arc<Route>) {
+        let is_old =
+            self.0.lock().await.as_ref().is_some_and(|it| it.time.elapsed() >= AGE_IF_MISSING);
+        if is_old {
+            self.forget(route).await;
+        }
     }
 
     /// Returns the route for `target`, if the node lists one. The list is refreshed sooner if the

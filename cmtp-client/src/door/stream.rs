@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::HeaderMap;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use cmtp_spec::limits;
 use futures::stream;
 use http_body_util::StreamBody;
@@ -17,9 +17,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::door::context::Context;
 use crate::door::grpc;
-use crate::door::proofs::PartialProof;
 use crate::door::received::Chunks;
-use crate::door::recent::{EXCHANGE_MAX, Exchange};
+use crate::door::recent::Exchange;
+use crate::door::recording::Recording;
 use crate::door::relay::Relay;
 
 /// A streamed response whose head is verified.
@@ -32,20 +32,24 @@ pub(super) struct ResponseStream {
     must_finish: bool,
     /// The number of bytes that the HTTP client still expects, if the service announced a length.
     remaining: Option<u64>,
-    proof: Option<PartialProof>,
-    /// The exchange for the list of recent ones, while it is small enough.
-    recent: Option<BytesMut>,
+    recording: Recording,
 }
 
-/// A message to the HTTP body. A channel that closes without `End` or `Trailers` has been cut.
+/// A message to the HTTP body. A channel that closes after `Data` has been cut too.
 enum Part {
     Data(Bytes),
     End,
+    Cut(String),
     Trailers(HeaderMap),
 }
 
 impl ResponseStream {
-    pub(super) fn new(context: &Arc<Context>, chunks: Chunks, relay: &Relay) -> Self {
+    pub(super) fn new(
+        context: &Arc<Context>,
+        chunks: Chunks,
+        recording: Recording,
+        relay: &Relay,
+    ) -> Self {
         let status = chunks.head().map_or(0, |layer| layer.status.0);
         Self {
             context: Arc::clone(context),
@@ -55,14 +59,8 @@ impl ResponseStream {
             must_finish: relay.must_finish,
             remaining: chunks.announced_length(),
             chunks,
-            proof: None,
-            recent: context.recent.is_enabled().then(BytesMut::new),
+            recording,
         }
-    }
-
-    /// Writes the exchange to `proof` as it arrives.
-    pub(super) fn with_proof(self, proof: Option<PartialProof>) -> Self {
-        Self { proof, ..self }
     }
 
     /// Returns a body with each chunk that the node has signed. If the stream is cut, the body is
@@ -76,6 +74,7 @@ impl ResponseStream {
             let last = match receiver.recv().await {
                 Some(Part::Data(data)) => return Some((Ok(Frame::data(data)), Some(receiver))),
                 Some(Part::End) => return None,
+                Some(Part::Cut(cause)) => Err(io::Error::other(cause)),
                 Some(Part::Trailers(trailers)) => Ok(Frame::trailers(trailers)),
                 None if is_grpc => Ok(Frame::trailers(grpc::cut(CUT, is_write))),
                 None => Err(io::Error::other(CUT)),
@@ -87,14 +86,15 @@ impl ResponseStream {
 
     async fn run(mut self, client: mpsc::Sender<Part>) {
         let forwarded = self.forward(&client).await;
-        let (client, last) = match forwarded {
+        let (client, mut last) = match forwarded {
             Ok(Some(last)) => (Some(client), last),
             Ok(None) => {
                 if let Some(cause) = self.chunks.cut_cause().filter(|_| !client.is_closed()) {
                     cause.set(if self.context.closing.is_cancelled() { STOPPING } else { UNREAD });
                 }
                 drop(client);
-                let has_proof = self.proof.is_some() || matches!(self.chunks, Chunks::Local(_));
+                let has_proof =
+                    self.recording.has_proof() || matches!(self.chunks, Chunks::Local(_));
                 if !has_proof && !self.must_finish || !self.await_seal().await {
                     return self.abandon().await;
                 }
@@ -107,21 +107,23 @@ impl ResponseStream {
             }
         };
         self.record().await;
-        let Self { context, chunks, exchange, proof, recent, is_write, is_grpc, .. } = self;
-        if let Some(proof) = proof {
-            proof.finish().await;
-        }
+        let Self { context, chunks, exchange, recording, is_write, is_grpc, .. } = self;
+        let recent = recording.finish().await.recent;
         let Some(ending) = chunks.finish().await else { return };
         if let (Some(cause), Some(_)) = (ending.cut_because(), &client) {
             context.errors.log(|| ended_early(&exchange, cause));
         }
-        context.recent.add(|| exchange.clone().with(recent.map(BytesMut::freeze)));
+        context.recent.add(|| exchange.clone().with(recent));
         let end = match (is_grpc, ending.is_cut()) {
             (true, true) => {
                 Part::Trailers(grpc::cut(ending.cut_because().unwrap_or(CUT), is_write))
             }
             (true, false) => Part::Trailers(grpc::trailers(ending.last_segment.as_ref())),
-            (false, true) => return,
+            (false, true) => {
+                // The last bytes of a known length would make the response look complete.
+                last.clear();
+                Part::Cut(ending.cut_because().unwrap_or(CUT).to_owned())
+            }
             (false, false) => Part::End,
         };
         if let Some(client) = client
@@ -147,6 +149,9 @@ impl ResponseStream {
                 chunk = self.chunks.next() => chunk?,
             };
             let Some(chunk) = chunk else { return Ok(Some(last)) };
+            if chunk.is_empty() {
+                continue;
+            }
             if let Some(remaining) = &mut self.remaining {
                 let left = remaining.checked_sub(chunk.len() as u64);
                 *remaining = left.ok_or("the body exceeds its announced length")?;
@@ -198,25 +203,13 @@ impl ResponseStream {
 
     /// Stores the part of the exchange that has been verified since the last call.
     async fn record(&mut self) {
-        let bytes = self.chunks.take_recorded();
-        if bytes.is_empty() {
-            return;
-        }
-        self.recent.take_if(|recent| recent.len() + bytes.len() > EXCHANGE_MAX);
-        if let Some(recent) = &mut self.recent {
-            recent.extend_from_slice(&bytes);
-        }
-        if let Some(proof) = self.proof.take() {
-            self.proof = proof.append(bytes).await;
-        }
+        self.recording.append(self.chunks.take_recorded()).await;
     }
 
     /// Stores what has been verified of a response that gets no final seal.
     async fn abandon(mut self) {
         self.record().await;
-        if let Some(proof) = self.proof {
-            proof.abandon().await;
-        }
+        self.recording.abandon().await;
     }
 }
 

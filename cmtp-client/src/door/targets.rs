@@ -13,6 +13,7 @@ use crate::door::context::Context;
 use crate::door::problem::Problem;
 use crate::door::received::Chunks;
 use crate::door::recent::Exchange;
+use crate::door::recording::Recording;
 use crate::door::relay::{NodeResponse, Relay};
 use crate::door::remote::RemoteNode;
 use crate::door::request::{HttpRequest, allowed, dropped_headers};
@@ -56,6 +57,7 @@ pub(super) async fn call_target(
         is_buffered: http_request.wants_exchange,
         departure: None,
         must_finish: false,
+        input: None,
     };
     let received = node.call(&relay, &context.warnings).await?;
     node.check_log_after(&relay)?;
@@ -72,7 +74,8 @@ pub(super) async fn call_target(
         NodeResponse::Streamed(streaming) => {
             let chunks = Chunks::Remote(streaming);
             let (status, headers) = response::streamed(&chunks, route)?;
-            (status, headers, ResponseStream::new(context, chunks, &relay).into_body())
+            let recording = Recording::new(None, context.recent.is_enabled());
+            (status, headers, ResponseStream::new(context, chunks, recording, &relay).into_body())
                 .into_response()
         }
     };

@@ -1,7 +1,7 @@
 //! The outcome of a streamed response.
 
 use cmtp_codec::http::Secrets;
-use cmtp_codec::{Field, Judgement, Layer, Receipt, Verdict, Verified};
+use cmtp_codec::{Field, Judgement, Layer, Link, Message, Receipt, Verdict, Verified};
 use cmtp_spec::{FieldIndex, LayerFlags, Retry, Status, Step};
 
 use crate::message::response::{Answer, StatusDetails, is_success};
@@ -145,6 +145,17 @@ impl Ending {
     /// Returns the whole response if it was retained with [`crate::Streaming::keeping`].
     pub fn into_answer(self) -> Option<Answer> {
         self.judgement.into_replay().map(|replay| Answer::new(replay, self.secrets))
+    }
+
+    /// Returns the message without the layers between `origin` and the one with the status, and the
+    /// response's secret headers. Returns `None` for a stream.
+    pub(crate) fn into_outline(self, origin: Layer) -> Option<(Message, Secrets)> {
+        let layers = [origin, self.deciding.filter(|_| self.last_segment.is_none())?];
+        let links = layers.map(Link::Layer).into();
+        Some((
+            Message { links, interims: Vec::new(), seal: self.judgement.seal.clone() },
+            self.secrets,
+        ))
     }
 
     /// Returns the layer with the status and the fields of the response.

@@ -70,6 +70,7 @@ impl PreparedRequest {
             sent_before: true,
             attempts: Attempts::default(),
             names_events: false,
+            input: None,
         })
     }
 }

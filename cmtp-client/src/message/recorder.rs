@@ -1,8 +1,8 @@
 //! Incremental encoding of an exchange in stored form. See `cmtp-spec/spec/12-stored.md`.
 
-use bytes::{BufMut, Bytes, BytesMut};
-use cmtp_codec::{Digest, Frame, Link, Seal};
-use cmtp_spec::{binding, limits};
+use bytes::{Bytes, BytesMut};
+use cmtp_codec::{Digest, Frame, Layer, Link, Seal, StoredHeader};
+use cmtp_spec::limits;
 
 /// Produces the same bytes as [`cmtp_codec::Message::to_stored`], without holding the whole
 /// message.
@@ -16,11 +16,9 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(origin: &Layer) -> Self {
         let mut bytes = BytesMut::with_capacity(CAPACITY);
-        bytes.put_slice(&binding::STORED_MAGIC);
-        // A version below 64 is a varint of one byte.
-        bytes.put_uint(binding::VERSION.into(), 1);
+        StoredHeader::for_origin(origin).encode(&mut bytes);
         Self { bytes, sealed: 0, heads: Some(Vec::new()) }
     }
 
@@ -45,6 +43,10 @@ impl Recorder {
     pub(crate) fn seal(&mut self, seal: Seal) {
         let heads = self.heads.take();
         self.append_seal(&Frame::Seal(Box::new(Seal { heads, ..seal })));
+    }
+
+    pub(crate) const fn has_sealed(&self) -> bool {
+        self.sealed > 0
     }
 
     /// Removes and returns the bytes up to the latest seal.

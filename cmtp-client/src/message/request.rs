@@ -14,6 +14,7 @@ use uuid::{Builder, Uuid};
 
 use crate::identity::{Identity, REPEATED};
 use crate::message::attempts::Attempts;
+use crate::message::input::InputReceiver;
 
 /// A builder for a request to a node.
 ///
@@ -228,6 +229,7 @@ impl Request {
             not_after,
             audience,
             sent_before: false,
+            input: None,
         })
     }
 }
@@ -249,6 +251,8 @@ pub struct PreparedRequest {
     pub(crate) attempts: Attempts,
     /// Whether it refers to events by their numbers, which a restored node reuses.
     pub(crate) names_events: bool,
+    /// Set for a duplex call.
+    pub(crate) input: Option<Arc<InputReceiver>>,
 }
 
 impl PreparedRequest {

@@ -1,8 +1,8 @@
 //! Partial recovery of a damaged message file.
 
 use bytes::Bytes;
-use cmtp_codec::{Assembler, FrameReader, Link, Part, Source};
-use cmtp_spec::{binding, limits};
+use cmtp_codec::{Assembler, FrameReader, Link, Part, Source, StoredHeader};
+use cmtp_spec::limits;
 
 /// Returns the layers of a stored file up to the first damage. Nothing is verified, so use them
 /// only for display.
@@ -12,9 +12,8 @@ use cmtp_spec::{binding, limits};
 /// ```
 pub fn salvage(file: &[u8]) -> Vec<Link> {
     let mut links = Vec::new();
-    let Some(frames) = file.strip_prefix(&binding::STORED_MAGIC) else { return links };
-    // The version byte. Only version 0 is supported.
-    let Some(frames) = frames.strip_prefix(&[0]) else { return links };
+    let frames = StoredHeader::read(file).ok().and(file.get(StoredHeader::LENGTH..));
+    let Some(frames) = frames else { return links };
     let mut reader = FrameReader::new(0);
     reader.push_bytes(Bytes::copy_from_slice(frames));
     let mut assembler = Assembler::new(Source::Stored, limits::STORED_MAX);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cmtp_codec::{
-    Chain, Digest, KeyList, KnownStatements, Layer, Link, ProcessVerdict, PublicKey, Seal,
+    Body, Chain, Digest, KeyList, KnownStatements, Layer, Link, ProcessVerdict, PublicKey, Seal,
     Verified, Verifier,
 };
 use cmtp_spec::{ConnectionKind, FieldIndex, Status, Step};
@@ -70,6 +70,8 @@ pub(crate) struct ResponseVerifier {
     chain: Chain,
     keep: bool,
     recorder: Option<Box<Recorder>>,
+    /// The bytes of further input that the recorder gets, or `None` once it gets only hashes.
+    pub(crate) input_allowance: Option<u64>,
     /// Layers buffered until it is known whether the node closed layer 0 unread, which changes
     /// every hash.
     held: Vec<Link>,
@@ -104,6 +106,7 @@ impl ResponseVerifier {
             chain: request.chain,
             keep,
             recorder: None,
+            input_allowance: Some(u64::MAX),
             held: Vec::new(),
             verifier: None,
             admit: Err(BadAnswer::NoAdmit),
@@ -146,11 +149,15 @@ impl ResponseVerifier {
 
     /// Starts to encode the exchange in stored form. Must be called before the first layer.
     pub(crate) fn record(&mut self) {
-        self.recorder = Some(Box::new(Recorder::new()));
+        self.recorder = Some(Box::new(Recorder::new(&self.origin)));
     }
 
     pub(crate) const fn records(&self) -> bool {
         self.recorder.is_some()
+    }
+
+    pub(crate) fn has_recorded(&self) -> bool {
+        self.recorder.as_ref().is_some_and(|recorder| recorder.has_sealed())
     }
 
     /// Returns the verified bytes of the stored form that were not returned before.
@@ -181,8 +188,30 @@ impl ResponseVerifier {
         &self.resolved
     }
 
-    pub(crate) fn link(&mut self, link: Link) -> Result<(), BadAnswer> {
-        if link.step() == Step::SEGMENT {
+    /// Like [`Self::link`]. `sent` is the caller's own copy of an input layer's body.
+    pub(crate) fn link_with(&mut self, link: Link, sent: Option<Body>) -> Result<(), BadAnswer> {
+        let (Some(body @ Body::Present { data, .. }), Some(layer)) = (&sent, link.layer()) else {
+            return self.link(link);
+        };
+        self.input_allowance =
+            self.input_allowance.and_then(|it| it.checked_sub(data.len() as u64));
+        if self.input_allowance.is_none() {
+            return self.link(link);
+        }
+        self.begin(false)?;
+        // [DUP-9] The layer verifies only if it has this caller's signature for this very piece.
+        let whole = Link::Layer(Layer { body: body.clone(), ..layer.clone() });
+        let head = self.verifier.as_mut().ok_or(BadAnswer::NoAdmit)?.link(link)?;
+        if let Some(recorder) = &mut self.recorder {
+            recorder.link(&whole);
+            recorder.head(head);
+        }
+        self.layers = self.layers.saturating_add(1);
+        Ok(())
+    }
+
+    fn link(&mut self, link: Link) -> Result<(), BadAnswer> {
+        if matches!(link.step(), Step::SEGMENT | Step::INPUT) {
             // [QUI-17] Only a rejection can arrive before the request body was read.
             self.begin(false)?;
         }

@@ -1,7 +1,7 @@
 //! One request and its response on a QUIC stream. See `cmtp-spec/spec/09-quic.md`.
 
 use bytes::Bytes;
-use cmtp_codec::{Assembler, DecodeError, DecodeErrorKind, FrameReader, Part, Seal, Source};
+use cmtp_codec::{Assembler, Body, DecodeError, DecodeErrorKind, FrameReader, Part, Seal, Source};
 use cmtp_spec::CloseCode;
 use futures::FutureExt;
 use quinn::{ReadError, RecvStream};
@@ -33,13 +33,18 @@ impl Exchange {
     }
 
     /// Returns the stream id, as GOAWAY uses it.
-    pub(crate) fn id(&self) -> u64 {
+    pub(crate) const fn id(&self) -> u64 {
         self.outgoing.id()
     }
 
     /// Returns whether QUIC has the whole request, or the node wants no more of it.
     pub(crate) const fn is_sent(&self) -> bool {
         self.outgoing.is_done()
+    }
+
+    /// Returns the body of the oldest piece of input whose layer has not come back.
+    pub(crate) fn take_sent(&mut self) -> Option<Body> {
+        self.outgoing.take_sent()
     }
 
     /// Continues sending while it waits for the next part of the response. The seal is returned

@@ -10,13 +10,19 @@ use cmtp_spec::{CloseCode, limits};
 use quinn::{SendStream, WriteError};
 
 use crate::message::error::CallError;
+use crate::message::input::InputReceiver;
 use crate::message::request::PreparedRequest;
 use crate::quic;
+use crate::quic::pieces::PieceWriter;
 
 /// An outgoing request, encoded incrementally.
 #[derive(Debug)]
 pub(crate) struct Outgoing {
-    stream: SendStream,
+    /// `None` once `pieces` has it.
+    stream: Option<SendStream>,
+    id: u64,
+    input: Option<Arc<InputReceiver>>,
+    pieces: Option<PieceWriter>,
     /// Encoded bytes that QUIC has not accepted yet.
     ready: Bytes,
     /// Body bytes that are not encoded yet.
@@ -54,15 +60,30 @@ impl Outgoing {
             }
             _ => (Bytes::new(), None),
         };
-        let mut outgoing =
-            Self { stream, ready: Bytes::new(), rest, end, secrets, started: false, done: false };
+        let mut outgoing = Self {
+            id: quinn::VarInt::from(stream.id()).into_inner(),
+            stream: Some(stream),
+            input: request.input.clone(),
+            pieces: None,
+            ready: Bytes::new(),
+            rest,
+            end,
+            secrets,
+            started: false,
+            done: false,
+        };
         outgoing.encode(ready);
         outgoing
     }
 
     /// Returns the stream id, as GOAWAY uses it.
-    pub(crate) fn id(&self) -> u64 {
-        quinn::VarInt::from(self.stream.id()).into_inner()
+    pub(crate) const fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Returns the body of the oldest piece of input whose layer has not come back.
+    pub(crate) fn take_sent(&mut self) -> Option<Body> {
+        self.pieces.as_mut()?.take_sent()
     }
 
     /// Returns whether a write has been attempted.
@@ -70,7 +91,7 @@ impl Outgoing {
         self.started
     }
 
-    /// Returns whether everything was sent or the stream was stopped.
+    /// Returns whether everything but the input was sent, or the stream was stopped.
     pub(crate) const fn is_done(&self) -> bool {
         self.done
     }
@@ -78,7 +99,8 @@ impl Outgoing {
     /// Writes as much as QUIC accepts. Cancel safe.
     pub(crate) async fn advance(&mut self) -> Result<(), CallError> {
         self.started = true;
-        match self.stream.write_chunks(std::slice::from_mut(&mut self.ready)).await {
+        let stream = self.stream.as_mut().ok_or(CallError::Lost)?;
+        match stream.write_chunks(std::slice::from_mut(&mut self.ready)).await {
             Ok(_) => {}
             // [QUI-17] The node stopped the stream. Its response gives the reason.
             Err(WriteError::Stopped(_)) => {
@@ -95,18 +117,22 @@ impl Outgoing {
         }
         if self.end.is_some() {
             self.encode(BytesMut::new());
-        } else {
-            // This fails harmlessly if the node has stopped the stream.
-            let _stopped = self.stream.finish();
-            self.done = true;
+            return Ok(());
         }
+        match self.input.take() {
+            Some(input) => self.pieces = self.stream.take().map(|it| PieceWriter::start(it, input)),
+            // This fails harmlessly if the node has stopped the stream.
+            None => _ = stream.finish(),
+        }
+        self.done = true;
         Ok(())
     }
 
     pub(crate) fn reset(&mut self, code: CloseCode) {
         self.done = true;
         // This fails harmlessly if the stream is already closed.
-        let _over = self.stream.reset(quic::varint(code));
+        let _over = self.stream.as_mut().map(|stream| stream.reset(quic::varint(code)));
+        self.pieces = None;
     }
 
     /// Appends the next frames to `out` and queues the result for sending.

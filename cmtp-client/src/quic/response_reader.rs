@@ -109,6 +109,15 @@ impl ResponseReader {
         self.verifier.records()
     }
 
+    /// Limits the bytes of input that the stored form has.
+    pub(crate) fn limit_recorded_input(&mut self, bytes: u64) {
+        self.verifier.input_allowance = Some(bytes);
+    }
+
+    pub(crate) fn has_recorded(&self) -> bool {
+        self.verifier.has_recorded()
+    }
+
     pub(crate) fn take_recorded(&mut self) -> Bytes {
         self.verifier.take_recorded()
     }
@@ -238,7 +247,8 @@ impl ResponseReader {
                         |it: &&Layer| it.has(LayerFlags::CUT) || it.has(LayerFlags::COMPLETE);
                     self.last_segment = link.layer().filter(is_last).cloned();
                 }
-                self.verifier.link(*link)?;
+                let sent = (link.step() == Step::INPUT).then(|| self.exchange.take_sent());
+                self.verifier.link_with(*link, sent.flatten())?;
             }
             Part::Interim(seal) => {
                 let released = self.verifier.interim(*seal)?;
@@ -255,6 +265,11 @@ impl ResponseReader {
                 return Ok(Some(ending.with_secrets(self.secrets.clone())));
             }
             Part::Secrets(secrets) => self.secrets = secrets,
+            Part::Credit(size) => {
+                // Only an admitted request gets credit.
+                self.is_admitted = true;
+                self.request.input.as_ref().ok_or(CallError::Lost)?.grant(size);
+            }
             // The assembler rejects AUTH from a node.
             _ => {}
         }

@@ -132,6 +132,10 @@ impl Wire {
         if request.is_over() && !request.is_forwarded_write() {
             return Err(CallError::TooLate);
         }
+        // [DUP-13] A client MUST NOT send the origin again once it has received a CREDIT.
+        if request.input.as_ref().is_some_and(|input| input.has_started()) {
+            return Err(CallError::Lost);
+        }
         // Fast path: a stream is usually available without waiting.
         let may_open = self.goaway.borrow().is_none();
         let (send, recv) = match may_open.then(|| self.quic.open_bi().now_or_never()).flatten() {

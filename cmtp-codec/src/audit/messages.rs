@@ -35,6 +35,7 @@ struct OpenMessage {
     entry_type: EntryType,
     opcode: Opcode,
     message_id: [u8; 16],
+    /// The time of the latest entry.
     time: u64,
     content_erased: bool,
     cores_erased: bool,
@@ -95,6 +96,7 @@ impl Messages {
             None if logged.is_mismatch => return Vec::new(),
             None => return vec![Finding::at(index, What::NoBeginning)],
         };
+        open.time = entry.time;
         let mut findings = open.check_entry(logged);
         if logged.is_mismatch || !findings.is_empty() {
             open.check = None;
@@ -112,7 +114,7 @@ impl Messages {
 
     /// Returns a finding for each intent that is overdue at log time `time`.
     pub(crate) fn overdue(&self, time: u64) -> impl Iterator<Item = Finding> {
-        // [AUD-7] An intent is overdue if it is still open `id-window` before the last entry.
+        // [AUD-7] An intent is overdue once its message has had no entry for `id-window`.
         let is_overdue = move |open: &OpenMessage| {
             open.entry_type == EntryType::INTENT
                 && open.time.saturating_add(limits::ID_WINDOW * SECOND) < time

@@ -1,8 +1,9 @@
 //! Stored messages from a newer version, which has frames or SEAL items that this one lacks.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use cmtp_spec::{FrameType, SealItemType, binding};
+use cmtp_spec::{FrameType, SealItemType};
 
+use crate::stored::StoredHeader;
 use crate::{framing, varint};
 
 /// [STO-11] Returns a stored message without its unknown frames and SEAL items, or `None` if it has
@@ -10,8 +11,8 @@ use crate::{framing, varint};
 ///
 /// If the result verifies, the file is from a newer version rather than damaged.
 pub fn without_unknown_parts(file: &[u8]) -> Option<Bytes> {
-    // Version 0 is one byte.
-    let frames = file.strip_prefix(&binding::STORED_MAGIC)?.strip_prefix(&[0])?;
+    StoredHeader::read(file).ok()?;
+    let frames = file.get(StoredHeader::LENGTH..)?;
     let is_unknown = |(frame, payload): (u64, &[u8])| {
         let items = split_seal(frame, payload).map_or(&[][..], |(_, items)| items);
         FrameType(frame).name().is_none() || Parts(items).flatten().any(|it| !is_known_item(&it))

@@ -1,7 +1,11 @@
 //! API routes, which act as a reverse proxy for a whole HTTP service.
 
+use std::time::Duration;
+
 use cmtp_codec::http::{ApiName, ApiPath, is_dropped};
+use cmtp_spec::{binding, limits};
 use hyper::http::uri::Authority;
+use serde::{Deserialize, Serialize};
 
 use super::https::{EXPECTED_HOST, public_host};
 use super::route::{RouteEntry, is_passable};
@@ -30,11 +34,42 @@ pub(crate) struct ApiSettings {
     pub(crate) adds_idempotency_key: bool,
     /// Maximum bytes of the response to a read that the journal stores. It has hashes of the rest.
     pub(crate) journal_body_max: Option<u64>,
+    /// Whether the route takes duplex calls, if the node does.
+    pub(crate) takes_duplex: bool,
+    pub(crate) store_max: Option<StoreMax>,
+    /// Maximum bytes of a request body.
+    pub(crate) upload_max: Option<u64>,
+    idle_ms: Option<u64>,
     /// Whether the route comes from [`Config::add_api`] and not from a file.
     is_added: bool,
 }
 
+/// The bytes of a streamed upload that the journal stores. It has hashes of the rest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase", expecting = "expected a number of bytes, or \"all\"")]
+pub(crate) enum StoreMax {
+    All,
+    #[serde(untagged)]
+    Bytes(u64),
+}
+
+impl StoreMax {
+    /// Returns the limit of a route on a node whose limit for a whole body is `body_max`.
+    pub(crate) const fn bytes(configured: Option<Self>, body_max: u64) -> u64 {
+        match configured {
+            None => body_max,
+            Some(Self::All) => u64::MAX,
+            Some(Self::Bytes(bytes)) => bytes,
+        }
+    }
+}
+
 impl ApiSettings {
+    /// Returns the time without a byte after which a duplex call is cut.
+    pub(crate) fn idle(&self) -> Duration {
+        self.idle_ms.map_or(IDLE, Duration::from_millis)
+    }
+
     /// Returns `None` for a target route.
     pub(super) fn from_entry(entry: &RouteEntry) -> Result<Option<Self>, HttpRouteError> {
         let invalid = |key, expected| Err(HttpRouteError::ApiKey { key, expected });
@@ -62,6 +97,9 @@ impl ApiSettings {
         if !hosts.iter().all(|host| host.parse::<Authority>().is_ok() && !host.contains('@')) {
             return invalid("hosts", "expected hosts such as \"localhost\" or \"127.0.0.1:9000\"");
         }
+        if entry.idle_ms.is_some_and(|it| !(1..=limits::DUPLEX_IDLE_MAX * 1000).contains(&it)) {
+            return invalid("idle-ms", "expected 1 to 1800000, which is 30 minutes");
+        }
         let public = entry.public.iter().flatten().map(|host| public_host(host));
         let Some(public) = public.collect() else { return invalid("public", EXPECTED_HOST) };
         Ok(Some(Self {
@@ -75,6 +113,10 @@ impl ApiSettings {
             finishes_writes: entry.finish_writes.unwrap_or(false),
             adds_idempotency_key: entry.idempotency_key.unwrap_or(false),
             journal_body_max: entry.journal_body_max,
+            takes_duplex: entry.duplex.unwrap_or(true),
+            store_max: entry.store_max,
+            upload_max: entry.upload_max,
+            idle_ms: entry.idle_ms,
             is_added: false,
         }))
     }
@@ -90,6 +132,10 @@ impl ApiSettings {
         entry.finish_writes = self.finishes_writes.then_some(true);
         entry.idempotency_key = self.adds_idempotency_key.then_some(true);
         entry.journal_body_max = self.journal_body_max;
+        entry.duplex = (!self.takes_duplex).then_some(false);
+        entry.store_max = self.store_max;
+        entry.upload_max = self.upload_max;
+        entry.idle_ms = self.idle_ms;
     }
 }
 
@@ -105,6 +151,10 @@ pub(super) fn first_api_key(entry: &RouteEntry) -> Option<&'static str> {
         ("finish-writes", entry.finish_writes.is_some()),
         ("idempotency-key", entry.idempotency_key.is_some()),
         ("journal-body-max", entry.journal_body_max.is_some()),
+        ("duplex", entry.duplex.is_some()),
+        ("store-max", entry.store_max.is_some()),
+        ("upload-max", entry.upload_max.is_some()),
+        ("idle-ms", entry.idle_ms.is_some()),
     ];
     keys.into_iter().find_map(|(key, is_set)| is_set.then_some(key))
 }
@@ -147,6 +197,17 @@ impl Config {
         Ok(())
     }
 
+    /// Returns the APIs whose writers may open WebSockets, if the node takes duplex calls.
+    pub fn websocket_apis(&self) -> Vec<ApiName> {
+        let has_method = |http: &HttpRoute| {
+            http.methods.is_empty() || http.methods.iter().any(|it| it == binding::WEBSOCKET_METHOD)
+        };
+        let apis = self.routes.iter().filter_map(api_of);
+        apis.filter(|(http, api)| api.takes_duplex && has_method(http))
+            .map(|(_, api)| api.name.clone())
+            .collect()
+    }
+
     /// Appends a route, unless it repeats the name of an API and so could never be used.
     pub(super) fn push_route(&mut self, route: RouteConfig) -> Result<(), ConfigError> {
         if let Some((_, api)) = api_of(&route)
@@ -186,6 +247,8 @@ fn is_read_path(listed: &str) -> bool {
     !path.contains('*') && ApiPath::parse(path).is_ok_and(matches)
 }
 
+const IDLE: Duration = Duration::from_secs(600);
+
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
@@ -198,7 +261,7 @@ mod tests {
         let text = "[[route]]\napi = \"shop\"\nto = [\"http://127.0.0.1:1\", \"unix:/run/b\"]\n\
                     reads = [\"/search*\"]\nsecrets = [\"X-Pin\"]\nhosts = [\"localhost:9000\"]\n\
                     client-address = true\ncors = true\nfinish-writes = true\nidempotency-key = true\n\
-                    journal-body-max = 9\nhealth = \"/up\"\nhttp2 = true\nkeepalive = false\nsticky = true";
+                    journal-body-max = 9\nduplex = false\nstore-max = \"all\"\nupload-max = 7\nidle-ms = 8\nhealth = \"/up\"\nhttp2 = true\nkeepalive = false\nsticky = true";
         let config = Config::from_toml(text).unwrap();
         let again = Config::from_toml(&config.to_toml()).unwrap();
         assert_eq!(again.routes[0].to, config.routes[0].to);
@@ -211,6 +274,8 @@ mod tests {
         let with = |from, to| SHOP.replace(from, to);
         for (text, expected) in [
             (with("8080", "8080/v1/../a"), "base path"),
+            (format!("{SHOP}idle-ms = 1800001"), "30 minutes"),
+            (format!("{SHOP}store-max = \"1G\""), "or \"all\""),
             (format!("{SHOP}health = \"up\""), "expected a path"),
             (format!("{SHOP}tls = {{ ca = \"a\" }}"), "only for https"),
             (with("http:", "https:") + "tls = { cert = \"a\" }", "both cert and key"),

@@ -9,6 +9,7 @@ use cmtp_spec::{BusAuth, JournalMode, Opcode, limits};
 use serde::{Deserialize, Serialize};
 
 use super::ConfigError;
+use super::api::StoreMax;
 use super::http_route::{HttpRoute, HttpRouteError, InFile, first_http_key};
 use super::journal::journal_mode;
 use super::upstream::To;
@@ -228,6 +229,10 @@ pub(super) struct RouteEntry {
     pub(super) finish_writes: Option<bool>,
     pub(super) idempotency_key: Option<bool>,
     pub(super) journal_body_max: Option<u64>,
+    pub(super) duplex: Option<bool>,
+    pub(super) store_max: Option<StoreMax>,
+    pub(super) upload_max: Option<u64>,
+    pub(super) idle_ms: Option<u64>,
     pub(super) health: Option<String>,
     pub(super) http2: Option<bool>,
     pub(super) keepalive: Option<bool>,
@@ -264,6 +269,10 @@ impl RouteEntry {
             finish_writes: None,
             idempotency_key: None,
             journal_body_max: None,
+            duplex: None,
+            store_max: None,
+            upload_max: None,
+            idle_ms: None,
             health: None,
             http2: None,
             keepalive: None,

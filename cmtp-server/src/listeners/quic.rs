@@ -9,6 +9,7 @@ mod epoch_socket;
 pub(crate) mod fair_queue;
 pub(crate) mod gate;
 pub(crate) mod incoming;
+mod input;
 mod link;
 pub(crate) mod listener;
 pub(crate) mod member;

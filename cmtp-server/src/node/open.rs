@@ -15,7 +15,7 @@ use crate::node::error::{NodeError, unless_full};
 use crate::node::lost_entries::FailOn;
 use crate::node::monitor::{Counters, Monitor};
 use crate::node::recovery::{NodeNotes, RecoveredState, derive_rows};
-use crate::node::reload::{Backends, digest, live};
+use crate::node::reload::{Backends, digest, live, log_websocket_apis};
 use crate::node_keys::{CurrentKeys, NodeKeys};
 use crate::pipeline::{Pipeline, Subsystems};
 use crate::services::assembly::Assembly;
@@ -217,6 +217,7 @@ impl Node {
         let publishing = publish(config, bus.as_ref(), &journal, &counters)?;
         let backends = Backends { local: Local::open(shared, services), bus };
         let live = live(config, &backends, issuers, &keys)?;
+        log_websocket_apis(config, &keys);
         let no_writes_until = followed.map(writes_resume_at);
         let quota = Quota::new(
             config.limits.address_journal_max,

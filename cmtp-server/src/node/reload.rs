@@ -88,7 +88,14 @@ impl Node {
         if newer.public() != self.did() {
             return Err(NodeKeysError::OtherRoot { path: self.data.clone() }.into());
         }
-        if number <= self.pipeline.iam.keys.with(|keys| keys.list().number) {
+        let current = self.pipeline.iam.keys.get();
+        if number == current.list().number && newer.replaces(&current) {
+            let before = self.pipeline.live();
+            self.announce(&newer, live(&before.config, &self.backends, &before.issuers, &newer)?);
+            tracing::info!("the data directory was upgraded");
+            log_websocket_apis(&before.config, &newer);
+        }
+        if number <= current.list().number {
             // The last switch may have failed at this step.
             return self.enrol_listener(&self.pipeline.live().config).await.map(|()| false);
         }
@@ -168,6 +175,17 @@ impl Node {
             every.tick().await;
             self.check_clock();
         }
+    }
+}
+
+/// Logs the APIs that pass WebSockets, because their policies may be older than that.
+pub(super) fn log_websocket_apis(config: &Config, keys: &NodeKeys) {
+    let apis: Vec<_> = config.websocket_apis().iter().map(ToString::to_string).collect();
+    if keys.takes_duplex() && !apis.is_empty() {
+        tracing::info!(
+            apis = apis.join(","),
+            "callers who may write to these APIs may open WebSockets"
+        );
     }
 }
 

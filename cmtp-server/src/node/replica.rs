@@ -229,7 +229,7 @@ impl Replica {
         if keys.public() != own.public() {
             return Err(io::Error::other("the keys belong to another node"));
         }
-        Ok((keys.list().number > own.list().number).then(|| Arc::new(keys)))
+        Ok(keys.replaces(&own).then(|| Arc::new(keys)))
     }
 
     /// [CLU-18] Switches to keys whose list the journal has.

@@ -28,6 +28,8 @@ pub(super) struct OnlineKeys {
     /// Whether the file belongs to a cluster member. It then has a header that older releases
     /// reject, because they would append to the journal on their own.
     pub(super) is_member: bool,
+    /// [DUP-22] Whether the node takes duplex calls. That too has a header that older releases reject.
+    pub(super) takes_duplex: bool,
 }
 
 /// The seeds of the current keys.
@@ -90,7 +92,14 @@ impl OnlineKeys {
         let mut seeds = Seeds::random()?;
         let keys = current(&mut seeds, moment)?;
         let list = KeyList::sign(root.key(), FIRST, keys);
-        Ok(Self { seeds, secret: random()?, stored: Vec::new(), list, is_member: false })
+        Ok(Self {
+            seeds,
+            secret: random()?,
+            stored: Vec::new(),
+            list,
+            is_member: false,
+            takes_duplex: true,
+        })
     }
 
     /// Upgrades a node that used its root key for everything but the log, and derived its secrets
@@ -108,7 +117,14 @@ impl OnlineKeys {
         }));
         let list = KeyList::sign(root.key(), FIRST + 1, keys);
         let stored = DERIVED.iter().map(|&purpose| (purpose.to_owned(), root.derived(purpose)));
-        Ok(Self { seeds, secret: random()?, stored: stored.collect(), list, is_member: false })
+        Ok(Self {
+            seeds,
+            secret: random()?,
+            stored: stored.collect(),
+            list,
+            is_member: false,
+            takes_duplex: false,
+        })
     }
 
     /// [NKY-13] Replaces the secret. Everything derived from the old one becomes invalid, except
@@ -132,7 +148,7 @@ impl OnlineKeys {
     }
 
     fn write(&self, data: &Path, has_peers: bool, existing: Existing) -> Result<(), NodeKeysError> {
-        let (path, text) = (data.join(FILE), self.text_under(header(self.is_member, has_peers)));
+        let (path, text) = (data.join(FILE), self.text_under(&self.header(has_peers)));
         // Never replace a readable file with one that could not be read back.
         if Self::parse(&text).is_none() {
             return Err(NodeKeysError::Unfit { path });
@@ -143,7 +159,14 @@ impl OnlineKeys {
 
     /// Returns the text for another member, which chooses the header by its own journal.
     pub(super) fn to_text(&self) -> String {
-        self.text_under(header(self.is_member, false))
+        self.text_under(&self.header(false))
+    }
+
+    fn header(&self, has_peers: bool) -> String {
+        let word = |is_set, word| if is_set { word } else { "" };
+        let words =
+            [word(self.takes_duplex, DUPLEX), word(has_peers, PEER), word(self.is_member, MEMBER)];
+        format!("cmtp-{}{HEADER_END}", words.concat())
     }
 
     fn text_under(&self, header: &str) -> String {
@@ -162,11 +185,7 @@ impl OnlineKeys {
 
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines();
-        let is_member = match lines.next()? {
-            HEADER | PEER_HEADER => false,
-            MEMBER_HEADER | PEER_MEMBER_HEADER => true,
-            _ => return None,
-        };
+        let [takes_duplex, _, is_member] = header_words(lines.next()?)?;
         let mut seed = |name: &str| decode(lines.next()?.strip_prefix(name)?.strip_prefix(' ')?);
         let seeds =
             Seeds { tls: seed(TLS)?, token: seed(TOKEN)?, layer: seed(LAYER)?, log: seed(LOG)? };
@@ -182,7 +201,7 @@ impl OnlineKeys {
                 LIST => {
                     let bytes = HEXLOWER_PERMISSIVE.decode(rest.as_bytes()).ok()?;
                     let list = KeyList::from_bytes(bytes).ok()?;
-                    let keys = Self { seeds, secret, stored, list, is_member };
+                    let keys = Self { seeds, secret, stored, list, is_member, takes_duplex };
                     return lines.next().is_none().then_some(keys);
                 }
                 _ => return None,
@@ -204,22 +223,34 @@ impl NodeKeys {
         let lost = || NodeKeysError::Lost { path: data.join(FILE) };
         OnlineKeys::load(data)?.ok_or_else(lost)?.write(data, true, Existing::Replace)
     }
+
+    /// Lets the single node in the data directory `data` take duplex calls. Older releases then do not
+    /// start on it. A running node picks this up.
+    ///
+    /// # Errors
+    /// [`NodeKeysError`] names the file.
+    pub fn upgrade(data: &Path) -> Result<(), NodeKeysError> {
+        let _lock = lock(data)?;
+        let keys =
+            OnlineKeys::load(data)?.ok_or_else(|| NodeKeysError::Lost { path: data.join(FILE) })?;
+        OnlineKeys { takes_duplex: true, ..keys }.save(data, Existing::Replace)
+    }
 }
 
-const fn header(is_member: bool, has_peers: bool) -> &'static str {
-    match (is_member, has_peers) {
-        (false, false) => HEADER,
-        (true, false) => MEMBER_HEADER,
-        (false, true) => PEER_HEADER,
-        (true, true) => PEER_MEMBER_HEADER,
-    }
+/// Returns which of the words for duplex calls, peers and a member a header has.
+fn header_words(line: &str) -> Option<[bool; 3]> {
+    let mut rest = line.strip_prefix("cmtp-")?;
+    let words =
+        [DUPLEX, PEER, MEMBER].map(|word| rest.strip_prefix(word).map(|it| rest = it).is_some());
+    (rest == HEADER_END).then_some(words)
 }
 
 fn has_peers_header(data: &Path) -> Result<bool, NodeKeysError> {
     let path = data.join(FILE);
     match fs::read(&path) {
         Ok(text) => {
-            Ok([PEER_HEADER, PEER_MEMBER_HEADER].iter().any(|it| text.starts_with(it.as_bytes())))
+            let words = String::from_utf8_lossy(&text).lines().next().and_then(header_words);
+            Ok(matches!(words, Some([_, true, _])))
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(source) => Err(NodeKeysError::Io { path, source }),
@@ -310,10 +341,10 @@ fn decode(hex: &str) -> Option<[u8; 32]> {
 
 pub(super) const FILE: &str = "online.keys";
 const LOCK: &str = "online.keys.lock";
-const HEADER: &str = "cmtp-online-keys-v0";
-const MEMBER_HEADER: &str = "cmtp-member-online-keys-v0";
-const PEER_HEADER: &str = "cmtp-peer-online-keys-v0";
-const PEER_MEMBER_HEADER: &str = "cmtp-peer-member-online-keys-v0";
+const DUPLEX: &str = "duplex-";
+const PEER: &str = "peer-";
+const MEMBER: &str = "member-";
+const HEADER_END: &str = "online-keys-v0";
 const TLS: &str = "tls";
 const TOKEN: &str = "token";
 const LAYER: &str = "layer";

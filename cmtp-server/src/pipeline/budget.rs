@@ -18,6 +18,8 @@ pub(crate) struct Budget {
     in_flight: ResourcePool,
     waiting: ResourcePool,
     bodies: ResourcePool,
+    /// The part of `bodies` that duplex calls may reserve.
+    inputs: ResourcePool,
     responses: ResourcePool,
     accounts: WeakMap<IpAddr, Account>,
     connected: Arc<AtomicU64>,
@@ -56,6 +58,7 @@ impl Budget {
             in_flight: ResourcePool::new(Kind::InFlight, limits.in_flight_max),
             waiting: ResourcePool::new(Kind::Waiting, limits.waiting_max),
             bodies: ResourcePool::new(Kind::Bodies, limits.body_memory_max),
+            inputs: ResourcePool::new(Kind::Service, limits.body_memory_max / 2),
             responses: ResourcePool::new(Kind::Responses, limits.answer_memory_max),
             accounts: WeakMap::default(),
             connected: Arc::default(),
@@ -67,6 +70,16 @@ impl Budget {
         let address = address_key(address);
         let new = || Account::new(address, Arc::clone(&self.connected));
         self.accounts.get_or_insert_with(address, new)
+    }
+
+    /// [LIM-10] Reserves `bytes` for a piece of input, if they are free.
+    pub(crate) fn input_memory(
+        &self,
+        account: &Arc<Account>,
+        bytes: u64,
+    ) -> Option<[Portion<'static>; 2]> {
+        let mut portions = [&self.inputs, &self.bodies].map(|pool| pool.portion(account).sibling());
+        portions.iter_mut().all(|portion| portion.take(bytes).is_ok()).then_some(portions)
     }
 
     /// Returns an empty share for a new request.

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use cmtp_codec::input::is_duplex;
 use cmtp_codec::{Fqmn, PublicKey};
 use cmtp_spec::{FieldIndex, Opcode, Status, binding, limits, remedies};
 
@@ -135,7 +136,8 @@ impl IdClaims<'_> {
 
     /// [IDM-11] Returns the recorded response in `pieces`, or a rejection if it was streamed.
     fn recorded(&self, pieces: Vec<u64>) -> IdClaim {
-        if !self.pipeline.ledger.was_streamed(&pieces) {
+        // [DUP-13] The origin of a duplex call does not cover its input.
+        if !is_duplex(self.response.origin) && !self.pipeline.ledger.was_streamed(&pieces) {
             return IdClaim::Recorded(pieces);
         }
         let detail = "this write was already executed, and its streamed response is not sent again";

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use cmtp_base::text::format_duration;
+use cmtp_codec::input::is_duplex;
 use cmtp_policy::User;
-use cmtp_spec::Status;
+use cmtp_spec::{JournalMode, Status};
 use tokio::time::Instant;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
@@ -29,12 +30,12 @@ pub(super) struct Job<'a> {
     pub(super) handling: Handling,
     /// The time of the dispatch, in microseconds since 1970.
     pub(super) time: u64,
-    time_left: Duration,
+    pub(super) time_left: Duration,
     /// The request's layers, for a layered service.
     layers: Option<Box<Dispatched>>,
-    stop: Option<StopSignal<'a>>,
+    pub(super) stop: Option<StopSignal<'a>>,
     /// Makes a stopping node wait for this request.
-    in_flight: Option<TaskTrackerToken>,
+    pub(super) in_flight: Option<TaskTrackerToken>,
 }
 
 impl<'a> Exchange<'a, '_> {
@@ -63,6 +64,14 @@ impl<'a> Exchange<'a, '_> {
             address: self.credentials.peer.is_none().then_some(self.credentials.address),
             names: &live.names,
         })?;
+        // [DUP-1] Any other service would execute the call without its input.
+        if is_duplex(origin) && plan.handling.duplex.zip(self.input).is_none() {
+            return Err(Refusal::bad_request("only an API of this node takes http-input"));
+        }
+        // [DUP-7] All entries of a duplex call have the mode `wal`.
+        if plan.handling.duplex.is_some() {
+            self.response.set_journal_mode(JournalMode::WAL);
+        }
         Ok((route, plan))
     }
 
@@ -140,6 +149,7 @@ impl<'a> Exchange<'a, '_> {
             rights,
             order: &self.pipeline.order,
             time: job.time,
+            input: None,
         });
         let (stop, on_stop) = (job.stop.take(), job.handling.on_stop);
         let is_cancellable = !call.target.is_write() && !job.handling.outlives_caller;
@@ -166,7 +176,7 @@ impl<'a> Exchange<'a, '_> {
     }
 
     /// Returns the request as a service sees it.
-    fn call<'c>(&self, targets: &'c Targets<'_>, time_left: Duration) -> Call<'c>
+    pub(super) fn call<'c>(&self, targets: &'c Targets<'_>, time_left: Duration) -> Call<'c>
     where
         'a: 'c,
     {
@@ -185,7 +195,7 @@ impl<'a> Exchange<'a, '_> {
 
 impl Job<'_> {
     /// Adds the likely cause to a missed deadline, and a similar target to a missing key.
-    fn explain(&self, mut refusal: Refusal, targets: &Targets<'_>) -> Refusal {
+    pub(super) fn explain(&self, mut refusal: Refusal, targets: &Targets<'_>) -> Refusal {
         let Targets { live, iam, admitted, .. } = targets;
         let target = targets.last();
         if refusal.status == Status::NOT_FOUND
@@ -210,9 +220,9 @@ impl Job<'_> {
     }
 }
 
-fn cancelled() -> Refusal {
+pub(super) fn cancelled() -> Refusal {
     Refusal::new(CLIENT_CLOSED_REQUEST, "the client left before the service responded")
 }
 
 /// The status that nginx logs, and that gRPC's `CANCELLED` maps to.
-const CLIENT_CLOSED_REQUEST: Status = Status(499);
+pub(super) const CLIENT_CLOSED_REQUEST: Status = Status(499);

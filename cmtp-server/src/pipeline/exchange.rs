@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use cmtp_base::entropy;
+use cmtp_client::door::InputReceiver;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Field, Layer};
@@ -36,6 +37,8 @@ pub(crate) struct Exchange<'a, 'n> {
     pub(super) secrets: &'a Secrets,
     /// Whether the caller states that no earlier attempt of this write can have taken effect.
     pub(super) is_first_attempt: bool,
+    /// Set for a duplex call.
+    pub(super) input: Option<&'a InputReceiver>,
     pub(super) response: ResponseBuilder<'a>,
     /// The time at which the request was complete.
     pub(super) started: Instant,
@@ -99,6 +102,9 @@ impl Exchange<'_, '_> {
 
         // Dispatch, run and seal.
         self.dispatch(&targets, &mut job, claimed.as_mut()).await?;
+        if let Some(duplex) = job.handling.duplex.zip(self.input) {
+            return Box::pin(self.run_duplex(&targets, job, work, claimed, duplex)).await;
+        }
         let outcome = self.run(&targets, &mut job, work).await?;
         self.seal(&targets, &job, outcome, claimed).await
     }

@@ -152,6 +152,7 @@ impl Session {
             // [IDM-12] The listener never sends an id twice.
             is_first_attempt: true,
             own_chain: Some(&request.chain),
+            input: request.input.as_deref(),
         };
         let caller = Caller::InNode(request);
         let outlet =

@@ -27,6 +27,16 @@ pub(crate) struct RequestMetrics {
     seconds: Histogram,
     refusals: Family<RejectionLabels, Counter>,
     pub(crate) connections: Gauge,
+    duplex_calls: Gauge,
+}
+
+/// Counts as an open duplex call until it is dropped.
+pub(crate) struct OpenCall(Gauge);
+
+impl Drop for OpenCall {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
 }
 
 /// Targets and callers are not labels, because peers must not control the cardinality.
@@ -54,11 +64,17 @@ impl Default for RequestMetrics {
             seconds: Histogram::new(exponential_buckets(50e-6, 2.0, 20)),
             refusals,
             connections: Gauge::default(),
+            duplex_calls: Gauge::default(),
         }
     }
 }
 
 impl RequestMetrics {
+    pub(crate) fn open_duplex_call(&self) -> OpenCall {
+        self.duplex_calls.inc();
+        OpenCall(self.duplex_calls.clone())
+    }
+
     /// Records one response.
     pub(crate) fn record_response(&self, opcode: Opcode, status: Status, took: Duration) {
         // Count by class, because a service may reply with any status.
@@ -79,6 +95,8 @@ impl RequestMetrics {
 
     /// Registers the metrics, with `in_flight` as the current number of requests in progress.
     pub(crate) fn register(&self, registry: &mut Registry, in_flight: usize) {
+        let help = "Open WebSockets, full-duplex gRPC calls and streamed uploads";
+        registry.register("duplex_calls", help, self.duplex_calls.clone());
         let Self { requests, seconds, refusals, connections, .. } = self.clone();
         registry.register("requests", "Requests that received a response", requests);
         let help = "Time from reading a request to sending its response";

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use cmtp_base::entropy;
 use cmtp_codec::http::Secrets;
+use cmtp_codec::input::SignedPiece;
 use cmtp_codec::journal::{Hidden, RecordError};
 use cmtp_codec::{
     Chain, Digest, Field, Fqmn, Frame, Layer, Name, PublicKey, Receipt, Seal, SigningKey,
@@ -375,13 +376,29 @@ impl<'a> ResponseBuilder<'a> {
         Ok(())
     }
 
+    /// Appends the layer of a piece. The journal gets its bytes only if `is_stored`.
+    pub(crate) fn append_input(
+        &mut self,
+        piece: &SignedPiece,
+        is_stored: bool,
+    ) -> Result<(), Fault> {
+        let layer = piece.layer(self.actor, self.now(), entropy::salt()?);
+        self.message.append_input(layer, is_stored.then(|| piece.body()))
+    }
+
     /// Journals the layers since the last seal, and sends them with an interim seal.
     pub(crate) async fn finish_segment(&mut self) -> Result<(), Fault> {
+        self.seal_segment().await?;
+        self.flush().await
+    }
+
+    /// Journals the layers since the last seal. The next flush sends their interim seal.
+    pub(crate) async fn seal_segment(&mut self) -> Result<(), Fault> {
         let seal = self.sealed(EntryType::SEGMENT, EntryFlags(0), Chain::interim_seal).await?;
         // [NKY-6] The actor changes only after a seal covers the layers so far.
         self.actor = seal.key;
         self.message.append_frame(&Frame::Interim(seal));
-        self.flush().await
+        Ok(())
     }
 
     /// Seals and sends a rejection that occurred before any effect.
@@ -417,7 +434,8 @@ impl<'a> ResponseBuilder<'a> {
 
     /// Seals and sends the result of a read.
     pub(crate) async fn finish_read(&mut self) -> Result<(), Fault> {
-        let is_rejected = self.status() >= Status::BAD_REQUEST;
+        // A read that has taken input is a stream.
+        let is_rejected = self.status() >= Status::BAD_REQUEST && self.pieces.is_empty();
         let entry_type = if is_rejected { EntryType::REFUSAL } else { EntryType::EXCHANGE };
         self.finish(entry_type, EntryFlags(0)).await?;
         self.flush().await

@@ -48,6 +48,7 @@ impl Pipeline {
             share,
             secrets,
             is_first_attempt,
+            input: None,
             started,
             response,
         };

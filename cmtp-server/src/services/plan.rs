@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 
 use crate::refusal::Refusal;
 use crate::services::iam::recheck::CallerRights;
+use crate::services::input::{DuplexSettings, Input};
 use crate::services::order::{BatchSlot, Command, Order};
 use crate::services::registrar::Names;
 use crate::services::service::{BoxFuture, Call, Reply};
@@ -95,6 +96,8 @@ pub(crate) struct Handling {
     pub(crate) step: Option<Step>,
     /// The detail of a missed deadline, if the service knows the likely cause.
     pub(crate) if_late: Option<&'static str>,
+    /// Set if the work takes input after the origin.
+    pub(crate) duplex: Option<DuplexSettings>,
 }
 
 /// The further targets that the caller must be authorized for, as long as the request lasts.
@@ -153,6 +156,8 @@ pub(crate) struct Context<'a, 'p> {
     pub(crate) order: &'a Order,
     /// The time of the request's last layer, in microseconds since 1970.
     pub(crate) time: u64,
+    /// Set for a duplex call.
+    pub(crate) input: Option<Input>,
 }
 
 /// The result of work.

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_codec::http::{header_name, is_secret, with_hyphens};
-use cmtp_codec::{Fqmn, Layer, Pattern};
+use cmtp_codec::{Fqmn, Layer, Pattern, VARINT_MAX};
 use cmtp_spec::{JournalMode, Opcode, Status, binding, limits};
 use serde::Serialize;
 use serde_json::json;
 
 use crate::config::{
-    ApiSettings, Bus, Config, Destination, HttpRouteError, RouteConfig, read_spelling, spelled,
+    ApiSettings, Bus, Config, Destination, HttpRouteError, RouteConfig, StoreMax, read_spelling,
+    spelled,
 };
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
@@ -51,6 +52,8 @@ pub(crate) struct Route {
     prefixes: Option<Vec<String>>,
     /// Whether the route serves requests that a peer forwarded.
     accepts_peers: bool,
+    /// Whether open duplex calls continue.
+    pub(crate) takes_duplex: bool,
     /// Set if the service is outside the node.
     pub(crate) gateway: Option<Arc<GatewaySettings>>,
 }
@@ -67,13 +70,15 @@ pub(crate) struct GatewaySettings {
 }
 
 impl GatewaySettings {
-    fn of(route: &RouteConfig) -> Option<Self> {
+    fn of(route: &RouteConfig, config: &Config, keys: &NodeKeys) -> Option<Self> {
         let (http, api) = match route.service() {
             Destination::Nats(_) => (false, None),
             Destination::Http(http) => (true, http.api.as_ref().map(|api| (http, api))),
             _ => return None,
         };
         let api = api.map(|(http, api)| {
+            let is_signed = route.signs || http.secret.is_some();
+            let duplex = api.takes_duplex && keys.takes_duplex();
             json!({
                 "name": api.name.as_str(),
                 "reads": api.reads,
@@ -82,7 +87,11 @@ impl GatewaySettings {
                 "address": api.passes_address || http.upstreams.is_sticky,
                 "cancel": !api.finishes_writes,
                 "cors": api.handles_cors,
-                "signatures": !route.signs && http.secret.is_none(),
+                "signatures": !is_signed,
+                "duplex": duplex,
+                "uploads": duplex && !is_signed,
+                "store-max": StoreMax::bytes(api.store_max, config.body_max).min(VARINT_MAX),
+                "needs-upgrade": api.takes_duplex && !keys.takes_duplex(),
             })
         });
         let timeout_ms = route.timeout.as_millis();
@@ -116,6 +125,7 @@ impl Routes {
                 about: None,
                 prefixes,
                 accepts_peers: true,
+                takes_duplex: false,
                 gateway: None,
             })
         };
@@ -165,7 +175,7 @@ impl Routes {
                     tracing::error!("{warning}");
                     all.warnings.push(warning);
                     let role = if api.is_some() { Role::Api } else { Role::Plain };
-                    Route::new(route, config, Endpoint::of(Unopened, role, ""))
+                    Route::new(route, config, keys, Endpoint::of(Unopened, role, ""))
                 }
                 opened => opened?,
             };
@@ -283,12 +293,12 @@ impl Routes {
             // `service` never returns this.
             Destination::ForPeers(_) => Endpoint::of(Unopened, Role::Plain, ""),
         };
-        Ok(Route::new(route, config, service))
+        Ok(Route::new(route, config, keys, service))
     }
 }
 
 impl Route {
-    fn new(route: &RouteConfig, config: &Config, service: Arc<Endpoint>) -> Self {
+    fn new(route: &RouteConfig, config: &Config, keys: &NodeKeys, service: Arc<Endpoint>) -> Self {
         let api =
             if let Destination::Http(http) = route.service() { http.api.as_ref() } else { None };
         Self {
@@ -301,7 +311,8 @@ impl Route {
             about: route.about.clone(),
             prefixes: None,
             accepts_peers: route.accepts_peers(),
-            gateway: GatewaySettings::of(route).map(Arc::new),
+            gateway: GatewaySettings::of(route, config, keys).map(Arc::new),
+            takes_duplex: api.is_some_and(|api| api.takes_duplex),
         }
     }
 

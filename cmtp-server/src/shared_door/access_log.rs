@@ -29,6 +29,8 @@ struct Fields {
     id: Option<HeaderValue>,
     /// The id of a request that gets no response.
     sent: SentId,
+    /// The reason that the response has ended early.
+    cut: Option<String>,
 }
 
 /// A response body that counts its bytes.
@@ -54,6 +56,7 @@ impl AccessLine {
             bytes: 0,
             id: None,
             sent: SentId::default(),
+            cut: None,
         };
         let fields = tracing::enabled!(target: "access", Level::DEBUG).then(|| Box::new(fields()));
         if let Some(fields) = &fields {
@@ -71,12 +74,22 @@ impl AccessLine {
         let Some(mut fields) = self.0 else { return response };
         fields.status = status.as_u16();
         fields.id = response.headers().get("cmtp-message-id").cloned();
+        // A WebSocket may stay open for days.
+        if status == StatusCode::SWITCHING_PROTOCOLS {
+            fields.write("opened");
+        }
         response.map(|body| Body::new(Counted { body, fields }))
     }
 }
 
 impl Drop for Fields {
     fn drop(&mut self) {
+        self.write("answered");
+    }
+}
+
+impl Fields {
+    fn write(&mut self, event: &str) {
         let sent = || HeaderValue::try_from(self.sent.0.get()?.to_string()).ok();
         self.id = self.id.take().or_else(sent);
         tracing::debug!(
@@ -90,7 +103,8 @@ impl Drop for Fields {
             status = self.status,
             bytes = self.bytes,
             micros = self.started.elapsed().as_micros(),
-            "answered"
+            cut = self.cut.as_deref(),
+            "{event}"
         );
     }
 }
@@ -106,6 +120,9 @@ impl HttpBody for Counted {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
         let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
         self.fields.bytes += data.map_or(0, |data| data.len() as u64);
+        if let Some(Err(error)) = &frame {
+            self.fields.cut = Some(error.to_string());
+        }
         Poll::Ready(frame)
     }
 

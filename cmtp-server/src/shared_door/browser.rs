@@ -46,6 +46,11 @@ impl Cors {
         !matches!(self, Self::Off | Self::SameOrigin)
     }
 
+    /// Returns whether the request's origin is allowed only because all are.
+    pub(super) fn allows_any_origin(&self) -> bool {
+        matches!(self, Self::Allowed(origin) if origin == ANY)
+    }
+
     /// Rejects a request from a foreign page, and returns the response to a preflight.
     pub(super) fn check(&self, request: &Request) -> Result<Option<Response>, Problem> {
         match (self, preflight_method(request)) {

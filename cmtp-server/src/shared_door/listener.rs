@@ -58,6 +58,7 @@ impl Frontend {
         let serving = async {
             self.stop.run_until_cancelled(self.accept(listener, tls, &connections)).await;
             connections.close();
+            self.sites.all().iter().for_each(|site| site.gateway.end_conversations());
             // A request may be on its way, also on a connection that is still in its handshake.
             let _idle_ones_remain = timeout(LAST_REQUEST_TIMEOUT, connections.wait()).await;
             self.closing.cancel();

@@ -8,7 +8,7 @@ use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
-use cmtp_client::door::{CutCause, Gateway, Problem, User};
+use cmtp_client::door::{CutCause, Gateway, Problem, User, WebSocket};
 use cmtp_codec::http::DoorUser;
 use futures::FutureExt;
 use parking_lot::RwLock;
@@ -27,6 +27,7 @@ use crate::shared_door::limits::{Limiter, Party, Permit, UserLimits};
 use crate::shared_door::metered::{Metered, Role};
 use crate::shared_door::proofs::{self, ProofSource};
 use crate::shared_door::rejections::Rejections;
+use crate::shared_door::websocket;
 
 /// The gateway to one API, with the credentials and the limits of its users.
 #[derive(Debug)]
@@ -99,7 +100,7 @@ impl Site {
 
     pub(super) async fn respond(
         &self,
-        request: Request,
+        mut request: Request,
         cors: &Cors,
         visit: Visit<'_>,
     ) -> Result<Response, Problem> {
@@ -111,7 +112,13 @@ impl Site {
         if let Some(preflight) = cors.check(&request)? {
             return Ok(preflight);
         }
+        let mut protocol = None;
+        if request.extensions().get::<WebSocket>().is_some() {
+            websocket::check_origin(request.headers(), cors)?;
+            protocol = Some(websocket::take_credential(request.headers_mut()));
+        }
         let mut response = self.call(request, visit).await?;
+        protocol.into_iter().for_each(|protocol| protocol.add_to(&mut response));
         cors.remove_from(response.headers_mut());
         Ok(response)
     }

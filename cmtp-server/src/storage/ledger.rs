@@ -277,10 +277,19 @@ impl Ledger {
         let is_write = piece.entry.opcode.name().is_some_and(|name| name.ends_with('W'));
         let is_forwarded = ForwardedTarget::is_opcode(piece.entry.opcode);
         let unchecked = Refusal::bad_response(detail);
-        let (last, entry_type, flags) = if is_stream && is_write {
+        // [JRN-6] A duplex call may have input, and no response yet.
+        let has_response =
+            is_stream && (core.step != Step::INPUT || piece.entry.status != Status::NONE);
+        let (last, entry_type, flags) = if is_stream && !has_response && !is_write {
+            (
+                Refusal::internal(detail).mark(layer(Step::SERVE)?),
+                EntryType::EXCHANGE,
+                EntryFlags(0),
+            )
+        } else if has_response && is_write {
             let (layer, flags) = mark_cut_write(layer(Step::SEGMENT)?, detail);
             (layer, EntryType::OUTCOME, flags)
-        } else if is_stream {
+        } else if has_response {
             let layer = layer(Step::SEGMENT)?.with_flag(LayerFlags::CUT);
             (layer, EntryType::EXCHANGE, EntryFlags::CUT)
         } else if is_forwarded {

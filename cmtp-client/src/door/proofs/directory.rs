@@ -107,8 +107,7 @@ impl Directory {
 
     /// Checks that a proof of `bytes` is within the limit for one file.
     pub(super) fn check_size(&self, bytes: u64) -> io::Result<()> {
-        // Without this limit, one download could replace all other proofs.
-        let max = (self.limits.bytes / 4).min(limits::STORED_MAX);
+        let max = self.size_max();
         if bytes <= max {
             return Ok(());
         }
@@ -118,6 +117,11 @@ impl Directory {
             "the limit for a stored exchange"
         };
         Err(io::Error::new(ErrorKind::FileTooLarge, format!("it exceeds {max} bytes, {limit}")))
+    }
+
+    /// Returns the size limit of a proof. Without it, one download could replace all other proofs.
+    pub(super) fn size_max(&self) -> u64 {
+        (self.limits.bytes / 4).min(limits::STORED_MAX)
     }
 
     /// Checks that a proof of about `bytes` would fit on the disk.

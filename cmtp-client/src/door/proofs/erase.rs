@@ -7,8 +7,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use cmtp_codec::http::DoorUser;
-use cmtp_codec::{Assembler, FrameReader, Part, Source};
-use cmtp_spec::{binding, limits};
+use cmtp_codec::{Assembler, FrameReader, Part, Source, StoredHeader};
+use cmtp_spec::limits;
 
 use crate::door::proofs::file::ProofFile;
 use crate::door::proofs::log::Log;
@@ -44,8 +44,7 @@ pub(super) fn erase_user(directory: &Path, user: &str) -> io::Result<usize> {
 fn user_of(path: &Path) -> io::Result<Option<DoorUser>> {
     let (mut file, mut reader) = (File::open(path)?, FrameReader::new(0));
     let mut buffer = [0; 8192];
-    // The version is a varint of one byte.
-    if file.read(&mut buffer[..=binding::STORED_MAGIC.len()])? == 0 {
+    if file.read(&mut buffer[..StoredHeader::LENGTH])? == 0 {
         return Ok(None);
     }
     let mut assembler = Assembler::new(Source::Stored, limits::STORED_MAX);

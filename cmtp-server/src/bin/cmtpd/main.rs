@@ -36,6 +36,7 @@ mod status;
 mod tcp;
 mod team;
 mod terminal;
+mod upgrade;
 mod witness;
 
 use std::process::ExitCode;
@@ -112,6 +113,7 @@ enum Command {
     Policy(policy::Policy),
     Backup(backup::Backup),
     Restore(restore::Restore),
+    Upgrade(upgrade::Upgrade),
     Journal(journal::Journal),
     Erase(erase::Erase),
     Sessions(sessions::Sessions),
@@ -177,6 +179,9 @@ fn main() -> ExitCode {
         }
         Command::Member(member) => {
             return member.run().unwrap_or_else(|error| report_error(&error));
+        }
+        Command::Upgrade(upgrade) => {
+            return upgrade.run().unwrap_or_else(|error| report_error(&error));
         }
         Command::Status(status) => {
             return status.run().unwrap_or_else(|error| report_error(&error));

@@ -2,7 +2,7 @@
 
 mod add;
 mod advice;
-mod apply;
+pub(crate) mod apply;
 pub(crate) mod keys;
 pub(crate) mod list;
 pub(crate) mod policies;

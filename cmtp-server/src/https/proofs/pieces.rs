@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
 use cmtp_codec::http::Door;
 use cmtp_codec::journal::{Record, read_links};
-use cmtp_codec::{Chain, Digest, Entry, Frame, PublicKey, Receipt, Seal, Verifier};
-use cmtp_spec::{EntryType, binding, limits};
+use cmtp_codec::{Chain, Digest, Entry, Frame, PublicKey, Receipt, Seal, StoredHeader, Verifier};
+use cmtp_spec::{EntryType, limits};
 
 use crate::https::link::Link;
 use crate::node_keys::NodeKeys;
@@ -177,12 +177,12 @@ impl Pieces {
         };
         if self.chain.length() == 0 {
             // [DOR-24] After a restore, another caller may have sent the same id.
-            let door = Door::of(&read_links(content.clone(), 0).map_err(damaged)?);
+            let links = read_links(content.clone(), 0).map_err(damaged)?;
+            let door = Door::of(&links);
             door.and_then(|door| door.user.filter(|user| door.is_in_node && user.id == self.user))
                 .ok_or(Missing::Lost)?;
-            frames.put_slice(&binding::STORED_MAGIC);
-            // A version below 64 is a varint of one byte.
-            frames.put_uint(binding::VERSION.into(), 1);
+            let origin = links.first().and_then(|link| link.layer()).ok_or(Missing::Lost)?;
+            StoredHeader::for_origin(origin).encode(frames);
         }
         for core in read_links(cores, self.chain.length()).map_err(damaged)? {
             let head = self.chain.push(&core).map_err(damaged)?;

@@ -1,9 +1,10 @@
 //! Reads a request up to its end or an early rejection: `cmtp-spec/spec/09-quic.md`.
 
 use cmtp_codec::http::Secrets;
+use cmtp_codec::input::is_duplex;
 use cmtp_codec::mesh::FORWARDED_LAYERS;
 use cmtp_codec::{Assembler, Auth, DecodeErrorKind, Frame, FrameReader, Layer, Link, Part, Source};
-use cmtp_spec::{FrameType, Status};
+use cmtp_spec::{FrameType, Status, binding};
 use quinn::RecvStream;
 use tokio::time::Instant;
 
@@ -122,13 +123,28 @@ impl<'a, 'n> Incoming<'a, 'n> {
                     return Ok((Box::new(origin.into()), refusal));
                 }
             }
-            if !self.take_frame()? && !self.read().await? {
+            // [DUP-2] A node MUST NOT wait for FIN after the origin of a duplex call.
+            if self.has_duplex_head() || !self.take_frame()? && !self.read().await? {
                 break;
             }
         }
         // [QUI-16] A node MUST NOT act on an origin before all of its layer arrived, and FIN.
         self.assembler.finish()?;
         Ok((self.origin.take().ok_or(Fault::Internal)?, None))
+    }
+
+    /// Returns whether the origin of a duplex call has arrived, with its secret headers.
+    fn has_duplex_head(&self) -> bool {
+        let origin = self.origin.as_deref().and_then(Link::layer).filter(|it| is_duplex(it));
+        origin.is_some_and(|origin| {
+            !self.secrets.is_empty()
+                || origin.literal(binding::HTTP_SECRETS).is_none_or(str::is_empty)
+        })
+    }
+
+    /// Returns the reader for the frames that follow the origin of a duplex call.
+    pub(crate) fn take_frames(&mut self) -> FrameReader {
+        std::mem::take(&mut self.reader).with_input()
     }
 
     /// [MSH-9] Reads a whole request on a link.

@@ -1,12 +1,16 @@
 //! The life cycle of one request stream: `cmtp-spec/spec/09-quic.md`.
 
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
+use cmtp_client::door::input_channel;
+use cmtp_codec::input::is_duplex;
 use cmtp_spec::CloseCode;
 use quinn::{RecvStream, SendStream, VarInt};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::listeners::quic::incoming::Incoming;
+use crate::listeners::quic::input::InputReader;
 use crate::listeners::quic::state::ConnectionState;
 use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::fault::{Fault, code};
@@ -87,7 +91,7 @@ async fn respond<'n>(
         .await;
     }
     // The block drops the reader's state before the response is built.
-    let (verdict, (origin, late_refusal), secrets, has_waited, is_first_attempt) = {
+    let (verdict, (origin, late_refusal), secrets, has_waited, is_first_attempt, frames) = {
         let mut request = Incoming::new(recv, limits, live.body_max, state, share);
         request.read_head().await?;
         let verdict = pipeline.evaluate(&live, credentials, request.head()?);
@@ -102,7 +106,15 @@ async fn respond<'n>(
             request.limit_body(body_max);
         }
         let rest = request.read_rest(verdict.is_rejected()).await?;
-        (verdict, rest, request.take_secrets(), request.has_waited(), request.is_first_attempt())
+        let frames = rest.0.layer().is_some_and(is_duplex).then(|| request.take_frames());
+        (
+            verdict,
+            rest,
+            request.take_secrets(),
+            request.has_waited(),
+            request.is_first_attempt(),
+            frames,
+        )
     };
     // [NKY-6] The keys from before a slow upload may have expired.
     if has_waited && arrived.elapsed() > limits.body_timeout {
@@ -117,8 +129,28 @@ async fn respond<'n>(
         has_waited,
         is_first_attempt,
         own_chain: None,
+        input: None,
     };
-    pipeline.respond(&live, credentials, share, received, outlet).await
+    let Some(frames) = frames else {
+        return pipeline.respond(&live, credentials, share, received, outlet).await;
+    };
+    // Boxed, so that this path does not enlarge every request's future.
+    Box::pin(async {
+        let (sender, input) = input_channel();
+        let received = ReceivedRequest { input: Some(&input), ..received };
+        let extra_stream = OnceLock::new();
+        let on_wait = || {
+            extra_stream.get_or_init(|| state.add_stream());
+            on_wait();
+        };
+        let outlet = Outlet { on_wait: &on_wait, ..outlet };
+        tokio::select! {
+            biased;
+            never = InputReader { recv, frames }.run(origin, sender) => match never {},
+            result = pipeline.respond(&live, credentials, share, received, outlet) => result,
+        }
+    })
+    .await
 }
 
 /// The age of a stream from which its cancellation is taken for a client's timeout.

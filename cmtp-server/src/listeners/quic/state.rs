@@ -28,6 +28,8 @@ pub(crate) struct ConnectionState {
     outbox: Outbox,
     /// Number of waiting requests.
     waiting: AtomicU64,
+    /// Each duplex call holds a reference, and adds a stream to the limit.
+    duplex_calls: Arc<()>,
     /// Whether a token was accepted.
     accepted: watch::Sender<bool>,
     /// Excess of failed streams over those that delivered a response.
@@ -65,6 +67,7 @@ impl ConnectionState {
             queue,
             outbox: Outbox::default(),
             waiting: AtomicU64::new(0),
+            duplex_calls: Arc::default(),
             accepted: watch::Sender::new(false),
             failed_streams: Mutex::default(),
         })
@@ -140,6 +143,11 @@ impl ConnectionState {
         self.update_stream_limit(limits);
     }
 
+    /// [LIM-13] Allows one more request stream, for as long as a duplex call holds the result.
+    pub(crate) fn add_stream(&self) -> Arc<()> {
+        Arc::clone(&self.duplex_calls)
+    }
+
     /// Records the end of a waiting request.
     pub(crate) fn end_wait(&self) {
         self.waiting.fetch_sub(1, Ordering::Relaxed);
@@ -168,7 +176,9 @@ impl ConnectionState {
             let connections = Arc::strong_count(account) as u64;
             let shares = if account.is_alone() { connections } else { 2 * connections };
             let waiting = self.waiting.load(Ordering::Relaxed);
-            let streams = stream_limit(limits.request_streams, shares, waiting);
+            let calls = Arc::strong_count(&self.duplex_calls) as u64 - 1;
+            let streams =
+                stream_limit(limits.request_streams, shares, waiting.saturating_sub(calls)) + calls;
             self.connection.set_max_concurrent_bi_streams(window(streams));
         }
     }

@@ -28,8 +28,9 @@ pub(super) struct MessageBuffer {
     unsent: usize,
     /// The cores of the layers that are not journalled yet.
     cores: BytesMut,
-    /// The journal's copy of the frames, if bodies are withheld from it.
-    withheld: Option<BytesMut>,
+    /// The journal's copy of the frames, if it has other bodies than the caller's.
+    own_copy: Option<BytesMut>,
+    withholds_bodies: bool,
     /// The bytes of further bodies that the journal gets before they are withheld, if limited.
     pub(super) allowance: Option<u64>,
     after_dispatch: Option<Box<RewindPoint>>,
@@ -64,7 +65,8 @@ impl MessageBuffer {
             cores: BytesMut::with_capacity(cores),
             unsent: 0,
             after_dispatch: None,
-            withheld: None,
+            own_copy: None,
+            withholds_bodies: false,
             allowance: None,
         }
     }
@@ -116,6 +118,24 @@ impl MessageBuffer {
         Ok(())
     }
 
+    /// [DUP-11] Appends an input layer whose body is withheld. The journal gets `stored` in its place.
+    pub(super) fn append_input(
+        &mut self,
+        mut layer: Layer,
+        stored: Option<Body>,
+    ) -> Result<(), Fault> {
+        self.start_own_copy();
+        let mut copy = self.own_copy.take();
+        let appended = self.append(&layer);
+        layer.body = stored.unwrap_or(layer.body);
+        if let (Some(copy), Ok(())) = (&mut copy, &appended) {
+            copy.reserve(layer.data().map_or(0, |data| data.len() + OVERHEAD));
+            layer.encode(copy);
+        }
+        self.own_copy = copy;
+        appended
+    }
+
     /// Signs and appends one of the node's own layers.
     pub(super) fn append_signed(
         &mut self,
@@ -146,7 +166,7 @@ impl MessageBuffer {
 
     /// Returns the frames that are not journalled yet.
     pub(super) fn unrecorded(&self) -> &[u8] {
-        self.withheld.as_deref().unwrap_or(&self.frames[self.unrecorded..])
+        self.own_copy.as_deref().unwrap_or(&self.frames[self.unrecorded..])
     }
 
     /// Converts the unjournalled frames and their cores to the journal's stored form, under `seal`.
@@ -156,7 +176,12 @@ impl MessageBuffer {
 
     /// Journals only the hashes of bodies that are appended from now on.
     pub(super) fn withhold_bodies(&mut self) {
-        self.withheld = Some(self.unrecorded().into());
+        self.withholds_bodies = true;
+        self.start_own_copy();
+    }
+
+    fn start_own_copy(&mut self) {
+        self.own_copy.get_or_insert_with(|| self.frames[self.unrecorded..].into());
     }
 
     /// Returns the frames for a layered service, up to the dispatch layer. None may be journalled
@@ -170,7 +195,8 @@ impl MessageBuffer {
         self.drop_origin();
         self.unrecorded = self.frames.len();
         self.cores.clear();
-        self.withheld.iter_mut().for_each(BytesMut::clear);
+        // A new buffer, so that an idle call does not keep that of its largest piece.
+        self.own_copy.iter_mut().for_each(|copy| *copy = BytesMut::new());
     }
 
     /// Saves the position after a journalled intent as the point to rewind to.
@@ -211,7 +237,8 @@ impl MessageBuffer {
         (self.chain, self.status) = (point.chain, point.status);
         self.frames.truncate(point.frames);
         self.cores.truncate(point.cores);
-        self.withheld = None;
+        self.own_copy = None;
+        self.withholds_bodies = false;
         self.allowance = None;
     }
 
@@ -234,11 +261,11 @@ impl MessageBuffer {
         if let Some(core) = self.chain.core() {
             let redacted = RedactedLayer { core: *core, signature: layer.signature };
             Link::Core(redacted).encode(&mut self.cores);
-            match &mut self.withheld {
-                Some(withheld) if layer.data().is_some() => {
-                    Layer { body: Body::Withheld(core.body), ..layer.clone() }.encode(withheld)
+            match &mut self.own_copy {
+                Some(copy) if self.withholds_bodies && layer.data().is_some() => {
+                    Layer { body: Body::Withheld(core.body), ..layer.clone() }.encode(copy)
                 }
-                Some(withheld) => layer.encode(withheld),
+                Some(copy) => layer.encode(copy),
                 None => {}
             }
         }

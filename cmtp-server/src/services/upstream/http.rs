@@ -4,6 +4,7 @@ mod api;
 mod body;
 mod check;
 mod connections;
+mod duplex;
 mod failure;
 mod grpc;
 mod headers;
@@ -18,6 +19,7 @@ mod server;
 mod signature;
 mod socket;
 mod tls;
+mod websocket;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,23 +27,25 @@ use std::time::Duration;
 use aws_lc_rs::hmac;
 use bytes::Bytes;
 use cmtp_codec::http::DoorUser;
+use cmtp_codec::input::{InputLength, is_duplex};
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_policy::Readings;
 use cmtp_spec::{BusAuth, FieldIndex, binding, http_headers};
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
-use http_body_util::Full;
 use hyper::header::{
-    ACCEPT_ENCODING, CONNECTION, CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue, TE, VIA,
+    ACCEPT_ENCODING, CONNECTION, CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue, TE,
+    TRANSFER_ENCODING, VIA,
 };
-use hyper::{Method, Request, Version};
+use hyper::{Method, Request, StatusCode, Version};
 use tokio::time::Instant;
 
 pub(crate) use self::metrics::UpstreamMetrics;
 use crate::clock;
 use crate::config::{ApiSettings, HttpRoute, HttpRouteError, RouteConfig};
 use crate::node_keys::NodeKeys;
-use crate::refusal::Refusal;
+use crate::refusal::{Refusal, upload_too_large};
 use crate::services::fields::{NOT_AN_API, check_not_expected};
+use crate::services::input::{DuplexKind, DuplexSettings, Input};
 use crate::services::plan::{
     self, Bodies, Context, Extras, Handling, Needs, OnStop, Outcome, Plan, Planner, Running, Work,
 };
@@ -49,11 +53,13 @@ use crate::services::service::{Call, Reply};
 use crate::services::upstream::caller::{CallerHeaders, ascii};
 use crate::services::upstream::http::api::ApiMapper;
 use crate::services::upstream::http::connections::{Connections, SendOptions};
+use crate::services::upstream::http::duplex::{DuplexRoute, RequestBody};
 use crate::services::upstream::http::grpc::GrpcCall;
 use crate::services::upstream::http::headers::HeaderFilter;
 use crate::services::upstream::http::request::{RequestLine, RequestMapper, bad, literal};
 use crate::services::upstream::http::response::{RequestInfo, ResponseReader};
 use crate::services::upstream::http::signature::Signer;
+use crate::services::upstream::http::websocket::Handshake;
 use crate::share::pool::Portion;
 
 /// The service behind an HTTP route.
@@ -64,6 +70,7 @@ pub(crate) struct HttpService {
     mapper: RequestMapper,
     /// Set for an API route.
     api: Option<ApiMapper>,
+    duplex: DuplexRoute,
     connections: Connections,
     /// The route's time for a response. A shorter one is the caller's choice.
     timeout: Duration,
@@ -88,6 +95,8 @@ struct HttpRequest<'a> {
     is_of_door: bool,
     /// The identity that selects the upstream of a sticky route.
     affinity: Option<Vec<u8>>,
+    duplex: Option<DuplexSettings>,
+    handshake: Option<Handshake>,
 }
 
 impl Planner for Arc<HttpService> {
@@ -111,6 +120,7 @@ impl Planner for Arc<HttpService> {
             on_stop,
             seals_head: true,
             streams_writes: true,
+            duplex: request.duplex,
             ..Handling::default()
         };
         let needs = Needs { readings: Some(readings), ..Needs::default() };
@@ -119,14 +129,14 @@ impl Planner for Arc<HttpService> {
 }
 
 impl Work for HttpRequest<'_> {
-    fn run<'a>(self: Box<Self>, Context { call, budget, .. }: Context<'a, '_>) -> Running<'a>
+    fn run<'a>(self: Box<Self>, Context { call, budget, input, .. }: Context<'a, '_>) -> Running<'a>
     where
         Self: 'a,
     {
         Box::pin(async move {
             let mut extras = Extras::default();
-            let reply = self.service.send(*self, call, budget, &mut extras).await;
-            Ok(Outcome { reply: reply.and_then(Reply::checked), extras })
+            let reply = self.service.send(*self, input, call, budget, &mut extras).await;
+            Ok(Outcome { reply, extras })
         })
     }
 }
@@ -169,6 +179,11 @@ impl HttpService {
             mapper: RequestMapper::new(&route.target, http),
             api: http.api.as_ref().map(|api| ApiMapper::new(api, http)),
             credentials: credentials.collect(),
+            duplex: DuplexRoute {
+                is_upgraded: keys.takes_duplex(),
+                is_signed: signer.is_some(),
+                body_max,
+            },
             signer,
             timeout: route.timeout,
             responses: ResponseReader {
@@ -220,6 +235,16 @@ impl HttpService {
         };
         let hides_secrets = self.api.is_some() || origin.literal(binding::HTTP_SECRETS).is_some();
         let grpc = grpc.filter(|_| line.method == Method::POST);
+        let api = self.api();
+        let length = origin.data().map_or(0, |body| body.len() as u64);
+        if let Some(max) = api.and_then(|api| api.upload_max).filter(|max| length > *max) {
+            return Err(upload_too_large(max));
+        }
+        let duplex = api.filter(|_| is_duplex(origin));
+        let duplex =
+            duplex.map(|api| self.duplex.check(api, origin, grpc.is_some())).transpose()?;
+        let handshake = duplex.filter(|it| it.kind == DuplexKind::WebSocket);
+        let handshake = handshake.map(|_| Handshake::new(&mut headers)).transpose()?;
         let affinity = self.connections.settings.is_sticky.then(|| match (user, address) {
             (Some(DoorUser::ANONYMOUS), Some(address)) => address.to_string().into_bytes(),
             (Some(user), _) => user.as_bytes().to_vec(),
@@ -232,7 +257,7 @@ impl HttpService {
         let request = HttpRequest {
             service: self,
             // [HTP-14] A node MUST NOT repeat a `POST`, even as a read.
-            is_repeatable: !target.is_write() && line.method != Method::POST,
+            is_repeatable: !target.is_write() && line.method != Method::POST && duplex.is_none(),
             line,
             headers,
             has_path: path.is_some(),
@@ -240,6 +265,8 @@ impl HttpService {
             grpc,
             is_of_door: user.is_some(),
             affinity,
+            duplex,
+            handshake,
         };
         Ok((request, readings))
     }
@@ -248,6 +275,7 @@ impl HttpService {
     async fn send(
         &self,
         request: HttpRequest<'_>,
+        mut input: Option<Input>,
         call: &Call<'_>,
         budget: &mut Portion<'_>,
         extras: &mut Extras,
@@ -262,8 +290,14 @@ impl HttpService {
             is_of_door,
             affinity,
             is_repeatable,
+            handshake,
             ..
         } = request;
+        let is_duplex = input.is_some();
+        let handshake = handshake.and_then(|handshake| Some((handshake, input.take()?)));
+        if handshake.is_some() {
+            line.method = Method::GET;
+        }
         if let Some(api) = &self.api {
             api.add_base_path(&mut line, &mut headers)?;
         }
@@ -279,15 +313,28 @@ impl HttpService {
         let is_grpc = grpc.is_some();
         let settings = &self.connections.settings;
         // [HTP-25] A node MUST send a gRPC call over HTTP/2.
-        let is_http2 = is_grpc || settings.is_http2;
+        let is_http2 = (is_grpc || settings.is_http2) && handshake.is_none();
         if is_grpc {
             headers.insert(TE, HeaderValue::from_static("trailers"));
         }
-        if !is_http2 && (!settings.keepalive || may_be_read_as_request(&line.method, &body)) {
+        // [DUP-15] A service that ignores a streamed body might take it for the next request.
+        let is_last =
+            is_duplex || !settings.keepalive || may_be_read_as_request(&line.method, &body);
+        if handshake.is_some() {
+            Handshake::add_headers(&mut headers);
+        } else if !is_http2 && is_last {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
+        let body = match input {
+            Some(input) => {
+                let length = InputLength::of(call.origin).and_then(|it| it.0);
+                announce_input(&mut headers, length, is_http2);
+                RequestBody::Streamed { input, length }
+            }
+            None => RequestBody::Whole(body),
+        };
         let host = headers.get(HOST).cloned();
-        let mut request = Request::new(Full::new(body));
+        let mut request = Request::new(body);
         *request.method_mut() = line.method.clone();
         *request.version_mut() = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
         *request.uri_mut() = line.uri.clone();
@@ -297,6 +344,7 @@ impl HttpService {
         let options = SendOptions {
             is_repeatable,
             is_of_door,
+            is_duplex,
             deadline,
             is_callers_deadline,
             affinity: affinity.as_deref(),
@@ -310,10 +358,20 @@ impl HttpService {
             hides_secrets,
             deadline,
         };
-        let reply = match self.connections.send(request, options, budget.account()).await {
-            Ok(exchange) => self.responses.read(exchange, info, budget, extras).await,
-            Err(failure) => Err(failure.refusal(!is_write)),
-        };
+        let reply =
+            match (self.connections.send(request, options, budget.account()).await, handshake) {
+                (Ok(exchange), Some((handshake, input)))
+                    if exchange.response.status() == StatusCode::SWITCHING_PROTOCOLS =>
+                {
+                    Box::pin(handshake.open(exchange, input, &self.responses.filter, extras)).await
+                }
+                (Ok(exchange), _) => self
+                    .responses
+                    .read(exchange, info, budget, extras)
+                    .await
+                    .and_then(Reply::checked),
+                (Err(failure), _) => Err(failure.refusal(!is_write)),
+            };
         reply.map_err(|refusal| match grpc {
             Some(grpc) => grpc.explain(refusal),
             None => refusal,
@@ -380,6 +438,17 @@ impl HttpService {
         if body.is_empty() && METHODS_WITH_BODY.contains(&line.method) {
             headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
+    }
+}
+
+/// Replaces the headers that describe a request without a body.
+fn announce_input(headers: &mut HeaderMap, length: Option<u64>, is_http2: bool) {
+    // The time for the response starts when the input ends.
+    headers.remove(http_headers::DEADLINE);
+    headers.remove(CONTENT_LENGTH);
+    // Without this header, hyper would leave out the body of a `GET`.
+    if !is_http2 && length.is_none_or(|it| it == 0) {
+        headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     }
 }
 

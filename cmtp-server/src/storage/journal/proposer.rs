@@ -110,7 +110,7 @@ impl Proposer {
     /// [CLU-18] Commits the notes of a key change. New keys travel with them.
     fn change_keys(&self, KeyChange { keys, notes, noted }: KeyChange, time: u64) {
         let current = self.replica.journal().signing();
-        let newer = keys.filter(|keys| keys.list().number > current.list().number);
+        let newer = keys.filter(|keys| keys.replaces(&current));
         let result = match &newer {
             // [NKY-14] The list must not invalidate anything that the old key has sealed.
             Some(newer) if self.is_too_late(newer, &current) => Err(JournalError::OtherKey),

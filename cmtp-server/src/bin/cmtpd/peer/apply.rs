@@ -16,13 +16,13 @@ use crate::terminal::note;
 use crate::{operator, status};
 
 /// The node on a data directory.
-pub(super) struct LocalNode {
-    pub(super) data: PathBuf,
+pub(crate) struct LocalNode {
+    pub(crate) data: PathBuf,
     /// The configuration. Its routes, sessions and policy directory are those in force, if known.
-    pub(super) config: Config,
-    pub(super) is_member: bool,
+    pub(crate) config: Config,
+    pub(crate) is_member: bool,
     /// The status at the start of the command, if the node runs and responded.
-    pub(super) status: Option<NodeStatus>,
+    pub(crate) status: Option<NodeStatus>,
     is_running: bool,
 }
 
@@ -37,7 +37,7 @@ pub(super) enum Effect {
 }
 
 impl LocalNode {
-    pub(super) fn open(data: &Data) -> anyhow::Result<Self> {
+    pub(crate) fn open(data: &Data) -> anyhow::Result<Self> {
         data.existing_keys()?;
         let mut config = data.config()?;
         let data = config.data.clone();

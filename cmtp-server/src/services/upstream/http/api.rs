@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use cmtp_codec::http::{ApiPath, grpc, is_loopback_host, is_safe_method, is_supported_method};
+use cmtp_codec::input::is_duplex;
 use cmtp_codec::{Digest, Fqmn, Layer, PublicKey};
 use cmtp_policy::Readings;
 use cmtp_spec::{Status, binding, remedies};
@@ -10,8 +11,7 @@ use hyper::Method;
 use hyper::header::{HOST, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::uri::{Authority, Scheme};
 
-use crate::config::ANY_HOST;
-use crate::config::{ApiSettings, HttpRoute, HttpServer};
+use crate::config::{ANY_HOST, ApiSettings, HttpRoute, HttpServer};
 use crate::refusal::Refusal;
 use crate::services::plan::Request;
 use crate::services::upstream::http::overrides::{check_method_parameter, check_overrides};
@@ -106,7 +106,7 @@ impl ApiMapper {
         let is_method_fixed = !is_write || !self.methods.is_empty();
         check_overrides(headers, is_method_fixed)?;
         if is_method_fixed && line.method == Method::POST {
-            check_method_parameter(&line.query, headers, body)?;
+            check_method_parameter(&line.query, headers, (!is_duplex(origin)).then_some(body))?;
         }
         self.filter_host(headers, literal(origin, binding::HTTP_SCHEME)? == Some("https"));
         Ok((line, readings))

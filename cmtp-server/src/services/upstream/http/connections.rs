@@ -29,6 +29,8 @@ pub(super) struct Connections {
     slots: ResourcePool,
     /// [DOR-8] A door has the users of many addresses.
     door_slots: ResourcePool,
+    /// Conversations must not use up the connections of other calls.
+    duplex_slots: ResourcePool,
 }
 
 /// The limits on sending one request.
@@ -37,6 +39,8 @@ pub(super) struct SendOptions<'a> {
     /// Whether the request may be sent again after it reached a server.
     pub(super) is_repeatable: bool,
     pub(super) is_of_door: bool,
+    /// Whether input follows, so that `deadline` limits only the wait for a connection.
+    pub(super) is_duplex: bool,
     pub(super) deadline: Instant,
     /// Whether the caller chose the deadline, so that missing it says nothing about the server.
     pub(super) is_callers_deadline: bool,
@@ -75,6 +79,7 @@ impl Connections {
             turn: AtomicUsize::new(0),
             slots: ResourcePool::new(Kind::Service, limits::ROUTE_CONNECTIONS),
             door_slots: ResourcePool::new(Kind::Service, limits::DOOR_STREAMS),
+            duplex_slots: ResourcePool::new(Kind::Service, limits::DUPLEX_CONNECTIONS),
         })
     }
 
@@ -98,15 +103,21 @@ impl Connections {
         options: SendOptions<'_>,
         account: &Arc<Account>,
     ) -> Result<HttpExchange, HttpFailure> {
-        let SendOptions { deadline, is_callers_deadline, .. } = options;
+        let SendOptions { deadline, is_callers_deadline, is_duplex, .. } = options;
         // Giving up after half of the time left lets the caller learn that nothing was sent.
         let half = || deadline.saturating_duration_since(Instant::now()) / 2;
         // [LIM-15] An address gets its share of the connections.
-        let slots = if options.is_of_door { &self.door_slots } else { &self.slots };
+        let slots = match (is_duplex, options.is_of_door) {
+            (true, _) => &self.duplex_slots,
+            (false, true) => &self.door_slots,
+            (false, false) => &self.slots,
+        };
         let permit = timeout(half(), slots.acquire_slot(account)).await;
         let permit = permit.map_err(|_elapsed| HttpFailure::Full)?;
         let has_host = request.headers().contains_key(HOST);
-        let is_last = !self.settings.keepalive
+        // [DUP-15] Input goes on a new connection, which is not used again.
+        let is_last = is_duplex
+            || !self.settings.keepalive
             || request.headers().contains_key(CONNECTION)
             || logs_in_connection(request.headers(), &AUTHORIZATION);
         let has_body = !request.body().is_end_stream();
@@ -120,10 +131,10 @@ impl Connections {
             let was_sent = !last.is_unsent();
             let attempt = Attempt {
                 is_repeatable: options.is_repeatable && !was_sent,
-                needs_new_connection: was_sent,
+                needs_new_connection: was_sent || is_duplex,
                 connect_timeout: CONNECT_TIMEOUT.min(half()),
                 is_callers_connect_timeout: is_callers_deadline && half() < CONNECT_TIMEOUT,
-                deadline,
+                deadline: (!is_duplex).then_some(deadline),
                 is_callers_deadline,
             };
             match upstream.send(request, attempt).await {

@@ -158,14 +158,18 @@ impl HeaderFilter {
     fn is_secret(&self, name: &str) -> bool {
         match self {
             Self::Target { .. } => is_secret(name, &[]),
-            Self::Api { secrets, .. } => is_secret(name, secrets),
+            // [DUP-18] Applications put tokens into the subprotocol.
+            Self::Api { secrets, .. } => {
+                is_secret(name, secrets) || name == "sec-websocket-protocol"
+            }
         }
     }
 }
 
-/// The fields of an origin that chapters 26 and 33 define.
-const ORIGIN_FIELDS: [&str; 6] = [
+/// The fields of an origin that chapters 26, 33 and 35 define.
+const ORIGIN_FIELDS: [&str; 7] = [
     binding::HTTP_CLIENT,
+    binding::HTTP_INPUT,
     binding::HTTP_METHOD,
     binding::HTTP_PATH,
     binding::HTTP_QUERY,

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::io::Read;
 
 use cmtp_codec::http::with_hyphens;
-use cmtp_spec::limits;
+use cmtp_spec::{Status, limits};
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName};
 use memchr::memmem;
@@ -32,11 +32,11 @@ pub(super) fn check_overrides(headers: &HeaderMap, is_method_fixed: bool) -> Res
 }
 
 /// [HTP-19] Rejects the parameter by which Rails, Laravel, Express and others replace the method of a
-/// `POST`, and a form or JSON that can't be searched for it.
+/// `POST`, and a form or JSON that can't be searched for it. A streamed `body` is `None`.
 pub(super) fn check_method_parameter(
     query: &str,
     headers: &HeaderMap,
-    body: &[u8],
+    body: Option<&[u8]>,
 ) -> Result<(), Refusal> {
     let mut kinds: Vec<_> = headers
         .get_all(CONTENT_TYPE)
@@ -46,7 +46,7 @@ pub(super) fn check_method_parameter(
     // Some servers take a body without a type for a form.
     kinds.extend(kinds.is_empty().then(String::new));
     let mut is_found = is_in_form(query.as_bytes());
-    for kind in kinds.iter().filter(|_| !body.is_empty()) {
+    for kind in kinds.iter().filter(|_| body.is_none_or(|it| !it.is_empty())) {
         let search: fn(&[u8]) -> bool =
             match kind.split([';', ',']).next().unwrap_or_default().trim() {
                 "" | "application/x-www-form-urlencoded" => is_in_form,
@@ -55,6 +55,11 @@ pub(super) fn check_method_parameter(
                 _ if kind.contains("/json") || kind.contains("+json") => is_in_json,
                 _ => continue,
             };
+        // [DUP-16] A node MUST reject input that it would have to search.
+        let body = body.ok_or_else(|| {
+            let detail = "this route searches forms and JSON for the parameter _method, so it needs them whole and within body-max";
+            Refusal::new(Status::BODY_TOO_LARGE, detail)
+        })?;
         let is_wide = ["utf-16", "utf-32", "utf-7", "ucs-"].iter().any(|it| kind.contains(it));
         let body = decoded(headers, body).filter(|_| !is_wide).ok_or_else(|| {
             bad("this route can't search the body for the parameter _method; send it as UTF-8, and uncompressed")

@@ -44,7 +44,8 @@ pub(super) struct Attempt {
     pub(super) connect_timeout: Duration,
     /// Whether the caller's deadline has shortened `connect_timeout`.
     pub(super) is_callers_connect_timeout: bool,
-    pub(super) deadline: Instant,
+    /// `None` for a duplex call, whose time the pipeline limits.
+    pub(super) deadline: Option<Instant>,
     /// Whether the caller chose the deadline, so that missing it says nothing about the server.
     pub(super) is_callers_deadline: bool,
 }
@@ -106,7 +107,7 @@ impl Upstream {
             }
         }
         let NewConnection { mut sender, is_unconfirmed } =
-            match self.server.connect(version, attempt.connect_timeout).await {
+            match self.server.connect_for(&request, attempt.connect_timeout).await {
                 Ok(connection) => connection,
                 Err(error) => {
                     let failure = HttpFailure::of_connect(&error);
@@ -133,10 +134,16 @@ impl Upstream {
         attempt: Attempt,
     ) -> Result<Response<Incoming>, FailedAttempt> {
         let version = request.version();
-        let copy = (attempt.is_repeatable || version == Version::HTTP_2).then(|| request.clone());
+        let copy = (attempt.is_repeatable || version == Version::HTTP_2)
+            .then(|| copy_of(&request))
+            .flatten();
         let mut waiting =
             Waiting { upstream: Some(self), version, since: Instant::now(), has_timed_out: false };
-        let Ok(sent) = timeout_at(attempt.deadline, sender.send(request)).await else {
+        let sent = match attempt.deadline {
+            Some(deadline) => timeout_at(deadline, sender.send(request)).await,
+            None => Ok(sender.send(request).await),
+        };
+        let Ok(sent) = sent else {
             waiting.has_timed_out = true;
             return Err(FailedAttempt::new(HttpFailure::TimedOut, None));
         };
@@ -272,6 +279,16 @@ impl Drop for Waiting<'_> {
             );
         }
     }
+}
+
+/// Returns a copy of a request, unless its body is streamed.
+fn copy_of(request: &HttpRequest) -> Option<HttpRequest> {
+    let mut copy = HttpRequest::new(request.body().try_clone()?);
+    copy.method_mut().clone_from(request.method());
+    copy.uri_mut().clone_from(request.uri());
+    copy.headers_mut().clone_from(request.headers());
+    *copy.version_mut() = request.version();
+    Some(copy)
 }
 
 /// Maximum idle time before a write: half of what HTP-9 allows, to leave time for transit. Services

@@ -4,9 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bytes::Bytes;
 use cmtp_spec::{BusAuth, limits};
-use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper::header::{HOST, HeaderValue};
@@ -19,18 +17,27 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::{HttpRoute, HttpRouteError, HttpServer};
+use crate::services::upstream::http::duplex::RequestBody;
 use crate::services::upstream::http::socket::{self, ReadAfterReset};
 use crate::services::upstream::http::tls;
 
-pub(super) type HttpRequest = Request<Full<Bytes>>;
+pub(super) type HttpRequest = Request<RequestBody>;
 
 /// The sending half of one connection. It carries one request at a time, also with HTTP/2, so that
 /// a slow reader or a server's stream limit cannot delay other callers.
 pub(super) enum Sender {
-    Http1(http1::SendRequest<Full<Bytes>>),
-    Http2 { sender: http2::SendRequest<Full<Bytes>>, scheme: Scheme },
+    /// The connection of an upload ends with its sender, even if the service has stopped reading.
+    Http1 {
+        sender: http1::SendRequest<RequestBody>,
+        _upload: Option<AbortOnDropHandle<()>>,
+    },
+    Http2 {
+        sender: http2::SendRequest<RequestBody>,
+        scheme: Scheme,
+    },
 }
 
 impl Sender {
@@ -39,7 +46,7 @@ impl Sender {
         mut request: HttpRequest,
     ) -> Result<Response<Incoming>, TrySendError<HttpRequest>> {
         match self {
-            Self::Http1(sender) => sender.try_send_request(request).await,
+            Self::Http1 { sender, .. } => sender.try_send_request(request).await,
             Self::Http2 { sender, scheme } => {
                 // RFC 9113 section 8.3.1: `:authority` replaces `host`.
                 let host = request.headers_mut().remove(HOST);
@@ -55,21 +62,21 @@ impl Sender {
 
     pub(super) async fn ready(&mut self) -> hyper::Result<()> {
         match self {
-            Self::Http1(sender) => sender.ready().await,
+            Self::Http1 { sender, .. } => sender.ready().await,
             Self::Http2 { sender, .. } => sender.ready().await,
         }
     }
 
     pub(super) fn is_closed(&self) -> bool {
         match self {
-            Self::Http1(sender) => sender.is_closed(),
+            Self::Http1 { sender, .. } => sender.is_closed(),
             Self::Http2 { sender, .. } => sender.is_closed(),
         }
     }
 
     pub(super) const fn version(&self) -> Version {
         match self {
-            Self::Http1(_) => Version::HTTP_11,
+            Self::Http1 { .. } => Version::HTTP_11,
             Self::Http2 { .. } => Version::HTTP_2,
         }
     }
@@ -144,25 +151,48 @@ impl Server {
         version: Version,
         limit: Duration,
     ) -> io::Result<NewConnection> {
+        self.open(version, limit, false).await
+    }
+
+    /// Like [`Self::connect`], for `request`.
+    pub(super) fn connect_for(
+        &self,
+        request: &HttpRequest,
+        limit: Duration,
+    ) -> impl Future<Output = io::Result<NewConnection>> + use<'_> {
+        let is_streamed = matches!(request.body(), RequestBody::Streamed { .. });
+        self.open(request.version(), limit, is_streamed && request.version() != Version::HTTP_2)
+    }
+
+    async fn open(
+        &self,
+        version: Version,
+        limit: Duration,
+        is_upload: bool,
+    ) -> io::Result<NewConnection> {
         let deadline = Instant::now() + limit;
         let mut is_unconfirmed = false;
         let connecting = async {
             match &self.address {
                 ServerAddress::Tcp { host, port, tls } => {
-                    let stream = ReadAfterReset::new(socket::connect(host, *port, deadline).await?);
+                    let stream = socket::connect(host, *port, deadline).await?;
+                    let stream = match is_upload {
+                        true => ReadAfterReset::ending_with_reset(stream)?,
+                        false => ReadAfterReset::new(stream),
+                    };
                     let Some((tls, name)) = tls else {
-                        return handshake(stream, version, Scheme::HTTP).await;
+                        return handshake(stream, version, Scheme::HTTP, is_upload).await;
                     };
                     let alpn: &[u8] = if version == Version::HTTP_2 { b"h2" } else { b"http/1.1" };
                     let stream =
                         tls.with_alpn(vec![alpn.to_vec()]).connect(name.clone(), stream).await?;
                     is_unconfirmed =
                         stream.get_ref().1.protocol_version() == Some(ProtocolVersion::TLSv1_3);
-                    handshake(stream, version, Scheme::HTTPS).await
+                    handshake(stream, version, Scheme::HTTPS, is_upload).await
                 }
                 ServerAddress::Unix(path) => {
                     let stream = ReadAfterReset::new(UnixStream::connect(path).await?);
-                    handshake(stream, version, Scheme::HTTP).await
+                    handshake(stream, version, Scheme::HTTP, is_upload).await
                 }
             }
         };
@@ -177,6 +207,7 @@ async fn handshake(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     version: Version,
     scheme: Scheme,
+    is_upload: bool,
 ) -> io::Result<Sender> {
     let stream = TokioIo::new(stream);
     if version != Version::HTTP_2 {
@@ -185,8 +216,11 @@ async fn handshake(
         // RFC 9112 section 5.1: a proxy removes such spaces.
         builder.allow_spaces_after_header_name_in_responses(true);
         let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
-        tokio::spawn(async move { connection.await.ok() });
-        return Ok(Sender::Http1(sender));
+        let task = tokio::spawn(async move { _ = connection.with_upgrades().await });
+        return Ok(Sender::Http1 {
+            sender,
+            _upload: is_upload.then(|| AbortOnDropHandle::new(task)),
+        });
     }
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.max_header_list_size(limits::LAYER_FRAME_MAX as u32);

@@ -39,11 +39,21 @@ pub(super) async fn connect(host: &str, port: u16, deadline: Instant) -> io::Res
 pub(super) struct ReadAfterReset<S> {
     socket: S,
     write_error: Option<ErrorKind>,
+    ends_with_reset: bool,
+}
+
+impl ReadAfterReset<TcpStream> {
+    /// [DUP-8] Wraps the socket of an upload. Some servers pass a body that ends early in an orderly
+    /// way to their application as if it were whole, but not one that ends with a reset.
+    pub(super) fn ending_with_reset(socket: TcpStream) -> io::Result<Self> {
+        socket.set_zero_linger()?;
+        Ok(Self { ends_with_reset: true, ..Self::new(socket) })
+    }
 }
 
 impl<S> ReadAfterReset<S> {
     pub(super) const fn new(socket: S) -> Self {
-        Self { socket, write_error: None }
+        Self { socket, write_error: None, ends_with_reset: false }
     }
 
     /// Discards `length` bytes if the peer has closed the connection.
@@ -99,6 +109,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ReadAfterReset<S> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.ends_with_reset {
+            return Poll::Ready(Ok(()));
+        }
         Pin::new(&mut self.socket).poll_shutdown(context)
     }
 }

@@ -5,8 +5,8 @@ use std::io::{self, BufReader, ErrorKind, Read};
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use cmtp_codec::{Frame, FrameReader, Layer};
-use cmtp_spec::{FieldIndex, FrameType, Status, Step, binding};
+use cmtp_codec::{Frame, FrameReader, Layer, StoredHeader};
+use cmtp_spec::{FieldIndex, FrameType, Status, Step};
 use cmtp_view::HttpRequest;
 
 /// The request of a stored exchange. Its texts are untrusted.
@@ -56,12 +56,9 @@ impl SummaryReader {
 
     /// Reads the start of the file. Returns `None` if it is damaged.
     pub(super) fn request(&mut self) -> Option<RequestSummary> {
-        let mut header = [0; binding::STORED_MAGIC.len() + 1];
+        let mut header = [0; StoredHeader::LENGTH];
         self.0.read_exact(&mut header).ok()?;
-        let version = header.strip_prefix(&binding::STORED_MAGIC)?;
-        if u64::from(*version.first()?) != u64::from(binding::VERSION) {
-            return None;
-        }
+        StoredHeader::read(&header).ok()?;
         match self.next_frame().ok()? {
             Frame::Layer(origin) if origin.step == Step::ORIGIN => {
                 Some(RequestSummary::new(&origin))

@@ -2,8 +2,8 @@
 
 use anyhow::{Context, ensure};
 use bytes::{Buf, Bytes};
-use cmtp_codec::{Assembler, FrameReader, Part, PublicKey, Source, Verifier};
-use cmtp_spec::{FieldIndex, binding, limits};
+use cmtp_codec::{Assembler, FrameReader, Part, PublicKey, Source, StoredHeader, Verifier};
+use cmtp_spec::{FieldIndex, limits};
 use cmtp_view::Expectations;
 
 /// The verified start of an exchange.
@@ -17,11 +17,9 @@ pub(super) struct Prefix {
 /// Verifies a file that ends with an interim seal. It has no key list, so only those in `expected` can
 /// tie it to a node.
 pub(super) fn verify(mut file: Bytes, expected: &Expectations<'_>) -> anyhow::Result<Prefix> {
-    // Version 0 is one byte.
-    let header = [&binding::STORED_MAGIC[..], &[0]].concat();
-    ensure!(file.starts_with(&header), "not the start of a stored exchange");
-    file.advance(header.len());
-    let mut reader = FrameReader::new(header.len() as u64);
+    ensure!(StoredHeader::read(&file).is_ok(), "not the start of a stored exchange");
+    file.advance(StoredHeader::LENGTH);
+    let mut reader = FrameReader::new(StoredHeader::LENGTH as u64);
     reader.push_bytes(file);
     let mut assembler = Assembler::new(Source::Stored, limits::STORED_MAX);
     let (mut verifier, mut node, mut layers) = (Verifier::new(None, None), None, 0);

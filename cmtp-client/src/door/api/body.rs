@@ -1,0 +1,76 @@
+//! The choice between a whole body and a duplex call. See `cmtp-spec/spec/35-duplex.md`.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::request;
+use bytes::Bytes;
+use cmtp_codec::http::grpc::is_standard_read;
+use cmtp_spec::binding;
+
+use crate::door::api::ApiProxy;
+use crate::door::body::{BodyReader, Unread};
+use crate::door::grpc::{self, OpenRequest};
+use crate::door::input::{Input, InputKind};
+use crate::door::memory::{Charge, Memory};
+use crate::door::problem::Problem;
+use crate::door::routes::Route;
+use crate::door::websocket::{self, WebSocket};
+
+/// The body of a request, as it goes to the node.
+#[derive(Default)]
+pub(super) struct CallBody {
+    /// Empty in a duplex call.
+    pub(super) whole: Bytes,
+    pub(super) input: Option<Arc<Input>>,
+    _charge: Option<Charge>,
+}
+
+/// The facts about a request that limit the reading of its body.
+pub(super) struct BodyLimits<'a> {
+    pub(super) max: u64,
+    pub(super) memory: &'a Arc<Memory>,
+    pub(super) is_grpc: bool,
+    pub(super) has_user: bool,
+}
+
+impl ApiProxy {
+    /// Reads a body to its end. A request that would fail that way becomes a duplex call, if its route
+    /// takes one. `route` may be replaced with a newer one for that.
+    pub(super) async fn read_body(
+        &self,
+        head: &request::Parts,
+        body: Body,
+        route: &mut Arc<Route>,
+        BodyLimits { max, memory, is_grpc, has_user }: BodyLimits<'_>,
+    ) -> Result<CallBody, Problem> {
+        let mut reader = BodyReader::new(body);
+        let (kind, read) = if head.extensions.get::<WebSocket>().is_some() {
+            (InputKind::WebSocket, Err(Unread::Open(websocket::unsupported())))
+        } else if is_grpc {
+            let (path, cause) = (head.uri.path(), route.lacks(InputKind::Grpc));
+            let open = OpenRequest::new(&self.context.errors, path, cause);
+            let may_stream = cause.is_none() && !is_standard_read(path);
+            (InputKind::Grpc, grpc::read_request(&mut reader, max, memory, may_stream, open).await)
+        } else {
+            (InputKind::Upload, reader.read(max, memory, |_| None).await)
+        };
+        let problem = match read {
+            Ok(()) => {
+                let (whole, _charge) = reader.into_whole();
+                return Ok(CallBody { whole, input: None, _charge });
+            }
+            // With input, this method would mean a handshake.
+            Err(Unread::Open(problem)) if head.method != binding::WEBSOCKET_METHOD => problem,
+            Err(Unread::Open(problem) | Unread::Broken(problem)) => return Err(problem),
+        };
+        if let Some(node) = self.context.backend.remote().filter(|_| route.lacks(kind).is_some()) {
+            node.forget_unless_new(route).await;
+            *route = self.route(has_user).await?;
+        }
+        match route.lacks(kind) {
+            Some(cause) => Err(problem.because(cause)),
+            None => Ok(CallBody { input: Some(Input::new(kind, reader)), ..CallBody::default() }),
+        }
+    }
+}

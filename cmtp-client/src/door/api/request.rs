@@ -1,0 +1,83 @@
+//! Conversion of the head of an HTTP request for an API.
+
+use axum::http::{Method, StatusCode, header, request};
+use cmtp_codec::http::grpc::is_standard_read;
+use cmtp_codec::http::{
+    ApiName, ApiPath, Headers, is_dropped, is_reserved, is_safe_method, is_secret, is_signature,
+    is_supported_method,
+};
+use cmtp_codec::{Field, Fqmn};
+use cmtp_spec::binding;
+use percent_encoding::{CONTROLS, utf8_percent_encode};
+
+use crate::door::headers;
+use crate::door::problem::{Problem, http_status};
+use crate::door::routes::Route;
+use crate::door::websocket::WebSocket;
+
+/// An HTTP request without its body, in CMTP terms.
+pub(super) struct ApiRequest {
+    pub(super) target: Fqmn,
+    /// Every target that a server might take the path for.
+    pub(super) readings: Vec<Fqmn>,
+    pub(super) headers: Headers,
+    /// The reserved headers that the client may have expected to pass.
+    pub(super) dropped: Vec<String>,
+}
+
+impl ApiRequest {
+    pub(super) fn read(
+        head: &request::Parts,
+        api: &ApiName,
+        listed: &Route,
+        is_grpc: bool,
+    ) -> Result<Self, Problem> {
+        let route = listed.api.as_ref().ok_or_else(|| Problem::bad_gateway("not an API route"))?;
+        if is_grpc && !route.grpc {
+            let detail = "gRPC does not pass to a peer or through an older node; ask the operator to upgrade the node";
+            return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail));
+        }
+        let is_websocket = head.extensions.get::<WebSocket>().is_some();
+        let method = if is_websocket { binding::WEBSOCKET_METHOD } else { head.method.as_str() };
+        if !is_supported_method(method) {
+            let detail = format!("the method {method} cannot pass through the door");
+            return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail));
+        }
+        // Some clients send bytes outside ASCII as they are.
+        let text = utf8_percent_encode(head.uri.path(), CONTROLS).to_string();
+        let path = ApiPath::parse(&text)
+            .map_err(|error| Problem::new(http_status(error.status(), false), error.to_string()))?;
+        // [HTP-18] [HTP-25]
+        let is_listed_read = || {
+            head.method == Method::POST && path.is_listed_read(&route.reads)
+                || is_grpc && is_standard_read(&text) && head.uri.query().is_none()
+        };
+        let is_write = !is_safe_method(method) && !is_listed_read();
+        let (target, readings) = (path.target(api, is_write), path.readings(api, is_write));
+        let (mut headers, mut dropped) = (Headers::default(), Vec::new());
+        for (name, value) in [(binding::HTTP_METHOD, method), (binding::HTTP_PATH, &text)] {
+            let field = Field::new(name, value.to_owned());
+            headers.fields.push(field.map_err(|error| Problem::bad_request(error.to_string()))?);
+        }
+        headers.fields.extend(headers::query_field(&head.uri)?);
+        // [HTP-20] Every header passes, unless it is reserved.
+        for (name, value) in headers::end_to_end(&head.headers) {
+            let is_own_signature = route.signatures && is_signature(name);
+            let is_blocked =
+                is_reserved(name) && !is_own_signature || is_dropped(name, &listed.headers);
+            if is_blocked && !["host", "idempotency-key"].contains(&name) {
+                dropped.extend((!headers::is_for_this_hop(name)).then(|| name.to_owned()));
+            } else if is_websocket && header::SEC_WEBSOCKET_EXTENSIONS == name {
+                // [DUP-18] The node would drop it, so the proof must not suggest that it passed.
+            } else if is_secret(name, &route.secrets)
+                || is_websocket && header::SEC_WEBSOCKET_PROTOCOL == name
+            {
+                headers.push_secret(name, value)?;
+            } else {
+                headers.push(name, value)?;
+            }
+        }
+        dropped.dedup();
+        Ok(Self { target, readings, headers, dropped })
+    }
+}

@@ -1,0 +1,102 @@
+//! The bytes of a streamed response, cut into segments.
+
+use std::convert::Infallible;
+use std::future;
+
+use bytes::{Bytes, BytesMut};
+use cmtp_spec::limits;
+use futures::{FutureExt, StreamExt, stream};
+use tokio::time::{Instant, sleep_until};
+
+use crate::clock::in_time;
+use crate::pipeline::stream::StreamEnd;
+use crate::services::service::Segments;
+
+/// A service's bytes, cut into segments.
+///
+/// The service may hold locks that other streams need until it yields a chunk. So it is polled
+/// until it does, even while the caller is not reading.
+pub(crate) struct SegmentSource {
+    segments: Segments,
+    /// The unsent part of the last chunk. It is not copied, so the chunk's memory stays charged to
+    /// its owner.
+    rest: Bytes,
+    /// The end, which follows those bytes.
+    end: Option<StreamEnd>,
+}
+
+impl SegmentSource {
+    pub(crate) const fn new(segments: Segments) -> Self {
+        Self { segments, rest: Bytes::new(), end: None }
+    }
+
+    /// Returns whether all bytes that have arrived were taken.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.rest.is_empty()
+    }
+
+    /// Takes up to one segment of the bytes that have arrived.
+    pub(crate) fn take_ready(&mut self) -> Bytes {
+        let mut body = BytesMut::new();
+        while body.len() < SEGMENT && self.fill().now_or_never().is_some() && !self.is_drained() {
+            body.extend_from_slice(&self.rest.split_to(self.rest.len().min(SEGMENT - body.len())));
+        }
+        body.freeze()
+    }
+
+    /// Waits until there are bytes to send, or the end.
+    pub(crate) async fn fill(&mut self) {
+        while self.rest.is_empty() && self.end.is_none() {
+            match self.segments.next().await {
+                Some(Ok(chunk)) => self.rest = chunk,
+                Some(Err(refusal)) if refusal.service_response.is_some() => {
+                    self.end = Some(StreamEnd::Rejected(refusal));
+                }
+                Some(Err(refusal)) => self.end = Some(StreamEnd::Failed(refusal)),
+                None => self.end = Some(StreamEnd::Complete),
+            }
+        }
+    }
+
+    /// Waits until there are bytes to send, or the end, and then until `from`.
+    pub(crate) async fn ready_at(&mut self, from: Instant) {
+        self.fill().await;
+        if from > Instant::now() {
+            sleep_until(from).await;
+        }
+    }
+
+    /// Lets the service finish its next chunk, and never returns.
+    pub(crate) async fn read_ahead(&mut self) -> Infallible {
+        self.fill().await;
+        future::pending().await
+    }
+
+    /// Takes up to one segment of the bytes that arrive by `until`.
+    pub(crate) async fn gather(&mut self, until: Instant) -> Bytes {
+        if self.rest.len() >= SEGMENT {
+            return self.rest.split_to(SEGMENT);
+        }
+        let mut body = BytesMut::new();
+        loop {
+            body.extend_from_slice(&self.rest.split_to(self.rest.len().min(SEGMENT - body.len())));
+            let is_done = body.len() == SEGMENT || self.end.is_some();
+            if is_done || in_time(|| until, self.fill()).await.is_err() {
+                return body.freeze();
+            }
+        }
+    }
+
+    /// Returns the end, once all bytes before it were taken.
+    pub(crate) fn take_end(&mut self) -> Option<StreamEnd> {
+        self.end.take_if(|_| self.rest.is_empty())
+    }
+
+    /// Drops the service's stream and its unsent bytes.
+    pub(crate) fn close(&mut self, end: StreamEnd) {
+        *self = Self { segments: stream::empty().boxed(), rest: Bytes::new(), end: Some(end) };
+    }
+}
+
+/// Maximum bytes in a segment's body, which bounds the data that is not sealed yet.
+pub(crate) const SEGMENT: usize = limits::SEGMENT_BYTES_MAX as usize;
