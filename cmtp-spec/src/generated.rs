@@ -259,6 +259,7 @@ crate::registry! {
     /// Statuses: `spec/08-statuses.md`.
     Status: u16 {
         NONE = 0x0000, "none", "No status: the layer passes the request on.";
+        SWITCHING_PROTOCOLS = 0x0065, "switching-protocols", "The service accepted a WebSocket, which counts as success.";
         OK = 0x00c8, "ok", "The request succeeded.";
         CREATED = 0x00c9, "created", "The request succeeded and created something.";
         ACCEPTED = 0x00ca, "accepted", "The request was accepted and takes effect later.";
