@@ -126,6 +126,16 @@ fn browser_filters_the_calls_of_an_api_and_survives_a_reload() {
 }
 
 #[test]
+fn browser_shows_a_conversation_and_an_upload() {
+    let (api, node) = chat_api();
+    let home = Home::new();
+    let token = node.grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
+    let options = ["--for", "orders", "--write", "0xS:orders:**", "--token", &token];
+    Browsing::begin("conversation.mjs", &home, &node.url(""), &options).end();
+    drop(api);
+}
+
+#[test]
 fn browser_shows_which_members_of_a_cluster_cosigned() {
     let (mut cluster, home) = (Cluster::start("[log]\ninterval-ms = 100\n", 3), Home::new());
     let token = cluster.any().grant(&home.did, &["--scope", "0xS:**", "--scope", "0xC:witnesses"]);
@@ -201,6 +211,13 @@ async fn the_browser_gets_the_link_from_a_private_file() {
 
 fn orders_api() -> Service {
     Service::start(Command::new("node").arg(script("orders_api.mjs")))
+}
+
+/// Starts `chat_api.mjs`, and a node that stores only the start of its upload.
+fn chat_api() -> (Service, Node) {
+    let api = Service::start(Command::new("node").arg(script("chat_api.mjs")));
+    let config = format!("body-max = 100000\n{}store-max = 200000\n", orders_route(&api));
+    (api, Node::start(&config))
 }
 
 fn orders_route(api: &Service) -> String {

@@ -2,7 +2,8 @@
 
 use cmtp_codec::{Body, Digest, Field, Layer, Link, LogInclusion, Private, PublicKey, Replay};
 use cmtp_view::{
-    Exchange, Expectations, HttpRequest, ProofVerdict, SecretNames, StatusText, evaluate, value,
+    Conversation, DuplexMessage, Exchange, Expectations, HttpRequest, Input, LayerGrades,
+    ProofVerdict, SecretNames, StatusText, evaluate, value,
 };
 use serde_json::{Value, json};
 
@@ -61,7 +62,9 @@ fn content(exchange: &Exchange, bodies: &mut Vec<u8>) -> Value {
     });
     let SecretNames { request, response, .. } = SecretNames::of(message);
     let links = message.links.iter().enumerate();
-    let layers: Value = links.map(|(number, link)| layer(replay, number, link, bodies)).collect();
+    let grades = LayerGrades::of(replay);
+    let layers = links.map(|(number, link)| layer(replay, grades, number, link, bodies));
+    let layers: Value = layers.collect();
     json!({
         "is_signed": exchange.unproved.is_none(),
         "peer_missing": exchange.peer_missing,
@@ -75,7 +78,21 @@ fn content(exchange: &Exchange, bodies: &mut Vec<u8>) -> Value {
         "door": door,
         "forwarding": forwarding,
         "standing": standing(replay),
+        "input": Input::of(&message.links).map(|input| input.to_string()),
+        "conversation": Conversation::of(&message.links).as_ref().map(conversation),
         "layers": layers,
+    })
+}
+
+fn conversation(conversation: &Conversation) -> Value {
+    let message = |it: &DuplexMessage| json!({ "from": it.side.to_string(), "time": value::time(it.time), "label": it.label(), "preview": it.preview() });
+    json!({
+        "count": conversation.count(),
+        "first": conversation.first.iter().map(message).collect::<Value>(),
+        "omitted": conversation.omitted_text(),
+        "last": conversation.last.iter().map(message).collect::<Value>(),
+        "notes": conversation.notes,
+        "has_response": conversation.has_response,
     })
 }
 
@@ -93,7 +110,13 @@ fn standing(replay: &Replay) -> Value {
     }
 }
 
-fn layer(replay: &Replay, number: usize, link: &Link, bodies: &mut Vec<u8>) -> Value {
+fn layer(
+    replay: &Replay,
+    grades: LayerGrades<'_>,
+    number: usize,
+    link: &Link,
+    bodies: &mut Vec<u8>,
+) -> Value {
     let content = link.layer();
     let body = match content.map(|layer| &layer.body) {
         None | Some(Body::Absent) => Value::Null,
@@ -113,7 +136,7 @@ fn layer(replay: &Replay, number: usize, link: &Link, bodies: &mut Vec<u8>) -> V
         "actor": link.actor().to_string(),
         "time": value::time(link.time()),
         "hash": replay.heads.get(number).map(ToString::to_string),
-        "grade": replay.grade_label(number),
+        "grade": grades.label(number),
         "withheld": content.is_none(),
         "fields": fields,
         "withheld_fields": withheld_fields,

@@ -6,7 +6,9 @@ use cmtp_codec::{
     Seal, Verdict,
 };
 use cmtp_spec::{FieldIndex, LayerFlags, Status, binding};
-use cmtp_view::{Attestation, HttpRequest, SecretNames, StatusText, value};
+use cmtp_view::{
+    Attestation, Conversation, HttpRequest, Input, LayerGrades, SecretNames, StatusText, value,
+};
 use data_encoding::BASE64;
 use serde_json::{Map, Value, json};
 
@@ -25,6 +27,10 @@ use crate::message::response::{deciding_layer, response_body};
 ///
 /// A forwarded message has `forwarding`: the DIDs of `forwarder` and `peer`, the `evidence` of the
 /// peer's response, the numbers of the layers that are `vouched_by_peer`, and the peer's `seal`.
+///
+/// A duplex call has `input`, as in [`Input::json`]. Its bytes are in the layers with the step `input`,
+/// and never in `body`. A WebSocket or a gRPC call also has `conversation`, as in
+/// [`Conversation::json`].
 ///
 /// ```no_run
 /// # fn example(response: &cmtp_client::Answer) {
@@ -68,10 +74,18 @@ pub fn json(replay: &Replay) -> Value {
     if let Some(attestation) = Attestation::of(replay) {
         view.insert("forwarding".to_owned(), forwarding(&attestation));
     }
+    if let Some(input) = Input::of(&message.links) {
+        view.insert("input".to_owned(), input.json());
+    }
+    if let Some(conversation) = Conversation::of(&message.links) {
+        view.insert("conversation".to_owned(), conversation.json());
+    }
     view.insert("verdict".to_owned(), json!(verdict(replay.verdict)));
     view.insert("standing".to_owned(), standing(&replay.standing));
     view.insert("process".to_owned(), process(&replay.process));
-    let layers = message.links.iter().enumerate().map(|(number, link)| layer(replay, number, link));
+    let grades = LayerGrades::of(replay);
+    let links = message.links.iter().enumerate();
+    let layers = links.map(|(number, link)| layer(replay, grades, number, link));
     view.insert("layers".to_owned(), layers.collect());
     view.insert("seal".to_owned(), seal(&message.seal));
     Value::Object(view)
@@ -146,7 +160,7 @@ fn process(process: &ProcessVerdict) -> Value {
     }
 }
 
-fn layer(replay: &Replay, number: usize, link: &Link) -> Value {
+fn layer(replay: &Replay, grades: LayerGrades<'_>, number: usize, link: &Link) -> Value {
     let mut view = Map::new();
     let flags = LayerFlags::ALL.iter().filter(|flag| link.flags().0 & flag.0 != 0);
     for (name, value) in [
@@ -157,7 +171,7 @@ fn layer(replay: &Replay, number: usize, link: &Link) -> Value {
         ("actor", json!(link.actor().to_string())),
         ("time", json!(value::time(link.time()))),
         ("hash", json!(replay.heads.get(number).map(ToString::to_string))),
-        ("grade", json!(replay.grade_label(number))),
+        ("grade", json!(grades.label(number))),
         ("withheld", json!(link.layer().is_none())),
     ] {
         view.insert(name.to_owned(), value);

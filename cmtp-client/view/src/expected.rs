@@ -1,13 +1,15 @@
 //! Checks that an exchange belongs to the request that a user expects.
 
 mod asked;
+mod body;
 mod fields;
 
-use cmtp_codec::{Body, Field, Layer, Link, Private, PublicKey, Replay};
+use cmtp_codec::{Field, Link, Private, PublicKey, Replay};
 use cmtp_spec::{FieldIndex, LayerFlags, binding};
 
 use crate::expected::asked::Meaning;
 pub use crate::expected::asked::{Asked, BadAsked};
+pub use crate::expected::body::ExpectedBody;
 use crate::expected::fields::ExpectedFields;
 pub use crate::expected::fields::ExpectedHeader;
 use crate::field_text::{self, BadField};
@@ -22,8 +24,8 @@ pub struct ExpectedRequest<'a> {
     /// The HTTP method in upper case. The default is `GET`, or `POST` for a write and for a path
     /// with a body.
     pub method: Option<&'a str>,
-    /// The body, if there was one.
-    pub body: Option<&'a [u8]>,
+    /// The body, if there was one. A duplex call always has one: its input.
+    pub body: Option<ExpectedBody>,
     /// The fields or HTTP headers, except those that clients add by themselves.
     pub headers: &'a [ExpectedHeader],
     /// The message id, if it matters.
@@ -62,7 +64,7 @@ impl ExpectedRequest<'_> {
             let args = origin.text(FieldIndex::ARGS).map_or_else(|| "none".to_owned(), printable);
             return Err(Mismatch::other(format!("its arguments were {args}")));
         }
-        self.check_body(origin, api.is_some())?;
+        body::check(self.body, &replay.message)?;
         let (target, has_body) = (&meaning.target, self.body.is_some());
         ExpectedFields { named, target, has_body, api }.check(origin)?;
         let id = origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default();
@@ -74,21 +76,6 @@ impl ExpectedRequest<'_> {
         match self.callers.is_empty() || self.callers.contains(&origin.actor) {
             true => Ok(()),
             false => Err(Mismatch::Caller(origin.actor)),
-        }
-    }
-
-    fn check_body(&self, origin: &Layer, is_api: bool) -> Result<(), Mismatch> {
-        match (&origin.body, self.body) {
-            (Body::Withheld(_), _) => Err(Mismatch::other("the file withholds the request's body")),
-            (Body::Present { data, .. }, Some(body)) if data[..] == *body => Ok(()),
-            (Body::Absent, None) => Ok(()),
-            // HTTP does not distinguish an empty body from none.
-            (Body::Absent, Some([])) if is_api => Ok(()),
-            (Body::Absent, Some(_)) => Err(Mismatch::other("the request had no body")),
-            (Body::Present { data, .. }, _) => Err(Mismatch::other(format!(
-                "the request had a different body ({} bytes)",
-                data.len()
-            ))),
         }
     }
 

@@ -5,10 +5,13 @@
 //! [`page()`].
 
 mod attestation;
+mod conversation;
 mod expected;
 pub mod field_text;
 mod fit;
 mod http;
+mod input;
+mod layers;
 mod page;
 mod proof;
 mod render;
@@ -19,9 +22,14 @@ mod verdict;
 mod walk;
 
 pub use crate::attestation::{Attestation, PeerEvidence};
-pub use crate::expected::{Asked, BadAsked, ExpectedHeader, ExpectedRequest, Mismatch};
+pub use crate::conversation::{Conversation, DuplexMessage, MessageKind, Side, TextSearch};
+pub use crate::expected::{
+    Asked, BadAsked, ExpectedBody, ExpectedHeader, ExpectedRequest, Mismatch,
+};
 pub use crate::fit::fit;
 pub use crate::http::{HttpRequest, SecretNames, is_http_dispatch};
+pub use crate::input::Input;
+pub use crate::layers::{LayerGrades, Listed, listed_layers, omitted_text};
 pub use crate::page::{
     ARTICLE_STYLE, SavedFile, Summary, article, body_html, page, page_with_download, target_text,
 };

@@ -3,6 +3,7 @@
 mod body;
 mod claims;
 mod content;
+mod conversation;
 mod summary;
 mod text;
 mod timeline;
@@ -12,6 +13,7 @@ use cmtp_spec::FieldIndex;
 use data_encoding::BASE64;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
+use crate::conversation::Conversation;
 pub use crate::page::summary::Summary;
 use crate::value::{self, printable};
 
@@ -51,10 +53,13 @@ pub fn page_with_download(replay: &Replay, name: &str, stored: &[u8]) -> String 
 
 /// Renders only the exchange of [`page`], for embedding in another document with [`ARTICLE_STYLE`].
 pub fn article(replay: &Replay, file: Option<&SavedFile>) -> String {
+    let conversation = Conversation::of(&replay.message.links);
+    let conversation = conversation.as_ref();
     let markup = html! {
         (header(replay))
         (timeline::timeline(replay))
-        div.columns { (content::request(replay)) (content::response(replay)) }
+        div.columns { (content::request(replay, conversation)) (content::response(replay, conversation)) }
+        @if let Some(conversation) = conversation { (conversation::conversation(conversation)) }
         (claims::facts(replay))
         div.columns { (claims::proved(replay)) (claims::not_proved(replay)) }
         (claims::instructions(replay, file))

@@ -8,8 +8,9 @@ use cmtp_spec::{FieldIndex, Step};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::expected::{Asked, ExpectedHeader, ExpectedRequest, Mismatch};
+use crate::expected::{Asked, ExpectedBody, ExpectedHeader, ExpectedRequest, Mismatch};
 use crate::http::HttpRequest;
+use crate::input::Input;
 use crate::report::{Exchange, ProofVerdict, Report};
 use crate::value;
 use crate::verdict::{Expectations, evaluate};
@@ -44,7 +45,7 @@ pub struct ProofSummary {
     /// `is_cut`, `caveats`, `api`, `method`, `path` and `query`. A member is null if it is absent or
     /// withheld.
     pub json: Value,
-    /// The request's body.
+    /// The request's body. For a duplex call it is the input, if the file has all of it.
     pub request: Option<Bytes>,
     /// The response's body.
     pub body: Option<Bytes>,
@@ -164,7 +165,7 @@ impl Description {
         let expected = ExpectedRequest {
             asked: &self.asked,
             method: method.as_deref(),
-            body: options.data.as_deref(),
+            body: options.data.as_deref().map(ExpectedBody::of),
             headers: &self.headers,
             id: self.id.map(Uuid::into_bytes),
             callers: self.by.as_slice(),
@@ -214,7 +215,11 @@ fn summary(exchange: &Exchange, node: PublicKey, peer: Option<PublicKey>) -> Pro
             && link.layer().is_none_or(|layer| matches!(layer.body, Body::Withheld(_)))
     };
     let body = response_body(message).filter(|_| !message.links.iter().any(is_withheld));
-    ProofSummary { json, request: origin.and_then(Layer::data).cloned(), body }
+    let request = match Input::of(&message.links) {
+        Some(input) => input.whole(),
+        None => origin.and_then(Layer::data).cloned(),
+    };
+    ProofSummary { json, request, body }
 }
 
 /// Chapter 7: the body is that of the serve or assemble layer, followed by those of the segments.

@@ -9,7 +9,10 @@ use cmtp_codec::{
 use cmtp_spec::{FieldIndex, LayerFlags, Status};
 
 use crate::attestation::Attestation;
+use crate::conversation::Conversation;
 use crate::http::{HttpRequest, SecretNames, is_http_dispatch};
+use crate::input::Input;
+use crate::layers::{LayerGrades, Listed, listed_layers, omitted_text};
 use crate::status::StatusText;
 use crate::value;
 
@@ -64,6 +67,7 @@ impl Paint {
 }
 
 /// Renders a verified message as a tree, with a branch for each layer, the seal and the verdict.
+/// A duplex call also has its input and its conversation, and a long one is abridged.
 ///
 /// Message content is escaped, so the result is safe to print on a terminal.
 ///
@@ -76,8 +80,14 @@ pub fn tree(replay: &Replay, style: Style) -> String {
     let mut tree = Tree::new(style);
     let message = &replay.message;
     tree.title(&message.links);
-    for (number, link) in message.links.iter().enumerate() {
-        tree.link(number, link, replay.heads.get(number), Some(replay));
+    let grades = LayerGrades::of(replay);
+    for listed in listed_layers(&message.links) {
+        match listed {
+            Listed::Layer(number, link) => {
+                tree.link(number, link, replay.heads.get(number), Some(grades));
+            }
+            Listed::Omitted(run) => tree.line(&format!("├─ {}", omitted_text(&run))),
+        }
     }
     tree.seal(&message.seal);
     tree.verdict(replay);
@@ -89,6 +99,15 @@ pub fn tree(replay: &Replay, style: Style) -> String {
     }
     if let Some(names) = SecretNames::of(message).text() {
         tree.line(&format!("secrets  sent, but not part of the evidence: {names}"));
+    }
+    if let Some(input) = Input::of(&message.links) {
+        tree.line(&format!("input    {input}"));
+        for caveat in input.caveats() {
+            tree.line(&format!("input    {}", style.paint(Paint::Yellow, caveat)));
+        }
+    }
+    for line in Conversation::of(&message.links).iter().flat_map(Conversation::lines) {
+        tree.line(&line);
     }
     tree.out
 }
@@ -146,7 +165,7 @@ impl Tree {
         number: usize,
         link: &Link,
         head: Option<&Digest>,
-        verified: Option<&Replay>,
+        grades: Option<LayerGrades<'_>>,
     ) {
         self.is_http |= is_http_dispatch(link);
         let mut title = self.paint(Paint::Bold, &format!("{number} {}", link.step()));
@@ -158,8 +177,8 @@ impl Tree {
         }
         let _infallible =
             write!(title, "  {}  {}", value::short(&link.actor()), value::time(link.time()));
-        if let Some(replay) = verified {
-            let grade = self.paint(Paint::of(replay.grade(number)), replay.grade_label(number));
+        if let Some(grades) = grades {
+            let grade = self.paint(Paint::of(grades.grade(number)), grades.label(number));
             let _infallible = write!(title, "  {grade}");
         }
         self.branch("├─", title);

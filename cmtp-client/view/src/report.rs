@@ -10,6 +10,7 @@ use cmtp_spec::{LayerFlags, Status, Step};
 use crate::attestation::{Attestation, PeerEvidence};
 use crate::expected::Mismatch;
 use crate::http::HttpRequest;
+use crate::input::Input;
 
 /// The result of [`evaluate`](crate::evaluate).
 #[derive(Clone, Debug)]
@@ -216,7 +217,8 @@ impl Exchange {
                 "the node has signed another key list that lacks the sealing key, as after a restore from a backup",
             ),
         ];
-        caveats.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect()
+        let caveats = caveats.into_iter().filter_map(|(applies, text)| applies.then_some(text));
+        caveats.chain(Input::of(&message.links).iter().flat_map(Input::caveats)).collect()
     }
 
     pub(crate) fn missing_peer(&self, peer: PublicKey) -> Option<String> {

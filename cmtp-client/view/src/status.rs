@@ -78,6 +78,7 @@ impl fmt::Display for StatusText {
 /// Returns the usual reason phrase of a final status in IANA's registry.
 const fn reason_phrase(status: Status) -> Option<&'static str> {
     Some(match status.0 {
+        101 => "Switching Protocols",
         200 => "OK",
         201 => "Created",
         202 => "Accepted",
@@ -150,6 +151,7 @@ mod tests {
             (StatusText::http(Status(401)), "401 Unauthorized"),
             (StatusText::cmtp(Status(204), None), "204 No Content"),
             (StatusText::cmtp(Status(299), None), "299"),
+            (StatusText::http(Status(101)), "101 Switching Protocols"),
             (StatusText::http(Status(461)), "461"),
             (StatusText::cmtp(Status(405), Some("use-write-form")), "405 write-form-required"),
             (StatusText::cmtp(Status(405), Some("fix-request")), "405 Method Not Allowed"),

@@ -3,7 +3,9 @@
 use std::fmt::Write;
 
 use cmtp_codec::{Chain, Core, Link, Replay};
+use cmtp_spec::Step;
 
+use crate::layers::LayerGrades;
 use crate::render::{Branch, NAME_WIDTH, Paint, Style, Tree};
 use crate::value;
 
@@ -18,10 +20,11 @@ pub fn walk(replay: &Replay, style: Style) -> Vec<String> {
 pub(crate) fn branches(replay: &Replay, style: Style) -> Vec<Branch> {
     let mut tree = Tree::new(style);
     let (message, mut chain) = (&replay.message, Chain::default());
+    let grades = LayerGrades::of(replay);
     let mut interims = message.interims.iter().peekable();
     for (number, link) in message.links.iter().enumerate() {
         let before = chain.head();
-        tree.link(number, link, replay.heads.get(number), Some(replay));
+        tree.link(number, link, replay.heads.get(number), Some(grades));
         // This can't fail, because the message was verified.
         if chain.push(link).is_ok()
             && let Some(core) = chain.core()
@@ -60,6 +63,10 @@ fn note_core(tree: &mut Tree, core: &Core, link: &Link) {
     tree.note("hashed: prev", &prev.to_string());
     let signature = match link.is_signed() {
         true => format!("by {} over the hash; valid", link.actor()),
+        false if link.step() == Step::INPUT && link.layer().is_some() => {
+            "input-signature covers the input so far; the seal attests its time and order"
+                .to_owned()
+        }
         false => tree.paint(Paint::Cyan, "none: the seal attests this layer"),
     };
     tree.note("signature", &signature);

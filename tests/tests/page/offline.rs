@@ -10,11 +10,12 @@ use cmtp_tests::cluster::Cluster;
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::http::Service;
 use cmtp_tests::mesh::Mesh;
+use cmtp_tests::witness::until;
 use cmtp_tests::{Fixture, Home, Node, OutputExt, root, stdout_of};
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
-use crate::page::script;
+use crate::page::{chat_api, script};
 
 #[test]
 fn each_vector_gets_the_verdict_of_cmtp_verify() {
@@ -98,6 +99,34 @@ fn http_proof_shows_the_exchange_and_hostile_text_stays_text() {
     let mut form = Command::new("node");
     form.arg(script("offline_form.mjs")).arg(reader.file("verify.html")).arg(&hostile);
     stdout_of(form.args([&node.did, &home.did]));
+}
+
+#[test]
+fn a_duplex_proof_shows_each_side_under_its_own_name() {
+    // [DUP-11]
+    let (_api, node) = chat_api();
+    let home = Home::new();
+    let door = ApiDoor::start(&node, &home, "orders", &[]);
+    let ids = stdout_of(Command::new("node").arg(script("chat.mjs")).arg(door.port().to_string()));
+    let proof =
+        |id| until("the proof is complete", || Some(door.proof(id)).filter(|it| it.exists()));
+    let mut files: Vec<_> = ids.split_whitespace().map(proof).collect();
+    files.push(home.file("part.cmtp"));
+    stdout_of(home.command().arg("disclose").arg(&files[0]).arg("-o").arg(&files[2]));
+    let cases: Vec<_> = files.iter().map(|file| Case::new(file, &node.did, "")).collect();
+    let shown = compare(&Home::empty(), &cases);
+
+    assert_shows(&shown[0]["summary"], &["WEBSOCKET", "101 Switching Protocols"]);
+    let caller = ["3 messages", "caller · text", "<img src=x onerror=alert(1)>", "\\u{202e}"];
+    assert_shows(&shown[0]["conversation"], &caller);
+    let service = ["service · text", "<b>reply</b>", "close 1000", "cannot be parsed"];
+    assert_shows(&shown[0]["conversation"], &service);
+    let digest = Digest::of(&b"uploaded ".repeat(30_000)).to_string();
+    assert_shows(&shown[1]["request"], &["uploaded uploaded", "270000 bytes", &digest]);
+    assert_shows(&shown[1]["text"], &["Part of the input is only hashed", "signed by caller"]);
+    assert_shows(&shown[1]["response"], &["stored"]);
+    assert!(!shown[1]["response"].as_str().unwrap().contains("uploaded"));
+    assert_shows(&shown[2]["conversation"], &["0 messages", "its body is withheld"]);
 }
 
 #[test]

@@ -55,6 +55,7 @@ async function readResult() {
     summary: text(".summary"),
     request: text("#request"),
     response: text("#response"),
+    conversation: text("#conversation"),
     withheld: text("#withheld"),
     foreign: document.querySelectorAll("main :is(script, img, iframe, a)").length,
   };

@@ -167,7 +167,7 @@ export interface Verified {
   method?: string;
   path?: string;
   query?: string;
-  /** The request's body. */
+  /** The request's body. For a streamed upload or a WebSocket, it is set only if the proof has all of it. */
   request?: Buffer;
   /** The response's body. */
   body?: Buffer;

@@ -35,6 +35,7 @@ class Exchange:
     path: str | None
     query: str | None
     request: bytes | None = field(repr=False)
+    """The request's body. For a streamed upload or a WebSocket, it is set only if the proof has all of it."""
     body: bytes | None = field(repr=False)
     api: str | None = None
     """The name of the API that `method` and `path` were for."""

@@ -6,6 +6,7 @@ use maud::{Markup, html};
 
 use crate::attestation::{Attestation, PeerEvidence};
 use crate::http::SecretNames;
+use crate::input::Input;
 use crate::page::text::id;
 use crate::page::{SavedFile, target_text};
 use crate::value;
@@ -142,6 +143,14 @@ fn proved_claims(replay: &Replay) -> Vec<Markup> {
             Grade::VouchedByNode | Grade::Unproved => {}
         }
     }
+    let is_signed_input = |link: &Link| link.step() == Step::INPUT && link.layer().is_some();
+    let last_signed = replay.message.links.iter().rposition(is_signed_input);
+    if let Some(last) = last_signed.filter(|_| replay.grade(0) == Grade::SignedByCaller) {
+        proved.push(html! {
+            "The input up to step " (last) " was " (replay.grade_label(0))
+            ", and the node passed on at most the recorded input."
+        });
+    }
     if let Some(peer) = sealing_peer(replay) {
         proved.push(
             html! { "The peer " (id(&peer.to_string())) " signed its part of the response." },
@@ -203,6 +212,9 @@ fn open_claims(replay: &Replay) -> Vec<String> {
         Some(_) => open.push(
             "That the peer received the request or responded: this is only the forwarder's claim.",
         ),
+    }
+    if Input::of(&replay.message.links).is_some() {
+        open.push("That the caller had seen a response before it sent a piece of input.");
     }
     if replay.standing == LogInclusion::Promised {
         open.push("That it is in the node's public log: this file has a receipt, but no proof.");

@@ -4,11 +4,14 @@ use cmtp_codec::{Body, Layer, Link, Private, Replay};
 use cmtp_spec::{LayerFlags, Step};
 use maud::{Markup, html};
 
+use crate::conversation::Conversation;
 use crate::http::HttpRequest;
+use crate::input::Input;
 use crate::page::body::body;
+use crate::page::text::sentence;
 use crate::value::{self, printable};
 
-pub(super) fn request(replay: &Replay) -> Markup {
+pub(super) fn request(replay: &Replay, conversation: Option<&Conversation>) -> Markup {
     let origin: Vec<_> = replay.message.links.iter().take(1).collect();
     let http = HttpRequest::of(&replay.message);
     let omitted: &[&str] = if http.is_some() { &REQUEST_LINE_FIELDS } else { &[] };
@@ -18,17 +21,22 @@ pub(super) fn request(replay: &Replay) -> Markup {
             @if http.is_some_and(|it| it.may_hide_query) {
                 p.note.open { "A field is withheld. It could be a query." }
             }
-            (bodies(&origin))
+            @if let Some(input) = Input::of(&replay.message.links) {
+                @if origin.iter().any(|it| it.flags().0 & LayerFlags::BODY.0 != 0) { (bodies(&origin)) }
+                (input_body(&input, conversation.is_some()))
+            } @else {
+                (bodies(&origin))
+            }
             (headers(&origin, omitted))
         }
     }
 }
 
-pub(super) fn response(replay: &Replay) -> Markup {
+pub(super) fn response(replay: &Replay, conversation: Option<&Conversation>) -> Markup {
     let message = &replay.message;
     // [MSH-19] The body of a check layer is an unusable response.
-    let later: Vec<_> =
-        message.links.iter().skip(1).filter(|it| it.step() != Step::CHECK).collect();
+    let is_response = |link: &&Link| !matches!(link.step(), Step::CHECK | Step::INPUT);
+    let later: Vec<_> = message.links.iter().skip(1).filter(is_response).collect();
     let is_cut = later.last().is_some_and(|it| it.flags().0 & LayerFlags::CUT.0 != 0);
     // The reason for a rejection is in the layer that set the status.
     let deciding: Vec<_> = message.answer().into_iter().collect();
@@ -36,9 +44,27 @@ pub(super) fn response(replay: &Replay) -> Markup {
         section.card.response {
             h2 { "Response" }
             @if is_cut { p.note.open { "The stream was cut before its end." } }
-            (bodies(&later))
+            @if conversation.is_some_and(|it| it.has_response) {
+                p.absent { (IN_CONVERSATION) }
+            } @else {
+                (bodies(&later))
+            }
             (headers(&deciding, &[]))
         }
+    }
+}
+
+/// Renders the input of a duplex call, up to its first withheld piece.
+fn input_body(input: &Input<'_>, is_conversation: bool) -> Markup {
+    let start: Vec<&[u8]> = input.start().map(|part| &part[..]).collect();
+    html! {
+        @if is_conversation {
+            p.absent { (IN_CONVERSATION) }
+        } @else if !start.is_empty() {
+            (body(&start))
+        }
+        p.hint { "Input: " (input.to_string()) }
+        @for caveat in input.caveats() { p.note.open { (sentence(caveat)) } }
     }
 }
 
@@ -91,6 +117,7 @@ fn headers(links: &[&Link], omitted: &[&str]) -> Markup {
     }
 }
 
+const IN_CONVERSATION: &str = "The messages are under Conversation.";
 /// Fields that say nothing about the content. The timeline has them.
 const PROTOCOL_FIELDS: [&str; 9] = [
     "message-id",

@@ -38,10 +38,16 @@ pub(super) fn id(id: &str) -> Markup {
     html! { code.id tabindex="0" title=(id) { (start) span { (middle) } (end) } }
 }
 
+/// Turns a clause into a sentence.
+pub(super) fn sentence(clause: &str) -> String {
+    let (first, rest) = clause.split_at_checked(1).unwrap_or(("", clause));
+    format!("{}{rest}.", first.to_ascii_uppercase())
+}
+
 /// Returns the class that colours a status.
 pub(super) const fn tone(status: Status) -> &'static str {
     match status.0 {
-        200..300 => "good",
+        101 | 200..300 => "good",
         400..500 => "open",
         500.. => "bad",
         _ => "plain",

@@ -5,6 +5,7 @@ use cmtp_spec::{Status, Step};
 use maud::{Markup, html};
 
 use crate::attestation::{Attestation, PeerEvidence};
+use crate::layers::LayerGrades;
 use crate::page::text;
 use crate::render::{Branch, Style};
 use crate::value;
@@ -88,6 +89,7 @@ fn rows<'a>(replay: &'a Replay, spans: &[Span]) -> Vec<Row<'a>> {
     // The last branch is the verdict.
     branches.pop();
     let (attestation, count) = (Attestation::of(replay), branches.len());
+    let grades = LayerGrades::of(replay);
     let mut links = replay.message.links.iter().enumerate();
     let row = |(index, branch): (usize, Branch)| {
         // Seals appear between the layers, and their titles have no number.
@@ -107,7 +109,7 @@ fn rows<'a>(replay: &'a Replay, spans: &[Span]) -> Vec<Row<'a>> {
         let recorded = is_recorded.then_some("The node recorded the request");
         Row {
             title: forwarded.or(recorded).unwrap_or_else(|| step_title(link)),
-            label: format!("{number} {} · {}", link.step(), replay.grade_label(number)),
+            label: format!("{number} {} · {}", link.step(), grades.label(number)),
             tone: tone(link),
             link: Some(link),
             span: spans.get(number).copied(),
@@ -212,6 +214,7 @@ fn step_title(link: &Link) -> &'static str {
         Step::ASSEMBLE => "The node ran the contract",
         Step::PUBLISH if !is_error => "The node accepted the event",
         Step::COMMIT => "The node recorded the write",
+        Step::INPUT => "The node recorded a piece of input",
         Step::SEGMENT => "The service sent a part of its response",
         _ => "Another step",
     }

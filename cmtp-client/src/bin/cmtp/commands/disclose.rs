@@ -7,7 +7,7 @@ use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use cmtp_client::{Existing, write_whole};
 use cmtp_codec::{Body, Layer, Link, Name, PublicKey, Replay, Withheld};
-use cmtp_spec::limits;
+use cmtp_spec::{Step, limits};
 use serde_json::json;
 
 use crate::commands::verify;
@@ -31,6 +31,9 @@ use crate::terminal;
 /// Without --field, all private fields are withheld. An unknown field name is an error that lists
 /// the valid names.
 ///
+/// The input of a duplex call is the request's body. With --field input-total, the copy reveals its
+/// length and SHA-256, so it passes `cmtp verify --body` without containing the bytes.
+///
 /// Exit codes: 0 success, 2 usage error or unknown field, 4 verification failed.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
@@ -40,7 +43,7 @@ pub(crate) struct Disclose {
     /// Private field to reveal; may be repeated.
     #[arg(long, value_name = "NAME")]
     field: Vec<String>,
-    /// Apply --field and --body to this layer only; 0 is the request.
+    /// Apply --field and --body to this layer only; 0 is the request, with its input.
     #[arg(long, value_name = "N")]
     layer: Option<usize>,
     /// Reveal bodies.
@@ -100,7 +103,10 @@ impl Disclose {
                 count.saturating_sub(1)
             );
         }
-        let is_selected = |number: usize| self.layer.is_none_or(|wanted| wanted == number);
+        let is_input = |number: usize| replay.message.links[number].step() == Step::INPUT;
+        let is_selected = |number: usize| {
+            self.layer.is_none_or(|wanted| wanted == number || wanted == 0 && is_input(number))
+        };
         let wanted: BTreeSet<String> = self.field.iter().map(|it| it.to_lowercase()).collect();
         let present: BTreeSet<&str> = layers()
             .filter(|(number, _)| is_selected(*number))

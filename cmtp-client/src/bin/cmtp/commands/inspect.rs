@@ -3,13 +3,13 @@
 use std::io::{self, IsTerminal};
 use std::path::Path;
 
-use anyhow::bail;
+use anyhow::{Context, bail};
 use bytes::Bytes;
 use clap::{Args, ColorChoice};
 use cmtp_client::Style;
 use cmtp_codec::{PublicKey, Unverified};
 use cmtp_spec::{binding, limits};
-use cmtp_view::PeerEvidence;
+use cmtp_view::{Conversation, Exchange, PeerEvidence};
 use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::commands::verify;
@@ -28,10 +28,15 @@ use crate::{did_web, terminal};
 ///   cmtp inspect 89434d54500d0a1a00…
 ///   cmtp inspect response.cmtp --pin did:key:z6Mk… --json
 ///   cmtpd journal export 17 | cmtp inspect
+///   cmtp inspect chat.cmtp --messages
+///
+/// A streamed upload is shown with its length and SHA-256. A WebSocket or a full-duplex gRPC call is
+/// shown as the messages of both sides: the first and the last 100, with up to 1,000 bytes each.
 ///
 /// Each layer is graded as signed by caller, door or service, vouched by node (true if the node
 /// is honest), or unproved (you do not trust the node). A forwarded request also has signed by
-/// forwarder, and vouched by peer for the layers that the peer's own seal covers.
+/// forwarder, and vouched by peer for the layers that the peer's own seal covers. Input has the
+/// grade of its request, up to the last signature in the file.
 ///
 /// Exit codes: 0 success, 2 no such file, 4 verification failed.
 #[derive(Args)]
@@ -46,6 +51,10 @@ pub(crate) struct Inspect {
     /// Print everything as JSON.
     #[arg(long)]
     json: bool,
+    /// Print only the messages of a WebSocket or a full-duplex gRPC call: all of them in full, one per
+    /// line.
+    #[arg(long)]
+    messages: bool,
 }
 
 impl Inspect {
@@ -54,6 +63,10 @@ impl Inspect {
         let bytes = Bytes::from(self.read()?);
         let style = terminal::style(&io::stdout(), color);
         let report = verify::report(bytes.clone(), self.pin)?;
+        if self.messages {
+            self.print_messages(verify::valid(&report, self.pin)?)?;
+            return Ok(Exit::Success);
+        }
         let write_tree =
             |tree: String| terminal::write_out(terminal::fitted(&io::stdout(), tree).as_bytes());
         match (report.exchange.as_deref(), self.json) {
@@ -68,6 +81,26 @@ impl Inspect {
             eprintln!("cmtp: warning: {}", revoked.peer_text());
         }
         Ok(Exit::Success)
+    }
+
+    fn print_messages(&self, exchange: &Exchange) -> anyhow::Result<()> {
+        let links = &exchange.replay.message.links;
+        let mut printed = Ok(());
+        let notes = Conversation::each_message(links, usize::MAX, |message| {
+            if printed.is_ok() {
+                printed = terminal::write_line(&match self.json {
+                    true => terminal::Json(&message.json()).to_string(),
+                    false => message.to_string(),
+                });
+            }
+        });
+        let notes =
+            notes.context("--messages: the file has no WebSocket or full-duplex gRPC call")?;
+        let unproved = exchange.unproved.map(|cause| format!("not authentic: {cause}"));
+        for note in notes.into_iter().chain(unproved) {
+            terminal::say!("cmtp: warning: {note}");
+        }
+        printed
     }
 
     fn read(&self) -> anyhow::Result<Vec<u8>> {

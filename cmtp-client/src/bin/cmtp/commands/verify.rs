@@ -1,6 +1,7 @@
 //! `cmtp verify`.
 
 pub(crate) mod display;
+mod expected_body;
 mod expected_peer;
 mod expected_request;
 mod page;
@@ -34,8 +35,8 @@ use crate::{did_web, inclusion, terminal};
 ///   authentic   (exit 0)  signed by a node that you trust, and unchanged since
 ///   consistent  (exit 5)  all checks pass, but nothing ties it to a node that you trust;
 ///                         anyone can create such a file
-///   incomplete  (exit 5)  a door's .cmtp.part file, valid as far as it goes; --asked and
-///                         --policy are not checked
+///   incomplete  (exit 5)  a door's .cmtp.part file, valid as far as it goes; --asked,
+///                         --body and --policy are not checked
 ///   invalid     (exit 4)  a check failed; the output names the layer or the seal
 ///
 /// A file with a step or an item that this version does not know exits 5 with "needs a newer
@@ -44,6 +45,9 @@ use crate::{did_web, inclusion, terminal};
 /// The target follows, and for a call to an API also the HTTP request. Secret headers are named,
 /// because their values are not part of the evidence. The next line gives the exchange's status in
 /// the node's log: promised, proved or witnessed.
+///
+/// For a streamed upload, a WebSocket or full-duplex gRPC, the output has the length and SHA-256 of
+/// the caller's input. It says if part of that is only hashed, or if it has no last piece.
 ///
 /// For a forwarded request, two lines say which layers the node and its peer vouch for. Without a
 /// response from the peer, the file is only the node's claim; --peer rejects such a file.
@@ -56,6 +60,7 @@ use crate::{did_web, inclusion, terminal};
 ///   cmtp verify response.cmtp --pin did:web:example.com      fetches the key once, over HTTPS
 ///   cmtp verify response.cmtp --asked 0xS:echo --data hi     also check the request
 ///   cmtp verify $(cmtp proofs --last) -X DELETE --asked 'orders/v1/orders/7?force=1'
+///   cmtp verify upload.cmtp --body disk.img                  compare a file with the upload
 ///   cmtp verify paid.cmtp --pin did:key:z6MkA… --peer did:key:z6MkB…
 ///   cmtp verify response.cmtp --policy witnesses.policy
 ///   cmtp verify response.cmtp --json | jq .verdict,.standing
@@ -160,7 +165,8 @@ impl Verify {
         let exchange = valid(&report, self.pin).map_err(|it| it.about(file.to_owned()))?;
         if !self.format.json {
             let style = terminal::style(&io::stdout(), color);
-            terminal::write_line(&display::text(&report.verdict, exchange, style))?;
+            let matched = matcher.and_then(RequestMatcher::confirmation);
+            terminal::write_line(&display::text(&report.verdict, exchange, matched, style))?;
         }
         Ok(if report.verdict == ProofVerdict::Authentic {
             Exit::Success

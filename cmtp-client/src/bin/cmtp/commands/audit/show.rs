@@ -24,6 +24,9 @@ use crate::terminal::{self, BodyOut};
 /// ENTRY is a number from `cmtp audit search` or from a receipt, a message ID, or the link in the
 /// header cmtp-proof. Any entry of a message selects the whole message. For an erased or expired message, it prints what remains.
 ///
+/// A WebSocket or a full-duplex gRPC call is printed as the messages of both sides, and a streamed
+/// upload as its length and SHA-256. --body request writes the caller's bytes as they were sent.
+///
 ///   cmtp audit show archive --keys archive.keys 20
 ///   cmtp audit show archive --keys archive.keys 20 31 --json
 ///   cmtp audit show archive --keys archive.keys 20 --body request > order.json
@@ -118,6 +121,9 @@ fn print_body(part: &Part<'_>, found: &Found) -> Outcome<()> {
     if let Some(cause) = cause {
         let error = anyhow!("the body is not in the journal, because {cause}");
         return Err(Failure::new(Exit::Rejected, error));
+    }
+    if part.input.as_ref().is_some_and(|input| !input.has_last_piece()) {
+        terminal::say!("cmtp: warning: the input has no last piece, so it may be incomplete");
     }
     let mut out = BodyOut::new();
     out.write(part.body.as_deref().unwrap_or_default())?;

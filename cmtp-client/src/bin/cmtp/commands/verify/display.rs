@@ -4,8 +4,8 @@ use cmtp_client::{Paint, Style};
 use cmtp_codec::{LogInclusion, PublicKey};
 use cmtp_spec::{FieldIndex, binding};
 use cmtp_view::{
-    Exchange, HttpRequest, InvalidCause, PeerEvidence, ProofVerdict, Report, SecretNames,
-    StatusText, Unproved, printable,
+    Exchange, HttpRequest, Input, InvalidCause, LayerGrades, Listed, PeerEvidence, ProofVerdict,
+    Report, SecretNames, StatusText, Unproved, listed_layers, omitted_text, printable,
 };
 use serde_json::{Value, json};
 
@@ -48,8 +48,13 @@ fn missing(unproved: Unproved) -> String {
     format!("{unproved}{advice}")
 }
 
-/// Returns the verdict, and a line for each fact and each layer.
-pub(super) fn text(verdict: &ProofVerdict, exchange: &Exchange, style: Style) -> String {
+/// Returns the verdict, and a line for each fact and each layer. `matched` confirms `--body`.
+pub(super) fn text(
+    verdict: &ProofVerdict,
+    exchange: &Exchange,
+    matched: Option<String>,
+    style: Style,
+) -> String {
     let (replay, attestation) = (&exchange.replay, exchange.attestation());
     let message = &replay.message;
     let mut lines = vec![headline(verdict, exchange, style)];
@@ -66,6 +71,8 @@ pub(super) fn text(verdict: &ProofVerdict, exchange: &Exchange, style: Style) ->
     );
     let target = message.origin().and_then(|origin| origin.text(FieldIndex::TARGET));
     lines.push(format!("target {}", target.map_or_else(|| "withheld".to_owned(), printable)));
+    lines.extend(Input::of(&message.links).map(|input| format!("input of {input}")));
+    lines.extend(matched);
     lines.extend(exchange.caveats().into_iter().map(|it| style.paint(Paint::Yellow, it)));
     let secrets = SecretNames::of(message).text();
     lines.extend(secrets.map(|names| format!("sent, but not part of the evidence: {names}")));
@@ -75,11 +82,18 @@ pub(super) fn text(verdict: &ProofVerdict, exchange: &Exchange, style: Style) ->
         LogInclusion::Promised if !has_log => "promised by a node that has no log".to_owned(),
         standing => inclusion::describe(standing),
     });
-    for (number, link) in message.links.iter().enumerate() {
-        let label = attestation
-            .as_ref()
-            .map_or_else(|| replay.grade_label(number), |it| it.grade_label(number));
-        let grade = style.paint(Paint::of(replay.grade(number)), label);
+    let grades = LayerGrades::of(replay);
+    for listed in listed_layers(&message.links) {
+        let (number, link) = match listed {
+            Listed::Layer(number, link) => (number, link),
+            Listed::Omitted(run) => {
+                lines.push(omitted_text(&run));
+                continue;
+            }
+        };
+        let label =
+            attestation.as_ref().map_or_else(|| grades.label(number), |it| it.grade_label(number));
+        let grade = style.paint(Paint::of(grades.grade(number)), label);
         lines.push(format!("{number} {}: {grade}", link.step()));
     }
     lines.join("\n  ")

@@ -5,9 +5,10 @@ use clap::Args;
 use cmtp_client::{Home, HomeError, KnownPeers, PeerRef, text};
 use cmtp_codec::{PublicKey, Replay};
 use cmtp_spec::{FieldIndex, limits};
-use cmtp_view::{Asked, ExpectedHeader, Mismatch, printable};
+use cmtp_view::{Asked, ExpectedBody, ExpectedHeader, Mismatch, printable};
 use uuid::Uuid;
 
+use crate::commands::verify::expected_body;
 use crate::{header, http, terminal, unlocked};
 
 /// The options that describe the expected request.
@@ -18,12 +19,16 @@ pub(super) struct ExpectedRequest {
     /// CMTP_HOME/known_peers, or else means --peer. A response to any other request exits 4.
     #[arg(long, value_name = "TARGET", value_parser = AskedOption::parse)]
     asked: Option<AskedOption>,
-    /// The HTTP method that you used [default: GET; POST for a write, or for a path with --data]
+    /// The HTTP method that you used [default: GET; POST for a write, or for a path with a body]
     #[arg(short = 'X', long, requires = "asked", value_parser = http::method)]
     method: Option<String>,
     /// The body that you sent: text, @FILE, or @- for standard input [default: no body]
     #[arg(short, long, value_name = "TEXT", requires = "asked", allow_hyphen_values = true)]
     data: Option<String>,
+    /// A file of any size with the body that you sent, or - for standard input. It needs no --asked.
+    /// Another body exits 4, and so does an upload that did not end.
+    #[arg(long, value_name = "FILE", conflicts_with = "data")]
+    body: Option<String>,
     /// The request's message id or Idempotency-Key. An older response to the same request exits 4.
     #[arg(long, value_name = "UUID", requires = "asked")]
     id: Option<Uuid>,
@@ -48,20 +53,23 @@ struct AskedOption {
 /// An [`ExpectedRequest`] with its files loaded, which can check any number of exchanges.
 pub(super) struct RequestMatcher<'a> {
     expected: &'a ExpectedRequest,
-    asked: &'a AskedOption,
-    body: Option<Vec<u8>>,
+    body: Option<ExpectedBody>,
     callers: Vec<PublicKey>,
     /// The value of `--peer`.
     peer: Option<PublicKey>,
 }
 
 impl ExpectedRequest {
-    /// Returns `None` without `--asked`.
+    /// Returns `None` without `--asked` and `--body`.
     pub(super) fn read(
         &self,
         peer: Option<PublicKey>,
     ) -> anyhow::Result<Option<RequestMatcher<'_>>> {
-        let Some(asked) = &self.asked else { return Ok(None) };
+        let file = self.body.as_deref().map(expected_body::read).transpose()?;
+        let Some(asked) = &self.asked else {
+            let matcher = RequestMatcher { expected: self, body: file, callers: Vec::new(), peer };
+            return Ok(file.and(Some(matcher)));
+        };
         for header in &self.headers {
             header.field(asked.peer.is_none() && asked.target.has_path()).context("invalid -H")?;
         }
@@ -74,7 +82,8 @@ impl ExpectedRequest {
             Some(by) => vec![by],
             None => own_personas()?,
         };
-        Ok(Some(RequestMatcher { expected: self, asked, body: body.transpose()?, callers, peer }))
+        let body = body.transpose()?.as_deref().map(ExpectedBody::of).or(file);
+        Ok(Some(RequestMatcher { expected: self, body, callers, peer }))
     }
 }
 
@@ -107,17 +116,27 @@ impl AskedOption {
 impl RequestMatcher<'_> {
     /// Compares a verified exchange with the expected request. The error names the difference.
     pub(super) fn check(&self, replay: &Replay) -> Result<(), Mismatch> {
-        let asked = self.asked.resolve(replay, self.peer);
+        let Some(asked) = &self.expected.asked else {
+            return self.body.map_or(Ok(()), |body| body.check(&replay.message));
+        };
+        let asked = asked.resolve(replay, self.peer);
         let asked = asked.map_err(|error| Mismatch::Other(format!("{error:#}")))?;
         let expected = cmtp_view::ExpectedRequest {
             asked: &asked,
             method: self.expected.method.as_deref(),
-            body: self.body.as_deref(),
+            body: self.body,
             headers: &self.expected.headers,
             id: self.expected.id.map(Uuid::into_bytes),
             callers: &self.callers,
         };
         expected.check(replay)
+    }
+
+    /// Returns the line that confirms `--body`.
+    pub(super) fn confirmation(&self) -> Option<String> {
+        let file = self.expected.body.as_deref()?;
+        let file = if file == "-" { "standard input" } else { file };
+        Some(format!("the request's body matches {}", printable(file)))
     }
 }
 

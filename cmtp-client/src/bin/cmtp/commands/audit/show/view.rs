@@ -2,7 +2,7 @@
 
 use cmtp_codec::{Body, Field, Layer, Link, PublicKey, Replay, Verdict};
 use cmtp_spec::{FieldIndex, LayerFlags, Status, Step};
-use cmtp_view::{Exchange, StatusText, value};
+use cmtp_view::{Conversation, Exchange, Input, StatusText, value};
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 
@@ -23,6 +23,8 @@ pub(super) struct Part<'a> {
     pub(super) body: Option<Vec<u8>>,
     /// The reason that the journal lacks a body that was sent.
     pub(super) missing: Option<&'static str>,
+    /// The input of a duplex call, which is the request's body.
+    pub(super) input: Option<Input<'a>>,
 }
 
 impl View<'_> {
@@ -31,8 +33,11 @@ impl View<'_> {
     }
 
     pub(super) fn request_part(&self) -> Part<'_> {
-        let origin = self.found.links.first().and_then(Link::layer);
-        Part::new(origin, origin.as_slice())
+        let links = &self.found.links;
+        let origin = links.first().and_then(Link::layer);
+        let pieces = links.iter().filter_map(Link::layer).filter(|it| it.step == Step::INPUT);
+        let bodies: Vec<_> = origin.into_iter().chain(pieces).collect();
+        Part { input: Input::of(links), ..Part::new(origin, &bodies) }
     }
 
     pub(super) fn response_part(&self) -> Part<'_> {
@@ -53,6 +58,9 @@ impl View<'_> {
         view["peer_evidence"] = json!(self.attestation().map(|it| it.evidence().as_str()));
         view["request"] = self.request_part().json();
         view["response"] = self.response_part().json();
+        if let Some(conversation) = self.conversation() {
+            view["conversation"] = conversation.json();
+        }
         view
     }
 
@@ -62,7 +70,16 @@ impl View<'_> {
         let lines =
             items.filter_map(|(name, text)| Some(format!("{name:9}{}\n", printable(&text?))));
         let summary: String = lines.collect();
-        summary + &self.request_part().text("request") + &self.response_part().text("response")
+        let conversation = self.conversation();
+        let has_messages = conversation.as_ref().is_some_and(|it| it.has_response);
+        let request = self.request_part().text("request", false);
+        let response = self.response_part().text("response", has_messages);
+        let messages = conversation.map(|it| format!("\n{}\n", it.lines().join("\n")));
+        summary + &request + &response + &messages.unwrap_or_default()
+    }
+
+    fn conversation(&self) -> Option<Conversation> {
+        Conversation::of(&self.found.links).filter(|_| self.found.request.origin().is_some())
     }
 
     fn items(&self) -> Vec<(&'static str, Option<String>)> {
@@ -141,7 +158,7 @@ impl<'a> Part<'a> {
             _ => None,
         };
         let body = (!parts.is_empty() && missing.is_none()).then(|| parts.concat());
-        Self { layer, body, missing }
+        Self { layer, body, missing, input: None }
     }
 
     fn fields(&self) -> impl Iterator<Item = &Field> {
@@ -156,6 +173,9 @@ impl<'a> Part<'a> {
         let field = |it: &Field| json!({ "name": it.name.as_str(), "value": value::json(it) });
         let fields: Vec<_> = self.fields().map(field).collect();
         let mut view = json!({ "fields": fields, "body": null, "body_missing": self.missing });
+        if let Some(input) = &self.input {
+            view["input"] = input.json();
+        }
         if let Some(body) = &self.body {
             match str::from_utf8(body) {
                 Ok(text) => view["body"] = json!(text),
@@ -165,7 +185,8 @@ impl<'a> Part<'a> {
         view
     }
 
-    fn text(&self, side: &str) -> String {
+    /// `has_messages` is whether the conversation shows the body.
+    fn text(&self, side: &str, has_messages: bool) -> String {
         if self.layer.is_none() {
             return String::new();
         }
@@ -175,7 +196,19 @@ impl<'a> Part<'a> {
         };
         let fields: String = self.fields().map(|it| indented(&field(it))).collect();
         let fields = if fields.is_empty() { fields } else { format!("{side} fields\n{fields}") };
-        let body = match self.body.as_deref().map(|body| (body.len(), str::from_utf8(body))) {
+        let body = match &self.input {
+            Some(input) => {
+                let caveats: String = input.caveats().into_iter().map(indented).collect();
+                format!("input of {input}\n{caveats}")
+            }
+            None if has_messages => "see the conversation\n".to_owned(),
+            None => self.body_text(side),
+        };
+        format!("\n{fields}{side} body: {body}")
+    }
+
+    fn body_text(&self, side: &str) -> String {
+        match self.body.as_deref().map(|body| (body.len(), str::from_utf8(body))) {
             None => match self.missing {
                 Some(cause) => format!("not in the journal, because {cause}\n"),
                 None => "none\n".to_owned(),
@@ -198,8 +231,7 @@ impl<'a> Part<'a> {
                     None => format!("{size} of binary data; write it out with --body {side}\n"),
                 }
             }
-        };
-        format!("\n{fields}{side} body: {body}")
+        }
     }
 }
 

@@ -134,7 +134,7 @@ const MARKS = {
   unverified: { sign: "–", text: "not verified", tone: "open" },
 };
 /** By the first digit of a status. @type {Record<number, Tone | undefined>} */
-const TONES = { 2: "good", 4: "open", 5: "bad" };
+const TONES = { 1: "good", 2: "good", 4: "open", 5: "bad" };
 /** A browser opens six connections to a host, and the other views need some. */
 const VERIFIED_AT_ONCE = 4;
 /** A shorter word, such as a status, would match random IDs by chance. */

@@ -1,6 +1,6 @@
 // Shows and searches compressed bodies, with the code of verify.html.
 
-import { bodyView, decompress } from "../../verify/page/body.js";
+import { bodyView, decompress, requestCarriers } from "../../verify/page/body.js";
 
 /** @import { Layer, Valid } from "../../verify/page/report.js" */
 
@@ -13,9 +13,9 @@ import { bodyView, decompress } from "../../verify/page/body.js";
  * @returns {Promise<Compressed>}
  */
 export async function findCompressed({ layers, bodies }) {
-  // The body of a check layer is an unusable response.
-  const later = layers.slice(1).filter(it => it.step !== "check");
-  return { request: await bodyOf(layers.slice(0, 1), bodies), response: await bodyOf(later, bodies) };
+  // The body of a check layer is an unusable response, and input is the request's.
+  const later = layers.slice(1).filter(it => it.step !== "check" && it.step !== "input");
+  return { request: await bodyOf(requestCarriers(layers), bodies), response: await bodyOf(later, bodies) };
 }
 
 /**

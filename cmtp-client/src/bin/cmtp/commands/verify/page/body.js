@@ -2,6 +2,8 @@
 
 import { button, count, make } from "./elements.js";
 
+/** @import { Layer } from "./report.js" */
+
 /**
  * @param {Uint8Array<ArrayBuffer>[]} parts The body, or the segments of a stream.
  * @param {{ name: string, encoding: string | undefined }} options The name to save it under, and its content-encoding.
@@ -33,6 +35,16 @@ export async function bodyView(parts, { name, encoding }) {
     make("div", "bar", make("span", "", label), isJson && toggle, button("Save", () => save(body, name))),
     content,
     bytes.length > shown && make("p", "notice open", `Only the first ${count(shown, "byte")} are shown. Save the body to read the rest.`));
+}
+
+/**
+ * Returns the layers with the request's body: the origin, and the input up to its first withheld piece.
+ * @param {Layer[]} layers
+ */
+export function requestCarriers(layers) {
+  const input = layers.filter(it => it.step === "input");
+  const withheld = input.findIndex(it => it.withheld || it.body === "withheld");
+  return [layers[0], ...(withheld === -1 ? input : input.slice(0, withheld + 1))];
 }
 
 /**

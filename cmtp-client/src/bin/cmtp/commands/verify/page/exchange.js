@@ -1,10 +1,10 @@
 // Displays the content of a valid proof.
 
-import { bodyView } from "./body.js";
-import { button, card, count, icon, make, pairs } from "./elements.js";
+import { bodyView, requestCarriers } from "./body.js";
+import { button, card, count, icon, make, pairs, sentence } from "./elements.js";
 
 /** @import { Child, Tone } from "./elements.js" */
-/** @import { Layer, Trusted, Valid } from "./report.js" */
+/** @import { Conversation, Layer, Message, Trusted, Valid } from "./report.js" */
 
 /**
  * @param {Valid} report
@@ -19,8 +19,9 @@ export async function exchangeView(report, trusted) {
   return [
     summary(report),
     make("div", "columns",
-      await messageView(report, { side: "Request", described: report.layers.slice(0, 1), carriers: report.layers.slice(0, 1) }),
+      await messageView(report, { side: "Request", described: report.layers.slice(0, 1), carriers: requestCarriers(report.layers) }),
       await messageView(report, { side: "Response", described, carriers: responses })),
+    ...(report.conversation ? [conversationView(report.conversation)] : []),
     card("Who signed", make("ul", "signers", ...signers(report, trusted))),
     make("div", "columns", withheldView(report), card("What this does not prove", bullets(limits(report)))),
     stepsView(report),
@@ -36,7 +37,7 @@ function summary(report) {
   // The peer's key is under "Who signed". The inner opcode is always in its read form.
   const forwarded = target?.match(/^0xP(?<write>W?):\w+:(?<inner>.+)$/s)?.groups;
   const method = http?.method ?? (forwarded && `Forwarded ${forwarded.write ? "write" : "read"}`);
-  const tone = report.status >= 400 ? "bad" : report.status >= 200 && report.status < 300 ? "good" : "plain";
+  const tone = report.status >= 400 ? "bad" : report.status === 101 || (report.status >= 200 && report.status < 300) ? "good" : "plain";
   return make("section", "card summary",
     make("h2", "",
       method ? make("span", "method", method) : null,
@@ -76,14 +77,31 @@ async function messageView(report, { side, described, carriers }) {
   const isUnread = side === "Request" && report.is_body_unread;
   const options = { name: `${side.toLowerCase()}-body.bin`, encoding: fields.find(it => it.name === "content-encoding")?.value };
   const hidden = described.reduce((sum, it) => sum + it.withheld_fields, 0);
+  const hasMessages = report.conversation !== null && (side === "Request" || report.conversation.has_response);
+  const input = side === "Request" ? report.input : null;
   const element = card(side,
-    parts.length > 0 && await bodyView(parts, options),
+    hasMessages && make("p", "absent", "The messages are under Conversation."),
+    !hasMessages && parts.length > 0 && await bodyView(parts, options),
+    input !== null && make("p", "quiet", `Input: ${input}`),
     isWithheld && make("p", "absent open", icon("lock"), parts.length > 0 ? "Parts of this body are withheld" : "Body withheld"),
-    !isWithheld && parts.length === 0 && make("p", "absent", isUnread ? "The node did not read the body" : "No body"),
+    !isWithheld && !hasMessages && input === null && parts.length === 0 && make("p", "absent", isUnread ? "The node did not read the body" : "No body"),
     fields.length + hidden > 0 && make("h3", "", "Headers", hidden > 0 && make("span", "pill open", `${hidden} withheld`)),
     pairs("fields", fields.slice(0, ROWS_MAX)),
     fields.length > ROWS_MAX && make("p", "notice open", `${count(fields.length - ROWS_MAX, "more header")} are under Steps.`));
   element.id = side.toLowerCase();
+  return element;
+}
+
+/** @param {Conversation} conversation */
+function conversationView({ count: total, first, omitted, last, notes }) {
+  const row = (/** @type {Message} */ { from, time, label, preview }) =>
+    make("div", `message from-${from}`, make("small", "quiet", `${from} · ${label} · ${utc(time)}`), make("code", "", preview));
+  const element = card(`Conversation: ${count(total, "message")}`,
+    ...first.map(row),
+    omitted !== null && make("p", "absent", omitted),
+    ...last.map(row),
+    ...notes.map(it => make("p", "notice open", sentence(it))));
+  element.id = "conversation";
   return element;
 }
 
@@ -189,8 +207,9 @@ function withheldView(report) {
 }
 
 /** @param {Valid} report */
-function limits({ standing }) {
+function limits({ standing, input }) {
   return [
+    ...(input === null ? [] : ["That the caller had seen a response before it sent a piece of input."]),
     "That the content is true, or which person holds a key.",
     "That the clocks were right. Each party reported its own times.",
     standing.is === "logged" ? "That witnesses saw the same log." : "That the exchange is in the node's public log.",
@@ -262,6 +281,7 @@ const STEP_TITLES = {
   resolve: "Name lookup",
   forward: "Forwarding to the peer",
   dispatch: "Call to the service",
+  input: "Piece of the caller's input",
   serve: "Response",
   assemble: "Combined response",
   segment: "Part of the response",

@@ -14,6 +14,18 @@
  * @property {{ start: number, end: number } | "withheld" | null} body A range of `Valid.bodies`.
  */
 
+/** @typedef {{ from: "caller" | "service", time: string, label: string, preview: string }} Message */
+
+/**
+ * @typedef {object} Conversation
+ * @property {number} count
+ * @property {Message[]} first
+ * @property {string | null} omitted A sentence about the messages between `first` and `last`.
+ * @property {Message[]} last
+ * @property {string[]} notes Clauses about bytes that can't be parsed.
+ * @property {boolean} has_response Whether the response is part of it, and not a plain body.
+ */
+
 /**
  * @typedef {object} Valid
  * @property {"authentic" | "authentic, but not signed by the peer" | "consistent"} verdict
@@ -30,6 +42,8 @@
  * @property {{ user: string | null } | null} door
  * @property {{ forwarder: string | null, peer: string | null, evidence: string, vouched_end: number } | null} forwarding
  * @property {{ is: "logged" | "promised" | "unlogged", index?: string }} standing
+ * @property {string | null} input The length and SHA-256 of the input of a duplex call.
+ * @property {Conversation | null} conversation
  * @property {Layer[]} layers
  * @property {Uint8Array<ArrayBuffer>} bodies
  * @property {string} sha256

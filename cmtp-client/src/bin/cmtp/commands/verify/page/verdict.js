@@ -1,6 +1,6 @@
 // Displays the verdict. `data-verdict` has the name that `cmtp verify` gives it.
 
-import { icon, make } from "./elements.js";
+import { icon, make, sentence } from "./elements.js";
 import { hasForwarderPart, withheldParts } from "./exchange.js";
 
 /** @import { Child, Tone } from "./elements.js" */
@@ -60,11 +60,6 @@ export function banner({ tone, title, verdict }, text, ...more) {
 /** @param {string} text */
 function caveat(text) {
   return make("p", "caveat open", icon("open"), text);
-}
-
-/** @param {string} clause */
-function sentence(clause) {
-  return `${clause[0].toUpperCase()}${clause.slice(1)}.`;
 }
 
 /** @type {Partial<Record<Invalid["cause"], string>>} */
