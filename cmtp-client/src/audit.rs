@@ -18,6 +18,7 @@ mod peer_rights;
 mod policy_sets;
 mod rows;
 mod subjects;
+mod text;
 
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
@@ -42,6 +43,7 @@ pub use crate::audit::journal::{Journal, Next, RecordKeys};
 use crate::audit::log::LogReader;
 use crate::audit::order::WriteChecker;
 pub use crate::audit::rows::{Filter, Row, TeamChange, request_user, rows};
+pub use crate::audit::text::{RecordSearch, record_links};
 use crate::home::Home;
 
 /// Options for an [`Audit`].

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use cmtp_codec::http::Door;
-use cmtp_codec::journal::{Record, read_links};
 use cmtp_codec::mesh::{ForwardedTarget, PeerList};
 use cmtp_codec::team::{Change, Team, TeamEntry};
-use cmtp_codec::{Body, Entry, Layer, Link, PublicKey};
+use cmtp_codec::{Entry, Link, PublicKey};
 use cmtp_spec::{EntryType, FieldIndex, Opcode, Step, binding};
 use cmtp_view::value;
 use data_encoding::HEXLOWER;
@@ -15,6 +14,7 @@ use serde_json::{Value, json};
 use crate::audit::error::AuditError;
 use crate::audit::journal::{Journal, Next};
 use crate::audit::peer_rights::read_peers;
+use crate::audit::text::{RecordSearch, record_links};
 
 /// Search criteria for [`rows`]. An unset field matches every entry.
 #[derive(Clone, Debug, Default)]
@@ -41,7 +41,8 @@ pub struct Filter {
     /// The local name or the DID of a peer that a message was forwarded to or from. Matches only
     /// readable messages.
     pub peer: Option<String>,
-    /// A substring of any field or body. Matches only readable messages.
+    /// A substring of any field, body or WebSocket message. Matches the entry in which it ends, if
+    /// that is readable.
     pub text: Option<String>,
 }
 
@@ -101,6 +102,7 @@ pub fn rows(
     mut show: impl FnMut(Row) -> Result<(), AuditError>,
 ) -> Result<(), AuditError> {
     let mut requests: BTreeMap<u64, Request> = BTreeMap::new();
+    let mut search = filter.text.as_deref().map(RecordSearch::new);
     let (mut team, mut peers) = (Team::default(), PeerList::default());
     loop {
         let commit = match journal.read()? {
@@ -134,7 +136,9 @@ pub fn rows(
             if !is_wanted && !continues && !is_later {
                 continue;
             }
-            let links = if is_wanted || !is_later { links(piece, index) } else { Vec::new() };
+            let links = if is_later { Vec::new() } else { record_links(index, piece) };
+            // The search needs every record of a message, even one that other filters exclude.
+            let has_text = search.as_mut().is_none_or(|search| search.push(index, piece));
             let request = requests.remove(&begin).unwrap_or_else(|| request(&entry, &links));
             if continues {
                 requests.insert(begin, request.clone());
@@ -146,7 +150,7 @@ pub fn rows(
                 peer_name.as_ref() == Some(wanted)
                     || request.peer.is_some_and(|did| did.to_string() == *wanted)
             });
-            if is_wanted && is_member && is_peer && filter.matches_content(&request, &links) {
+            if is_wanted && is_member && is_peer && has_text && filter.matches_request(&request) {
                 let (Request { target, caller, user, peer }, name) =
                     (request, name.map(str::to_owned));
                 show(Row {
@@ -185,7 +189,7 @@ impl Filter {
             || self.text.is_some()
     }
 
-    fn matches_content(&self, request: &Request, links: &[Link]) -> bool {
+    fn matches_request(&self, request: &Request) -> bool {
         let has_target =
             |text: &String| request.target.as_ref().is_some_and(|it| it.contains(text));
         let has_caller =
@@ -194,9 +198,6 @@ impl Filter {
             && self.caller.as_ref().is_none_or(has_caller)
             && self.user.as_ref().is_none_or(|user| {
                 request.user.iter().flat_map(|all| all.split(' ')).any(|it| it == user)
-            })
-            && self.text.as_ref().is_none_or(|text| {
-                links.iter().filter_map(Link::layer).any(|it| contains_text(it, text))
             })
     }
 }
@@ -282,13 +283,6 @@ fn abbreviated(key: PublicKey) -> String {
     key.multibase().chars().take(CALLER_WIDTH).collect()
 }
 
-/// Returns the layers of a piece, or none if it is unreadable.
-fn links(piece: &Record, index: u64) -> Vec<Link> {
-    let content = piece.hidden.content(&piece.entry.seal);
-    let number = u32::from(piece.begin != index);
-    content.and_then(|content| read_links(content, number).ok()).unwrap_or_default()
-}
-
 fn request(entry: &Entry, links: &[Link]) -> Request {
     let origin = links.first().and_then(Link::layer).filter(|layer| layer.step == Step::ORIGIN);
     let forwarded = origin.and_then(ForwardedTarget::of);
@@ -319,12 +313,6 @@ pub fn request_user(links: &[Link]) -> Option<String> {
         // [ISS-26] The admit layer names them.
         None => Some(links.get(1)?.layer()?.literal(binding::LOGIN_USER)?.to_owned()),
     }
-}
-
-fn contains_text(layer: &Layer, text: &str) -> bool {
-    let is_in = |bytes: &[u8]| bytes.windows(text.len().max(1)).any(|it| it == text.as_bytes());
-    layer.fields().any(|field| is_in(&field.value))
-        || matches!(&layer.body, Body::Present { data, .. } if is_in(data))
 }
 
 /// Number of characters shown of a caller's key. The first four are the same for every key.

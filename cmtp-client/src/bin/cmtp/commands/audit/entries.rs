@@ -43,7 +43,8 @@ pub(crate) struct Tail {
 /// Search the entries of a journal.
 ///
 /// Prints one line for each entry that matches all filters. --text searches the fields and bodies
-/// of messages whose records are readable. For one line per request, use `cmtp audit search`.
+/// of messages whose records are readable, including WebSocket messages. Text that spans entries
+/// matches the one in which it ends. For one line per request, use `cmtp audit search`.
 ///
 ///   cmtp audit grep ~/.local/share/cmtpd --opcode 0xSW --since 2026-11-01
 ///   cmtp audit grep ~/.local/share/cmtpd --caller did:key:z6Mk…
@@ -56,7 +57,7 @@ pub(crate) struct Tail {
 pub(crate) struct Grep {
     #[command(flatten)]
     selection: Selection,
-    /// Only messages with this text in a field or body.
+    /// Only messages with this text in a field, a body or a WebSocket message.
     #[arg(long)]
     text: Option<String>,
 }

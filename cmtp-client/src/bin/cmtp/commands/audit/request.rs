@@ -34,6 +34,8 @@ pub(super) struct Request {
     pub(super) peer: Option<PublicKey>,
     /// The peer's local name at the time.
     pub(super) peer_name: Option<String>,
+    /// Whether a search has found its text in the message.
+    pub(super) has_text: bool,
 }
 
 /// How much of a message can be read.
@@ -105,6 +107,7 @@ impl Request {
             target,
             direction,
             peer,
+            has_text: false,
             peer_name: peer.and_then(|did| Some(names.peers.find(&did)?.name.clone())),
         }
     }

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use anyhow::anyhow;
 use clap::Args;
+use cmtp_client::audit::RecordSearch;
 use cmtp_codec::journal::Commit;
 
 use crate::commands::audit::commits::{Commits, Source};
@@ -30,6 +31,7 @@ use crate::terminal::{count, say};
 ///   cmtp audit search archive --keys archive.keys --since 2026-03-01 --until 2026-04-01
 ///   cmtp audit search archive --keys archive.keys --member ada --method DELETE --csv > ada.csv
 ///   cmtp audit search ~/.local/share/cmtpd --target 'shop:v1:orders:**' --status 5xx --json
+///   cmtp audit search ~/.local/share/cmtpd --method WEBSOCKET --text 'order 7'
 ///
 /// A write to the key-value store has the method PUT, DELETE or BATCH. Other requests without an
 /// HTTP method are GET or POST. A warning counts the requests that might match, but were erased or
@@ -58,6 +60,7 @@ struct Scan<'a> {
     printer: Printer,
     names: Names,
     hints: Hints<'a>,
+    text: Option<RecordSearch<'a>>,
     /// The requests in the period that have not ended, by their first entry.
     open: BTreeMap<u64, Request>,
     found: usize,
@@ -87,6 +90,7 @@ impl Search {
             printer: Printer::new(layout),
             names: Names::default(),
             hints: Hints::new(&self.filter),
+            text: self.filter.text.as_deref().map(RecordSearch::new),
             open: BTreeMap::new(),
             found: 0,
             undecided: 0,
@@ -144,7 +148,7 @@ impl Scan<'_> {
             if !record.entry.is_of_message() {
                 continue;
             }
-            let request = if record.begin != index {
+            let mut request = if record.begin != index {
                 let Some(mut request) = self.open.remove(&record.begin) else { continue };
                 request.extend(index, record);
                 request
@@ -153,6 +157,7 @@ impl Scan<'_> {
             } else {
                 continue;
             };
+            request.has_text |= self.text.as_mut().is_some_and(|text| text.push(index, record));
             if record.entry.ends_message() {
                 self.finish(&request);
             } else {

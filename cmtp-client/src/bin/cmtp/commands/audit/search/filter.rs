@@ -2,6 +2,7 @@
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use cmtp_client::text;
 use cmtp_codec::{Fqmn, PublicKey};
 use cmtp_view::value;
@@ -50,6 +51,9 @@ pub(super) struct Filter {
     /// Only the message with this ID or link from cmtp-proof, or with an ID that starts or ends with these digits.
     #[arg(long, value_name = "ID", value_parser = message_id)]
     id: Option<String>,
+    /// Only requests with this text in a field, a body or a WebSocket message of either side.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    pub(super) text: Option<String>,
 }
 
 impl Filter {
@@ -77,6 +81,7 @@ impl Filter {
             ("--caller", self.caller.is_some()),
             ("--user", self.user.is_some()),
             ("--peer", self.peer.is_some()),
+            ("--text", self.text.is_some()),
         ];
         options.into_iter().find_map(|(option, is_set)| is_set.then_some(option))
     }
@@ -104,6 +109,7 @@ impl Filter {
             Self::matches_user,
             Self::matches_peer,
             Self::matches_access,
+            Self::matches_text,
         ];
         let mut result = Some(true);
         for check in checks {
@@ -134,6 +140,11 @@ impl Filter {
         let is_member = request.name.as_ref().is_some_and(|name| self.member.contains(name));
         let is_caller = self.caller.as_ref().is_none_or(|part| caller.to_string().contains(part));
         Some(is_caller && (is_member || self.member.is_empty()))
+    }
+
+    fn matches_text(&self, request: &Request) -> Option<bool> {
+        let is_match = self.text.is_none() || request.has_text;
+        (is_match || request.content == Content::Readable).then_some(is_match)
     }
 
     fn matches_user(&self, request: &Request) -> Option<bool> {
