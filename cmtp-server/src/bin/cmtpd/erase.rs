@@ -2,6 +2,7 @@
 
 mod contracts;
 mod names;
+mod open;
 mod plan;
 mod subject;
 mod targets;
@@ -57,9 +58,12 @@ use crate::terminal::{confirm, note, print_line};
 ///   cmtpd erase --forget --of 0xS:0x001:color --yes
 ///   cmtpd erase --forget --of did:key:z6Mk… --mentions
 ///
+/// An open WebSocket, upload or gRPC call can't be erased. If --of selects one, the command erases
+/// the rest and exits 1. End the call with `cmtpd revoke`, or restart the node, and repeat it.
+///
 /// --user erases the calls of one user of the HTTPS listener or of a shared door. It ends their open
-/// streams, but does not remove their API key or erase the access log. For a door's own files, also
-/// run `cmtpd door erase`.
+/// streams and duplex calls, but does not remove their API key or erase the access log. For a door's
+/// own files, also run `cmtpd door erase`.
 ///
 ///   cmtpd erase --forget --user api_key/billing --for orders
 ///
@@ -112,7 +116,7 @@ pub(crate) struct Erase {
     #[arg(long = "for", value_name = "API", requires = "user")]
     api: Option<ApiName>,
     /// With --of, also erase other messages that contain the DID, or the target without its opcode,
-    /// as text.
+    /// as text. This includes WebSocket messages.
     #[arg(long, conflicts_with = "message")]
     mentions: bool,
     /// With --of, --user or --name, print what would be erased and change nothing.
@@ -178,6 +182,9 @@ impl Erase {
                     subject.persona().filter(|_| plan.asks_contracts).map(|it| (subject, it));
                 let messages = plan.seals(|_| true);
                 has_streams = self.user.is_some() && is_in_use(&journal)?;
+                if !has_streams {
+                    readable = readable.and(ensure_ended(&plan));
+                }
                 earlier = plan.last_erasure.filter(|_| is_member);
                 if messages.is_empty() && to_forget.is_none() && !has_streams {
                     readable?;
@@ -213,6 +220,8 @@ impl Erase {
             }
             let plan = plan(subject)?;
             self.ensure_one_owner(&plan)?;
+            failures
+                .extend(ensure_ended(&plan).err().filter(|_| open == 0).map(|it| it.to_string()));
             messages = plan.seals(|_| true);
             if messages.is_empty() && failures.is_empty() {
                 return confirm_earlier(&directory, subject, earlier);
@@ -285,6 +294,17 @@ fn ensure_readable(plan: &Plan<'_>, is_member: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// [ERA-4] Fails if the plan selects a duplex call that has not ended.
+fn ensure_ended(plan: &Plan<'_>) -> anyhow::Result<()> {
+    let Some(first) = plan.open_calls.first() else { return Ok(()) };
+    bail!(
+        "{} still open (the first starts at entry {}); revoke the caller with `cmtpd revoke` or \
+         restart the node, and run this again",
+        count(plan.open_calls.len(), "duplex call is", "duplex calls are"),
+        first.entry
+    )
+}
+
 /// [CLU-48] Handles a subject without messages. Succeeds only if a cluster has an `earlier` erasure,
 /// and every member has completed it.
 fn confirm_earlier(data: &Path, subject: &Subject, earlier: Option<u64>) -> anyhow::Result<()> {
@@ -318,9 +338,14 @@ fn ensure_confirmed(
 }
 
 fn describe(Erased { seal, erased, entries, noted, again, .. }: &Erased) -> String {
-    let entries: Vec<_> = entries.iter().map(u64::to_string).collect();
+    let entries = match &entries[..] {
+        [first, .., last] if entries.len() > ENTRIES_SHOWN => {
+            format!("{first} to {last} ({} of them)", entries.len())
+        }
+        _ => entries.iter().map(u64::to_string).collect::<Vec<_>>().join(", "),
+    };
     let before = if *again { " before" } else { "" };
-    format!("{erased}{before}: {seal}, entries {}; recorded in entry {noted}", entries.join(", "))
+    format!("{erased}{before}: {seal}, entries {entries}; recorded in entry {noted}")
 }
 
 /// [ERA-11] Returns a further line for a forwarded message, and nothing for any other.
@@ -400,5 +425,7 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 /// Bytes reserved per message in a request and in its response. With the default body limit, a
 /// request has 32,768 messages.
 const BYTES_PER_MESSAGE: u64 = 512;
+/// Maximum number of entries that are listed for one message. `--json` has all.
+const ENTRIES_SHOWN: usize = 20;
 /// Maximum lines in each list above the prompt. `--dry-run` shows all.
 const TARGETS_SHOWN: usize = 10;

@@ -10,6 +10,7 @@ use cmtp_spec::EntryType;
 use serde_json::{Value, json};
 
 use crate::erase::names::Names;
+use crate::erase::open::{self, OpenCall};
 use crate::erase::subject::Subject;
 use crate::erase::targets::{Contracts, RecordedExchange, Stored};
 
@@ -31,6 +32,8 @@ pub(super) struct Plan<'a> {
     pub(super) unreadable: Option<JournalFault>,
     /// The number of messages without a final entry, which no plan can select.
     pub(super) unfinished: u64,
+    /// The duplex calls that would be erased if they had ended.
+    pub(super) open_calls: Vec<OpenCall>,
     /// The APIs at which the subject has messages of its own.
     pub(super) apis: BTreeSet<String>,
 }
@@ -70,10 +73,17 @@ impl<'a> Plan<'a> {
             last_erasure: None,
             unreadable: None,
             unfinished: 0,
+            open_calls: Vec::new(),
             apis: BTreeSet::new(),
         };
         let (mut contracts, mut names) = (Contracts::default(), Names::default());
+        let mut unfinished = BTreeSet::new();
         let check = check_journal(journal, node, |entry| {
+            if entry.entry.is_of_message() && entry.entry.ends_message() {
+                unfinished.remove(&entry.begin);
+            } else if entry.entry.is_of_message() {
+                unfinished.insert(entry.begin);
+            }
             plan.asks_contracts |=
                 entry.entry.entry_type == EntryType::CHANGES && subject.persona().is_some();
             if Degree::of(entry.entry.entry_type) >= Some(degree) {
@@ -96,6 +106,8 @@ impl<'a> Plan<'a> {
             }
         })?;
         plan.unfinished = check.open;
+        plan.open_calls = open::find(subject, journal, &unfinished)?;
+        plan.open_calls.retain(|call| call.is_owned || with_mentions);
         plan.unreadable = check.faults.into_iter().find(|fault| {
             matches!(fault.what, JournalFaultKind::Record(_) | JournalFaultKind::NoBeginning)
         });
@@ -121,8 +133,10 @@ impl<'a> Plan<'a> {
             let events = self.events.iter().filter(|((_, owner), _)| *owner == of);
             events.map(|((channel, _), count)| (channel.as_str(), *count)).collect()
         };
-        let sections: [(&str, BTreeMap<&str, usize>); 6] = [
+        let open_calls = self.open_calls.iter().map(|call| call.target.as_str());
+        let sections: [(&str, BTreeMap<&str, usize>); 7] = [
             ("messages to erase", by_target(&self.messages)),
+            ("duplex calls that must end first", counted(open_calls)),
             ("current values destroyed", values(Owner::Subject)),
             ("events destroyed", events(Owner::Subject)),
             ("current values of OTHER targets destroyed", values(Owner::Other)),
@@ -162,11 +176,13 @@ impl<'a> Plan<'a> {
         let events = self.events.iter().map(|((channel, owner), count)| {
             json!({ "target": channel, "count": count, "other": *owner == Owner::Other })
         });
+        let open_call = |it: &OpenCall| json!({ "entry": it.entry, "target": it.target });
         let plan = json!({
             "messages": list(&self.messages),
             "values": self.values.iter().map(value).collect::<Value>(),
             "events": events.collect::<Value>(),
             "mentions": list(&self.mentions),
+            "open_calls": self.open_calls.iter().map(open_call).collect::<Value>(),
             "asks_contracts": self.asks_contracts,
         });
         PrintableJson(&plan).to_string()
@@ -206,9 +222,13 @@ impl<'a> Plan<'a> {
 }
 
 fn by_target(messages: &[Selected]) -> BTreeMap<&str, usize> {
+    counted(messages.iter().map(|message| message.target.as_str()))
+}
+
+fn counted<'a>(targets: impl Iterator<Item = &'a str>) -> BTreeMap<&'a str, usize> {
     let mut counts = BTreeMap::new();
-    for message in messages {
-        *counts.entry(message.target.as_str()).or_default() += 1;
+    for target in targets {
+        *counts.entry(target).or_default() += 1;
     }
     counts
 }

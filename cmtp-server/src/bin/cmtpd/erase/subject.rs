@@ -4,8 +4,9 @@ use std::str::FromStr;
 
 use cmtp_codec::http::{ApiName, DoorUser};
 use cmtp_codec::team::Naming;
-use cmtp_codec::{Fqmn, Layer, PublicKey, encode_segment};
+use cmtp_codec::{Field, Fqmn, Layer, Link, PublicKey, encode_segment};
 use cmtp_spec::{FieldIndex, Step};
+use cmtp_view::TextSearch;
 use memchr::memmem;
 use serde_json::Value;
 
@@ -18,7 +19,14 @@ pub(super) struct Subject {
     pub(super) text: String,
     kind: Kind,
     /// The text that counts as a mention: plain, and as a JSON string escapes it.
-    words: [String; 2],
+    words: Vec<String>,
+}
+
+/// A search for a subject in the fields, bodies and WebSocket messages of one message.
+pub(super) struct Mentions<'a> {
+    subject: &'a Subject,
+    searches: Vec<TextSearch>,
+    is_found: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -36,7 +44,9 @@ enum Kind {
 impl Subject {
     fn new(text: &str, word: &str, kind: Kind) -> Self {
         let quoted = Value::from(word).to_string().trim_matches('"').to_owned();
-        Self { text: text.to_owned(), kind, words: [word.to_owned(), quoted] }
+        let mut words = vec![word.to_owned(), quoted];
+        words.dedup();
+        Self { text: text.to_owned(), kind, words }
     }
 
     pub(super) fn name(name: &str) -> Self {
@@ -86,18 +96,38 @@ impl Subject {
 
     /// Returns whether a body or a field of the message contains the subject as text.
     pub(super) fn is_mentioned(&self, exchange: &RecordedExchange<'_>) -> bool {
-        let mentions = |text: &[u8]| self.words.iter().any(|word| has_word(text, word.as_bytes()));
-        // A word may span two segments of a stream.
-        let (request, response): (Vec<_>, Vec<_>) =
-            exchange.layers().partition(|layer| layer.step == Step::ORIGIN);
-        let body = |layers: Vec<&Layer>| {
-            layers.into_iter().filter_map(|it| Some(&it.data()?[..])).collect::<Vec<_>>().concat()
+        let mut mentions = self.mentions();
+        exchange.message.links.iter().for_each(|link| mentions.push(link));
+        mentions.finish()
+    }
+
+    /// Starts a search for mentions in one message.
+    pub(super) fn mentions(&self) -> Mentions<'_> {
+        let search = |word: &String| TextSearch::new(word.as_bytes()).whole_word(continues_word);
+        Mentions {
+            subject: self,
+            searches: self.words.iter().map(search).collect(),
+            is_found: false,
+        }
+    }
+}
+
+impl Mentions<'_> {
+    /// Searches the next layer.
+    pub(super) fn push(&mut self, link: &Link) {
+        let subject = self.subject;
+        let mentions = |field: &Field| {
+            subject.words.iter().any(|word| has_word(&field.value, word.as_bytes()))
+                || subject.persona().is_some_and(|it| it.0 == field.value[..])
         };
-        mentions(&body(request))
-            || mentions(&body(response))
-            || exchange.layers().flat_map(Layer::fields).any(|field| {
-                mentions(&field.value) || self.persona().is_some_and(|it| it.0 == field.value[..])
-            })
+        self.is_found = self.is_found
+            || link.layer().is_some_and(|layer| layer.fields().any(mentions))
+            || self.searches.iter_mut().any(|search| search.push(link));
+    }
+
+    /// Returns whether the layers mention the subject.
+    pub(super) fn finish(self) -> bool {
+        self.is_found || self.searches.into_iter().any(TextSearch::finish)
     }
 }
 
@@ -181,12 +211,15 @@ fn names(value: &Value, dids: &[String]) -> bool {
 /// Returns whether `text` has `word` as a whole word: `a:b` is in `a:b:c`, but not in `a:bc` or
 /// `a:bé`.
 fn has_word(text: &[u8], word: &[u8]) -> bool {
-    let continues =
-        |byte: &u8| !byte.is_ascii() || byte.is_ascii_alphanumeric() || b"-_.~%@".contains(byte);
+    let continues = |byte: &u8| continues_word(*byte);
     memmem::find_iter(text, word).any(|at| {
         let (before, after) = (&text[..at], &text[at + word.len()..]);
         !before.last().is_some_and(continues) && !after.first().is_some_and(continues)
     })
+}
+
+fn continues_word(byte: u8) -> bool {
+    !byte.is_ascii() || byte.is_ascii_alphanumeric() || b"-_.~%@".contains(&byte)
 }
 
 #[cfg(test)]

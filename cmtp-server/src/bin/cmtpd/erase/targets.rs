@@ -72,8 +72,8 @@ impl<'a> RecordedExchange<'a> {
 
     /// The JSON values of the response's body: one, or one per line of a stream.
     pub(super) fn response(&self) -> Vec<Value> {
-        let parts =
-            self.layers().filter(|layer| layer.step != Step::ORIGIN).filter_map(Layer::data);
+        let is_response = |layer: &&Layer| !matches!(layer.step, Step::ORIGIN | Step::INPUT);
+        let parts = self.layers().filter(is_response).filter_map(Layer::data);
         let body = parts.map(|part| &part[..]).collect::<Vec<_>>().concat();
         serde_json::Deserializer::from_slice(&body).into_iter().map_while(Result::ok).collect()
     }

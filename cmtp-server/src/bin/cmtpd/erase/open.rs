@@ -1,0 +1,68 @@
+//! Duplex calls that have not ended. ERA-4 exempts them from erasure, and they may last for hours.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use cmtp_client::audit::{Journal, Next, RecordKeys, record_links};
+use cmtp_codec::input::is_duplex;
+use cmtp_codec::{Digest, Link, Message, Seal};
+
+use crate::erase::subject::{Mentions, Subject};
+use crate::erase::targets::{Contracts, RecordedExchange};
+
+/// An open duplex call that belongs to a subject, or mentions it.
+pub(super) struct OpenCall {
+    /// Its first entry.
+    pub(super) entry: u64,
+    pub(super) target: String,
+    pub(super) is_owned: bool,
+}
+
+/// Returns the subject's duplex calls among the messages that start at the entries `open`.
+pub(super) fn find(
+    subject: &Subject,
+    journal: &Path,
+    open: &BTreeSet<u64>,
+) -> anyhow::Result<Vec<OpenCall>> {
+    let Some(&newest) = open.last() else { return Ok(Vec::new()) };
+    let mut journal = Journal::open(journal, RecordKeys::Beside)?;
+    let mut calls: BTreeMap<u64, (OpenCall, Mentions<'_>)> = BTreeMap::new();
+    while journal.next_index() <= newest || !calls.is_empty() {
+        let commit = match journal.read()? {
+            Next::Commit(commit) => commit,
+            Next::End => break,
+            Next::Broken { index, what, .. } => anyhow::bail!("entry {index}: {what}"),
+            _ => continue,
+        };
+        for (index, record) in (commit.first..).zip(&commit.pieces) {
+            let is_first = record.begin == index && open.contains(&index);
+            if !is_first && !calls.contains_key(&record.begin) {
+                continue;
+            }
+            let links = record_links(index, record);
+            if is_first && let Some(call) = OpenCall::of(subject, index, &links) {
+                calls.insert(index, (call, subject.mentions()));
+            }
+            if let Some((_, mentions)) = calls.get_mut(&record.begin) {
+                links.iter().for_each(|link| mentions.push(link));
+            }
+        }
+    }
+    let listed = |(call, mentions): (OpenCall, Mentions<'_>)| {
+        (call.is_owned || mentions.finish()).then_some(call)
+    };
+    Ok(calls.into_values().filter_map(listed).collect())
+}
+
+impl OpenCall {
+    /// Returns `None` unless `links` begin a duplex call.
+    fn of(subject: &Subject, entry: u64, links: &[Link]) -> Option<Self> {
+        let origin = links.first()?.layer().filter(|origin| is_duplex(origin))?;
+        // Selection reads only the layers.
+        let seal = Seal::new(origin.actor, Digest::ZERO);
+        let message = Message { links: links.to_vec(), interims: Vec::new(), seal };
+        let exchange = RecordedExchange::new(&message);
+        let is_owned = subject.owns(&exchange, &Contracts::default());
+        Some(Self { entry, target: exchange.target, is_owned })
+    }
+}
