@@ -41,7 +41,14 @@ long_suite apps "git, boto3 with SeaweedFS, and Temporal, called directly and th
 apps() {
     tests/install apps
     cargo build --profile test --workspace --locked --bins --test all
-    RUST_LOG=warn cargo test --workspace --test all --locked -- apps:: --ignored 9>&-
+    RUST_LOG=warn cargo test --workspace --test all --locked -- apps:: --skip duplex_apps:: --ignored 9>&-
+}
+
+long_suite duplex "websockets, ws, Socket.IO, Chromium, etcdctl and grpcio, called directly and through all three listeners"
+duplex() {
+    tests/install duplex browser grpc
+    cargo build --profile test --workspace --locked --bins --test all
+    RUST_LOG=warn cargo test --workspace --test all --locked -- duplex_apps:: --ignored 9>&-
 }
 
 long_suite mirror "cmtp-mirror with a real node and Hypercore peers, under kills, forked logs and a restore"

@@ -18,6 +18,7 @@ mod disclose;
 mod disk;
 mod door;
 mod drain;
+mod duplex_apps;
 mod e2e;
 mod erase;
 mod errors;
