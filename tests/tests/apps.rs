@@ -9,7 +9,7 @@ use cmtp_tests::door::ApiDoor;
 use cmtp_tests::http::Service;
 use cmtp_tests::shared_door::DoorState;
 use cmtp_tests::witness::until;
-use cmtp_tests::{Home, Node, Running, files, reserve_port, root, stdout_of};
+use cmtp_tests::{Home, Node, OutputExt, Running, files, reserve_port, root, stdout_of};
 
 /// Returns a program that `tests/install apps` has installed.
 fn installed(path: &str) -> Command {
@@ -30,16 +30,32 @@ fn serve(command: &mut Command, port: u16) -> Running {
     server
 }
 
-/// Runs the script `client` against the server on `port`, directly and through each door. It must
-/// print the same each time, and the proofs must verify.
-fn compare(client: &str, port: u16) {
-    let home = Home::new();
+/// Starts a node with the API `app` on `port`, and `more` lines in its route.
+fn start_node(home: &Home, port: u16, more: &str) -> Node {
     let data = home.file("data");
     fs::create_dir_all(data.join("policies")).unwrap();
     fs::write(data.join("policies/all.cedar"), "permit (principal, action, resource);").unwrap();
     let route =
         format!("[[route]]\napi = \"app\"\nto = \"http://127.0.0.1:{port}\"\ntimeout-ms = 90000");
-    let node = Node::start_in(&data, &route, &[]);
+    Node::start_in(&data, &format!("{route}\n{more}"), &[])
+}
+
+/// Runs the script `client` through a route with `duplex = false`, and returns its error.
+fn error_without_duplex(client: &str, port: u16) -> String {
+    let home = Home::new();
+    let node = start_node(&home, port, "duplex = false");
+    let door = ApiDoor::start(&node, &home, "app", &[]);
+    let folder = tempfile::tempdir().unwrap();
+    let mut client = script(client);
+    client.args([&door.url(""), "no-duplex"]).current_dir(&folder).env("HOME", folder.path());
+    client.output().unwrap().exited(1).err()
+}
+
+/// Runs the script `client` against the server on `port`, directly and through each door. It must
+/// print the same each time, and the proofs must verify.
+fn compare(client: &str, port: u16) {
+    let home = Home::new();
+    let node = start_node(&home, port, "");
     let own = ApiDoor::start(&node, &home, "app", &[]);
     let state = DoorState::new("app");
     let key = state.add_key("ada", &[]);
@@ -69,6 +85,8 @@ fn git() {
     let repositories = tempfile::tempdir().unwrap();
     let server = Service::start(script("git_server.py").arg(repositories.path()));
     compare("git_client.py", server.port());
+    let error = error_without_duplex("git_client.py", server.port());
+    assert!(error.contains("HTTP 413") && error.contains("push(\"large\""), "{error}");
 }
 
 #[test]
@@ -88,6 +106,8 @@ fn boto3_with_seaweedfs() {
     weed.args(ports.concat().iter().map(|name| format!("-{name}={}", reserve_port())));
     let _server = serve(weed.arg(format!("-s3.port.grpc={}", reserve_port())), port);
     compare("s3_client.py", port);
+    let error = error_without_duplex("s3_client.py", port);
+    assert!(error.contains("(413) when calling the PutObject"), "{error}");
 }
 
 #[test]

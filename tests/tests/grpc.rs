@@ -82,8 +82,11 @@ impl Scene {
 
 fn check_proof(call: &Value, layers: &[Layer]) {
     assert_eq!(layers[0].literal("http-path"), call["method"].as_str(), "{call}");
-    for (name, layers) in [("request_sha256", &layers[..1]), ("response_sha256", &layers[1..])] {
-        let body: Vec<u8> = layers.iter().filter_map(Layer::data).flatten().copied().collect();
+    // A client that is slow to end its request gets a duplex call, whose request is in input layers.
+    let (request, response): (Vec<_>, Vec<_>) =
+        layers.iter().partition(|layer| matches!(layer.step, Step::ORIGIN | Step::INPUT));
+    for (name, layers) in [("request_sha256", request), ("response_sha256", response)] {
+        let body: Vec<u8> = layers.into_iter().filter_map(Layer::data).flatten().copied().collect();
         assert!(
             call[name].is_null() || call[name] == Digest::of(&body).to_string(),
             "{name}: {call}"
@@ -157,12 +160,25 @@ fn a_client_does_not_retry_a_write_whose_service_was_lost() {
     scene.audit();
 }
 
-#[test]
-#[ignore = "it waits for a minute: tests/run shared-door"]
-fn a_full_duplex_call_gets_the_reason() {
-    // [HTP-31]
+#[tokio::test]
+async fn a_full_duplex_call_passes() {
     let server = serve(&mut script("server.py"));
     let scene = Scene::new(server.port(), "");
+    assert_eq!(stdout_of(script("duplex.py").arg(scene.door.port().to_string())).trim(), "OK");
+    let proofs = || files(&scene.door.proofs, &["cmtp"]);
+    until("the proof is stored", async || !proofs().is_empty()).await;
+    let layers = scene.layers(&proofs()[0]).await;
+    assert!(layers.iter().any(|layer| layer.step == Step::INPUT));
+    assert_eq!(layers.last().unwrap().step, Step::COMMIT);
+    scene.audit();
+}
+
+#[test]
+#[ignore = "it waits for a minute: tests/run shared-door"]
+fn a_route_without_duplex_rejects_a_full_duplex_call() {
+    // [HTP-31]
+    let server = serve(&mut script("server.py"));
+    let scene = Scene::new(server.port(), "duplex = false\n");
     let result = stdout_of(script("duplex.py").arg(scene.door.port().to_string()));
     assert!(result.starts_with("UNIMPLEMENTED") && result.contains("full-duplex"), "{result}");
 }

@@ -30,9 +30,9 @@ def push(name, size):
 git("init", "work")
 push("small", 10)
 git("clone", remote, "early")
-# git sends a push of over 1 MB in chunks. Together these make a clone that exceeds body-max.
-for name in "abc":
-    push(name, 8_000_000)
+# git sends a push of over 1 MB in chunks. The second one exceeds body-max, and so does a clone.
+push("medium", 8_000_000)
+push("large", 30_000_000)
 git("-C", "work", "update-ref", "--stdin", text="".join(f"create refs/tags/v{it} HEAD\n" for it in range(300)))
 git("-C", "work", "push", "--tags", remote)
 git("-C", "early", "pull")

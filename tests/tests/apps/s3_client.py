@@ -26,6 +26,11 @@ s3.download_fileobj(Key="large", Fileobj=copy, **bucket)
 assert copy.getvalue() == large
 print(s3.get_object(Key="large", Range="bytes=5-9", **bucket)["Body"].read())
 
+# One request that exceeds body-max.
+single = large[: 20 << 20]
+print(s3.put_object(Key="single", Body=single, **bucket)["ETag"])
+assert s3.get_object(Key="single", **bucket)["Body"].read() == single
+
 # A burst beyond the shared door's rate.
 keys = [f"many/{number}" for number in range(300)]
 with ThreadPoolExecutor(10) as pool:
