@@ -97,6 +97,22 @@ https_memory() {
     python3 -B tests/bench/https_memory.py "$CARGO_TARGET_DIR/release" --nginx "$CARGO_TARGET_DIR/nginx/nginx"
 }
 
+named_suite upload "an upload of 5 GiB through each listener: its digest, the memory of node and door, and its proof"
+upload() {
+    duplex_script upload.py
+}
+
+named_suite idle-websockets "1,000 WebSockets through each listener stay open for ten minutes, and their memory"
+idle_websockets() {
+    duplex_script idle_websockets.py ${seconds:+--seconds "$seconds"}
+}
+
+named_suite duplex-speed "WebSocket round trips and an upload of 1 GiB beside Caddy"
+duplex_speed() {
+    tests/install gateways
+    duplex_script duplex.py "$CARGO_TARGET_DIR/gateways/bin" ${seconds:+--seconds "$seconds"} ${CMTP_ROUNDS:+--rounds "$CMTP_ROUNDS"}
+}
+
 named_suite mesh-speed "a forwarded call beside a direct signed call"
 mesh_speed() {
     cargo build --release --workspace --locked --bins
@@ -120,6 +136,13 @@ advisories() {
 named_suite environment "installs the tests' Python packages"
 environment() {
     tests/install python
+}
+
+# duplex_script SCRIPT [ARGUMENT…]: runs a script of tests/bench that uses listeners.py, on a release build.
+duplex_script() {
+    tests/install duplex
+    cargo build --release --workspace --locked --bins
+    NODE_PATH="$CMTP_APPS/duplex-npm/node_modules" python3 -B "tests/bench/$1" "$CARGO_TARGET_DIR/release" "${@:2}"
 }
 
 # build_tool NAME [PROFILE]: builds cmtp, cmtpd and a program of tests/src/bin.
