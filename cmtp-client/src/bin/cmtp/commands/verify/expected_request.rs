@@ -25,8 +25,8 @@ pub(super) struct ExpectedRequest {
     /// The body that you sent: text, @FILE, or @- for standard input [default: no body]
     #[arg(short, long, value_name = "TEXT", requires = "asked", allow_hyphen_values = true)]
     data: Option<String>,
-    /// A file of any size with the body that you sent, or - for standard input. It needs no --asked.
-    /// Another body exits 4, and so does an upload that did not end.
+    /// A file of any size with the body that you sent, or - for standard input. It also works on
+    /// its own. Another body exits 4, and so does an upload that did not end.
     #[arg(long, value_name = "FILE", conflicts_with = "data")]
     body: Option<String>,
     /// The request's message id or Idempotency-Key. An older response to the same request exits 4.
