@@ -1,0 +1,116 @@
+//! Search and erasure of duplex calls.
+
+use cmtp_tests::{Home, OutputExt};
+
+use super::{assert_has, audit, end, frame, parsed, reply, say};
+use crate::api::duplex::scene::{Conversation, Duplex};
+
+#[test]
+fn search_finds_masked_text_and_text_that_spans_entries() {
+    let duplex = Duplex::new("");
+    let door = duplex.own_door();
+    let [mut chat, mut other] = [(); 2].map(|()| duplex.api.converse(&door));
+    let first = frame(0x01, b"for dex");
+    say(&mut chat, &first[..11]);
+    say(&mut other, &frame(0x81, b"another"));
+    reply(&mut chat, b"\x81\x09mand");
+    say(&mut chat, &[&first[11..], &frame(0x89, b"ping")].concat());
+    say(&mut chat, &frame(0x80, b"ter"));
+    reply(&mut chat, b"ark42");
+    let id = end(chat);
+    end(other);
+    duplex.audit();
+    for (text, is_found) in
+        [("dexter", true), ("mandark", true), ("terark", false), ("dexping", false)]
+    {
+        for command in ["grep", "search"] {
+            let found = audit(&duplex, command, &["--text", text, "--json"]).succeeded().out();
+            assert_eq!(found.lines().count(), usize::from(is_found), "{command} {text}: {found}");
+            assert_eq!(found.replace('-', "").contains(&id.replace('-', "")), is_found);
+        }
+    }
+    // An excluded entry still has the start of the text.
+    let found = audit(&duplex, "grep", &["--text", "dexter", "--type", "segment"]);
+    assert_eq!(found.succeeded().out().lines().count(), 1);
+}
+
+#[test]
+fn erasure_finds_a_mention_and_fails_while_its_call_is_open() {
+    // [ERA-4]
+    let duplex = Duplex::new("");
+    let door = duplex.own_door();
+    let person = Home::new().did.clone();
+    let [mut chat, mut other] = [(); 2].map(|()| duplex.api.converse(&door));
+    let message = frame(0x81, person.as_bytes());
+    say(&mut chat, &message[..30]);
+    reply(&mut chat, b"\x81\x02ok");
+    say(&mut chat, &message[30..]);
+    say(&mut other, &frame(0x81, format!("{person}x").as_bytes()));
+    let erase = ["erase", "--redact", "--of", &person, "--mentions", "--yes"];
+    assert_has(&duplex.node.cmtpd(&erase).exited(1).err(), &["1 duplex call is still open"]);
+    let id = end(chat);
+    duplex.node.cmtpd(&erase).succeeded();
+    assert_erased(&duplex, &id);
+    // The longer word is no mention, so its call is not affected.
+    other.exchange();
+    end(other);
+    assert!(has(&duplex, &person));
+    duplex.audit();
+}
+
+#[test]
+fn erasure_of_a_caller_or_a_message_fails_until_the_call_ends() {
+    // [ERA-4]
+    let duplex = Duplex::new("");
+    let door = duplex.own_door();
+    let chat = private_chat(duplex.api.converse(&door));
+    let id = chat.head.id().to_owned();
+    duplex.node.cmtpd(&["erase", "--forget", &id, "--yes"]).exited(1);
+    let erase = ["erase", "--forget", "--of", &duplex.home.did, "--yes"];
+    assert_has(&duplex.node.cmtpd(&erase).exited(1).err(), &["still open", "cmtpd revoke"]);
+    assert!(has(&duplex, "private"));
+    duplex.node.cmtpd(&["revoke", &duplex.home.did]).succeeded();
+    chat.assert_cut();
+    duplex.audit();
+    duplex.node.cmtpd(&erase).succeeded();
+    assert_erased(&duplex, &id);
+    duplex.audit();
+}
+
+#[test]
+fn erasure_of_a_user_cuts_their_calls_and_reaches_every_piece() {
+    // [ERA-12]
+    let duplex = Duplex::new("");
+    for entrance in [duplex.shared_door(&[]), duplex.listener()] {
+        let chat = private_chat(duplex.api.converse(&entrance));
+        let upload = entrance.upload(Some(1_000_000));
+        upload.write_later(b"private ".repeat(25_000));
+        let (_, mut api) = duplex.api.accept();
+        api.read(200_000);
+        let erase = ["erase", "--forget", "--user", "api_key/ada", "--yes"];
+        let erased = duplex.node.cmtpd(&erase).succeeded().out();
+        assert_has(&erased, &["of them); recorded in entry"]);
+        assert_erased(&duplex, chat.assert_cut().id());
+        assert!(!has(&duplex, "private"));
+        duplex.audit();
+    }
+}
+
+fn private_chat(mut chat: Conversation) -> Conversation {
+    for _ in 0..15 {
+        say(&mut chat, &frame(0x81, b"private"));
+        reply(&mut chat, b"\x81\x07private");
+    }
+    chat
+}
+
+fn has(duplex: &Duplex, text: &str) -> bool {
+    !audit(duplex, "grep", &["--text", text]).succeeded().stdout.is_empty()
+}
+
+#[track_caller]
+fn assert_erased(duplex: &Duplex, id: &str) {
+    let view = parsed(&audit(duplex, "show", &[id, "--json"]));
+    assert!(view["content"] != "readable" && view["conversation"].is_null(), "{view}");
+    assert!(!has(duplex, "private"));
+}
