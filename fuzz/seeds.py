@@ -162,7 +162,16 @@ def signature() -> Iterator[Seed]:
         yield f"torsion-{number}", hashlib.sha512(bytes([number])).digest() + bytes([number]) + hashlib.sha512(bytes([number, 1])).digest()
 
 
+def pieces() -> Iterator[Seed]:
+    for name, _, case in cases("input"):
+        data = b"\0".join(bytes.fromhex(piece["bytes"]) for piece in case["pieces"])
+        for kind in range(10):
+            # Four bytes say what is changed, and where.
+            yield f"{name}-{kind}", bytes([kind]) + hashlib.sha256(bytes([kind]) + data).digest()[:3] + data
+
+
 TARGETS = {target.__name__: target for target in (message, round_trip, chain, answer, fqmn, stored, audit, envelope, api, mesh, signature)}
+TARGETS["input"] = pieces
 
 
 def main() -> int:

@@ -74,8 +74,8 @@ fn read_answer(origin: &Layer, bytes: &[u8]) -> Option<Message> {
             Some(Part::Link(link)) => links.push(*link),
             Some(Part::Interim(seal)) => interims.push((assembler.number(), *seal)),
             Some(Part::Seal(seal)) => sealed = Some(*seal),
-            // [FRM-22] SECRETS is not part of the message.
-            Some(Part::Secrets(_)) | None => {}
+            // [FRM-22] [DUP-3] These are not part of the message.
+            Some(Part::Secrets(_) | Part::Credit(_)) | None => {}
             Some(other) => panic!("{other:?} in an answer"),
         }
     }
@@ -97,6 +97,10 @@ fn read_answer(origin: &Layer, bytes: &[u8]) -> Option<Message> {
 
 fn is_whole(link: &Link) -> bool {
     let Link::Layer(layer) = link else { return false };
+    // [DUP-11] The caller has the bytes of its own input.
+    if layer.step == cmtp_spec::Step::INPUT {
+        return true;
+    }
     let has_body = layer.has(LayerFlags::BODY);
     layer.private.iter().all(|private| private.field().is_some())
         && has_body == layer.data().is_some()

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use cmtp_codec::{
     Assembler, Body, Chain, DecodeError, DecodeErrorKind, Frame, FrameReader, Link, Part, Source,
 };
+use cmtp_spec::Step;
 
 /// Reads a stream whole, in chunks and, if it is short, byte by byte. The first four bytes are the
 /// chunk sizes minus one, used in rotation.
@@ -59,7 +60,7 @@ struct Reading {
 
 impl Reading {
     fn of<'a>(pieces: impl Iterator<Item = &'a [u8]>, push: Push) -> Self {
-        let mut reader = FrameReader::new(0);
+        let mut reader = FrameReader::new(0).with_input();
         let (mut frames, mut error, mut pushed) = (Vec::new(), None, 0);
         for piece in pieces {
             match push {
@@ -92,6 +93,7 @@ fn assemble(source: Source, reading: &Reading) {
     let mut assembler = Assembler::new(source, BODY_MAX);
     let mut chain = Chain::default();
     let (mut links, mut sealed, mut has_secrets) = (0, false, false);
+    let (mut is_after_input, mut has_last_piece) = (false, false);
     for frame in reading.frames.iter().cloned() {
         let was_open = assembler.open_layer().is_some();
         let is_first = matches!(frame, Frame::First);
@@ -108,6 +110,7 @@ fn assemble(source: Source, reading: &Reading) {
             Some(Part::Auth(_)) => assert!(source == Source::Request && links == 0),
             Some(Part::Link(link)) => {
                 links += 1;
+                is_after_input = link.step() == Step::INPUT;
                 assert!(source != Source::Request || links == 1);
                 check_link(&link, source);
                 // A core names its position and a signature its signer, so not every link continues
@@ -124,9 +127,19 @@ fn assemble(source: Source, reading: &Reading) {
             Some(Part::Secrets(secrets)) => {
                 // [FRM-21] [FRM-22] A response does not repeat the origin.
                 assert!(source != Source::Stored && !secrets.is_empty() && !has_secrets);
-                assert_eq!((links, was_open), (i32::from(source == Source::Request), false));
+                // [DUP-3] Or it follows an input layer.
+                assert!(
+                    !was_open && (links == i32::from(source == Source::Request) || is_after_input)
+                );
                 has_secrets = true;
             }
+            Some(Part::Input(piece)) => {
+                // [DUP-2] [DUP-4]
+                assert!(source == Source::Request && links == 1 && !was_open && !has_last_piece);
+                has_last_piece = piece.total.is_some();
+                assert!(has_last_piece || !piece.data.is_empty());
+            }
+            Some(Part::Credit(size)) => assert!(source == Source::Answer && !was_open && size > 0),
             Some(other) => panic!("an unknown part: {other:?}"),
             // [FRM-23]
             None if is_first => assert!(source == Source::Request && links == 0 && !was_open),
@@ -146,6 +159,8 @@ fn check_link(link: &Link, source: Source) {
     };
     match &layer.body {
         Body::Present { data, .. } => assert!(data.len() as u64 <= BODY_MAX),
+        // [DUP-11]
+        Body::Withheld(_) if layer.step == Step::INPUT => assert_ne!(source, Source::Request),
         Body::Withheld(_) => assert_eq!(source, Source::Stored),
         Body::Absent => {}
     }

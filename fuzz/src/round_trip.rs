@@ -34,7 +34,7 @@ pub fn round_trip(data: &[u8]) {
 }
 
 fn frames(data: &[u8]) {
-    let mut reader = FrameReader::new(0);
+    let mut reader = FrameReader::new(0).with_input();
     reader.push(data);
     let mut skipped = 0;
     let mut start = 0;
@@ -63,7 +63,7 @@ fn frames(data: &[u8]) {
 }
 
 fn read_one(encoded: &[u8]) -> Frame {
-    let mut reader = FrameReader::new(0);
+    let mut reader = FrameReader::new(0).with_input();
     reader.push(encoded);
     let frame = reader.next_frame().expect("a codec reads what it wrote").expect("as a whole");
     assert!(!reader.is_within_frame());
@@ -80,6 +80,8 @@ fn parts(source: Source, data: &[u8]) {
             Part::Interim(seal) => Frame::Interim(seal.clone()).encode(&mut encoded),
             Part::Seal(seal) => Frame::Seal(seal.clone()).encode(&mut encoded),
             Part::Secrets(secrets) => Frame::Secrets(secrets.clone()).encode(&mut encoded),
+            Part::Input(piece) => Frame::Input(piece.clone()).encode(&mut encoded),
+            Part::Credit(size) => Frame::Credit(*size).encode(&mut encoded),
             other => panic!("an unknown part: {other:?}"),
         }
     }
@@ -117,7 +119,7 @@ struct Taken {
 
 /// Parses parts for as long as the bytes are valid.
 fn read_parts(source: Source, data: &[u8]) -> (Vec<Part>, Taken) {
-    let mut reader = FrameReader::new(0);
+    let mut reader = FrameReader::new(0).with_input();
     reader.push(data);
     let mut assembler = Assembler::new(source, u64::MAX);
     let (mut parts, mut taken) = (Vec::new(), Taken::default());

@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 
+use cmtp_codec::input::is_duplex;
 use cmtp_codec::{
-    Body, Chain, Digest, Field, Link, LinkError, Message, Unverified, Verdict, Verified, Withheld,
+    Body, Chain, Digest, Field, Link, LinkError, Message, StoredHeader, Unverified, Verdict,
+    Verified, Withheld,
 };
 use cmtp_spec::{FieldIndex, KeyUse, LayerFlags, Step, uses};
 
@@ -26,7 +28,10 @@ pub fn stored(data: &[u8]) {
             return;
         }
     };
-    assert_eq!(message.untrusted().to_stored(), file);
+    // [DUP-12] A duplex call without input may have either version.
+    let has_choice = message.untrusted().origin().is_none_or(is_duplex);
+    let start = if has_choice { StoredHeader::LENGTH } else { 0 };
+    assert_eq!(message.untrusted().to_stored()[start..], file[start..]);
     let keys = message.untrusted().seal.keys.as_ref();
     for pin in [Some(NODE.root), keys.map(|keys| keys.root)].into_iter().flatten() {
         if let Ok(replay) = message.clone().verify(Some(&pin)) {

@@ -57,6 +57,11 @@ fn mesh() {
 }
 
 #[test]
+fn input() {
+    replay("input", cmtp_fuzz::input, 90);
+}
+
+#[test]
 fn signature() {
     replay("signature", cmtp_fuzz::signature, 80);
 }

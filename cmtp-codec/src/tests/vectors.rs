@@ -13,6 +13,7 @@ mod api;
 mod envelopes;
 mod frames;
 mod identity;
+mod input;
 mod layers;
 mod log;
 mod mesh;
@@ -65,6 +66,7 @@ macro_rules! files {
 files! {
     varint: "varint";
     frame: "frame";
+    input_chain: "input";
     field: "field";
     leaf: "leaf";
     body: "body";
@@ -324,6 +326,7 @@ fn check_of(group: &str) -> fn(&Case) -> Outcome {
     match group {
         "varint" => frames::varint,
         "frame" => frames::frame,
+        "input" => input::input,
         "fields" => frames::fields,
         "seal" => frames::seal,
         "public-leaf" => layers::public_leaf,

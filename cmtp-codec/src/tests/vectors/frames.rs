@@ -17,6 +17,7 @@ use crate::field::{Field, Name, OwnFields};
 use crate::frame::{Auth, Frame, FrameReader};
 use crate::framing;
 use crate::hash::{Digest, Salt};
+use crate::input::{InputLength, Piece, Total};
 use crate::key::{PublicKey, Signature};
 use crate::keylist::KeyList;
 use crate::layer::Layer;
@@ -43,7 +44,7 @@ pub(super) fn frame(case: &Case) -> Outcome {
     let layer = case.optional("layer").map(to_number);
     let signed = case.optional("signed").is_some_and(|signed| signed == true);
 
-    let mut reader = FrameReader::new(0);
+    let mut reader = FrameReader::new(0).with_input();
     reader.push(&input);
     let first = reader.next_frame();
     assert_eq!(first, byte_by_byte(&input), "the same bytes, one after the other");
@@ -136,7 +137,7 @@ pub(super) struct Parts {
 impl Parts {
     /// Reads all frames, and checks that each one encodes to the same bytes.
     pub(super) fn read(assembler: &mut Assembler, input: &[u8]) -> Result<Self, Stop> {
-        let mut reader = FrameReader::new(0);
+        let mut reader = FrameReader::new(0).with_input();
         reader.push(input);
         let mut parts = Vec::new();
         loop {
@@ -215,7 +216,7 @@ pub(super) fn to_field(value: &Value) -> Field {
 
 /// Feeds a new reader one byte at a time until it returns a frame or an error.
 fn byte_by_byte(input: &[u8]) -> Result<Option<Frame>, crate::error::DecodeError> {
-    let mut reader = FrameReader::new(0);
+    let mut reader = FrameReader::new(0).with_input();
     for &byte in input {
         reader.push(&[byte]);
         match reader.next_frame() {
@@ -254,6 +255,12 @@ fn check_placement(
         ("control", _) => return Err(Kind::Unexpected.into()),
         (_, Frame::Body(_) | Frame::End(_)) => assembler_in_body(stream, signed),
         (_, Frame::Secrets(_)) => assembler_at(source(stream, 1), 1, LayerFlags(0)),
+        ("request", Frame::Input(_)) => {
+            let mut assembler = assembler_at(Source::Request, 0, LayerFlags(0));
+            assembler
+                .take(Frame::Layer(Box::new(origin().with_public(InputLength(None).field()))))?;
+            assembler
+        }
         (_, Frame::Auth(_) | Frame::First) => assembler_at(source(stream, 0), 0, LayerFlags(0)),
         _ => {
             let layers = layer.unwrap_or(2);
@@ -297,6 +304,14 @@ fn decoded(frame: &Frame) -> Value {
             json!({ "pairs": pairs.iter().map(pair).collect::<Vec<_>>() })
         }
         Frame::First => json!({}),
+        Frame::Credit(size) => json!({ "size": number(*size) }),
+        Frame::Input(piece) => json!({
+            "signature": hex(piece.signature.0), "salt": hex(piece.salt.0), "bytes": hex(&piece.data),
+            "last": piece.total.is_some(),
+            "total": piece.total.map(|(salt, total)| json!({
+                "salt": hex(salt.0), "length": number(total.length), "digest": hex(total.digest.0),
+            })),
+        }),
         Frame::Goaway(stream) | Frame::Stop(stream) => json!({ "stream": number(*stream) }),
         Frame::Secrets(secrets) => {
             let headers = secrets.iter().map(|(name, value)| json!([name, hex(value)]));
@@ -336,6 +351,16 @@ fn rebuilt(frame: &Frame, decoded: &Value) -> Option<Frame> {
         }
         Frame::Goaway(_) => Frame::Goaway(to_number(&decoded["stream"])),
         Frame::First => Frame::First,
+        Frame::Credit(_) => Frame::Credit(to_number(&decoded["size"])),
+        Frame::Input(_) => Frame::Input(Box::new(Piece {
+            signature: Signature(to_array(&decoded["signature"])),
+            salt: to_salt(&decoded["salt"]),
+            total: Some(&decoded["total"]).filter(|total| !total.is_null()).map(|total| {
+                let digest = Digest(to_array(&total["digest"]));
+                (to_salt(&total["salt"]), Total { length: to_number(&total["length"]), digest })
+            }),
+            data: to_bytes(&decoded["bytes"]).into(),
+        })),
         Frame::Stop(_) => Frame::Stop(to_number(&decoded["stream"])),
         Frame::Secrets(_) => {
             let mut secrets = crate::http::Secrets::default();

@@ -13,12 +13,14 @@ use crate::chain::{Chain, Link};
 use crate::error::DecodeErrorKind as Kind;
 use crate::fqmn::Fqmn;
 use crate::hash::Digest;
+use crate::input::{InputChain, InputLength, Piece, is_duplex};
 use crate::key::PublicKey;
 use crate::layer::Layer;
 use crate::log::Policy;
 use crate::message::{Invalid, LogInclusion, Message, Place, ProcessVerdict, Replay, Verdict};
 use crate::process::{check_process, check_resolved};
 use crate::seal;
+use crate::stored::StoredHeader;
 use crate::trust::{Unverified, Verified};
 use crate::verify::Verifier;
 
@@ -40,7 +42,11 @@ pub(super) fn stored(case: &Case) -> Outcome {
             return Err(Stop::from(error.error).with(found));
         }
     };
-    assert_eq!(message.untrusted().to_stored(), input, "CNV-5");
+    // [DUP-12] A duplex call without input may have either version.
+    let has_choice = message.untrusted().links.iter().all(|link| link.step() != Step::INPUT)
+        && message.untrusted().origin().is_none_or(is_duplex);
+    let start = if has_choice { StoredHeader::LENGTH } else { 0 };
+    assert_eq!(message.untrusted().to_stored()[start..], input[start..], "CNV-5");
 
     let heads = heads(message.untrusted());
     let untrusted = message.untrusted();
@@ -72,23 +78,45 @@ pub(super) fn stored(case: &Case) -> Outcome {
 
 pub(super) fn request(case: &Case) -> Outcome {
     let input = case.bytes("input");
-    let (origin, auth) = read_request(&input)?;
-    let hash = Chain::default().push(&Link::Layer(origin))?;
+    let (origin, auth, pieces) = read_request(&input)?;
+    let hash = Chain::default().push(&Link::Layer(origin.clone()))?;
+    if is_duplex(&origin) {
+        // [DUP-6] [DUP-7] [DUP-8] The node cuts a call unless its pieces verify, up to a last one.
+        let length = InputLength::of(&origin).unwrap_or(InputLength(None));
+        let (mut chain, mut is_complete) = (InputChain::new(origin.actor, hash, length), false);
+        for piece in pieces {
+            is_complete =
+                chain.verify(piece).map_err(|it| Stop::invalid(&it.to_string()))?.is_last();
+        }
+        if !is_complete {
+            return Err(Kind::EndsEarly.into());
+        }
+    }
     Ok(json!({ "auth": auth, "hash": hex(hash.0) }))
 }
 
 pub(super) fn answer(case: &Case) -> Outcome {
     let (origin, input) = (case.bytes("origin"), case.bytes("input"));
-    let (mut origin, _) = read_request(&origin)?;
+    let (mut origin, ..) = read_request(&origin)?;
     let mut assembler = Assembler::new(Source::Answer, cmtp_spec::limits::BODY_MAX);
     let parts = read_to_end(&mut assembler, &input)?;
     let (mut received, mut interims, mut sealed) = (Vec::new(), Vec::new(), None);
+    let mut credits = 0;
     for part in parts {
         match part {
-            Part::Link(link) => received.push(*link),
+            // [DUP-3] [DUP-5] The client's transport checks these.
+            Part::Credit(_) if !is_duplex(&origin) => return Err(Kind::Unexpected.into()),
+            Part::Credit(_) if credits == cmtp_spec::limits::CREDITS_MAX => {
+                return Err(Kind::LimitExceeded.into());
+            }
+            Part::Credit(_) => credits += 1,
+            Part::Link(link) => {
+                credits = credits.saturating_sub((link.step() == Step::INPUT).into());
+                received.push(*link);
+            }
             Part::Interim(seal) => interims.push((1 + received.len() as u32, *seal)),
             Part::Seal(seal) => sealed = Some(*seal),
-            Part::Auth(_) => panic!("AUTH in an answer"),
+            Part::Auth(_) | Part::Input(_) => panic!("{part:?} in an answer"),
             // [FRM-22] It is not part of the message.
             Part::Secrets(_) => {}
         }
@@ -119,17 +147,20 @@ pub(super) fn answer(case: &Case) -> Outcome {
     }))
 }
 
-/// Decodes a client's stream into the origin and whether it had AUTH.
-fn read_request(input: &[u8]) -> Result<(Layer, bool), Stop> {
+/// Decodes a client's stream into the origin, whether it had AUTH, and its input.
+fn read_request(input: &[u8]) -> Result<(Layer, bool, Vec<Piece>), Stop> {
     let mut assembler = Assembler::new(Source::Request, cmtp_spec::limits::BODY_MAX);
     let parts = read_to_end(&mut assembler, input)?;
     let auth = matches!(parts.first(), Some(Part::Auth(_)));
-    match &parts[usize::from(auth)..] {
-        [Part::Link(link)] | [Part::Link(link), Part::Secrets(_)] => {
-            Ok((link.layer().unwrap().clone(), auth))
-        }
-        other => panic!("one origin expected, {other:?} found"),
-    }
+    let [Part::Link(link), rest @ ..] = &parts[usize::from(auth)..] else {
+        panic!("one origin expected, {parts:?} found")
+    };
+    let pieces = rest.iter().filter_map(|part| match part {
+        Part::Input(piece) => Some((**piece).clone()),
+        Part::Secrets(_) => None,
+        other => panic!("{other:?} after the origin"),
+    });
+    Ok((link.layer().unwrap().clone(), auth, pieces.collect()))
 }
 
 pub(super) fn read_to_end(assembler: &mut Assembler, input: &[u8]) -> Result<Vec<Part>, Stop> {
