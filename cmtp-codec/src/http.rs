@@ -4,6 +4,7 @@
 //! This module does not parse HTTP. Start from [`ApiPath`], which turns a path into targets, and
 //! [`Headers`], which turns headers into fields and [`Secrets`].
 
+mod body_format;
 pub mod grpc;
 mod headers;
 mod name;
@@ -14,6 +15,7 @@ mod user;
 
 use cmtp_spec::{FieldIndex, Step, binding};
 
+pub use self::body_format::BodyFormat;
 pub use self::headers::{
     Headers, HeadersTooLarge, header_name, is_dropped, is_reserved, is_secret, is_signature,
     link_urls, with_hyphens,

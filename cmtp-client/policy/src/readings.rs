@@ -6,6 +6,7 @@ use std::iter;
 use std::sync::Arc;
 
 use cmtp_codec::http::{ApiName, ApiPath, PathError};
+use cmtp_codec::input::is_websocket;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Fqmn, Layer, PolicyName, batch};
 use cmtp_spec::{Opcode, binding};
@@ -47,6 +48,7 @@ impl Readings {
         if let Some(origin) = origin {
             // The route rejects an invalid one.
             let _invalid = readings.add_destination(&api, origin);
+            readings.add_handshake(&api, &path, origin);
         }
         Some(readings)
     }
@@ -104,6 +106,14 @@ impl Readings {
             }
         }
         Ok(())
+    }
+
+    /// [DUP-17] Adds the read form of a WebSocket's path, because the service gets a `GET`.
+    pub fn add_handshake(&mut self, api: &ApiName, path: &ApiPath<'_>, origin: &Layer) {
+        if is_websocket(origin) {
+            self.required.extend(path.readings(api, false));
+            self.folded.extend(path.folded_readings(api, false));
+        }
     }
 
     /// [HTP-17] Returns the first reading of `target` that `decide` rules out, and its decision.

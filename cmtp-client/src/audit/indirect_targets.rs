@@ -72,7 +72,9 @@ impl IndirectTargets {
             Some(signed) if is_api || routed == Some(signed) => signed,
             _ => routed.filter(|_| is_api && subject.starts_with(&format!("0xS:{api}:** ")))?,
         };
-        let mut readings = Readings::of(&target, &api, &ApiPath::parse(path).ok()?);
+        let path = ApiPath::parse(path).ok()?;
+        let mut readings = Readings::of(&target, &api, &path);
+        readings.add_handshake(&api, &path, origin);
         // Older nodes pass an invalid one.
         let _invalid = readings.add_destination(&api, origin);
         Some(readings)

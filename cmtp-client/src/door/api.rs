@@ -19,14 +19,13 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::door::api::body::{BodyLimits, CallBody};
 use crate::door::api::request::ApiRequest;
 use crate::door::context::Context;
-use crate::door::input::InputKind;
 use crate::door::local::Sender;
 use crate::door::problem::{Problem, http_status};
 use crate::door::received::Received;
 use crate::door::recent::Exchange;
 use crate::door::relay::Relay;
 use crate::door::response::complete_body;
-use crate::door::routes::Route;
+use crate::door::routes::{InputKind, Route};
 use crate::door::stream::ResponseStream;
 use crate::door::user::{ClientAddress, SentId, Share, User};
 use crate::door::{grpc, headers, websocket};
@@ -73,9 +72,15 @@ impl ApiProxy {
         }
         let own_share = || Share { memory: Arc::clone(&self.context.memory), owner: 0 };
         let share = user.as_ref().map_or_else(own_share, |user| user.share.clone());
-        let limits =
-            BodyLimits { max: body_max, memory: &share.memory, is_grpc, has_user: user.is_some() };
-        let body = self.read_body(&head, body, &mut route, limits).await?;
+        let limits = BodyLimits {
+            max: body_max,
+            memory: &share.memory,
+            is_grpc,
+            is_searched: request.is_searched,
+            errors: &self.context.errors,
+        };
+        let newer_route = self.newer_route(Arc::clone(&route), user.is_some());
+        let body = CallBody::read(&head, body, &mut route, newer_route, limits).await?;
         if body.input.is_some() {
             // The route may be newer.
             request = self.read(&head, &route, is_grpc)?;
@@ -110,6 +115,13 @@ impl ApiProxy {
             Some(_) => Ok(Arc::new(Route::at_peer(&self.name))),
             None => self.context.backend.api_route(&self.name, as_door).await,
         }
+    }
+
+    /// Returns the route as the node has it now, unless `route` is new itself.
+    async fn newer_route(&self, route: Arc<Route>, as_door: bool) -> Result<Arc<Route>, Problem> {
+        let Some(node) = self.context.backend.remote() else { return Ok(route) };
+        node.forget_unless_new(&route).await;
+        Box::pin(self.route(as_door)).await
     }
 
     /// Converts the head of a request, and checks it against the door's scope.
@@ -206,7 +218,9 @@ impl ApiProxy {
         origin: &str,
     ) -> Result<Response, Problem> {
         let Context { backend, recent, .. } = &*self.context;
-        let received = backend.call(relay, sender, share.owner, &self.context).await?;
+        let received = backend
+            .call(relay, sender, share.owner, &self.context.warnings, &self.context.recent)
+            .await?;
         let index = received.journal_index();
         let (mut response, has_proof) = match received {
             // [HTP-33] The request may have a secret header as a field, so it must not be stored.

@@ -6,17 +6,18 @@ use cmtp_codec::Fqmn;
 use cmtp_codec::http::ApiName;
 use uuid::Uuid;
 
-use crate::door::context::Context;
 use crate::door::local;
 use crate::door::local::{LocalNode, Sender};
 use crate::door::problem::Problem;
 use crate::door::proofs::Owner;
 use crate::door::received::{Proof, Received};
+use crate::door::recent::Recent;
 use crate::door::recording::Recorded;
 use crate::door::relay::Relay;
 use crate::door::remote::RemoteNode;
 use crate::door::routes::Route;
 use crate::door::user::User;
+use crate::door::warnings::Warnings;
 use crate::identity::Identity;
 use crate::message::request::{PreparedRequest, Request};
 
@@ -88,10 +89,11 @@ impl Backend {
         relay: &Relay,
         sender: Option<Sender>,
         owner: Owner,
-        context: &Context,
+        warnings: &Warnings,
+        recent: &Recent,
     ) -> Result<Received, Problem> {
         match self {
-            Self::Remote(node) => Box::pin(node.call_api(relay, owner, context)).await,
+            Self::Remote(node) => Box::pin(node.call_api(relay, owner, warnings, recent)).await,
             Self::Local(node) => {
                 let sender =
                     sender.ok_or_else(|| Problem::bad_gateway("the request has no user"))?;

@@ -85,6 +85,10 @@ impl BodyReader {
                 pace.since_progress = Duration::ZERO;
             }
             charge.arrived(length).await.map_err(Unread::Open)?;
+            if length > GROWTH_MAX && length > self.read.capacity() {
+                let largest = max.min(limits::BODY_CEILING) as usize;
+                self.read.reserve(largest.saturating_sub(self.read.len()));
+            }
             self.read.extend_from_slice(&mem::take(&mut self.pending));
         }
     }
@@ -131,7 +135,8 @@ struct Pace {
 }
 
 impl Pace {
-    /// Awaits the next part of a body, unless the client is too slow.
+    /// Awaits the next part of a body, unless the client is too slow. It never drops a part, because the
+    /// body may continue as a duplex call.
     async fn wait<T>(
         &mut self,
         part: impl Future<Output = T>,
@@ -139,29 +144,28 @@ impl Pace {
     ) -> Result<T, Problem> {
         let mut part = pin!(part);
         loop {
+            self.check(memory)?;
             let start = Instant::now();
             let arrived = timeout(CHECK_INTERVAL, &mut part).await;
             self.total += start.elapsed();
             self.since_progress += start.elapsed();
-            let seconds = TIMEOUT.as_secs();
-            let detail = match arrived {
-                _ if self.since_progress > TIMEOUT => {
-                    format!(
-                        "less than {} KiB of the body arrived within {seconds} s",
-                        PROGRESS >> 10
-                    )
-                }
-                // A few slow clients must not hold all of the door's memory.
-                _ if self.total > TIMEOUT && memory.is_scarce() => {
-                    format!(
-                        "the body did not arrive within {seconds} s, and others need its memory"
-                    )
-                }
-                Ok(part) => return Ok(part),
-                Err(_elapsed) => continue,
-            };
-            return Err(Problem::new(StatusCode::REQUEST_TIMEOUT, detail));
+            if let Ok(part) = arrived {
+                return Ok(part);
+            }
         }
+    }
+
+    fn check(&self, memory: &Memory) -> Result<(), Problem> {
+        let seconds = TIMEOUT.as_secs();
+        let detail = if self.since_progress > TIMEOUT {
+            format!("less than {} KiB of the body arrived within {seconds} s", PROGRESS >> 10)
+        } else if self.total > TIMEOUT && memory.is_scarce() {
+            // A few slow clients must not hold all of the door's memory.
+            format!("the body did not arrive within {seconds} s, and others need its memory")
+        } else {
+            return Ok(());
+        };
+        Err(Problem::new(StatusCode::REQUEST_TIMEOUT, detail))
     }
 }
 
@@ -172,6 +176,9 @@ fn unreadable(error: &(dyn Error + 'static)) -> Problem {
     own.unwrap_or_else(|| Problem::bad_request(format!("can't read the body: {error}")))
 }
 
+/// Above this size, a body without a length gets room for the largest one. Untouched pages cost nothing,
+/// whereas the allocator keeps each buffer that a body has outgrown.
+const GROWTH_MAX: usize = 1 << 20;
 /// The bytes that must arrive within [`TIMEOUT`]. Both are the node's own limits (LIM-3).
 const PROGRESS: usize = limits::SEGMENT_BYTES_MAX as usize;
 const TIMEOUT: Duration = Duration::from_secs(limits::BODY_TIMEOUT);
@@ -190,6 +197,24 @@ mod tests {
             sleep(TIMEOUT / 2).await;
             Ok::<_, Problem>(vec![0; bytes])
         }))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_body_that_is_not_read_whole_keeps_every_part() {
+        let numbers = || (0..400_u16).map(|number| number.to_be_bytes().to_vec());
+        for (pause, max, patience) in [(200, 999, 999), (1300, 999, 999), (1, 51, 999), (7, 999, 1)]
+        {
+            let parts = stream::iter(numbers()).then(move |part| async move {
+                sleep(Duration::from_millis(pause)).await;
+                Ok::<_, Problem>(part)
+            });
+            let mut reader = BodyReader::new(Body::from_stream(parts));
+            let until = Instant::now() + Duration::from_secs(patience);
+            let read = reader.read(max, &Arc::default(), |_| Some(until)).await;
+            assert!(matches!(read, Err(Unread::Open(_))));
+            let parts: Vec<_> = reader.into_parts().map(Result::unwrap).collect().await;
+            assert_eq!(parts.concat(), numbers().flatten().collect::<Vec<_>>());
+        }
     }
 
     #[tokio::test(start_paused = true)]

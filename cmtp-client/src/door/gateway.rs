@@ -247,7 +247,11 @@ impl Gateway {
     async fn respond(self: Arc<Self>, mut http: Request, policy: Policy) -> Response {
         let responder = Responder::begin(&mut http);
         let checked = match guard::check(http.uri(), http.headers(), policy) {
-            Err(foreign) if foreign.status() == StatusCode::FORBIDDEN => {
+            // [DUP-20] Browsers apply no CORS to a WebSocket, so the API could not decide.
+            Err(foreign)
+                if foreign.status() == StatusCode::FORBIDDEN
+                    && !websocket::is_requested(http.headers()) =>
+            {
                 self.check_cors(foreign).await
             }
             checked => checked,

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::door::body::BodyReader;
 use crate::door::problem::Problem;
+use crate::door::routes::InputKind;
 use crate::identity::Identity;
 use crate::message::input::{InputSender, input_channel};
 use crate::message::request::PreparedRequest;
@@ -27,14 +28,6 @@ pub(super) struct Input {
     parts: Mutex<Option<BoxStream<'static, Result<Bytes, Problem>>>>,
     /// The reason that the door has aborted the input.
     failure: OnceLock<Problem>,
-}
-
-/// The kind of a duplex call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum InputKind {
-    Upload,
-    Grpc,
-    WebSocket,
 }
 
 /// Cuts a body into pieces.

@@ -10,10 +10,10 @@ use uuid::Uuid;
 
 use crate::connection::channel::{Channel, ChannelError};
 use crate::connection::streaming::Streaming;
-use crate::door::context::Context;
 use crate::door::problem::Problem;
 use crate::door::proofs::{Owner, ProofStore};
 use crate::door::received::{Chunks, Complete, Proof, Received, announced_length};
+use crate::door::recent::Recent;
 use crate::door::recording::Recording;
 use crate::door::relay::{CONNECT_TIMEOUT, NodeResponse, Relay};
 use crate::door::routes::{Route, RouteCache, RoutesError};
@@ -124,9 +124,10 @@ impl RemoteNode {
         &self,
         relay: &Relay,
         owner: Owner,
-        context: &Context,
+        warnings: &Warnings,
+        recent: &Recent,
     ) -> Result<Received, Problem> {
-        let mut streaming = match self.call(relay, &context.warnings).await? {
+        let mut streaming = match self.call(relay, warnings).await? {
             NodeResponse::Streamed(streaming) => streaming,
             complete => return Ok(complete.into()),
         };
@@ -135,7 +136,7 @@ impl RemoteNode {
             Some(proofs) => proofs.begin(relay.id(), owner, length).await,
             None => None,
         };
-        let mut recording = Recording::new(proof, context.recent.is_enabled());
+        let mut recording = Recording::new(proof, recent.is_enabled());
         if let Some((_, stored)) = &relay.input {
             let room = self.proofs.as_ref().map_or(0, |proofs| proofs.input_max());
             streaming.limit_recorded_input(room.min(*stored));

@@ -12,7 +12,6 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::connection::channel::{Channel, ChannelError};
-use crate::door::input::InputKind;
 use crate::session::targets_request_with_routes;
 
 /// A route to a service outside the node.
@@ -54,15 +53,33 @@ pub(super) struct ApiRoute {
     /// Whether the route takes duplex calls.
     #[serde(default)]
     duplex: bool,
-    /// Whether it also takes those that are not WebSockets.
+    /// Whether it streams HTTP uploads.
     #[serde(default)]
     uploads: bool,
+    /// Whether it searches the body of a write as it does that of a read (HTP-19).
+    #[serde(default)]
+    pub(super) searches: bool,
     /// The bytes of an upload that the journal stores.
     #[serde(default, rename = "store-max")]
     store_max: u64,
     /// Whether only the node's data directory prevents duplex calls.
     #[serde(default, rename = "needs-upgrade")]
     needs_upgrade: bool,
+}
+
+/// The kind of a duplex call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum InputKind {
+    Upload,
+    Grpc,
+    WebSocket,
+}
+
+impl ApiRoute {
+    /// Returns whether the route takes duplex calls, or would after `cmtpd upgrade`.
+    pub(super) const fn knows_duplex(&self) -> bool {
+        self.duplex || self.needs_upgrade
+    }
 }
 
 impl Route {
@@ -81,17 +98,26 @@ impl Route {
     }
 
     /// [DUP-1] Returns the reason that the route takes no duplex call of this kind, if it takes none.
-    pub(super) fn lacks(&self, kind: InputKind) -> Option<&'static str> {
-        match &self.api {
-            Some(api) if api.needs_upgrade => Some(
-                "WebSockets, full-duplex gRPC and large uploads pass once the node's operator has run `cmtpd upgrade`",
-            ),
-            Some(api) if api.uploads || api.duplex && kind == InputKind::WebSocket => None,
-            Some(api) if api.duplex => {
-                Some("the API's route signs requests, so it needs whole bodies")
+    pub(super) fn lacks(&self, kind: InputKind, is_searched: bool) -> Option<&'static str> {
+        let api = self.api.as_ref().filter(|api| api.knows_duplex());
+        Some(match api {
+            None => "the API's route has duplex = false, or is at a peer or an older node",
+            Some(api) if api.needs_upgrade => {
+                "WebSockets, full-duplex gRPC and large uploads pass once the node's operator has run `cmtpd upgrade`"
             }
-            _ => Some("the API's route has duplex = false, or is at a peer or an older node"),
-        }
+            Some(_) if kind == InputKind::WebSocket => return None,
+            // [DUP-16]
+            Some(api) if !api.signatures => {
+                "the API's route signs requests, so it needs whole bodies"
+            }
+            Some(_) if is_searched => {
+                "the API's route searches forms and JSON for the parameter _method, so it needs them whole"
+            }
+            Some(api) if kind == InputKind::Upload && !api.uploads => {
+                "the API is on a Unix socket, so it needs whole bodies unless its route has duplex = true"
+            }
+            Some(_) => return None,
+        })
     }
 
     /// Returns the bytes of input that the journal stores for a call of this kind.

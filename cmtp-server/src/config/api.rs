@@ -34,8 +34,7 @@ pub(crate) struct ApiSettings {
     pub(crate) adds_idempotency_key: bool,
     /// Maximum bytes of the response to a read that the journal stores. It has hashes of the rest.
     pub(crate) journal_body_max: Option<u64>,
-    /// Whether the route takes duplex calls, if the node does.
-    pub(crate) takes_duplex: bool,
+    duplex: Option<bool>,
     pub(crate) store_max: Option<StoreMax>,
     /// Maximum bytes of a request body.
     pub(crate) upload_max: Option<u64>,
@@ -51,6 +50,23 @@ pub(crate) enum StoreMax {
     All,
     #[serde(untagged)]
     Bytes(u64),
+}
+
+impl HttpRoute {
+    /// Returns whether the route takes WebSockets, if the node takes duplex calls.
+    pub(crate) fn takes_websockets(&self) -> bool {
+        let is_listed = self.methods.iter().any(|it| it == binding::WEBSOCKET_METHOD);
+        self.api.as_ref().is_some_and(ApiSettings::takes_duplex)
+            && (self.methods.is_empty() || is_listed)
+    }
+
+    /// [DUP-8] Returns whether the route streams uploads. HTTP/1.1 on a Unix socket has no reset, so some
+    /// servers take a cut upload for a whole one. The operator must ask for it.
+    pub(crate) fn takes_uploads(&self) -> bool {
+        let has_reset = self.upstreams.is_http2
+            || self.servers.iter().all(|it| matches!(it, HttpServer::Tcp { .. }));
+        self.api.as_ref().is_some_and(|api| api.duplex.unwrap_or(has_reset))
+    }
 }
 
 impl StoreMax {
@@ -113,12 +129,17 @@ impl ApiSettings {
             finishes_writes: entry.finish_writes.unwrap_or(false),
             adds_idempotency_key: entry.idempotency_key.unwrap_or(false),
             journal_body_max: entry.journal_body_max,
-            takes_duplex: entry.duplex.unwrap_or(true),
+            duplex: entry.duplex,
             store_max: entry.store_max,
             upload_max: entry.upload_max,
             idle_ms: entry.idle_ms,
             is_added: false,
         }))
+    }
+
+    /// Returns whether the route takes duplex calls, if the node does.
+    pub(crate) fn takes_duplex(&self) -> bool {
+        self.duplex.unwrap_or(true)
     }
 
     pub(super) fn fill(&self, entry: &mut RouteEntry) {
@@ -132,7 +153,7 @@ impl ApiSettings {
         entry.finish_writes = self.finishes_writes.then_some(true);
         entry.idempotency_key = self.adds_idempotency_key.then_some(true);
         entry.journal_body_max = self.journal_body_max;
-        entry.duplex = (!self.takes_duplex).then_some(false);
+        entry.duplex = self.duplex;
         entry.store_max = self.store_max;
         entry.upload_max = self.upload_max;
         entry.idle_ms = self.idle_ms;
@@ -199,13 +220,8 @@ impl Config {
 
     /// Returns the APIs whose writers may open WebSockets, if the node takes duplex calls.
     pub fn websocket_apis(&self) -> Vec<ApiName> {
-        let has_method = |http: &HttpRoute| {
-            http.methods.is_empty() || http.methods.iter().any(|it| it == binding::WEBSOCKET_METHOD)
-        };
         let apis = self.routes.iter().filter_map(api_of);
-        apis.filter(|(http, api)| api.takes_duplex && has_method(http))
-            .map(|(_, api)| api.name.clone())
-            .collect()
+        apis.filter(|(http, _)| http.takes_websockets()).map(|(_, api)| api.name.clone()).collect()
     }
 
     /// Appends a route, unless it repeats the name of an API and so could never be used.

@@ -7,7 +7,7 @@ mod flow;
 use cmtp_client::door::InputReceiver;
 use cmtp_spec::{Status, Step};
 use futures::future::BoxFuture;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::pipeline::authorize::Targets;
 use crate::pipeline::dispatch::{CLIENT_CLOSED_REQUEST, Job, cancelled};
@@ -32,172 +32,174 @@ enum Head {
     Cut(StreamEnd),
 }
 
-impl<'a> Exchange<'a, '_> {
-    /// Runs a dispatched duplex call, and seals it.
-    pub(super) async fn run_duplex(
-        &mut self,
-        targets: &Targets<'_>,
-        mut job: Job<'a>,
-        work: Result<Box<dyn Work + '_>, Refusal>,
-        claimed: Option<Claimed>,
-        (settings, inlet): (DuplexSettings, &InputReceiver),
-    ) -> Result<(), Fault> {
-        let _open = self.pipeline.metrics.open_duplex_call();
-        let stop = job.stop.take().unwrap_or_else(|| self.response.outlet.stop_signal());
-        // [LIM-12] Most of the time, such a call waits for one side or the other.
-        let waiting = self.response.outlet.start_waiting(self.share);
-        let credits = Credits::new(&self.pipeline.budget, self.share.body.account());
-        let (feed, input) = Input::new();
-        let mut flow = Flow::new(settings, inlet, feed, credits);
-        let is_wanted = if stop.is_received() { Err(cancelled()) } else { flow.check_unsent() };
-        let work = match waiting.and(is_wanted).and(work) {
-            Ok(work) => work,
-            Err(refusal) => {
-                return self
-                    .seal(targets, &job, Err(refusal.without_effect()).into(), claimed)
-                    .await;
-            }
-        };
-        // A stopping node does not wait for a conversation, which may never end.
-        let is_conversation = settings.kind != DuplexKind::Upload;
-        job.in_flight.take_if(|_| is_conversation);
-        let keys = &self.pipeline.iam.keys;
-        let mut outcome =
-            match self.await_head(targets, &job, (work, input), &mut flow, &stop).await? {
-                Head::Arrived(outcome) => *outcome,
-                Head::Cut(end) => Err(rejection(end.stated(keys, &mut self.response).await)).into(),
-            };
-        let segments = outcome.reply.as_mut().ok().and_then(|reply| {
-            let is_endless = is_open_ended(reply);
-            Some((reply.segments.take()?, is_endless))
-        });
-        let (reply, (segments, is_endless)) = match (outcome.reply, segments) {
-            (Ok(reply), Some(segments)) => (reply, segments),
-            (reply, _) => {
-                // [DUP-14] A write with an input layer MUST NOT have `no-effect`.
-                let has_input = flow.has_input();
-                let reply =
-                    reply.map_err(|it| Refusal { no_effect: it.no_effect && !has_input, ..it });
-                drop(flow);
-                return self.seal(targets, &job, Outcome { reply, ..outcome }, claimed).await;
-            }
-        };
-        job.in_flight.take_if(|_| is_endless);
-        self.response.set_outcome(outcome.extras.secrets, None);
-        self.response.append_reply(Step::SERVE, reply).await?;
-        let mut source = SegmentSource::new(segments);
-        let mut cut = self.cut(targets, &stop, is_conversation || is_endless);
-        let mut end = flow.pass(&mut self.response, Some(&mut source), &mut cut).await?;
-        let end = loop {
-            if let Some(end) = end {
-                break end;
-            }
-            if source.is_drained() {
-                self.share.response.clear();
-            }
-            tokio::select! {
-                biased;
-                end = &mut cut => break end,
-                () = source.fill() => {}
-                () = flow.ready() => {}
-            }
-            end = flow.pass(&mut self.response, Some(&mut source), &mut cut).await?;
-        };
-        // [DUP-8] The service learns of the end before anything waits for the journal.
-        drop((flow, source));
-        let write = claimed.map(|claimed| StreamedWrite::new(claimed, job.time));
-        let end = end.stated(keys, &mut self.response).await;
-        end.finish(outcome.extras.trailers, write, &mut self.response).await
-    }
-
-    /// Runs the work and passes its input, until the service responds.
-    async fn await_head(
-        &mut self,
-        targets: &Targets<'_>,
-        job: &Job<'_>,
-        (work, input): (Box<dyn Work + '_>, Input),
-        flow: &mut Flow<'_>,
-        stop: &StopSignal<'_>,
-    ) -> Result<Head, Fault> {
-        let is_write = targets.last().is_write();
-        let subject = job.handling.dispatch.as_ref().map_or("", |(subject, _)| subject);
-        let call = &Call { subject, ..self.call(targets, job.time_left) };
-        let mut cut = self.cut(targets, stop, flow.kind() != DuplexKind::Upload);
-        let rights = &|| targets.rights();
-        let mut running = work.run(Context {
-            call,
-            budget: &mut self.share.response,
-            rights,
-            order: &self.pipeline.order,
-            time: job.time,
-            input: Some(input),
-        });
-        let started = Instant::now();
-        let deadline = match flow.kind() {
-            DuplexKind::WebSocket => Some(started + job.time_left),
-            _ => job.handling.time_max.and_then(|time| started.checked_add(time)),
-        };
-        let arrived = |outcome| Ok(Head::Arrived(Box::new(outcome)));
-        let late = || arrived(Err(job.explain(deadline_exceeded(), targets)).into());
-        while !flow.is_complete() {
-            tokio::select! {
-                biased;
-                end = &mut cut => return Ok(Head::Cut(end)),
-                outcome = &mut running => return arrived(outcome?),
-                () = sleep_until(deadline.unwrap_or(started)), if deadline.is_some() => return late(),
-                () = flow.ready() => {}
-            }
-            match flow.pass(&mut self.response, None, &mut cut).await? {
-                // [JRN-2] A whole write keeps its outcome, even if its caller has left.
-                Some(StreamEnd::Cut(GONE)) if flow.is_complete() && is_write => {}
-                Some(end) => return Ok(Head::Cut(end)),
-                None => {}
-            }
+/// Runs a dispatched duplex call, and seals it.
+pub(super) async fn run_duplex<'a>(
+    exchange: &mut Exchange<'a, '_>,
+    targets: &Targets<'_>,
+    mut job: Job<'a>,
+    work: Result<Box<dyn Work + '_>, Refusal>,
+    claimed: Option<Claimed>,
+    settings: DuplexSettings,
+    inlet: &InputReceiver,
+) -> Result<(), Fault> {
+    let _open = exchange.pipeline.metrics.open_duplex_call();
+    let stop = job.stop.take().unwrap_or_else(|| exchange.response.outlet.stop_signal());
+    // [LIM-12] Most of the time, such a call waits for one side or the other.
+    let waiting = exchange.response.outlet.start_waiting(exchange.share);
+    let credits = Credits::new(&exchange.pipeline.budget, exchange.share.body.account());
+    let (feed, input) = Input::new();
+    let mut flow = Flow::new(settings, inlet, feed, credits);
+    let is_wanted = if stop.is_received() { Err(cancelled()) } else { flow.check_unsent() };
+    let work = match waiting.and(is_wanted).and(work) {
+        Ok(work) => work,
+        Err(refusal) => {
+            return exchange
+                .seal(targets, &job, Err(refusal.without_effect()).into(), claimed)
+                .await;
         }
-        // The service has the whole request, so this is a call like any other from here on.
-        let timeout = Instant::now() + job.route.timeout;
-        let deadline = deadline.map_or(timeout, |deadline| deadline.min(timeout));
-        let is_cancellable = !is_write || job.handling.on_stop == OnStop::Cancel;
+    };
+    // A stopping node does not wait for a conversation, which may never end.
+    job.in_flight.take_if(|_| settings.kind != DuplexKind::Upload);
+    let keys = &exchange.pipeline.iam.keys;
+    let mut outcome =
+        match await_head(exchange, targets, &job, work, input, &mut flow, &stop).await? {
+            Head::Arrived(outcome) => *outcome,
+            Head::Cut(end) => Err(rejection(end.stated(keys, &mut exchange.response).await)).into(),
+        };
+    let segments = outcome.reply.as_mut().ok().and_then(|reply| {
+        let is_endless = is_open_ended(reply);
+        Some((reply.segments.take()?, is_endless))
+    });
+    let (reply, (segments, is_endless)) = match (outcome.reply, segments) {
+        (Ok(reply), Some(segments)) => (reply, segments),
+        (reply, _) => {
+            // [DUP-14] A write with an input layer MUST NOT have `no-effect`.
+            let has_input = flow.has_input();
+            let reply = reply.map_err(|it| Refusal { no_effect: it.no_effect && !has_input, ..it });
+            drop(flow);
+            return exchange.seal(targets, &job, Outcome { reply, ..outcome }, claimed).await;
+        }
+    };
+    job.in_flight.take_if(|_| is_endless);
+    exchange.response.set_outcome(outcome.extras.secrets, None);
+    exchange.response.append_reply(Step::SERVE, reply).await?;
+    let mut source = SegmentSource::new(segments);
+    let mut cut = until_cut(exchange, targets, &stop, settings.kind, is_endless);
+    let mut end = flow.pass(&mut exchange.response, Some(&mut source), &mut cut).await?;
+    let end = loop {
+        if let Some(end) = end {
+            break end;
+        }
+        if source.is_drained() {
+            exchange.share.response.clear();
+        }
         tokio::select! {
             biased;
-            outcome = running => arrived(outcome?),
-            () = sleep_until(deadline) => late(),
-            () = stop.received(), if is_cancellable => Ok(Head::Cut(StreamEnd::Cut(STOPPED))),
-            () = self.response.outlet.stopped(), if !is_write => Ok(Head::Cut(StreamEnd::Cut(GONE))),
+            end = &mut cut => break end,
+            () = source.fill() => {}
+            () = flow.ready() => {}
+        }
+        end = flow.pass(&mut exchange.response, Some(&mut source), &mut cut).await?;
+    };
+    // [DUP-8] The service learns of the end before anything waits for the journal.
+    drop((flow, source));
+    let write = claimed.map(|claimed| StreamedWrite::new(claimed, job.time));
+    let end = end.stated(keys, &mut exchange.response).await;
+    end.finish(outcome.extras.trailers, write, &mut exchange.response).await
+}
+
+/// Runs the work and passes its input, until the service responds.
+async fn await_head(
+    exchange: &mut Exchange<'_, '_>,
+    targets: &Targets<'_>,
+    job: &Job<'_>,
+    work: Box<dyn Work + '_>,
+    input: Input,
+    flow: &mut Flow<'_>,
+    stop: &StopSignal<'_>,
+) -> Result<Head, Fault> {
+    let is_write = targets.last().is_write();
+    let subject = job.handling.dispatch.as_ref().map_or("", |(subject, _)| subject);
+    let call = &Call { subject, ..exchange.call(targets, job.time_left) };
+    let mut cut = until_cut(exchange, targets, stop, flow.kind(), false);
+    let rights = &|| targets.rights();
+    let mut running = work.run(Context {
+        call,
+        budget: &mut exchange.share.response,
+        rights,
+        order: &exchange.pipeline.order,
+        time: job.time,
+        input: Some(input),
+    });
+    let started = Instant::now();
+    let deadline = match flow.kind() {
+        DuplexKind::WebSocket => Some(started + job.time_left),
+        _ => job.handling.time_max.and_then(|time| started.checked_add(time)),
+    };
+    let arrived = |outcome| Ok(Head::Arrived(Box::new(outcome)));
+    let late = || arrived(Err(job.explain(deadline_exceeded(), targets)).into());
+    while !flow.is_complete() {
+        tokio::select! {
+            biased;
+            end = &mut cut => return Ok(Head::Cut(end)),
+            outcome = &mut running => return arrived(outcome?),
+            () = sleep_until(deadline.unwrap_or(started)), if deadline.is_some() => return late(),
+            () = flow.ready() => {}
+        }
+        match flow.pass(&mut exchange.response, None, &mut cut).await? {
+            // [JRN-2] A whole write keeps its outcome, even if its caller has left.
+            Some(StreamEnd::Cut(GONE)) if flow.is_complete() && is_write => {}
+            Some(end) => return Ok(Head::Cut(end)),
+            None => {}
         }
     }
-
-    /// Returns a future that ends once the call must be cut.
-    fn cut<'c>(
-        &self,
-        targets: &Targets<'_>,
-        stop: &'c StopSignal<'_>,
-        is_endless: bool,
-    ) -> BoxFuture<'c, StreamEnd>
-    where
-        'a: 'c,
-    {
-        let (pipeline, rights) = (self.pipeline, targets.rights());
-        let (gone, target) = (self.response.outlet.stopped(), targets.last().clone());
-        let route_lost = async move {
-            let mut live = pipeline.live.subscribe();
-            let _never_closed = live
-                .wait_for(|it| !it.routes.find(&target).is_some_and(|it| it.takes_duplex))
-                .await;
-        };
-        Box::pin(async move {
-            tokio::select! {
-                biased;
-                () = gone => StreamEnd::Cut(GONE),
-                // [QUI-30] [HTP-37] The input is incomplete, so no route could finish the write.
-                () = stop.received() => StreamEnd::Cut(STOPPED),
-                // [POL-12] [QUI-26] Both directions end with the caller's rights.
-                why = rights.lapsed() => why.into(),
-                () = pipeline.traffic.ending_streams(is_endless) => StreamEnd::Cut(STOPPING),
-                () = route_lost => StreamEnd::Cut(ROUTE_LOST),
-            }
-        })
+    // The journal has the whole request, so this is a call like any other from here on.
+    let timeout = async {
+        flow.delivered().await;
+        sleep(job.route.timeout).await;
+    };
+    let is_cancellable = !is_write || job.handling.on_stop == OnStop::Cancel;
+    tokio::select! {
+        biased;
+        outcome = running => arrived(outcome?),
+        () = timeout => late(),
+        () = sleep_until(deadline.unwrap_or(started)), if deadline.is_some() => late(),
+        () = stop.received(), if is_cancellable => Ok(Head::Cut(StreamEnd::Cut(STOPPED))),
+        () = exchange.response.outlet.stopped(), if !is_write => Ok(Head::Cut(StreamEnd::Cut(GONE))),
     }
+}
+
+/// Returns a future that ends once the call must be cut.
+fn until_cut<'c>(
+    exchange: &Exchange<'c, '_>,
+    targets: &Targets<'_>,
+    stop: &'c StopSignal<'_>,
+    kind: DuplexKind,
+    is_endless: bool,
+) -> BoxFuture<'c, StreamEnd> {
+    let pipeline = exchange.pipeline;
+    let rights = targets.rights();
+    let gone = exchange.response.outlet.stopped();
+    let target = targets.last().clone();
+    let route_lost = async move {
+        let mut live = pipeline.live.subscribe();
+        let _never_closed = live
+            .wait_for(|it| !it.routes.find(&target).is_some_and(|it| it.duplex.contains(&kind)))
+            .await;
+    };
+    Box::pin(async move {
+        tokio::select! {
+            biased;
+            () = gone => StreamEnd::Cut(GONE),
+            // [QUI-30] [HTP-37] The input is incomplete, so no route could finish the write.
+            () = stop.received() => StreamEnd::Cut(STOPPED),
+            // [POL-12] [QUI-26] Both directions end with the caller's rights.
+            why = rights.lapsed() => why.into(),
+            () = pipeline.traffic.stopping(), if kind != DuplexKind::Upload => StreamEnd::Cut(STOPPING),
+            () = pipeline.traffic.ending_streams(is_endless) => StreamEnd::Cut(STOPPING),
+            () = route_lost => StreamEnd::Cut(ROUTE_LOST),
+        }
+    })
 }
 
 /// [DUP-8] Returns the error of a call that is cut before its serve layer.
@@ -218,4 +220,4 @@ fn rejection(end: StreamEnd) -> Refusal {
     }
 }
 
-const ROUTE_LOST: &str = "the route was removed, or takes no duplex calls any more";
+const ROUTE_LOST: &str = "the route was removed, or takes no duplex calls of this kind any more";

@@ -17,6 +17,7 @@ use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::claim::{IdClaim, IdClaims, erased};
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::directory::list_callables;
+use crate::pipeline::duplex::run_duplex;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::forward::forward;
 use crate::pipeline::live::LiveConfig;
@@ -102,8 +103,8 @@ impl Exchange<'_, '_> {
 
         // Dispatch, run and seal.
         self.dispatch(&targets, &mut job, claimed.as_mut()).await?;
-        if let Some(duplex) = job.handling.duplex.zip(self.input) {
-            return Box::pin(self.run_duplex(&targets, job, work, claimed, duplex)).await;
+        if let Some((settings, inlet)) = job.handling.duplex.zip(self.input) {
+            return Box::pin(run_duplex(self, &targets, job, work, claimed, settings, inlet)).await;
         }
         let outcome = self.run(&targets, &mut job, work).await?;
         self.seal(&targets, &job, outcome, claimed).await

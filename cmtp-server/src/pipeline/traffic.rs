@@ -12,6 +12,8 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 /// The requests of all listeners.
 #[derive(Debug)]
 pub(crate) struct Traffic {
+    /// Cancelled when a stop begins.
+    stopping: CancellationToken,
     /// Cancelled when the node stops accepting requests.
     drain: CancellationToken,
     /// Cancelled just before the node closes its connections.
@@ -30,6 +32,7 @@ impl Default for Traffic {
     fn default() -> Self {
         let serves = AtomicBool::new(true);
         Self {
+            stopping: CancellationToken::new(),
             drain: CancellationToken::new(),
             last_moment: CancellationToken::new(),
             http_calls: TaskTracker::new(),
@@ -59,6 +62,7 @@ impl Traffic {
         self.stop_began.get_or_init(|| start);
         // [QUI-31] A long call must not make all reads wait for the next start.
         self.http_calls.close();
+        self.stopping.cancel();
         let _elapsed = timeout_at(start + timeout / 6 * 5, self.http_calls.wait()).await;
         self.drain.cancel();
         self.exchanges.close();
@@ -98,6 +102,11 @@ impl Traffic {
     /// Waits until a stream must be cut. A download may finish first.
     pub(crate) async fn ending_streams(&self, is_open_ended: bool) {
         if is_open_ended { &self.drain } else { &self.last_moment }.cancelled().await;
+    }
+
+    /// Waits until a stop begins.
+    pub(crate) async fn stopping(&self) {
+        self.stopping.cancelled().await;
     }
 
     /// Waits until the node stops accepting requests.

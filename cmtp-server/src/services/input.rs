@@ -9,6 +9,8 @@ use bytes::Bytes;
 use futures::Stream;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::config::{ApiSettings, Destination, RouteConfig};
+
 /// How a duplex call runs.
 #[derive(Clone, Copy)]
 pub(crate) struct DuplexSettings {
@@ -26,6 +28,19 @@ pub(crate) enum DuplexKind {
     Upload,
     Grpc,
     WebSocket,
+}
+
+impl DuplexKind {
+    /// Returns the kinds that a route's settings allow.
+    pub(crate) fn of(route: &RouteConfig) -> Vec<Self> {
+        let Destination::Http(http) = route.service() else { return Vec::new() };
+        let kinds = [
+            (Self::Upload, http.takes_uploads()),
+            (Self::Grpc, http.api.as_ref().is_some_and(ApiSettings::takes_duplex)),
+            (Self::WebSocket, http.takes_websockets()),
+        ];
+        kinds.into_iter().filter_map(|(kind, is_taken)| is_taken.then_some(kind)).collect()
+    }
 }
 
 /// The journalled bytes of a call. The caller gets no credit until this is first polled.

@@ -18,6 +18,7 @@ use crate::config::{
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::adapter::Adapter;
+use crate::services::input::DuplexKind;
 use crate::services::plan::{Endpoint, Plan, Planner, Request, Role};
 use crate::services::service::Service;
 use crate::services::state::{State, is_below};
@@ -52,8 +53,8 @@ pub(crate) struct Route {
     prefixes: Option<Vec<String>>,
     /// Whether the route serves requests that a peer forwarded.
     accepts_peers: bool,
-    /// Whether open duplex calls continue.
-    pub(crate) takes_duplex: bool,
+    /// The kinds of duplex call that continue if they are open.
+    pub(crate) duplex: Vec<DuplexKind>,
     /// Set if the service is outside the node.
     pub(crate) gateway: Option<Arc<GatewaySettings>>,
 }
@@ -78,7 +79,7 @@ impl GatewaySettings {
         };
         let api = api.map(|(http, api)| {
             let is_signed = route.signs || http.secret.is_some();
-            let duplex = api.takes_duplex && keys.takes_duplex();
+            let duplex = api.takes_duplex() && keys.takes_duplex();
             json!({
                 "name": api.name.as_str(),
                 "reads": api.reads,
@@ -89,9 +90,10 @@ impl GatewaySettings {
                 "cors": api.handles_cors,
                 "signatures": !is_signed,
                 "duplex": duplex,
-                "uploads": duplex && !is_signed,
+                "uploads": duplex && !is_signed && http.takes_uploads(),
+                "searches": !http.methods.is_empty(),
                 "store-max": StoreMax::bytes(api.store_max, config.body_max).min(VARINT_MAX),
-                "needs-upgrade": api.takes_duplex && !keys.takes_duplex(),
+                "needs-upgrade": api.takes_duplex() && !keys.takes_duplex(),
             })
         });
         let timeout_ms = route.timeout.as_millis();
@@ -125,7 +127,7 @@ impl Routes {
                 about: None,
                 prefixes,
                 accepts_peers: true,
-                takes_duplex: false,
+                duplex: Vec::new(),
                 gateway: None,
             })
         };
@@ -312,7 +314,7 @@ impl Route {
             prefixes: None,
             accepts_peers: route.accepts_peers(),
             gateway: GatewaySettings::of(route, config, keys).map(Arc::new),
-            takes_duplex: api.is_some_and(|api| api.takes_duplex),
+            duplex: DuplexKind::of(route),
         }
     }
 

@@ -36,6 +36,8 @@ pub(crate) struct Account {
     held: [AtomicU64; 4],
     /// Number of connected addresses.
     connected: Arc<AtomicU64>,
+    /// Each QUIC connection of the address holds a reference.
+    connections: Arc<()>,
     pub(crate) offload: Offload,
     /// Held by the one stream of this address that is queued to read the journal, so that addresses
     /// take turns.
@@ -108,13 +110,22 @@ impl Drop for Account {
 impl Account {
     pub(crate) fn new(address: IpAddr, connected: Arc<AtomicU64>) -> Self {
         connected.fetch_add(1, Ordering::Relaxed);
-        let (held, offload, read_turn) = Default::default();
-        Self { address, held, connected, offload, read_turn }
+        let (held, connections, offload, read_turn) = Default::default();
+        Self { address, held, connected, connections, offload, read_turn }
     }
 
     /// Whether no other address is connected.
     pub(crate) fn is_alone(&self) -> bool {
         self.connected.load(Ordering::Relaxed) == 1
+    }
+
+    /// Counts a connection, for as long as it holds the result.
+    pub(crate) fn add_connection(&self) -> Arc<()> {
+        Arc::clone(&self.connections)
+    }
+
+    pub(crate) fn connections(&self) -> u64 {
+        Arc::strong_count(&self.connections) as u64 - 1
     }
 
     pub(crate) const fn address(&self) -> IpAddr {

@@ -46,9 +46,9 @@ impl Cors {
         !matches!(self, Self::Off | Self::SameOrigin)
     }
 
-    /// Returns whether the request's origin is allowed only because all are.
+    /// Returns whether the request's origin passes without being listed.
     pub(super) fn allows_any_origin(&self) -> bool {
-        matches!(self, Self::Allowed(origin) if origin == ANY)
+        matches!(self, Self::Allowed(origin) if origin == ANY) || matches!(self, Self::LeftToApi)
     }
 
     /// Rejects a request from a foreign page, and returns the response to a preflight.

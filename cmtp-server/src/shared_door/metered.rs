@@ -22,6 +22,8 @@ pub(super) struct Metered {
     /// Ends once the user's credential is no longer valid, and gives the reason.
     pub(super) lapsed: BoxFuture<'static, &'static str>,
     pub(super) role: Role,
+    /// Whether each frame may become a layer of its own.
+    pub(super) has_messages: bool,
     pub(super) cut_cause: Option<CutCause>,
     /// The number of frames that have passed.
     pub(super) frames: u64,
@@ -70,7 +72,9 @@ impl HttpBody for Metered {
         let frame = ready!(polled);
         this.frames += 1;
         let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
-        if let Some(Err(problem)) = data.map(|data| this.permit.account.take_bytes(data.len()))
+        let overhead = if this.has_messages && this.frames > 2 { LAYER_SIZE } else { 0 };
+        let size = data.map(|data| data.len() + overhead);
+        if let Some(Err(problem)) = size.map(|size| this.permit.account.take_bytes(size))
             && is_stream
         {
             return Poll::Ready(Some(
@@ -89,4 +93,6 @@ impl HttpBody for Metered {
     }
 }
 
+/// About the bytes that a message adds to a proof, besides its own.
+const LAYER_SIZE: usize = 256;
 const NO_BYTES: &str = "the user has reached the limit of bytes a day";

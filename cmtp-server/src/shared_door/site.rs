@@ -112,13 +112,13 @@ impl Site {
         if let Some(preflight) = cors.check(&request)? {
             return Ok(preflight);
         }
-        let mut protocol = None;
         if request.extensions().get::<WebSocket>().is_some() {
             websocket::check_origin(request.headers(), cors)?;
-            protocol = Some(websocket::take_credential(request.headers_mut()));
         }
+        // A proxy in front may have removed the other headers of a handshake.
+        let protocol = websocket::take_credential(request.headers_mut());
         let mut response = self.call(request, visit).await?;
-        protocol.into_iter().for_each(|protocol| protocol.add_to(&mut response));
+        protocol.add_to(&mut response);
         cors.remove_from(response.headers_mut());
         Ok(response)
     }
@@ -136,6 +136,7 @@ impl Site {
             false => Party::User(identity.user.id.clone()),
         };
         let head = head_size(&request, &identity.user);
+        let has_messages = is_grpc || request.extensions().get::<WebSocket>().is_some();
         let permit = tokio::select! {
             biased;
             permit = self.limiter.account(party).enter(head) => Arc::new(permit?),
@@ -150,8 +151,9 @@ impl Site {
                 Box::pin(proofs::serve(&self.proofs, name, &head, user, &permit.account)).await
             }
             None => {
-                let request =
-                    request.map(|body| self.metered(body, &identity, &permit, Role::Request, None));
+                let request = request.map(|body| {
+                    self.metered(body, &identity, &permit, Role::Request, has_messages, None)
+                });
                 self.gateway.call_for(self.user(&identity, &permit, client, head), request).await
             }
         };
@@ -174,7 +176,8 @@ impl Site {
         }
         let role = if is_grpc { Role::GrpcResponse } else { Role::Response };
         let cut_cause = response.extensions_mut().remove();
-        Ok(response.map(|body| self.metered(body, &identity, &permit, role, cut_cause)))
+        Ok(response
+            .map(|body| self.metered(body, &identity, &permit, role, has_messages, cut_cause)))
     }
 
     /// [DOR-10] Identifies the user before the body is read. Failures are limited by address.
@@ -209,6 +212,7 @@ impl Site {
         identity: &Identity,
         permit: &Arc<Permit>,
         role: Role,
+        has_messages: bool,
         cut_cause: Option<CutCause>,
     ) -> Body {
         if body.is_end_stream() && role == Role::Request {
@@ -219,6 +223,7 @@ impl Site {
             permit: Arc::clone(permit),
             lapsed: self.authenticator.lapsed(identity.clone()).boxed(),
             role,
+            has_messages,
             cut_cause,
             frames: 0,
         })

@@ -19,7 +19,7 @@ pub(super) fn check_origin(headers: &HeaderMap, cors: &Cors) -> Result<(), Probl
     let has_credentials = headers.contains_key(header::COOKIE)
         || headers.get_all(header::AUTHORIZATION).iter().any(is_password);
     if cors.allows_any_origin() && has_credentials {
-        let detail = "a WebSocket with cookies needs its page's origin in --cors or https.cors; * does not cover it";
+        let detail = "a WebSocket with cookies needs its page's origin in --cors or https.cors; * and cors = true do not cover it";
         return Err(Problem::new(StatusCode::FORBIDDEN, detail));
     }
     Ok(())

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use cmtp_codec::http::grpc::is_standard_read;
 use cmtp_spec::binding;
 
-use crate::door::api::ApiProxy;
 use crate::door::body::{BodyReader, Unread};
+use crate::door::error_log::ErrorLog;
 use crate::door::grpc::{self, OpenRequest};
-use crate::door::input::{Input, InputKind};
+use crate::door::input::Input;
 use crate::door::memory::{Charge, Memory};
 use crate::door::problem::Problem;
-use crate::door::routes::Route;
+use crate::door::routes::{InputKind, Route};
 use crate::door::websocket::{self, WebSocket};
 
 /// The body of a request, as it goes to the node.
@@ -30,26 +30,27 @@ pub(super) struct CallBody {
 pub(super) struct BodyLimits<'a> {
     pub(super) max: u64,
     pub(super) memory: &'a Arc<Memory>,
+    pub(super) errors: &'a ErrorLog,
     pub(super) is_grpc: bool,
-    pub(super) has_user: bool,
+    pub(super) is_searched: bool,
 }
 
-impl ApiProxy {
+impl CallBody {
     /// Reads a body to its end. A request that would fail that way becomes a duplex call, if its route
-    /// takes one. `route` may be replaced with a newer one for that.
-    pub(super) async fn read_body(
-        &self,
+    /// takes one. If it takes none, `newer_route` replaces it.
+    pub(super) async fn read(
         head: &request::Parts,
         body: Body,
         route: &mut Arc<Route>,
-        BodyLimits { max, memory, is_grpc, has_user }: BodyLimits<'_>,
-    ) -> Result<CallBody, Problem> {
+        newer_route: impl Future<Output = Result<Arc<Route>, Problem>>,
+        BodyLimits { max, memory, errors, is_grpc, is_searched }: BodyLimits<'_>,
+    ) -> Result<Self, Problem> {
         let mut reader = BodyReader::new(body);
         let (kind, read) = if head.extensions.get::<WebSocket>().is_some() {
             (InputKind::WebSocket, Err(Unread::Open(websocket::unsupported())))
         } else if is_grpc {
-            let (path, cause) = (head.uri.path(), route.lacks(InputKind::Grpc));
-            let open = OpenRequest::new(&self.context.errors, path, cause);
+            let (path, cause) = (head.uri.path(), route.lacks(InputKind::Grpc, is_searched));
+            let open = OpenRequest::new(errors, path, cause);
             let may_stream = cause.is_none() && !is_standard_read(path);
             (InputKind::Grpc, grpc::read_request(&mut reader, max, memory, may_stream, open).await)
         } else {
@@ -58,19 +59,18 @@ impl ApiProxy {
         let problem = match read {
             Ok(()) => {
                 let (whole, _charge) = reader.into_whole();
-                return Ok(CallBody { whole, input: None, _charge });
+                return Ok(Self { whole, input: None, _charge });
             }
             // With input, this method would mean a handshake.
             Err(Unread::Open(problem)) if head.method != binding::WEBSOCKET_METHOD => problem,
             Err(Unread::Open(problem) | Unread::Broken(problem)) => return Err(problem),
         };
-        if let Some(node) = self.context.backend.remote().filter(|_| route.lacks(kind).is_some()) {
-            node.forget_unless_new(route).await;
-            *route = self.route(has_user).await?;
+        if route.lacks(kind, is_searched).is_some() {
+            *route = newer_route.await?;
         }
-        match route.lacks(kind) {
+        match route.lacks(kind, is_searched) {
             Some(cause) => Err(problem.because(cause)),
-            None => Ok(CallBody { input: Some(Input::new(kind, reader)), ..CallBody::default() }),
+            None => Ok(Self { input: Some(Input::new(kind, reader)), ..Self::default() }),
         }
     }
 }

@@ -3,8 +3,8 @@
 use axum::http::{Method, StatusCode, header, request};
 use cmtp_codec::http::grpc::is_standard_read;
 use cmtp_codec::http::{
-    ApiName, ApiPath, Headers, is_dropped, is_reserved, is_safe_method, is_secret, is_signature,
-    is_supported_method,
+    ApiName, ApiPath, BodyFormat, Headers, is_dropped, is_reserved, is_safe_method, is_secret,
+    is_signature, is_supported_method,
 };
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::binding;
@@ -23,6 +23,8 @@ pub(super) struct ApiRequest {
     pub(super) headers: Headers,
     /// The reserved headers that the client may have expected to pass.
     pub(super) dropped: Vec<String>,
+    /// Whether the node searches the body for another method (HTP-19).
+    pub(super) is_searched: bool,
 }
 
 impl ApiRequest {
@@ -53,7 +55,14 @@ impl ApiRequest {
                 || is_grpc && is_standard_read(&text) && head.uri.query().is_none()
         };
         let is_write = !is_safe_method(method) && !is_listed_read();
-        let (target, readings) = (path.target(api, is_write), path.readings(api, is_write));
+        let (target, mut readings) = (path.target(api, is_write), path.readings(api, is_write));
+        if is_websocket {
+            readings.extend(path.readings(api, false));
+        }
+        let kind = head.headers.get(header::CONTENT_TYPE).map_or(&[][..], |it| it.as_bytes());
+        let is_searched = head.method == Method::POST
+            && (!is_write || route.searches)
+            && BodyFormat::of(kind).is_some();
         let (mut headers, mut dropped) = (Headers::default(), Vec::new());
         for (name, value) in [(binding::HTTP_METHOD, method), (binding::HTTP_PATH, &text)] {
             let field = Field::new(name, value.to_owned());
@@ -70,7 +79,7 @@ impl ApiRequest {
             } else if is_websocket && header::SEC_WEBSOCKET_EXTENSIONS == name {
                 // [DUP-18] The node would drop it, so the proof must not suggest that it passed.
             } else if is_secret(name, &route.secrets)
-                || is_websocket && header::SEC_WEBSOCKET_PROTOCOL == name
+                || (is_websocket || route.knows_duplex()) && header::SEC_WEBSOCKET_PROTOCOL == name
             {
                 headers.push_secret(name, value)?;
             } else {
@@ -78,6 +87,6 @@ impl ApiRequest {
             }
         }
         dropped.dedup();
-        Ok(Self { target, readings, headers, dropped })
+        Ok(Self { target, readings, headers, dropped, is_searched })
     }
 }

@@ -65,6 +65,9 @@ impl Upgrade {
             (true, Some(_)) => note(format_args!("no API of this node gains WebSockets")),
             (true, None) => {}
         }
+        note(format_args!(
+            "writes to an API may then have any size, unless its route has upload-max"
+        ));
         if node.status.is_none() {
             note(format_args!(
                 "the node is not running, so the APIs of `serve --api` or of another --config are not listed; their writers gain WebSockets too"

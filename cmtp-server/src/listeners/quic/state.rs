@@ -21,6 +21,7 @@ use crate::pipeline::stops::Stops;
 pub(crate) struct ConnectionState {
     pub(crate) credentials: Credentials,
     connection: Connection,
+    _counted: Arc<()>,
     /// Memory for incomplete request heads.
     pub(crate) heads: ConnectionMemory,
     pub(crate) stops: Arc<Stops>,
@@ -60,6 +61,7 @@ impl ConnectionState {
             Credentials::new(auth, session, address, account, limits.bad_tokens_max);
         credentials.peer = peer;
         Some(Self {
+            _counted: credentials.account.add_connection(),
             credentials,
             connection,
             heads: ConnectionMemory::new(limits.head_memory_max),
@@ -172,13 +174,13 @@ impl ConnectionState {
             self.connection.set_max_concurrent_bi_streams(window(limits::DOOR_STREAMS));
         } else if *self.accepted.borrow() {
             let account = &self.credentials.account;
-            // A request that is waiting for memory also holds a reference, and counts meanwhile.
-            let connections = Arc::strong_count(account) as u64;
+            let connections = account.connections();
             let shares = if account.is_alone() { connections } else { 2 * connections };
             let waiting = self.waiting.load(Ordering::Relaxed);
             let calls = Arc::strong_count(&self.duplex_calls) as u64 - 1;
-            let streams =
-                stream_limit(limits.request_streams, shares, waiting.saturating_sub(calls)) + calls;
+            let share = stream_limit(limits.request_streams, shares, waiting.saturating_sub(calls));
+            // quinn announces a new limit only once it has grown by an eighth.
+            let streams = share + calls + calls.div_ceil(7);
             self.connection.set_max_concurrent_bi_streams(window(streams));
         }
     }

@@ -48,6 +48,13 @@ impl<'a> Credits<'a> {
         }
     }
 
+    /// Gives up the unused credits, and waits for the others.
+    pub(super) async fn returned(&mut self) {
+        self.next = None;
+        self.granted.clear();
+        let _all = self.free.acquire_many(PLACES as u32).await;
+    }
+
     /// Grants a credit if there is a place, and returns its size.
     pub(super) fn grant(&mut self) -> Option<u64> {
         let place = self.next.take().or_else(|| Arc::clone(&self.free).try_acquire_owned().ok())?;

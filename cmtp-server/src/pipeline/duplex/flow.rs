@@ -13,7 +13,7 @@ use cmtp_spec::{Status, limits};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::pipeline::duplex::credit::Credits;
 use crate::pipeline::fault::Fault;
@@ -108,6 +108,11 @@ impl<'a> Flow<'a> {
             () = self.credits.wait(), if may_grant => {}
             () = idle => {}
         }
+    }
+
+    /// Waits until the service has taken the rest of a complete input, or for the idle time.
+    pub(super) async fn delivered(&mut self) {
+        let _idle = timeout(self.settings.idle, self.credits.returned()).await;
     }
 
     fn may_grant(&self) -> bool {

@@ -182,6 +182,7 @@ impl HttpService {
             duplex: DuplexRoute {
                 is_upgraded: keys.takes_duplex(),
                 is_signed: signer.is_some(),
+                takes_uploads: http.takes_uploads(),
                 body_max,
             },
             signer,
@@ -242,7 +243,7 @@ impl HttpService {
         }
         let duplex = api.filter(|_| is_duplex(origin));
         let duplex =
-            duplex.map(|api| self.duplex.check(api, origin, grpc.is_some())).transpose()?;
+            duplex.map(|api| self.duplex.check(api, target, origin, grpc.is_some())).transpose()?;
         let handshake = duplex.filter(|it| it.kind == DuplexKind::WebSocket);
         let handshake = handshake.map(|_| Handshake::new(&mut headers)).transpose()?;
         let affinity = self.connections.settings.is_sticky.then(|| match (user, address) {
@@ -358,20 +359,29 @@ impl HttpService {
             hides_secrets,
             deadline,
         };
-        let reply =
-            match (self.connections.send(request, options, budget.account()).await, handshake) {
-                (Ok(exchange), Some((handshake, input)))
-                    if exchange.response.status() == StatusCode::SWITCHING_PROTOCOLS =>
-                {
-                    Box::pin(handshake.open(exchange, input, &self.responses.filter, extras)).await
-                }
-                (Ok(exchange), _) => self
-                    .responses
-                    .read(exchange, info, budget, extras)
-                    .await
-                    .and_then(Reply::checked),
-                (Err(failure), _) => Err(failure.refusal(!is_write)),
-            };
+        let reply = match (
+            self.connections.send(request, options, budget.account()).await,
+            handshake,
+        ) {
+            (Ok(exchange), Some((handshake, input)))
+                if exchange.response.status() == StatusCode::SWITCHING_PROTOCOLS =>
+            {
+                Box::pin(handshake.open(exchange, input, &self.responses.filter, extras)).await
+            }
+            // [DUP-17] The service has taken the handshake for a plain `GET`.
+            (Ok(exchange), Some(_))
+                if exchange.response.status() < StatusCode::BAD_REQUEST
+                    && self.api.as_ref().is_some_and(|api| !api.accepts("GET")) =>
+            {
+                Err(Refusal::bad_response(
+                    "the service did not accept the WebSocket, and the route's methods lack GET",
+                ))
+            }
+            (Ok(exchange), _) => {
+                self.responses.read(exchange, info, budget, extras).await.and_then(Reply::checked)
+            }
+            (Err(failure), _) => Err(failure.refusal(!is_write)),
+        };
         reply.map_err(|refusal| match grpc {
             Some(grpc) => grpc.explain(refusal),
             None => refusal,

@@ -93,6 +93,7 @@ impl ApiMapper {
         readings
             .add_destination(api, origin)
             .map_err(|error| bad(format!("destination: {error}")))?;
+        readings.add_handshake(api, &parsed, origin);
         let body = origin.data().map_or(&[][..], |body| body);
         // [HTP-25] Health checks and reflection are reads. A service that ignores the path must not
         // find another request in one.
@@ -102,6 +103,12 @@ impl ApiMapper {
             && grpc::is_one_message(body);
         let is_listed = is_standard_read || parsed.is_listed_read(&self.settings.reads);
         let method = self.method(is_write, literal(origin, binding::HTTP_METHOD)?, is_listed)?;
+        // [DUP-17] A route that lists this method must not pass it to a service that ignores methods.
+        if method == binding::WEBSOCKET_METHOD && !is_duplex(origin) {
+            return Err(bad(
+                "the method WEBSOCKET stands for a WebSocket handshake, and needs one",
+            ));
+        }
         let line = RequestLine::new(method, path, target, origin)?;
         let is_method_fixed = !is_write || !self.methods.is_empty();
         check_overrides(headers, is_method_fixed)?;
@@ -110,6 +117,10 @@ impl ApiMapper {
         }
         self.filter_host(headers, literal(origin, binding::HTTP_SCHEME)? == Some("https"));
         Ok((line, readings))
+    }
+
+    pub(super) fn accepts(&self, method: &str) -> bool {
+        self.methods.is_empty() || self.methods.iter().any(|listed| listed == method)
     }
 
     /// [HTP-18] Returns the method, if it matches the target's form and the route accepts it.
@@ -131,7 +142,7 @@ impl ApiMapper {
             let refusal = Refusal::new(Status::WRITE_FORM_REQUIRED, detail);
             Err(refusal.without_effect().with_remedy(remedies::FIX_REQUEST))
         };
-        if !self.methods.is_empty() && !self.methods.iter().any(|listed| listed == method) {
+        if !self.accepts(method) {
             let listed = self.methods.join(", ");
             return wrong_method(format!("this API accepts only {listed}, not {method}"));
         }

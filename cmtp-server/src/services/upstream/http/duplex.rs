@@ -5,8 +5,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use cmtp_codec::Layer;
 use cmtp_codec::input::{InputLength, is_websocket};
+use cmtp_codec::{Fqmn, Layer};
 use cmtp_spec::{LayerFlags, Status};
 use futures::StreamExt;
 use hyper::body::{Body, Frame, SizeHint};
@@ -21,6 +21,7 @@ pub(super) struct DuplexRoute {
     /// Whether the node's keys allow them (DUP-22).
     pub(super) is_upgraded: bool,
     pub(super) is_signed: bool,
+    pub(super) takes_uploads: bool,
     pub(super) body_max: u64,
 }
 
@@ -39,11 +40,12 @@ impl DuplexRoute {
     pub(super) fn check(
         &self,
         api: &ApiSettings,
+        target: &Fqmn,
         origin: &Layer,
         is_grpc: bool,
     ) -> Result<DuplexSettings, Refusal> {
         let reject = |status, detail: &str| Err(Refusal::new(status, detail).without_effect());
-        if !api.takes_duplex {
+        if !api.takes_duplex() {
             return reject(Status::NOT_IMPLEMENTED, "the API's route has duplex = false");
         }
         if !self.is_upgraded {
@@ -69,14 +71,21 @@ impl DuplexRoute {
             let detail = "the API's route signs requests, so it needs whole bodies within body-max";
             return reject(Status::BODY_TOO_LARGE, detail);
         }
-        if let Some(max) = api.upload_max.filter(|max| length > Some(*max)) {
+        if !is_grpc && !self.takes_uploads {
+            let detail = "the API is on a Unix socket, so a body must be within body-max unless its route has duplex = true";
+            return reject(Status::BODY_TOO_LARGE, detail);
+        }
+        // Whoever may only read must not be able to send the service more than before.
+        let input_max =
+            api.upload_max.or((!is_grpc && !target.is_write()).then_some(self.body_max));
+        if let Some(max) = input_max.filter(|max| length > Some(*max)) {
             return Err(upload_too_large(max));
         }
         let (kind, store_max) = match is_grpc {
             true => (DuplexKind::Grpc, u64::MAX),
             false => (DuplexKind::Upload, StoreMax::bytes(api.store_max, self.body_max)),
         };
-        Ok(DuplexSettings { kind, store_max, input_max: api.upload_max, ..whole })
+        Ok(DuplexSettings { kind, store_max, input_max, ..whole })
     }
 }
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::io::Read;
 
-use cmtp_codec::http::with_hyphens;
+use cmtp_codec::http::{BodyFormat, with_hyphens};
 use cmtp_spec::{Status, limits};
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName};
@@ -43,18 +43,15 @@ pub(super) fn check_method_parameter(
         .iter()
         .map(|it| String::from_utf8_lossy(it.as_bytes()).to_ascii_lowercase())
         .collect();
-    // Some servers take a body without a type for a form.
     kinds.extend(kinds.is_empty().then(String::new));
     let mut is_found = is_in_form(query.as_bytes());
     for kind in kinds.iter().filter(|_| body.is_none_or(|it| !it.is_empty())) {
-        let search: fn(&[u8]) -> bool =
-            match kind.split([';', ',']).next().unwrap_or_default().trim() {
-                "" | "application/x-www-form-urlencoded" => is_in_form,
-                media if media.starts_with("multipart/") => is_in_multipart,
-                // Laravel looks for these anywhere in the header.
-                _ if kind.contains("/json") || kind.contains("+json") => is_in_json,
-                _ => continue,
-            };
+        let search: fn(&[u8]) -> bool = match BodyFormat::of(kind.as_bytes()) {
+            Some(BodyFormat::Form) => is_in_form,
+            Some(BodyFormat::Multipart) => is_in_multipart,
+            Some(BodyFormat::Json) => is_in_json,
+            None => continue,
+        };
         // [DUP-16] A node MUST reject input that it would have to search.
         let body = body.ok_or_else(|| {
             let detail = "this route searches forms and JSON for the parameter _method, so it needs them whole and within body-max";

@@ -66,6 +66,8 @@ struct Waiting<'a> {
     version: Version,
     since: Instant,
     has_timed_out: bool,
+    /// Whether the upstream may still be waiting for input, so that its silence means nothing.
+    is_duplex: bool,
 }
 
 impl Upstream {
@@ -137,8 +139,13 @@ impl Upstream {
         let copy = (attempt.is_repeatable || version == Version::HTTP_2)
             .then(|| copy_of(&request))
             .flatten();
-        let mut waiting =
-            Waiting { upstream: Some(self), version, since: Instant::now(), has_timed_out: false };
+        let mut waiting = Waiting {
+            upstream: Some(self),
+            version,
+            since: Instant::now(),
+            has_timed_out: false,
+            is_duplex: attempt.deadline.is_none(),
+        };
         let sent = match attempt.deadline {
             Some(deadline) => timeout_at(deadline, sender.send(request)).await,
             None => Ok(sender.send(request).await),
@@ -174,6 +181,8 @@ impl Upstream {
             }
             // A caller must not be able to pause a healthy upstream.
             HttpFailure::NotHttp2 | HttpFailure::HeadersTooLarge => {}
+            // The service may have given up on a caller that sent its input too slowly.
+            HttpFailure::Lost if attempt.deadline.is_none() => {}
             HttpFailure::TimedOut if attempt.is_callers_deadline => {}
             HttpFailure::TimedOut => self.health().timed_out(now),
             failure => {
@@ -271,6 +280,7 @@ impl Drop for Waiting<'_> {
             upstream.meters.cancelled();
         }
         if self.since.elapsed() >= UNANSWERED_AFTER
+            && !self.is_duplex
             && let Ok(runtime) = Handle::try_current()
             && upstream.health().unanswered()
         {

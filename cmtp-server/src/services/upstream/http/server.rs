@@ -9,15 +9,16 @@ use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper::header::{HOST, HeaderValue};
 use hyper::http::uri::Scheme;
+use hyper::rt::Executor;
 use hyper::{Request, Response, Uri, Version};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::ProtocolVersion;
 use rustls::pki_types::{InvalidDnsNameError, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::config::{HttpRoute, HttpRouteError, HttpServer};
 use crate::services::upstream::http::duplex::RequestBody;
@@ -29,15 +30,22 @@ pub(super) type HttpRequest = Request<RequestBody>;
 /// The sending half of one connection. It carries one request at a time, also with HTTP/2, so that
 /// a slow reader or a server's stream limit cannot delay other callers.
 pub(super) enum Sender {
-    /// The connection of an upload ends with its sender, even if the service has stopped reading.
-    Http1 {
-        sender: http1::SendRequest<RequestBody>,
-        _upload: Option<AbortOnDropHandle<()>>,
-    },
-    Http2 {
-        sender: http2::SendRequest<RequestBody>,
-        scheme: Scheme,
-    },
+    Http1 { sender: http1::SendRequest<RequestBody>, _tasks: Option<DropGuard> },
+    Http2 { sender: http2::SendRequest<RequestBody>, scheme: Scheme, _tasks: Option<DropGuard> },
+}
+
+/// The tasks of a connection. With a streamed body, they end with its sender, even if the service has
+/// stopped reading (DUP-8).
+#[derive(Clone)]
+struct Tasks(Option<CancellationToken>);
+
+impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Tasks {
+    fn execute(&self, task: F) {
+        match self.0.clone() {
+            Some(token) => drop(tokio::spawn(token.run_until_cancelled_owned(task))),
+            None => drop(tokio::spawn(task)),
+        }
+    }
 }
 
 impl Sender {
@@ -47,7 +55,7 @@ impl Sender {
     ) -> Result<Response<Incoming>, TrySendError<HttpRequest>> {
         match self {
             Self::Http1 { sender, .. } => sender.try_send_request(request).await,
-            Self::Http2 { sender, scheme } => {
+            Self::Http2 { sender, scheme, .. } => {
                 // RFC 9113 section 8.3.1: `:authority` replaces `host`.
                 let host = request.headers_mut().remove(HOST);
                 let mut parts = request.uri().clone().into_parts();
@@ -161,14 +169,14 @@ impl Server {
         limit: Duration,
     ) -> impl Future<Output = io::Result<NewConnection>> + use<'_> {
         let is_streamed = matches!(request.body(), RequestBody::Streamed { .. });
-        self.open(request.version(), limit, is_streamed && request.version() != Version::HTTP_2)
+        self.open(request.version(), limit, is_streamed)
     }
 
     async fn open(
         &self,
         version: Version,
         limit: Duration,
-        is_upload: bool,
+        is_streamed: bool,
     ) -> io::Result<NewConnection> {
         let deadline = Instant::now() + limit;
         let mut is_unconfirmed = false;
@@ -176,23 +184,23 @@ impl Server {
             match &self.address {
                 ServerAddress::Tcp { host, port, tls } => {
                     let stream = socket::connect(host, *port, deadline).await?;
-                    let stream = match is_upload {
+                    let stream = match is_streamed && version != Version::HTTP_2 {
                         true => ReadAfterReset::ending_with_reset(stream)?,
                         false => ReadAfterReset::new(stream),
                     };
                     let Some((tls, name)) = tls else {
-                        return handshake(stream, version, Scheme::HTTP, is_upload).await;
+                        return handshake(stream, version, Scheme::HTTP, is_streamed).await;
                     };
                     let alpn: &[u8] = if version == Version::HTTP_2 { b"h2" } else { b"http/1.1" };
                     let stream =
                         tls.with_alpn(vec![alpn.to_vec()]).connect(name.clone(), stream).await?;
                     is_unconfirmed =
                         stream.get_ref().1.protocol_version() == Some(ProtocolVersion::TLSv1_3);
-                    handshake(stream, version, Scheme::HTTPS, is_upload).await
+                    handshake(stream, version, Scheme::HTTPS, is_streamed).await
                 }
                 ServerAddress::Unix(path) => {
                     let stream = ReadAfterReset::new(UnixStream::connect(path).await?);
-                    handshake(stream, version, Scheme::HTTP, is_upload).await
+                    handshake(stream, version, Scheme::HTTP, is_streamed).await
                 }
             }
         };
@@ -207,29 +215,28 @@ async fn handshake(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     version: Version,
     scheme: Scheme,
-    is_upload: bool,
+    is_streamed: bool,
 ) -> io::Result<Sender> {
     let stream = TokioIo::new(stream);
+    let tasks = Tasks(is_streamed.then(CancellationToken::new));
+    let _tasks = tasks.0.clone().map(CancellationToken::drop_guard);
     if version != Version::HTTP_2 {
         let mut builder = http1::Builder::new();
         builder.max_headers(limits::FIELDS_MAX as usize);
         // RFC 9112 section 5.1: a proxy removes such spaces.
         builder.allow_spaces_after_header_name_in_responses(true);
         let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
-        let task = tokio::spawn(async move { _ = connection.with_upgrades().await });
-        return Ok(Sender::Http1 {
-            sender,
-            _upload: is_upload.then(|| AbortOnDropHandle::new(task)),
-        });
+        tasks.execute(async move { _ = connection.with_upgrades().await });
+        return Ok(Sender::Http1 { sender, _tasks });
     }
-    let mut builder = http2::Builder::new(TokioExecutor::new());
+    let mut builder = http2::Builder::new(tasks.clone());
     builder.max_header_list_size(limits::LAYER_FRAME_MAX as u32);
     builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL);
     // [LIM-10] The window is memory that no budget covers.
     builder.initial_stream_window_size(limits::STREAM_WINDOW as u32);
     let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
-    tokio::spawn(async move { connection.await.ok() });
-    Ok(Sender::Http2 { sender, scheme })
+    tasks.execute(async move { _ = connection.await });
+    Ok(Sender::Http2 { sender, scheme, _tasks })
 }
 
 const LOCALHOST: &str = "localhost";

@@ -90,7 +90,7 @@ impl Handshake {
         fields.extend((!secrets.is_empty()).then(|| secrets.field()));
         extras.secrets = secrets;
         let reply = Reply { fields, segments: Some(segments), ..Reply::empty(Status::OK) };
-        Ok(Reply { status: SWITCHING_PROTOCOLS, ..reply.checked()? })
+        Ok(Reply { status: Status::SWITCHING_PROTOCOLS, ..reply.checked()? })
     }
 }
 
@@ -103,7 +103,6 @@ async fn write(mut writer: impl AsyncWrite + Unpin, mut input: Input) -> io::Res
     writer.shutdown().await
 }
 
-const SWITCHING_PROTOCOLS: Status = Status(101);
 /// RFC 6455 section 1.3.
 const GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// The buffer of an idle WebSocket.
