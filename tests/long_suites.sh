@@ -30,11 +30,11 @@ https() {
         --filterset 'test(/shared_door|^apps::|^grpc::tools::grpcurl/)' 9>&-
 }
 
-long_suite https-released "the release before the HTTPS listener verifies its proofs and opens its data"
+long_suite https-released "the release before the HTTPS listener verifies its proofs and opens its data, and rejects duplex calls"
 https_released() {
     tests/install released
     cargo build --profile test --workspace --locked --bins --test all
-    CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" cargo test --workspace --test all --locked -- api::https::start:: --ignored
+    CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" cargo test --workspace --test all --locked -- api::https::start:: api::duplex::upgrade:: --ignored
 }
 
 long_suite apps "git, boto3 with SeaweedFS, and Temporal, called directly and through both doors"
@@ -49,6 +49,12 @@ duplex() {
     tests/install duplex browser grpc
     cargo build --profile test --workspace --locked --bins --test all
     RUST_LOG=warn cargo test --workspace --test all --locked -- duplex_apps:: --ignored 9>&-
+}
+
+long_suite duplex-limit "a duplex call is cut at the limit of 2^20 layers"
+duplex_limit() {
+    cargo build --profile test --workspace --locked --bins --test all
+    RUST_LOG=warn cargo test --workspace --test all --locked -- api::duplex::pieces:: --ignored 9>&-
 }
 
 long_suite mirror "cmtp-mirror with a real node and Hypercore peers, under kills, forked logs and a restore"

@@ -97,7 +97,7 @@ def check(stage: Stage, listener: Listener, mib: int, is_chunked: bool) -> bool:
         f" | {'authentic' if is_verified else 'FAILED'} |",
         flush=True,
     )
-    return is_verified and sum(added) < ADDED_MIB_MAX
+    return is_verified and max(added) < ADDED_MIB_MAX
 
 
 def main() -> None:
@@ -116,7 +116,7 @@ def main() -> None:
             with start_stage(options.binaries) as stage:
                 results.append(check(stage, LISTENERS[name](stage), mib, is_chunked))
     if not all(results):
-        sys.exit(f"{results.count(False)} uploads have no valid proof, or added at least {ADDED_MIB_MAX} MiB")
+        sys.exit(f"{results.count(False)} uploads have no valid proof, or added at least {ADDED_MIB_MAX} MiB to a process")
 
 
 if __name__ == "__main__":

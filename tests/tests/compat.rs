@@ -129,13 +129,42 @@ fn mesh_format_1_opens() {
 }
 
 #[test]
+fn duplex_format_1_opens() {
+    // The node had completed an upload above `store-max` and a WebSocket, and was killed during another
+    // of each.
+    let (folder, archive) =
+        (tempfile::tempdir().unwrap(), root().join("tests/compat/duplex-1.tar.gz"));
+    stdout_of(Command::new("tar").arg("xzf").arg(archive).current_dir(folder.path()));
+    let (folder, home) = (folder.path().join("duplex-1"), Home::new());
+    let mut node = Node::start_in(&folder.join("data"), "", &[]);
+    let did = node.did.clone();
+    let cmtp = |line: &str| {
+        stdout_of(home.command().args(line.replace("DID", &did).split(' ')).current_dir(&folder))
+    };
+    assert!(cmtp("verify upload.cmtp --pin DID --body upload.txt").contains("authentic"));
+    assert!(cmtp("inspect chat.cmtp").contains("hello from the client"));
+    for is_rebuilt in [false, true] {
+        if is_rebuilt {
+            node.kill();
+            fs::remove_file(node.data().join("index")).unwrap();
+            node.restart();
+        }
+        let report = cmtp("audit verify data --pin DID --policies journal");
+        assert!(report.contains("  open 0\n") && report.contains("  findings 0\n"), "{report}");
+        assert_eq!(cmtp("audit search data --json --text unfinished").lines().count(), 2);
+    }
+    node.kill();
+    succeeds(&node, &["journal", "check"]);
+}
+
+#[test]
 fn every_archive_has_a_test() {
     let files = fs::read_dir(root().join("tests/compat")).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
     let is_archive = |name: &String| {
-        ["format-", "cluster-", "team-", "mesh-"].iter().any(|it| name.starts_with(it))
+        ["format-", "cluster-", "team-", "mesh-", "duplex-"].iter().any(|it| name.starts_with(it))
     };
-    assert_eq!(names.filter(is_archive).count(), 6);
+    assert_eq!(names.filter(is_archive).count(), 7);
 }
 
 fn checks_passed(format: u32) -> u32 {

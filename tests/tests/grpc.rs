@@ -174,6 +174,15 @@ async fn a_full_duplex_call_passes() {
 }
 
 #[test]
+fn a_full_duplex_write_that_is_cut_ends_with_unknown() {
+    // [DUP-19] [HTP-30]
+    let server = serve(&mut script("server.py"));
+    let scene = Scene::new(server.port(), "idle-ms = 2000\n");
+    let result = stdout_of(script("duplex.py").args([&scene.door.port().to_string(), "stay"]));
+    assert!(result.starts_with("UNKNOWN") && result.contains("idle-ms"), "{result}");
+}
+
+#[test]
 #[ignore = "it waits for a minute: tests/run shared-door"]
 fn a_route_without_duplex_rejects_a_full_duplex_call() {
     // [HTP-31]

@@ -1,4 +1,7 @@
-"""Plays ping-pong without a deadline, and prints the name of the code and the details:  duplex.py DOOR_PORT"""
+"""Plays ping-pong without a deadline, and prints the name of the code and the details:  duplex.py DOOR_PORT [stay]
+
+With "stay", the request does not end.
+"""
 
 import contextlib
 import queue
@@ -15,5 +18,6 @@ with channel:
         for padding, size in [(27182, 31415), (8, 9), (1828, 2653), (45904, 58979)]:
             requests.put(encode({"padding": padding, "sizes": [size]}))
             assert next(call) == payload(size)
-    requests.put(None)
+    if sys.argv[2:] != ["stay"]:
+        requests.put(None)
     print(call.code().name, call.details() or "")

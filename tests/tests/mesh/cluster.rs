@@ -103,13 +103,13 @@ async fn a_write_stands_once_when_the_server_fails_over() {
         bank.command(&["keys", "rotate", "--root", &root]);
         bank.command(&["cluster", "check"]);
         for id in bank.ids() {
-            assert_eq!(header(&bank[id]), "cmtp-peer-member-online-keys-v0", "member {id}");
+            assert_eq!(header(&bank[id]), "cmtp-duplex-peer-member-online-keys-v0", "member {id}");
         }
         // This member has never had the directory of peers.
         bank.stop(3);
         succeeds(&bank[3], &["cluster", "recover", "--yes", "--root", &root]);
     });
-    assert_eq!(header(&bank[3]), "cmtp-peer-online-keys-v0");
+    assert_eq!(header(&bank[3]), "cmtp-duplex-peer-online-keys-v0");
     bank[3].restart();
     bank[3].kill();
     let lists = notes(&bank[3], EntryType::PEERS);

@@ -248,11 +248,11 @@ pub(super) fn header(node: &Node) -> String {
 #[tokio::test]
 async fn a_node_that_had_a_peer_keeps_a_header_that_older_releases_reject() {
     // [NKY-17]
-    const WITH_PEERS: &str = "cmtp-peer-online-keys-v0";
+    const WITH_PEERS: &str = "cmtp-duplex-peer-online-keys-v0";
     let (mut node, other) = (Node::start(""), Home::new());
     let keys = node.data().join("online.keys");
     let before = fs::read(&keys).unwrap();
-    assert_eq!(header(&node), "cmtp-online-keys-v0");
+    assert_eq!(header(&node), "cmtp-duplex-online-keys-v0");
     // A backup must not mistake this directory for that of a journal.
     write_peer(node.data(), "journal", &other.did, "", PERMIT_ALL);
     let is_noted = async || succeeds(&node, &["journal", "list"]).contains(" peers ");

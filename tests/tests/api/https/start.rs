@@ -139,6 +139,8 @@ fn the_first_release_verifies_proofs_and_opens_the_data() {
     public.scene.node.signal("TERM");
     public.scene.node.wait();
     assert!(cmtp(&["audit", "verify", "--policies", "journal"], &data).contains("sound"));
+    // Only a directory from before duplex calls may return to that release.
+    crate::api::duplex::upgrade::downgrade(&public.scene.node);
     let mut serve = Command::new(Path::new(&released).join("cmtpd"));
     serve.args(["serve", "--listen", "127.0.0.1:0", "--data"]).arg(&data);
     let mut older =
