@@ -108,7 +108,7 @@ class InputChain:
         require(layer.status == 0, "DUP-9", "an input layer with a status")
         require(layer.has_body, "DUP-9", "an input layer without a body")
         require(not self.is_complete, "DUP-9", "an input layer after the last piece")
-        require(self.origin.redacted or is_duplex(self.origin), "DUP-9", "the origin has no public http-input")
+        require(self.origin.redacted or _has_valid_length(self.origin), "DUP-9", "the origin lacks one valid public http-input")
         self.is_complete = bool(layer.flags & COMPLETE)
         self.bodies.append(layer.body)
         if layer.redacted:
@@ -190,6 +190,11 @@ def input_remarks(layers: list[Layer]) -> list[str]:
     if (inputs or is_duplex(layers[0])) and not any(layer.flags & COMPLETE for layer in inputs):
         remarks.append("the input has no last piece")
     return remarks
+
+
+def _has_valid_length(origin: Layer) -> bool:
+    values = [field.value for field in origin.public if field.name == HTTP_INPUT]
+    return len(values) == 1 and re.fullmatch(rb"|0|[1-9][0-9]{0,19}", values[0]) is not None and not int(values[0] or 0) >> 64
 
 
 def _stated_lengths(origin: Layer) -> list[bytes]:

@@ -580,9 +580,8 @@ def _add_totals(case: Callable[..., None]) -> None:
     case("the same, the bodies withheld", "Total", without_bodies(longer, 3, 4), "DUP-10")
     case("the same, the origin withheld", "Total Redacted", withheld(longer, 0))
     case("a total with the stated length, which the input lacks", "Total", claiming(b"14 " + DIGEST, origin(b"14")), "DUP-10")
-    case("http-input is not a number", "Total", claiming(right, origin(b"many")), "DUP-10", "an invalid http-input matches no total")
-    case("http-input twice, and the second is another length", "Total", claiming(right, origin(more=[Field(HTTP_INPUT, b"14")])), "DUP-10",
-         "the total must match each http-input")
+    case("http-input is not a number", "Total", claiming(right, origin(b"many")), "DUP-9")
+    case("http-input twice, and the second is another length", "Total", claiming(right, origin(more=[Field(HTTP_INPUT, b"14")])), "DUP-9")
 
 
 def _add_versions(case: Callable[..., None]) -> None:

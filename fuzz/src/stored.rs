@@ -85,10 +85,14 @@ fn withhold(replay: &Verified<cmtp_codec::Replay>) {
 }
 
 /// Returns the message with correct hashes, signatures and receipts, or `None` if a core is itself
-/// invalid or the message was forwarded.
+/// invalid, or if the message was forwarded or has input.
 pub(crate) fn reseal(mut message: Message) -> Option<Message> {
     // [MSH-27] One node cannot make a forwarded message valid. The target `mesh` covers those.
     if message.links.iter().any(|link| link.step() == Step::FORWARD) {
+        return None;
+    }
+    // [DUP-9] Nor can it sign input, which the target `input` covers.
+    if message.links.iter().any(|link| link.step() == Step::INPUT) {
         return None;
     }
     let commit = Commit::default();
