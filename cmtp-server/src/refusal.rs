@@ -121,7 +121,8 @@ pub(crate) fn deadline_exceeded() -> Refusal {
 
 /// Returns the error for a request body above its route's limit of `max` bytes.
 pub(crate) fn upload_too_large(max: u64) -> Refusal {
-    let detail = format!("the body exceeds {max} bytes; the route's upload-max sets this limit");
+    let detail =
+        format!("the body exceeds {max} bytes; the route's upload-max can raise this limit");
     Refusal::new(Status::BODY_TOO_LARGE, detail)
 }
 

@@ -5,9 +5,10 @@ import resource
 import sys
 import time
 from collections import Counter
+from contextlib import ExitStack
 from pathlib import Path
 
-from listeners import Listener, WebSocket, start_stage
+from listeners import Listener, Stage, WebSocket, start_stage
 
 IDLE_MS = 900_000
 
@@ -49,10 +50,12 @@ def main() -> None:
     options = parser.parse_args()
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
-    with start_stage(options.binaries, f"idle-ms = {IDLE_MS}") as stage:
-        listeners = [stage.node, stage.start_own_door(), stage.start_shared_door()]
+    with ExitStack() as stack:
+        # The doors would share the limits of one address, so each listener has its own node.
+        stages = [stack.enter_context(start_stage(options.binaries, f"idle-ms = {IDLE_MS}")) for _ in range(3)]
+        listeners = [stages[0].node, stages[1].start_own_door(), stages[2].start_shared_door()]
         print_memory("at the start", listeners)
-        sockets = [open_all(stage.node, listener, options.connections) for listener in listeners]
+        sockets = [open_all(stage.node, it, options.connections) for stage, it in zip(stages, listeners, strict=True)]
         print_memory("with all open", listeners)
         time.sleep(options.seconds)
         print_memory(f"after {options.seconds:g} idle seconds", listeners)

@@ -97,7 +97,7 @@ impl Backend {
             Self::Local(node) => {
                 let sender =
                     sender.ok_or_else(|| Problem::bad_gateway("the request has no user"))?;
-                local::call(&**node, relay, sender).await
+                local::call(&**node, relay, sender).await.map(Received::from)
             }
         }
     }

@@ -23,8 +23,6 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::door::problem::Problem;
-use crate::door::received::{Chunks, Complete, Proof, Received};
-use crate::door::recording::Recording;
 use crate::door::relay::{Relay, unsent};
 use crate::door::routes::Route;
 use crate::identity::Identity;
@@ -148,12 +146,19 @@ pub(super) async fn prepare(
     prepared.map_err(|error| Problem::from_error(&error.into(), false))
 }
 
+/// A response whose head has arrived.
+pub(super) enum LocalResponse {
+    /// The message has no input layers.
+    Complete(Box<(Message, Secrets)>, Option<JournalIndex>),
+    Streamed(Box<LocalStream>),
+}
+
 /// Executes a request, and waits for the head of its response.
 pub(super) async fn call(
     node: &dyn LocalNode,
     relay: &Relay,
     sender: Sender,
-) -> Result<Received, Problem> {
+) -> Result<LocalResponse, Problem> {
     let stop = relay.departure.clone().unwrap_or_default();
     if stop.is_cancelled() {
         return Err(unsent());
@@ -198,13 +203,12 @@ pub(super) async fn call(
                     first: layers().filter_map(body_of).collect(),
                     is_over: false,
                 });
-                return Ok(Received::Streamed(Chunks::Local(stream), Recording::default()));
+                return Ok(LocalResponse::Streamed(stream));
             }
             Part::Seal(seal) => {
                 let index = index.or(JournalIndex::of(&seal));
                 let message = Message { links, interims: Vec::new(), seal: *seal };
-                let outline = Complete::Outline(Box::new((message, secrets)), index);
-                return Ok(Received::Complete(outline, Proof::Whole(Bytes::new())));
+                return Ok(LocalResponse::Complete(Box::new((message, secrets)), index));
             }
             _ => {}
         }

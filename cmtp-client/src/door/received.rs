@@ -6,7 +6,7 @@ use cmtp_codec::{Layer, Message};
 use cmtp_spec::{FieldIndex, LayerFlags};
 
 use crate::connection::streaming::Streaming;
-use crate::door::local::{CutCause, JournalIndex, LocalStream};
+use crate::door::local::{CutCause, JournalIndex, LocalResponse, LocalStream};
 use crate::door::problem::Problem;
 use crate::door::recording::{Recorded, Recording};
 use crate::door::relay::NodeResponse;
@@ -62,6 +62,19 @@ impl From<NodeResponse> for Received {
             }
             NodeResponse::Streamed(streaming) => {
                 Self::Streamed(Chunks::Remote(streaming), Recording::default())
+            }
+        }
+    }
+}
+
+impl From<LocalResponse> for Received {
+    fn from(response: LocalResponse) -> Self {
+        match response {
+            LocalResponse::Complete(outline, index) => {
+                Self::Complete(Complete::Outline(outline, index), Proof::Whole(Bytes::new()))
+            }
+            LocalResponse::Streamed(stream) => {
+                Self::Streamed(Chunks::Local(stream), Recording::default())
             }
         }
     }

@@ -3,7 +3,8 @@
 //! The router sees a WebSocket as one request and one response, whose bodies are the two directions.
 //! Every limit and check of a body thus applies to it.
 
-use std::io;
+use std::future::pending;
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -16,7 +17,8 @@ use hyper::body::Incoming;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use crate::door::problem::Problem;
 
@@ -86,50 +88,69 @@ impl Tunnel {
             return;
         };
         let (reader, writer) = tokio::io::split(stream);
+        let gone = CancellationToken::new();
+        let reading = async {
+            read(reader, early, input, &gone).await;
+            pending().await
+        };
+        // The last bytes of a client that is gone are still on their way to the service.
+        let lingering = async {
+            gone.cancelled().await;
+            sleep(LINGER).await;
+        };
         // [DUP-19] Nothing is added to a response that was cut, so the client gets no Close frame.
         tokio::select! {
-            _ended = write(writer, output) => {}
-            Err(_broken) = read(reader, early, input) => {}
+            () = write(writer, output, &gone) => {}
+            () = reading => {}
+            () = lingering => {}
         }
     }
 }
 
+/// Passes the client's bytes and their end. A client that closes with unread bytes ends with a reset.
 async fn read(
     mut reader: impl AsyncRead + Unpin,
     early: Bytes,
     input: mpsc::Sender<Bytes>,
-) -> io::Result<()> {
+    gone: &CancellationToken,
+) {
     // A call that takes no more input ends by its response.
     if !early.is_empty() && input.send(early).await.is_err() {
-        return Ok(());
+        return;
     }
     let mut size = READ_MIN;
     loop {
         let mut part = BytesMut::with_capacity(size);
-        let length = match reader.read_buf(&mut part).await {
-            // Most clients close TLS without `close_notify`, and their Close frame has marked the end.
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => 0,
-            read => read?,
-        };
+        // Most clients close TLS without `close_notify`, and their Close frame has marked the end.
+        if reader.read_buf(&mut part).await.is_err_and(|it| it.kind() != ErrorKind::UnexpectedEof) {
+            gone.cancel();
+        }
+        let length = part.len();
         size = (2 * length).clamp(READ_MIN, READ_MAX);
         if input.send(part.freeze()).await.is_err() || length == 0 {
-            return Ok(());
+            return;
         }
     }
 }
 
-async fn write(mut writer: impl AsyncWrite + Unpin, mut output: Body) -> io::Result<()> {
-    while let Some(frame) = output.frame().await {
-        let Ok(data) = frame.map_err(io::Error::other)?.into_data() else { continue };
+/// Sends the response until it ends or the client stalls, and discards it once the client is gone.
+async fn write(mut writer: impl AsyncWrite + Unpin, mut output: Body, gone: &CancellationToken) {
+    while let Some(Ok(frame)) = output.frame().await {
+        let Some(data) = frame.data_ref().filter(|_| !gone.is_cancelled()) else { continue };
         let writing = async {
-            writer.write_all(&data).await?;
+            writer.write_all(data).await?;
             writer.flush().await
         };
-        timeout(WRITE_TIMEOUT, writing).await??;
+        match timeout(WRITE_TIMEOUT, writing).await {
+            Ok(Ok(())) => {}
+            Ok(Err(_reset)) => gone.cancel(),
+            Err(_stalled) => return,
+        }
     }
-    Ok(())
 }
 
+/// Time for which the call of a client that is gone may continue.
+const LINGER: Duration = Duration::from_secs(5);
 /// The buffer of an idle WebSocket, and of a busy one.
 const READ_MIN: usize = 2 << 10;
 const READ_MAX: usize = 128 << 10;

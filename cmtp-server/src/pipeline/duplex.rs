@@ -23,7 +23,7 @@ use crate::pipeline::stream::{
 use crate::refusal::{Refusal, deadline_exceeded};
 use crate::services::input::{DuplexKind, DuplexSettings, Input};
 use crate::services::plan::{Context, OnStop, Outcome, Work};
-use crate::services::service::Call;
+use crate::services::service::{Call, Reply};
 use crate::storage::writes::Claimed;
 
 /// The end of the time before a response.
@@ -66,6 +66,14 @@ pub(super) async fn run_duplex<'a>(
             Head::Arrived(outcome) => *outcome,
             Head::Cut(end) => Err(rejection(end.stated(keys, &mut exchange.response).await)).into(),
         };
+    // [DUP-8] This status promises work on a request that the service will never have.
+    let is_accepted = |reply: &Reply| reply.status == Status(202) && reply.segments.is_none();
+    if settings.kind == DuplexKind::Upload
+        && !flow.is_complete()
+        && outcome.reply.as_ref().is_ok_and(is_accepted)
+    {
+        outcome = Err(Refusal::bad_response(ACCEPTED_EARLY)).into();
+    }
     let segments = outcome.reply.as_mut().ok().and_then(|reply| {
         let is_endless = is_open_ended(reply);
         Some((reply.segments.take()?, is_endless))
@@ -220,4 +228,5 @@ fn rejection(end: StreamEnd) -> Refusal {
     }
 }
 
+const ACCEPTED_EARLY: &str = "the service responded with 202 before it had the whole upload; it must read a body over body-max first";
 const ROUTE_LOST: &str = "the route was removed, or takes no duplex calls of this kind any more";

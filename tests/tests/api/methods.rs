@@ -33,8 +33,8 @@ async fn the_method_and_reads_decide_what_is_a_write() {
             assert_eq!(scene.passes(&door, &call).header("cmtp-action"), action, "{line}");
         }
     }
-    let websocket = [("connection", "upgrade"), ("upgrade", "websocket")];
-    scene.rejects(&door, &Call::new("GET /a").headers(&websocket), 501);
+    let without_key = [("connection", "upgrade"), ("upgrade", "websocket")];
+    scene.rejects(&door, &Call::new("GET /a").headers(&without_key), 400);
     scene.rejects(&door, &Call::new("TRACE /a"), 501);
     scene.rejects(&door, &Call::new(&format!("CONNECT {}", scene.upstream.address)), 501);
     let h2c =
@@ -90,7 +90,7 @@ fn overrides_cannot_change_what_was_authorized() {
 #[test]
 fn oversized_requests_are_rejected() {
     let max = 100_000;
-    let scene = Scene::new(&format!("body-max = {max}\n{SHOP}"));
+    let scene = Scene::new(&format!("body-max = {max}\n{SHOP}duplex = false\n"));
     let door = scene.door(&[]);
     let upload = |length| Call::new("PUT /a").body(vec![b'x'; length]);
     scene.passes(&door, &upload(max));

@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use anyhow::ensure;
 use clap::Args;
-use cmtp_server::NodeKeys;
 use cmtp_server::cluster::Admin;
+use cmtp_server::{NodeKeys, NodeStatus};
 use serde_json::json;
 
 use crate::data::Data;
@@ -57,6 +57,12 @@ impl Upgrade {
         if node.is_member && !operator::is_running(&node.data)? {
             return Ok(ExitCode::from(operator::NO_NODE));
         }
+        // Such a node would reject its own keys from now on, and with them every rotation.
+        let is_earlier = |status: &NodeStatus| !status.metrics.contains("cmtpd_duplex_calls");
+        ensure!(
+            node.is_member || !node.status.as_ref().is_some_and(is_earlier),
+            "the running node is of an earlier release; restart it with this one first"
+        );
         match (apis.is_empty(), &node.status) {
             (false, _) => note(format_args!(
                 "callers who may write to these APIs gain WebSockets: {}",

@@ -49,6 +49,10 @@ impl StreamEnd {
             (Self::Cut(why @ (STOPPED | GONE)), Some(request)) => {
                 Self::Cut(request.cut_cause.get().unwrap_or(why))
             }
+            // The listener's cut also breaks off a call's input, which may be noticed first.
+            (end @ Self::Failed(_), Some(request)) => {
+                request.cut_cause.get().map_or(end, Self::Cut)
+            }
             (end, _) => end,
         }
     }

@@ -154,6 +154,10 @@ fn the_first_release_rejects_duplex_calls_and_their_data() {
         "older node",
     );
 
+    let mut upgrade = Command::new(cmtp_tests::binary("cmtpd"));
+    let upgraded = upgrade.args(["upgrade", "--yes", "--data"]).arg(&data).output().unwrap();
+    assert!(!upgraded.status.success() && upgraded.err().contains("restart it"), "{upgraded:?}");
+
     let entrance = duplex.own_door();
     let mut conversation = duplex.api.converse(&entrance);
     conversation.exchange();

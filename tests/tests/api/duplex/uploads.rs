@@ -167,6 +167,12 @@ fn an_early_response_reaches_the_client_and_may_have_had_an_effect() {
         let response = client.response();
         assert_eq!((response.status(), &*response.text()), (413, "too large for the API"));
         assert_unknown(&duplex.proof(&entrance, &response), "413");
+
+        for (status, result) in [(200, 200), (202, 500)] {
+            let mut client = entrance.upload(Some(20_000_000));
+            duplex.api.accept().1.respond(status, "early");
+            assert_eq!(client.response().status(), result);
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use cmtp_tests::door::ApiDoor;
 use cmtp_tests::stdout_of;
 use cmtp_tests::witness::until;
 
-use super::scene::{ACCEPT, Duplex, assert_unknown, bytes_of, handshake, pattern};
+use super::scene::{ACCEPT, Conversation, Duplex, assert_unknown, bytes_of, handshake, pattern};
 use crate::api::client::Call;
 
 #[test]
@@ -70,6 +70,25 @@ fn a_conversation_passes_each_listener_with_a_proof_of_both_sides() {
     );
     assert!(duplex.log().contains("opened"), "{}", duplex.log());
     duplex.audit();
+}
+
+#[test]
+fn the_last_bytes_of_a_client_pass_although_it_has_not_read_all() {
+    let duplex = Duplex::new("");
+    for entrance in duplex.all() {
+        for is_api_sending in [false, true] {
+            let Conversation { mut client, mut api, head } = duplex.api.converse(&entrance);
+            api.write("unread");
+            if is_api_sending {
+                api.write_later(vec![7; 300_000]);
+            }
+            client.0.get_ref().peek(&mut [0]).unwrap();
+            client.write("order 7");
+            drop(client);
+            assert_eq!(api.rest().0, b"order 7");
+            assert_eq!(bytes_of(&duplex.proof(&entrance, &head), Step::INPUT), b"order 7");
+        }
+    }
 }
 
 #[test]

@@ -29,7 +29,7 @@ fn h2spec_passes() {
 
 #[test]
 fn oversized_stalled_and_reset_requests_use_bounded_memory() {
-    let shared = Shared::new("", &["--rate", "100000"]);
+    let shared = Shared::with_route("duplex = false", "", &["--plain", "--rate", "100000"]);
     shared.passes(&shared.call("GET /"));
     let before = peak_memory(shared.door.id());
     let script = root().join("tests/tests/api/shared_door/hostile.mjs");
