@@ -2,7 +2,7 @@
 
 use cmtp_codec::{Body, Digest, Field, Layer, Link, LogInclusion, Private, PublicKey, Replay};
 use cmtp_view::{
-    Conversation, DuplexMessage, Exchange, Expectations, HttpRequest, Input, LayerGrades,
+    Conversation, Cut, DuplexMessage, Exchange, Expectations, HttpRequest, Input, LayerGrades,
     ProofVerdict, SecretNames, StatusText, evaluate, value,
 };
 use serde_json::{Value, json};
@@ -71,8 +71,9 @@ fn content(exchange: &Exchange, bodies: &mut Vec<u8>) -> Value {
         "caveats": exchange.caveats(),
         "is_body_unread": exchange.is_body_unread(),
         "status": message.status().0,
-        "status_text": StatusText::of(message).to_string(),
+        "status_text": StatusText::headline(message).to_string(),
         "is_cut": exchange.is_cut(),
+        "cut": Cut::of(&message.links).map(|cut| cut.to_string()),
         "http_request": http_request,
         "secret_headers": { "request": request, "response": response },
         "door": door,

@@ -75,7 +75,13 @@ impl Conversation {
                 let unfinished = &mut sides[side as usize];
                 match event {
                     Event::Begin(kind) => {
-                        *unfinished.slot(kind) = Some(DuplexMessage::new(side, kind, layer, link));
+                        let message = DuplexMessage::new(side, kind, layer, link);
+                        unfinished.slot(kind).replace(message).into_iter().for_each(&mut visit);
+                    }
+                    Event::Invalid(kind, fault) => {
+                        if let Some(message) = unfinished.slot(kind) {
+                            message.fault.get_or_insert(fault);
+                        }
                     }
                     Event::Content(kind, bytes) => {
                         if let Some(message) = unfinished.slot(kind) {
@@ -158,6 +164,27 @@ impl Unfinished {
     fn take(&mut self) -> impl Iterator<Item = DuplexMessage> + use<> {
         self.data.take().into_iter().chain(self.control.take())
     }
+}
+
+/// Returns whether the layers are those of a WebSocket whose input ends with a valid Close frame.
+pub(crate) fn input_ends_with_close(links: &[Link]) -> bool {
+    if Protocol::of_links(links) != Protocol::WebSocket {
+        return false;
+    }
+    let mut decoder = Decoder::new(Protocol::WebSocket);
+    let mut is_valid = false;
+    let mut is_closed = false;
+    for link in links.iter().filter(|link| link.step() == Step::INPUT) {
+        decoder.push(link, &mut |_, event| {
+            match event {
+                Event::Begin(_) => is_valid = true,
+                Event::Invalid(..) => is_valid = false,
+                _ => {}
+            }
+            is_closed = is_valid && event == Event::End(MessageKind::Close);
+        });
+    }
+    is_closed && !decoder.is_in_header(Side::Caller)
 }
 
 /// Messages that are shown at each end of a long conversation.

@@ -4,7 +4,8 @@ mod asked;
 mod body;
 mod fields;
 
-use cmtp_codec::{Field, Link, Private, PublicKey, Replay};
+use cmtp_codec::input::is_websocket;
+use cmtp_codec::{Body, Field, Link, Message, Private, PublicKey, Replay};
 use cmtp_spec::{FieldIndex, LayerFlags, binding};
 
 use crate::expected::asked::Meaning;
@@ -24,7 +25,8 @@ pub struct ExpectedRequest<'a> {
     /// The HTTP method in upper case. The default is `GET`, or `POST` for a write and for a path
     /// with a body.
     pub method: Option<&'a str>,
-    /// The body, if there was one. A duplex call always has one: its input.
+    /// The body, if there was one. A duplex call always has one: its input. For a WebSocket,
+    /// `None` compares only the handshake.
     pub body: Option<ExpectedBody>,
     /// The fields or HTTP headers, except those that clients add by themselves.
     pub headers: &'a [ExpectedHeader],
@@ -40,14 +42,22 @@ impl ExpectedRequest<'_> {
     /// # Errors
     /// [`Mismatch`] names the first difference.
     pub fn check(&self, replay: &Replay) -> Result<(), Mismatch> {
-        let origin = replay.message.links.first().and_then(Link::layer);
+        self.check_message(&replay.message)
+    }
+
+    /// Like [`ExpectedRequest::check`], for layers that were verified without a final seal.
+    ///
+    /// # Errors
+    /// [`Mismatch`] names the first difference.
+    pub fn check_message(&self, message: &Message) -> Result<(), Mismatch> {
+        let origin = message.links.first().and_then(Link::layer);
         let origin = origin.ok_or_else(|| Mismatch::other("the file withholds the request"))?;
         // A withheld field has no name, so it could be any field.
         if origin.private.iter().any(|it| matches!(it, Private::Withheld(_))) {
             return Err(Mismatch::other("the file withholds a field of the request"));
         }
-        let meaning = self.asked.meaning(&replay.message, self.path_method())?;
-        let api = HttpRequest::of(&replay.message);
+        let meaning = self.asked.meaning(message, self.path_method())?;
+        let api = HttpRequest::of(message);
         let target = origin.text(FieldIndex::TARGET).unwrap_or_default();
         match &api {
             _ if target == meaning.target.target() => {}
@@ -64,7 +74,10 @@ impl ExpectedRequest<'_> {
             let args = origin.text(FieldIndex::ARGS).map_or_else(|| "none".to_owned(), printable);
             return Err(Mismatch::other(format!("its arguments were {args}")));
         }
-        body::check(self.body, &replay.message)?;
+        let is_handshake = is_websocket(origin) && origin.body == Body::Absent;
+        if self.body.is_some() || !is_handshake {
+            body::check(self.body, message)?;
+        }
         let (target, has_body) = (&meaning.target, self.body.is_some());
         ExpectedFields { named, target, has_body, api }.check(origin)?;
         let id = origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default();

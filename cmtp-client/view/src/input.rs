@@ -8,11 +8,13 @@ use cmtp_codec::{Digest, Link};
 use cmtp_spec::{LayerFlags, Step};
 use serde_json::{Value, json};
 
+use crate::conversation::input_ends_with_close;
 use crate::value::count;
 
 /// The request body of a duplex call. It is displayed as its length and SHA-256.
 #[derive(Clone, Debug)]
 pub struct Input<'a> {
+    links: &'a [Link],
     pieces: Vec<&'a Link>,
 }
 
@@ -21,12 +23,18 @@ impl<'a> Input<'a> {
     pub fn of(links: &'a [Link]) -> Option<Self> {
         let pieces: Vec<_> = links.iter().filter(|link| link.step() == Step::INPUT).collect();
         (!pieces.is_empty() || links.first()?.layer().is_some_and(is_duplex))
-            .then_some(Self { pieces })
+            .then_some(Self { links, pieces })
     }
 
     /// Returns whether the input has ended. If not, the call was cut or the service responded early.
     pub fn has_last_piece(&self) -> bool {
         self.pieces.last().is_some_and(|last| last.flags().0 & LayerFlags::COMPLETE.0 != 0)
+    }
+
+    /// Returns whether the caller may have had more to send. A WebSocket's Close frame also ends the
+    /// input, because the server closes the connection first (RFC 6455 section 7.1.1).
+    pub fn may_be_incomplete(&self) -> bool {
+        !self.has_last_piece() && !input_ends_with_close(self.links)
     }
 
     /// Returns whether the message has only the hash of any piece.
@@ -58,7 +66,7 @@ impl<'a> Input<'a> {
     pub fn caveats(&self) -> Vec<&'static str> {
         let caveats = [
             (self.is_withheld(), "part of the input is only hashed, so the file lacks those bytes"),
-            (!self.has_last_piece(), "the input has no last piece, so it may be incomplete"),
+            (self.may_be_incomplete(), "the input has no last piece, so it may be incomplete"),
             (
                 self.pieces.last().is_some_and(|last| last.layer().is_none()),
                 "the file withholds the caller's signature of the end of the input",

@@ -6,6 +6,7 @@
 
 mod attestation;
 mod conversation;
+mod cut;
 mod expected;
 pub mod field_text;
 mod fit;
@@ -23,6 +24,7 @@ mod walk;
 
 pub use crate::attestation::{Attestation, PeerEvidence};
 pub use crate::conversation::{Conversation, DuplexMessage, MessageKind, Side, TextSearch};
+pub use crate::cut::Cut;
 pub use crate::expected::{
     Asked, BadAsked, ExpectedBody, ExpectedHeader, ExpectedRequest, Mismatch,
 };
@@ -36,7 +38,7 @@ pub use crate::page::{
 pub use crate::proof::{
     ProofError, ProofFault, ProofOptions, ProofSummary, response_body, verify_proof,
 };
-pub use crate::render::{Paint, Style, tree, untrusted_tree};
+pub use crate::render::{Paint, Style, partial_tree, tree, untrusted_tree};
 pub use crate::report::{Exchange, InvalidCause, ProofVerdict, Report, Unproved};
 pub use crate::status::StatusText;
 pub use crate::value::{PrintableJson, printable};

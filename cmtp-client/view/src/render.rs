@@ -10,6 +10,7 @@ use cmtp_spec::{FieldIndex, LayerFlags, Status};
 
 use crate::attestation::Attestation;
 use crate::conversation::Conversation;
+use crate::cut::Cut;
 use crate::http::{HttpRequest, SecretNames, is_http_dispatch};
 use crate::input::Input;
 use crate::layers::{LayerGrades, Listed, listed_layers, omitted_text};
@@ -100,15 +101,24 @@ pub fn tree(replay: &Replay, style: Style) -> String {
     if let Some(names) = SecretNames::of(message).text() {
         tree.line(&format!("secrets  sent, but not part of the evidence: {names}"));
     }
-    if let Some(input) = Input::of(&message.links) {
-        tree.line(&format!("input    {input}"));
-        for caveat in input.caveats() {
-            tree.line(&format!("input    {}", style.paint(Paint::Yellow, caveat)));
+    tree.stream(&message.links);
+    tree.out
+}
+
+/// Renders the sealed start of a message like [`tree`], but without grades, seal and verdict.
+pub fn partial_tree(links: &[Link], style: Style) -> String {
+    let mut tree = Tree::new(style);
+    tree.title(links);
+    for listed in listed_layers(links) {
+        match listed {
+            Listed::Layer(number, link) => tree.link(number, link, None, None),
+            Listed::Omitted(run) => tree.line(&format!("├─ {}", omitted_text(&run))),
         }
     }
-    for line in Conversation::of(&message.links).iter().flat_map(Conversation::lines) {
-        tree.line(&line);
+    if let Some(request) = HttpRequest::of_links(links) {
+        tree.line(&format!("request  {request}"));
     }
+    tree.stream(links);
     tree.out
 }
 
@@ -160,6 +170,22 @@ impl Tree {
         self.line(&format!("message {target}"));
     }
 
+    /// Adds the cut, the input and the conversation, if the message has them.
+    fn stream(&mut self, links: &[Link]) {
+        if let Some(cut) = Cut::of(links) {
+            self.line(&format!("end      {}", self.paint(Paint::Yellow, &cut.to_string())));
+        }
+        if let Some(input) = Input::of(links) {
+            self.line(&format!("input    {input}"));
+            for caveat in input.caveats() {
+                self.line(&format!("input    {}", self.paint(Paint::Yellow, caveat)));
+            }
+        }
+        for line in Conversation::of(links).iter().flat_map(Conversation::lines) {
+            self.line(&line);
+        }
+    }
+
     pub(crate) fn link(
         &mut self,
         number: usize,
@@ -172,7 +198,9 @@ impl Tree {
         if link.status() != Status::NONE {
             let paint =
                 if link.status() >= Status::BAD_REQUEST { Paint::Red } else { Paint::Green };
-            let status = StatusText::of_link(link, self.is_http).to_string();
+            let status = StatusText::of_cut_write(link)
+                .unwrap_or_else(|| StatusText::of_link(link, self.is_http))
+                .to_string();
             let _infallible = write!(title, "  {}", self.paint(paint, &status));
         }
         let _infallible =

@@ -8,6 +8,7 @@ use cmtp_codec::{KeyList, Link, PublicKey, Replay, Verified};
 use cmtp_spec::{LayerFlags, Status, Step};
 
 use crate::attestation::{Attestation, PeerEvidence};
+use crate::cut::Cut;
 use crate::expected::Mismatch;
 use crate::http::HttpRequest;
 use crate::input::Input;
@@ -180,8 +181,7 @@ impl Exchange {
 
     /// Returns whether the response is a stream that ended early.
     pub fn is_cut(&self) -> bool {
-        let last = self.replay.message.links.iter().rfind(|it| it.step() != Step::CHECK);
-        last.is_some_and(|it| it.flags().0 & LayerFlags::CUT.0 != 0)
+        Cut::of(&self.replay.message.links).is_some()
     }
 
     /// Returns whether the request had a body that the node did not read.

@@ -4,7 +4,7 @@ use std::fmt;
 
 use cmtp_codec::http::is_service_error;
 use cmtp_codec::{Link, Message};
-use cmtp_spec::{FieldIndex, Status, Step, remedies};
+use cmtp_spec::{FieldIndex, LayerFlags, Status, Step, remedies};
 
 use crate::http::is_http_dispatch;
 
@@ -32,6 +32,20 @@ impl StatusText {
             Some(link) => Self::of_link(link, message.links.iter().any(is_http_dispatch)),
             None => Self::cmtp(Status::NONE, None),
         }
+    }
+
+    /// Like [`StatusText::of`], but for people: a write whose stream was cut has `502 cut`.
+    pub fn headline(message: &Message) -> Self {
+        message.answer().and_then(Self::of_cut_write).unwrap_or_else(|| Self::of(message))
+    }
+
+    /// [HTP-23] Such a write has 502 whoever ended it, so the usual name would blame the service.
+    pub(crate) fn of_cut_write(link: &Link) -> Option<Self> {
+        let status = link.status();
+        let is_cut_write = status == Status::BAD_SERVICE_ANSWER
+            && link.flags().0 & LayerFlags::CUT.0 != 0
+            && link.layer().is_none_or(|it| it.value(FieldIndex::OUTCOME_UNKNOWN).is_some());
+        is_cut_write.then_some(Self { status, name: Some("cut") })
     }
 
     /// Names a status from an HTTP service.

@@ -1,5 +1,6 @@
 //! The commands that read duplex calls: verify, inspect, disclose, search and erase.
 
+mod endings;
 mod journal;
 mod uploads;
 
@@ -63,9 +64,12 @@ fn inspect_and_show_list_the_messages_of_both_sides_in_order() {
     assert_eq!(received, b"\x82\x02\xff\x00\x8a\x01?\x88\x02\x03\xe8");
     assert_has(&duplex.home.cmtp(["proofs"]).succeeded().out(), &["WEBSOCKET", "101"]);
 
-    let headers = ["-H", "sec-websocket-version: 13", "-X", "WEBSOCKET", "--asked", "shop/chat"];
-    let error = on_file(&duplex, "verify", &proof, &headers).exited(4).err();
-    assert_has(&error, &["the request had a different body"]);
+    let error = on_file(&duplex, "verify", &proof, &["--asked", "shop/chat"]).exited(4).err();
+    assert_has(&error, &["-X WEBSOCKET --asked 'shop/chat'"]);
+    let asked = ["-H", "sec-websocket-version: 13", "-X", "WEBSOCKET", "--asked", "shop/chat"];
+    on_file(&duplex, "verify", &proof, &asked).succeeded();
+    let error = on_file(&duplex, "verify", &proof, &[&asked[..], &["-d", "x"]].concat());
+    assert_has(&error.exited(4).err(), &["the request had a different body"]);
 }
 
 #[test]

@@ -15,8 +15,8 @@ try {
   assert.deepEqual(await page.texts("#calls .status.good"), ["200 OK", "101 Switching Protocols"]);
 
   await page.click("#calls li:last-child a");
-  assertHas(await page.shows("3 messages", "#call .conversation"), "close 1000", "The caller's bytes cannot be parsed");
-  assert.deepEqual(await page.texts(".from-caller code"), [`"${MARKUP}\\u{202e}"`]);
+  assertHas(await page.shows("4 messages", "#call .conversation"), "close 1000", "invalid (reserved bit)");
+  assert.deepEqual(await page.texts(".from-caller code"), [`"${MARKUP}\\u{202e}"`, ""]);
   assert.deepEqual(await page.texts(".from-service code"), ['"<b>reply</b>"', ""]);
   assert.deepEqual(await page.texts(".message b, .response figure"), []);
   await page.assertSound();

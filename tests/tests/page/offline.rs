@@ -112,21 +112,22 @@ fn a_duplex_proof_shows_each_side_under_its_own_name() {
         |id| until("the proof is complete", || Some(door.proof(id)).filter(|it| it.exists()));
     let mut files: Vec<_> = ids.split_whitespace().map(proof).collect();
     files.push(home.file("part.cmtp"));
-    stdout_of(home.command().arg("disclose").arg(&files[0]).arg("-o").arg(&files[2]));
+    stdout_of(home.command().arg("disclose").arg(&files[0]).arg("-o").arg(&files[3]));
     let cases: Vec<_> = files.iter().map(|file| Case::new(file, &node.did, "")).collect();
     let shown = compare(&Home::empty(), &cases);
 
     assert_shows(&shown[0]["summary"], &["WEBSOCKET", "101 Switching Protocols"]);
-    let caller = ["3 messages", "caller · text", "<img src=x onerror=alert(1)>", "\\u{202e}"];
+    let caller = ["4 messages", "caller · text", "<img src=x onerror=alert(1)>", "\\u{202e}"];
     assert_shows(&shown[0]["conversation"], &caller);
-    let service = ["service · text", "<b>reply</b>", "close 1000", "cannot be parsed"];
+    let service = ["service · text", "<b>reply</b>", "close 1000", "invalid (reserved bit)"];
     assert_shows(&shown[0]["conversation"], &service);
     let digest = Digest::of(&b"uploaded ".repeat(30_000)).to_string();
     assert_shows(&shown[1]["request"], &["uploaded uploaded", "270000 bytes", &digest]);
     assert_shows(&shown[1]["text"], &["Part of the input is only hashed", "signed by caller"]);
     assert_shows(&shown[1]["response"], &["stored"]);
     assert!(!shown[1]["response"].as_str().unwrap().contains("uploaded"));
-    assert_shows(&shown[2]["conversation"], &["0 messages", "its body is withheld"]);
+    assert_shows(&shown[2]["summary"], &["502 cut", "The call was cut; the node's stated cause: "]);
+    assert_shows(&shown[3]["conversation"], &["0 messages", "its body is withheld"]);
 }
 
 #[test]

@@ -8,6 +8,8 @@ use crate::conversation::message::MessageKind;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Event<'a> {
     Begin(MessageKind),
+    /// The next frame of a message breaks this rule. Its content still follows.
+    Invalid(MessageKind, &'static str),
     /// The next bytes of a message, unmasked.
     Content(MessageKind, &'a [u8]),
     End(MessageKind),
@@ -36,9 +38,10 @@ struct Frame {
     remaining: u64,
     /// The masking key, rotated so that it starts at the next byte.
     mask: Option<[u8; 4]>,
+    fault: Option<&'static str>,
 }
 
-/// A frame, `None` for an incomplete header, or the reason that the header is invalid.
+/// A frame, `None` for an incomplete header, or the reason that the frame's end is unknown.
 type Parsed = Result<Option<Frame>, &'static str>;
 
 impl FrameParser {
@@ -83,7 +86,7 @@ impl FrameParser {
         self.header.push(byte);
         let parsed = match self.protocol {
             Protocol::Grpc => Frame::grpc(&self.header),
-            _ => Frame::websocket(&self.header, self.fragmented),
+            _ => Ok(Frame::websocket(&self.header, self.fragmented)),
         };
         match parsed {
             Ok(None) => {}
@@ -94,6 +97,9 @@ impl FrameParser {
                 if frame.is_first {
                     emit(Event::Begin(frame.kind));
                 }
+                if let Some(fault) = frame.fault {
+                    emit(Event::Invalid(frame.kind, fault));
+                }
                 self.header.clear();
                 self.frame = Some(frame);
             }
@@ -103,24 +109,20 @@ impl FrameParser {
 }
 
 impl Frame {
-    fn websocket(header: &[u8], fragmented: Option<MessageKind>) -> Parsed {
-        let Some((&[first, second], rest)) = header.split_first_chunk() else { return Ok(None) };
-        // [DUP-18] No extension is in use.
-        if first & RESERVED != 0 {
-            return Err("a frame has a reserved bit");
-        }
-        let (kind, is_first) = match (first & OPCODE, fragmented) {
-            (0x0, Some(kind)) => (kind, false),
-            (0x0, None) => return Err("a fragment continues no message"),
-            (0x1 | 0x2, Some(_)) => return Err("a message begins within another"),
-            (0x1, None) => (MessageKind::Text, true),
-            (0x2, None) => (MessageKind::Binary, true),
-            (0x8, _) => (MessageKind::Close, true),
-            (0x9, _) => (MessageKind::Ping, true),
-            (0xa, _) => (MessageKind::Pong, true),
-            _ => return Err("a frame has an unknown opcode"),
+    /// Returns `None` for an incomplete header. Even an invalid frame has a length and a mask, so it
+    /// hides no later one.
+    fn websocket(header: &[u8], fragmented: Option<MessageKind>) -> Option<Self> {
+        let (&[first, second], rest) = header.split_first_chunk()?;
+        let (kind, fault) = match (first & OPCODE, fragmented) {
+            (0x0, Some(kind)) => (kind, None),
+            (0x0, None) => (MessageKind::Fragment, Some("continues no message")),
+            (0x1, _) => (MessageKind::Text, fragmented.and(Some(NESTED))),
+            (0x2, _) => (MessageKind::Binary, fragmented.and(Some(NESTED))),
+            (0x8, _) => (MessageKind::Close, None),
+            (0x9, _) => (MessageKind::Ping, None),
+            (0xa, _) => (MessageKind::Pong, None),
+            _ => (MessageKind::Unknown, Some("reserved opcode")),
         };
-        let is_last = first & FIN != 0;
         let length = match second & !MASKED {
             126 => {
                 rest.split_first_chunk().map(|(it, rest)| (u16::from_be_bytes(*it).into(), rest))
@@ -128,13 +130,17 @@ impl Frame {
             127 => rest.split_first_chunk().map(|(it, rest)| (u64::from_be_bytes(*it), rest)),
             short => Some((short.into(), rest)),
         };
-        let Some((remaining, rest)) = length else { return Ok(None) };
-        if kind.is_control() && (!is_last || remaining > CONTROL_MAX) {
-            return Err("a control frame is fragmented or too long");
-        }
-        let mask = rest.first_chunk().copied();
-        let is_whole = mask.is_some() || second & MASKED == 0;
-        Ok(is_whole.then_some(Self { kind, is_first, is_last, remaining, mask }))
+        let (remaining, rest) = length?;
+        let mask = if second & MASKED == 0 { None } else { Some(*rest.first_chunk()?) };
+        let has_fin = first & FIN != 0;
+        let is_bad_control = kind.is_control() && (!has_fin || remaining > CONTROL_MAX);
+        // [DUP-18] No extension is in use.
+        let fault = fault
+            .or((first & RESERVED != 0).then_some("reserved bit"))
+            .or(is_bad_control.then_some("fragmented or too long"));
+        let is_first = first & OPCODE != 0 || fragmented.is_none();
+        let is_last = has_fin || kind.is_control();
+        Some(Self { kind, is_first, is_last, remaining, mask, fault })
     }
 
     fn grpc(header: &[u8]) -> Parsed {
@@ -146,7 +152,7 @@ impl Frame {
         };
         Ok(length.first_chunk().map(|length| {
             let remaining = u32::from_be_bytes(*length).into();
-            Self { kind, is_first: true, is_last: true, remaining, mask: None }
+            Self { kind, is_first: true, is_last: true, remaining, mask: None, fault: None }
         }))
     }
 
@@ -167,6 +173,7 @@ impl Frame {
     }
 }
 
+const NESTED: &str = "begins within another message";
 const FIN: u8 = 0x80;
 const RESERVED: u8 = 0x70;
 const OPCODE: u8 = 0x0f;

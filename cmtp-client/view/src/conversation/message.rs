@@ -28,6 +28,8 @@ pub struct DuplexMessage {
     pub content: Vec<u8>,
     /// Whether its end was parsed.
     pub is_complete: bool,
+    /// The first rule of RFC 6455 that one of its frames breaks.
+    pub fault: Option<&'static str>,
 }
 
 /// The type of a [`DuplexMessage`].
@@ -44,6 +46,10 @@ pub enum MessageKind {
     Pong,
     /// A WebSocket Close frame.
     Close,
+    /// A WebSocket continuation frame that continues no message.
+    Fragment,
+    /// A WebSocket frame with a reserved opcode.
+    Unknown,
     /// A gRPC message.
     Grpc,
     /// A gRPC message that is compressed with the call's `grpc-encoding`.
@@ -53,7 +59,16 @@ pub enum MessageKind {
 impl DuplexMessage {
     pub(super) const fn new(side: Side, kind: MessageKind, layer: usize, link: &Link) -> Self {
         let time = link.time();
-        Self { side, kind, layer, time, length: 0, content: Vec::new(), is_complete: false }
+        Self {
+            side,
+            kind,
+            layer,
+            time,
+            length: 0,
+            content: Vec::new(),
+            is_complete: false,
+            fault: None,
+        }
     }
 
     pub(super) fn extend(&mut self, bytes: &[u8], content_max: usize, layer: usize, link: &Link) {
@@ -77,11 +92,12 @@ impl DuplexMessage {
     /// Describes the type and the size, such as `text, 5 bytes` or `close 1000`.
     pub fn label(&self) -> String {
         let unfinished = if self.is_complete { "" } else { ", incomplete" };
+        let fault = self.fault.map(|fault| format!(", invalid ({fault})")).unwrap_or_default();
         match self.close_code() {
-            Some(code) => format!("close {code}{unfinished}"),
+            Some(code) => format!("close {code}{unfinished}{fault}"),
             None => {
                 let size = count(self.length, "byte", "bytes");
-                format!("{}, {size}{unfinished}", self.kind.as_str())
+                format!("{}, {size}{unfinished}{fault}", self.kind.as_str())
             }
         }
     }
@@ -97,7 +113,7 @@ impl DuplexMessage {
     }
 
     /// Returns an object with `from`, `kind`, `layer`, `time`, `length`, `is_complete`,
-    /// `is_truncated`, `close_code`, and either `text` or `base64`. Text is not escaped.
+    /// `is_truncated`, `close_code`, `fault`, and either `text` or `base64`. Text is not escaped.
     pub fn json(&self) -> Value {
         let mut view = json!({
             "from": self.side.to_string(),
@@ -108,6 +124,7 @@ impl DuplexMessage {
             "is_complete": self.is_complete,
             "is_truncated": self.is_truncated(),
             "close_code": self.close_code(),
+            "fault": self.fault,
         });
         match self.text() {
             Some(text) => view["text"] = json!(text),
@@ -155,12 +172,15 @@ impl MessageKind {
             Self::Ping => "ping",
             Self::Pong => "pong",
             Self::Close => "close",
+            Self::Fragment => "fragment",
+            Self::Unknown => "unknown",
             Self::Grpc => "grpc",
             Self::CompressedGrpc => "compressed grpc",
         }
     }
 
+    /// Whether it is a single frame, which may interrupt a fragmented message.
     pub(super) const fn is_control(self) -> bool {
-        matches!(self, Self::Ping | Self::Pong | Self::Close)
+        matches!(self, Self::Ping | Self::Pong | Self::Close | Self::Unknown)
     }
 }

@@ -9,13 +9,16 @@ use crate::conversation::frames::Event;
 /// A search through the bodies of one message, in memory that does not grow with them.
 ///
 /// It unmasks WebSocket messages, and finds text that spans pieces, segments or fragments. Text does
-/// not span two sides, or two WebSocket messages.
+/// not span two sides, or two WebSocket messages. From an invalid frame on, it also searches the bytes
+/// as they were sent, because they may be no frames at all.
 #[derive(Clone, Debug)]
 pub struct TextSearch {
     pattern: Pattern,
     decoder: Decoder,
     /// For each side, the windows of its data and of its control frames.
     windows: [[Window; 2]; 2],
+    /// For each side with an invalid frame, the window of its unparsed bytes.
+    raw: [Option<Window>; 2],
 }
 
 #[derive(Clone, Debug)]
@@ -38,7 +41,12 @@ impl TextSearch {
     /// Searches for `text` anywhere.
     pub fn new(text: &[u8]) -> Self {
         let pattern = Pattern { finder: Finder::new(text).into_owned(), continues: None };
-        Self { pattern, decoder: Decoder::default(), windows: Default::default() }
+        Self {
+            pattern,
+            decoder: Decoder::default(),
+            windows: Default::default(),
+            raw: [None, None],
+        }
     }
 
     /// Ignores text that is next to a byte for which `continues` is true.
@@ -50,17 +58,22 @@ impl TextSearch {
 
     /// Searches the body of the next layer. Returns whether that completes a match.
     pub fn push(&mut self, link: &Link) -> bool {
-        let Self { pattern, decoder, windows } = self;
+        let Self { pattern, decoder, windows, raw } = self;
         let data = link.layer().and_then(Layer::data);
-        if Side::of(link.step()).is_none() {
+        let Some(side) = Side::of(link.step()) else {
             let mut window = Window::default();
             return data.is_some_and(|data| window.push(data, pattern) || window.end());
-        }
+        };
+        let raw = &mut raw[side as usize];
         let mut is_found = false;
         decoder.push(link, &mut |side, event| {
             let [data, control] = &mut windows[side as usize];
             is_found |= match event {
-                Event::Begin(_) => false,
+                Event::Begin(kind) => !kind.is_control() && data.end(),
+                Event::Invalid(..) => {
+                    raw.get_or_insert_default();
+                    false
+                }
                 Event::Content(kind, bytes) if kind.is_control() => control.push(bytes, pattern),
                 Event::End(kind) if kind.is_control() => control.end(),
                 Event::Content(_, bytes) | Event::Unparsed(bytes) => data.push(bytes, pattern),
@@ -68,12 +81,16 @@ impl TextSearch {
                 Event::Lost(_) => data.end() | control.end(),
             };
         });
-        is_found
+        is_found | raw.as_mut().zip(data).is_some_and(|(raw, data)| raw.push(data, pattern))
     }
 
     /// Returns whether the bodies so far end with a whole word.
     pub fn finish(self) -> bool {
-        self.windows.iter().flatten().any(|window| window.ends_with_word)
+        self.windows
+            .iter()
+            .flatten()
+            .chain(self.raw.iter().flatten())
+            .any(|window| window.ends_with_word)
     }
 }
 

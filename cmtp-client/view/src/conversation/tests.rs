@@ -35,23 +35,69 @@ fn frames_give_the_same_messages_wherever_a_piece_ends() {
 }
 
 #[test]
-fn a_malformed_or_withheld_part_ends_only_its_own_side() {
+fn a_withheld_part_ends_only_its_own_side() {
     let mut withheld = layer(Step::INPUT).with_body(Salt([0; 16]), "");
     withheld.body = Body::Withheld(Digest::ZERO);
-    for (link, cause) in [
-        (Link::Layer(withheld), "its body is withheld"),
-        (part(Step::INPUT, b"\xc1\x00"), "a frame has a reserved bit"),
-        (part(Step::INPUT, b"\x83\x00"), "a frame has an unknown opcode"),
-        (part(Step::INPUT, b"\x81\x00"), "a message begins within another"),
-        (part(Step::INPUT, b"\x09\x00"), "a control frame is fragmented or too long"),
+    let mut links = websocket();
+    links.extend([part(Step::INPUT, &frame(0x01, b"a")), Link::Layer(withheld)]);
+    links.extend([part(Step::INPUT, &frame(0x80, b"b")), part(Step::SEGMENT, b"\x81\x01c")]);
+    let expected = [
+        "caller text, 1 byte, incomplete \"a\"",
+        "service text, 1 byte \"c\"",
+        "the caller's bytes cannot be parsed from layer 3 on, because its body is withheld",
+    ];
+    assert_eq!(shown(&links), expected);
+}
+
+#[test]
+fn an_invalid_frame_is_marked_and_hides_no_later_one() {
+    for (first, label) in [
+        (0xc1, "text, 1 byte, invalid (reserved bit)"),
+        (0x83, "unknown, 1 byte, invalid (reserved opcode)"),
+        (0x0b, "unknown, 1 byte, invalid (reserved opcode)"),
+        (0x80, "fragment, 1 byte, invalid (continues no message)"),
+        (0x09, "ping, 1 byte, invalid (fragmented or too long)"),
     ] {
         let mut links = websocket();
-        links.extend([part(Step::INPUT, &frame(0x01, b"a")), link]);
-        links.extend([part(Step::INPUT, &frame(0x80, b"b")), part(Step::SEGMENT, b"\x81\x01c")]);
-        let note = format!("the caller's bytes cannot be parsed from layer 3 on, because {cause}");
-        let expected =
-            ["caller text, 1 byte, incomplete \"a\"", "service text, 1 byte \"c\"", &note];
-        assert_eq!(shown(&links), expected);
+        links.push(part(Step::INPUT, &[frame(first, b"a"), frame(0x81, b"b")].concat()));
+        assert_eq!(shown(&links), [&format!("caller {label} \"a\""), "caller text, 1 byte \"b\""]);
+    }
+    let mut links = websocket();
+    links.push(part(Step::INPUT, &[frame(0x01, b"a"), frame(0x81, b"b")].concat()));
+    let expected = [
+        "caller text, 1 byte, incomplete \"a\"",
+        "caller text, 1 byte, invalid (begins within another message) \"b\"",
+    ];
+    assert_eq!(shown(&links), expected);
+}
+
+#[test]
+fn search_finds_text_in_and_after_a_frame_with_any_first_byte() {
+    for first in 0..=u8::MAX {
+        let mut links = websocket();
+        links.extend([frame(first, b"ada"), frame(0x81, b"bob")].map(|it| part(Step::INPUT, &it)));
+        for text in [b"ada", b"bob"] {
+            let mut search = TextSearch::new(text).whole_word(|it| it.is_ascii_alphabetic());
+            assert!(links.iter().any(|link| search.push(link)) || search.finish(), "{first:#x}");
+        }
+    }
+}
+
+#[test]
+fn input_that_ends_with_a_close_frame_is_not_called_incomplete() {
+    let close = frame(0x88, b"\x03\xe8");
+    for (bytes, is_closed) in [
+        ([frame(0x81, b"a"), close.clone()].concat(), true),
+        (frame(0x88, b""), true),
+        (frame(0xc8, b""), false),
+        (frame(0x81, &close), false),
+        (close[..7].to_vec(), false),
+        ([&close[..], b"\x81"].concat(), false),
+        ([close.clone(), frame(0x81, b"a")].concat(), false),
+    ] {
+        let mut links = websocket();
+        links.extend([part(Step::INPUT, &bytes), part(Step::SEGMENT, b"\x88\x00")]);
+        assert_eq!(Input::of(&links).unwrap().caveats().is_empty(), is_closed, "{bytes:?}");
     }
 }
 
@@ -108,13 +154,14 @@ fn search_finds_text_across_pieces_and_fragments_only_within_one_message() {
     let is_letter: fn(u8) -> bool = |byte| byte.is_ascii_alphabetic();
     let fragments = [frame(0x01, b"to a"), frame(0x89, b"x"), frame(0x80, b"da")].concat();
     let messages = [frame(0x81, b"a"), frame(0x81, b"da")].concat();
-    let after_damage = [&b"\xff\xff "[..], b"ada"].concat();
+    let interrupted = [frame(0x01, b"a"), frame(0x83, b"x"), frame(0xc0, b"da")].concat();
     for (is_websocket, bytes, has_text, has_word) in [
         (true, fragments, true, true),
         (true, messages, false, false),
         (true, [frame(0x81, b"ada"), frame(0x81, b"m")].concat(), true, true),
         (true, frame(0x81, b"madam"), true, false),
-        (true, after_damage, true, true),
+        (true, interrupted, true, true),
+        (true, b"n\x03, ada is not framed".to_vec(), true, true),
         (false, b"canada adam".to_vec(), true, false),
         (false, b"adam, ada".to_vec(), true, true),
         (false, b"ada.".to_vec(), true, true),

@@ -49,6 +49,12 @@ pub(super) fn check(expected: Option<ExpectedBody>, message: &Message) -> Result
         _ if sent == expected => Ok(()),
         None if expected == Some(ExpectedBody::of(&[])) && is_api() => Ok(()),
         None => Err(Mismatch::other("the request had no body")),
+        Some(ExpectedBody(sent)) if expected.is_some_and(|it| it.0.length == sent.length) => {
+            Err(Mismatch::other(format!(
+                "the request had a different body of the same length, with the SHA-256 {}",
+                sent.digest
+            )))
+        }
         Some(ExpectedBody(Total { length, .. })) => {
             Err(Mismatch::other(format!("the request had a different body ({length} bytes)")))
         }

@@ -89,8 +89,10 @@ impl ExpectedFields<'_> {
             (None, binding::HTTP_PATH) => {
                 self.api.is_some() && plain_path(self.target).is_some_and(|it| field.value == it)
             }
-            // The input is compared as the body.
-            (None, binding::HTTP_INPUT) => self.has_body,
+            // The input is compared as the body, and every WebSocket has this field.
+            (None, binding::HTTP_INPUT) => {
+                self.has_body || self.api.is_some_and(|it| it.method == binding::WEBSOCKET_METHOD)
+            }
             // A door adds these, and the verdict names its user.
             (None, name) => [
                 binding::HTTP_SECRETS,

@@ -5,6 +5,7 @@ use cmtp_spec::{LayerFlags, Step};
 use maud::{Markup, html};
 
 use crate::conversation::Conversation;
+use crate::cut::Cut;
 use crate::http::HttpRequest;
 use crate::input::Input;
 use crate::page::body::body;
@@ -37,13 +38,12 @@ pub(super) fn response(replay: &Replay, conversation: Option<&Conversation>) -> 
     // [MSH-19] The body of a check layer is an unusable response.
     let is_response = |link: &&Link| !matches!(link.step(), Step::CHECK | Step::INPUT);
     let later: Vec<_> = message.links.iter().skip(1).filter(is_response).collect();
-    let is_cut = later.last().is_some_and(|it| it.flags().0 & LayerFlags::CUT.0 != 0);
     // The reason for a rejection is in the layer that set the status.
     let deciding: Vec<_> = message.answer().into_iter().collect();
     html! {
         section.card.response {
             h2 { "Response" }
-            @if is_cut { p.note.open { "The stream was cut before its end." } }
+            @if let Some(cut) = Cut::of(&message.links) { p.note.open { (sentence(&cut.to_string())) } }
             @if conversation.is_some_and(|it| it.has_response) {
                 p.absent { (IN_CONVERSATION) }
             } @else {

@@ -39,7 +39,7 @@ impl Summary {
         Self {
             method: method.map(printable),
             path,
-            status: StatusText::of(&replay.message),
+            status: StatusText::headline(&replay.message),
             duration: timeline::total(&timeline::spans(replay)),
         }
     }

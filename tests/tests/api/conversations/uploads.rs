@@ -40,6 +40,15 @@ fn a_file_matches_only_its_own_upload() {
     for other in [&changed[..], stored, &[&body[..], b"\n"].concat(), b""] {
         assert_has(&verify_body(&duplex, &proof, other, &[]).exited(4).err(), &["different body"]);
     }
+    assert_has(&verify_body(&duplex, &proof, &changed, &[]).err(), &["same length", &digest]);
+    let copy = duplex.home.file("copy.cmtp");
+    let disclose = |options: &[&str]| {
+        let options = [options, &["--body", "-o", copy.to_str().unwrap()]].concat();
+        on_file(&duplex, "disclose", &proof, &options).succeeded().err()
+    };
+    assert_has(&disclose(&[]), &["add --field input-total"]);
+    assert_eq!(disclose(&["--field", "input-total"]), "");
+    verify_body(&duplex, &copy, &body, &[]).succeeded();
     on_file(&duplex, "verify", &proof, &asked).exited(4);
     on_file(&duplex, "verify", &proof, &[&asked[..], &["--data", ""]].concat()).exited(4);
     on_file(&duplex, "verify", &proof, &["--body", "missing"]).exited(2);

@@ -8,6 +8,7 @@ use clap::Args;
 use cmtp_client::{Existing, write_whole};
 use cmtp_codec::{Body, Layer, Link, Name, PublicKey, Replay, Withheld};
 use cmtp_spec::{Step, limits};
+use cmtp_view::Input;
 use serde_json::json;
 
 use crate::commands::verify;
@@ -77,6 +78,17 @@ impl Disclose {
             return Err(Failure::invalid(anyhow!("the copy would lose the peer's seal")));
         }
         write(&self.output, &copy)?;
+        let has_total =
+            |it: &Replay| Input::of(&it.message.links).and_then(|it| it.total()).is_some();
+        if self.body
+            && self.layer.is_none_or(|it| it == 0)
+            && !has_total(&again)
+            && has_total(&replay)
+        {
+            terminal::say!(
+                "cmtp: warning: part of the input is only hashed, so the copy fails `cmtp verify --body`; add --field input-total"
+            );
+        }
         let shown = again.message.links.iter().filter_map(Link::layer).flat_map(fields).count();
         let (file, hidden) = (self.output.display().to_string(), withheld.len());
         let text = format!(

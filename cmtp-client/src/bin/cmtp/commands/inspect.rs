@@ -7,13 +7,14 @@ use anyhow::{Context, bail};
 use bytes::Bytes;
 use clap::{Args, ColorChoice};
 use cmtp_client::Style;
-use cmtp_codec::{PublicKey, Unverified};
+use cmtp_codec::{Link, PublicKey, Unverified};
 use cmtp_spec::{binding, limits};
-use cmtp_view::{Conversation, Exchange, PeerEvidence};
+use cmtp_view::{Conversation, Cut, Input, PeerEvidence, partial_tree};
 use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::commands::verify;
 use crate::commands::verify::display;
+use crate::commands::verify::partial::Prefix;
 use crate::exit::{Exit, Outcome};
 use crate::{did_web, terminal};
 
@@ -38,7 +39,7 @@ use crate::{did_web, terminal};
 /// forwarder, and vouched by peer for the layers that the peer's own seal covers. Input has the
 /// grade of its request, up to the last signature in the file.
 ///
-/// Exit codes: 0 success, 2 no such file, 4 verification failed.
+/// Exit codes: 0 success, 2 no such file, 4 verification failed, 5 an incomplete .cmtp.part file.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Inspect {
@@ -62,9 +63,18 @@ impl Inspect {
         verify::check_known_nodes(self.pin.as_ref())?;
         let bytes = Bytes::from(self.read()?);
         let style = terminal::style(&io::stdout(), color);
-        let report = verify::report(bytes.clone(), self.pin)?;
+        let expected = verify::expectations(self.pin)?;
+        if let Some(prefix) =
+            Prefix::read(&self.input, &bytes, &expected, self.json && !self.messages)?
+        {
+            self.print_partial(&prefix, style)?;
+            return Ok(Exit::NotAuthentic);
+        }
+        let report = cmtp_view::evaluate(bytes.clone(), &expected);
         if self.messages {
-            self.print_messages(verify::valid(&report, self.pin)?)?;
+            let exchange = verify::valid(&report, self.pin)?;
+            let unproved = exchange.unproved.map(|cause| format!("not authentic: {cause}"));
+            self.print_messages(&exchange.replay.message.links, unproved)?;
             return Ok(Exit::Success);
         }
         let write_tree =
@@ -83,8 +93,27 @@ impl Inspect {
         Ok(Exit::Success)
     }
 
-    fn print_messages(&self, exchange: &Exchange) -> anyhow::Result<()> {
-        let links = &exchange.replay.message.links;
+    fn print_partial(&self, prefix: &Prefix, style: Style) -> anyhow::Result<()> {
+        let links = &prefix.message.links;
+        if self.messages {
+            return self.print_messages(links, Some(prefix.verdict()));
+        }
+        if !self.json {
+            let tree = format!("{}verdict  {}\n", partial_tree(links, style), prefix.verdict());
+            return terminal::write_out(terminal::fitted(&io::stdout(), tree).as_bytes());
+        }
+        let mut view = prefix.json(&self.input);
+        if let Some(input) = Input::of(links) {
+            view["input"] = input.json();
+        }
+        if let Some(conversation) = Conversation::of(links) {
+            view["conversation"] = conversation.json();
+        }
+        terminal::write_json(&view)
+    }
+
+    /// `verdict` is printed as a warning, for a file that is not authentic.
+    fn print_messages(&self, links: &[Link], verdict: Option<String>) -> anyhow::Result<()> {
         let mut printed = Ok(());
         let notes = Conversation::each_message(links, usize::MAX, |message| {
             if printed.is_ok() {
@@ -96,8 +125,8 @@ impl Inspect {
         });
         let notes =
             notes.context("--messages: the file has no WebSocket or full-duplex gRPC call")?;
-        let unproved = exchange.unproved.map(|cause| format!("not authentic: {cause}"));
-        for note in notes.into_iter().chain(unproved) {
+        let cut = Cut::of(links).map(|cut| cut.to_string());
+        for note in notes.into_iter().chain(cut).chain(verdict) {
             terminal::say!("cmtp: warning: {note}");
         }
         printed

@@ -5,7 +5,7 @@ mod expected_body;
 mod expected_peer;
 mod expected_request;
 mod page;
-mod partial;
+pub(crate) mod partial;
 
 use std::io;
 use std::path::PathBuf;
@@ -35,8 +35,8 @@ use crate::{did_web, inclusion, terminal};
 ///   authentic   (exit 0)  signed by a node that you trust, and unchanged since
 ///   consistent  (exit 5)  all checks pass, but nothing ties it to a node that you trust;
 ///                         anyone can create such a file
-///   incomplete  (exit 5)  a door's .cmtp.part file, valid as far as it goes; --asked,
-///                         --body and --policy are not checked
+///   incomplete  (exit 5)  a door's .cmtp.part file, valid as far as it goes; --peer
+///                         and --policy are not checked
 ///   invalid     (exit 4)  a check failed; the output names the layer or the seal
 ///
 /// A file with a step or an item that this version does not know exits 5 with "needs a newer
@@ -131,8 +131,8 @@ impl Verify {
         matcher: Option<&RequestMatcher<'_>>,
         color: ColorChoice,
     ) -> Outcome {
-        let bytes = terminal::read_file(file, limits::STORED_MAX)?;
-        let check = |replay: &Replay| matcher.map_or(Ok(()), |it| it.check(replay));
+        let bytes = Bytes::from(terminal::read_file(file, limits::STORED_MAX)?);
+        let check = |replay: &Replay| matcher.map_or(Ok(()), |it| it.check(&replay.message));
         let mut expected = expectations(self.pin)?;
         expected.witnesses = self.policy.as_deref().map(inclusion::read_policy).transpose()?;
         expected.peer = self.peer.peer;
@@ -142,8 +142,8 @@ impl Verify {
         let owner = given.as_ref().map(|list| list.root);
         self.check_key_list(owner, self.pin)?;
         expected.key_lists.extend(given.into_iter().chain(self.peer.key_list()?).map(Arc::new));
-        if file.ends_with(".cmtp.part") {
-            return self.verify_partial(file, bytes.into(), &expected);
+        if let Some(prefix) = Prefix::read(file, &bytes, &expected, self.format.json)? {
+            return self.report_partial(file, &prefix, matcher);
         }
         let report = evaluate(bytes, &expected);
         self.check_key_list(owner, report.valid().and_then(|exchange| exchange.node))?;
@@ -190,26 +190,29 @@ impl Verify {
         }
     }
 
-    /// Verifies a door's proof of a stream that has no final seal. It is never authentic, because
-    /// it does not show how the exchange ended.
-    fn verify_partial(&self, file: &str, bytes: Bytes, expected: &Expectations<'_>) -> Outcome {
-        let verified = partial::verify(bytes, expected);
-        if let Err(fault) = &verified {
-            let view = json!({ "verdict": "invalid", "fault": format!("{fault:#}"), "file": file });
-            self.format.print_if_json(&view)?;
+    /// Prints the verdict on a door's proof of a stream that has no final seal.
+    fn report_partial(
+        &self,
+        file: &str,
+        prefix: &Prefix,
+        matcher: Option<&RequestMatcher<'_>>,
+    ) -> Outcome {
+        let mut lines = vec![prefix.verdict()];
+        let mut view = prefix.json(file);
+        if let Some(matcher) = matcher {
+            let compared = matcher.check(&prefix.message);
+            view["answers"] = json!(compared.is_ok());
+            if let Err(mismatch) = compared {
+                self.format.print_if_json(&view)?;
+                let cause = expected_request::with_advice(&mismatch);
+                let error = anyhow!("{file}: incomplete, and the comparison failed: {cause}");
+                return Err(Failure::invalid(error));
+            }
+            lines.push(
+                matcher.confirmation().unwrap_or_else(|| "the request matches --asked".to_owned()),
+            );
         }
-        let Prefix { layers, node } = verified
-            .map_err(|fault| Failure::invalid(fault.context(format!("{file}: invalid"))))?;
-        let signer = match node {
-            Some(node) => format!("are signed by {node}"),
-            None => "are consistent, but not tied to a node; pass --pin and --key-list".to_owned(),
-        };
-        let text =
-            format!("incomplete: the response has no end, and its first {layers} layers {signer}");
-        let node = node.map(|it| it.to_string());
-        let view =
-            json!({ "verdict": "incomplete", "sealed_layers": layers, "node": node, "file": file });
-        self.format.print(&text, &view)?;
+        self.format.print(&lines.join("\n  "), &view)?;
         Ok(Exit::NotAuthentic)
     }
 }

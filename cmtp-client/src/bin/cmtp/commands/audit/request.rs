@@ -1,6 +1,6 @@
 //! One request of a journal, assembled from its entries. Nothing here is verified.
 
-use cmtp_client::audit::request_user;
+use cmtp_client::audit::{record_links, request_user};
 use cmtp_codec::batch::{self, BatchWrite};
 use cmtp_codec::http::Door;
 use cmtp_codec::journal::{Record, read_links};
@@ -8,7 +8,7 @@ use cmtp_codec::mesh::{self, FORWARDED_LAYERS, ForwardedTarget, PeerList};
 use cmtp_codec::team::Team;
 use cmtp_codec::{Body, Entry, Fqmn, Layer, Link, PublicKey};
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, LayerFlags, Opcode, Status, Step, binding};
-use cmtp_view::{HttpRequest, is_http_dispatch, value};
+use cmtp_view::{Cut, HttpRequest, is_http_dispatch, value};
 use serde_json::{Value, json};
 
 use crate::commands::audit::commits::Commits;
@@ -36,6 +36,8 @@ pub(super) struct Request {
     pub(super) peer_name: Option<String>,
     /// Whether a search has found its text in the message.
     pub(super) has_text: bool,
+    /// The cause that the node states, if the request is a write whose stream was cut.
+    cut_cause: Option<String>,
 }
 
 /// How much of a message can be read.
@@ -108,6 +110,7 @@ impl Request {
             direction,
             peer,
             has_text: false,
+            cut_cause: None,
             peer_name: peer.and_then(|did| Some(names.peers.find(&did)?.name.clone())),
         }
     }
@@ -115,6 +118,10 @@ impl Request {
     /// Adds a later record of the message.
     pub(super) fn extend(&mut self, index: u64, record: &Record) {
         (self.index, self.entry) = (index, record.entry);
+        if self.is_cut_write() {
+            let links = record_links(index, record);
+            self.cut_cause = Cut::of(&links).and_then(|cut| cut.cause).map(str::to_owned);
+        }
         // [MSH-21] The intent of a forwarded write has none of the server's layers, which say what
         // the target resolved to and which service executed it.
         let needs_layers = self.direction == Some(Direction::To)
@@ -221,6 +228,13 @@ impl Request {
         flags.into_iter().find(|(flag, _)| self.entry.flags.0 & flag.0 != 0).map(|(_, name)| name)
     }
 
+    /// [HTP-23] Returns a note for a write whose stream was cut, because its 502 suggests a failure of
+    /// the service. The note is not escaped.
+    pub(super) fn cut_note(&self) -> Option<String> {
+        let cause = self.cut_cause.as_ref().map(|cause| format!(": {cause}")).unwrap_or_default();
+        self.is_cut_write().then(|| format!("cut{cause}"))
+    }
+
     /// Returns the values of [`COLUMNS`].
     pub(super) fn values(&self) -> [Value; COLUMNS.len()] {
         [
@@ -247,6 +261,11 @@ impl Request {
 
     pub(super) fn json(&self) -> Value {
         Value::Object(COLUMNS.into_iter().map(str::to_owned).zip(self.values()).collect())
+    }
+
+    const fn is_cut_write(&self) -> bool {
+        let flags = EntryFlags::CUT.0 | EntryFlags::OUTCOME_UNKNOWN.0;
+        self.entry.flags.0 & flags == flags
     }
 
     fn layers(&self, step: Step) -> impl Iterator<Item = &Layer> {

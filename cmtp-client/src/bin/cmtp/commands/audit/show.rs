@@ -122,7 +122,7 @@ fn print_body(part: &Part<'_>, found: &Found) -> Outcome<()> {
         let error = anyhow!("the body is not in the journal, because {cause}");
         return Err(Failure::new(Exit::Rejected, error));
     }
-    if part.input.as_ref().is_some_and(|input| !input.has_last_piece()) {
+    if part.input.as_ref().is_some_and(cmtp_view::Input::may_be_incomplete) {
         terminal::say!("cmtp: warning: the input has no last piece, so it may be incomplete");
     }
     let mut out = BodyOut::new();

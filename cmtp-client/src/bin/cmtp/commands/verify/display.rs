@@ -4,8 +4,9 @@ use cmtp_client::{Paint, Style};
 use cmtp_codec::{LogInclusion, PublicKey};
 use cmtp_spec::{FieldIndex, binding};
 use cmtp_view::{
-    Exchange, HttpRequest, Input, InvalidCause, LayerGrades, Listed, PeerEvidence, ProofVerdict,
-    Report, SecretNames, StatusText, Unproved, listed_layers, omitted_text, printable,
+    Cut, Exchange, HttpRequest, Input, InvalidCause, LayerGrades, Listed, PeerEvidence,
+    ProofVerdict, Report, SecretNames, StatusText, Unproved, listed_layers, omitted_text,
+    printable,
 };
 use serde_json::{Value, json};
 
@@ -58,6 +59,7 @@ pub(super) fn text(
     let (replay, attestation) = (&exchange.replay, exchange.attestation());
     let message = &replay.message;
     let mut lines = vec![headline(verdict, exchange, style)];
+    lines.extend(Cut::of(&message.links).map(|cut| style.paint(Paint::Yellow, &cut.to_string())));
     if let Some(attestation) = &attestation {
         lines.push(format!("forwarder: {}", attestation.forwarder_text()));
         lines.push(format!("peer: {}", attestation.peer_text()));
@@ -103,7 +105,7 @@ fn headline(verdict: &ProofVerdict, exchange: &Exchange, style: Style) -> String
     let name = match verdict {
         ProofVerdict::Authentic => {
             let node = exchange.node.map(|node| node.to_string()).unwrap_or_default();
-            let status = StatusText::of(&exchange.replay.message);
+            let status = StatusText::headline(&exchange.replay.message);
             let cut =
                 if exchange.is_cut() { ", and the stream was cut before its end" } else { "" };
             let authentic = style.paint(Paint::Green, verdict.name());

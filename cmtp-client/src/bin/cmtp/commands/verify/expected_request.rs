@@ -3,7 +3,7 @@
 use anyhow::Context;
 use clap::Args;
 use cmtp_client::{Home, HomeError, KnownPeers, PeerRef, text};
-use cmtp_codec::{PublicKey, Replay};
+use cmtp_codec::{Message, PublicKey};
 use cmtp_spec::{FieldIndex, limits};
 use cmtp_view::{Asked, ExpectedBody, ExpectedHeader, Mismatch, printable};
 use uuid::Uuid;
@@ -95,8 +95,8 @@ impl AskedOption {
 
     /// Replaces `@peer/` with the peer's key. A name is the one pinned for the node that the request
     /// addresses, or else means `fallback`.
-    fn resolve(&self, replay: &Replay, fallback: Option<PublicKey>) -> anyhow::Result<Asked> {
-        let key = match (&self.peer, replay.message.origin()) {
+    fn resolve(&self, message: &Message, fallback: Option<PublicKey>) -> anyhow::Result<Asked> {
+        let key = match (&self.peer, message.origin()) {
             // No target matches a withheld request.
             (None, _) | (_, None) => return Ok(self.target.clone()),
             (Some(PeerRef::Key(key)), _) => *key,
@@ -115,11 +115,11 @@ impl AskedOption {
 
 impl RequestMatcher<'_> {
     /// Compares a verified exchange with the expected request. The error names the difference.
-    pub(super) fn check(&self, replay: &Replay) -> Result<(), Mismatch> {
+    pub(super) fn check(&self, message: &Message) -> Result<(), Mismatch> {
         let Some(asked) = &self.expected.asked else {
-            return self.body.map_or(Ok(()), |body| body.check(&replay.message));
+            return self.body.map_or(Ok(()), |body| body.check(message));
         };
-        let asked = asked.resolve(replay, self.peer);
+        let asked = asked.resolve(message, self.peer);
         let asked = asked.map_err(|error| Mismatch::Other(format!("{error:#}")))?;
         let expected = cmtp_view::ExpectedRequest {
             asked: &asked,
@@ -129,7 +129,7 @@ impl RequestMatcher<'_> {
             id: self.expected.id.map(Uuid::into_bytes),
             callers: &self.callers,
         };
-        expected.check(replay)
+        expected.check_message(message)
     }
 
     /// Returns the line that confirms `--body`.

@@ -2,27 +2,75 @@
 
 use anyhow::{Context, ensure};
 use bytes::{Buf, Bytes};
-use cmtp_codec::{Assembler, FrameReader, Part, PublicKey, Source, StoredHeader, Verifier};
+use cmtp_codec::{
+    Assembler, FrameReader, Message, Part, PublicKey, Source, StoredHeader, Verifier,
+};
 use cmtp_spec::{FieldIndex, limits};
 use cmtp_view::Expectations;
+use serde_json::{Value, json};
+
+use crate::exit::{Failure, Outcome};
+use crate::terminal;
 
 /// The verified start of an exchange.
-pub(super) struct Prefix {
-    /// The number of layers that the last interim seal covers.
-    pub(super) layers: u32,
+pub(crate) struct Prefix {
+    /// The layers that the last interim seal covers, and that seal.
+    pub(crate) message: Message,
     /// The trusted node that signed them, or `None` if no key list ties them to one.
-    pub(super) node: Option<PublicKey>,
+    node: Option<PublicKey>,
 }
 
-/// Verifies a file that ends with an interim seal. It has no key list, so only those in `expected` can
-/// tie it to a node.
-pub(super) fn verify(mut file: Bytes, expected: &Expectations<'_>) -> anyhow::Result<Prefix> {
+impl Prefix {
+    /// Verifies the `bytes` of `file`. Returns `None` unless it is a `.cmtp.part` file without a final
+    /// seal. If `is_json`, an invalid file also prints its verdict.
+    pub(crate) fn read(
+        file: &str,
+        bytes: &Bytes,
+        expected: &Expectations<'_>,
+        is_json: bool,
+    ) -> Outcome<Option<Self>> {
+        if !file.ends_with(".cmtp.part") {
+            return Ok(None);
+        }
+        let verified = verify(bytes.clone(), expected);
+        if is_json && let Err(fault) = &verified {
+            let view = json!({ "verdict": "invalid", "fault": format!("{fault:#}"), "file": file });
+            terminal::write_json(&view)?;
+        }
+        verified.map_err(|fault| Failure::invalid(fault.context(format!("{file}: invalid"))))
+    }
+
+    /// Returns the verdict. It is never authentic, because the file does not show how the exchange ended.
+    pub(crate) fn verdict(&self) -> String {
+        let signer = match self.node {
+            Some(node) => format!("are signed by {node}"),
+            None => "are consistent, but not tied to a node; pass --pin and --key-list".to_owned(),
+        };
+        let layers = self.message.links.len();
+        format!("incomplete: the response has no end, and its first {layers} layers {signer}")
+    }
+
+    pub(crate) fn json(&self, file: &str) -> Value {
+        json!({
+            "verdict": "incomplete",
+            "sealed_layers": self.message.links.len(),
+            "node": self.node.map(|node| node.to_string()),
+            "file": file,
+        })
+    }
+}
+
+/// Verifies a file that ends with an interim seal, and returns `None` if it has a final one. It has no
+/// key list, so only those in `expected` can tie it to a node.
+fn verify(mut file: Bytes, expected: &Expectations<'_>) -> anyhow::Result<Option<Prefix>> {
     ensure!(StoredHeader::read(&file).is_ok(), "not the start of a stored exchange");
     file.advance(StoredHeader::LENGTH);
     let mut reader = FrameReader::new(StoredHeader::LENGTH as u64);
     reader.push_bytes(file);
     let mut assembler = Assembler::new(Source::Stored, limits::STORED_MAX);
     let (mut verifier, mut node, mut layers) = (Verifier::new(None, None), None, 0);
+    let mut links = Vec::new();
+    let mut last_seal = None;
     while let Some(frame) = reader.next_frame()? {
         match assembler.take(frame)? {
             Some(Part::Link(link)) => {
@@ -32,6 +80,7 @@ pub(super) fn verify(mut file: Bytes, expected: &Expectations<'_>) -> anyhow::Re
                     let is_known = expected.known_nodes.contains(&audience);
                     node = Some(audience).filter(|it| is_known || expected.node == Some(*it));
                 }
+                links.push((*link).clone());
                 verifier.link(*link)?;
             }
             Some(Part::Interim(seal)) => {
@@ -41,18 +90,18 @@ pub(super) fn verify(mut file: Bytes, expected: &Expectations<'_>) -> anyhow::Re
                 if !own.is_some_and(|own| lists().all(|it| it.status_of(&seal, own).is_trusted())) {
                     node = None;
                 }
+                last_seal = Some((*seal).clone());
                 verifier.interim(*seal)?;
                 layers = verifier.layers();
             }
-            Some(_) => anyhow::bail!("the file is complete; remove .part from its name"),
+            Some(_) => return Ok(None),
             None => {}
         }
     }
     let is_sealed = layers > 0 && layers == verifier.layers() && assembler.open_layer().is_none();
     let is_whole = !reader.is_within_frame() && reader.skipped() == 0;
-    ensure!(
-        is_sealed && is_whole,
-        "the file has data that no seal covers; is it still being written?"
-    );
-    Ok(Prefix { layers, node })
+    let seal = last_seal
+        .filter(|_| is_sealed && is_whole)
+        .context("the file has data that no seal covers; is it still being written?")?;
+    Ok(Some(Prefix { message: Message { links, interims: Vec::new(), seal }, node }))
 }

@@ -98,7 +98,9 @@ fn target(request: &Request) -> String {
         text += &format!(" at {}", peer(request));
     }
     let content = (request.content != Content::Readable).then_some(request.content.as_str());
-    let notes: Vec<_> = content.into_iter().chain(request.outcome()).collect();
+    let cut = request.cut_note();
+    let notes: Vec<_> =
+        content.into_iter().chain(request.outcome()).chain(cut.as_deref()).collect();
     if notes.is_empty() { text } else { format!("{text} ({})", notes.join(", ")) }
 }
 

@@ -2,7 +2,7 @@
 
 use cmtp_codec::{Body, Field, Layer, Link, PublicKey, Replay, Verdict};
 use cmtp_spec::{FieldIndex, LayerFlags, Status, Step};
-use cmtp_view::{Conversation, Exchange, Input, StatusText, value};
+use cmtp_view::{Conversation, Cut, Exchange, Input, StatusText, value};
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 
@@ -113,6 +113,11 @@ impl View<'_> {
             ("resolved", request.resolved().last().map(str::to_owned)),
             ("path", request.path()),
             ("status", self.status()),
+            (
+                "cut",
+                Cut::of(&self.found.links)
+                    .map(|it| it.cause.unwrap_or("no stated cause").to_owned()),
+            ),
             ("outcome", request.outcome().map(str::to_owned)),
             ("content", content.map(str::to_owned)),
             ("verdict", Some(self.verdict())),
@@ -122,7 +127,7 @@ impl View<'_> {
 
     fn status(&self) -> Option<String> {
         let status = self.found.request.entry.status;
-        let named = self.replay().map(|replay| StatusText::of(&replay.message).to_string());
+        let named = self.replay().map(|replay| StatusText::headline(&replay.message).to_string());
         named.or_else(|| (status != Status::NONE).then(|| status.0.to_string()))
     }
 

@@ -44,6 +44,7 @@ function summary(report) {
       make("bdi", "path", path ?? forwarded?.inner ?? target ?? "Target withheld"),
       make("span", `pill ${tone}`, report.status_text),
       report.is_cut && make("span", "pill open", "Stream cut")),
+    report.cut !== null && make("p", "notice open", sentence(report.cut)),
     Boolean(http?.may_hide_query) && make("p", "notice open", "A field of the request is withheld. It could be a query."),
     pairs("facts", [
       report.door

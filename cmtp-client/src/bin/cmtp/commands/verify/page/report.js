@@ -37,6 +37,7 @@
  * @property {number} status
  * @property {string} status_text
  * @property {boolean} is_cut Whether a stream was cut before its end.
+ * @property {string | null} cut A clause with the cause of the cut, escaped.
  * @property {{ api: string, is_dispatched: boolean, method: string, path: string, query: string | null, may_hide_query: boolean } | null} http_request
  * @property {{ request: string[], response: string[] }} secret_headers
  * @property {{ user: string | null } | null} door
