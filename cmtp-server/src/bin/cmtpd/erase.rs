@@ -59,7 +59,7 @@ use crate::terminal::{confirm, note, print_line};
 ///   cmtpd erase --forget --of did:key:z6Mk… --mentions
 ///
 /// An open WebSocket, upload or gRPC call can't be erased. If --of selects one, the command erases
-/// the rest and exits 1. End the call with `cmtpd revoke`, or restart the node, and repeat it.
+/// the rest and exits 1. It names the caller and the command that ends the call. Then repeat it.
 ///
 /// --user erases the calls of one user of the HTTPS listener or of a shared door. It ends their open
 /// streams and duplex calls, but does not remove their API key or erase the access log. For a door's
@@ -298,10 +298,12 @@ fn ensure_readable(plan: &Plan<'_>, is_member: bool) -> anyhow::Result<()> {
 fn ensure_ended(plan: &Plan<'_>) -> anyhow::Result<()> {
     let Some(first) = plan.open_calls.first() else { return Ok(()) };
     bail!(
-        "{} still open (the first starts at entry {}); revoke the caller with `cmtpd revoke` or \
-         restart the node, and run this again",
+        "{} still open (the first starts at entry {}, and is from {}); {}, or restart the node, and \
+         run this again",
         count(plan.open_calls.len(), "duplex call is", "duplex calls are"),
-        first.entry
+        first.entry,
+        first.caller_text(),
+        first.advice()
     )
 }
 

@@ -67,7 +67,10 @@ fn erasure_of_a_caller_or_a_message_fails_until_the_call_ends() {
     let id = chat.head.id().to_owned();
     duplex.node.cmtpd(&["erase", "--forget", &id, "--yes"]).exited(1);
     let erase = ["erase", "--forget", "--of", &duplex.home.did, "--yes"];
-    assert_has(&duplex.node.cmtpd(&erase).exited(1).err(), &["still open", "cmtpd revoke"]);
+    assert_has(
+        &duplex.node.cmtpd(&erase).exited(1).err(),
+        &["still open", &format!("`cmtpd revoke {}`", duplex.home.did)],
+    );
     assert!(has(&duplex, "private"));
     duplex.node.cmtpd(&["revoke", &duplex.home.did]).succeeded();
     chat.assert_cut();
@@ -94,6 +97,43 @@ fn erasure_of_a_user_cuts_their_calls_and_reaches_every_piece() {
         assert!(!has(&duplex, "private"));
         duplex.audit();
     }
+}
+
+#[test]
+fn an_invalid_frame_hides_nothing_from_search_and_erasure() {
+    let duplex = Duplex::new("");
+    let door = duplex.own_door();
+    let person = Home::new().did.clone();
+    let mut chat = duplex.api.converse(&door);
+    say(&mut chat, &frame(0x41, b"private"));
+    say(&mut chat, &frame(0x81, person.as_bytes()));
+    let id = end(chat);
+    duplex.audit();
+    assert!(has(&duplex, "private") && has(&duplex, &person));
+    assert_has(
+        &audit(&duplex, "show", &[&id]).succeeded().out(),
+        &["invalid (reserved bit)", &person],
+    );
+    duplex.node.cmtpd(&["erase", "--redact", "--of", &person, "--mentions", "--yes"]).succeeded();
+    assert_erased(&duplex, &id);
+}
+
+#[test]
+fn erasure_names_the_user_of_an_open_call_and_the_commands_that_end_it() {
+    // [ERA-4]
+    let duplex = Duplex::new("");
+    let chat = private_chat(duplex.api.converse(&duplex.listener()));
+    let erase = ["erase", "--forget", "--of", "0xS:shop:chat", "--yes"];
+    let error = duplex.node.cmtpd(&erase).exited(1).err();
+    assert_has(
+        &error,
+        &["`cmtpd erase --user api_key/ada`", "`cmtpd door key remove ada --for shop`"],
+    );
+    assert!(!error.contains("cmtpd revoke"), "{error}");
+    duplex.node.cmtpd(&["door", "key", "remove", "ada", "--for", "shop"]).succeeded();
+    chat.assert_cut();
+    duplex.audit();
+    duplex.node.cmtpd(&erase).succeeded();
 }
 
 fn private_chat(mut chat: Conversation) -> Conversation {

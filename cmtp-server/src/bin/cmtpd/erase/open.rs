@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use cmtp_client::audit::{Journal, Next, RecordKeys, record_links};
+use cmtp_codec::http::{Door, DoorUser};
 use cmtp_codec::input::is_duplex;
-use cmtp_codec::{Digest, Link, Message, Seal};
+use cmtp_codec::{Digest, Link, Message, PublicKey, Seal};
+use cmtp_view::{HttpRequest, printable};
 
 use crate::erase::subject::{Mentions, Subject};
 use crate::erase::targets::{Contracts, RecordedExchange};
@@ -16,6 +18,9 @@ pub(super) struct OpenCall {
     pub(super) entry: u64,
     pub(super) target: String,
     pub(super) is_owned: bool,
+    caller: PublicKey,
+    door: Option<Door>,
+    api: String,
 }
 
 /// Returns the subject's duplex calls among the messages that start at the entries `open`.
@@ -63,6 +68,46 @@ impl OpenCall {
         let message = Message { links: links.to_vec(), interims: Vec::new(), seal };
         let exchange = RecordedExchange::new(&message);
         let is_owned = subject.owns(&exchange, &Contracts::default());
-        Some(Self { entry, target: exchange.target, is_owned })
+        Some(Self {
+            entry,
+            target: exchange.target,
+            is_owned,
+            caller: origin.actor,
+            door: Door::of(links),
+            api: HttpRequest::of_origin(origin).map(|it| it.api.to_owned()).unwrap_or_default(),
+        })
+    }
+
+    /// Returns the user that a door names, or else the caller.
+    pub(super) fn caller_text(&self) -> String {
+        match self.user() {
+            Some(user) => format!("the user {}", printable(user)),
+            None => self.caller.to_string(),
+        }
+    }
+
+    /// Returns the commands that end the call.
+    pub(super) fn advice(&self) -> String {
+        let Some(user) = self.user() else {
+            return format!("end it with `cmtpd revoke {}`", self.caller);
+        };
+        let erase = format!(
+            "end and erase that user's calls with `cmtpd erase --user {}`",
+            printable(user)
+        );
+        // A shared door's keys are not in the node's data directory.
+        let is_in_node = self.door.as_ref().is_some_and(|door| door.is_in_node);
+        match user.split_once('/') {
+            Some((DoorUser::API_KEY, name)) if is_in_node => format!(
+                "end it with `cmtpd door key remove {} --for {}`, or {erase}",
+                printable(name),
+                printable(&self.api)
+            ),
+            _ => erase,
+        }
+    }
+
+    fn user(&self) -> Option<&str> {
+        Some(&self.door.as_ref()?.user.as_ref()?.id)
     }
 }
