@@ -8,7 +8,7 @@ from collections import Counter
 from contextlib import ExitStack
 from pathlib import Path
 
-from listeners import Listener, Stage, WebSocket, start_stage
+from listeners import Listener, WebSocket, start_stage
 
 IDLE_MS = 900_000
 
