@@ -3,7 +3,7 @@
 mod crashes;
 mod operation;
 mod pieces;
-pub(super) mod scene;
-pub(super) mod upgrade;
+pub(crate) mod scene;
+pub(crate) mod upgrade;
 mod uploads;
 mod websockets;

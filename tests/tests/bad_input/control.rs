@@ -68,7 +68,7 @@ pub async fn run(cases: &mut Cases) {
             CloseCode::LIMIT_EXCEEDED,
         ),
         ("garbage on control", typed(&[0xff; 64]), CloseCode::LIMIT_EXCEEDED),
-        ("a TLS record on control", typed(&[0x16, 0x03, 0x01, 0x02]), CloseCode::UNKNOWN_CRITICAL),
+        ("a TLS record on control", typed(&[0x16, 0x03, 0x01, 0x02]), CloseCode::UNEXPECTED),
     ];
     for (name, bytes, code) in table {
         let run = async {

@@ -107,7 +107,7 @@ pub async fn run(cases: &mut Cases) {
         ("an unknown even frame", after(&[0x20, 0x00]), reset(CloseCode::UNKNOWN_CRITICAL)),
         (
             "an unknown even frame before the origin",
-            before(&[0x16, 0x00]),
+            before(&[0x1e, 0x00]),
             reset(CloseCode::UNKNOWN_CRITICAL),
         ),
         (
