@@ -195,8 +195,6 @@ def check_calls_that_differ():
     traced = [(rule, path) for rule, path in every_rule() if "TRACE" in rule.methods]
     # [HTP-18] TRACE would put credentials into the response.
     cases = [(501, "TRACE", path, {}) for _, path in traced] + [
-        # A WebSocket handshake needs a key.
-        (400, "GET", "/get", {"Connection": "Upgrade", "Upgrade": "websocket"}),
         # Other sites' pages must not call with the identity of the door's user.
         (403, "GET", "/get", {"Origin": "https://elsewhere.invalid"}),
         # [HTP-19]

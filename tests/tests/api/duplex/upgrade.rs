@@ -110,11 +110,8 @@ fn the_first_release_rejects_duplex_calls_and_their_data() {
         command
     };
     let grant = ["--scope", "0xS:**", "--write", "0xS:**"];
-    let did = stdout_of(released("cmtp").args(["id", "new", "--no-passphrase", "--json"]));
-    let did = serde_json::from_str::<serde_json::Value>(&did).unwrap()["did"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    stdout_of(released("cmtp").args(["id", "new", "--no-passphrase"]));
+    let did = stdout_of(released("cmtp").args(["id", "show"])).trim().to_owned();
     assert_rejects(
         &door_to(released("cmtp"), &duplex.node.url(""), &duplex.node.grant(&did, &grant)),
         "",
