@@ -301,10 +301,11 @@ impl Wire {
         let mut interims = Vec::new();
         let mut assembler = Assembler::new(Source::Answer, limits::BODY_MAX);
         let (mut links, mut sealed) = (vec![Link::Layer(origin.clone())], None);
-        loop {
+        let mut is_over = false;
+        while !is_over {
             match recv.read_chunk(usize::MAX, true).await {
                 Ok(Some(chunk)) => reader.push_bytes(chunk.bytes),
-                Ok(None) => break,
+                Ok(None) => is_over = true,
                 Err(quinn::ReadError::Reset(code)) => {
                     return Ending::Reset(CloseCode(code.into_inner()));
                 }

@@ -1,5 +1,7 @@
 //! A caller that speaks the protocol itself, and breaks the rules for input.
 
+use std::time::{Duration, Instant};
+
 use bytes::{Bytes, BytesMut};
 use cmtp_codec::input::{InputChain, InputLength, Piece};
 use cmtp_codec::{Digest, Field, Frame, FrameReader, Layer, SigningKey};
@@ -31,6 +33,14 @@ impl Caller {
             (Wire::connect(&duplex.node).await, SigningKey::from_seed(&[7; 32]).unwrap());
         let auth = wire.auth(&Forge::new(&duplex.node, key.public()).token(), &key);
         Self { wire, key, auth }
+    }
+
+    /// Presents a new token on the connection.
+    async fn renew(&mut self, duplex: &Duplex) {
+        self.auth = self.wire.auth(&Forge::new(&duplex.node, self.key.public()).token(), &self.key);
+        let mut request = self.open(self.wire.origin(&self.key, "0xI:session:targets")).await;
+        request.send.finish().unwrap();
+        assert_eq!(self.answer(request).await.status().0, 200);
     }
 
     fn origin(&self, target: &str, length: &str) -> Layer {
@@ -225,11 +235,16 @@ async fn an_invalid_origin_reaches_no_service() {
 async fn a_call_is_cut_at_the_limit_of_layers() {
     // [LAY-7]
     let duplex = Duplex::new("store-max = \"all\"");
-    let caller = Caller::new(&duplex).await;
+    let mut caller = Caller::new(&duplex).await;
     let mut upload = caller.upload("9999999").await;
     let api = accept(&duplex);
     let reading = std::thread::spawn(move || api.rest());
+    let mut renewed = Instant::now();
     while upload.credit().await.is_some() {
+        if renewed.elapsed() > Duration::from_secs(300) {
+            caller.renew(&duplex).await;
+            renewed = Instant::now();
+        }
         let piece = caller.sign(&mut upload, "a", false);
         upload.write(piece).await;
     }
