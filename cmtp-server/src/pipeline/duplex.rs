@@ -4,6 +4,8 @@
 mod credit;
 mod flow;
 
+use std::io;
+
 use cmtp_client::door::InputReceiver;
 use cmtp_spec::{Status, Step};
 use futures::future::BoxFuture;
@@ -23,7 +25,7 @@ use crate::pipeline::stream::{
 use crate::refusal::{Refusal, deadline_exceeded};
 use crate::services::input::{DuplexKind, DuplexSettings, Input};
 use crate::services::plan::{Context, OnStop, Outcome, Work};
-use crate::services::service::{Call, Reply};
+use crate::services::service::Call;
 use crate::storage::writes::Claimed;
 
 /// The end of the time before a response.
@@ -51,6 +53,10 @@ pub(super) async fn run_duplex<'a>(
     let mut flow = Flow::new(settings, inlet, feed, credits);
     let is_wanted = if stop.is_received() { Err(cancelled()) } else { flow.check_unsent() };
     let work = match waiting.and(is_wanted).and(work) {
+        Ok(work) => exchange.pipeline.ledger.journal.fence().await.map(|()| work).map_err(unfenced),
+        rejected => rejected,
+    };
+    let work = match work {
         Ok(work) => work,
         Err(refusal) => {
             return exchange
@@ -66,14 +72,6 @@ pub(super) async fn run_duplex<'a>(
             Head::Arrived(outcome) => *outcome,
             Head::Cut(end) => Err(rejection(end.stated(keys, &mut exchange.response).await)).into(),
         };
-    // [DUP-8] This status promises work on a request that the service will never have.
-    let is_accepted = |reply: &Reply| reply.status == Status(202) && reply.segments.is_none();
-    if settings.kind == DuplexKind::Upload
-        && !flow.is_complete()
-        && outcome.reply.as_ref().is_ok_and(is_accepted)
-    {
-        outcome = Err(Refusal::bad_response(ACCEPTED_EARLY)).into();
-    }
     let segments = outcome.reply.as_mut().ok().and_then(|reply| {
         let is_endless = is_open_ended(reply);
         Some((reply.segments.take()?, is_endless))
@@ -228,5 +226,9 @@ fn rejection(end: StreamEnd) -> Refusal {
     }
 }
 
-const ACCEPTED_EARLY: &str = "the service responded with 202 before it had the whole upload; it must read a body over body-max first";
+fn unfenced(error: io::Error) -> Refusal {
+    tracing::warn!(%error, "cannot prepare the journal's directory for duplex calls");
+    Refusal::unavailable("the node cannot write to its journal")
+}
+
 const ROUTE_LOST: &str = "the route was removed, or takes no duplex calls of this kind any more";

@@ -18,6 +18,7 @@ mod committer;
 mod condition;
 mod erase;
 mod expire;
+mod fence;
 mod find;
 mod group;
 mod inspect;
@@ -55,7 +56,7 @@ use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry, PublicKey, Receipt};
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{OnceCell, oneshot, watch};
 
 use crate::node_keys::NodeKeys;
 use crate::share::pool::Account;
@@ -101,6 +102,7 @@ pub(crate) struct Journal {
     signing: Arc<RwLock<Arc<NodeKeys>>>,
     /// Held until the journal is closed, so that no other node writes to it.
     lock: Mutex<Option<File>>,
+    fenced: OnceCell<()>,
 }
 
 /// An entry's index and its time, in microseconds since 1970.

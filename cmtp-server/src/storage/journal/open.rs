@@ -7,7 +7,7 @@ use std::{fs, io, thread};
 use cmtp_codec::journal::Damage;
 use cmtp_codec::log::log_origin;
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::watch;
+use tokio::sync::{OnceCell, watch};
 
 use crate::node_keys::NodeKeys;
 use crate::storage::journal::batcher::Batcher;
@@ -136,6 +136,7 @@ impl Journal {
             signing,
             dir: config.folder.clone(),
             lock: Mutex::new(Some(lock)),
+            fenced: OnceCell::new(),
         };
         Ok((journal, writer, batches))
     }

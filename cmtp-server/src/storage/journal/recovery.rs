@@ -14,6 +14,7 @@ use cmtp_codec::{Entry, PublicKey};
 use rustix::fs::FallocateFlags;
 
 use crate::storage::index::Seals;
+use crate::storage::journal::fence::is_fence;
 use crate::storage::journal::lock::lock;
 use crate::storage::journal::reserve::{is_full, is_reserve};
 use crate::storage::journal::scan::{FileKind, check_contiguous, files, read_wal};
@@ -238,8 +239,8 @@ fn remove_unfinished(dir: &Path) -> Result<(), JournalOpenError> {
     for entry in fs::read_dir(dir).map_err(io)? {
         let path = entry.map_err(io)?.path();
         let extension = path.extension().and_then(|extension| extension.to_str());
-        let is_reserve = path.file_name().is_some_and(is_reserve);
-        if extension.is_some_and(|extension| extension.ends_with(UNFINISHED)) && !is_reserve {
+        let stays = path.file_name().is_some_and(|name| is_reserve(name) || is_fence(name));
+        if extension.is_some_and(|extension| extension.ends_with(UNFINISHED)) && !stays {
             fs::remove_file(&path).map_err(io)?;
         }
     }

@@ -10,7 +10,7 @@ use std::{io, thread};
 
 use cmtp_codec::journal::Commit;
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{OnceCell, oneshot};
 
 use crate::node_keys::NodeKeys;
 use crate::storage::cluster::Epoch;
@@ -85,6 +85,7 @@ impl ReplicaJournal {
             dir: own.dir.clone(),
             signing: Arc::clone(&own.signing),
             lock: Mutex::default(),
+            fenced: OnceCell::new(),
         }
     }
 

@@ -61,9 +61,13 @@ fn an_existing_node_needs_the_upgrade() {
     succeeds(&duplex.node, &["keys", "rotate", "--now"]);
     assert!(succeeds(&duplex.node, &["upgrade"]).contains("already"));
 
+    let fence = duplex.node.data().join("journal/needs-a-newer-cmtpd.unfinished");
+    duplex.node.kill();
+    duplex.node.restart();
+    assert!(fence.is_dir());
     duplex.node.kill();
     succeeds(&duplex.node, &["restore", backup.to_str().unwrap()]);
-    assert!(!is_upgraded(&duplex.node));
+    assert!(!is_upgraded(&duplex.node) && !fence.exists());
 }
 
 #[test]
@@ -169,17 +173,12 @@ fn the_first_release_rejects_duplex_calls_and_their_data() {
         !verified.status.success() && (verified.out() + &verified.err()).contains("version"),
         "{verified:?}"
     );
-    let mut serve = released("cmtpd");
     duplex.node.kill();
     fs::remove_file(duplex.node.data().join("cmtpd.toml")).unwrap();
-    assert!(
-        serve
-            .arg("serve")
-            .arg("--data")
-            .arg(duplex.node.data())
-            .output()
-            .unwrap()
-            .err()
-            .contains("online.keys")
-    );
+    let start = || {
+        released("cmtpd").arg("serve").arg("--data").arg(duplex.node.data()).output().unwrap().err()
+    };
+    assert!(start().contains("online.keys"));
+    downgrade(&duplex.node);
+    assert!(start().contains("needs-a-newer-cmtpd"));
 }
