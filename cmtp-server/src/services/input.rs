@@ -68,6 +68,11 @@ impl Input {
             Self { pieces, wanted: Some(want), has_ended: false },
         )
     }
+
+    /// Returns whether the last byte has been taken.
+    pub(crate) const fn has_ended(&self) -> bool {
+        self.has_ended
+    }
 }
 
 impl Stream for Input {

@@ -19,6 +19,7 @@ mod server;
 mod signature;
 mod socket;
 mod tls;
+mod upload;
 mod websocket;
 
 use std::sync::Arc;
@@ -59,6 +60,7 @@ use crate::services::upstream::http::headers::HeaderFilter;
 use crate::services::upstream::http::request::{RequestLine, RequestMapper, bad, literal};
 use crate::services::upstream::http::response::{RequestInfo, ResponseReader};
 use crate::services::upstream::http::signature::Signer;
+use crate::services::upstream::http::upload::StreamedBody;
 use crate::services::upstream::http::websocket::Handshake;
 use crate::share::pool::Portion;
 
@@ -326,13 +328,15 @@ impl HttpService {
         } else if !is_http2 && is_last {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        let body = match input {
+        let (body, unsent) = match input {
             Some(input) => {
                 let length = InputLength::of(call.origin).and_then(|it| it.0);
                 announce_input(&mut headers, length, is_http2);
-                RequestBody::Streamed { input, length }
+                let (body, unsent) = StreamedBody::new(input, length);
+                // A gRPC service may end a call at any time, and a read has no effect to lose.
+                (RequestBody::Streamed(body), (is_write && !is_grpc).then_some(unsent))
             }
-            None => RequestBody::Whole(body),
+            None => (RequestBody::Whole(body), None),
         };
         let host = headers.get(HOST).cloned();
         let mut request = Request::new(body);
@@ -377,7 +381,9 @@ impl HttpService {
                     "the service did not accept the WebSocket, and the route's methods lack GET",
                 ))
             }
-            (Ok(exchange), _) => {
+            (Ok(mut exchange), _) => {
+                let status = exchange.response.status();
+                exchange.lease.success = unsent.and_then(|it| it.check_for(status));
                 self.responses.read(exchange, info, budget, extras).await.and_then(Reply::checked)
             }
             (Err(failure), _) => Err(failure.refusal(!is_write)),

@@ -117,7 +117,7 @@ fn an_upload_without_a_last_piece_matches_no_file() {
     client.write_later(start.to_vec());
     let (_, mut api) = duplex.api.accept();
     api.read(start.len());
-    api.respond(200, "enough");
+    api.respond(413, "enough");
     let proof = proof(&door, client.response().id());
     let text = on_file(&duplex, "verify", &proof, &[]).succeeded().out();
     assert_has(&text, &["200000 bytes", "the input has no last piece"]);

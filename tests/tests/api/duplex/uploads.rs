@@ -155,7 +155,7 @@ fn a_cut_call_closes_the_http2_connection_of_an_api_that_reads_nothing() {
 }
 
 #[test]
-fn an_early_response_reaches_the_client_and_may_have_had_an_effect() {
+fn an_early_error_reaches_the_client_and_may_have_had_an_effect() {
     // [DUP-14]
     let duplex = Duplex::new("refusals = \"no-effect\"");
     for entrance in duplex.all() {
@@ -168,11 +168,90 @@ fn an_early_response_reaches_the_client_and_may_have_had_an_effect() {
         assert_eq!((response.status(), &*response.text()), (413, "too large for the API"));
         assert_unknown(&duplex.proof(&entrance, &response), "413");
 
-        for (status, result) in [(200, 200), (202, 500)] {
-            let mut client = entrance.upload(Some(20_000_000));
-            duplex.api.accept().1.respond(status, "early");
-            assert_eq!(client.response().status(), result);
+        let mut client = entrance.upload(Some(20_000_000));
+        duplex.api.accept().1.respond(307, "send it elsewhere");
+        assert_eq!(client.response().status(), 307);
+    }
+}
+
+#[test]
+fn a_success_is_an_error_if_the_api_stops_reading() {
+    // [DUP-23]
+    let duplex = Duplex::new("");
+    for entrance in duplex.all() {
+        for (status, body) in
+            [(200, "early"), (201, "early"), (202, ""), (204, ""), (302, ""), (303, "")]
+        {
+            let mut client = entrance.upload(Some(LARGE));
+            duplex.api.accept().1.respond(status, body);
+            let response = client.response();
+            assert_eq!(
+                (response.status(), &response.problem()["outcome-unknown"]),
+                (500, &true.into())
+            );
+            assert_unknown(
+                &duplex.proof(&entrance, &response),
+                &format!("{status} and stopped reading"),
+            );
         }
+
+        let mut client = entrance.upload(None);
+        client.write_later(chunked(&pattern(20_000_000)));
+        duplex.api.accept().1.respond(200, "early");
+        assert_eq!(client.response().status(), 500);
+
+        for (head, rest) in [
+            ("transfer-encoding: chunked\r\n\r\n1\r\na\r\n", "0\r\n\r\n"),
+            ("content-length: 2\r\n\r\na", "b"),
+        ] {
+            let mut client = entrance.upload(Some(LARGE));
+            let (_, mut api) = duplex.api.accept();
+            api.write(format!("HTTP/1.1 200 OK\r\n{head}"));
+            let head = client.head();
+            api.write(rest);
+            drop(api);
+            assert!(!client.rest().0.ends_with(rest.as_bytes()));
+            assert_unknown(&duplex.proof(&entrance, &head), "200 and stopped reading");
+        }
+    }
+    duplex.audit();
+}
+
+#[test]
+fn an_api_that_responds_first_still_gets_the_whole_upload() {
+    // [DUP-23]
+    let (duplex, body) = (Duplex::new(""), pattern(LARGE));
+    for entrance in duplex.all() {
+        let mut client = entrance.upload(Some(LARGE));
+        client.write_later(body.clone());
+        let (_, mut api) = duplex.api.accept();
+        api.write("HTTP/1.1 202 Accepted\r\nconnection: close\r\ncontent-length: 2\r\n\r\nok");
+        let start = api.read(LARGE - 300_000);
+        // The node closes the connection while its socket has the rest.
+        let response = client.response();
+        assert_eq!((response.status(), &*response.text()), (202, "ok"));
+        let (rest, is_reset) = api.rest();
+        assert!(!is_reset && [start, rest].concat() == body);
+    }
+    duplex.audit();
+}
+
+#[test]
+fn an_api_need_not_wait_for_the_last_chunk() {
+    // [DUP-23]
+    let (duplex, body) = (Duplex::new(""), pattern(2 * BODY_MAX));
+    for entrance in duplex.all() {
+        let mut client = entrance.upload(None);
+        client.write([&chunked(&body)[..], &chunked(b"the end")].concat());
+        let (_, mut api) = duplex.api.accept();
+        let mut arrived = Vec::new();
+        while !arrived.ends_with(b"end\r\n") {
+            arrived.extend(api.read(1));
+        }
+        api.respond(201, "ok");
+        std::thread::sleep(Duration::from_millis(100));
+        client.write("0\r\n\r\n");
+        assert_eq!(client.response().status(), 201);
     }
 }
 

@@ -66,7 +66,7 @@ impl BodyReader {
             reserve(budget, read.len() + data.len()).await;
             read.extend_from_slice(&data);
         }
-        self.lease.release().await;
+        self.lease.release(self.body).await?;
         Ok(ResponseBody::Complete { data: read.freeze(), trailers: self.trailers })
     }
 
@@ -84,7 +84,8 @@ impl BodyReader {
     ) -> Segments {
         let rest = stream::try_unfold((self, end), |(mut reader, end)| async move {
             let Some(frame) = reader.body.frame().await else {
-                reader.lease.release().await;
+                let released = reader.lease.release(reader.body).await;
+                released.map_err(|failure| failure.refusal(false))?;
                 return end(&reader.trailers).map(|()| None);
             };
             let data = reader.data_of(frame).map_err(|failure| failure.refusal(false))?;

@@ -19,6 +19,7 @@ use crate::services::upstream::http::failure::HttpFailure;
 use crate::services::upstream::http::metrics::UpstreamMetrics;
 use crate::services::upstream::http::pool::{Attempt, FailedAttempt, Upstream};
 use crate::services::upstream::http::server::{HttpRequest, Sender, Server};
+use crate::services::upstream::http::upload::PendingSuccess;
 use crate::share::pool::{Account, Kind, Portion, ResourcePool};
 
 /// The upstreams of one route.
@@ -59,6 +60,8 @@ pub(super) struct Lease {
     sender: Sender,
     upstream: Arc<Upstream>,
     is_reusable: bool,
+    /// Set if the response depends on the rest of an upload.
+    pub(super) success: Option<PendingSuccess>,
     _permit: Portion<'static>,
 }
 
@@ -144,7 +147,8 @@ impl Connections {
                         && (!has_body || response.status().is_success())
                         && !logs_in_connection(response.headers(), &WWW_AUTHENTICATE);
                     let upstream = Arc::clone(upstream);
-                    let lease = Lease { sender, upstream, is_reusable, _permit: permit };
+                    let lease =
+                        Lease { sender, upstream, is_reusable, success: None, _permit: permit };
                     return Ok(HttpExchange { response, lease });
                 }
                 // [HTP-14] If a connection fails, a node MUST try the other upstreams.
@@ -192,11 +196,17 @@ impl Lease {
         &self.upstream.server.origin
     }
 
-    /// Returns the connection to the pool. Its response must have been read to the end.
-    pub(super) async fn release(self) {
-        if self.is_reusable {
+    /// Finishes an upload, or returns the connection to the pool. `body` must have been read to the end.
+    pub(super) async fn release(self, body: Incoming) -> Result<(), HttpFailure> {
+        // It would keep an HTTP/2 connection open.
+        drop(body);
+        if let Some(success) = self.success {
+            success.confirm().await?;
+            self.sender.close().await;
+        } else if self.is_reusable {
             self.upstream.put(self.sender).await;
         }
+        Ok(())
     }
 }
 

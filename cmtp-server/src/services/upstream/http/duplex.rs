@@ -13,8 +13,9 @@ use hyper::body::{Body, Frame, SizeHint};
 
 use crate::config::{ApiSettings, StoreMax};
 use crate::refusal::{Refusal, upload_too_large};
-use crate::services::input::{DuplexKind, DuplexSettings, Input};
+use crate::services::input::{DuplexKind, DuplexSettings};
 use crate::services::upstream::http::request::bad;
+use crate::services::upstream::http::upload::StreamedBody;
 
 /// The duplex calls that a route takes.
 pub(super) struct DuplexRoute {
@@ -29,10 +30,7 @@ pub(super) struct DuplexRoute {
 pub(super) enum RequestBody {
     /// Empty once it has been sent.
     Whole(Bytes),
-    Streamed {
-        input: Input,
-        length: Option<u64>,
-    },
+    Streamed(StreamedBody),
 }
 
 impl DuplexRoute {
@@ -94,7 +92,7 @@ impl RequestBody {
     pub(super) fn try_clone(&self) -> Option<Self> {
         match self {
             Self::Whole(bytes) => Some(Self::Whole(bytes.clone())),
-            Self::Streamed { .. } => None,
+            Self::Streamed(_) => None,
         }
     }
 }
@@ -116,7 +114,7 @@ impl Body for RequestBody {
         match self.get_mut() {
             Self::Whole(bytes) if bytes.is_empty() => Poll::Ready(None),
             Self::Whole(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
-            Self::Streamed { input, .. } => input.poll_next_unpin(context).map_ok(Frame::data),
+            Self::Streamed(body) => body.poll_next_unpin(context).map_ok(Frame::data),
         }
     }
 
@@ -128,8 +126,8 @@ impl Body for RequestBody {
         match self {
             Self::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
             // With a length of 0, the request would be whole before its last piece was verified.
-            Self::Streamed { length, .. } => {
-                length.filter(|it| *it > 0).map(SizeHint::with_exact).unwrap_or_default()
+            Self::Streamed(body) => {
+                body.length.filter(|it| *it > 0).map(SizeHint::with_exact).unwrap_or_default()
             }
         }
     }

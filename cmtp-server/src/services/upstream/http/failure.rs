@@ -4,6 +4,7 @@ use std::error::Error;
 use std::io;
 
 use h2::Reason;
+use hyper::StatusCode;
 
 use crate::refusal::{Refusal, deadline_exceeded};
 use crate::services::upstream::http::tls;
@@ -37,6 +38,8 @@ pub(super) enum HttpFailure {
     InvalidStatus,
     /// The response has a transfer coding other than `chunked`.
     TransferCoding,
+    /// The service responded with this status, and stopped reading before an upload's end.
+    EarlySuccess(StatusCode),
 }
 
 impl HttpFailure {
@@ -98,6 +101,10 @@ impl HttpFailure {
             Self::TransferCoding => {
                 unusable("the response has a transfer coding other than chunked")
             }
+            Self::EarlySuccess(status) => Refusal::bad_response(format!(
+                "the service responded with {} and stopped reading before the end of the upload; it must read the whole body first",
+                status.as_u16()
+            )),
             Self::InvalidStatus => unusable("the service's status is not a valid HTTP status"),
         }
     }

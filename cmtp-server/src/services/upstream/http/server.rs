@@ -19,30 +19,40 @@ use tokio::net::UnixStream;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
 
 use crate::config::{HttpRoute, HttpRouteError, HttpServer};
 use crate::services::upstream::http::duplex::RequestBody;
 use crate::services::upstream::http::socket::{self, ReadAfterReset};
 use crate::services::upstream::http::tls;
+use crate::services::upstream::http::upload::BodyEnd;
 
 pub(super) type HttpRequest = Request<RequestBody>;
 
 /// The sending half of one connection. It carries one request at a time, also with HTTP/2, so that
 /// a slow reader or a server's stream limit cannot delay other callers.
 pub(super) enum Sender {
-    Http1 { sender: http1::SendRequest<RequestBody>, _tasks: Option<DropGuard> },
-    Http2 { sender: http2::SendRequest<RequestBody>, scheme: Scheme, _tasks: Option<DropGuard> },
+    Http1 { sender: http1::SendRequest<RequestBody>, tasks: Option<TaskGuard> },
+    Http2 { sender: http2::SendRequest<RequestBody>, scheme: Scheme, tasks: Option<TaskGuard> },
 }
 
 /// The tasks of a connection. With a streamed body, they end with its sender, even if the service has
 /// stopped reading (DUP-8).
 #[derive(Clone)]
-struct Tasks(Option<CancellationToken>);
+struct Tasks(Option<(CancellationToken, TaskTracker)>);
+
+/// Ends the [`Tasks`] when it is dropped.
+pub(super) struct TaskGuard {
+    _cancel: DropGuard,
+    tracker: TaskTracker,
+}
 
 impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Tasks {
     fn execute(&self, task: F) {
-        match self.0.clone() {
-            Some(token) => drop(tokio::spawn(token.run_until_cancelled_owned(task))),
+        match &self.0 {
+            Some((token, tracker)) => {
+                drop(tracker.spawn(token.clone().run_until_cancelled_owned(task)))
+            }
             None => drop(tokio::spawn(task)),
         }
     }
@@ -73,6 +83,15 @@ impl Sender {
             Self::Http1 { sender, .. } => sender.ready().await,
             Self::Http2 { sender, .. } => sender.ready().await,
         }
+    }
+
+    /// Waits until the connection of a streamed body has written the bytes that it has taken.
+    pub(super) async fn close(mut self) {
+        let (Self::Http1 { tasks, .. } | Self::Http2 { tasks, .. }) = &mut self;
+        let Some(tasks) = tasks.take() else { return };
+        drop(self);
+        tasks.tracker.close();
+        tasks.tracker.wait().await;
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -159,7 +178,7 @@ impl Server {
         version: Version,
         limit: Duration,
     ) -> io::Result<NewConnection> {
-        self.open(version, limit, false).await
+        self.open(version, limit, None).await
     }
 
     /// Like [`Self::connect`], for `request`.
@@ -168,25 +187,29 @@ impl Server {
         request: &HttpRequest,
         limit: Duration,
     ) -> impl Future<Output = io::Result<NewConnection>> + use<'_> {
-        let is_streamed = matches!(request.body(), RequestBody::Streamed { .. });
-        self.open(request.version(), limit, is_streamed)
+        let body_end = match request.body() {
+            RequestBody::Streamed(body) => Some(body.end.clone()),
+            RequestBody::Whole(_) => None,
+        };
+        self.open(request.version(), limit, body_end)
     }
 
     async fn open(
         &self,
         version: Version,
         limit: Duration,
-        is_streamed: bool,
+        body_end: Option<BodyEnd>,
     ) -> io::Result<NewConnection> {
+        let is_streamed = body_end.is_some();
         let deadline = Instant::now() + limit;
         let mut is_unconfirmed = false;
         let connecting = async {
             match &self.address {
                 ServerAddress::Tcp { host, port, tls } => {
                     let stream = socket::connect(host, *port, deadline).await?;
-                    let stream = match is_streamed && version != Version::HTTP_2 {
-                        true => ReadAfterReset::ending_with_reset(stream)?,
-                        false => ReadAfterReset::new(stream),
+                    let stream = match body_end.filter(|_| version != Version::HTTP_2) {
+                        Some(end) => ReadAfterReset::ending_with_reset(stream, end)?,
+                        None => ReadAfterReset::new(stream),
                     };
                     let Some((tls, name)) = tls else {
                         return handshake(stream, version, Scheme::HTTP, is_streamed).await;
@@ -218,8 +241,9 @@ async fn handshake(
     is_streamed: bool,
 ) -> io::Result<Sender> {
     let stream = TokioIo::new(stream);
-    let tasks = Tasks(is_streamed.then(CancellationToken::new));
-    let _tasks = tasks.0.clone().map(CancellationToken::drop_guard);
+    let tasks = Tasks(is_streamed.then(Default::default));
+    let guard =
+        tasks.0.clone().map(|(token, tracker)| TaskGuard { _cancel: token.drop_guard(), tracker });
     if version != Version::HTTP_2 {
         let mut builder = http1::Builder::new();
         builder.max_headers(limits::FIELDS_MAX as usize);
@@ -227,18 +251,24 @@ async fn handshake(
         builder.allow_spaces_after_header_name_in_responses(true);
         let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
         tasks.execute(async move { _ = connection.with_upgrades().await });
-        return Ok(Sender::Http1 { sender, _tasks });
+        return Ok(Sender::Http1 { sender, tasks: guard });
     }
     let mut builder = http2::Builder::new(tasks.clone());
     builder.max_header_list_size(limits::LAYER_FRAME_MAX as u32);
     builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL);
+    // A busy server may answer late, and TCP keepalive finds a dead host.
+    builder.keep_alive_timeout(PING_INTERVAL);
     // [LIM-10] The window is memory that no budget covers.
     builder.initial_stream_window_size(limits::STREAM_WINDOW as u32);
+    builder.initial_connection_window_size(CONNECTION_WINDOW);
     let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
     tasks.execute(async move { _ = connection.await });
-    Ok(Sender::Http2 { sender, scheme, _tasks })
+    Ok(Sender::Http2 { sender, scheme, tasks: guard })
 }
 
+/// h2 counts an unread frame as 256 bytes, and ends the connection at half of this window. That must
+/// allow for a stream's window full of the shortest gRPC messages, which have 5 bytes.
+const CONNECTION_WINDOW: u32 = 32 << 20;
 const LOCALHOST: &str = "localhost";
 /// Silence on an HTTP/2 request after which the server is pinged. By default, gRPC servers close a
 /// connection that pings more often than every five minutes.

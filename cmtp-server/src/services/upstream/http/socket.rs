@@ -10,6 +10,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout};
 
+use crate::services::upstream::http::upload::BodyEnd;
+
 /// Connects to the first address of `host` that responds. Each gets a share of the time until
 /// `deadline`, so that one that drops packets does not hide the others.
 pub(super) async fn connect(host: &str, port: u16, deadline: Instant) -> io::Result<TcpStream> {
@@ -39,21 +41,28 @@ pub(super) async fn connect(host: &str, port: u16, deadline: Instant) -> io::Res
 pub(super) struct ReadAfterReset<S> {
     socket: S,
     write_error: Option<ErrorKind>,
-    ends_with_reset: bool,
+    reset: Option<Reset<S>>,
+}
+
+/// The reset that ends the socket of an incomplete upload.
+struct Reset<S> {
+    unless: BodyEnd,
+    cancel: fn(&S) -> io::Result<()>,
 }
 
 impl ReadAfterReset<TcpStream> {
     /// [DUP-8] Wraps the socket of an upload. Some servers pass a body that ends early in an orderly
     /// way to their application as if it were whole, but not one that ends with a reset.
-    pub(super) fn ending_with_reset(socket: TcpStream) -> io::Result<Self> {
+    pub(super) fn ending_with_reset(socket: TcpStream, unless: BodyEnd) -> io::Result<Self> {
         socket.set_zero_linger()?;
-        Ok(Self { ends_with_reset: true, ..Self::new(socket) })
+        let cancel = |socket: &TcpStream| SockRef::from(socket).set_linger(None);
+        Ok(Self { reset: Some(Reset { unless, cancel }), ..Self::new(socket) })
     }
 }
 
 impl<S> ReadAfterReset<S> {
     pub(super) const fn new(socket: S) -> Self {
-        Self { socket, write_error: None, ends_with_reset: false }
+        Self { socket, write_error: None, reset: None }
     }
 
     /// Discards `length` bytes if the peer has closed the connection.
@@ -109,8 +118,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ReadAfterReset<S> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.ends_with_reset {
-            return Poll::Ready(Ok(()));
+        if let Some(reset) = &self.reset {
+            if !reset.unless.is_reached() {
+                return Poll::Ready(Ok(()));
+            }
+            // A reset would discard the bytes that the service has not received yet.
+            (reset.cancel)(&self.socket)?;
         }
         Pin::new(&mut self.socket).poll_shutdown(context)
     }
