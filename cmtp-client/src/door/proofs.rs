@@ -98,7 +98,7 @@ impl ProofStore {
         length: Option<u64>,
     ) -> Option<PartialProof> {
         let entry = ProofFile::new(id, 0, false).owned_by(owner);
-        PartialProof::create(Arc::clone(&self.directory), entry, length.unwrap_or_default()).await
+        PartialProof::create(Arc::clone(&self.directory), entry, length).await
     }
 }
 

@@ -6,6 +6,7 @@ use std::net::TcpStream;
 
 use cmtp_tests::{OutputExt, until};
 
+use super::client::Call;
 use super::message::PATIENCE;
 use super::scene::{SHOP, Scene};
 use super::upstream::HOLD;
@@ -58,4 +59,28 @@ async fn a_stream_that_outgrows_its_proof_keeps_the_signed_start() {
     bytes[event] ^= 1;
     fs::write(&part, bytes).unwrap();
     assert_eq!(verify(&scene.node.did).0, 4);
+}
+
+#[tokio::test]
+async fn open_streams_leave_room_for_the_proofs_of_other_calls() {
+    let scene = Scene::new(SHOP);
+    let door = scene.door(&["--keep-max", "8MB"]);
+    let mut streams: Vec<_> = (0..20).map(|_| scene.stream(&door, "GET /events")).collect();
+    // The smaller chunks fill the gaps that the larger ones leave.
+    for length in [500_000, 50_000, 5000] {
+        for stream in &mut streams {
+            stream.upstream.chunk(&"a".repeat(length));
+            let mut left = length;
+            while left > 0 {
+                left -= stream.client.part().unwrap().len();
+            }
+        }
+    }
+    until("the door logs it", async || door.log().contains("share of --keep-max")).await;
+    let mut stream = scene.stream(&door, "GET /events");
+    stream.pass("data: 1\n\n");
+    stream.upstream.chunk("");
+    stream.client.finish().unwrap();
+    let large = Call::new("POST /").body(vec![7; 1_500_000]).to(&door);
+    assert!(door.proof(&stream.id).exists() && door.proof(large.id()).exists());
 }

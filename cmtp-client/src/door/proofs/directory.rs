@@ -58,6 +58,11 @@ struct Usage {
 }
 
 impl Usage {
+    /// Returns the space of the files that are being written, which cannot be removed.
+    fn open_space(&self) -> u64 {
+        self.open.values().map(|(_, space)| space).sum()
+    }
+
     fn ids(&self) -> impl Iterator<Item = Uuid> {
         self.closed.iter().map(|file| file.id).chain(self.open.keys().copied())
     }
@@ -124,6 +129,22 @@ impl Directory {
         (self.limits.bytes / 4).min(limits::STORED_MAX)
     }
 
+    /// Checks that a stream without a length may grow to the size of `file`.
+    ///
+    /// Such streams may never end, so they leave an eighth of the space to other calls. Long ones
+    /// leave a quarter, so that a new stream has room too.
+    pub(super) fn check_growth(&self, file: &ProofFile) -> io::Result<()> {
+        let usage = self.usage();
+        let others = usage.open_space() - usage.open.get(&file.id).map_or(0, |(_, space)| *space);
+        let bytes = self.limits.bytes;
+        let left_free = if file.size <= bytes / SHORT_STREAMS { bytes / 8 } else { bytes / 4 };
+        if others + file.space() <= bytes - left_free {
+            return Ok(());
+        }
+        let cause = "the streams in flight use their share of --keep-max";
+        Err(io::Error::new(ErrorKind::FileTooLarge, cause))
+    }
+
     /// Checks that a proof of about `bytes` would fit on the disk.
     pub(super) fn check_space(&self, bytes: u64) -> io::Result<()> {
         self.check_size(bytes)?;
@@ -154,7 +175,7 @@ impl Directory {
         let reserved = usage.open.get(&file.id).map_or(0, |(_, space)| *space);
         let more = file.space().saturating_sub(reserved);
         // Evicting cannot help if the files being written already use the space.
-        if usage.open.values().map(|(_, space)| space).sum::<u64>() + more > self.limits.bytes {
+        if usage.open_space() + more > self.limits.bytes {
             let cause = "the responses in flight use all of --keep-max";
             return Err(io::Error::new(ErrorKind::FileTooLarge, cause));
         }
@@ -260,4 +281,6 @@ impl Directory {
 
 /// Free bytes that the disk must have besides those for the request, for a typical response.
 const RESERVE: u64 = 1 << 20;
+/// A stream is short if this many of its size fit in the directory: 4 MiB by default.
+const SHORT_STREAMS: u64 = 256;
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);

@@ -17,22 +17,23 @@ pub(crate) struct PartialProof {
     /// `None` once the file was discarded.
     entry: Option<ProofFile>,
     file: File,
+    has_length: bool,
 }
 
 impl PartialProof {
-    /// Creates the file for a proof of at least `length` bytes. Logs a failure.
+    /// Creates the file for a proof of at least `length` bytes, if that is known. Logs a failure.
     pub(super) async fn create(
         directory: Arc<Directory>,
         entry: ProofFile,
-        length: u64,
+        length: Option<u64>,
     ) -> Option<Self> {
         let create = move || {
-            let created = directory.check_size(length).and_then(|()| {
+            let created = directory.check_size(length.unwrap_or_default()).and_then(|()| {
                 directory.reserve(&entry)?;
                 entry.create(directory.path())
             });
             let file = created.inspect_err(|error| directory.discard(&entry, error)).ok()?;
-            Some(Self { directory, entry: Some(entry), file })
+            Some(Self { directory, entry: Some(entry), file, has_length: length.is_some() })
         };
         spawn_blocking(create).await.ok()?
     }
@@ -40,9 +41,13 @@ impl PartialProof {
     /// Appends bytes that end with a seal. After a failure, which is logged, the file keeps the
     /// earlier parts.
     pub(crate) async fn append(self, bytes: Bytes) -> Option<Self> {
+        let has_length = self.has_length;
         self.update(move |directory, entry, file| {
             let grown = ProofFile::new(entry.id, entry.size + bytes.len() as u64, false)
                 .owned_by(entry.owner);
+            if !has_length {
+                directory.check_growth(&grown)?;
+            }
             directory.reserve(&grown)?;
             file.write_all(&bytes)?;
             *entry = grown;
