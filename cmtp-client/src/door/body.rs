@@ -171,9 +171,10 @@ impl Pace {
 
 /// Returns the problem with which the listener ended the body, or else reports a broken one.
 fn unreadable(error: &(dyn Error + 'static)) -> Problem {
-    let mut causes = iter::successors(Some(error), |&error| error.source());
-    let own = causes.find_map(|cause| cause.downcast_ref().cloned());
-    own.unwrap_or_else(|| Problem::bad_request(format!("can't read the body: {error}")))
+    let causes = || iter::successors(Some(error), |&error| error.source());
+    let own = causes().find_map(|cause| cause.downcast_ref().cloned());
+    let cause = causes().last().unwrap_or(error);
+    own.unwrap_or_else(|| Problem::bad_request(format!("can't read the body: {cause}")))
 }
 
 /// Above this size, a body without a length gets room for the largest one. Untouched pages cost nothing,

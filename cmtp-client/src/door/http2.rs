@@ -5,6 +5,7 @@
 mod body;
 mod discard;
 mod exchange;
+mod joined;
 
 use std::future::pending;
 use std::pin::pin;

@@ -9,7 +9,9 @@ let wasRefused = false;
 
 server.on("stream", async (stream, headers) => {
   const method = headers[":path"].split("/").pop();
-  stream.on("error", () => {}).resume();
+  stream.on("error", () => {});
+  if (method === "Stall") return;
+  stream.resume();
   if (method === "Refused" || (method === "RefusedOnce" && !wasRefused)) {
     wasRefused = true;
     return stream.close(NGHTTP2_REFUSED_STREAM);
@@ -18,6 +20,9 @@ server.on("stream", async (stream, headers) => {
   const hasStatus = !method.endsWith("NoStatus");
   stream.respond({ "content-type": "application/grpc" }, { waitForTrailers: hasStatus });
   stream.on("wantTrailers", () => stream.sendTrailers({ "grpc-status": "0", "x-token": "secret" }));
+  if (method === "Many") {
+    for (let count = 0; count < 300_000; count++) await new Promise((done) => stream.write(Buffer.alloc(5), done));
+  }
   stream.write(Buffer.alloc(5));
   if (method.startsWith("Late")) await setTimeout(200);
   if (method === "LateReset") return stream.destroy(new Error("reset"));

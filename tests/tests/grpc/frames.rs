@@ -120,3 +120,12 @@ fn only_a_real_health_check_is_a_read() {
         assert_eq!(value(&headers, "grpc-status") == "0", is_read, "{headers}");
     }
 }
+
+#[test]
+#[ignore = "it sends a million frames: tests/run shared-door"]
+fn stalled_calls_with_short_messages_leave_their_connections_open() {
+    let server = Service::start(&mut script("frames.mjs"));
+    let scene = Scene::new(server.port(), "");
+    let printed = stdout_of(script("short_frames.mjs").arg(scene.door.port().to_string()));
+    assert_eq!(printed.trim(), "1500005 0");
+}

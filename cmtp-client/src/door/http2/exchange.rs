@@ -19,7 +19,7 @@ use jiff::fmt::rfc2822::DateTimePrinter;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::door::http2::body::RequestBody;
+use crate::door::http2::body::{Frames, RequestBody};
 use crate::door::http2::discard::{DiscardOnDrop, Discards};
 
 /// Passes a request to the router and sends the response. A reset drops the handler.
@@ -37,7 +37,7 @@ pub(super) fn respond(
     let remaining = text(header::CONTENT_LENGTH).and_then(|it| it.parse().ok());
     let wanted = (expects && !stream.is_end_stream()).then_some(wanted);
     let reading = (!stream.is_end_stream()).then(|| reading.clone());
-    let body = RequestBody { stream, remaining, wanted, reading };
+    let body = RequestBody { frames: Frames::new(stream), remaining, wanted, reading };
     let (body, upload) = DiscardOnDrop::new(body, discards);
     let handling = TowerToHyperService::new(router.clone()).call(Request::from_parts(head, body));
     async move {
