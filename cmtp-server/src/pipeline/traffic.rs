@@ -18,8 +18,7 @@ pub(crate) struct Traffic {
     drain: CancellationToken,
     /// Cancelled just before the node closes its connections.
     last_moment: CancellationToken,
-    /// The calls to HTTP services that a stop waits for before it stops accepting reads. Closed when
-    /// the stop begins.
+    /// The calls to HTTP services that a stop waits for before it stops accepting reads.
     http_calls: TaskTracker,
     stop_began: OnceLock<Instant>,
     /// The requests in progress.
@@ -75,7 +74,7 @@ impl Traffic {
 
     /// Whether the node has begun to stop. It then accepts no writes.
     pub(crate) fn is_draining(&self) -> bool {
-        self.http_calls.is_closed()
+        self.stopping.is_cancelled()
     }
 
     /// Whether a write that begins now has most of the stop's time to finish.

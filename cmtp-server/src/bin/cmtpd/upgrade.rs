@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use anyhow::ensure;
 use clap::Args;
+use cmtp_server::NodeKeys;
 use cmtp_server::cluster::Admin;
-use cmtp_server::{NodeKeys, NodeStatus};
 use serde_json::json;
 
 use crate::data::Data;
@@ -58,9 +58,8 @@ impl Upgrade {
             return Ok(ExitCode::from(operator::NO_NODE));
         }
         // Such a node would reject its own keys from now on, and with them every rotation.
-        let is_earlier = |status: &NodeStatus| !status.metrics.contains("cmtpd_duplex_calls");
         ensure!(
-            node.is_member || !node.status.as_ref().is_some_and(is_earlier),
+            node.is_member || node.status.as_ref().is_none_or(|it| it.supports_duplex),
             "the running node is of an earlier release; restart it with this one first"
         );
         match (apis.is_empty(), &node.status) {
@@ -82,7 +81,7 @@ impl Upgrade {
         if self.dry_run {
             return print(false, "nothing was changed");
         }
-        ensure!(self.yes || confirm("upgrade this node for good")?, "nothing was changed");
+        ensure!(self.yes || confirm("upgrade this node permanently")?, "nothing was changed");
         if !node.is_member {
             NodeKeys::upgrade(&node.data)?;
             return print(
