@@ -1012,6 +1012,22 @@ pub mod limits {
     ///
     /// Unit: connections.
     pub const DUPLEX_CONNECTIONS: u64 = 4_096;
+    /// Maximum size of a reply of a timestamp authority; one with three certificates has about 6,000.
+    ///
+    /// Unit: bytes.
+    pub const TIMESTAMP_REPLY_MAX: u64 = 65_536;
+    /// Maximum number of timestamps in a stamp file.
+    ///
+    /// Unit: stamps.
+    pub const STAMPS_MAX: u64 = 64;
+    /// Maximum size of a stamp file.
+    ///
+    /// Unit: bytes.
+    pub const STAMP_FILE_MAX: u64 = 8_388_608;
+    /// Maximum number of signed exports for one caller in a minute; each costs a signature and a timestamp.
+    ///
+    /// Unit: exports.
+    pub const EXPORTS_MAX: u64 = 120;
 }
 
 /// Fuel prices for contracts: `spec/30-contracts.md`.
@@ -1090,6 +1106,8 @@ pub mod binding {
     pub const LOG_CHECKPOINT: &str = "0xI:log:checkpoint";
     /// Target that returns the inclusion proof of a log entry.
     pub const LOG_PROOF: &str = "0xI:log:proof";
+    /// In-toto predicate type of the statement in an export.
+    pub const EXPORT_PREDICATE: &str = "urn:cmtp:exchange:v0";
     /// HPKE `info` for the keys that a node encrypts to a service (RFC 9180).
     pub const BUS_KEYS_INFO: &str = "cmtp/0 bus keys";
     /// NATS micro metadata key that marks a layered service, with the value `layered`.
