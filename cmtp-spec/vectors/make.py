@@ -26,6 +26,7 @@ import logins
 import mesh_cases
 import policies
 import session
+import stamp_cases
 import verdict as shown_verdict
 import tokens
 from bus import *
@@ -34,6 +35,7 @@ from identity import *
 from logins import run_invitation, run_irma_text
 from mesh import run_forwarded, run_forwarded_target, run_link, run_link_request, run_link_sign, run_peers
 from session import *
+from stamps import run_stamp, run_stamp_file, run_stolen
 
 HERE = Path(__file__).resolve().parent
 
@@ -2976,7 +2978,8 @@ FILES = [make_varint, make_frame, make_field, make_leaf, make_body, make_layer, 
          make_consistency, make_policy, make_token, lambda: make_identity(File), lambda: policies.make(File), lambda: caller.make(File, key_list, seed, T0),
          lambda: http_signature.make(File, seed, T0), lambda: contracts.make(File),
          lambda: api_cases.add_cases(File("api", **api_cases.NOTES)), lambda: api_cases.add_key_cases(File("idempotency-key", **api_cases.KEY_NOTES)),
-         *(lambda make=make: make(File) for make in session.MAKERS), lambda: logins.make(File), lambda: mesh_cases.make(File), lambda: duplex_cases.make(File)]
+         *(lambda make=make: make(File) for make in session.MAKERS), lambda: logins.make(File), lambda: mesh_cases.make(File), lambda: duplex_cases.make(File),
+         lambda: stamp_cases.make(File)]
 
 
 def cases(data: dict) -> dict[int, tuple]:

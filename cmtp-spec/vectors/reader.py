@@ -14,7 +14,8 @@ which carries the id of the rule that was broken. Whatever can be read can be wr
     parse_fqmn(b"0xS:echo"), subject(fqmn), Pattern(b"0xS:**").covers(fqmn, "read")
 
 The sections follow the chapters. Beside it: base.py (registry, varints), ed25519.py (chapter 5), fqmn.py (chapter 6), process.py
-(chapter 7), log.py (chapter 18, and trees); all their names are also names of this module. duplex.py has chapter 35.
+(chapter 7), log.py (chapter 18, and trees); all their names are also names of this module. duplex.py has chapter 35,
+and stamps.py chapter 36.
 """
 from __future__ import annotations
 

@@ -25,6 +25,7 @@ mod proofs;
 mod properties;
 mod samples;
 mod session;
+mod stamps;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -49,6 +50,7 @@ use crate::process::ProcessError;
 use crate::receipt::ReceiptError;
 use crate::revocation::RevocationError;
 use crate::session::{MessageError, ScopeError};
+use crate::stamp::StampFileError;
 use crate::subject::SubjectTooLong;
 
 macro_rules! files {
@@ -96,6 +98,7 @@ files! {
     logins: "logins";
     api: "api";
     mesh: "mesh";
+    stamp: "stamp";
 }
 
 #[test]
@@ -204,6 +207,7 @@ stops!(
     RevocationError,
     ScopeError,
     SignatureError,
+    StampFileError,
     SubjectTooLong,
     VerifierKeyError,
     WordsError,
@@ -394,6 +398,9 @@ fn check_of(group: &str) -> fn(&Case) -> Outcome {
         "link-request" => mesh::link_request,
         "peers" => mesh::peers,
         "forwarded" => mesh::forwarded,
+        "stamp-file" => stamps::file,
+        "stamp" => stamps::stamp,
+        "stolen" => stamps::stolen,
         other => panic!("no check for the group type {other}"),
     }
 }
