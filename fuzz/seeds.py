@@ -2,7 +2,7 @@
 
     python3 seeds.py [--out DIRECTORY] [TARGET ...]      DIRECTORY is corpus/ beside it, TARGETs are all
 
-The files depend on the vectors alone; `tests/tests/fuzz_replay.rs` replays the same ones. Needs Python 3.11 and nothing else.
+The files depend on the vectors and samples/ alone; `tests/tests/fuzz_replay.rs` replays the same ones. Needs Python 3.11 and nothing else.
 """
 from __future__ import annotations
 
@@ -170,7 +170,17 @@ def pieces() -> Iterator[Seed]:
             yield f"{name}-{kind}", bytes([kind]) + hashlib.sha256(bytes([kind]) + data).digest()[:3] + data
 
 
-TARGETS = {target.__name__: target for target in (message, round_trip, chain, answer, fqmn, stored, audit, envelope, api, mesh, signature)}
+def timestamp() -> Iterator[Seed]:
+    # The first byte selects the format.
+    for kind, patterns in enumerate((["*.tsr"], ["*.info"], ["*.cer"], ["*.cer", "*.crl", "*.pem"])):
+        for file in (file for pattern in patterns for file in (HERE / "samples").glob(pattern)):
+            yield f"{file.name}-{kind}", bytes([kind]) + file.read_bytes()
+    for name, _, case in cases("stamp"):
+        if "input" in case:
+            yield name, b"\4" + case["input"].encode()
+
+
+TARGETS = {target.__name__: target for target in (message, round_trip, chain, answer, fqmn, stored, audit, envelope, api, mesh, signature, timestamp)}
 TARGETS["input"] = pieces
 
 

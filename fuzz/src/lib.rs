@@ -23,6 +23,7 @@ mod round_trip;
 mod routers;
 mod signature;
 mod stored;
+mod timestamp;
 
 pub use crate::answer::answer;
 pub use crate::api::api;
@@ -36,3 +37,4 @@ pub use crate::message::message;
 pub use crate::round_trip::round_trip;
 pub use crate::signature::signature;
 pub use crate::stored::stored;
+pub use crate::timestamp::timestamp;

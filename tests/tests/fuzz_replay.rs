@@ -67,6 +67,11 @@ fn signature() {
 }
 
 #[test]
+fn timestamp() {
+    replay("timestamp", cmtp_fuzz::timestamp, 170);
+}
+
+#[test]
 fn api_with_generated_paths() {
     // [HTP-15] [HTP-17] Servers disagree on these pieces, and most of all on their combinations.
     let pieces =
