@@ -99,6 +99,20 @@ impl Verified<KeyList> {
         }
     }
 
+    /// [TSP-7] Returns the time at which this list declares the key of a seal stolen, in microseconds
+    /// since 1970. `own` is the list that allows the seal.
+    pub fn declared_stolen(&self, seal: &Seal, own: &KeyList) -> Option<u64> {
+        if self.status_of(seal, own) != KeyStatus::Compromised {
+            return None;
+        }
+        let end = self.listed(KeyUse::LAYER, &seal.key).map(|it| it.not_after).max();
+        let start =
+            || own.keys.iter().filter(|it| it.key == seal.key).map(|it| it.not_before).min();
+        let since = end.or_else(start)?;
+        let marks = self.keys.iter().filter(|it| it.key_use == KeyUse::MARK);
+        marks.map(|mark| mark.not_after).filter(|time| *time >= since).min()
+    }
+
     /// [RCP-8] Returns whether the key of `seal` is a layer key, valid at the time of its R0 if
     /// it has one.
     pub fn allows_seal(&self, seal: &Seal) -> bool {

@@ -75,6 +75,7 @@ mod refusal;
 mod revocation;
 mod seal;
 pub mod session;
+pub mod stamp;
 mod stored;
 mod subject;
 #[cfg(not(target_arch = "wasm32"))]

@@ -51,9 +51,14 @@ fn read_path<'a>(lines: impl Iterator<Item = &'a str>) -> Option<Vec<Digest>> {
     Some(path)
 }
 
+/// Decodes the one encoding of chapter 18. The library alone also accepts padding between blocks.
+pub(crate) fn read_base64(text: &str) -> Option<Vec<u8>> {
+    let bytes = data_encoding::BASE64.decode(text.as_bytes()).ok()?;
+    (!text.trim_end_matches('=').contains('=')).then_some(bytes)
+}
+
 fn read_hash(line: &str) -> Option<Digest> {
-    let hash = data_encoding::BASE64.decode(line.as_bytes()).ok()?;
-    Some(Digest(hash.try_into().ok()?))
+    Some(Digest(read_base64(line)?.try_into().ok()?))
 }
 
 fn write_hash(hash: &Digest) -> String {

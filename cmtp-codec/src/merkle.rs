@@ -73,27 +73,53 @@ impl Tree {
 /// Returns whether `path` leads from `leaf`, at `offset` of `count` leaves, to `root` (RFC 9162
 /// section 2.1.3.2).
 pub fn verify_path(leaf: Digest, offset: u32, count: u32, path: &[Digest], root: Digest) -> bool {
+    climb(leaf, offset, count, path, node) == Some(root)
+}
+
+/// Returns the bytes whose hash is the root that `path` leads to from the leaf with `data`.
+pub(crate) fn root_preimage(
+    data: &[u8],
+    offset: u32,
+    count: u32,
+    path: &[Digest],
+) -> Option<Vec<u8>> {
+    let mut image = [&[LEAF], data].concat();
+    climb(Digest::of(&image), offset, count, path, |left, right| {
+        image = [&[NODE], &left.0[..], &right.0].concat();
+        Digest::of(&image)
+    })?;
+    Some(image)
+}
+
+/// Returns the root that `path` leads to, unless it has the wrong length. `join` hashes two children.
+fn climb(
+    leaf: Digest,
+    offset: u32,
+    count: u32,
+    path: &[Digest],
+    mut join: impl FnMut(&Digest, &Digest) -> Digest,
+) -> Option<Digest> {
     if offset >= count {
-        return false;
+        return None;
     }
     let (mut index, mut last, mut hash) = (offset, count - 1, leaf);
     for sibling in path {
         if last == 0 {
-            return false;
+            return None;
         }
         if index % 2 == 1 || index == last {
-            hash = node(sibling, &hash);
+            hash = join(sibling, &hash);
             while index.is_multiple_of(2) && index != 0 {
                 index >>= 1;
                 last >>= 1;
             }
         } else {
-            hash = node(&hash, sibling);
+            hash = join(&hash, sibling);
         }
         index >>= 1;
         last >>= 1;
     }
-    last == 0 && hash == root
+    (last == 0).then_some(hash)
 }
 
 /// Returns the parent of one or two nodes.

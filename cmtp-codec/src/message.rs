@@ -8,10 +8,10 @@ use crate::http::Door;
 use crate::input::InputError;
 use crate::key::SignatureError;
 use crate::layer::Layer;
-use crate::log::LogProofError;
+use crate::log::{LogProof, LogProofError};
 use crate::mesh::PeerSealError;
 use crate::process::{self, ProcessError, StepTaken};
-use crate::receipt::ReceiptError;
+use crate::receipt::{Entry, ReceiptError};
 use crate::seal::Seal;
 
 /// A complete exchange: the request, the response and their seals.
@@ -26,6 +26,17 @@ pub struct Message {
 }
 
 impl Message {
+    /// Returns the message's entry in the log, if it has a receipt.
+    pub fn entry(&self) -> Option<Entry> {
+        let layers = u32::try_from(self.links.len()).ok()?;
+        Some(self.seal.receipt.as_ref()?.entry(self.status(), layers, self.seal.hash))
+    }
+
+    /// Returns the message's inclusion proof, if it has one.
+    pub fn inclusion_proof(&self) -> Option<LogProof> {
+        LogProof::parse(str::from_utf8(self.seal.proof.as_ref()?).ok()?).ok()
+    }
+
     /// Returns the origin, unless it is withheld.
     pub fn origin(&self) -> Option<&Layer> {
         self.links.first().and_then(Link::layer)

@@ -142,7 +142,7 @@ impl Statement {
         key.sign(uses::R0, &self.to_bytes())
     }
 
-    fn to_bytes(&self) -> Vec<u8> {
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.length());
         self.put(&mut bytes);
         bytes

@@ -5,6 +5,7 @@
 //! [`verify`], and reads JSON from [`output`]. The text comes from `cmtp-view`, as in the terminal.
 //! [`report()`] also checks a peer, and returns data instead of HTML.
 
+mod expected;
 mod proof;
 mod report;
 
@@ -41,17 +42,19 @@ pub extern "C" fn verify(did: usize) -> usize {
     output.len()
 }
 
-/// Verifies the input: `node` bytes of the node's DID, `peer` bytes of the peer's, and the file.
-/// `peer` is 0 if no peer is expected.
+/// Verifies the input: `node` bytes of the node's DID, `peer` bytes of the peer's, `options` bytes of
+/// JSON with the further files that it announces, and the proof. `peer` and `options` may be 0.
 ///
 /// Returns the length of the JSON. The bodies that it refers to follow it in the output.
 #[expect(unsafe_code, reason = "JavaScript calls it by name")]
 #[unsafe(no_mangle)]
-pub extern "C" fn report(node: usize, peer: usize) -> usize {
+pub extern "C" fn report(node: usize, peer: usize, options: usize) -> usize {
     let mut input = std::mem::take(&mut *lock(&INPUT));
     let mut take = |length: usize| input.drain(..length.min(input.len())).collect::<Vec<_>>();
     let (node, peer) = (take(node), take(peer));
-    let report = Report::of(&node, &peer, input);
+    let options = serde_json::from_slice(&take(options)).unwrap_or_default();
+    let expected = expected::read(&node, &peer, &options, take);
+    let report = Report::of(expected, input);
     let mut output = lock(&OUTPUT);
     *output = report.json.to_string().into_bytes();
     let length = output.len();

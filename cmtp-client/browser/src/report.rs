@@ -1,9 +1,9 @@
 //! The result that `verify.html` displays. `report.js` of that page documents the JSON.
 
-use cmtp_codec::{Body, Digest, Field, Layer, Link, LogInclusion, Private, PublicKey, Replay};
+use cmtp_codec::{Body, Digest, Field, Layer, Link, LogInclusion, Private, Replay};
 use cmtp_view::{
     Conversation, Cut, DuplexMessage, Exchange, Expectations, HttpRequest, Input, LayerGrades,
-    ProofVerdict, SecretNames, StatusText, evaluate, value,
+    ProofVerdict, SecretNames, StatusText, TimestampCheck, evaluate, value,
 };
 use serde_json::{Value, json};
 
@@ -15,34 +15,24 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Verifies `file` like `cmtp verify --pin NODE --peer PEER`. `peer` may be empty.
-    pub(crate) fn of(node: &[u8], peer: &[u8], file: Vec<u8>) -> Self {
+    /// Verifies `file` like `cmtp verify`. An error in `expected` is the result.
+    pub(crate) fn of(expected: Result<Expectations<'_>, Value>, file: Vec<u8>) -> Self {
         let (digest, mut bodies) = (Digest::of(&file), Vec::new());
-        let mut json = check(node, peer, file, &mut bodies).unwrap_or_else(|error| error);
+        let mut json = expected.map_or_else(|error| error, |it| check(&it, file, &mut bodies));
         json["sha256"] = json!(digest.to_string());
         Self { json, bodies }
     }
 }
 
-/// An error is the JSON for an invalid DID.
-fn check(node: &[u8], peer: &[u8], file: Vec<u8>, bodies: &mut Vec<u8>) -> Result<Value, Value> {
-    let mut expected = Expectations::of_node(did(node, "node-did")?);
-    expected.peer = (!peer.is_empty()).then(|| did(peer, "peer-did")).transpose()?;
-    let report = evaluate(file, &expected);
+fn check(expected: &Expectations<'_>, file: Vec<u8>, bodies: &mut Vec<u8>) -> Value {
+    let report = evaluate(file, expected);
     let mut view = report.valid().map_or_else(|| json!({}), |it| content(it, bodies));
     view["verdict"] = json!(report.verdict.name());
     view["fault"] = json!(report.verdict.cause());
     if let ProofVerdict::Invalid { cause, .. } = report.verdict {
         view["cause"] = json!(cause.as_str());
     }
-    Ok(view)
-}
-
-fn did(text: &[u8], cause: &str) -> Result<PublicKey, Value> {
-    let parsed = String::from_utf8_lossy(text).parse::<PublicKey>();
-    parsed.map_err(
-        |error| json!({ "verdict": "invalid", "cause": cause, "fault": error.to_string() }),
-    )
+    view
 }
 
 fn content(exchange: &Exchange, bodies: &mut Vec<u8>) -> Value {
@@ -79,6 +69,9 @@ fn content(exchange: &Exchange, bodies: &mut Vec<u8>) -> Value {
         "door": door,
         "forwarding": forwarding,
         "standing": standing(replay),
+        "timestamps": exchange.timestamps.iter().map(TimestampCheck::json).collect::<Value>(),
+        "declared_stolen": exchange.declared_stolen.map(value::time),
+        "time_notes": exchange.time_notes(),
         "input": Input::of(&message.links).map(|input| input.to_string()),
         "conversation": Conversation::of(&message.links).as_ref().map(conversation),
         "layers": layers,
@@ -103,8 +96,11 @@ fn standing(replay: &Replay) -> Value {
         replay.message.seal.receipt.as_ref().is_some_and(|it| it.statement.merge_delay > 0);
     match &replay.standing {
         // As text, because JavaScript rounds large numbers.
-        LogInclusion::Logged { index, .. } | LogInclusion::Witnessed { index, .. } => {
-            json!({ "is": "logged", "index": index.to_string() })
+        LogInclusion::Logged { index, .. } => json!({ "is": "logged", "index": index.to_string() }),
+        LogInclusion::Witnessed { index, witnesses, .. } => {
+            let witness = |(name, seconds): &(String, u64)| json!({ "name": name, "time": value::time(seconds.saturating_mul(1_000_000)) });
+            let witnesses: Value = witnesses.iter().map(witness).collect();
+            json!({ "is": "logged", "index": index.to_string(), "witnesses": witnesses })
         }
         LogInclusion::Promised | LogInclusion::NotChecked if has_log => json!({ "is": "promised" }),
         _ => json!({ "is": "unlogged" }),

@@ -31,6 +31,11 @@ impl<'a> LayerGrades<'a> {
         self.replay.grade_label(self.graded_as(number))
     }
 
+    /// Returns the number of the last input layer whose signature the message discloses.
+    pub(crate) fn last_signed_input(&self) -> Option<usize> {
+        (self.last_signed > 0).then_some(self.last_signed)
+    }
+
     fn graded_as(&self, number: usize) -> usize {
         let link = self.replay.message.links.get(number).filter(|_| number <= self.last_signed);
         if link.is_some_and(|link| link.step() == Step::INPUT) { 0 } else { number }

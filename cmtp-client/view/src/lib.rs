@@ -18,9 +18,12 @@ mod proof;
 mod render;
 mod report;
 mod status;
+mod timestamps;
 pub mod value;
 mod verdict;
 mod walk;
+
+pub use cmtp_pki::{PkiError, Roots};
 
 pub use crate::attestation::{Attestation, PeerEvidence};
 pub use crate::conversation::{Conversation, DuplexMessage, MessageKind, Side, TextSearch};
@@ -41,6 +44,7 @@ pub use crate::proof::{
 pub use crate::render::{Paint, Style, partial_tree, tree, untrusted_tree};
 pub use crate::report::{Exchange, InvalidCause, ProofVerdict, Report, Unproved};
 pub use crate::status::StatusText;
+pub use crate::timestamps::{TimestampCheck, TimestampOptions, TrustedTimestamp};
 pub use crate::value::{PrintableJson, printable};
 pub use crate::verdict::{Expectations, RequestCheck, evaluate};
 pub use crate::walk::walk;

@@ -109,7 +109,7 @@ pub fn verify_proof(file: Vec<u8>, options: &ProofOptions) -> Result<ProofSummar
         Expectations { peer, key_lists, request: Some(&check), ..Expectations::of_node(node) };
     let Report { verdict, exchange } = evaluate(file, &expected);
     Err(match (&verdict, exchange) {
-        (ProofVerdict::Authentic, Some(exchange)) => return Ok(summary(&exchange, node, peer)),
+        (ProofVerdict::Authentic, Some(exchange)) => return Ok(exchange.summary(node, peer)),
         (ProofVerdict::Invalid { fault, .. }, _) => ProofFault::Invalid.because(fault),
         (ProofVerdict::NeedsNewerVersion(_), _) => ProofFault::NeedsNewerVersion.because(verdict),
         (ProofVerdict::Mismatch(_), _) => ProofFault::Mismatch.because(verdict),
@@ -186,40 +186,43 @@ fn parse_asked(text: &str, peer: Option<PublicKey>) -> Result<Asked, ProofError>
     }
 }
 
-fn summary(exchange: &Exchange, node: PublicKey, peer: Option<PublicKey>) -> ProofSummary {
-    let replay = &exchange.replay;
-    let (message, origin) = (&replay.message, replay.message.origin());
-    let text = |index| origin.and_then(|origin| origin.text(index));
-    let (first, http) = (message.links.first(), HttpRequest::of(message));
-    let json = json!({
-        "node": node.to_string(),
-        "caller": first.map(|link| link.actor().to_string()),
-        "peer": peer.map(|peer| peer.to_string()),
-        "user": replay.door().and_then(|door| door.user).map(|user| user.id),
-        "target": text(FieldIndex::TARGET),
-        "args": text(FieldIndex::ARGS),
-        "id": origin.and_then(|it| it.fixed(FieldIndex::MESSAGE_ID)).map(value::message_id),
-        // The first layer has the caller's clock, and the second the node's.
-        "time": message.links.get(1).map(|link| value::time(link.time())),
-        "status": message.status().0,
-        "is_cut": exchange.is_cut(),
-        "caveats": exchange.caveats(),
-        "api": http.map(|it| it.api),
-        "method": http.map(|it| it.method),
-        "path": http.map(|it| it.path),
-        "query": http.and_then(|it| it.query),
-    });
-    // A body with a withheld part would read as the whole response.
-    let is_withheld = |link: &Link| {
-        has_response_body(link.step())
-            && link.layer().is_none_or(|layer| matches!(layer.body, Body::Withheld(_)))
-    };
-    let body = response_body(message).filter(|_| !message.links.iter().any(is_withheld));
-    let request = match Input::of(&message.links) {
-        Some(input) => input.whole(),
-        None => origin.and_then(Layer::data).cloned(),
-    };
-    ProofSummary { json, request, body }
+impl Exchange {
+    /// Returns the content, for an exchange that `node` has signed and that `peer` has served.
+    pub fn summary(&self, node: PublicKey, peer: Option<PublicKey>) -> ProofSummary {
+        let replay = &self.replay;
+        let (message, origin) = (&replay.message, replay.message.origin());
+        let text = |index| origin.and_then(|origin| origin.text(index));
+        let (first, http) = (message.links.first(), HttpRequest::of(message));
+        let json = json!({
+            "node": node.to_string(),
+            "caller": first.map(|link| link.actor().to_string()),
+            "peer": peer.map(|peer| peer.to_string()),
+            "user": replay.door().and_then(|door| door.user).map(|user| user.id),
+            "target": text(FieldIndex::TARGET),
+            "args": text(FieldIndex::ARGS),
+            "id": origin.and_then(|it| it.fixed(FieldIndex::MESSAGE_ID)).map(value::message_id),
+            // The first layer has the caller's clock, and the second the node's.
+            "time": message.links.get(1).map(|link| value::time(link.time())),
+            "status": message.status().0,
+            "is_cut": self.is_cut(),
+            "caveats": self.caveats(),
+            "api": http.map(|it| it.api),
+            "method": http.map(|it| it.method),
+            "path": http.map(|it| it.path),
+            "query": http.and_then(|it| it.query),
+        });
+        // A body with a withheld part would read as the whole response.
+        let is_withheld = |link: &Link| {
+            has_response_body(link.step())
+                && link.layer().is_none_or(|layer| matches!(layer.body, Body::Withheld(_)))
+        };
+        let body = response_body(message).filter(|_| !message.links.iter().any(is_withheld));
+        let request = match Input::of(&message.links) {
+            Some(input) => input.whole(),
+            None => origin.and_then(Layer::data).cloned(),
+        };
+        ProofSummary { json, request, body }
+    }
 }
 
 /// Chapter 7: the body is that of the serve or assemble layer, followed by those of the segments.

@@ -4,20 +4,22 @@ use std::fmt;
 use std::sync::Arc;
 
 use cmtp_codec::http::is_service_error;
-use cmtp_codec::{KeyList, Link, PublicKey, Replay, Verified};
-use cmtp_spec::{LayerFlags, Status, Step};
+use cmtp_codec::{KeyList, Link, LogInclusion, PublicKey, Replay, Verified};
+use cmtp_spec::{LayerFlags, Status, Step, limits};
 
 use crate::attestation::{Attestation, PeerEvidence};
 use crate::cut::Cut;
 use crate::expected::Mismatch;
 use crate::http::HttpRequest;
 use crate::input::Input;
+use crate::timestamps::{TimestampCheck, short_time};
+use crate::value::printable;
 
 /// The result of [`evaluate`](crate::evaluate).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Report {
-    /// The verdict. Only [`ProofVerdict::Authentic`] is a success.
+    /// The verdict. See [`ProofVerdict::is_success`].
     pub verdict: ProofVerdict,
     /// The content, if all hashes and signatures are valid. The steps may still be wrong or unknown.
     pub exchange: Option<Box<Exchange>>,
@@ -43,6 +45,10 @@ pub enum ProofVerdict {
     Authentic,
     /// It is authentic, but the expected witnesses did not cosign its entry.
     NotWitnessed,
+    /// It is authentic, but has no timestamp by a trusted authority.
+    NotStamped,
+    /// Its key was declared stolen, and the verifier accepts a timestamp from before that.
+    Accepted(Unproved),
     /// It is authentic, but lacks the seal of the expected peer for this reason.
     PeerMissing(String),
     /// All checks pass, but no trusted key attests it.
@@ -61,11 +67,18 @@ pub enum ProofVerdict {
 }
 
 impl ProofVerdict {
+    /// Returns whether the exchange meets all expectations.
+    pub const fn is_success(&self) -> bool {
+        matches!(self, Self::Authentic | Self::Accepted(_))
+    }
+
     /// Returns the words that start the verdict.
     pub const fn name(&self) -> &'static str {
         match self {
             Self::Authentic => "authentic",
             Self::NotWitnessed => "authentic, not witnessed",
+            Self::NotStamped => "authentic, not timestamped",
+            Self::Accepted(_) => "accepted",
             Self::PeerMissing(_) => "authentic, but not signed by the peer",
             Self::Consistent(_) => "consistent",
             Self::Mismatch(_) => "not the response to this request",
@@ -81,7 +94,8 @@ impl ProofVerdict {
             Self::NotWitnessed => {
                 "the policy's witnesses did not sign a checkpoint with it, or the policy does not list its log".to_owned()
             }
-            Self::Consistent(unproved) => unproved.to_string(),
+            Self::NotStamped => "it has no valid timestamp by a trusted authority".to_owned(),
+            Self::Consistent(unproved) | Self::Accepted(unproved) => unproved.to_string(),
             Self::Mismatch(mismatch) => mismatch.to_string(),
             Self::PeerMissing(cause)
             | Self::NeedsNewerVersion(cause)
@@ -152,6 +166,18 @@ pub enum Unproved {
          seal is older"
     )]
     CompromisedKey,
+    /// The node has declared a theft, and a trusted timestamp is from before that.
+    #[error(
+        "it existed by {}, before the key that sealed it was declared stolen at {}",
+        short_time(*stamped),
+        short_time(*declared)
+    )]
+    StampedBeforeTheft {
+        /// The time of the earliest trusted timestamp, in microseconds since 1970.
+        stamped: u64,
+        /// The time of the declaration.
+        declared: u64,
+    },
 }
 
 /// An exchange with valid hashes and signatures, and each objection to it.
@@ -168,6 +194,10 @@ pub struct Exchange {
     pub peer_missing: Option<String>,
     /// The difference from the expected request.
     pub mismatch: Option<Mismatch>,
+    /// The result for each timestamp.
+    pub timestamps: Vec<TimestampCheck>,
+    /// The time at which the node declared the sealing key stolen, if that applies to this seal.
+    pub declared_stolen: Option<u64>,
     pub(crate) has_lost_key: bool,
     pub(crate) peer_lists: Vec<Arc<Verified<KeyList>>>,
 }
@@ -221,7 +251,36 @@ impl Exchange {
         caveats.chain(Input::of(&message.links).iter().flat_map(Input::caveats)).collect()
     }
 
+    /// Returns the time of the earliest trusted timestamp, in microseconds since 1970.
+    pub fn existed_by(&self) -> Option<u64> {
+        self.timestamps.iter().filter_map(TimestampCheck::trusted).map(|it| it.time).min()
+    }
+
+    /// Returns sentences with the times that others than the node attest. They are safe for a terminal.
+    pub fn time_notes(&self) -> Vec<String> {
+        let mut notes: Vec<_> = self.timestamps.iter().map(ToString::to_string).collect();
+        let sealed = self.replay.message.entry().map_or(0, |entry| entry.time);
+        // [TSP-6]
+        if self.existed_by().is_some_and(|time| sealed > time + limits::CLOCK_SKEW_MAX * SECOND) {
+            let sealed = short_time(sealed);
+            notes.push(format!(
+                "the node's clock was wrong: its receipt has the later time {sealed}"
+            ));
+        }
+        let Some(declared) = self.declared_stolen else { return notes };
+        if let LogInclusion::Witnessed { witnesses, .. } = &self.replay.standing {
+            notes.extend(witnesses.iter().map(|(name, seconds)| {
+                let time = short_time(seconds.saturating_add(1).saturating_mul(SECOND));
+                format!("logged by {time}, says the witness {}", printable(name))
+            }));
+        }
+        notes.push(format!("the node declared the key stolen at {}", short_time(declared)));
+        notes
+    }
+
     pub(crate) fn missing_peer(&self, peer: PublicKey) -> Option<String> {
         Attestation::missing_peer(self.attestation().as_ref(), peer)
     }
 }
+
+const SECOND: u64 = 1_000_000;

@@ -9,10 +9,11 @@ use cmtp_codec::{
     DecodeErrorKind, Fault, KeyList, KeyStatus, Link, LogInclusion, Message, Place, ProcessVerdict,
     PublicKey, Replay, Unverified, Verdict, Verified, without_unknown_parts,
 };
-use cmtp_spec::{FieldIndex, binding};
+use cmtp_spec::{FieldIndex, KeyUse, binding};
 
 use crate::expected::Mismatch;
 use crate::report::{Exchange, InvalidCause, ProofVerdict, Report, Unproved};
+use crate::timestamps::TimestampOptions;
 
 /// The keys that a verifier trusts, and the properties that it expects of an exchange.
 #[derive(Clone, Default)]
@@ -26,6 +27,8 @@ pub struct Expectations<'a> {
     pub key_lists: Vec<Arc<Verified<KeyList>>>,
     /// The witnesses that must have cosigned.
     pub witnesses: Option<Arc<Policy>>,
+    /// The exchange's timestamps, and the authorities to trust.
+    pub timestamps: TimestampOptions,
     /// The peer that must have served the request.
     pub peer: Option<PublicKey>,
     /// The comparison with the expected request, such as [`ExpectedRequest::check`].
@@ -124,10 +127,18 @@ fn examine(replay: Verified<Replay>, expected: &Expectations<'_>) -> Exchange {
         Some(_) if status == KeyStatus::Expired => Unproved::ExpiredKey,
         Some(_) => Unproved::CompromisedKey,
     });
+    let all_lists = || own.iter().chain(lists_of(node).map(|list| &**list));
+    let declared_stolen = own
+        .as_ref()
+        .and_then(|own| all_lists().filter_map(|it| it.declared_stolen(seal, own)).min());
+    let is_ended =
+        all_lists().any(|it| it.lists(KeyUse::LAYER, &seal.key) && !it.allows_seal(seal));
     let server = replay.forwarding().and_then(|it| it.server);
     let mut exchange = Exchange {
         node,
         unproved,
+        timestamps: expected.timestamps.check(&replay),
+        declared_stolen,
         has_lost_key: status == KeyStatus::Lost,
         peer_missing: None,
         mismatch: expected.request.and_then(|check| check(&replay).err()),
@@ -135,6 +146,14 @@ fn examine(replay: Verified<Replay>, expected: &Expectations<'_>) -> Exchange {
         replay,
     };
     exchange.peer_missing = expected.peer.and_then(|peer| exchange.missing_peer(peer));
+    // [TSP-7] A timestamp MUST NOT make the message authentic.
+    if let Some((stamped, declared)) = exchange.existed_by().zip(declared_stolen)
+        && stamped < declared
+        && !is_ended
+        && unproved == Some(Unproved::CompromisedKey)
+    {
+        exchange.unproved = Some(Unproved::StampedBeforeTheft { stamped, declared });
+    }
     exchange
 }
 
@@ -150,14 +169,26 @@ fn decide(exchange: &Exchange, expected: &Expectations<'_>) -> ProofVerdict {
         };
     }
     let needs_witnesses = expected.witnesses.as_ref().is_some_and(|it| it.asks_for_witnesses());
+    let is_witnessed =
+        !needs_witnesses || matches!(replay.standing, LogInclusion::Witnessed { .. });
     if let Some(mismatch) = &exchange.mismatch {
         ProofVerdict::Mismatch(mismatch.clone())
     } else if let Some(unproved) = exchange.unproved {
-        ProofVerdict::Consistent(unproved)
+        let is_accepted = expected.timestamps.accepts_earlier
+            && matches!(unproved, Unproved::StampedBeforeTheft { .. })
+            && exchange.peer_missing.is_none()
+            && is_witnessed;
+        if is_accepted {
+            ProofVerdict::Accepted(unproved)
+        } else {
+            ProofVerdict::Consistent(unproved)
+        }
     } else if let Some(cause) = &exchange.peer_missing {
         ProofVerdict::PeerMissing(cause.clone())
-    } else if needs_witnesses && !matches!(replay.standing, LogInclusion::Witnessed { .. }) {
+    } else if !is_witnessed {
         ProofVerdict::NotWitnessed
+    } else if expected.timestamps.roots.is_some() && exchange.existed_by().is_none() {
+        ProofVerdict::NotStamped
     } else {
         ProofVerdict::Authentic
     }

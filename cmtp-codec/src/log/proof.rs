@@ -3,12 +3,14 @@
 use std::fmt;
 
 use cmtp_spec::binding;
+use data_encoding::BASE64;
 use tlog_tiles::tlog::check_record;
 
 use crate::hash::Digest;
 use crate::log::checkpoint::{Checkpoint, CheckpointError, SignedCheckpoint};
 use crate::log::note::VerifierKey;
 use crate::log::{read_number, read_path, tlog_hash, write_hash};
+use crate::receipt::Entry;
 use crate::trust::Verified;
 
 /// A proof that an entry is in a log: its index, its audit path and a checkpoint.
@@ -52,6 +54,12 @@ impl LogProof {
     ) -> Result<Verified<Checkpoint>, LogProofError> {
         self.verify_path(leaf)?;
         Ok(self.checkpoint.verify(log)?)
+    }
+
+    /// Returns the proof with `entry` in an `extra` line, for readers of C2SP that have no message.
+    pub fn with_entry(&self, entry: &Entry) -> String {
+        let extra = format!("\nextra {}\n", BASE64.encode(&entry.to_bytes()));
+        self.to_string().replacen('\n', &extra, 1)
     }
 
     /// Verifies the path from `leaf` to the checkpoint's root, but not the checkpoint's signature.

@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use crate::attestation::{Attestation, PeerEvidence};
 use crate::http::SecretNames;
 use crate::input::Input;
+use crate::layers::LayerGrades;
 use crate::page::text::id;
 use crate::page::{SavedFile, target_text};
 use crate::value;
@@ -143,8 +144,7 @@ fn proved_claims(replay: &Replay) -> Vec<Markup> {
             Grade::VouchedByNode | Grade::Unproved => {}
         }
     }
-    let is_signed_input = |link: &Link| link.step() == Step::INPUT && link.layer().is_some();
-    let last_signed = replay.message.links.iter().rposition(is_signed_input);
+    let last_signed = LayerGrades::of(replay).last_signed_input();
     if let Some(last) = last_signed.filter(|_| replay.grade(0) == Grade::SignedByCaller) {
         proved.push(html! {
             "The input up to step " (last) " was " (replay.grade_label(0))

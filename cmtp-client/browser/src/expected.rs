@@ -1,0 +1,49 @@
+//! The reader's inputs to `verify.html`, as expectations.
+
+use std::sync::Arc;
+
+use cmtp_codec::log::Policy;
+use cmtp_codec::{KeyList, PublicKey};
+use cmtp_view::{Expectations, Roots};
+use serde_json::{Value, json};
+
+/// Parses the inputs. An error is the JSON of the verdict, whose `cause` names the input.
+///
+/// `options` may have `now` in milliseconds since 1970, `acceptsEarlier`, and the lengths of `policy`
+/// (UTF-8), `keyList`, `roots` and `stamps`, which `take` returns in that order.
+pub(crate) fn read(
+    node: &[u8],
+    peer: &[u8],
+    options: &Value,
+    mut take: impl FnMut(usize) -> Vec<u8>,
+) -> Result<Expectations<'static>, Value> {
+    let [policy, key_list, roots, stamps] = ["policy", "keyList", "roots", "stamps"]
+        .map(|name| options[name].as_u64().map(|length| take(length as usize)));
+    let mut expected = Expectations::of_node(did(node, "node-did")?);
+    expected.peer = (!peer.is_empty()).then(|| did(peer, "peer-did")).transpose()?;
+    if let Some(policy) = policy {
+        let policy = String::from_utf8_lossy(&policy).parse::<Policy>();
+        expected.witnesses = Some(Arc::new(policy.map_err(|error| unusable("policy", error))?));
+    }
+    if let Some(list) = key_list {
+        let list = KeyList::from_bytes(list).ok().and_then(|list| list.verify().ok());
+        let list = list.filter(|it| [expected.node, expected.peer].contains(&Some(it.root)));
+        let list = list
+            .ok_or_else(|| unusable("key-list", "expected a key list that the node has signed"))?;
+        expected.key_lists.push(Arc::new(list));
+    }
+    let roots = roots.map(|file| Roots::read(&file).map_err(|error| unusable("roots", error)));
+    expected.timestamps.roots = roots.transpose()?.map(Arc::new);
+    expected.timestamps.file = stamps.map(Into::into);
+    expected.timestamps.now = options["now"].as_u64().unwrap_or_default().saturating_mul(1000);
+    expected.timestamps.accepts_earlier = options["acceptsEarlier"] == true;
+    Ok(expected)
+}
+
+fn did(text: &[u8], input: &str) -> Result<PublicKey, Value> {
+    String::from_utf8_lossy(text).parse::<PublicKey>().map_err(|error| unusable(input, error))
+}
+
+fn unusable(input: &str, fault: impl ToString) -> Value {
+    json!({ "verdict": "invalid", "cause": input, "fault": fault.to_string() })
+}

@@ -1,0 +1,64 @@
+//! The certificates that a reader trusts for timestamps.
+
+use std::time::Duration;
+
+use der::oid::db::rfc5280::ID_KP_TIME_STAMPING;
+use rustls_pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
+use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
+
+use crate::algorithm::Algorithm;
+use crate::certificate::{PkiError, objects};
+use crate::timestamp::{Timestamp, TimestampError};
+
+/// Trusted certificates: roots, intermediates, or the authorities' own.
+#[derive(Clone, Debug)]
+pub struct Roots(Vec<CertificateDer<'static>>);
+
+impl Roots {
+    /// Parses a file with certificates in PEM, or with one in DER.
+    ///
+    /// # Errors
+    /// If it has no usable one.
+    pub fn read(file: &[u8]) -> Result<Self, PkiError> {
+        let all = objects::<CertificateDer<'_>>(file, LABEL)?.into_iter().map(CertificateDer::from);
+        // A system's bundle may have a few that webpki rejects.
+        let usable: Vec<_> = all.filter(|it| anchor_from_trusted_cert(it).is_ok()).collect();
+        if usable.is_empty() { Err(PkiError::Missing(LABEL)) } else { Ok(Self(usable)) }
+    }
+
+    /// [TSP-5] Checks that the authority's certificate is trusted, or had a path to a trusted one at
+    /// the timestamp's time.
+    ///
+    /// # Errors
+    /// [`TimestampError::Untrusted`] has the cause.
+    pub fn check(&self, timestamp: &Timestamp) -> Result<(), TimestampError> {
+        let own = CertificateDer::from(timestamp.authority().as_der());
+        if self.0.contains(&own) {
+            return Ok(());
+        }
+        let anchors: Vec<_> =
+            self.0.iter().filter_map(|it| anchor_from_trusted_cert(it).ok()).collect();
+        let others: Vec<_> =
+            timestamp.certificates.iter().map(|it| CertificateDer::from(&it[..])).collect();
+        let algorithms = Algorithm::all();
+        let algorithms: Vec<_> =
+            algorithms.iter().map(|it| it as &dyn SignatureVerificationAlgorithm).collect();
+        let time = UnixTime::since_unix_epoch(Duration::from_micros(timestamp.generated));
+        // An intermediate need not have the usage. `Timestamp` has checked the authority's own.
+        let usage = KeyUsage::required_if_present(TIME_STAMPING);
+        let verified = EndEntityCert::try_from(&own).and_then(|own| {
+            own.verify_for_usage(&algorithms, &anchors, &others, time, usage, None, None).map(drop)
+        });
+        verified.map_err(|error| {
+            TimestampError::Untrusted(match error {
+                webpki::Error::UnknownIssuer => {
+                    "none of the trusted certificates issued it".to_owned()
+                }
+                other => other.to_string(),
+            })
+        })
+    }
+}
+
+const LABEL: &str = "CERTIFICATE";
+const TIME_STAMPING: &[u8] = ID_KP_TIME_STAMPING.as_bytes();
