@@ -44,6 +44,7 @@ mod scope;
 mod stream;
 mod target;
 mod targets;
+mod upkeep;
 mod user;
 mod warnings;
 mod websocket;
@@ -58,6 +59,7 @@ pub use self::recent::{Exchange, Recent};
 pub use self::responder::Responder;
 pub use self::routes::RoutesError;
 pub use self::scope::Scope;
+pub use self::upkeep::ProofUpkeep;
 pub use self::user::{ClientAddress, Share, User};
 // Only `cmtpd` needs the rest.
 #[doc(hidden)]

@@ -61,6 +61,8 @@ pub mod audit;
 mod connection;
 #[cfg(feature = "door")]
 pub mod door;
+#[cfg(feature = "evidence")]
+pub mod evidence;
 mod home;
 mod identity;
 #[cfg(feature = "load")]

@@ -7,6 +7,7 @@ use cmtp_codec::http::ApiName;
 
 use crate::door::proofs::ProofStore;
 use crate::door::scope::Scope;
+use crate::door::upkeep::ProofUpkeep;
 use crate::trust::known_peers::KnownPeers;
 
 /// Settings of a [`Gateway`](super::Gateway).
@@ -54,11 +55,20 @@ pub struct ApiConfig {
     /// Whether [`Gateway::router`](super::Gateway::router) passes requests from other sites' pages if the API's route has
     /// `cors`. Any page can then call the API with the door's identity. Default: `false`.
     pub allows_cors: bool,
+    /// The evidence to add to the stored proofs. Default: none. With any, the gateway must be created
+    /// in a Tokio runtime.
+    pub upkeep: ProofUpkeep,
 }
 
 impl ApiConfig {
     /// Creates the settings for the API `name`.
     pub fn new(name: ApiName, proofs: ProofStore) -> Self {
-        Self { name, proofs: Arc::new(proofs), peer: None, allows_cors: false }
+        Self {
+            name,
+            proofs: Arc::new(proofs),
+            peer: None,
+            allows_cors: false,
+            upkeep: ProofUpkeep::default(),
+        }
     }
 }

@@ -28,6 +28,7 @@ use crate::door::responder::Responder;
 use crate::door::routes::RoutesError;
 use crate::door::scope::Scope;
 use crate::door::targets::call_target;
+use crate::door::upkeep::Upkeep;
 use crate::door::user::{Share, User};
 use crate::door::warnings::Warnings;
 use crate::door::websocket::{self, WebSocket};
@@ -65,6 +66,7 @@ pub struct Gateway {
     allows_cors: bool,
     /// Derives the owner of a proof from its user.
     owners: RandomState,
+    upkeep: Option<Upkeep>,
 }
 
 /// The parts in which gateways differ.
@@ -76,6 +78,7 @@ struct Parts {
     api: Option<(ApiName, Option<PublicKey>)>,
     allows_cors: bool,
     record_recent: bool,
+    upkeep: Option<Upkeep>,
     warn: fn(&str),
 }
 
@@ -86,6 +89,9 @@ impl Gateway {
         if let Some(api) = &api {
             scope.include_root(&api.name);
         }
+        let upkeep = api
+            .as_ref()
+            .map(|api| Upkeep::start(api.upkeep.clone(), &api.proofs.amender(), &channel));
         let node = RemoteNode::new(channel, peers, api.as_ref().map(|api| Arc::clone(&api.proofs)));
         Self::assemble(Parts {
             backend: Backend::Remote(Box::new(node)),
@@ -94,6 +100,7 @@ impl Gateway {
             allows_cors: api.as_ref().is_some_and(|api| api.allows_cors),
             api: api.map(|ApiConfig { name, peer, .. }| (name, peer)),
             record_recent,
+            upkeep,
             warn,
         })
     }
@@ -111,12 +118,13 @@ impl Gateway {
             api: Some((name, None)),
             allows_cors: false,
             record_recent: false,
+            upkeep: None,
             warn: GatewayConfig::default().warn,
         })
     }
 
     fn assemble(parts: Parts) -> Arc<Self> {
-        let Parts { backend, scope, memory, api, allows_cors, record_recent, warn } = parts;
+        let Parts { backend, scope, memory, api, allows_cors, record_recent, upkeep, warn } = parts;
         let closing = CancellationToken::new();
         Arc::new_cyclic(|this: &Weak<Self>| {
             let context = Arc::new(Context {
@@ -135,7 +143,7 @@ impl Gateway {
                 Arc::new(ApiProxy { context: Arc::clone(&context), name, peer })
             });
             let recent = context.recent.handle();
-            Self { recent, context, api, allows_cors, owners: RandomState::new() }
+            Self { recent, context, api, allows_cors, owners: RandomState::new(), upkeep }
         })
     }
 
@@ -226,11 +234,15 @@ impl Gateway {
     }
 
     /// Ends all streamed responses, and waits until the exchanges in flight are over and their
-    /// proofs are stored. New requests are rejected with 503.
+    /// proofs are stored. New requests are rejected with 503. The latest proofs then get up to five seconds
+    /// for their [`ProofUpkeep`](super::ProofUpkeep).
     pub async fn close(&self) {
         self.context.closing.cancel();
         self.context.tasks.close();
         self.context.tasks.wait().await;
+        if let Some(upkeep) = &self.upkeep {
+            upkeep.finish().await;
+        }
     }
 
     /// Logs a connection that the listener has rejected, within the rate limit of the gateway's

@@ -1,11 +1,15 @@
 //! The door's store of proofs: one file for each exchange.
 
+mod amend;
+mod attachment;
+mod backlog;
 mod directory;
 mod erase;
 mod file;
 mod holdings;
 mod log;
 mod partial;
+pub(super) mod reader;
 mod writer;
 
 use std::io;
@@ -16,6 +20,9 @@ use axum::http::StatusCode;
 use bytes::Bytes;
 use uuid::Uuid;
 
+pub(super) use self::amend::Amender;
+pub(super) use self::attachment::Attachment;
+pub(super) use self::backlog::Backlog;
 pub use self::directory::ProofLimits;
 pub(super) use self::file::Owner;
 pub use self::file::ProofFile;
@@ -58,6 +65,10 @@ impl ProofStore {
     /// If a file cannot be read or removed.
     pub fn erase_user(&self, user: &str) -> io::Result<usize> {
         erase::erase_user(self.path(), user)
+    }
+
+    pub(super) fn amender(&self) -> Amender {
+        Amender(Arc::clone(&self.directory))
     }
 
     /// Checks that a proof with a request body of `bytes` could be stored.

@@ -1,5 +1,7 @@
 //! HTTP requests to an API behind the node, through a door in this process.
 
+use std::fmt::Display;
+use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,8 +9,8 @@ use std::time::Duration;
 use axum::body::{Body, HttpBody as _};
 use axum::http::{self, HeaderMap, HeaderName, HeaderValue, Uri, header};
 use bytes::Bytes;
-use cmtp_client::Channel;
-use cmtp_client::door::{ApiConfig, Gateway, GatewayConfig, ProofLimits, ProofStore};
+use cmtp_client::door::{ApiConfig, Gateway, GatewayConfig, ProofLimits, ProofStore, ProofUpkeep};
+use cmtp_client::{Channel, text};
 use cmtp_codec::http::ApiName;
 use http_body_util::BodyExt;
 use tokio::sync::OnceCell;
@@ -32,11 +34,23 @@ struct Door {
     channel: Channel,
     name: ApiName,
     proofs: PathBuf,
+    upkeep: ProofUpkeep,
     /// Created by the first request, because opening the store blocks.
     gateway: OnceCell<Arc<Gateway>>,
     closed: CancellationToken,
     log: LogGuard,
     connections: Connections,
+}
+
+/// The options of [`Node::api_with`]. They mirror those of `cmtp door`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct ApiOptions {
+    /// The directory for the proofs, like `--keep`.
+    pub proofs: Option<PathBuf>,
+    /// The URL of the authority that stamps the proofs, like `--tsa`.
+    pub tsa: Option<String>,
+    /// The file with the witnesses that must cosign each proof, like `--policy`.
+    pub policy: Option<PathBuf>,
 }
 
 /// A request to an [`Api`].
@@ -84,19 +98,46 @@ impl Node {
     /// # Errors
     /// [`ErrorKind::Usage`] for an invalid name, or at a peer.
     pub fn api(&self, name: &str, proofs: Option<PathBuf>) -> Result<Api, Error> {
+        self.api_with(name, ApiOptions { proofs, ..ApiOptions::default() })
+    }
+
+    /// Like [`Node::api`]. Timestamps and cosignatures are added in the background from the first
+    /// request on, and warnings about them go to standard error.
+    ///
+    /// # Errors
+    /// Also [`ErrorKind::Usage`] for an invalid option.
+    pub fn api_with(&self, name: &str, options: ApiOptions) -> Result<Api, Error> {
         self.check_open()?;
         if self.channel.peer().is_some() {
             return Err(Error::usage("the API of a peer is out of reach; connect to the peer"));
         }
         let parsed: ApiName = name.parse().map_err(Error::usage)?;
         let default = || self.shared.caller.home().file("proofs").join(parsed.as_str());
-        let proofs = std::path::absolute(proofs.unwrap_or_else(default)).map_err(Error::usage)?;
-        let key = (name.to_owned(), proofs.clone());
+        let proofs = std::path::absolute(options.proofs.clone().unwrap_or_else(default))
+            .map_err(Error::usage)?;
+        let upkeep = options.upkeep()?;
+        let key = (name.to_owned(), ApiOptions { proofs: Some(proofs.clone()), ..options });
         let (channel, closed) = (self.channel.clone(), self.shared.closed.clone());
         let (log, connections) = (self.shared.log.clone(), self.shared.connections.clone());
         let gateway = OnceCell::new();
-        let door = Door { channel, name: parsed, proofs, gateway, closed, log, connections };
+        let door =
+            Door { channel, name: parsed, proofs, upkeep, gateway, closed, log, connections };
         Ok(self.shared.apis().entry(key).or_insert_with(|| Api(Arc::new(door))).clone())
+    }
+}
+
+impl ApiOptions {
+    fn upkeep(&self) -> Result<ProofUpkeep, Error> {
+        let invalid =
+            |option: &str, cause: &dyn Display| Error::usage(format!("invalid {option}: {cause}"));
+        let mut upkeep = ProofUpkeep::default();
+        upkeep.tsa =
+            self.tsa.as_deref().map(str::parse).transpose().map_err(|it| invalid("tsa", &it))?;
+        if let Some(path) = &self.policy {
+            let policy = text::read(path, POLICY_MAX).map_err(|it| invalid("policy", &it))?;
+            upkeep.witnesses = Some(Arc::new(policy.parse().map_err(|it| invalid("policy", &it))?));
+        }
+        Ok(upkeep)
     }
 }
 
@@ -148,7 +189,10 @@ impl Door {
 
     async fn open(&self) -> Result<Arc<Gateway>, Error> {
         let mut config = GatewayConfig::default();
-        let (path, warn) = (self.proofs.clone(), config.warn);
+        // The packages have no logger, and a user who asks for evidence must learn that it is missing.
+        let has_upkeep = self.upkeep.tsa.is_some() || self.upkeep.witnesses.is_some();
+        let warn = if has_upkeep { print_warning } else { config.warn };
+        let path = self.proofs.clone();
         let store = spawn_blocking(move || ProofStore::open(path, ProofLimits::default(), warn));
         let store = store.await.map_err(Error::usage)?.map_err(|error| {
             let path = self.proofs.display();
@@ -157,7 +201,7 @@ impl Door {
             ))
         })?;
         config.scope.write.push(self.name.below().clone());
-        config.api = Some(ApiConfig::new(self.name.clone(), store));
+        config.api.insert(ApiConfig::new(self.name.clone(), store)).upkeep = self.upkeep.clone();
         let gateway = Gateway::new(self.channel.clone(), config);
         self.connections.gateways.add(&gateway);
         Ok(gateway)
@@ -217,10 +261,15 @@ impl Chunks {
     }
 }
 
+fn print_warning(warning: &str) {
+    let _closed = writeln!(io::stderr(), "cmtp: {warning}");
+}
+
 fn proof_id(headers: &HeaderMap) -> Option<Uuid> {
     let is_lost = headers.get("cmtp-proof").is_some_and(|value| value == "lost");
     headers.get("cmtp-message-id").filter(|_| !is_lost)?.to_str().ok()?.parse().ok()
 }
 
+const POLICY_MAX: u64 = 1 << 20;
 /// As long as a call tries to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);

@@ -25,7 +25,7 @@ pub use cmtp_client::{
     Beginning, Change, Event, Kept, KeptRow, NameAction, RemovalCause, Update, Watched,
 };
 
-pub use crate::api::{Api, HttpBody, HttpRequest, HttpResponse};
+pub use crate::api::{Api, ApiOptions, HttpBody, HttpRequest, HttpResponse};
 pub use crate::call::Call;
 pub use crate::connections::Connections;
 pub use crate::error::{Error, ErrorKind};

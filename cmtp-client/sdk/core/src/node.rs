@@ -17,7 +17,7 @@ use cmtp_view::printable;
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::Api;
+use crate::api::{Api, ApiOptions};
 use crate::connections::{Connections, drain};
 use crate::error::{Error, ErrorKind};
 use crate::log::LogGuard;
@@ -53,7 +53,7 @@ pub(crate) struct Shared {
     did: PublicKey,
     peers: KnownPeers,
     /// By name and directory of proofs.
-    apis: Mutex<HashMap<(String, PathBuf), Api>>,
+    apis: Mutex<HashMap<(String, ApiOptions), Api>>,
     pub(crate) closed: CancellationToken,
     pub(crate) log: LogGuard,
     pub(crate) connections: Connections,
@@ -210,7 +210,7 @@ impl Shared {
         });
     }
 
-    pub(crate) fn apis(&self) -> MutexGuard<'_, HashMap<(String, PathBuf), Api>> {
+    pub(crate) fn apis(&self) -> MutexGuard<'_, HashMap<(String, ApiOptions), Api>> {
         self.apis.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

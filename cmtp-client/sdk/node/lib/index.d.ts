@@ -92,6 +92,10 @@ export interface CallOptions extends Abortable {
 export interface FetchOptions {
   /** The directory for proofs. Default: `proofs/API` in `CMTP_HOME`, where `cmtp proofs` finds them. */
   proofs?: string;
+  /** The URL of a timestamp authority, which stamps each minute's proofs in the background. */
+  tsa?: string;
+  /** A witness policy file. Each proof gets those cosignatures in the background, or a warning on standard error. */
+  policy?: string;
 }
 
 /** A verified response. */

@@ -70,8 +70,10 @@ class Node {
 
   /** @type {Declared["fetchFor"]} */
   fetchFor(api, options = {}) {
-    const { proofs } = only(options, ["proofs"]);
-    return fetchFrom(unwrap(this.#node.api(text("api", api), optional(text, "proofs", proofs))));
+    const { proofs, tsa, policy } = only(options, ["proofs", "tsa", "policy"]);
+    const native = this.#node.api(
+      text("api", api), optional(text, "proofs", proofs), optional(text, "tsa", tsa), optional(text, "policy", policy));
+    return fetchFrom(unwrap(native));
   }
 
   /** @type {Declared["atPeer"]} */

@@ -133,8 +133,15 @@ impl Node {
         env: &'env Env,
         name: String,
         proofs: Option<String>,
+        tsa: Option<String>,
+        policy: Option<String>,
     ) -> napi::Result<Unknown<'env>> {
-        let api = self.bound.handle.api(&name, proofs.map(Into::into));
+        let options = cmtp_sdk::ApiOptions {
+            proofs: proofs.map(Into::into),
+            tsa,
+            policy: policy.map(Into::into),
+        };
+        let api = self.bound.handle.api_with(&name, options);
         immediate(env, api.map(|it| Js::handle(Api { bound: self.bound.with(it) })))
     }
 

@@ -61,6 +61,12 @@ def optional_path(option: str, value: FilePath | None) -> FilePath | None:
     return value
 
 
+def api_arguments(
+    api: str, proofs: FilePath | None, tsa: str | None, policy: FilePath | None
+) -> tuple[str, FilePath | None, str | None, FilePath | None]:
+    return text("api", api), optional_path("proofs", proofs), optional_text("tsa", tsa), optional_path("policy", policy)
+
+
 def to_bytes(data: Data) -> bytes:
     if isinstance(data, str):
         return data.encode()

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any
 
 from . import _arguments, _native, _values
 from ._arguments import (
-    optional_path,
     optional_text,
     text,
     to_bytes,
@@ -131,21 +130,28 @@ class Node:
         """Returns a handle on this connection whose requests go to a peer, given by name or DID."""
         return Node(run(self._native.at_peer(text("peer", peer))))
 
-    def transport(self, api: str, *, proofs: FilePath | None = None) -> Any:
+    def transport(
+        self, api: str, *, proofs: FilePath | None = None, tsa: str | None = None, policy: FilePath | None = None
+    ) -> Any:
         """Returns a transport to an API, for the `Client` of httpx or httpx2.
 
         `cmtp.proof_of` returns the proof of a response.
 
         Args:
             proofs: The directory for the proofs. The default is `proofs/API` in the home directory.
+            tsa: The URL of a timestamp authority, which stamps each minute's proofs in the background.
+            policy: A witness policy file. Each proof gets those cosignatures in the background, or a
+                warning on standard error.
         """
-        return Transport(self._native.api(text("api", api), optional_path("proofs", proofs)))
+        return Transport(self._native.api(*_arguments.api_arguments(api, proofs, tsa, policy)))
 
-    def adapter(self, api: str, *, proofs: FilePath | None = None) -> Adapter:
+    def adapter(
+        self, api: str, *, proofs: FilePath | None = None, tsa: str | None = None, policy: FilePath | None = None
+    ) -> Adapter:
         """Like `transport`, for `requests.Session.mount`."""
         from ._requests import Adapter
 
-        return Adapter(self._native.api(text("api", api), optional_path("proofs", proofs)))
+        return Adapter(self._native.api(*_arguments.api_arguments(api, proofs, tsa, policy)))
 
     def close(self) -> None:
         """Ends all streams, completes their proofs, and disconnects."""

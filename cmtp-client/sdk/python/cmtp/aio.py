@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any
 
 from . import _arguments, _native, _values
 from ._arguments import (
-    optional_path,
     optional_text,
     text,
     to_bytes,
@@ -143,15 +142,20 @@ class Node:
         """Returns a handle on this connection whose requests go to a peer, given by name or DID."""
         return Node(await run_async(self._native.at_peer(text("peer", peer))))
 
-    def transport(self, api: str, *, proofs: FilePath | None = None) -> Any:
+    def transport(
+        self, api: str, *, proofs: FilePath | None = None, tsa: str | None = None, policy: FilePath | None = None
+    ) -> Any:
         """Returns a transport to an API, for the `AsyncClient` of httpx or httpx2.
 
         `cmtp.proof_of` returns the proof of a response.
 
         Args:
             proofs: The directory for the proofs. The default is `proofs/API` in the home directory.
+            tsa: The URL of a timestamp authority, which stamps each minute's proofs in the background.
+            policy: A witness policy file. Each proof gets those cosignatures in the background, or a
+                warning on standard error.
         """
-        return AsyncTransport(self._native.api(text("api", api), optional_path("proofs", proofs)))
+        return AsyncTransport(self._native.api(*_arguments.api_arguments(api, proofs, tsa, policy)))
 
     async def close(self) -> None:
         """Ends all streams, completes their proofs, and disconnects."""

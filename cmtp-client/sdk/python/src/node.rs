@@ -224,8 +224,16 @@ impl Node {
         })
     }
 
-    fn api(&self, name: &str, proofs: Option<PathBuf>) -> PyResult<Api> {
-        let api = self.node.with(|node| node.api(name, proofs))?;
+    fn api(
+        &self,
+        name: &str,
+        proofs: Option<PathBuf>,
+        tsa: Option<String>,
+        policy: Option<PathBuf>,
+    ) -> PyResult<Api> {
+        let api = self
+            .node
+            .with(|node| node.api_with(name, cmtp_sdk::ApiOptions { proofs, tsa, policy }))?;
         Ok(Api(Local::new(api, self.node.runtime())))
     }
 }

@@ -2,6 +2,7 @@
 
 import asyncio
 import io
+import sys
 
 import cmtp
 import httpx
@@ -10,7 +11,7 @@ import openai
 import pytest
 import requests
 import urllib3
-from world import Server, until
+from world import ROOT, Server, until
 
 CHAT = {"messages": [{"role": "user", "content": "Hi"}]}
 
@@ -178,3 +179,16 @@ def check_chat(node, proof, part):
     assert b'"Hi"' in exchange.request
     assert part in exchange.body
     assert b"s3cret" not in proof
+
+
+def test_proofs_get_timestamps_and_inclusion_proofs(world, server, tmp_path):
+    authority = world.start(sys.executable, ROOT / "tests/authority.py", tmp_path, "serve")
+    url = f"http://{authority.says(r'127.0.0.1:[0-9]+').group()}"
+    (tmp_path / "policy").write_text(server.cmtpd("did", "--log", "0") + "\nquorum none\n")
+    with cmtp.connect(server.url, home=world.home, login=True) as node:
+        for option in ["tsa", "policy"]:
+            with pytest.raises(cmtp.CmtpError, match=f"invalid {option}"):
+                node.transport("orders", **{option: "nowhere"})
+        transport = node.transport("orders", proofs=tmp_path / "proofs", tsa=url, policy=tmp_path / "policy")
+        proof = cmtp.proof_of(httpx.Client(transport=transport).get("http://orders/v1/a")).path
+        until(lambda: "(R1)" in (it := world.attempt("cmtp", "verify", proof, "--tsa-roots", tmp_path / "root.pem").stdout) and "existed by" in it)

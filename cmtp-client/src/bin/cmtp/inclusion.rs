@@ -5,13 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow};
+use bytes::Bytes;
 use clap::ValueEnum;
-use cmtp_client::{Answer, Channel, Request};
+use cmtp_client::evidence::{ProofRequest, ProofRequestError};
+use cmtp_client::{Answer, Channel};
 use cmtp_codec::log::{LogProof, Policy};
-use cmtp_codec::{Fqmn, KeyList, LogInclusion, Message, Replay, Unverified, Verified};
-use cmtp_spec::{Status, binding};
-use data_encoding::HEXLOWER;
+use cmtp_codec::{KeyList, LogInclusion, Message, Replay, Unverified, Verified};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::exit::{Failure, Outcome};
@@ -52,7 +52,8 @@ pub(crate) async fn with_receipt(
     let mut message = replay.message.clone();
     let root = channel.node().await;
     loop {
-        let result = timeout_at(until, request_proof(channel, &message, None)).await;
+        let result =
+            timeout_at(until, request_proof(channel, ProofRequest::inclusion(&message.seal))).await;
         let proof = result.map_err(|_elapsed| Failure::invalid(anyhow!(PROOF_TIMED_OUT)))??;
         message.seal.proof = Some(proof.into());
         let verified =
@@ -83,7 +84,7 @@ pub(crate) async fn proof(
     message: &Message,
     keys: &Verified<KeyList>,
 ) -> Outcome<String> {
-    let proof = request_proof(channel, message, None).await?;
+    let proof = request_proof(channel, ProofRequest::inclusion(&message.seal)).await?;
     if !keys.is_marked(&message.seal.key) {
         return Ok(proof);
     }
@@ -95,7 +96,8 @@ pub(crate) async fn proof(
     )));
     // A restore may have lost the trees of some marks.
     for size in sizes {
-        result = request_proof(channel, message, Some(MarkedEntry { index, size })).await;
+        result =
+            request_proof(channel, ProofRequest::under_mark(message.seal.hash, index, size)).await;
         if result.is_ok() {
             break;
         }
@@ -103,39 +105,22 @@ pub(crate) async fn proof(
     result
 }
 
-/// A log entry, and the tree size of the mark that it is to be proved under.
-struct MarkedEntry {
-    index: u64,
-    size: u64,
+/// Requests an inclusion proof.
+async fn request_proof(channel: &Channel, wanted: ProofRequest) -> Outcome<String> {
+    let proof = String::from_utf8(request(channel, wanted).await?.into());
+    proof.context("the node's proof is not UTF-8").map_err(Failure::invalid)
 }
 
-/// Requests the inclusion proof of a message.
-async fn request_proof(
-    channel: &Channel,
-    message: &Message,
-    marked: Option<MarkedEntry>,
-) -> Outcome<String> {
-    let seal = HEXLOWER.encode(&message.seal.hash.0);
-    let index = message.seal.receipt.as_ref().and_then(cmtp_codec::Receipt::index);
-    let position = match marked {
-        Some(MarkedEntry { index, size }) => format!(",{index},{size}"),
-        None => index.map(|index| format!(",{index}")).unwrap_or_default(),
-    };
-    let target =
-        Fqmn::parse(&format!("{PROOF}:[\"{seal}\"{position}]")).map_err(Failure::invalid)?;
-    let response = channel.call(Request::new(target)).await.map_err(failed)?;
-    let read = || {
-        if response.status() != Status::OK {
-            bail!(
-                "the node returned no proof: {} {}",
-                response.status().0,
-                response.detail().unwrap_or_default()
-            );
-        }
-        let body = response.body().context("the node's proof is empty")?;
-        String::from_utf8(body.to_vec()).context("the node's proof is not UTF-8")
-    };
-    read().map_err(Failure::invalid)
+/// Sends a request for evidence, and returns the body of the response.
+pub(crate) async fn request(channel: &Channel, request: ProofRequest) -> Outcome<Bytes> {
+    request.send(channel).await.map_err(failure)
+}
+
+pub(crate) fn failure(error: ProofRequestError) -> Failure {
+    match error {
+        ProofRequestError::Call(error) => failed(error),
+        rejected => Failure::invalid(rejected),
+    }
 }
 
 /// Describes a response's inclusion in the log, in one line.
@@ -161,7 +146,6 @@ pub(crate) fn describe(standing: &LogInclusion) -> String {
     }
 }
 
-const PROOF: &str = binding::LOG_PROOF;
 pub(crate) const PROOF_TIMED_OUT: &str =
     "the node returned no proof in time; retry with a longer --timeout";
 /// The default minimum time between two checkpoints.

@@ -24,6 +24,7 @@ mod peer;
 mod receipts;
 mod rejection;
 mod remote;
+mod stamps;
 mod terminal;
 mod unlocked;
 
@@ -33,8 +34,8 @@ use clap::{ColorChoice, Parser, Subcommand};
 use cmtp_client::text;
 
 use crate::commands::{
-    audit, bench, call, contract, disclose, door, group, id, inspect, jetstream, login, ls, manual,
-    name, proofs, prove, publish, services, state, subscribe, verify,
+    audit, bench, call, contract, disclose, door, export, group, id, inspect, jetstream, login, ls,
+    manual, name, proofs, prove, publish, services, stamp, state, subscribe, verify,
 };
 use crate::exit::Failure;
 
@@ -90,7 +91,9 @@ enum Command {
     Inspect(inspect::Inspect),
     Verify(Box<verify::Verify>),
     Prove(prove::Prove),
+    Stamp(stamp::Stamp),
     Disclose(disclose::Disclose),
+    Export(export::Export),
     #[command(subcommand)]
     Audit(audit::Audit),
     Services(services::Services),
@@ -176,6 +179,8 @@ fn main() -> ExitCode {
         Command::Group(group) => group.run(),
         Command::Contract(contract) => contract.run(),
         Command::Disclose(disclose) => disclose.run(),
+        Command::Export(export) => export.run(),
+        Command::Stamp(stamp) => stamp.run(),
         Command::Door(door) => door.run(),
         Command::Id(id) => id.run(),
         Command::Login(login) => login.run(),

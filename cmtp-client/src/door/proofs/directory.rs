@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use cmtp_base::text::format_duration;
@@ -14,7 +14,9 @@ use cmtp_spec::limits;
 use uuid::Uuid;
 
 use crate::door::error_log::ErrorLog;
-use crate::door::proofs::file::{Owner, ProofFile};
+use crate::door::proofs::attachment::Attachment;
+use crate::door::proofs::backlog::Backlog;
+use crate::door::proofs::file::{BLOCK, Owner, ProofFile};
 use crate::door::proofs::holdings::Holdings;
 
 /// The limits of a [`ProofStore`](super::ProofStore).
@@ -50,6 +52,9 @@ struct Usage {
     closed: Holdings,
     /// The owner and the space of each file that is being written.
     open: HashMap<Uuid, (Owner, u64)>,
+    /// The space that a proof has gained since it was closed, with that of its attachments.
+    added: HashMap<Uuid, u64>,
+    backlogs: Vec<Weak<Backlog>>,
     /// The space of all files, in bytes.
     space: u64,
     /// Files that were removed since the last log line about that, and the time of that line.
@@ -58,6 +63,11 @@ struct Usage {
 }
 
 impl Usage {
+    fn add(&mut self, id: Uuid, space: u64) {
+        *self.added.entry(id).or_default() += space;
+        self.space += space;
+    }
+
     /// Returns the space of the files that are being written, which cannot be removed.
     fn open_space(&self) -> u64 {
         self.open.values().map(|(_, space)| space).sum()
@@ -88,14 +98,26 @@ impl Directory {
         // The lock is not held here, because a full directory takes a moment to list.
         let mut found = ProofFile::list_except(&self.path, |id| known.contains(id))?;
         drop(known);
+        let attachments = if found.is_empty() { Vec::new() } else { Attachment::list(&self.path)? };
         let mut usage = self.usage();
+        let mut orphans = Vec::new();
         if !found.is_empty() {
             let known: HashSet<_> = usage.ids().collect();
             found.retain(|file| !known.contains(&file.id));
             usage.space += found.iter().map(ProofFile::space).sum::<u64>();
+            let new: HashSet<_> = found.iter().map(|file| file.id).collect();
+            for (id, metadata) in attachments {
+                let age = metadata.modified().ok().and_then(|time| time.elapsed().ok());
+                if new.contains(&id) {
+                    usage.add(id, ProofFile::new(id, metadata.len(), true).space());
+                } else if !known.contains(&id) && age > Some(self.limits.age) {
+                    orphans.push(id);
+                }
+            }
             usage.closed.add_found(found);
         }
         drop(usage);
+        orphans.into_iter().try_for_each(|id| Attachment::remove_all(&self.path, id))?;
         self.expire();
         Ok(())
     }
@@ -192,6 +214,31 @@ impl Directory {
         let (_, reserved) = usage.open.remove(&file.id).unwrap_or_default();
         usage.space = (usage.space + file.space()).saturating_sub(reserved);
         usage.closed.push(file);
+        for backlog in usage.backlogs.iter().filter(|_| file.is_complete).filter_map(Weak::upgrade)
+        {
+            backlog.push(file);
+        }
+    }
+
+    /// Returns a queue that gets each complete proof from now on.
+    pub(super) fn subscribe(&self) -> Arc<Backlog> {
+        let backlog = Arc::new(Backlog::new(
+            usize::try_from(self.limits.bytes / BLOCK).unwrap_or(usize::MAX),
+        ));
+        self.usage().backlogs.push(Arc::downgrade(&backlog));
+        backlog
+    }
+
+    /// Counts `space` more bytes for a closed proof, or removes its attachments if it is gone.
+    /// [`Self::expire`] applies the limit.
+    pub(super) fn add_space(&self, id: Uuid, space: u64) {
+        let mut usage = self.usage();
+        // An erasure removes the proof first, and the lock excludes any other removal.
+        if self.path.join(ProofFile::name(id, true)).exists() {
+            usage.add(id, space);
+        } else if let Err(error) = Attachment::remove_all(&self.path, id) {
+            self.warn(|| format!("can't remove the files of {id}: {error}"));
+        }
     }
 
     /// Removes a file that could not be written, and logs the loss.
@@ -215,8 +262,10 @@ impl Directory {
     }
 
     fn remove(&self, usage: &mut Usage, file: &ProofFile) {
-        usage.space = usage.space.saturating_sub(file.space());
-        match fs::remove_file(file.path(&self.path)) {
+        let added = usage.added.remove(&file.id);
+        usage.space = usage.space.saturating_sub(file.space() + added.unwrap_or_default());
+        let removed = fs::remove_file(file.path(&self.path));
+        match added.map_or(Ok(()), |_| Attachment::remove_all(&self.path, file.id)).and(removed) {
             Ok(()) => usage.removed += 1,
             // The user or another door has removed it.
             Err(error) if error.kind() == ErrorKind::NotFound => {}

@@ -1,17 +1,17 @@
 //! The removal of one user's proofs, also while their door runs.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use cmtp_codec::http::DoorUser;
-use cmtp_codec::{Assembler, FrameReader, Part, Source, StoredHeader};
-use cmtp_spec::limits;
 
+use crate::door::proofs::attachment::Attachment;
 use crate::door::proofs::file::ProofFile;
 use crate::door::proofs::log::Log;
+use crate::door::proofs::reader::read_origin;
 
 /// Removes the proofs in `directory` whose request names `user`, and returns their number.
 pub(super) fn erase_user(directory: &Path, user: &str) -> io::Result<usize> {
@@ -29,7 +29,9 @@ pub(super) fn erase_user(directory: &Path, user: &str) -> io::Result<usize> {
     for file in ProofFile::list(directory)? {
         let path = file.path(directory);
         let erase = || match user_of(&path)?.is_some_and(|it| it.id == user) {
-            true => fs::remove_file(&path).map(|()| 1),
+            true => fs::remove_file(&path)
+                .and_then(|()| Attachment::remove_all(directory, file.id))
+                .map(|()| 1),
             false => Ok(0),
         };
         // A running door may have removed the file in the meantime.
@@ -40,30 +42,10 @@ pub(super) fn erase_user(directory: &Path, user: &str) -> io::Result<usize> {
     Ok(removed)
 }
 
-/// Reads a proof up to the end of its origin.
 fn user_of(path: &Path) -> io::Result<Option<DoorUser>> {
-    let (mut file, mut reader) = (File::open(path)?, FrameReader::new(0));
-    let mut buffer = [0; 8192];
-    if file.read(&mut buffer[..StoredHeader::LENGTH])? == 0 {
-        return Ok(None);
-    }
-    let mut assembler = Assembler::new(Source::Stored, limits::STORED_MAX);
-    loop {
-        let Ok(frame) = reader.next_frame() else { return Ok(None) };
-        let Some(frame) = frame else {
-            match file.read(&mut buffer)? {
-                0 => return Ok(None),
-                read => reader.push(&buffer[..read]),
-            }
-            continue;
-        };
-        match assembler.take(frame) {
-            Ok(None) => {}
-            Ok(Some(Part::Link(link))) => {
-                return Ok(link.layer().and_then(|it| DoorUser::read(it).ok()?));
-            }
-            _ => return Ok(None),
-        }
+    match read_origin(path) {
+        Err(error) if error.kind() == ErrorKind::InvalidData => Ok(None),
+        origin => Ok(origin?.and_then(|it| DoorUser::read(&it).ok()?)),
     }
 }
 

@@ -105,4 +105,4 @@ fn parse_name(name: &str) -> Option<(Uuid, bool)> {
 const COMPLETE: &str = ".cmtp";
 const PARTIAL: &str = ".cmtp.part";
 /// The block size of common file systems, in bytes.
-const BLOCK: u64 = 4096;
+pub(super) const BLOCK: u64 = 4096;

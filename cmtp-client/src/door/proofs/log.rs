@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::BufMut;
-use cmtp_codec::Digest;
+use cmtp_codec::{Digest, Unverified};
 use uuid::Uuid;
 
 use crate::door::proofs::directory::Directory;
@@ -108,17 +108,8 @@ impl Log {
     }
 
     fn sync_files(&self, directory: &Directory) -> io::Result<()> {
-        // This also waits for the writes of other programs, so it pays off only for many files.
-        #[cfg(target_os = "linux")]
-        if self.ids.len() > SINGLE_SYNCS_MAX {
-            return Ok(rustix::fs::syncfs(&self.file)?);
-        }
-        for &id in &self.ids {
-            match File::open(ProofFile::new(id, 0, true).path(directory.path())) {
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                file => file?.sync_data()?,
-            }
-        }
+        let paths = self.ids.iter().map(|id| ProofFile::new(*id, 0, true).path(directory.path()));
+        sync_files(directory.path(), paths)?;
         directory.sync()
     }
 
@@ -130,13 +121,40 @@ impl Log {
         // A torn record was never acknowledged, and nothing follows it.
         while let Some((id, proof)) = next_record(&mut rest) {
             let file = ProofFile::new(id, proof.len() as u64, true);
-            if !fs::read(file.path(directory)).is_ok_and(|stored| stored == proof) {
+            if !fs::read(file.path(directory)).is_ok_and(|stored| is_intact(stored, proof)) {
                 file.create(directory)?.write_all(proof)?;
             }
             self.ids.push(id);
         }
         Ok(())
     }
+}
+
+/// Makes the content of files in `directory` durable. A missing one is skipped.
+pub(super) fn sync_files(
+    directory: &Path,
+    paths: impl ExactSizeIterator<Item = PathBuf>,
+) -> io::Result<()> {
+    let _directory = File::open(directory)?;
+    // This also waits for the writes of other programs, so it pays off only for many files.
+    #[cfg(target_os = "linux")]
+    if paths.len() > SINGLE_SYNCS_MAX {
+        return Ok(rustix::fs::syncfs(&_directory)?);
+    }
+    for path in paths {
+        match File::open(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            file => file?.sync_data()?,
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether `stored` is `proof`, or has gained an inclusion proof since.
+fn is_intact(stored: Vec<u8>, proof: &[u8]) -> bool {
+    stored == proof
+        || Unverified::from_stored(stored)
+            .is_ok_and(|it| it.untrusted().seal.proof.is_some() && it.verify(None).is_ok())
 }
 
 fn next_record<'a>(input: &mut &'a [u8]) -> Option<(Uuid, &'a [u8])> {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
+use crate::door::proofs::amend::remove_abandoned;
 use crate::door::proofs::directory::Directory;
 use crate::door::proofs::file::{Owner, ProofFile};
 use crate::door::proofs::log::Log;
@@ -40,6 +41,7 @@ impl Writer {
     /// Recovers the directory, checks that it is writable, and starts the thread.
     pub(super) fn start(directory: Arc<Directory>) -> io::Result<Self> {
         Log::recover(&directory)?;
+        remove_abandoned(directory.path())?;
         directory.scan()?;
         let log = Some(Log::create(&directory)?);
         let worker = Worker { directory, log, retiring: None, last_scan: Instant::now() };

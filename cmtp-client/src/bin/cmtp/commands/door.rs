@@ -16,6 +16,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::Args;
 use cmtp_client::door::{ApiConfig, Gateway, GatewayConfig, ProofLimits, ProofStore, Scope};
+use cmtp_client::evidence::Tsa;
 use cmtp_client::program::raise_descriptor_limit;
 use cmtp_client::{Caller, Channel, Home, PeerRef, text};
 use cmtp_codec::Pattern;
@@ -30,6 +31,7 @@ use crate::commands::door::socket::Socket;
 use crate::connect::with_channel;
 use crate::endpoint::{Endpoint, NodeArg};
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
+use crate::inclusion::read_policy;
 use crate::peer::{known as known_peers, resolve as resolve_peer};
 use crate::terminal::{self, say};
 
@@ -134,6 +136,18 @@ struct KeepArgs {
     /// Age at which a proof is removed, such as 12h or 365d [default: 30d]
     #[arg(long, value_name = "DURATION", requires = "api", value_parser = text::age)]
     keep_for: Option<Duration>,
+    /// URL of a timestamp authority. The door stamps each minute's proofs with one request, and
+    /// stores ID.cmtp.stamp beside each. See `cmtp stamp`.
+    #[arg(long, value_name = "URL", requires = "api")]
+    tsa: Option<Tsa>,
+    /// Logs and witnesses to trust, as a C2SP tlog-policy file. The door adds their cosignatures to
+    /// each proof in the background, and warns if that is overdue.
+    #[arg(long, value_name = "FILE", requires = "api")]
+    policy: Option<PathBuf>,
+    /// Get a signed export of each call that matches this pattern, such as '0xS:orders:v1:pay:**',
+    /// and store it as ID.cmtp.asice; may be repeated. See `cmtp export`.
+    #[arg(long, value_name = "PATTERN", requires = "api", value_parser = write_pattern)]
+    export: Vec<ScopePattern>,
 }
 
 impl Door {
@@ -270,7 +284,19 @@ impl KeepArgs {
         let proofs = ProofStore::open(&path, limits, warn);
         let cause =
             || format!("can't store proofs in {}; choose a directory with --keep", path.display());
-        Ok(ApiConfig::new(name, proofs.with_context(cause)?))
+        let exports: Vec<_> = self.export.into_iter().map(|it| it.pattern).collect();
+        for pattern in exports.iter().filter(|it| !reaches(it, &name)) {
+            say!(
+                "cmtp: --export {pattern} matches nothing in this API; did you mean '{}'?",
+                name.below()
+            );
+        }
+        let mut api = ApiConfig::new(name, proofs.with_context(cause)?);
+        api.upkeep.tsa = self.tsa;
+        api.upkeep.witnesses =
+            self.policy.as_deref().map(read_policy).transpose().context("--policy")?;
+        api.upkeep.exports = exports;
+        Ok(api)
     }
 }
 
@@ -325,5 +351,5 @@ fn write_pattern(text: &str) -> anyhow::Result<ScopePattern> {
 }
 
 const OTHER_PEER: &str = "name the peer of an API in --for, as in: --for @bank/pay";
-/// Time for the calls in flight to finish after a stop signal.
+/// Time for the calls in flight to finish after a stop signal, and for their timestamps.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);

@@ -6,10 +6,14 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
+use cmtp_client::evidence::{ProofRequest, ProofRequestError};
 use cmtp_client::{Channel, Existing, write_whole};
 use cmtp_codec::log::parse_log_origin;
-use cmtp_codec::{Message, Verdict};
+use cmtp_codec::stamp::{Stamp, StampFile};
+use cmtp_codec::{Digest, Message, Replay, Verdict};
+use cmtp_pki::Timestamp;
 use cmtp_spec::limits;
+use tokio::time::{Instant, sleep_until};
 
 use crate::caller::CallerArgs;
 use crate::commands::verify;
@@ -18,7 +22,7 @@ use crate::endpoint::NodeArg;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::terminal::{self, say};
-use crate::{connect, inclusion};
+use crate::{connect, inclusion, stamps};
 
 /// Add the node's log inclusion proof to a saved exchange.
 ///
@@ -28,6 +32,8 @@ use crate::{connect, inclusion};
 ///
 /// Cosignatures are never discarded. If the new proof lacks some, an authentic file stays as it is,
 /// and any other is first copied to FILE.old.
+///
+/// With --stamped, the node's own timestamp of its log is also added to FILE.stamp.
 ///
 ///   cmtp prove response.cmtp cmtp://127.0.0.1:4433
 ///   cmtp verify response.cmtp
@@ -43,8 +49,11 @@ pub(crate) struct Prove {
     node: NodeArg,
     #[command(flatten)]
     caller: CallerArgs,
-    /// Time to wait, such as 30s or 5m.
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = cmtp_client::text::duration)]
+    /// Also get the node's first timestamp that covers the exchange. See `cmtp stamp`.
+    #[arg(long)]
+    stamped: bool,
+    /// Time to wait, such as 30s or 5m. With --stamped, the default is 90s.
+    #[arg(long, value_name = "TIME", default_value = "30s", default_value_if("stamped", "true", "90s"), value_parser = cmtp_client::text::duration)]
     timeout: Duration,
     #[command(flatten)]
     format: Format,
@@ -67,9 +76,18 @@ impl Prove {
         let limit = self.timeout;
         let patience = Patience { retry_for: Some(limit), idle_timeout: None };
         let channel = connect::connect(&caller, &url, self.caller.pin, patience).await?;
-        let result = with_proof(&channel, saved.message.clone(), limit).await;
+        let proving = async {
+            let message = with_proof(&channel, saved.message.clone(), limit).await?;
+            let stamps = if self.stamped {
+                node_stamps(&channel, &message, limit).await?
+            } else {
+                Vec::new()
+            };
+            Outcome::Ok((message, stamps))
+        };
+        let result = proving.await;
         channel.close().await;
-        let message = result?;
+        let (message, new_stamps) = result?;
         let file = message.to_stored();
         let root = message.seal.keys.as_ref().map(|keys| keys.root);
         let proved = verify::replay(file.clone(), root).ok();
@@ -89,13 +107,57 @@ impl Prove {
                 written.with_context(|| old.clone())?;
                 say!("cmtp: the new proof lacks some cosignatures; the previous file is now {old}");
             }
-            write_whole(&self.file, &file, Existing::Replace).with_context(|| name)?;
+            write_whole(&self.file, &file, Existing::Replace).with_context(|| name.clone())?;
             proved
         };
-        let text = format!("authentic: {}", inclusion::describe(&proved.standing));
+        let mut text = format!("authentic: {}", inclusion::describe(&proved.standing));
+        if self.stamped {
+            add_stamps(&name, &proved, new_stamps)?;
+            text += &format!(
+                "\n  the node's timestamp is in {}",
+                terminal::printable(&stamps::name_for(&name))
+            );
+        }
         self.format.print(&text, &cmtp_client::json(&proved))?;
         Ok(Exit::Success)
     }
+}
+
+/// Returns the node's timestamp for a message with an inclusion proof, and waits up to `limit` for it.
+async fn node_stamps(channel: &Channel, message: &Message, limit: Duration) -> Outcome<Vec<Stamp>> {
+    let index = message
+        .inclusion_proof()
+        .context("the node's proof is malformed")
+        .map_err(Failure::invalid)?
+        .index;
+    let until = Instant::now() + limit;
+    loop {
+        match ProofRequest::stamp(message.seal.hash, index).send(channel).await {
+            Ok(file) => return Ok(StampFile::parse(&file).map_err(Failure::invalid)?.0),
+            Err(ProofRequestError::Rejected { retry_after: Some(seconds), .. })
+                if Instant::now() < until =>
+            {
+                sleep_until(until.min(Instant::now() + Duration::from_secs(seconds.clamp(1, 60))))
+                    .await;
+            }
+            Err(error) => return Err(inclusion::failure(error)),
+        }
+    }
+}
+
+/// Verifies the node's timestamps, apart from their authority, and adds the new ones to the stamp file of `name`.
+fn add_stamps(name: &str, replay: &Replay, new: Vec<Stamp>) -> Outcome<()> {
+    let mut all = stamps::existing(name)?;
+    for stamp in new.into_iter().take(1) {
+        let stamped =
+            stamp.covering(replay).context("the node's timestamp is for another exchange");
+        let imprint = Digest::of(&stamped.map_err(Failure::invalid)?);
+        Timestamp::verify(&stamp.reply, &imprint.0)
+            .context("the node's timestamp is invalid")
+            .map_err(Failure::invalid)?;
+        all.extend((!all.contains(&stamp)).then_some(stamp));
+    }
+    Ok(stamps::write(name, all)?)
 }
 
 /// Returns the names of the witnesses that cosigned the message's inclusion proof.

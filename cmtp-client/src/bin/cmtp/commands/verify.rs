@@ -6,6 +6,7 @@ mod expected_peer;
 mod expected_request;
 mod page;
 pub(crate) mod partial;
+mod timestamps;
 
 use std::io;
 use std::path::PathBuf;
@@ -24,6 +25,7 @@ use serde_json::json;
 use crate::commands::verify::expected_peer::ExpectedPeer;
 use crate::commands::verify::expected_request::{ExpectedRequest, RequestMatcher};
 use crate::commands::verify::partial::Prefix;
+use crate::commands::verify::timestamps::TrustedAuthorities;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::{did_web, inclusion, terminal};
@@ -35,8 +37,8 @@ use crate::{did_web, inclusion, terminal};
 ///   authentic   (exit 0)  signed by a node that you trust, and unchanged since
 ///   consistent  (exit 5)  all checks pass, but nothing ties it to a node that you trust;
 ///                         anyone can create such a file
-///   incomplete  (exit 5)  a door's .cmtp.part file, valid as far as it goes; --peer
-///                         and --policy are not checked
+///   incomplete  (exit 5)  a door's .cmtp.part file, valid as far as it goes; --peer,
+///                         --policy and timestamps are not checked
 ///   invalid     (exit 4)  a check failed; the output names the layer or the seal
 ///
 /// A file with a step or an item that this version does not know exits 5 with "needs a newer
@@ -44,7 +46,7 @@ use crate::{did_web, inclusion, terminal};
 ///
 /// The target follows, and for a call to an API also the HTTP request. Secret headers are named,
 /// because their values are not part of the evidence. The next line gives the exchange's status in
-/// the node's log: promised, proved or witnessed.
+/// the node's log: promised, proved or witnessed. Each timestamp in FILE.stamp gets a line too.
 ///
 /// For a streamed upload, a WebSocket or full-duplex gRPC, the output has the length and SHA-256 of
 /// the caller's input. It says if part of that is only hashed, or if it has no last piece.
@@ -63,6 +65,7 @@ use crate::{did_web, inclusion, terminal};
 ///   cmtp verify upload.cmtp --body disk.img                  compare a file with the upload
 ///   cmtp verify paid.cmtp --pin did:key:z6MkA… --peer did:key:z6MkB…
 ///   cmtp verify response.cmtp --policy witnesses.policy
+///   cmtp verify response.cmtp --tsa-roots roots.pem
 ///   cmtp verify response.cmtp --json | jq .verdict,.standing
 ///   cmtp verify --pin did:key:z6Mk… *.cmtp
 ///   cmtp verify --page verify.html
@@ -86,6 +89,8 @@ pub(crate) struct Verify {
     #[arg(long, value_name = "FILE")]
     key_list: Option<PathBuf>,
     #[command(flatten)]
+    authorities: TrustedAuthorities,
+    #[command(flatten)]
     peer: ExpectedPeer,
     #[command(flatten)]
     expected: ExpectedRequest,
@@ -94,7 +99,7 @@ pub(crate) struct Verify {
     #[arg(
         long,
         value_name = "FILE",
-        conflicts_with_all = ["files", "pin", "policy", "key_list", "ExpectedPeer", "ExpectedRequest"]
+        conflicts_with_all = ["files", "pin", "policy", "key_list", "TrustedAuthorities", "ExpectedPeer", "ExpectedRequest"]
     )]
     page: Option<PathBuf>,
     #[command(flatten)]
@@ -135,6 +140,7 @@ impl Verify {
         let check = |replay: &Replay| matcher.map_or(Ok(()), |it| it.check(&replay.message));
         let mut expected = expectations(self.pin)?;
         expected.witnesses = self.policy.as_deref().map(inclusion::read_policy).transpose()?;
+        expected.timestamps = self.authorities.options_for(file)?;
         expected.peer = self.peer.peer;
         expected.request = Some(&check);
         let given =
@@ -168,11 +174,7 @@ impl Verify {
             let matched = matcher.and_then(RequestMatcher::confirmation);
             terminal::write_line(&display::text(&report.verdict, exchange, matched, style))?;
         }
-        Ok(if report.verdict == ProofVerdict::Authentic {
-            Exit::Success
-        } else {
-            Exit::NotAuthentic
-        })
+        Ok(if report.verdict.is_success() { Exit::Success } else { Exit::NotAuthentic })
     }
 
     /// Fails if `--key-list`, whose root key is `owner`, does not belong to `node`.

@@ -5,8 +5,8 @@ use cmtp_codec::{LogInclusion, PublicKey};
 use cmtp_spec::{FieldIndex, binding};
 use cmtp_view::{
     Cut, Exchange, HttpRequest, Input, InvalidCause, LayerGrades, Listed, PeerEvidence,
-    ProofVerdict, Report, SecretNames, StatusText, Unproved, listed_layers, omitted_text,
-    printable,
+    ProofVerdict, Report, SecretNames, StatusText, TimestampCheck, Unproved, listed_layers,
+    omitted_text, printable,
 };
 use serde_json::{Value, json};
 
@@ -44,6 +44,9 @@ fn missing(unproved: Unproved) -> String {
     let advice = match unproved {
         Unproved::UnknownNode(_) => "; get the node's DID from its operator and pass it with --pin",
         Unproved::CompromisedKey => "; get a proof from the node: cmtp prove FILE URL",
+        Unproved::StampedBeforeTheft { .. } => {
+            "; --accept-stamped accepts that, if the file meets all other options"
+        }
         _ => "",
     };
     format!("{unproved}{advice}")
@@ -84,6 +87,13 @@ pub(super) fn text(
         LogInclusion::Promised if !has_log => "promised by a node that has no log".to_owned(),
         standing => inclusion::describe(standing),
     });
+    lines.extend(exchange.time_notes());
+    if exchange.timestamps.contains(&TimestampCheck::NotChecked) {
+        lines.push(
+            "to check a timestamp, pass its authority's root certificate with --tsa-roots"
+                .to_owned(),
+        );
+    }
     let grades = LayerGrades::of(replay);
     for listed in listed_layers(&message.links) {
         let (number, link) = match listed {
@@ -111,6 +121,13 @@ fn headline(verdict: &ProofVerdict, exchange: &Exchange, style: Style) -> String
             let authentic = style.paint(Paint::Green, verdict.name());
             return format!("{authentic}: signed by {node}; status {status}{cut}");
         }
+        ProofVerdict::Accepted(unproved) => {
+            let status = StatusText::headline(&exchange.replay.message);
+            return format!(
+                "{}: {unproved}; status {status}",
+                style.paint(Paint::Yellow, verdict.name())
+            );
+        }
         ProofVerdict::Consistent(_) => "consistent, not authentic",
         verdict => verdict.name(),
     };
@@ -125,6 +142,11 @@ pub(crate) fn json(report: &Report, pin: Option<PublicKey>) -> Value {
     let mut view = exchange_json(exchange);
     view["missing"] = json!(exchange.unproved.map(missing));
     view["caveats"] = json!(exchange.caveats());
+    view["timestamps"] = exchange.timestamps.iter().map(TimestampCheck::json).collect();
+    view["declared_stolen"] = json!(exchange.declared_stolen.map(cmtp_view::value::time));
+    if matches!(report.verdict, ProofVerdict::Accepted(_) | ProofVerdict::NotStamped) {
+        view["verdict"] = json!(report.verdict.name());
+    }
     view
 }
 

@@ -1,0 +1,133 @@
+//! `cmtp stamp`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow};
+use clap::{ArgGroup, Args};
+use cmtp_client::evidence::{Tsa, TsaError};
+use cmtp_codec::PublicKey;
+use cmtp_codec::stamp::{StampBatch, StampFile};
+use cmtp_spec::limits;
+use cmtp_view::value;
+use serde_json::json;
+
+use crate::commands::verify;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::output::Format;
+use crate::{did_web, stamps, terminal};
+
+/// Get a timestamp for saved exchanges from an outside authority.
+///
+/// A timestamp (RFC 3161) shows that an exchange existed by a certain time, even if the node's
+/// operator later declares its key stolen. The node is not contacted, and the authority learns only
+/// one hash for all files.
+///
+/// Each FILE stays as it is, and gets a FILE.stamp. Keep the two together. A further timestamp is
+/// added to that file and covers the earlier ones, so repeat this before their certificates expire.
+///
+///   cmtp stamp order.cmtp --tsa https://tsa.example/tsr
+///   cmtp verify order.cmtp --tsa-roots roots.pem
+///   cmtp stamp order.cmtp --extract parts
+///   openssl ts -verify -data parts/1.data -in parts/1.tsr -CAfile roots.pem
+///
+/// Exit codes: 0 success, 2 usage error, 3 the authority is unreachable, 4 a file or the authority's
+/// reply is invalid.
+#[derive(Args)]
+#[command(verbatim_doc_comment, group = ArgGroup::new("action").required(true))]
+pub(crate) struct Stamp {
+    /// Files from `cmtp call --save` or `cmtp proofs`.
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<String>,
+    /// URL of the timestamp authority. It may have a user name and a password.
+    #[arg(long, value_name = "URL", group = "action")]
+    tsa: Option<Tsa>,
+    /// Write each timestamp of one FILE to this directory instead, as N.data and N.tsr, for `openssl ts`.
+    #[arg(long, value_name = "DIR", group = "action")]
+    extract: Option<PathBuf>,
+    /// DID of the node that must have signed the files, or did:web:DOMAIN [default: any node]
+    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin)]
+    pin: Option<PublicKey>,
+    #[command(flatten)]
+    format: Format,
+}
+
+impl Stamp {
+    pub(crate) fn run(self) -> Outcome {
+        match (&self.tsa, &self.extract, self.files.as_slice()) {
+            (Some(tsa), ..) => self.stamp(tsa),
+            (_, Some(directory), [file]) => self.extract(file, directory),
+            _ => Err(Failure::usage(anyhow!("--extract takes one FILE"))),
+        }
+    }
+
+    fn stamp(&self, tsa: &Tsa) -> Outcome {
+        let mut leaves = Vec::new();
+        for file in &self.files {
+            if file == "-" {
+                return Err(Failure::usage(anyhow!(
+                    "a timestamp is stored beside its proof, so pass a file"
+                )));
+            }
+            let replay = verify::replay(terminal::read_file(file, limits::STORED_MAX)?, self.pin);
+            let replay = replay.map_err(|it| it.about(file.clone()))?;
+            let leaf = StampBatch::leaf(&replay.message.seal, &stamps::existing(file)?);
+            leaves.push(
+                leaf.ok_or_else(|| {
+                    Failure::invalid(anyhow!("{file}: it has no receipt to stamp"))
+                })?,
+            );
+        }
+        let batch = StampBatch::new(leaves);
+        let (reply, timestamp) =
+            tsa.stamp_blocking(batch.imprint()).map_err(|error| match error {
+                TsaError::Unreachable { .. } => Failure::no_node(error),
+                _ => Failure::invalid(error),
+            })?;
+        for (file, stamp) in self.files.iter().zip(batch.into_stamps(reply)) {
+            stamps::write(file, stamps::existing(file)?.into_iter().chain([stamp]).collect())?;
+        }
+        let (time, authority) =
+            (value::calendar(timestamp.time(), |it| it.to_string()), timestamp.authority().name());
+        let names: Vec<_> = self.files.iter().map(|it| stamps::name_for(it)).collect();
+        let written = match names.as_slice() {
+            [name] => terminal::printable(name),
+            _ => terminal::count(names.len(), "stamp file"),
+        };
+        let text =
+            format!("{written}: existed by {time}, says {}", terminal::printable(&authority));
+        self.format
+            .print(&text, &json!({ "files": names, "time": time, "authority": authority }))?;
+        Ok(Exit::Success)
+    }
+
+    fn extract(&self, file: &str, directory: &Path) -> Outcome {
+        let replay = verify::replay(terminal::read_file(file, limits::STORED_MAX)?, self.pin);
+        let replay = replay.map_err(|it| it.about(file.to_owned()))?;
+        let name = stamps::name_for(file);
+        let content =
+            stamps::read(file)?.with_context(|| format!("{name}: there is no such file"))?;
+        let StampFile(all) =
+            StampFile::parse(&content).map_err(|it| Failure::invalid(it).about(name.clone()))?;
+        fs::create_dir_all(directory)
+            .with_context(|| format!("--extract {}", directory.display()))?;
+        let mut written = Vec::new();
+        for (number, stamp) in (1..).zip(all) {
+            let other = || {
+                Failure::invalid(anyhow!(
+                    "{name}: timestamp {number} is for another exchange, or was changed"
+                ))
+            };
+            for (extension, bytes) in
+                [("data", stamp.covering(&replay).ok_or_else(other)?), ("tsr", stamp.reply)]
+            {
+                let path = directory.join(format!("{number}.{extension}")).display().to_string();
+                fs::write(&path, bytes).with_context(|| path.clone())?;
+                written.push(path);
+            }
+        }
+        let lines: Vec<_> = written.iter().map(|it| terminal::printable(it)).collect();
+        self.format.print(&lines.join("\n"), &json!({ "files": written }))?;
+        Ok(Exit::Success)
+    }
+}

@@ -1,0 +1,123 @@
+//! Additions to stored proofs. A crash leaves each file as it was before or after.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::io::Errno;
+use tempfile::TempDir;
+use uuid::Uuid;
+
+use crate::door::proofs::attachment::Attachment;
+use crate::door::proofs::backlog::Backlog;
+use crate::door::proofs::directory::Directory;
+use crate::door::proofs::file::ProofFile;
+use crate::door::proofs::log::sync_files;
+
+/// A handle with which a background task reads and extends proofs. Its methods block on the disk.
+#[derive(Clone, Debug)]
+pub(crate) struct Amender(pub(super) Arc<Directory>);
+
+/// A hidden directory for files that are not durable yet. It is locked while it is in use.
+struct Staging {
+    directory: TempDir,
+    _lock: File,
+}
+
+impl Amender {
+    pub(crate) fn path(&self) -> &Path {
+        self.0.path()
+    }
+
+    pub(crate) fn warn(&self, message: String) {
+        self.0.warn(|| message);
+    }
+
+    /// Returns a queue that gets each complete proof from now on.
+    pub(crate) fn subscribe(&self) -> Arc<Backlog> {
+        self.0.subscribe()
+    }
+
+    /// Writes the attachment `kind` of each proof, unless that was removed in the meantime.
+    pub(crate) fn attach(
+        &self,
+        kind: Attachment,
+        contents: impl Iterator<Item = (Uuid, Vec<u8>)>,
+    ) -> io::Result<()> {
+        let staging = Staging::create(self.path())?;
+        let mut sizes = Vec::new();
+        for (id, content) in contents {
+            staging.file(id)?.write_all(&content)?;
+            sizes.push((id, content.len() as u64));
+        }
+        sync_files(staging.directory.path(), sizes.iter().map(|(id, _)| staging.path(*id)))?;
+        for (id, size) in sizes {
+            fs::rename(staging.path(id), kind.path(self.path(), id))?;
+            self.0.add_space(id, ProofFile::new(id, size, true).space());
+        }
+        self.0.sync()
+    }
+
+    /// Replaces the bytes of `proof` from offset `start` on with `end`, unless it was removed in the meantime.
+    pub(crate) fn replace_end(&self, proof: &ProofFile, start: u64, end: &[u8]) -> io::Result<()> {
+        let (staging, path) = (Staging::create(self.path())?, proof.path(self.path()));
+        let (old, mut new) = (File::open(&path)?, staging.file(proof.id)?);
+        let before = old.metadata()?;
+        io::copy(&mut io::Read::take(&old, start), &mut new)?;
+        new.write_all(end)?;
+        // A proof's age is that of its call.
+        new.set_modified(before.modified()?)?;
+        new.sync_all()?;
+        // Unlike a rename, an exchange cannot bring an erased proof back.
+        match renameat_with(CWD, staging.path(proof.id), CWD, &path, RenameFlags::EXCHANGE) {
+            Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => {
+                fs::metadata(&path).and_then(|_| fs::rename(staging.path(proof.id), &path))?;
+            }
+            exchanged => exchanged?,
+        }
+        let space = |size| ProofFile::new(proof.id, size, true).space();
+        self.0.add_space(
+            proof.id,
+            space(start + end.len() as u64).saturating_sub(space(before.len())),
+        );
+        self.0.sync()
+    }
+}
+
+impl Staging {
+    fn create(parent: &Path) -> io::Result<Self> {
+        let directory = tempfile::Builder::new().prefix(PREFIX).tempdir_in(parent)?;
+        let lock = File::open(directory.path())?;
+        lock.lock()?;
+        Ok(Self { directory, _lock: lock })
+    }
+
+    fn path(&self, id: Uuid) -> PathBuf {
+        self.directory.path().join(id.to_string())
+    }
+
+    fn file(&self, id: Uuid) -> io::Result<File> {
+        File::options().write(true).create(true).truncate(true).mode(0o600).open(self.path(id))
+    }
+}
+
+/// Removes the unfinished additions of doors that crashed, because they may have copies of proofs.
+pub(super) fn remove_abandoned(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if !entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes()) {
+            continue;
+        }
+        let removed = File::open(entry.path()).and_then(|it| {
+            if it.try_lock().is_ok() { fs::remove_dir_all(entry.path()) } else { Ok(()) }
+        });
+        // Its door may have finished in the meantime.
+        removed.or_else(|it| if it.kind() == ErrorKind::NotFound { Ok(()) } else { Err(it) })?;
+    }
+    Ok(())
+}
+
+const PREFIX: &str = ".cmtp-new-";

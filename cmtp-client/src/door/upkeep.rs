@@ -1,0 +1,80 @@
+//! The background tasks that add evidence to a door's stored proofs. No call waits for them (TSP-8).
+
+mod exports;
+mod inclusion;
+mod retries;
+mod stamps;
+mod task;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cmtp_codec::Pattern;
+use cmtp_codec::log::Policy;
+use tokio::time::timeout;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+
+use crate::connection::channel::Channel;
+use crate::door::proofs::Amender;
+use crate::door::upkeep::exports::Exporter;
+use crate::door::upkeep::inclusion::Prover;
+use crate::door::upkeep::task::Task;
+use crate::evidence::Tsa;
+
+/// The evidence that a [`Gateway`](super::Gateway) adds to its stored proofs, also to those from before
+/// its start. Default: none.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ProofUpkeep {
+    /// The authority that stamps new proofs, at most once a minute. Each gets a file `ID.cmtp.stamp`.
+    pub tsa: Option<Tsa>,
+    /// The witnesses whose cosignatures each proof gets, with its inclusion proof. That takes one more
+    /// call for each proof.
+    pub witnesses: Option<Arc<Policy>>,
+    /// The targets whose proofs the node is asked to sign, in the read form. Each gets a file `ID.cmtp.asice`.
+    pub exports: Vec<Pattern>,
+}
+
+/// The running tasks. Dropping this ends them.
+#[derive(Debug)]
+pub(super) struct Upkeep {
+    tasks: TaskTracker,
+    finishing: CancellationToken,
+    _abort: DropGuard,
+}
+
+impl Upkeep {
+    /// Starts the tasks that `settings` asks for. If there are any, this needs a Tokio runtime.
+    pub(super) fn start(settings: ProofUpkeep, store: &Amender, channel: &Channel) -> Self {
+        let ProofUpkeep { tsa, witnesses, exports } = settings;
+        let (tasks, finishing, abort) =
+            (TaskTracker::new(), CancellationToken::new(), CancellationToken::new());
+        let task = || Task {
+            store: store.clone(),
+            backlog: store.subscribe(),
+            finishing: finishing.clone(),
+        };
+        if let Some(tsa) = tsa {
+            tasks.spawn(abort.clone().run_until_cancelled_owned(stamps::run(task(), tsa)));
+        }
+        if let Some(policy) = witnesses {
+            let prover = Prover { channel: channel.clone(), store: store.clone(), policy };
+            tasks.spawn(abort.clone().run_until_cancelled_owned(retries::run(task(), prover)));
+        }
+        if !exports.is_empty() {
+            let exporter = Exporter::new(channel.clone(), store.clone(), exports);
+            tasks.spawn(abort.clone().run_until_cancelled_owned(retries::run(task(), exporter)));
+        }
+        tasks.close();
+        Self { tasks, finishing, _abort: abort.drop_guard() }
+    }
+
+    /// Gives the latest proofs a short time. The next start takes up the rest.
+    pub(super) async fn finish(&self) {
+        self.finishing.cancel();
+        let _elapsed = timeout(FINISH_TIMEOUT, self.tasks.wait()).await;
+    }
+}
+
+const FINISH_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,0 +1,105 @@
+//! The signed exports of a door's proofs, made while the operator still cooperates.
+
+use std::collections::HashSet;
+use std::{fs, io};
+
+use bytes::Bytes;
+use cmtp_codec::mesh::ForwardedTarget;
+use cmtp_codec::{Fqmn, Layer, Pattern, Seal, Unverified};
+use cmtp_spec::FieldIndex;
+use cmtp_view::Expectations;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use crate::connection::channel::Channel;
+use crate::door::proofs::reader::{read_origin, read_seal};
+use crate::door::proofs::{Amender, Attachment, ProofFile};
+use crate::door::upkeep::inclusion::{is_in_log_of, request};
+use crate::door::upkeep::retries::{Failure, Job};
+use crate::door::upkeep::task::blocking;
+use crate::evidence::{Export, ExportFormat, ProofRequest, SignedStatement};
+
+/// Stores an ASiC-E container beside each proof of some targets.
+pub(super) struct Exporter {
+    channel: Channel,
+    store: Amender,
+    patterns: Vec<Pattern>,
+    /// Each export has a few copies of its proof in memory.
+    turns: Semaphore,
+    /// The warnings that were logged. A node can make up any number, so there is a limit.
+    warned: Mutex<HashSet<String>>,
+}
+
+impl Job for Exporter {
+    const EVIDENCE: &'static str = "signed export";
+
+    async fn run(&self, file: ProofFile) -> Result<(), Failure> {
+        let (store, patterns) = (self.store.clone(), self.patterns.clone());
+        let wanted_seal = blocking(move || {
+            let path = file.path(store.path());
+            let is_wanted = !Attachment::Export.path(store.path(), file.id).exists()
+                && read_origin(&path)?.is_some_and(|origin| matches(&patterns, &origin));
+            is_wanted.then(|| read_seal(&path)).transpose()
+        });
+        let Some((seal, _)) = wanted_seal.await? else { return Ok(()) };
+        if !is_in_log_of(&self.channel, &seal).await {
+            return Ok(());
+        }
+        self.export(file, &seal).await.map_err(|error| Failure::of(&file, &seal, error))
+    }
+}
+
+impl Exporter {
+    pub(super) fn new(channel: Channel, store: Amender, patterns: Vec<Pattern>) -> Self {
+        Self { channel, store, patterns, turns: Semaphore::new(2), warned: Mutex::default() }
+    }
+
+    async fn export(&self, file: ProofFile, seal: &Seal) -> io::Result<()> {
+        let inclusion = request(&self.channel, ProofRequest::inclusion(seal)).await?;
+        let body_max = self.channel.connect().await.map_err(io::Error::other)?.settings().body_max;
+        if file.size + inclusion.len() as u64 > body_max {
+            let cause = "it exceeds the node's body-max; withhold its bodies with `cmtp disclose`, and export that";
+            self.store.warn(format!("can't export the proof of {}: {cause}", file.id));
+            return Ok(());
+        }
+        let _turn = self.turns.acquire().await;
+        let path = file.path(self.store.path());
+        let (export, stored) = blocking(move || prepare(fs::read(path)?, inclusion)).await?;
+        let response = request(&self.channel, ProofRequest::export(FORMAT, stored)).await?;
+        let store = self.store.clone();
+        let warnings = blocking(move || {
+            let signed = SignedStatement::parse(&response)
+                .ok_or_else(|| io::Error::other("its response is malformed"))?;
+            let exported = export.assemble(&signed).map_err(io::Error::other)?;
+            store.attach(Attachment::Export, [(file.id, exported.file)].into_iter())?;
+            Ok(exported.warnings)
+        });
+        for warning in warnings.await? {
+            let mut warned = self.warned.lock();
+            if warned.len() < WARNINGS_MAX && warned.insert(warning.clone()) {
+                self.store.warn(format!("the export of {}: {warning}", file.id));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the export of `stored`, and that file with an inclusion proof.
+fn prepare(stored: Vec<u8>, inclusion: Bytes) -> io::Result<(Export, Bytes)> {
+    let mut message = Unverified::from_stored(stored).map_err(io::Error::other)?.into_untrusted();
+    message.seal.proof.get_or_insert(inclusion);
+    let expected =
+        message.seal.keys.as_ref().map(|it| Expectations::of_node(it.root)).unwrap_or_default();
+    let stored = message.to_stored();
+    Ok((Export::new(FORMAT, stored.clone(), &expected).map_err(io::Error::other)?, stored))
+}
+
+/// Returns whether a pattern covers the target of `origin`, at the node or at its peer.
+fn matches(patterns: &[Pattern], origin: &Layer) -> bool {
+    let own = || Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok();
+    let target = ForwardedTarget::of(origin).map(|it| it.inner).or_else(own);
+    target.is_some_and(|target| patterns.iter().any(|pattern| pattern.covers(&target)))
+}
+
+const FORMAT: ExportFormat = ExportFormat::Asice;
+const WARNINGS_MAX: usize = 16;

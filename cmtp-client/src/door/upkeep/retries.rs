@@ -1,0 +1,119 @@
+//! The schedule of work that takes a call to the node for each proof.
+
+use std::io::{self, ErrorKind};
+use std::time::{Duration, SystemTime};
+
+use cmtp_codec::Seal;
+use futures::future::join_all;
+use tokio::time::{Instant, sleep_until};
+
+use crate::door::proofs::{Backlog, ProofFile};
+use crate::door::upkeep::task::Task;
+
+/// Work that adds evidence from the node to one proof.
+pub(super) trait Job: Send + Sync {
+    /// The evidence, as the object of "has no".
+    const EVIDENCE: &'static str;
+
+    /// Does nothing if the proof has the evidence, or needs none. It must be safe to repeat.
+    /// [`ErrorKind::NotFound`] means that the proof was removed.
+    fn run(&self, file: ProofFile) -> impl Future<Output = Result<(), Failure>> + Send;
+}
+
+/// A failed attempt. Every one is repeated.
+pub(super) struct Failure {
+    pub(super) error: io::Error,
+    /// Whether the node has had the time that it promised.
+    pub(super) is_overdue: bool,
+}
+
+/// The proofs whose last attempt has failed.
+struct Retries {
+    files: Backlog,
+    delay: Duration,
+    next: Instant,
+    warned: Option<Instant>,
+}
+
+/// Runs `job` for the proofs of a task until the door stops.
+pub(super) async fn run(task: Task, job: impl Job) {
+    task.add_existing().await;
+    let mut retries = Retries {
+        files: task.backlog.sibling(),
+        delay: RETRY_MIN,
+        next: Instant::now(),
+        warned: None,
+    };
+    loop {
+        tokio::select! {
+            biased;
+            () = sleep_until(retries.next), if retries.files.len() > 0 => retries.repeat(&task, &job).await,
+            () = task.backlog.wait() => {
+                if retries.files.len() == 0 {
+                    (retries.delay, retries.next) = (RETRY_MIN, Instant::now() + RETRY_MIN);
+                }
+                retries.attempt(&task, &job, task.backlog.take(CONCURRENCY)).await;
+            }
+            () = task.finishing.cancelled() => return,
+        }
+    }
+}
+
+impl Retries {
+    /// Repeats failed attempts for as long as some succeed. Each is an entry in the node's log.
+    async fn repeat(&mut self, task: &Task, job: &impl Job) {
+        let mut has_progressed = false;
+        for _ in 0..self.files.len().div_ceil(CONCURRENCY) {
+            if !self.attempt(task, job, self.files.take(CONCURRENCY)).await {
+                break;
+            }
+            has_progressed = true;
+        }
+        self.delay = if has_progressed { RETRY_MIN } else { RETRY_MAX.min(2 * self.delay) };
+        self.next = Instant::now() + self.delay;
+    }
+
+    /// Runs the job for `files` together, and returns whether one is done.
+    async fn attempt<J: Job>(&mut self, task: &Task, job: &J, files: Vec<ProofFile>) -> bool {
+        let results = join_all(files.iter().map(|file| job.run(*file))).await;
+        let (mut is_one_done, mut overdue) = (false, None);
+        for (file, result) in files.into_iter().zip(results) {
+            let Some(failure) = result.err().filter(|it| it.error.kind() != ErrorKind::NotFound)
+            else {
+                is_one_done = true;
+                continue;
+            };
+            self.files.push(file);
+            overdue = overdue.or(failure.is_overdue.then_some((file.id, failure.error)));
+        }
+        if let Some((id, error)) =
+            overdue.filter(|_| self.warned.is_none_or(|it| it.elapsed() >= WARNING_INTERVAL))
+        {
+            let (evidence, waiting) = (J::EVIDENCE, self.files.len());
+            task.store.warn(format!("overdue: the proof of {id} has no {evidence}, and {waiting} in all are retried: {error}"));
+            self.warned = Some(Instant::now());
+        }
+        is_one_done
+    }
+}
+
+impl Failure {
+    /// [LOG-20] Describes a failure for a proof with `seal`, whose receipt has the node's merge delay.
+    pub(super) fn of(file: &ProofFile, seal: &Seal, error: io::Error) -> Self {
+        let delay = seal.receipt.as_ref().map_or(0, |it| it.statement.merge_delay);
+        // The node must not be able to silence the warning by promising a long delay.
+        let delay = Duration::from_secs(delay.into()).min(WARNING_INTERVAL);
+        Self { error, is_overdue: file.time + delay < SystemTime::now() }
+    }
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self { error, is_overdue: true }
+    }
+}
+
+const CONCURRENCY: usize = 16;
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);

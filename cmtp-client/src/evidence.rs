@@ -1,0 +1,18 @@
+//! Evidence that is added to a saved exchange: timestamps, inclusion proofs and signed exports. See
+//! `cmtp-spec/spec/36-timestamps.md`.
+//!
+//! This module gives no verdict, which [`evaluate`](crate::evaluate) does. Start from [`Tsa`],
+//! [`ProofRequest`] and [`Export`].
+
+mod asic;
+mod export;
+mod request;
+mod signed;
+mod sigstore;
+mod statement;
+mod tsa;
+
+pub use self::export::{Export, ExportError, ExportFormat, Exported, Part};
+pub use self::request::{ProofRequest, ProofRequestError};
+pub use self::signed::{Credentials, SignedStatement};
+pub use self::tsa::{Tsa, TsaError, TsaUrlError};

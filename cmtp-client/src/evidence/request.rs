@@ -1,0 +1,89 @@
+//! The requests to `0xI:log:proof`.
+
+use bytes::Bytes;
+use cmtp_codec::{Digest, Fqmn, Receipt, Seal};
+use cmtp_spec::{Status, binding};
+use cmtp_view::printable;
+use serde_json::{Value, json};
+
+use crate::connection::channel::{Channel, ChannelError};
+use crate::evidence::export::ExportFormat;
+use crate::message::request::Request;
+
+/// A request for evidence about an entry of a node's log. Every caller with a token may make it.
+#[derive(Clone, Debug)]
+pub struct ProofRequest {
+    args: Value,
+    body: Option<Bytes>,
+}
+
+impl ProofRequest {
+    /// Requests the inclusion proof for `seal`. The node waits for its next checkpoint if necessary.
+    pub fn inclusion(seal: &Seal) -> Self {
+        let hash = seal.hash.to_string();
+        let index = seal.receipt.as_ref().and_then(Receipt::index);
+        Self { args: index.map_or_else(|| json!([hash]), |it| json!([hash, it])), body: None }
+    }
+
+    /// Requests the inclusion proof of entry `index` in the marked tree of `size` leaves.
+    pub fn under_mark(seal: Digest, index: u64, size: u64) -> Self {
+        Self { args: json!([seal.to_string(), index, size]), body: None }
+    }
+
+    /// Requests a stamp file with the node's first timestamp that covers entry `index`.
+    pub fn stamp(seal: Digest, index: u64) -> Self {
+        Self { args: json!([seal.to_string(), index, "stamp"]), body: None }
+    }
+
+    /// Requests a [`SignedStatement`](super::SignedStatement) for a stored message with an inclusion proof.
+    pub fn export(format: ExportFormat, message: Bytes) -> Self {
+        Self { args: json!([format.as_str()]), body: Some(message) }
+    }
+
+    /// Sends the request, and returns the body of the response.
+    ///
+    /// # Errors
+    /// See [`ProofRequestError`].
+    pub async fn send(self, channel: &Channel) -> Result<Bytes, ProofRequestError> {
+        let rejected = |status, detail, retry_after| ProofRequestError::Rejected {
+            status,
+            detail,
+            retry_after,
+        };
+        let target = Fqmn::parse(&format!("{}:{}", binding::LOG_PROOF, self.args));
+        let target =
+            target.map_err(|error| rejected(Status::BAD_REQUEST, error.to_string(), None))?;
+        let request = self.body.into_iter().fold(Request::new(target), Request::body);
+        let response = channel.call(request).await?;
+        let detail = response.detail().unwrap_or_default();
+        match response.status() {
+            Status::OK => Ok(response.body().unwrap_or_default()),
+            // All requests of this type have valid arguments.
+            Status::BAD_REQUEST if detail.starts_with("arguments:") => {
+                Err(rejected(Status::NOT_IMPLEMENTED, EARLIER_RELEASE.to_owned(), None))
+            }
+            status => Err(rejected(status, printable(detail), response.retry_after())),
+        }
+    }
+}
+
+/// The reason that a node has returned no evidence.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ProofRequestError {
+    /// There was no valid response.
+    #[error(transparent)]
+    Call(#[from] ChannelError),
+    /// The node rejected the request.
+    #[error("the node returned no proof: {} {detail}", status.0)]
+    Rejected {
+        /// The response's status.
+        status: Status,
+        /// The cause, safe for a terminal.
+        detail: String,
+        /// The seconds after which a retry may succeed.
+        retry_after: Option<u64>,
+    },
+}
+
+const EARLIER_RELEASE: &str = "its release has no timestamps or exports";
