@@ -5,6 +5,7 @@ mod api_keys;
 mod audit;
 mod bus;
 mod error;
+mod export;
 mod http;
 mod http_route;
 mod https;
@@ -20,6 +21,7 @@ mod route;
 mod session;
 mod shared;
 mod state;
+mod timestamp;
 mod upstream;
 mod upstream_tls;
 mod web_origin;
@@ -41,6 +43,7 @@ pub use crate::config::audit::AuditSettings;
 use crate::config::audit::AuditTable;
 pub use crate::config::bus::Bus;
 pub use crate::config::error::ConfigError;
+pub use crate::config::export::ExportSettings;
 use crate::config::http::{HttpTable, address};
 pub(crate) use crate::config::http_route::is_read;
 pub use crate::config::http_route::{HttpRoute, HttpRouteError};
@@ -68,6 +71,8 @@ pub use crate::config::session::SessionSettings;
 use crate::config::session::SessionTable;
 pub(crate) use crate::config::shared::{api_keys_of, shared_part, with_api_keys};
 pub use crate::config::state::StateSettings;
+pub use crate::config::timestamp::TimestampSettings;
+use crate::config::timestamp::TimestampTable;
 pub(crate) use crate::config::upstream::{HttpServer, UpstreamSettings};
 pub(crate) use crate::config::upstream_tls::{TlsFiles, TlsSettings};
 pub use crate::config::web_origin::{WebOrigin, WebOriginError};
@@ -123,6 +128,10 @@ pub struct Config {
     pub state: StateSettings,
     /// Transparency log settings.
     pub log: LogSettings,
+    /// The timestamp authority. `None` contacts none.
+    pub timestamp: Option<TimestampSettings>,
+    /// The signer of exports. `None` rejects them.
+    pub export: Option<ExportSettings>,
     /// Audit stream settings.
     pub audit: AuditSettings,
     /// Session settings.
@@ -173,6 +182,8 @@ impl Config {
             retention_clock_wait: RetentionTable::CLOCK_WAIT,
             state: StateSettings::default(),
             log: LogSettings::default(),
+            timestamp: None,
+            export: None,
             audit: AuditSettings::default(),
             session: SessionSettings::default(),
             issuers: Vec::new(),
@@ -246,6 +257,14 @@ impl Config {
             let span = log.span();
             config.log = log.into_inner().settings().map_err(at(span))?;
         }
+        if let Some(timestamp) = file.timestamp {
+            let span = timestamp.span();
+            config.timestamp = Some(timestamp.into_inner().settings().map_err(at(span))?);
+        }
+        if let Some(export) = file.export {
+            let span = export.span();
+            config.export = Some(export.into_inner().checked().map_err(at(span))?);
+        }
         if let Some(audit) = file.audit {
             let span = audit.span();
             config.audit = audit.into_inner().settings().map_err(at(span))?;
@@ -296,7 +315,10 @@ impl Config {
         });
         let of_irma = self.irma.iter_mut().flat_map(|it| [&mut it.key, &mut it.secret_file]);
         let of_https = self.https.iter_mut().flat_map(|it| it.cert.iter_mut().chain(&mut it.key));
-        for path in of_routes.flatten().chain(of_issuers).chain(of_irma).chain(of_https) {
+        let of_export = self.export.iter_mut().flat_map(ExportSettings::files);
+        for path in
+            of_routes.flatten().chain(of_issuers).chain(of_irma).chain(of_https).chain(of_export)
+        {
             let beside = folder.join(&*path);
             if !path.exists() && beside.exists() {
                 *path = beside;
@@ -367,6 +389,8 @@ impl Config {
             retention: RetentionTable::of(self.retention, self.retention_clock_wait).map(spanned),
             state: self.state.prefixes.is_some().then(|| spanned(self.state.clone())),
             log: Some(spanned(LogTable::from(&self.log))),
+            timestamp: self.timestamp.as_ref().map(TimestampTable::of).map(spanned),
+            export: self.export.as_ref().map(ExportSettings::without_arguments).map(spanned),
             audit: Some(spanned(AuditTable::of(&self.audit))),
             session: Some(spanned(SessionTable::from(&self.session))),
             issuer: IssuerTable::all_of(self).map(spanned).collect(),
@@ -420,6 +444,8 @@ struct File {
     retention: Option<Spanned<RetentionTable>>,
     state: Option<Spanned<StateSettings>>,
     log: Option<Spanned<LogTable>>,
+    timestamp: Option<Spanned<TimestampTable>>,
+    export: Option<Spanned<ExportSettings>>,
     audit: Option<Spanned<AuditTable>>,
     session: Option<Spanned<SessionTable>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

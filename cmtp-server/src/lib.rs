@@ -41,10 +41,11 @@ pub mod service {
 }
 
 pub use crate::config::{
-    AuditSettings, Binding, Bus, Config, ConfigError, Destination, HttpRoute, HttpRouteError,
-    HttpsSettings, IrmaId, IrmaSettings, IssuerAlgorithm, IssuerOptions, IssuerSettings,
-    IssuerSettingsError, KeySource, LogSettings, PeersError, ProxyNetwork, RetentionSettings,
-    RouteConfig, SessionSettings, StateSettings, WebOrigin, WebOriginError, WitnessSettings,
+    AuditSettings, Binding, Bus, Config, ConfigError, Destination, ExportSettings, HttpRoute,
+    HttpRouteError, HttpsSettings, IrmaId, IrmaSettings, IssuerAlgorithm, IssuerOptions,
+    IssuerSettings, IssuerSettingsError, KeySource, LogSettings, PeersError, ProxyNetwork,
+    RetentionSettings, RouteConfig, SessionSettings, StateSettings, TimestampSettings, WebOrigin,
+    WebOriginError, WitnessSettings,
 };
 pub use crate::limits::{LimitError, Limits};
 pub use crate::listeners::http::Http;
@@ -57,6 +58,7 @@ pub use crate::node_keys::{
 };
 pub use crate::pipeline::unauthenticated::refusals::{Reason, Refusals};
 pub use crate::services::Services;
+pub use crate::services::evidence::export::SignerError;
 pub use crate::services::iam::issuers::{
     IssuerError, IssuerOpenError, IssuerRefusal, Issuers, KeySetError,
 };

@@ -13,6 +13,7 @@ mod peers;
 pub(crate) mod recovery;
 mod reload;
 pub(crate) mod replica;
+mod timestamps;
 pub(crate) mod warnings;
 
 use std::path::PathBuf;
@@ -149,8 +150,8 @@ impl Node {
     }
 
     /// Runs all background tasks: [`Node::keep_keys`], [`Node::keep_policies`],
-    /// [`Node::keep_peers`], [`Node::keep_summaries`], [`Node::keep_outcomes`] and
-    /// [`Node::keep_retention`]. Never returns.
+    /// [`Node::keep_peers`], [`Node::keep_summaries`], [`Node::keep_outcomes`],
+    /// [`Node::keep_timestamps`] and [`Node::keep_retention`]. Never returns.
     pub async fn keep(&self) {
         tokio::join!(
             self.keep_keys(),
@@ -158,6 +159,7 @@ impl Node {
             self.keep_peers(),
             self.keep_summaries(),
             self.keep_outcomes(),
+            self.keep_timestamps(),
             self.keep_retention()
         );
     }

@@ -242,6 +242,15 @@ pub enum ConfigError {
         /// The maximum.
         max: usize,
     },
+    /// The timestamp authority's URL is invalid.
+    #[error("timestamp.url: {0}")]
+    TimestampUrl(cmtp_client::evidence::TsaUrlError),
+    /// The interval between timestamps is out of range.
+    #[error("timestamp.interval-ms: expected 1000 to 86400000")]
+    TimestampInterval,
+    /// The signer of exports is missing or ambiguous.
+    #[error("export: expected either key = \"FILE\" or command = [\"PROGRAM\", \"ARGUMENT\"]")]
+    ExportSigner,
     /// An identity provider's settings are invalid.
     #[error("issuer {name:?}: {error}")]
     Issuer {

@@ -16,6 +16,7 @@ impl Config {
         config.journal.segment_bytes = self.journal.segment_bytes;
         // [CLU-8] A receipt of mode `async` is signed before the commit.
         config.journal.mode = JournalMode::WAL;
+        (config.timestamp, config.export) = (self.timestamp.clone(), self.export.clone());
         let (insecure_bus, compiler) = (self.insecure_bus, self.compiler);
         Ok(Self {
             listen,
@@ -67,8 +68,18 @@ fn without(entry: &str, keys: &[&str]) -> String {
     table.to_string()
 }
 
-const LOCAL_KEYS: [&str; 8] =
-    ["limits", "listen", "threads", "data", "bus", "http", "https", "policy"];
+const LOCAL_KEYS: [&str; 10] = [
+    "limits",
+    "listen",
+    "threads",
+    "data",
+    "bus",
+    "http",
+    "https",
+    "policy",
+    "timestamp",
+    "export",
+];
 const API_KEYS: &str = "api-keys";
 
 #[cfg(test)]

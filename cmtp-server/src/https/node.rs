@@ -161,6 +161,6 @@ impl fmt::Debug for InProcess {
     }
 }
 
-fn problem(Refusal { status, detail, retry_after, .. }: Refusal) -> Problem {
+pub(super) fn problem(Refusal { status, detail, retry_after, .. }: Refusal) -> Problem {
     retry_after.into_iter().fold(Problem::new(http_status(status, false), detail), Problem::after)
 }

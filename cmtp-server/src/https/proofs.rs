@@ -11,7 +11,7 @@ use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use cmtp_client::door::{JournalIndex, Problem, ProofFile};
 use cmtp_codec::http::{ApiName, DoorUser};
-use cmtp_codec::{Frame, Seal};
+use cmtp_codec::{Frame, Receipt, Seal, Unverified};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use tokio::sync::Semaphore;
@@ -20,11 +20,11 @@ use uuid::Uuid;
 
 use self::pieces::{Missing, Piece, Pieces, Query};
 use crate::https::link::{Holder, Link};
-use crate::https::node::InProcess;
+use crate::https::node::{InProcess, problem};
 use crate::node::Node;
 use crate::node_keys::NodeKeys;
 use crate::services::evidence::log::Wanted;
-use crate::shared_door::proofs::{Proof, ProofSource, incomplete, not_yours, unreadable};
+use crate::shared_door::proofs::{Format, Proof, ProofSource, incomplete, not_yours, unreadable};
 
 /// The proofs of one API's calls.
 #[derive(Debug)]
@@ -62,6 +62,43 @@ impl JournalProofs {
             });
         Ok(Proof { node: current.node.did(), file_name, length, start, rest: rest.fuse().boxed() })
     }
+
+    /// Converts a proof that this node has just read from its journal.
+    async fn convert(&self, stored: Bytes, format: Format, user: &str) -> Result<Vec<u8>, Problem> {
+        let current = self.node.latest()?;
+        let message =
+            Unverified::from_stored(stored).map_err(|error| unreadable(io::Error::other(error)))?;
+        let mut message = message.into_untrusted();
+        if message.seal.proof.is_none() {
+            let index = message.seal.receipt.as_ref().and_then(Receipt::index);
+            message.seal.proof = inclusion_proof(
+                &current.node,
+                &current.live.keys,
+                &message.seal,
+                index,
+                CHECKPOINT_WAIT,
+            )
+            .await;
+        }
+        let logged = message.inclusion_proof().zip(message.entry());
+        let (inclusion, entry) =
+            logged.ok_or_else(|| Problem::new(StatusCode::CONFLICT, NOT_LOGGED))?;
+        let proofs = &current.live.routes.proofs;
+        match format {
+            Format::Inclusion => Ok(inclusion.with_entry(&entry).into_bytes()),
+            Format::Stamp => proofs.stamp_file(entry.seal, inclusion.index).await.map_err(problem),
+            Format::Signed(format) => {
+                let caller = format!("{} {user}", self.api);
+                let (export, signed) = proofs
+                    .exporter
+                    .sign(format, message.to_stored(), &caller)
+                    .await
+                    .map_err(problem)?;
+                let exported = on_reader(move || export.assemble(&signed)).await?;
+                Ok(exported.map_err(|error| Problem::unavailable(error.to_string()))?.file)
+            }
+        }
+    }
 }
 
 impl ProofSource for JournalProofs {
@@ -81,6 +118,15 @@ impl ProofSource for JournalProofs {
     ) -> BoxFuture<'a, Result<Proof, Problem>> {
         self.read(name, user, allows_partial).boxed()
     }
+
+    fn export<'a>(
+        &'a self,
+        stored: Bytes,
+        format: Format,
+        user: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<u8>, Problem>> {
+        self.convert(stored, format, user).boxed()
+    }
 }
 
 /// Returns the next part of a proof, and the reader unless that part is the last.
@@ -91,7 +137,7 @@ async fn next(node: &Node, mut pieces: Pieces) -> Result<(Bytes, Option<Pieces>)
         Piece::Last { frames, seal, index } => (frames, seal, index),
         Piece::None => return Ok((Bytes::new(), None)),
     };
-    seal.proof = inclusion_proof(node, &pieces.keys, &seal, index).await;
+    seal.proof = inclusion_proof(node, &pieces.keys, &seal, Some(index), Duration::ZERO).await;
     // A damaged log must not make the file invalid.
     if seal.proof.is_some()
         && let Err(error) = pieces.verifier.seal(Seal::clone(&seal))
@@ -112,8 +158,14 @@ async fn on_reader<T: Send + 'static>(
     spawn_blocking(read).await.map_err(|error| unreadable(error.into()))
 }
 
-/// Returns the proof that entry `index` is in the log, if a checkpoint covers it yet.
-async fn inclusion_proof(node: &Node, keys: &NodeKeys, seal: &Seal, index: u64) -> Option<Bytes> {
+/// Returns the proof that entry `index` is in the log, if a checkpoint covers it within `patience`.
+async fn inclusion_proof(
+    node: &Node,
+    keys: &NodeKeys,
+    seal: &Seal,
+    index: Option<u64>,
+    patience: Duration,
+) -> Option<Bytes> {
     // [NKY-12] The seal of a key that may be stolen counts only in a marked tree.
     let mut trees = vec![None];
     if keys.list().is_marked(&seal.key) {
@@ -121,15 +173,15 @@ async fn inclusion_proof(node: &Node, keys: &NodeKeys, seal: &Seal, index: u64) 
             .list()
             .marks()
             .map(|mark| mark.size)
-            .filter(|size| *size > index)
+            .filter(|size| Some(*size) > index)
             .map(Some)
             .collect();
         trees.sort_unstable();
     }
     // A restore may have lost the trees of some marks.
     for marked in trees {
-        let wanted = Wanted { seal: seal.hash, index: Some(index), marked };
-        if let Ok(proof) = node.log_service().inclusion_proof(wanted, Duration::ZERO).await {
+        let wanted = Wanted { seal: seal.hash, index, marked };
+        if let Ok(proof) = node.log_service().inclusion_proof(wanted, patience).await {
             return Some(proof.into());
         }
     }
@@ -152,3 +204,6 @@ impl From<Missing> for Problem {
         }
     }
 }
+
+const NOT_LOGGED: &str = "the node has no proof that the exchange is in its log; try again later";
+const CHECKPOINT_WAIT: Duration = Duration::from_secs(10);

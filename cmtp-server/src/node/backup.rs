@@ -35,7 +35,7 @@ use crate::node::replica::is_importing;
 use crate::node_keys::{NodeKeys, NodeKeysError};
 use crate::services::evidence::erase::EraseError;
 use crate::storage::journal::{JournalOpenError, is_in_use};
-use crate::storage::log::{LogError, newest_checkpoint};
+use crate::storage::log::{KEPT_CHECKPOINTS, LogError, newest_checkpoint};
 
 /// The summary of a finished backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -175,6 +175,18 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
         finish_in_copy(&journal, keys)?;
     }
     let logged = tree.finish(entries)?;
+    for subdirectory in
+        newest.iter().flat_map(|it| KEPT_CHECKPOINTS.map(|name| format!("{LOG}/{it}/{name}")))
+    {
+        if data.join(&subdirectory).is_dir() {
+            copy_dir(
+                &data.join(&subdirectory),
+                &to.join(&subdirectory),
+                &is_transient,
+                &mut left_out,
+            )?;
+        }
+    }
     let skips_log = |name: &str| {
         let is_newest = newest.is_some_and(|number| name == number.to_string());
         is_newest || is_transient(name)

@@ -262,6 +262,7 @@ impl Node {
             self.keep_summaries(),
             self.keep_outcomes(),
             self.keep_retention(),
+            self.keep_timestamps(),
             self.keep_links(),
             self.keep_clock_checked()
         );

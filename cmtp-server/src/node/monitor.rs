@@ -4,6 +4,7 @@ mod peers;
 
 use std::path::absolute;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use cmtp_codec::log::{SignedCheckpoint, VerifierKey};
 use cmtp_codec::{Digest, PolicyFiles};
@@ -35,6 +36,8 @@ pub(crate) struct Monitor {
     /// The witnesses that cosign the log.
     witnesses: Vec<VerifierKey>,
     cluster: Option<Arc<Consensus>>,
+    /// The time of the oldest entry without a timestamp in microseconds since 1970, or 0 if there is none.
+    pub(super) oldest_unstamped: AtomicU64,
 }
 
 /// Metrics of the subsystems outside the request pipeline.
@@ -70,7 +73,8 @@ impl Monitor {
         witnesses: Vec<VerifierKey>,
         cluster: Option<Arc<Consensus>>,
     ) -> Self {
-        Self { pipeline, counters, warnings: Warnings::default(), publishes, witnesses, cluster }
+        let (warnings, oldest_unstamped) = Default::default();
+        Self { pipeline, counters, warnings, publishes, witnesses, cluster, oldest_unstamped }
     }
 
     /// Returns the full status report for the operator.
@@ -128,6 +132,7 @@ impl Monitor {
         all.extend(self.counters.bus.troubles.lines());
         all.extend(self.pipeline.live().issuers.troubles());
         all.extend(self.pipeline.live().routes.warnings.clone());
+        all.extend(self.pipeline.live().routes.proofs.exporter.trouble());
         all.extend(self.pipeline.ledger.trouble());
         all.extend(self.pipeline.ledger.wait(now()));
         all.extend(self.pipeline.iam.policies.trouble());
@@ -162,6 +167,12 @@ impl Monitor {
     fn register_log(&self, registry: &mut Registry) {
         let tree = self.pipeline.log.checkpoint();
         register_lengths(registry, self.pipeline.ledger.journal.entries(), tree.size);
+        if self.pipeline.live().config.timestamp.is_some() {
+            let oldest = self.oldest_unstamped.load(Ordering::Relaxed);
+            let age = if oldest == 0 { 0 } else { now().saturating_sub(oldest) / 1_000_000 };
+            let help = "Age of the oldest entry that no timestamp covers, or 0 if there is none";
+            registry.register_with_unit("log_unstamped_age", help, Unit::Seconds, gauge(age));
+        }
         if self.witnesses.is_empty() {
             return;
         }

@@ -218,6 +218,7 @@ impl Node {
         let backends = Backends { local: Local::open(shared, services), bus };
         let live = live(config, &backends, issuers, &keys)?;
         log_websocket_apis(config, &keys);
+        log.keep_marked(keys.list().marks().collect());
         let no_writes_until = followed.map(writes_resume_at);
         let quota = Quota::new(
             config.limits.address_journal_max,

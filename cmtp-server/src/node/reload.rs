@@ -132,6 +132,7 @@ impl Node {
         if let Some(bus) = &self.backends.bus {
             bus.renew(Arc::clone(keys));
         }
+        self.pipeline.log.keep_marked(keys.list().marks().collect());
         self.pipeline.set_live(live);
         self.pipeline.iam.keys.replace(Arc::clone(keys));
     }

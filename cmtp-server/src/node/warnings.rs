@@ -29,6 +29,8 @@ pub(crate) enum WarningSubject {
     Peers,
     /// A jump of the clock that retention does not follow yet.
     Retention,
+    /// The timestamp authority.
+    Timestamps,
 }
 
 impl Node {

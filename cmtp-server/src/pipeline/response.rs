@@ -216,6 +216,9 @@ impl<'a> ResponseBuilder<'a> {
         match bodies {
             Bodies::Whole => {}
             Bodies::Hashes => self.message.withhold_bodies(),
+            // A forwarder has journalled the body already.
+            Bodies::AllHashes if self.served.is_some() => self.message.withhold_bodies(),
+            Bodies::AllHashes => self.message.withhold_all_bodies(self.origin),
             Bodies::HashesAbove(bytes) => self.message.allowance = Some(bytes),
         }
     }

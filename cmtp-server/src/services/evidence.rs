@@ -2,5 +2,7 @@
 
 pub(crate) mod destroy;
 pub(crate) mod erase;
+pub(crate) mod export;
 pub(crate) mod log;
+pub(crate) mod proofs;
 pub(crate) mod retention;

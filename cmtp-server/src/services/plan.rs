@@ -118,6 +118,8 @@ pub(crate) enum Bodies {
     Whole,
     /// [STT-9] Only hashes, because the journal has the data already.
     Hashes,
+    /// Only hashes, also of the request's body.
+    AllHashes,
     /// [HTP-42] Only hashes, once the bodies exceed this many bytes.
     HashesAbove(u64),
 }

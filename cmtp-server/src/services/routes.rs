@@ -18,6 +18,7 @@ use crate::config::{
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::adapter::Adapter;
+use crate::services::evidence::proofs::Proofs;
 use crate::services::input::DuplexKind;
 use crate::services::plan::{Endpoint, Plan, Planner, Request, Role};
 use crate::services::service::Service;
@@ -31,6 +32,7 @@ pub(crate) struct Routes {
     table: Vec<Route>,
     upstreams: Vec<Arc<HttpService>>,
     state: State,
+    pub(crate) proofs: Arc<Proofs>,
     pub(crate) metrics: UpstreamMetrics,
     /// One for each route that a cluster member cannot open.
     pub(crate) warnings: Vec<String>,
@@ -136,6 +138,7 @@ impl Routes {
         let team = |role| Adapter::of(team.clone(), role);
         let sessions = Adapter::of(sessions.clone(), Role::Repeatable);
         let operator = Adapter::of(operator.clone(), Role::Operator);
+        let proofs = Arc::new(Proofs::new(log, config));
         let log = Endpoint::of(log.clone(), Role::Plain, "");
         // These come first so that no configured route can redirect them. Most of them skip the
         // scope and policy checks, which is safe only for the node's own services.
@@ -149,8 +152,8 @@ impl Routes {
             (binding::SESSION_JOIN, team(Role::Plain), JournalMode::WAL),
             (binding::SESSION_PATTERN, sessions.clone(), JournalMode::WAL),
             (SESSION_WRITES, sessions, JournalMode::WAL),
-            (binding::LOG_CHECKPOINT, log.clone(), mode),
-            (binding::LOG_PROOF, log, mode),
+            (binding::LOG_CHECKPOINT, log, mode),
+            (binding::LOG_PROOF, Endpoint::of(Arc::clone(&proofs), Role::Plain, ""), mode),
             (ERASE, Adapter::of(eraser.clone(), Role::Repeatable), JournalMode::WAL),
             (binding::NODE_STATUS, operator.clone(), mode),
             (binding::NODE_SESSIONS, operator, mode),
@@ -163,7 +166,7 @@ impl Routes {
         let mut routes = own.into_iter().map(built_in).collect::<Result<Vec<_>, _>>()?;
         let (table, upstreams, metrics, warnings) = Default::default();
         let mut all =
-            Self { table, upstreams, state: local.shared.state.clone(), metrics, warnings };
+            Self { table, upstreams, state: local.shared.state.clone(), proofs, metrics, warnings };
         for route in &config.routes {
             let api = if let Destination::Http(http) = route.service() { http.api() } else { None };
             let opened = match all.open_route(route, bus, config, local, keys) {

@@ -11,7 +11,10 @@ use axum::http::{HeaderValue, Method, StatusCode, header, request};
 use axum::response::{IntoResponse, Response};
 use bytes::{Bytes, BytesMut};
 use cmtp_client::door::Problem;
+use cmtp_client::evidence::ExportFormat;
 use cmtp_codec::PublicKey;
+use cmtp_codec::stamp::StampFile;
+use cmtp_spec::limits;
 use cmtp_view::{Expectations, evaluate};
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
@@ -37,6 +40,52 @@ pub(crate) trait ProofSource: Debug + Send + Sync {
         user: &'a str,
         allows_partial: bool,
     ) -> BoxFuture<'a, Result<Proof, Problem>>;
+
+    /// Converts the complete proof `stored` of `user`.
+    fn export<'a>(
+        &'a self,
+        _stored: Bytes,
+        _format: Format,
+        _user: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<u8>, Problem>> {
+        let detail = "a shared door serves only the proof itself; download it, and run `cmtp export` or `cmtp stamp`";
+        Box::pin(ready(Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail))))
+    }
+}
+
+/// The value of `format` in the query of a link.
+#[derive(Clone, Copy)]
+pub(crate) enum Format {
+    Signed(ExportFormat),
+    Inclusion,
+    Stamp,
+}
+
+impl Format {
+    fn of(query: &str) -> Result<Option<Self>, Problem> {
+        let Some(name) = query.split('&').find_map(|it| it.strip_prefix("format=")) else {
+            return Ok(None);
+        };
+        let unknown = || {
+            Problem::new(
+                StatusCode::BAD_REQUEST,
+                "format: expected asice, sigstore, stamp or tlog-proof",
+            )
+        };
+        Ok(Some(match name {
+            "tlog-proof" => Self::Inclusion,
+            "stamp" => Self::Stamp,
+            _ => Self::Signed(ExportFormat::named(name).ok_or_else(unknown)?),
+        }))
+    }
+
+    const fn suffix_and_media_type(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Signed(format) => format.suffix_and_media_type(),
+            Self::Inclusion => (".tlog-proof", "text/plain; charset=utf-8"),
+            Self::Stamp => (StampFile::SUFFIX, "application/json"),
+        }
+    }
 }
 
 /// A proof that is being read.
@@ -76,9 +125,10 @@ pub(super) async fn serve(
     let allows_partial = head.uri.query() == Some("partial");
     let accepts_html =
         head.headers.get(header::ACCEPT).is_some_and(|it| it.as_bytes().starts_with(b"text/html"));
-    let (source, user) = (Arc::clone(source), user.to_owned());
+    let format = Format::of(head.uri.query().unwrap_or_default())?;
+    let (opener, holder) = (Arc::clone(source), user.to_owned());
     let opening = async move {
-        let mut proof = source.open(&name, &user, allows_partial).await?;
+        let mut proof = opener.open(&name, &holder, allows_partial).await?;
         Ok((std::mem::take(&mut proof.start), proof))
     };
     let (start, mut proof) = read_in_turn(account, opening).await?;
@@ -87,9 +137,10 @@ pub(super) async fn serve(
         // The read was as costly as for a GET.
         account.take_bytes(proof.start.len())?;
     }
-    let mut response = match accepts_html && !allows_partial {
-        true => page_or_download(proof, account).await?,
-        false => download(proof, account),
+    let mut response = match format {
+        Some(format) => export(&**source, proof, format, user, account).await?,
+        None if accepts_html && !allows_partial => page_or_download(proof, account).await?,
+        None => download(proof, account),
     };
     let headers = response.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-store"));
@@ -152,14 +203,18 @@ fn download(
     response
 }
 
-/// Verifies and renders a proof. Returns its file if it is too large for a page, or does not verify.
-async fn page_or_download(mut proof: Proof, account: &Arc<Account>) -> Result<Response, Problem> {
-    if proof.start.len() > PAGE_MAX {
-        return Ok(download(proof, account));
+/// Reads a proof into its `start`, until that exceeds `max` bytes. Returns whether it has the whole proof.
+async fn gather(
+    mut proof: Proof,
+    max: usize,
+    account: &Arc<Account>,
+) -> Result<(Proof, bool), Problem> {
+    if proof.start.len() > max {
+        return Ok((proof, false));
     }
     let mut stored = BytesMut::from(&proof.start[..]);
     let mut rest = Some(proof.rest);
-    while let Some(parts) = rest.take_if(|_| stored.len() <= PAGE_MAX) {
+    while let Some(parts) = rest.take_if(|_| stored.len() <= max) {
         let (part, later) = next_part(account, parts).await?;
         stored.extend_from_slice(&part);
         rest = later;
@@ -167,6 +222,39 @@ async fn page_or_download(mut proof: Proof, account: &Arc<Account>) -> Result<Re
     let is_whole = rest.is_none();
     proof.rest = rest.unwrap_or_else(|| stream::empty().boxed());
     proof.start = account.share.charge(stored.freeze());
+    Ok((proof, is_whole))
+}
+
+/// Responds with a proof in another format.
+async fn export(
+    source: &dyn ProofSource,
+    proof: Proof,
+    format: Format,
+    user: &str,
+    account: &Arc<Account>,
+) -> Result<Response, Problem> {
+    let (proof, is_whole) = gather(proof, limits::BODY_MAX as usize, account).await?;
+    // The result may be small, or an error, but the read was not.
+    account.take_bytes(proof.start.len())?;
+    if !is_whole {
+        let detail = "the proof exceeds 16 MiB; download it, withhold its bodies with `cmtp disclose`, and run `cmtp export`";
+        return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail));
+    }
+    let file = account.share.charge(source.export(proof.start, format, user).await?.into());
+    let (suffix, media_type) = format.suffix_and_media_type();
+    let headers = [
+        (header::CONTENT_TYPE, media_type.to_owned()),
+        (
+            header::CONTENT_DISPOSITION,
+            format!("attachment; filename=\"{}{suffix}\"", proof.file_name),
+        ),
+    ];
+    Ok((headers, file).into_response())
+}
+
+/// Verifies and renders a proof. Returns its file if it is too large for a page, or does not verify.
+async fn page_or_download(proof: Proof, account: &Arc<Account>) -> Result<Response, Problem> {
+    let (proof, is_whole) = gather(proof, PAGE_MAX, account).await?;
     let (stored, node, name) = (proof.start.clone(), proof.node, proof.file_name.clone());
     let render = move || {
         let stored = Some(stored).filter(|_| is_whole)?;

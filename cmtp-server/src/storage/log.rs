@@ -5,14 +5,17 @@
 //! checkpoint that contradicts an earlier one.
 
 mod continuity;
+mod cosigned;
 mod cosigners;
 mod directory;
 pub(crate) mod edge;
 mod marked;
 mod repair;
 mod sequencer;
+mod stamps;
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,11 +23,11 @@ use std::sync::mpsc::{self, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use cmtp_codec::Digest;
 use cmtp_codec::audit::TreeHead;
 use cmtp_codec::log::{
     Checkpoint, CheckpointError, Growth, LogProof, NoteSigner, SignedCheckpoint, VerifierKey,
 };
+use cmtp_codec::{Digest, Mark};
 use parking_lot::Mutex;
 use tlog_tiles::TileHashReader;
 use tlog_tiles::tlog::{
@@ -38,18 +41,21 @@ use crate::storage::journal::Follower;
 pub(crate) use crate::storage::log::continuity::{
     KnownCheckpoints, keep_lost_checkpoint, newest as newest_checkpoint,
 };
+use crate::storage::log::cosigned::RecentCheckpoints;
 pub(crate) use crate::storage::log::cosigners::{Cosigners, MemberCosigners};
 use crate::storage::log::directory::LogDir;
-pub(crate) use crate::storage::log::directory::{CHECKPOINT, log_name};
+pub(crate) use crate::storage::log::directory::{CHECKPOINT, KEPT_CHECKPOINTS, log_name};
 pub use crate::storage::log::marked::marked_proof;
 use crate::storage::log::sequencer::{
     RecentSeals, Sequencer, SequencerTask, restore, without_repeats,
 };
+use crate::storage::log::stamps::Stamps;
 
 /// A handle to a node's transparency log. It serves checkpoints and proofs while the sequencer
 /// thread extends the tree.
 pub(crate) struct TransparencyLog {
     dir: LogDir,
+    pub(crate) stamps: Stamps,
     journal: Follower,
     last_repair: repair::LastRepair,
     published: watch::Receiver<SignedTree>,
@@ -146,6 +152,7 @@ impl TransparencyLog {
             signs,
             interval: config.interval,
             edge,
+            checkpoints: RecentCheckpoints::new(dir.clone(), last.clone()),
             last,
             published: publishing,
             recent: Arc::clone(&recent),
@@ -157,6 +164,7 @@ impl TransparencyLog {
         // If this log follows another, a caller may know the earlier one, which had more entries.
         let may_warn = AtomicBool::new(config.number == 0);
         Ok(Self {
+            stamps: Stamps::new(dir.clone()),
             dir,
             journal,
             last_repair: Mutex::default(),
@@ -195,6 +203,18 @@ impl TransparencyLog {
     /// [`LogError::Other`] if the journal has a different root.
     pub(crate) async fn adopt(&self, note: String) -> Result<bool, LogError> {
         self.run(move |sequencer| sequencer.adopt(&note)).await?
+    }
+
+    /// [LOG-29] Stores the cosigned checkpoints that the marks of a key list name, in the background.
+    pub(crate) fn keep_marked(&self, marks: Vec<Mark>) {
+        if marks.is_empty() {
+            return;
+        }
+        drop(self.run(move |sequencer| {
+            if let Err(error) = sequencer.checkpoints.store_marked(&marks) {
+                tracing::warn!(%error, "cannot keep the cosignatures of a marked checkpoint");
+            }
+        }));
     }
 
     /// Queues a task for the sequencer thread, and returns a future of its result.
@@ -242,12 +262,7 @@ impl TransparencyLog {
         self.recent.lock().find(seal)
     }
 
-    /// [LOG-9] Proves that entry `index` is in `tree`. Blocks on the disk.
-    pub(crate) fn proof(&self, tree: &SignedTree, index: u64) -> Result<LogProof, LogError> {
-        self.proof_in_prefix(tree, tree, index)
-    }
-
-    /// Proves that entry `index` is in `prefix`, the start of `tree`. Blocks on the disk.
+    /// [LOG-9] Proves that entry `index` is in `prefix`, the start of `tree`. Blocks on the disk.
     pub(crate) fn proof_in_prefix(
         &self,
         tree: &SignedTree,
@@ -266,15 +281,45 @@ impl TransparencyLog {
         size: u64,
         signer: &NoteSigner,
     ) -> Result<SignedTree, LogError> {
-        let reader = TileHashReader::new(tree.size, tree.root, &self.dir);
-        let hash = || Ok(digests(tlog::tree_hash(size, &reader).map(|root| vec![root]))?[0]);
-        let root = self.repairing(hash)?;
+        let root = self.root_at(tree, size)?;
         let checkpoint = Checkpoint { origin: signer.public().name().to_owned(), size, root };
         Ok(SignedTree {
             size,
             root: tlog::Hash(root.0),
             note: checkpoint.sign(signer).note().into(),
         })
+    }
+
+    /// Returns whether `tree` extends `earlier`. A restore may have lost that. Blocks on the disk.
+    pub(crate) fn extends(
+        &self,
+        tree: &SignedTree,
+        earlier: &SignedTree,
+    ) -> Result<bool, LogError> {
+        Ok(earlier.size <= tree.size && self.root_at(tree, earlier.size)?.0 == earlier.root.0)
+    }
+
+    /// [LOG-29] Returns the checkpoint of log `number` that has the most cosignatures, among `default`
+    /// and the stored ones of `sizes` that `tree` extends. Blocks on the disk.
+    pub(crate) fn most_cosigned(
+        &self,
+        tree: &SignedTree,
+        number: u32,
+        key: &VerifierKey,
+        sizes: RangeInclusive<u64>,
+        default: SignedTree,
+    ) -> Result<SignedTree, LogError> {
+        for stored in cosigned::better(&self.dir.sibling(number), key, &sizes, &default) {
+            if self.extends(tree, &stored)? {
+                return Ok(stored);
+            }
+        }
+        Ok(default)
+    }
+
+    fn root_at(&self, tree: &SignedTree, size: u64) -> Result<Digest, LogError> {
+        let reader = TileHashReader::new(tree.size, tree.root, &self.dir);
+        self.repairing(|| Ok(digests(tlog::tree_hash(size, &reader).map(|root| vec![root]))?[0]))
     }
 
     /// [LOG-7] Proves that `tree` extends the earlier tree of `old` leaves. Blocks on the disk.

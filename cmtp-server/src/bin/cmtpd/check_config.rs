@@ -46,6 +46,7 @@ impl CheckConfig {
             .and_then(|()| Ok(check_routes(&config)?))
             .and_then(|()| check_issuers(&config))
             .and_then(|()| check_certificate(&config))
+            .and_then(|()| Ok(config.export.iter().try_for_each(|it| it.check_files())?))
             .with_context(|| self.file.display().to_string())?;
         if self.output.is_json() {
             let effective: serde_json::Value = toml::from_str(&config.to_toml())?;

@@ -180,6 +180,19 @@ impl MessageBuffer {
         self.start_own_copy();
     }
 
+    /// Like [`Self::withhold_bodies`], also for `origin`, which is the only layer of the request.
+    /// Nothing may be journalled yet.
+    pub(super) fn withhold_all_bodies(&mut self, origin: &Layer) {
+        if origin.data().is_some() {
+            let mut copy = BytesMut::new();
+            Layer { body: Body::Withheld(origin.core(0, Digest::ZERO).body), ..origin.clone() }
+                .encode(&mut copy);
+            copy.extend_from_slice(&self.frames[self.unsent..]);
+            self.own_copy = Some(copy);
+        }
+        self.withhold_bodies();
+    }
+
     fn start_own_copy(&mut self) {
         self.own_copy.get_or_insert_with(|| self.frames[self.unrecorded..].into());
     }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cmtp_codec::stamp::{Stamp, StampSubject};
 use cmtp_codec::{Digest, Entry};
+use cmtp_pki::Timestamp;
 use data_encoding::HEXLOWER_PERMISSIVE;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -113,6 +115,64 @@ impl LogService {
         self.inclusion_proof(Wanted { seal, index, marked }, call.time_left).await
     }
 
+    /// [EXP-1] Checks that entry `index` is `entry`, and that a checkpoint covers it.
+    pub(crate) async fn check_logged(&self, index: u64, entry: &Entry) -> Result<(), Refusal> {
+        let own = self.entry(index).await?.filter(|_| index < self.log.checkpoint().size);
+        if own.as_ref() == Some(entry) {
+            return Ok(());
+        }
+        Err(Refusal::not_found(format!(
+            "entry {index} of this node's log is not that of the message"
+        )))
+    }
+
+    /// [TSP-9] Returns the first timestamp of a checkpoint with entry `index`, whose F is `seal`.
+    pub(crate) async fn stamp(&self, seal: Digest, index: u64) -> Result<Option<Stamp>, Refusal> {
+        self.check_seal(index, seal).await?;
+        let keys = Arc::clone(&self.keys.borrow());
+        let journal = self.journal.clone();
+        self.prove(move |log| {
+            let tree = log.checkpoint();
+            let mut start = Some(index);
+            while let Some(number) = start.map(|at| journal.log_of(at)) {
+                for size in log.stamps.covering(number, index, STAMPS_TRIED)? {
+                    let Ok((stamped, reply)) =
+                        log.stamps.read(number, size, &keys.log_key(number)?)
+                    else {
+                        continue;
+                    };
+                    let is_intact =
+                        Timestamp::verify(&reply, &Digest::of(stamped.note.as_bytes()).0).is_ok();
+                    if is_intact && log.extends(&tree, &stamped)? {
+                        let subject =
+                            StampSubject::Checkpoint(log.proof_in_prefix(&tree, &stamped, index)?);
+                        return Ok(Some(Stamp { subject, reply }));
+                    }
+                }
+                start = start.and_then(|at| journal.log_end(at));
+            }
+            Ok(None)
+        })
+        .await
+    }
+
+    async fn entry(&self, index: u64) -> Result<Option<Entry>, Refusal> {
+        let journal = self.journal.clone();
+        Ok(blocking(move || Ok(journal.entries(index, 1)?))
+            .await?
+            .first()
+            .and_then(Entry::from_bytes))
+    }
+
+    async fn check_seal(&self, index: u64, seal: Digest) -> Result<(), Refusal> {
+        if self.entry(index).await?.is_some_and(|entry| entry.seal == seal) {
+            return Ok(());
+        }
+        Err(Refusal::not_found(format!(
+            "entry {index} has another F; a restore from a backup may have lost the message"
+        )))
+    }
+
     /// Returns the inclusion proof of an entry, after waiting up to `patience` for a checkpoint.
     pub(crate) async fn inclusion_proof(
         &self,
@@ -134,16 +194,7 @@ impl LogService {
             let detail = "no recent entry has this F; for an older entry, also give its index";
             return Err(Refusal::not_found(detail));
         };
-        let entries = self.journal.clone();
-        let entry = move || entries.entries(index, 1).map_err(LogError::from);
-        let entry = blocking(entry).await?;
-        let has_seal = |bytes| Entry::from_bytes(bytes).is_some_and(|entry| entry.seal == seal);
-        if !entry.first().is_some_and(has_seal) {
-            let detail = format!(
-                "entry {index} has another F; a restore from a backup may have lost the message"
-            );
-            return Err(Refusal::not_found(detail));
-        }
+        self.check_seal(index, seal).await?;
         let keys = Arc::clone(&self.keys.borrow());
         let is_marked = |size| keys.list().marks().any(|mark| mark.size == size);
         if let Some(size) =
@@ -152,21 +203,23 @@ impl LogService {
             return Err(no_mark(size));
         }
         // [LOG-8] The proof is for the log that the entry's receipt names, unless the mark is later.
-        let Some(size) = marked.or(self.journal.log_end(index).map(|end| end.min(tree.size)))
-        else {
-            return self.prove(move |log| Ok(log.proof(&tree, index)?.to_string())).await;
-        };
-        let number = self.journal.log_of(size - 1);
+        let size = marked.or(self.journal.log_end(index).map(|end| end.min(tree.size)));
+        let number = self.journal.log_of(size.map_or(index, |size| size - 1));
         let proof = self.prove(move |log| {
-            let prefix = log.prefix(&tree, size, &keys.log_signer(number)?)?;
+            let signer = keys.log_signer(number)?;
+            let prefix =
+                size.map_or_else(|| Ok(tree.clone()), |size| log.prefix(&tree, size, &signer))?;
             // [NKY-12] A restore may have lost the marked tree.
             let has_mark =
-                keys.list().marks().any(|it| (it.size, it.root.0) == (size, prefix.root.0));
-            (has_mark || marked.is_none())
-                .then(|| log.proof_in_prefix(&tree, &prefix, index))
-                .transpose()
+                keys.list().marks().any(|it| (it.size, it.root.0) == (prefix.size, prefix.root.0));
+            if marked.is_some() && !has_mark {
+                return Ok(None);
+            }
+            let sizes = marked.unwrap_or(index + 1)..=prefix.size;
+            let best = log.most_cosigned(&tree, number, signer.public(), sizes, prefix)?;
+            log.proof_in_prefix(&tree, &best, index).map(Some)
         });
-        Ok(proof.await?.ok_or_else(|| no_mark(size))?.to_string())
+        Ok(proof.await?.ok_or_else(|| no_mark(size.unwrap_or_default()))?.to_string())
     }
 
     async fn prove<T: Send + 'static>(
@@ -197,7 +250,7 @@ async fn blocking<T: Send + 'static>(
 }
 
 /// Parses the seal F, its optional entry index, and the optional size of a marked tree.
-fn read_args(args: Option<&str>) -> Option<(Digest, Option<u64>, Option<u64>)> {
+pub(super) fn read_args(args: Option<&str>) -> Option<(Digest, Option<u64>, Option<u64>)> {
     let args: Vec<serde_json::Value> = serde_json::from_str(args?).ok()?;
     let (seal, rest) = args.split_first()?;
     let seal = HEXLOWER_PERMISSIVE.decode(seal.as_str()?.as_bytes()).ok()?;
@@ -211,3 +264,6 @@ fn read_args(args: Option<&str>) -> Option<(Digest, Option<u64>, Option<u64>)> {
     };
     Some((Digest(seal.try_into().ok()?), index, marked))
 }
+
+/// The stamps of one log that are tried for an entry. The first is good unless its files are damaged.
+const STAMPS_TRIED: usize = 4;

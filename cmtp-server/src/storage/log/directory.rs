@@ -62,6 +62,42 @@ impl LogDir {
         File::open(&self.0)?.sync_all()
     }
 
+    /// Returns the directory of another log of the same node.
+    pub(crate) fn sibling(&self, number: u32) -> Self {
+        Self(self.0.with_file_name(number.to_string()))
+    }
+
+    /// Lists the tree sizes that name the files of a subdirectory, in ascending order.
+    pub(crate) fn sizes(&self, subdirectory: &str) -> io::Result<Vec<u64>> {
+        let entries = match fs::read_dir(self.0.join(subdirectory)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?,
+        };
+        let mut sizes = Vec::new();
+        for entry in entries {
+            sizes.extend(entry?.file_name().to_str().and_then(|name| name.parse::<u64>().ok()));
+        }
+        sizes.sort_unstable();
+        Ok(sizes)
+    }
+
+    /// Returns the path of a file in a subdirectory.
+    pub(crate) fn file(&self, subdirectory: &str, name: impl ToString) -> PathBuf {
+        self.0.join(subdirectory).join(name.to_string())
+    }
+
+    /// Durably writes a file in a subdirectory.
+    pub(crate) fn write_file(
+        &self,
+        subdirectory: &str,
+        name: impl ToString,
+        bytes: &[u8],
+    ) -> io::Result<()> {
+        create_dirs(&self.0.join(subdirectory))?;
+        write_public(&self.file(subdirectory, name), bytes)?;
+        File::open(self.0.join(subdirectory))?.sync_all()
+    }
+
     /// Reads a tile's hashes. For a partial tile that has since been filled, reads the start of the
     /// full one.
     pub(crate) fn read(&self, tile: Tile) -> io::Result<Vec<u8>> {
@@ -131,5 +167,11 @@ fn create_dirs(dir: &Path) -> io::Result<()> {
 
 /// Number of tree levels in one tile.
 const HEIGHT: u8 = 8;
+/// The subdirectories with earlier checkpoints: those with cosignatures that later ones lack, those
+/// of marks, and those with timestamps.
+pub(crate) const KEPT_CHECKPOINTS: [&str; 3] = [COSIGNED, MARKS, STAMPS];
+pub(crate) const COSIGNED: &str = "cosigned";
+pub(crate) const MARKS: &str = "marks";
+pub(crate) const STAMPS: &str = "stamps";
 /// Name of the file that holds the last checkpoint.
 pub(crate) const CHECKPOINT: &str = "checkpoint";

@@ -10,6 +10,7 @@ use tlog_tiles::tlog::Hash;
 
 use crate::node_keys::NodeKeys;
 use crate::storage::log::continuity::newest;
+use crate::storage::log::cosigned::better;
 use crate::storage::log::directory::LogDir;
 use crate::storage::log::{LogError, SignedTree, prove};
 
@@ -34,7 +35,11 @@ pub fn marked_proof(
     for Mark { size, root } in marks {
         let checkpoint = Checkpoint { origin: signer.public().name().to_owned(), size, root };
         let note = checkpoint.sign(&signer).note().into();
-        match prove(&dir, stored, &SignedTree { size, root: Hash(root.0), note }, index) {
+        let bare = SignedTree { size, root: Hash(root.0), note };
+        let cosigned = better(&dir, signer.public(), &(size..=size), &bare)
+            .into_iter()
+            .find(|it| it.root == bare.root);
+        match prove(&dir, stored, &cosigned.unwrap_or(bare), index) {
             Ok(proof) => return Ok(Some(proof)),
             Err(error) => failure = Some(error),
         }

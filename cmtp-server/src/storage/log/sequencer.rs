@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use crate::descriptors;
 use crate::storage::journal::{EntryBytes, Follower};
+use crate::storage::log::cosigned::RecentCheckpoints;
 use crate::storage::log::cosigners::Cosigners;
 use crate::storage::log::directory::LogDir;
 use crate::storage::log::edge::{Edge, TileFile};
@@ -35,6 +36,7 @@ pub(crate) struct Sequencer {
     pub(crate) edge: Edge,
     pub(crate) last: SignedTree,
     pub(crate) published: watch::Sender<SignedTree>,
+    pub(crate) checkpoints: RecentCheckpoints,
     pub(crate) recent: Arc<Mutex<RecentSeals>>,
     /// False on a cluster member that does not lead.
     pub(crate) signs: bool,
@@ -116,8 +118,16 @@ impl Sequencer {
         }
         let Some(checkpoint) = self.sign()? else { return self.retry_witnesses() };
         let cosigned = self.cosign(&checkpoint);
-        self.published.send_replace(self.last.clone());
+        self.publish();
         cosigned
+    }
+
+    /// Makes the last checkpoint the one that proofs use.
+    fn publish(&mut self) {
+        if let Err(error) = self.checkpoints.push(&self.last) {
+            tracing::warn!(%error, "cannot keep the last checkpoint that had more cosignatures");
+        }
+        self.published.send_replace(self.last.clone());
     }
 
     /// Signs and stores a checkpoint over all durable entries, unless the last one covers them.
@@ -168,7 +178,7 @@ impl Sequencer {
     ) -> Result<(), LogError> {
         past.check(self.journal.log(), &self.journal, &self.dir, &self.last, &self.edge)?;
         self.sign()?;
-        self.published.send_replace(self.last.clone());
+        self.publish();
         (self.signs, self.cosigners, self.last_request) = (true, cosigners, None);
         Ok(())
     }
@@ -186,7 +196,7 @@ impl Sequencer {
         }
         self.dir.write_checkpoint(&tree.note)?;
         self.last = tree;
-        self.published.send_replace(self.last.clone());
+        self.publish();
         Ok(true)
     }
 
@@ -221,7 +231,7 @@ impl Sequencer {
         let before = self.last.note.clone();
         self.cosign(&checkpoint)?;
         if before != self.last.note {
-            self.published.send_replace(self.last.clone());
+            self.publish();
         }
         Ok(())
     }

@@ -91,7 +91,7 @@ async fn every_entry_has_an_inclusion_proof() {
     for (index, bytes) in (0..).zip(&entries) {
         let entry = Entry::from_bytes(bytes).unwrap();
         assert_eq!(log.find(&entry.seal), Some(index), "the newest are found by F");
-        let proof = log.proof(&tree, index).unwrap();
+        let proof = log.proof_in_prefix(&tree, &tree, index).unwrap();
         assert_eq!(proof.index, index);
         proof.verify(entry.leaf(), signer.public()).unwrap();
     }

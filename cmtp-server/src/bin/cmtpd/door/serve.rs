@@ -80,6 +80,10 @@ pub(super) struct Serve {
     /// Age at which a proof is removed, such as 12h or 30d.
     #[arg(long, value_name = "DURATION", value_parser = text::age, default_value = "1d")]
     keep_for: Duration,
+    /// Logs and witnesses to trust, as a C2SP tlog-policy file. The door adds their cosignatures to
+    /// each proof in the background, and warns if that is overdue.
+    #[arg(long, value_name = "FILE")]
+    policy: Option<PathBuf>,
     /// TCP address for /healthz and /metrics, such as 127.0.0.1:9434.
     #[arg(long, value_name = "ADDRESS", value_parser = socket_address)]
     http: Option<SocketAddr>,
@@ -267,7 +271,13 @@ impl Serve {
         let proofs = ProofStore::open(&door.proofs, limits, config.warn)
             .with_context(|| format!("can't store proofs in {}", door.proofs.display()))?;
         config.scope = Scope { read: Vec::new(), write: vec![state.api.below().clone()] };
-        config.api = Some(ApiConfig::new(state.api.clone(), proofs));
+        let mut api = ApiConfig::new(state.api.clone(), proofs);
+        if let Some(path) = &self.policy {
+            let policy = text::read(path, POLICY_MAX).context("--policy")?.parse();
+            api.upkeep.witnesses =
+                Some(Arc::new(policy.with_context(|| format!("--policy {}", path.display()))?));
+        }
+        config.api = Some(api);
         Ok(Gateway::new(channel, config))
     }
 }
@@ -283,3 +293,4 @@ fn caller(state: &State) -> anyhow::Result<Caller> {
 /// Time for the node to start, and again to load a new policy.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(250);
+const POLICY_MAX: u64 = 1 << 20;

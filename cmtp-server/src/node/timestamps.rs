@@ -1,0 +1,71 @@
+//! The timestamps of the node's checkpoints. See `cmtp-spec/spec/36-timestamps.md`.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use cmtp_client::evidence::Tsa;
+use cmtp_codec::{Digest, Entry};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use crate::config::TimestampSettings;
+use crate::node::Node;
+use crate::node::warnings::WarningSubject;
+
+impl Node {
+    /// Has the configured authority stamp the newest checkpoint, at its interval. Never returns.
+    pub async fn keep_timestamps(&self) {
+        let mut last: Option<(TimestampSettings, Instant)> = None;
+        loop {
+            // [TSP-8] A node MUST NOT contact an authority that its operator has not named.
+            let settings = self.pipeline.live().config.timestamp.clone();
+            last.take_if(|(before, _)| Some(&*before) != settings.as_ref());
+            let is_due = last.as_ref().is_none_or(|(_, next)| *next <= Instant::now());
+            match settings {
+                None => self.set_warning(WarningSubject::Timestamps, None),
+                Some(settings) => {
+                    let started = Instant::now();
+                    let result = self.stamp(is_due.then_some(&settings.tsa)).await;
+                    if !matches!(result, Ok(false)) {
+                        let wait = if result.is_ok() {
+                            settings.interval
+                        } else {
+                            RETRY.min(settings.interval)
+                        };
+                        last = Some((settings, started + wait));
+                        let warning = result
+                            .err()
+                            .map(|error| format!("the log has no current timestamp: {error}"));
+                        self.set_warning(WarningSubject::Timestamps, warning);
+                    }
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Notes the oldest entry without a timestamp. With `tsa`, then stamps the newest checkpoint if it
+    /// has such an entry, and returns whether it did.
+    async fn stamp(&self, tsa: Option<&Tsa>) -> io::Result<bool> {
+        let (log, journal) =
+            (Arc::clone(&self.pipeline.log), self.pipeline.ledger.journal.follow());
+        let (number, tree) = (journal.log(), log.checkpoint());
+        let reading = spawn_blocking(move || {
+            let stamped = log.stamps.latest(number)?;
+            Ok::<_, io::Error>((stamped, journal.entries(stamped, 1)?))
+        });
+        let (stamped, oldest) = reading.await??;
+        let oldest = oldest.first().and_then(Entry::from_bytes).map_or(0, |entry| entry.time);
+        self.monitor.oldest_unstamped.store(oldest, Ordering::Relaxed);
+        let Some(tsa) = tsa.filter(|_| tree.size > stamped) else { return Ok(false) };
+        let (reply, _) =
+            tsa.stamp(Digest::of(tree.note.as_bytes())).await.map_err(io::Error::other)?;
+        let log = Arc::clone(&self.pipeline.log);
+        spawn_blocking(move || log.stamps.add(number, &tree, &reply)).await?.map(|()| true)
+    }
+}
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const RETRY: Duration = Duration::from_secs(10);

@@ -1,0 +1,170 @@
+//! The operator's key for exports, in a file or behind a command.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cmtp_base::text;
+use cmtp_client::evidence::{Credentials, TsaError};
+use cmtp_codec::Digest;
+use cmtp_pki::{Certificate, RevocationList};
+use rustls::SignatureScheme;
+use rustls::sign::SigningKey;
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use crate::clock;
+use crate::config::ExportSettings;
+use crate::pem::{self, CertificateError};
+
+/// A certificate that is valid now, and the way to sign under it.
+pub(super) struct Signer {
+    pub(super) credentials: Credentials,
+    key: Key,
+}
+
+enum Key {
+    File(Arc<dyn SigningKey>),
+    Command(Vec<String>),
+}
+
+impl Signer {
+    /// Reads the files. Blocks on the disk.
+    pub(super) fn load(settings: &ExportSettings) -> Result<Self, SignerError> {
+        let (chain, key) = match &settings.key {
+            Some(key) => {
+                let certified = pem::certified_key(&settings.cert, key, text::read)?;
+                (certified.cert, Key::File(certified.key))
+            }
+            None => (
+                pem::certificates(&settings.cert, text::read)?,
+                Key::Command(settings.command.clone()),
+            ),
+        };
+        let chain =
+            chain.iter().map(|der| Certificate::from_der(der)).collect::<Result<Vec<_>, _>>();
+        let mut issuers = chain.map_err(|error| invalid(&settings.cert, error))?;
+        // The chain is not empty.
+        let signer = issuers.remove(0);
+        let lists = settings.crl.as_deref().map(read_lists).transpose()?.unwrap_or_default();
+        let credentials = Credentials { signer, issuers, lists };
+        match credentials.objection(clock::now()) {
+            Some(objection) => Err(SignerError::Unusable(objection)),
+            None => Ok(Self { credentials, key }),
+        }
+    }
+
+    /// Returns a signature over the SHA-256 of `message` that the certificate verifies.
+    pub(super) async fn sign(&self, message: &[u8]) -> Result<Vec<u8>, SignerError> {
+        let signature = match &self.key {
+            Key::File(key) => {
+                let signer = key
+                    .choose_scheme(&SCHEMES)
+                    .ok_or_else(|| SignerError::failed("unsupported key"))?;
+                signer.sign(message).map_err(SignerError::failed)?
+            }
+            Key::Command(command) => {
+                let output = timeout(COMMAND_TIMEOUT, run(command, Digest::of(message))).await;
+                let output = output
+                    .unwrap_or_else(|_elapsed| Err(io::Error::other("it took over 10 seconds")));
+                output.map_err(|error| SignerError::failed(format!("export.command: {error}")))?
+            }
+        };
+        let other = || {
+            SignerError::failed(
+                "the output of export.command is no binary signature by the key of export.cert",
+            )
+        };
+        self.credentials.signer.checked_signature(message, &signature).ok_or_else(other)
+    }
+}
+
+impl ExportSettings {
+    /// Checks the files. Runs no command.
+    ///
+    /// # Errors
+    /// [`SignerError`] names the file and the cause.
+    pub fn check_files(&self) -> Result<(), SignerError> {
+        Signer::load(self).map(drop)
+    }
+}
+
+/// The reason that a node cannot sign an export.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum SignerError {
+    /// A file is unreadable or invalid.
+    #[error("export: {0}")]
+    File(#[from] CertificateError),
+    /// The certificate must not be used, for this reason.
+    #[error("export.cert: {0}")]
+    Unusable(&'static str),
+    /// The key or the command has made no signature.
+    #[error("{0}")]
+    Failed(String),
+    /// The signature has got no timestamp.
+    #[error(transparent)]
+    Timestamp(#[from] TsaError),
+}
+
+impl SignerError {
+    pub(super) fn failed(cause: impl ToString) -> Self {
+        Self::Failed(cause.to_string())
+    }
+
+    /// Returns the text for a caller, which has no paths, URLs or output of a command.
+    pub(super) fn public_text(&self) -> String {
+        let cause = match self {
+            Self::Unusable(objection) => objection,
+            Self::File(_) | Self::Failed(_) => "its signer has failed",
+            Self::Timestamp(_) => "its timestamp authority has failed",
+        };
+        format!("the node cannot sign exports now: {cause}")
+    }
+}
+
+/// Gives `digest` to a program, and returns its output.
+async fn run(command: &[String], digest: Digest) -> io::Result<Vec<u8>> {
+    let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
+    let mut command = Command::new(program);
+    command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let spawned = command.kill_on_drop(true).spawn();
+    let mut child =
+        spawned.map_err(|error| io::Error::other(format!("cannot run {program}: {error}")))?;
+    if let Some(mut input) = child.stdin.take() {
+        // A program that fails early has a better message than the broken pipe.
+        let _closed = input.write_all(&digest.0).await;
+    }
+    let output = child.wait_with_output().await?;
+    if output.status.success() {
+        return Ok(output.stdout);
+    }
+    let message: String =
+        String::from_utf8_lossy(&output.stderr).trim().chars().take(MESSAGE_MAX).collect();
+    Err(io::Error::other(format!("{program} failed with {}: {message:?}", output.status)))
+}
+
+fn read_lists(path: &Path) -> Result<Vec<RevocationList>, CertificateError> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(LISTS_MAX + 1).read_to_end(&mut bytes));
+    if read.map_err(|error| invalid(path, error))? as u64 > LISTS_MAX {
+        return Err(invalid(path, format!("it exceeds {LISTS_MAX} bytes")));
+    }
+    RevocationList::read_all(&bytes).map_err(|error| invalid(path, error))
+}
+
+fn invalid(path: &Path, cause: impl ToString) -> CertificateError {
+    CertificateError::Invalid { path: path.to_owned(), cause: cause.to_string() }
+}
+
+const SCHEMES: [SignatureScheme; 2] =
+    [SignatureScheme::ECDSA_NISTP256_SHA256, SignatureScheme::RSA_PKCS1_SHA256];
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+/// The characters of a command's error output that the log gets.
+const MESSAGE_MAX: usize = 500;
+/// Each export has a copy of the lists, in a response of at most 16 MiB.
+const LISTS_MAX: u64 = 8 << 20;
