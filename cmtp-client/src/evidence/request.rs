@@ -1,5 +1,7 @@
 //! The requests to `0xI:log:proof`.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use cmtp_codec::{Digest, Fqmn, Receipt, Seal};
 use cmtp_spec::{Status, binding};
@@ -53,8 +55,14 @@ impl ProofRequest {
         let target = Fqmn::parse(&format!("{}:{}", binding::LOG_PROOF, self.args));
         let target =
             target.map_err(|error| rejected(Status::BAD_REQUEST, error.to_string(), None))?;
-        let request = self.body.into_iter().fold(Request::new(target), Request::body);
-        let response = channel.call(request).await?;
+        let response = match self.body {
+            // A signer that has failed needs its operator, so a retry would only delay the error.
+            Some(message) => {
+                let request = channel.prepare(Request::new(target).body(message)).await?;
+                channel.send_until_answered(&request, EXPORT_TIMEOUT).await?
+            }
+            None => channel.call(Request::new(target)).await?,
+        };
         let detail = response.detail().unwrap_or_default();
         match response.status() {
             Status::OK => Ok(response.body().unwrap_or_default()),
@@ -86,4 +94,6 @@ pub enum ProofRequestError {
     },
 }
 
+/// Exceeds the time that a node gives its signer and its authority together.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(60);
 const EARLIER_RELEASE: &str = "its release has no timestamps or exports";

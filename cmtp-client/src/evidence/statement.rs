@@ -1,6 +1,7 @@
 //! The in-toto statement of an export, and the files that it is about.
 
 use bytes::Bytes;
+use cmtp_codec::http::header_name;
 use cmtp_codec::log::LogProof;
 use cmtp_codec::{Body, Digest, Layer, Link, Private, PublicKey};
 use cmtp_spec::{FieldIndex, Step, binding};
@@ -28,7 +29,7 @@ pub(super) fn describe(
         [("request", summary.request, message.origin()), ("response", summary.body, response)]
     {
         let Some(body) = body.filter(|it| !it.is_empty()) else { continue };
-        let encoding = head.and_then(|it| it.literal("http-content-encoding"));
+        let encoding = head.and_then(content_encoding);
         let name = format!("{side}.{}", extension(head.filter(|_| encoding.is_none())));
         let mut subject = subject(&name, &body);
         if let Some(encoding) = encoding {
@@ -57,6 +58,12 @@ pub(super) fn describe(
 
 fn subject(name: &str, content: &[u8]) -> Value {
     json!({ "name": name, "digest": { "sha256": Digest::of(content).to_string() } })
+}
+
+fn content_encoding(head: &Layer) -> Option<String> {
+    let fields = head.fields().filter(|it| header_name(it) == Some("content-encoding"));
+    let values: Vec<_> = fields.map(|it| String::from_utf8_lossy(&it.value)).collect();
+    (!values.is_empty()).then(|| values.join(", "))
 }
 
 fn is_redacted(link: &Link) -> bool {
