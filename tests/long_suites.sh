@@ -57,6 +57,13 @@ duplex_limit() {
     RUST_LOG=warn cargo test --workspace --test all --locked -- api::duplex::pieces:: --ignored 9>&-
 }
 
+long_suite standards "cosign, DSS and torchwood verify exports; SoftHSM2 signs one; litewitness cosigns; the first release accepts the proofs"
+standards() {
+    tests/install python system standards released
+    cargo build --profile test --workspace --locked --bins --test all
+    CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" RUST_LOG=info cargo test --workspace --test all --locked -- standards:: --ignored 9>&-
+}
+
 long_suite mirror "cmtp-mirror with a real node and Hypercore peers, under kills, forked logs and a restore"
 mirror() {
     tests/install mirror

@@ -3,6 +3,7 @@
 //! Startup uses no fixed delays: each process reports when it is ready.
 
 pub mod archive;
+pub mod authority;
 pub mod clock;
 pub mod cluster;
 pub mod contracts;

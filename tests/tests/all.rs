@@ -68,6 +68,7 @@ mod service_accounts;
 mod session;
 mod session_peer;
 mod spec;
+mod standards;
 mod state;
 mod tamper;
 mod teams;

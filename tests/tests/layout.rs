@@ -23,7 +23,7 @@ const SERVER: &[&[&str]] = &[
 /// The client's modules. Each may import only those in later rows.
 const CLIENT: &[&[&str]] = &[
     &["door"],
-    &["audit", "load", "service"],
+    &["audit", "evidence", "load", "service"],
     &["api"],
     &["connection"],
     &["session"],
@@ -131,6 +131,7 @@ fn the_http_mapping_uses_the_node_and_the_proofs_through_the_backend() {
     };
     let (mut channel, mut store) = (names("&Channel)"), names("ProofStore"));
     channel.extend(names("Channel,"));
+    channel.retain(|it| !it.starts_with("upkeep"));
     channel.retain(|it| !["remote.rs", "gateway.rs", "relay.rs", "routes.rs"].contains(&&**it));
     store.retain(|it| !["remote.rs", "config.rs", "proofs.rs"].contains(&&**it));
     assert!(channel.is_empty() && store.is_empty(), "{channel:?} {store:?}");

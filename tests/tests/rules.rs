@@ -52,6 +52,7 @@ fn citations() -> (BTreeSet<String>, BTreeSet<String>) {
         "cmtp-codec",
         "cmtp-client",
         "cmtp-client/base",
+        "cmtp-client/pki",
         "cmtp-client/policy",
         "cmtp-client/bus",
         "cmtp-client/view",

@@ -3,12 +3,13 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { EventEmitter, once } from "node:events";
+import fs from "node:fs";
 import { buffer } from "node:stream/consumers";
 import { test } from "node:test";
 import { deflateRawSync, deflateSync, gzipSync } from "node:zlib";
 
 import { chat } from "./chat.js";
-import { identity, install, local, run, script, serve, Server } from "./world.js";
+import { identity, install, local, run, script, serve, Server, source, start, until } from "./world.js";
 
 const load = await install();
 const [{ connect, proofOf, UsageError, verify }, { default: OpenAI }] = await Promise.all([load("cmtp"), load("openai")]);
@@ -159,4 +160,18 @@ test("a clone has the proof, and mistakes with it are explained", async () => {
   assert.equal((await proven(response, { asked: "llm/v1/a", method: "POST", data })).status, 200);
   for (const asked of ["/v1/a", response.url]) await assert.rejects(proven(response, { asked, method: "POST", data }), /API's name/);
   assert.throws(() => verify(proofOf(response), { node: node.did }), /proofOf\(response\)\.read/);
+});
+
+test("proofs get timestamps and inclusion proofs", async () => {
+  const [folder, policy] = [local("authority"), local("policy")];
+  fs.mkdirSync(folder);
+  const [address] = await start("/usr/bin/env", ["python3", source("tests/authority.py"), folder, "serve"]).says(/127\.0\.0\.1:\d+/);
+  fs.writeFileSync(policy, `${await server.cmtpd("did", "--log", "0")}\nquorum none\n`);
+  for (const name of ["tsa", "policy"]) assert.throws(() => node.fetchFor("llm", { [name]: "nowhere" }), new RegExp(`invalid ${name}`));
+  const response = await node.fetchFor("llm", { proofs: local("stamped"), tsa: `http://${address}`, policy })("http://llm/a");
+  await response.arrayBuffer();
+  await until(async () => {
+    const check = start("cmtp", ["verify", proofOf(response).path, "--tsa-roots", `${folder}/root.pem`]);
+    return (await check.exited) === 0 && check.stdout.includes("(R1)") && check.stdout.includes("existed by");
+  });
 });

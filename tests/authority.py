@@ -1,0 +1,183 @@
+"""A throwaway certificate authority, and `openssl ts` as a timestamp authority on loopback.
+
+    authority.py DIRECTORY serve             prints the address
+    authority.py DIRECTORY issue NAME        writes NAME.pem and NAME.key; see PROFILES
+    authority.py DIRECTORY crl [NAME]        writes root.crl, after revoking NAME
+
+The root is DIRECTORY/root.pem. Each request adds a line to DIRECTORY/requests. DIRECTORY/mode, if it
+exists, selects a certificate of PROFILES or one of the faults in `reply`, optionally followed by a time.
+"""
+
+import re
+import subprocess
+import sys
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+P256 = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]
+P384 = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-384"]
+RSA = ["-newkey", "rsa:2048"]
+LATER = "20990101000000Z"
+# The key, the extensions, the issuer and the end of the validity.
+PROFILES = {
+    "root": (P256, "issuer", "root", LATER),
+    "intermediate": (RSA, "issuer", "root", LATER),
+    "tsa": (P256, "tsa", "root", LATER),
+    "tsa-rsa": (RSA, "tsa", "intermediate", LATER),
+    "tsa-p384": (P384, "tsa", "root", LATER),
+    "tsa-expired": (P256, "tsa", "root", "20210101000000Z"),
+    "bank": (P256, "seal", "root", LATER),
+    "bank-rsa": (RSA, "seal", "root", LATER),
+    "bank-expired": (P256, "seal", "root", "20210101000000Z"),
+}
+CONFIG = """
+[ca]
+default_ca = ca_default
+[ca_default]
+database = index
+new_certs_dir = .
+rand_serial = yes
+crlnumber = crlnumber
+default_crl_days = 7
+default_md = sha256
+policy = policy
+unique_subject = no
+[policy]
+organizationName = supplied
+commonName = supplied
+[issuer]
+basicConstraints = critical, CA:true
+keyUsage = critical, keyCertSign, cRLSign
+[tsa]
+keyUsage = critical, digitalSignature, nonRepudiation
+extendedKeyUsage = critical, timeStamping
+[seal]
+keyUsage = critical, digitalSignature, nonRepudiation
+[plain]
+serial = serial
+default_policy = 1.2.3.4
+digests = sha256
+signer_digest = sha256
+ess_cert_id_alg = sha256
+accuracy = secs:1
+[older]
+serial = serial
+default_policy = 1.2.3.4
+digests = sha256
+signer_digest = sha512
+ess_cert_id_alg = sha1
+clock_precision_digits = 3
+accuracy = secs:1, millisecs:500, microsecs:100
+ordering = yes
+tsa_name = yes
+[rejecting]
+serial = serial
+default_policy = 1.2.3.4
+digests = sha512
+signer_digest = sha256
+"""
+directory = Path(sys.argv[1])
+lock = threading.Lock()
+
+
+def openssl(*arguments, data=None):
+    return subprocess.run(["openssl", *arguments], cwd=directory, input=data, capture_output=True, check=True).stdout
+
+
+def issue(name):
+    """Returns the options that name the certificate and its key. NAME.csr may exist already."""
+    key, extensions, issuer, end = PROFILES.get(name, PROFILES["bank"])
+    if not (directory / f"{name}.pem").exists():
+        if not (directory / f"{name}.csr").exists():
+            openssl("req", "-new", *key, "-nodes", "-subj", f"/O=Example/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.csr")
+        if name != "root":
+            issue(issuer)
+        signer = ["-selfsign"] if name == "root" else ["-cert", f"{issuer}.pem"]
+        period = ["-startdate", "20190101000000Z", "-enddate", end]
+        openssl("ca", "-batch", "-notext", "-config", "openssl.cnf", "-extensions", extensions, *period, *signer,
+                "-keyfile", f"{issuer}.key", "-in", f"{name}.csr", "-out", f"{name}.pem")
+    return ["-signer", f"{name}.pem", "-inkey", f"{name}.key"]
+
+
+def stamp(request, name="tsa", section="plain"):
+    (directory / "request").write_bytes(request)
+    chain = ["-chain", "intermediate.pem"] if name == "tsa-rsa" else []
+    return openssl("ts", "-reply", "-config", "openssl.cnf", "-section", section, "-queryfile", "request", *issue(name), *chain)
+
+
+def sign_again(reply, name, time, *options):
+    """Returns a reply that `openssl ts` would not make: with another time, or by an unsuitable certificate."""
+    (directory / "reply").write_bytes(reply)
+    token = openssl("ts", "-reply", "-in", "reply", "-token_out")
+    info = openssl("cms", "-verify", "-noverify", "-inform", "DER", data=token)
+    info = re.sub(rb"\d{14}Z", time.encode() + b"Z", info) if time else info
+    token = openssl("cms", "-sign", "-cades", "-binary", "-nodetach", "-econtent_type", "id-smime-ct-TSTInfo",
+                    "-outform", "DER", *issue(name), *options, data=info)
+    granted = bytes.fromhex("3003020100")
+    return b"\x30\x82" + (len(granted) + len(token)).to_bytes(2, "big") + granted + token
+
+
+def flip(data, at):
+    return data[:at] + bytes([data[at] ^ 1]) + data[at + 1:]
+
+
+def reply(request, mode="tsa", time=None):
+    if time or mode == "bank":
+        return sign_again(stamp(request), mode, time)
+    return {
+        "other-hash": lambda: stamp(flip(request, 30)),
+        "other-nonce": lambda: stamp(flip(request, len(request) - 4)),
+        "bad-signature": lambda: flip(good := stamp(request), len(good) - 1),
+        "no-certificate": lambda: stamp(bytes([0x30, request[1] - 3]) + request[2:-3]),
+        "rejected": lambda: stamp(request, section="rejecting"),
+        "html": lambda: b"<html>Please log in</html>",
+        "huge": lambda: bytes(1_000_000),
+        "pss": lambda: sign_again(stamp(request), "tsa-rsa", None, "-keyopt", "rsa_padding_mode:pss",
+                                  "-keyopt", "rsa_pss_saltlen:digest", "-certfile", "intermediate.pem"),
+        "tsa-rsa": lambda: stamp(request, mode, "older"),
+    }.get(mode, lambda: stamp(request, mode))()
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        request = self.rfile.read(int(self.headers["content-length"]))
+        words = (directory / "mode").read_text().split() if (directory / "mode").exists() else []
+        with (directory / "requests").open("a") as log:
+            log.write(f"{self.headers['content-type']} {self.headers['authorization']}\n")
+        if words == ["silent"]:
+            threading.Event().wait()
+        if words == ["down"]:
+            self.send_error(503)
+            return
+        with lock:
+            body = reply(request, *words)
+        self.send_response(200)
+        self.send_header("content-type", "application/timestamp-reply")
+        self.send_header("content-length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *_):
+        pass
+
+
+if not (directory / "openssl.cnf").exists():
+    directory.mkdir(exist_ok=True)
+    for file, text in {"openssl.cnf": CONFIG, "index": "", "serial": "01\n", "crlnumber": "01\n", "requests": ""}.items():
+        (directory / file).write_text(text)
+    issue("tsa")
+match sys.argv[2:]:
+    case ["serve"]:
+        server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        print(f"127.0.0.1:{server.server_port}", flush=True)
+        server.serve_forever()
+    case ["issue", name]:
+        issue(name)
+    case ["crl", *revoked]:
+        as_root = ["ca", "-config", "openssl.cnf", "-cert", "root.pem", "-keyfile", "root.key"]
+        for name in revoked:
+            openssl(*as_root, "-revoke", f"{name}.pem")
+        openssl(*as_root, "-gencrl", "-out", "root.crl")
+    case _:
+        sys.exit(__doc__)

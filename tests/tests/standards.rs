@@ -1,0 +1,14 @@
+//! Timestamps, witnesses and exports. See `cmtp-spec/spec/36-timestamps.md`.
+//!
+//! OpenSSL is the authority and the outside verifier. The suite `standards` adds the others.
+
+mod cosignatures;
+mod dispute;
+mod door;
+mod exports;
+mod litewitness;
+mod node;
+mod refusals;
+mod scene;
+mod stamps;
+mod verifiers;

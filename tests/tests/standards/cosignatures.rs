@@ -1,0 +1,61 @@
+//! [LOG-29] A proof from the node has the cosignatures that exist.
+
+use std::fs;
+
+use cmtp_tests::OutputExt;
+use cmtp_tests::witness::until;
+
+use super::scene::{Shop, assert_has};
+
+/// Returns a proof without an inclusion proof, whose entry the witness has cosigned.
+fn cosigned_order(shop: &Shop, policy: &str) -> Vec<u8> {
+    let proof = shop.order(&shop.door(&[]));
+    let bare = fs::read(&proof).unwrap();
+    until("the witness has cosigned", || {
+        shop.at_node("prove", &proof, &[]).succeeded();
+        shop.verify(&proof, &["--policy", policy]).status.success().then_some(())
+    });
+    bare
+}
+
+#[track_caller]
+fn assert_witnessed(shop: &Shop, bare: &[u8], policy: &str) {
+    let proof = shop.path("again.cmtp");
+    fs::write(&proof, bare).unwrap();
+    shop.at_node("prove", &proof, &[]).succeeded();
+    assert_has(
+        &shop.verify(&proof, &["--policy", policy]).succeeded().out(),
+        &["cosigned by notary"],
+    );
+}
+
+#[test]
+fn they_outlast_their_witness_a_restart_and_a_restore() {
+    let (mut shop, mut witness, policy) = Shop::witnessed(|_| String::new());
+    let bare = cosigned_order(&shop, &policy);
+    witness.kill();
+    let later = shop.order(&shop.door(&[]));
+    shop.at_node("prove", &later, &[]).succeeded();
+    shop.verify(&later, &["--policy", &policy]).exited(5);
+    assert_witnessed(&shop, &bare, &policy);
+
+    shop.node.kill();
+    shop.node.restart();
+    assert_witnessed(&shop, &bare, &policy);
+    let backup = shop.path("backup");
+    shop.node.cmtpd(&["backup", &backup]).succeeded();
+    shop.restore(&backup);
+    assert_witnessed(&shop, &bare, &policy);
+    shop.audit();
+}
+
+#[test]
+fn a_proof_under_a_mark_has_them() {
+    let (mut shop, _witness, policy) = Shop::witnessed(|_| String::new());
+    let bare = cosigned_order(&shop, &policy);
+    shop.declare_stolen();
+    assert_witnessed(&shop, &bare, &policy);
+    shop.node.kill();
+    shop.node.restart();
+    assert_witnessed(&shop, &bare, &policy);
+}

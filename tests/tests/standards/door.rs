@@ -1,0 +1,137 @@
+//! The evidence that a door adds to its proofs in the background.
+
+use std::fs;
+use std::path::Path;
+
+use cmtp_tests::door::ApiDoor;
+use cmtp_tests::shared_door::DoorState;
+use cmtp_tests::witness::until;
+use cmtp_tests::{OutputExt, files, signal};
+
+use super::scene::{ORDER, Shop, assert_has, wait_for_file};
+use crate::api::client::Call;
+
+fn wait_for_log(door: &ApiDoor, text: &str) {
+    until(text, || door.log().contains(text).then_some(()));
+}
+
+#[test]
+fn a_minute_of_proofs_takes_one_request() {
+    let shop = Shop::new(|_| String::new());
+    let earlier = shop.order(&shop.door(&[]));
+    let mut door = shop.door(&["--tsa", &shop.authority.url()]);
+    wait_for_file(&format!("{earlier}.stamp"));
+    let proofs: Vec<_> = (0..5).map(|_| shop.order(&door)).collect();
+    // A stop does not wait for the minute's end.
+    door.stop();
+    assert_eq!(shop.authority.requests().len(), 2);
+    proofs.iter().chain([&earlier]).for_each(|proof| _ = shop.verify_stamp(proof).succeeded());
+    assert_eq!(shop.home.cmtp(["proofs", "--last"]).succeeded().out().trim(), proofs[4]);
+
+    shop.door(&["--tsa", &shop.authority.url()]).stop();
+    assert_eq!(shop.authority.requests().len(), 2);
+}
+
+#[test]
+fn calls_pass_while_the_authority_fails() {
+    // [TSP-8]
+    let shop = Shop::new(|_| String::new());
+    shop.authority.set_mode("other-nonce");
+    let door = shop.door(&["--tsa", &shop.authority.url()]);
+    let first = shop.order(&door);
+    wait_for_log(&door, "another nonce");
+    assert_has(&door.log(), &["for a timestamp, and the door retries"]);
+    assert!(!Path::new(&format!("{first}.stamp")).exists());
+    shop.authority.set_mode("tsa");
+    wait_for_file(&format!("{first}.stamp"));
+    drop(door);
+
+    shop.authority.set_mode("silent");
+    let (asked, door) =
+        (shop.authority.requests().len(), shop.door(&["--tsa", &shop.authority.url()]));
+    shop.order(&door);
+    until("the door asks", || (shop.authority.requests().len() > asked).then_some(()));
+    shop.order(&door);
+    // The request is still open, so the call has not waited for it.
+    assert!(!door.log().contains("timestamp"), "{}", door.log());
+}
+
+#[test]
+fn stamps_count_towards_keep_max_and_go_with_their_proofs() {
+    let shop = Shop::new(|_| String::new());
+    let options = ["--keep-max", "1MB", "--tsa", &shop.authority.url()];
+    let mut door = shop.door(&options);
+    (0..200).for_each(|_| drop(shop.order(&door)));
+    door.stop();
+    let door = shop.door(&options);
+    (0..100).for_each(|_| drop(shop.order(&door)));
+    until("the directory is within its limit", || {
+        let (stamps, proofs) = (files(&door.proofs, &["stamp"]), files(&door.proofs, &["cmtp"]));
+        let is_paired = stamps.iter().all(|it| it.with_extension("").exists());
+        (is_paired && !stamps.is_empty() && (stamps.len() + proofs.len()) * 4096 <= 1_000_000)
+            .then_some(())
+    });
+}
+
+#[test]
+fn a_proof_gets_its_cosignature_or_a_warning() {
+    let (shop, mut witness, policy) = Shop::witnessed(|_| String::new());
+    let is_witnessed =
+        |proof: &str| shop.verify(proof, &["--policy", &policy]).status.success().then_some(());
+    let time_of = |proof: &str| fs::metadata(proof).unwrap().modified().unwrap();
+    let earlier = shop.order(&shop.door(&[]));
+    // The next door restores the proofs of the one that was killed.
+    let written = time_of(&earlier);
+    let mut door = shop.door(&["--policy", &policy]);
+    until("an earlier proof is witnessed", || is_witnessed(&earlier));
+    assert_eq!(time_of(&earlier), written);
+
+    witness.kill();
+    let late = shop.order(&door);
+    wait_for_log(&door, "overdue: the proof of");
+    assert_has(&door.log(), &["witnesses have not cosigned"]);
+    assert_has(&shop.verify(&late, &["--policy", &policy]).exited(5).out(), &["(R1)"]);
+    witness.restart();
+    until("the proof is witnessed", || is_witnessed(&late));
+
+    // The door's log of recent proofs has the one without the cosignature.
+    signal(door.id(), "KILL");
+    door.wait();
+    drop(shop.door(&[]));
+    is_witnessed(&late).unwrap();
+}
+
+#[test]
+fn a_shared_door_serves_witnessed_proofs() {
+    let (shop, _witness, policy) = Shop::witnessed(|_| String::new());
+    let state = DoorState::new("shop");
+    let key = state.add_key("ada", &[]);
+    let door = state.start_process(&shop.node, &["--plain", "--policy", &policy]);
+    let get = |path: &str| Call::new(&format!("GET {path}")).header("x-api-key", &key).to(&door);
+    let (link, file) = (get("/").header("cmtp-proof").to_owned(), shop.path("download.cmtp"));
+    until("the download is witnessed", || {
+        fs::write(&file, get(&link).body).unwrap();
+        shop.verify(&file, &["--policy", &policy]).status.success().then_some(())
+    });
+    let rejection = get(&format!("{link}?format=asice"));
+    assert!(rejection.status() == 501 && rejection.text().contains("cmtp export"), "{rejection}");
+}
+
+#[test]
+fn a_door_exports_the_chosen_calls_at_once_and_warns_if_the_node_does_not_sign() {
+    let mut shop = Shop::new(|it| it.timestamp_table() + &it.export_table("bank"));
+    let options = ["--export", "0xS:shop:orders"];
+    let door = shop.door(&options);
+    let other = door.proof(Call::new("GET /menu").to(&door).id());
+    let container = shop.order(&door) + ".asice";
+    wait_for_file(&container);
+    assert_eq!(shop.open_container(&container, "order")["predicate"]["path"], "/orders");
+    assert_eq!(fs::read_to_string(shop.path("order/request.json")).unwrap(), ORDER);
+    assert!(!other.with_extension("cmtp.asice").exists());
+    drop(door);
+
+    shop.reconfigure("bank.key", "lost.key");
+    let door = shop.door(&options);
+    shop.order(&door);
+    wait_for_log(&door, "has no signed export");
+}
