@@ -171,7 +171,7 @@ test("proofs get timestamps and inclusion proofs", async () => {
   const response = await node.fetchFor("llm", { proofs: local("stamped"), tsa: `http://${address}`, policy })("http://llm/a");
   await response.arrayBuffer();
   await until(async () => {
-    const check = start("cmtp", ["verify", proofOf(response).path, "--tsa-roots", `${folder}/root.pem`]);
+    const check = start("cmtp", ["verify", local(`stamped/${proofOf(response).id}.cmtp`), "--pin", node.did, "--tsa-roots", `${folder}/root.pem`]);
     return (await check.exited) === 0 && check.stdout.includes("(R1)") && check.stdout.includes("existed by");
   });
 });
