@@ -58,12 +58,14 @@ fn assemble() -> String {
 const PAGE: &str = include_str!("page/page.html");
 const STYLE: &str = include_str!("page/style.css");
 /// Each module follows those that it imports. They share one scope, and an import takes one line.
-const SCRIPTS: [&str; 6] = [
+const SCRIPTS: [&str; 8] = [
     include_str!("page/report.js"),
     include_str!("page/elements.js"),
     include_str!("page/body.js"),
     include_str!("page/exchange.js"),
+    include_str!("page/times.js"),
     include_str!("page/verdict.js"),
+    include_str!("page/extras.js"),
     include_str!("page/form.js"),
 ];
 /// Built from `cmtp-client/browser`; see CONTRIBUTING.md.

@@ -33,6 +33,11 @@ function visible(text) {
   return fragment;
 }
 
+/** @param {string} id */
+export function byId(id) {
+  return /** @type {HTMLElement} */ (document.getElementById(id));
+}
+
 /** @param {Tone | "lock"} name */
 export function icon(name) {
   const [svg, use] = ["svg", "use"].map(it => document.createElementNS("http://www.w3.org/2000/svg", it));

@@ -4,13 +4,14 @@ import { bodyView, requestCarriers } from "./body.js";
 import { button, card, count, icon, make, pairs, sentence } from "./elements.js";
 
 /** @import { Child, Tone } from "./elements.js" */
-/** @import { Conversation, Layer, Message, Trusted, Valid } from "./report.js" */
+/** @import { Conversation, Extras, Layer, Message, Trusted, Valid } from "./report.js" */
 
 /**
  * @param {Valid} report
  * @param {Trusted} trusted
+ * @param {Extras} extras
  */
-export async function exchangeView(report, trusted) {
+export async function exchangeView(report, trusted, extras) {
   // [MSH-19] The body of a check layer is an unusable response, so it does not count.
   const responses = report.layers.slice(1).filter(it => ["serve", "assemble", "segment"].includes(it.step));
   // A rejection has no such layer. Its reason is in the layer that set the status.
@@ -23,7 +24,7 @@ export async function exchangeView(report, trusted) {
       await messageView(report, { side: "Response", described, carriers: responses })),
     ...(report.conversation ? [conversationView(report.conversation)] : []),
     card("Who signed", make("ul", "signers", ...signers(report, trusted))),
-    make("div", "columns", withheldView(report), card("What this does not prove", bullets(limits(report)))),
+    make("div", "columns", withheldView(report), card("What this does not prove", bullets(limits(report, extras)))),
     stepsView(report),
   ];
 }
@@ -62,7 +63,7 @@ function summary(report) {
 
 /** @param {Valid} report */
 function logStatus({ standing, is_signed }) {
-  if (!is_signed) return "Not proved";
+  if (!is_signed && !standing.witnesses) return "Not proved";
   return { logged: `Included as entry ${standing.index}`, promised: "Promised by a receipt", unlogged: "Not logged" }[standing.is];
 }
 
@@ -114,7 +115,9 @@ function signers(report, trusted) {
   const { layers, forwarding } = report;
   const node = report.is_signed
     ? signer("Node", { tone: "good", state: "Signed", did: trusted.node, note: "The DID that you entered. Its signature covers the request and the response." })
-    : signer("Node", { tone: "open", state: "Not proved", did: null, note: "Nothing ties this file to the DID that you entered." });
+    : report.declared_stolen !== null
+      ? signer("Node", { tone: "open", state: "Key declared stolen", did: trusted.node, note: "The DID that you entered. The node has declared the key of this signature stolen." })
+      : signer("Node", { tone: "open", state: "Not proved", did: null, note: "Nothing ties this file to the DID that you entered." });
   const services = new Set(layers.filter(it => it.grade === "signed by service").map(it => it.actor));
   const isUnsigned = services.size === 0 && layers.some(it => it.step === "dispatch");
   return [
@@ -207,14 +210,20 @@ function withheldView(report) {
   return element;
 }
 
-/** @param {Valid} report */
-function limits({ standing, input }) {
+/**
+ * @param {Valid} report
+ * @param {Extras} extras
+ */
+function limits({ standing, input, timestamps }, { files }) {
+  const trusted = timestamps.filter(it => it.status === "trusted");
   return [
     ...(input === null ? [] : ["That the caller had seen a response before it sent a piece of input."]),
     "That the content is true, or which person holds a key.",
     "That the clocks were right. Each party reported its own times.",
-    standing.is === "logged" ? "That witnesses saw the same log." : "That the exchange is in the node's public log.",
-    "That no signing key was revoked later. This page knows only the key lists in the file.",
+    ...(standing.is === "logged" && !standing.witnesses ? ["That witnesses saw the same log."] : []),
+    ...(standing.is === "logged" || trusted.some(it => it.is_logged) ? [] : ["That the exchange is in the node's public log."]),
+    `That no signing key was revoked later. This page knows only the key lists in the file${files.keyList ? " and the one that you added" : ""}.`,
+    ...(trusted.length > 0 ? ["That no certificate of the timestamp authority was revoked."] : []),
   ];
 }
 

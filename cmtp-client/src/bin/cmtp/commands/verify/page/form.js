@@ -1,16 +1,18 @@
 // Reads the form, and verifies again after each change. The DIDs never come from the file.
 
-import { count, make } from "./elements.js";
+import { byId, count, make } from "./elements.js";
 import { exchangeView } from "./exchange.js";
+import { EXTRA_KINDS, extraAt, extraError, extraFile, extrasView, readExtras, setExtra, showExtraError, watchExtras } from "./extras.js";
 import { verify } from "./report.js";
+import { timesView } from "./times.js";
 import { banner, verdictView } from "./verdict.js";
 
-/** @typedef {{ verdict?: Node, details?: Node[], nodeError?: string, peerError?: string }} View */
+/** @import { ExtraError } from "./extras.js" */
+/** @typedef {{ verdict?: Node, details?: Node[], nodeError?: string, peerError?: string, unusable?: ExtraError }} View */
 
 /** `limits::STORED_MAX`. */
 const FILE_MAX = 2 ** 30;
 
-const byId = (/** @type {string} */ id) => /** @type {HTMLElement} */ (document.getElementById(id));
 const fileInput = /** @type {HTMLInputElement} */ (byId("file"));
 const nodeInput = /** @type {HTMLTextAreaElement} */ (byId("node"));
 const peerInput = /** @type {HTMLTextAreaElement} */ (byId("peer"));
@@ -22,6 +24,7 @@ let revision = 0;
 async function update() {
   const started = ++revision;
   document.body.ariaBusy = "true";
+  showChosen();
   if (chosen.length > 0) show({ verdict: banner({ tone: "plain", title: "Checking…" }, "A large file takes a moment.") });
   /** @type {View} */
   const view = await evaluate().catch(error => ({
@@ -35,6 +38,7 @@ async function update() {
     byId(`${id}-error`).textContent = error;
     byId(id).ariaInvalid = String(error !== "");
   }
+  showExtraError(view.unusable);
   document.body.ariaBusy = "false";
   // On a narrow screen, the verdict is below the form.
   if (byId("verdict").querySelector("[data-verdict]")) byId("verdict").scrollIntoView({ block: "nearest" });
@@ -46,8 +50,8 @@ async function evaluate() {
   const files = chosen, [file] = files, isConfirmed = byId("from-link").hidden;
   const errors = { nodeError: await didError(trusted.node), peerError: await didError(trusted.peer) };
   const waiting = (/** @type {string} */ title, /** @type {string} */ text) => ({ ...errors, verdict: banner({ tone: "plain", title }, text) });
-  if (!file) return errors;
-  if (files.length > 1) return waiting("Choose one file", "This page verifies one proof at a time.");
+  if (!file) return extraFile("stamps") ? waiting("Choose the proof", "A timestamp file is checked with its proof, whose name ends in .cmtp.") : errors;
+  if (files.length > 1) return waiting("Choose one proof", "This page verifies one proof at a time, with at most one .stamp file. Add other files under More checks.");
   if (file.name.endsWith(".cmtp.part")) {
     return waiting("Not checked", "This is the start of a stream that has no end, so it can't be authentic. cmtp verify checks such a file as far as it goes.");
   }
@@ -55,8 +59,25 @@ async function evaluate() {
   if (!trusted.node) return waiting("Enter the node's DID", "Anyone can sign a file, so this page never takes the DID from it.");
   if (errors.nodeError || errors.peerError) return waiting("Correct the DID", "The file is checked once the DID is valid.");
   if (!isConfirmed) return waiting("Compare the DID", "It came from a link. The file is checked once you confirm it.");
-  const report = await verify(trusted, new Uint8Array(await file.arrayBuffer()));
-  return { verdict: verdictView(report, trusted), details: "layers" in report ? await exchangeView(report, trusted) : [] };
+  const extras = await readExtras();
+  if (!("files" in extras)) return unusableView(extras);
+  const report = await verify(trusted, new Uint8Array(await file.arrayBuffer()), extras);
+  const unusable = report.verdict === "invalid" && extraError(report);
+  if (unusable) return unusableView(unusable, report.fault);
+  const content = "layers" in report ? [timesView(report, extras), ...await exchangeView(report, trusted, extras)] : [];
+  const details = [...content, extrasView({ name: file.name, sha256: report.sha256 }, extras)];
+  return { verdict: verdictView(report, trusted, extras), details: details.filter(it => it !== null) };
+}
+
+/**
+ * The proof gets no verdict, because the fault is in another file.
+ * @param {ExtraError} unusable
+ * @param {string} [fault]
+ * @returns {View}
+ */
+function unusableView(unusable, fault = "") {
+  const title = `Not checked: the ${EXTRA_KINDS[unusable.name].label.toLowerCase()} can't be used`;
+  return { unusable, verdict: banner({ tone: "plain", title }, unusable.text, fault && make("code", "fault", fault)) };
 }
 
 /** @param {View} view */
@@ -90,11 +111,30 @@ async function didError(did) {
 /** @param {FileList | null | undefined} files */
 function choose(files) {
   if (!files?.length) return;
-  chosen = [...files];
-  byId("file-name").replaceChildren(make("bdi", "", chosen.length > 1 ? count(chosen.length, "file") : chosen[0].name));
-  byId("file-hint").textContent = `${count(chosen.reduce((sum, it) => sum + it.size, 0), "byte")} · choose another`;
-  byId("form").classList.add("has-file");
+  const stamps = [...files].filter(it => /\.stamp$/i.test(it.name));
+  const stamp = stamps.length === 1 ? stamps[0] : undefined;
+  const proofs = [...files].filter(it => it !== stamp);
+  setExtra("stamps", stamp ?? stampChosenFor(proofs[0]));
+  if (proofs.length > 0) chosen = proofs;
   update();
+}
+
+/**
+ * Returns the timestamp file if it was chosen ahead of this proof, and not for the previous one.
+ * @param {File} proof
+ */
+function stampChosenFor(proof) {
+  const stamp = extraFile("stamps");
+  const isAhead = chosen.length === 0 || (stamp?.name === `${proof.name}.stamp` && chosen[0].name !== proof.name);
+  return isAhead ? stamp : undefined;
+}
+
+function showChosen() {
+  if (chosen.length === 0) return;
+  const size = count(chosen.reduce((sum, it) => sum + it.size, 0), "byte");
+  byId("file-name").replaceChildren(make("bdi", "", chosen.length > 1 ? count(chosen.length, "file") : chosen[0].name));
+  byId("file-hint").textContent = `${size}${extraFile("stamps") ? " · with a timestamp file" : ""} · choose another`;
+  byId("form").classList.add("has-file");
 }
 
 /** Fills in the DIDs of `#did=…&peer=…`. They count only after the reader has confirmed them. */
@@ -117,6 +157,7 @@ for (const input of [nodeInput, peerInput]) {
   input.addEventListener("input", update);
   input.addEventListener("keydown", event => event.key === "Enter" && event.preventDefault());
 }
+watchExtras(update);
 byId("compared").addEventListener("click", () => {
   byId("from-link").hidden = true;
   update();
@@ -131,7 +172,11 @@ addEventListener("drop", event => {
   document.body.classList.remove("dragging");
   if (!event.dataTransfer?.files.length) return;
   event.preventDefault();
-  choose(event.dataTransfer.files);
+  const { files } = event.dataTransfer;
+  const name = extraAt(event.target);
+  if (!name || files.length > 1) return choose(files);
+  setExtra(name, files[0]);
+  update();
 });
 addEventListener("hashchange", readLink);
 readLink();

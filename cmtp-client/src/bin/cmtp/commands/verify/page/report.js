@@ -27,8 +27,19 @@
  */
 
 /**
+ * @typedef {object} TrustedTimestamp
+ * @property {"trusted"} status
+ * @property {string} time The time by which the exchange existed.
+ * @property {string} authority
+ * @property {boolean} is_logged Whether the exchange was also in the node's log by then.
+ * @property {string | null} expired The end of the authority's certificate, if it has passed without a renewal.
+ */
+
+/** @typedef {TrustedTimestamp | { status: "not-checked" } | { status: "rejected", fault: string }} Timestamp */
+
+/**
  * @typedef {object} Valid
- * @property {"authentic" | "authentic, but not signed by the peer" | "consistent"} verdict
+ * @property {"authentic" | "authentic, not witnessed" | "authentic, not timestamped" | "authentic, but not signed by the peer" | "accepted" | "consistent"} verdict
  * @property {string} fault Why the verdict is not "authentic".
  * @property {boolean} is_signed Whether the expected node signed the exchange.
  * @property {string[]} caveats Clauses that limit what the exchange shows.
@@ -42,7 +53,10 @@
  * @property {{ request: string[], response: string[] }} secret_headers
  * @property {{ user: string | null } | null} door
  * @property {{ forwarder: string | null, peer: string | null, evidence: string, vouched_end: number } | null} forwarding
- * @property {{ is: "logged" | "promised" | "unlogged", index?: string }} standing
+ * @property {{ is: "logged" | "promised" | "unlogged", index?: string, witnesses?: { name: string, time: string }[] }} standing It has witnesses only if they meet the policy.
+ * @property {Timestamp[]} timestamps
+ * @property {string | null} declared_stolen The time at which the node declared the sealing key stolen.
+ * @property {string[]} time_notes A clause for each timestamp, then clauses about the node's clock and a declared theft.
  * @property {string | null} input The length and SHA-256 of the input of a duplex call.
  * @property {Conversation | null} conversation
  * @property {Layer[]} layers
@@ -53,22 +67,35 @@
 /**
  * @typedef {object} Invalid
  * @property {"invalid"} verdict
- * @property {"node-did" | "peer-did" | "not-a-proof" | "other-node" | "process" | "damaged"} cause
+ * @property {"node-did" | "peer-did" | "policy" | "key-list" | "roots" | "not-a-proof" | "other-node" | "process" | "damaged"} cause
  * @property {string} fault
+ * @property {string} sha256
  */
 
-/** @typedef {{ verdict: "needs a newer version", fault: string }} Newer */
+/** @typedef {{ verdict: "needs a newer version", fault: string, sha256: string }} Newer */
 
 /**
  * The DIDs that the reader entered. `peer` may be empty.
  * @typedef {{ node: string, peer: string }} Trusted
  */
 
+/** @typedef {typeof EXTRA_NAMES[number]} ExtraName */
+
+/**
+ * The optional inputs.
+ * @typedef {object} Extras
+ * @property {Partial<Record<ExtraName, { name: string, sha256: string, bytes: Uint8Array }>>} files
+ * @property {boolean} acceptsEarlier Like `cmtp verify --accept-stamped`.
+ */
+
+/** The optional files, in the order in which the module reads them. */
+export const EXTRA_NAMES = /** @type {const} */ (["policy", "keyList", "roots", "stamps"]);
+
 /**
  * @typedef {object} Exports
  * @property {WebAssembly.Memory} memory
  * @property {(length: number) => number} input
- * @property {(node: number, peer: number) => number} report
+ * @property {(node: number, peer: number, options: number) => number} report
  * @property {() => number} output
  */
 
@@ -79,21 +106,33 @@ let compiled;
  * Verifies a file in a new instance of the module, so that no file affects the next.
  * @param {Trusted} trusted
  * @param {Uint8Array} file
+ * @param {Extras} [extras]
  * @returns {Promise<Valid | Invalid | Newer>}
  */
-export async function verify(trusted, file) {
+export async function verify(trusted, file, { files, acceptsEarlier } = { files: {}, acceptsEarlier: false }) {
   compiled ??= WebAssembly.compile(Uint8Array.from(atob(MODULE), it => it.charCodeAt(0)));
   const exports = /** @type {Exports} */ ((await WebAssembly.instantiate(await compiled)).exports);
-  const [node, peer] = [trusted.node, trusted.peer].map(it => new TextEncoder().encode(it));
+  const lengths = Object.fromEntries(EXTRA_NAMES.map(name => [name, files[name]?.bytes.length]));
+  const json = JSON.stringify({ ...lengths, acceptsEarlier, now: Date.now() });
+  const [node, peer, options] = [trusted.node, trusted.peer, json].map(it => new TextEncoder().encode(it));
+  const parts = [node, peer, options, ...EXTRA_NAMES.map(name => files[name]?.bytes ?? new Uint8Array()), file];
   // WebAssembly returns signed numbers. A call can grow the memory, which replaces its buffer.
-  const start = exports.input(node.length + peer.length + file.length) >>> 0;
-  const input = new Uint8Array(exports.memory.buffer, start);
-  input.set(node);
-  input.set(peer, node.length);
-  input.set(file, node.length + peer.length);
-  const length = exports.report(node.length, peer.length) >>> 0;
+  let offset = exports.input(parts.reduce((sum, it) => sum + it.length, 0)) >>> 0;
+  for (const part of parts) {
+    new Uint8Array(exports.memory.buffer, offset).set(part);
+    offset += part.length;
+  }
+  const length = exports.report(node.length, peer.length, options.length) >>> 0;
   const output = new Uint8Array(exports.memory.buffer, exports.output() >>> 0);
   return { ...JSON.parse(new TextDecoder().decode(output.subarray(0, length))), bodies: output.subarray(length) };
+}
+
+/**
+ * Returns the hash that every report has. `crypto.subtle` is missing if the page is served over plain HTTP.
+ * @param {Uint8Array} file
+ */
+export async function sha256(file) {
+  return (await verify({ node: "", peer: "" }, file)).sha256;
 }
 
 /** The module in Base64. It is part of the script, so that the script's hash covers it. */
