@@ -111,7 +111,7 @@ pub(crate) fn finish_in_copy(folder: &Path, keys: &Arc<NodeKeys>) -> Result<(), 
     let io = |source| JournalOpenError::Io { path: folder.to_owned(), source };
     for file in fs::read_dir(folder).map_err(io)? {
         let path = file.map_err(io)?.path();
-        if path.extension().is_none_or(|extension| extension == "unfinished") {
+        if path.is_file() && path.extension().is_none_or(|extension| extension == "unfinished") {
             fs::remove_file(path).map_err(io)?;
         }
     }

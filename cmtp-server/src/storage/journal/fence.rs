@@ -2,7 +2,7 @@
 //!
 //! The header of `online.keys` does that too, but an operator may restore that file alone. Those
 //! releases remove every file with this extension before they read the journal, and stop if they
-//! cannot. Their error shows the name.
+//! cannot. Their error is "Is a directory".
 
 use std::ffi::OsStr;
 use std::{fs, io};

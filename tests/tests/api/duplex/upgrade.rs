@@ -180,5 +180,5 @@ fn the_first_release_rejects_duplex_calls_and_their_data() {
     };
     assert!(start().contains("online.keys"));
     downgrade(&duplex.node);
-    assert!(start().contains("needs-a-newer-cmtpd"));
+    assert!(start().contains("journal: Is a directory"));
 }
