@@ -86,13 +86,8 @@ pub(super) fn next(
             marks.map(|mark| mark.not_after).max()
         }
     };
-    if let Some(mark) = marked_until.map(|not_after| KeyList::mark(log, not_after)) {
-        // If the log has not grown since the last rotation, it already has this mark. A list cannot
-        // have duplicate rows.
-        keys.retain(|it| {
-            (it.key_use, it.key, it.not_before) != (mark.key_use, mark.key, mark.not_before)
-        });
-        keys.push(mark);
+    if let Some(not_after) = marked_until {
+        add_mark(&mut keys, KeyList::mark(log, not_after), rotation.at_once);
     }
     for &key_use in &rotation.uses {
         let seed = online.seeds.of(key_use).ok_or(RotateError::Use { key_use })?;
@@ -107,6 +102,25 @@ pub(super) fn next(
     // [NKY-2] The number of a new list MUST be higher than that of every list before.
     online.list = KeyList::sign(root.key(), number_min.max(online.list.number + 1), keys);
     Ok(online)
+}
+
+/// Adds `mark`. If the log has not grown since the last rotation, `keys` has a mark for the same tree, and a
+/// list cannot have duplicate rows.
+fn add_mark(keys: &mut Vec<ListedKey>, mut mark: ListedKey, at_once: bool) {
+    let row = |it: &ListedKey| (it.key_use, it.key, it.not_before);
+    let earlier =
+        keys.iter().position(|it| row(it) == row(&mark)).map(|at| keys.remove(at).not_after);
+    let is_layer = |it: &ListedKey| it.key_use == KeyUse::LAYER;
+    // [NKY-12] A later time would let a verifier accept what a thief has stamped in between (TSP-7).
+    if let Some(earlier) = earlier.filter(|time| at_once && *time < mark.not_after)
+        && keys.iter().filter(|it| is_layer(it)).all(|it| it.not_before < earlier)
+    {
+        mark.not_after = earlier;
+        keys.iter_mut()
+            .filter(|it| is_layer(it))
+            .for_each(|it| it.not_after = it.not_after.min(earlier));
+    }
+    keys.push(mark);
 }
 
 /// Returns the listed keys that remain after `rotation`, with their expiry times updated.

@@ -193,6 +193,10 @@ fn immediate_rotation_can_repeat_before_the_log_grows() {
     let third = rotated(data.path(), &all(true), now + 10 * SECOND);
     assert_eq!(third.list.number, first.list.number + 2);
     assert_eq!(third.list.marks().count(), 1);
+    let declared = |keys: &NodeKeys| {
+        keys.list.keys.iter().find(|it| it.key_use == KeyUse::MARK).unwrap().not_after
+    };
+    assert_eq!(declared(&third), declared(&second));
     for keys in [&first, &second] {
         assert!(third.list.is_marked(&keys.layer.public()));
     }
