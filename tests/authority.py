@@ -27,6 +27,9 @@ PROFILES = {
     "tsa-rsa": (RSA, "tsa", "intermediate", LATER),
     "tsa-p384": (P384, "tsa", "root", LATER),
     "tsa-expired": (P256, "tsa", "root", "20210101000000Z"),
+    "tsa-of-bank": (P256, "tsa", "bank", LATER),
+    "no-issuer": (P256, "no_issuer", "root", LATER),
+    "tsa-of-no-issuer": (P256, "tsa", "no-issuer", LATER),
     "bank": (P256, "seal", "root", LATER),
     "bank-rsa": (RSA, "seal", "root", LATER),
     "bank-expired": (P256, "seal", "root", "20210101000000Z"),
@@ -49,6 +52,9 @@ commonName = supplied
 [issuer]
 basicConstraints = critical, CA:true
 keyUsage = critical, keyCertSign, cRLSign
+[no_issuer]
+basicConstraints = critical, CA:true
+keyUsage = critical, cRLSign
 [tsa]
 keyUsage = critical, digitalSignature, nonRepudiation
 extendedKeyUsage = critical, timeStamping
@@ -102,7 +108,8 @@ def issue(name):
 
 def stamp(request, name="tsa", section="plain"):
     (directory / "request").write_bytes(request)
-    chain = ["-chain", "intermediate.pem"] if name == "tsa-rsa" else []
+    issuer = PROFILES[name][2]
+    chain = [] if issuer == "root" else ["-chain", f"{issuer}.pem"]
     return openssl("ts", "-reply", "-config", "openssl.cnf", "-section", section, "-queryfile", "request", *issue(name), *chain)
 
 

@@ -6,7 +6,7 @@ use der::{Decode, Encode};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use x509_cert::TbsCertificate;
-use x509_cert::ext::pkix::ExtendedKeyUsage;
+use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage};
 use x509_cert::time::Time;
 
 use crate::algorithm::{Algorithm, Hash, Scheme};
@@ -101,6 +101,19 @@ impl Certificate {
     pub(crate) fn verifies(&self, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> bool {
         let key = self.fields().subject_public_key_info().subject_public_key.raw_bytes();
         algorithm.verifies(key, message, signature)
+    }
+
+    /// RFC 5280 section 6.1.4: only a CA whose key usage allows it issues certificates. A root of version 1
+    /// has no extensions.
+    pub(crate) fn may_issue(&self) -> bool {
+        let fields = self.fields();
+        if fields.extensions().is_none() {
+            return fields.issuer() == fields.subject();
+        }
+        matches!(fields.get_extension::<BasicConstraints>(), Ok(Some((_, it))) if it.ca)
+            && fields
+                .get_extension::<KeyUsage>()
+                .is_ok_and(|it| it.is_none_or(|(_, usage)| usage.key_cert_sign()))
     }
 
     /// RFC 3161 section 2.3: `timeStamping` is the only extended key usage, and is critical.

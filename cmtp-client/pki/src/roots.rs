@@ -7,7 +7,7 @@ use rustls_pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime}
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use crate::algorithm::Algorithm;
-use crate::certificate::{PkiError, objects};
+use crate::certificate::{Certificate, PkiError, objects};
 use crate::timestamp::{Timestamp, TimestampError};
 
 /// Trusted certificates: roots, intermediates, or the authorities' own.
@@ -36,10 +36,12 @@ impl Roots {
         if self.0.contains(&own) {
             return Ok(());
         }
-        let anchors: Vec<_> =
-            self.0.iter().filter_map(|it| anchor_from_trusted_cert(it).ok()).collect();
-        let others: Vec<_> =
-            timestamp.certificates.iter().map(|it| CertificateDer::from(&it[..])).collect();
+        // webpki takes any certificate as an anchor, and ignores an issuer's key usage.
+        let may_issue = |der: &[u8]| Certificate::from_der(der).is_ok_and(|it| it.may_issue());
+        let anchors = self.0.iter().filter(|it| may_issue(it));
+        let anchors: Vec<_> = anchors.filter_map(|it| anchor_from_trusted_cert(it).ok()).collect();
+        let others = timestamp.certificates.iter().filter(|it| may_issue(it));
+        let others: Vec<_> = others.map(|it| CertificateDer::from(&it[..])).collect();
         let algorithms = Algorithm::all();
         let algorithms: Vec<_> =
             algorithms.iter().map(|it| it as &dyn SignatureVerificationAlgorithm).collect();
