@@ -27,6 +27,7 @@ mod progress;
 mod recover;
 pub(crate) mod restore;
 mod setup;
+mod stamps;
 mod upstreams;
 
 pub use crate::cluster::access::AccessSettings;

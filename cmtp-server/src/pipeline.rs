@@ -270,6 +270,7 @@ impl Pipeline {
                     }
                     None => exchange.response.begin(check).await?,
                 };
+                exchange.response.withhold_embedded_message();
                 if has_waited || was_offloaded {
                     // Time has passed since the head was evaluated, so the result may have changed.
                     admission.reevaluate(

@@ -1,4 +1,4 @@
-//! Control requests on the member port: the commands of operators, and cosigning.
+//! Control requests on the member port: the commands of operators, cosigning and timestamps.
 
 use std::io;
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use crate::cluster::identity::MemberAddress;
 use crate::cluster::invitation::{JoinRequest, Welcome};
 use crate::cluster::leadership::Leadership;
 use crate::cluster::member::MemberState;
+use crate::cluster::stamps::StampId;
 use crate::listeners::http::Pages;
 use crate::listeners::quic::member::{MemberHandler, MemberPort, MemberRequest};
 use crate::listeners::quic::relay::RelayHub;
@@ -36,6 +37,10 @@ pub(super) enum Control {
     Status,
     /// Cosign this checkpoint. `Option<String>`: the signature line.
     Cosign(String),
+    /// `Vec<StampId>`: the next timestamps after this one.
+    Stamps(StampId),
+    /// `Option<StoredStamp>`.
+    Stamp(StampId),
     /// Check that the member could serve with these settings. `()`.
     CheckSettings(SharedSettings),
     /// Compute the digests as of the `members` entry that ends the first entries. `Digests`.
@@ -133,6 +138,8 @@ impl MemberState {
         Ok(match request {
             Control::Status => json!(self.consensus.status()),
             Control::Cosign(note) => json!(self.cosign(note).await?),
+            Control::Stamps(position) => json!(self.stamps_after(position).await?),
+            Control::Stamp(id) => json!(self.stored_stamp(id).await?),
             Control::CheckSettings(settings) => {
                 json!(self.standby.check(&settings).map_err(io::Error::other)?)
             }

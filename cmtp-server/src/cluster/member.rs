@@ -231,6 +231,7 @@ impl Member {
             () = self.state.keep_duty() => None,
             () = self.state.keep_logging_problems() => None,
             () = self.state.keep_address() => None,
+            () = self.state.keep_stamps() => None,
             () = standby.replica.keep_clean(consensus) => None,
             reason = consensus.failed() => Some(reason),
             reason = standby.replica.journal().failed() => Some(reason),

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use cmtp_client::evidence::Tsa;
 use cmtp_codec::{Digest, Entry};
+use cmtp_pki::Timestamp;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
@@ -27,17 +28,21 @@ impl Node {
                 None => self.set_warning(WarningSubject::Timestamps, None),
                 Some(settings) => {
                     let started = Instant::now();
-                    let result = self.stamp(is_due.then_some(&settings.tsa)).await;
-                    if !matches!(result, Ok(false)) {
+                    let tsa = settings.tsa.clone();
+                    let result = self.stamp(is_due.then_some(&tsa)).await;
+                    if !matches!(result, Ok(None)) {
                         let wait = if result.is_ok() {
                             settings.interval
                         } else {
                             RETRY.min(settings.interval)
                         };
                         last = Some((settings, started + wait));
-                        let warning = result
-                            .err()
-                            .map(|error| format!("the log has no current timestamp: {error}"));
+                        let warning = match result {
+                            Ok(timestamp) => timestamp.and_then(|it| tsa.clock_warning(&it)),
+                            Err(error) => {
+                                Some(format!("the log has no current timestamp: {error}"))
+                            }
+                        };
                         self.set_warning(WarningSubject::Timestamps, warning);
                     }
                 }
@@ -47,8 +52,8 @@ impl Node {
     }
 
     /// Notes the oldest entry without a timestamp. With `tsa`, then stamps the newest checkpoint if it
-    /// has such an entry, and returns whether it did.
-    async fn stamp(&self, tsa: Option<&Tsa>) -> io::Result<bool> {
+    /// has such an entry, and returns that timestamp.
+    async fn stamp(&self, tsa: Option<&Tsa>) -> io::Result<Option<Timestamp>> {
         let (log, journal) =
             (Arc::clone(&self.pipeline.log), self.pipeline.ledger.journal.follow());
         let (number, tree) = (journal.log(), log.checkpoint());
@@ -59,11 +64,13 @@ impl Node {
         let (stamped, oldest) = reading.await??;
         let oldest = oldest.first().and_then(Entry::from_bytes).map_or(0, |entry| entry.time);
         self.monitor.oldest_unstamped.store(oldest, Ordering::Relaxed);
-        let Some(tsa) = tsa.filter(|_| tree.size > stamped) else { return Ok(false) };
-        let (reply, _) =
+        let Some(tsa) = tsa.filter(|_| tree.size > stamped) else { return Ok(None) };
+        let (reply, timestamp) =
             tsa.stamp(Digest::of(tree.note.as_bytes())).await.map_err(io::Error::other)?;
         let log = Arc::clone(&self.pipeline.log);
-        spawn_blocking(move || log.stamps.add(number, &tree, &reply)).await?.map(|()| true)
+        spawn_blocking(move || log.stamps.add(number, &tree, &reply))
+            .await?
+            .map(|()| Some(timestamp))
     }
 }
 

@@ -14,7 +14,7 @@ use cmtp_codec::{
 };
 use cmtp_spec::{
     BusAuth, EntryFlags, EntryType, FieldClass, FieldIndex, JournalMode, LayerFlags, Opcode, Retry,
-    Status, Step,
+    Status, Step, binding,
 };
 
 use crate::clock;
@@ -220,6 +220,15 @@ impl<'a> ResponseBuilder<'a> {
             Bodies::AllHashes if self.served.is_some() => self.message.withhold_bodies(),
             Bodies::AllHashes => self.message.withhold_all_bodies(self.origin),
             Bodies::HashesAbove(bytes) => self.message.allowance = Some(bytes),
+        }
+    }
+
+    /// [EXP-3] Keeps the stored message in a request for an export out of the journal, also if it is rejected.
+    pub(super) fn withhold_embedded_message(&mut self) {
+        if self.origin.data().is_some()
+            && self.origin.text(FieldIndex::TARGET) == Some(binding::LOG_PROOF)
+        {
+            self.keep_bodies(Bodies::AllHashes);
         }
     }
 

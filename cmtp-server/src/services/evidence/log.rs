@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use cmtp_codec::stamp::{Stamp, StampSubject};
 use cmtp_codec::{Digest, Entry};
-use cmtp_pki::Timestamp;
 use data_encoding::HEXLOWER_PERMISSIVE;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -136,14 +135,10 @@ impl LogService {
             let mut start = Some(index);
             while let Some(number) = start.map(|at| journal.log_of(at)) {
                 for size in log.stamps.covering(number, index, STAMPS_TRIED)? {
-                    let Ok((stamped, reply)) =
-                        log.stamps.read(number, size, &keys.log_key(number)?)
-                    else {
-                        continue;
-                    };
-                    let is_intact =
-                        Timestamp::verify(&reply, &Digest::of(stamped.note.as_bytes()).0).is_ok();
-                    if is_intact && log.extends(&tree, &stamped)? {
+                    let read = log.stamps.read(number, size, &keys.log_key(number)?);
+                    let read = read.inspect_err(|error| tracing::warn!(%error, log = number, size, "skipped a damaged timestamp"));
+                    let Ok((stamped, reply)) = read else { continue };
+                    if log.extends(&tree, &stamped)? {
                         let subject =
                             StampSubject::Checkpoint(log.proof_in_prefix(&tree, &stamped, index)?);
                         return Ok(Some(Stamp { subject, reply }));

@@ -3,7 +3,9 @@
 use std::collections::HashMap;
 use std::{fs, io};
 
+use cmtp_codec::Digest;
 use cmtp_codec::log::VerifierKey;
+use cmtp_pki::Timestamp;
 use parking_lot::Mutex;
 
 use crate::storage::log::directory::{LogDir, STAMPS};
@@ -51,7 +53,7 @@ impl Stamps {
         })
     }
 
-    /// Reads a checkpoint and its reply.
+    /// Reads a checkpoint and its reply, and verifies both.
     pub(crate) fn read(
         &self,
         number: u32,
@@ -59,8 +61,19 @@ impl Stamps {
         log: &VerifierKey,
     ) -> Result<(SignedTree, Vec<u8>), LogError> {
         let dir = self.dir.sibling(number);
-        let tree = read(&fs::read_to_string(dir.file(STAMPS, size))?, log)?;
-        Ok((tree, fs::read(dir.file(STAMPS, reply_name(size)))?))
+        let reply = fs::read(dir.file(STAMPS, reply_name(size)))?;
+        Ok((verify(&fs::read_to_string(dir.file(STAMPS, size))?, &reply, log)?, reply))
+    }
+
+    /// Verifies and stores a checkpoint and its reply from another member.
+    pub(crate) fn adopt(
+        &self,
+        number: u32,
+        note: &str,
+        reply: &[u8],
+        log: &VerifierKey,
+    ) -> Result<(), LogError> {
+        Ok(self.add(number, &verify(note, reply, log)?, reply)?)
     }
 
     fn with_sizes<T>(&self, number: u32, read: impl FnOnce(&mut Vec<u64>) -> T) -> io::Result<T> {
@@ -69,6 +82,11 @@ impl Stamps {
             all.remove(&number).map_or_else(|| self.dir.sibling(number).sizes(STAMPS), Ok)?;
         Ok(read(all.entry(number).or_insert(sizes)))
     }
+}
+
+fn verify(note: &str, reply: &[u8], log: &VerifierKey) -> Result<SignedTree, LogError> {
+    Timestamp::verify(reply, &Digest::of(note.as_bytes()).0).map_err(io::Error::other)?;
+    read(note, log)
 }
 
 fn reply_name(size: u64) -> String {

@@ -11,9 +11,10 @@ use cmtp_base::text;
 use cmtp_client::evidence::{Credentials, TsaError};
 use cmtp_codec::Digest;
 use cmtp_pki::{Certificate, RevocationList};
+use rustix::process::{Pid, Signal, kill_process_group};
 use rustls::SignatureScheme;
 use rustls::sign::SigningKey;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -132,20 +133,44 @@ async fn run(command: &[String], digest: Digest) -> io::Result<Vec<u8>> {
     let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let spawned = command.kill_on_drop(true).spawn();
+    let spawned = command.process_group(0).kill_on_drop(true).spawn();
     let mut child =
         spawned.map_err(|error| io::Error::other(format!("cannot run {program}: {error}")))?;
+    let mut group = ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
     if let Some(mut input) = child.stdin.take() {
         // A program that fails early has a better message than the broken pipe.
         let _closed = input.write_all(&digest.0).await;
     }
-    let output = child.wait_with_output().await?;
-    if output.status.success() {
-        return Ok(output.stdout);
+    let (output, errors) =
+        tokio::try_join!(read_start(child.stdout.take()), read_start(child.stderr.take()))?;
+    let status = child.wait().await?;
+    // The id is free for another process now.
+    group.0 = None;
+    if status.success() {
+        return Ok(output);
     }
     let message: String =
-        String::from_utf8_lossy(&output.stderr).trim().chars().take(MESSAGE_MAX).collect();
-    Err(io::Error::other(format!("{program} failed with {}: {message:?}", output.status)))
+        String::from_utf8_lossy(&errors).trim().chars().take(MESSAGE_MAX).collect();
+    Err(io::Error::other(format!("{program} failed with {status}: {message:?}")))
+}
+
+/// Reads a pipe to its end, and returns the first bytes.
+async fn read_start(pipe: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
+    let mut start = Vec::new();
+    if let Some(mut pipe) = pipe {
+        (&mut pipe).take(OUTPUT_MAX).read_to_end(&mut start).await?;
+        tokio::io::copy(&mut pipe, &mut tokio::io::sink()).await?;
+    }
+    Ok(start)
+}
+
+/// A running command. Dropping this also kills the programs that a script has started.
+struct ProcessGroup(Option<Pid>);
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        let _ended = self.0.map(|id| kill_process_group(id, Signal::KILL));
+    }
 }
 
 fn read_lists(path: &Path) -> Result<Vec<RevocationList>, CertificateError> {
@@ -164,6 +189,8 @@ fn invalid(path: &Path, cause: impl ToString) -> CertificateError {
 const SCHEMES: [SignatureScheme; 2] =
     [SignatureScheme::ECDSA_NISTP256_SHA256, SignatureScheme::RSA_PKCS1_SHA256];
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+/// The bytes that are kept of each output of a command. A signature has at most 1,024.
+const OUTPUT_MAX: u64 = 4096;
 /// The characters of a command's error output that the log gets.
 const MESSAGE_MAX: usize = 500;
 /// Each export has a copy of the lists, in a response of at most 16 MiB.
