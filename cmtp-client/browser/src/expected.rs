@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 /// Parses the inputs. An error is the JSON of the verdict, whose `cause` names the input.
 ///
-/// `options` may have `now` in milliseconds since 1970, `acceptsEarlier`, and the lengths of `policy`
-/// (UTF-8), `keyList`, `roots` and `stamps`, which `take` returns in that order.
+/// `options` may have `now` and `cutoff` in milliseconds since 1970, `acceptsEarlier`, and the lengths of
+/// `policy` (UTF-8), `keyList`, `roots` and `stamps`, which `take` returns in that order.
 pub(crate) fn read(
     node: &[u8],
     peer: &[u8],
@@ -37,6 +37,7 @@ pub(crate) fn read(
     expected.timestamps.file = stamps.map(Into::into);
     expected.timestamps.now = options["now"].as_u64().unwrap_or_default().saturating_mul(1000);
     expected.timestamps.accepts_earlier = options["acceptsEarlier"] == true;
+    expected.timestamps.cutoff = options["cutoff"].as_u64().map(|it| it.saturating_mul(1000));
     Ok(expected)
 }
 

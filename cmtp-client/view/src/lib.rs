@@ -18,6 +18,7 @@ mod proof;
 mod render;
 mod report;
 mod status;
+mod theft;
 mod timestamps;
 pub mod value;
 mod verdict;

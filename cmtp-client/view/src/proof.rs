@@ -205,7 +205,7 @@ impl Exchange {
             "time": message.links.get(1).map(|link| value::time(link.time())),
             "status": message.status().0,
             "is_cut": self.is_cut(),
-            "caveats": self.caveats(),
+            "caveats": self.caveats().into_iter().chain(self.withholding_caveats()).collect::<Vec<_>>(),
             "api": http.map(|it| it.api),
             "method": http.map(|it| it.method),
             "path": http.map(|it| it.path),

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use cmtp_codec::http::is_service_error;
-use cmtp_codec::{KeyList, Link, LogInclusion, PublicKey, Replay, Verified};
+use cmtp_codec::{Body, KeyList, Link, LogInclusion, PublicKey, Replay, Verified};
 use cmtp_spec::{LayerFlags, Status, Step, limits};
 
 use crate::attestation::{Attestation, PeerEvidence};
@@ -12,6 +12,7 @@ use crate::cut::Cut;
 use crate::expected::Mismatch;
 use crate::http::HttpRequest;
 use crate::input::Input;
+use crate::theft::Theft;
 use crate::timestamps::{TimestampCheck, short_time};
 use crate::value::printable;
 
@@ -178,6 +179,18 @@ pub enum Unproved {
         /// The time of the declaration.
         declared: u64,
     },
+    /// A key list disowns the key, and a trusted timestamp is from before the verifier's own cutoff.
+    #[error(
+        "it existed by {}, before the time that you gave, {}; a newer key list disowns the key that sealed it",
+        short_time(*stamped),
+        short_time(*cutoff)
+    )]
+    StampedBeforeCutoff {
+        /// The time of the earliest trusted timestamp, in microseconds since 1970.
+        stamped: u64,
+        /// [`TimestampOptions::cutoff`](crate::TimestampOptions::cutoff).
+        cutoff: u64,
+    },
 }
 
 /// An exchange with valid hashes and signatures, and each objection to it.
@@ -198,6 +211,7 @@ pub struct Exchange {
     pub timestamps: Vec<TimestampCheck>,
     /// The time at which the node declared the sealing key stolen, if that applies to this seal.
     pub declared_stolen: Option<u64>,
+    pub(crate) peer_theft: Theft,
     pub(crate) has_lost_key: bool,
     pub(crate) peer_lists: Vec<Arc<Verified<KeyList>>>,
 }
@@ -251,6 +265,30 @@ impl Exchange {
         caveats.chain(Input::of(&message.links).iter().flat_map(Input::caveats)).collect()
     }
 
+    /// Returns a clause for each withheld part whose absence could mislead a reader who sees no layers.
+    pub(crate) fn withholding_caveats(&self) -> impl Iterator<Item = &'static str> {
+        let message = &self.replay.message;
+        let lacks_body =
+            |link: &Link| link.layer().is_none_or(|it| matches!(it.body, Body::Withheld(_)));
+        let is_partial = |link: &Link| link.layer().is_none_or(|it| !it.is_complete());
+        let hides_cause = message.links.iter().any(|it| {
+            it.step() == Step::SERVE && it.status() >= Status::BAD_REQUEST && is_partial(it)
+        });
+        let request = HttpRequest::of(message);
+        let caveats = [
+            (request.is_some_and(|it| it.may_hide_query), "a query may be withheld"),
+            (
+                message.links.first().is_some_and(lacks_body) && !self.is_body_unread(),
+                "the body of the request is withheld",
+            ),
+            (
+                request.is_some() && hides_cause,
+                "a part of the response is withheld, so the error may be the node's own",
+            ),
+        ];
+        caveats.into_iter().filter_map(|(applies, text)| applies.then_some(text))
+    }
+
     /// Returns the time of the earliest trusted timestamp, in microseconds since 1970.
     pub fn existed_by(&self) -> Option<u64> {
         self.timestamps.iter().filter_map(TimestampCheck::trusted).map(|it| it.time).min()
@@ -267,14 +305,21 @@ impl Exchange {
                 "the node's clock was wrong: its receipt has the later time {sealed}"
             ));
         }
-        let Some(declared) = self.declared_stolen else { return notes };
-        if let LogInclusion::Witnessed { witnesses, .. } = &self.replay.standing {
+        let thefts = [("node", self.declared_stolen), ("peer", self.peer_theft.declared)];
+        if let LogInclusion::Witnessed { witnesses, .. } = &self.replay.standing
+            && thefts.iter().any(|(_, declared)| declared.is_some())
+        {
             notes.extend(witnesses.iter().map(|(name, seconds)| {
                 let time = short_time(seconds.saturating_add(1).saturating_mul(SECOND));
                 format!("logged by {time}, says the witness {}", printable(name))
             }));
         }
-        notes.push(format!("the node declared the key stolen at {}", short_time(declared)));
+        notes.extend(thefts.into_iter().filter_map(|(party, declared)| {
+            let time = short_time(declared?);
+            Some(format!(
+                "the {party} declared the key stolen at {time}; only its operator attests that time"
+            ))
+        }));
         notes
     }
 

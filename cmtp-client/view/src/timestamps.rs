@@ -23,6 +23,8 @@ pub struct TimestampOptions {
     pub now: u64,
     /// Whether to accept an exchange that was stamped before its key was declared stolen.
     pub accepts_earlier: bool,
+    /// The time that takes the place of the declaration's, which the node's operator can backdate.
+    pub cutoff: Option<u64>,
 }
 
 /// The result for one timestamp. It is displayed as a sentence that is safe for a terminal.

@@ -9,10 +9,11 @@ use cmtp_codec::{
     DecodeErrorKind, Fault, KeyList, KeyStatus, Link, LogInclusion, Message, Place, ProcessVerdict,
     PublicKey, Replay, Unverified, Verdict, Verified, without_unknown_parts,
 };
-use cmtp_spec::{FieldIndex, KeyUse, binding};
+use cmtp_spec::{FieldIndex, binding};
 
 use crate::expected::Mismatch;
 use crate::report::{Exchange, InvalidCause, ProofVerdict, Report, Unproved};
+use crate::theft::{Theft, weigh_timestamps};
 use crate::timestamps::TimestampOptions;
 
 /// The keys that a verifier trusts, and the properties that it expects of an exchange.
@@ -127,18 +128,20 @@ fn examine(replay: Verified<Replay>, expected: &Expectations<'_>) -> Exchange {
         Some(_) if status == KeyStatus::Expired => Unproved::ExpiredKey,
         Some(_) => Unproved::CompromisedKey,
     });
-    let all_lists = || own.iter().chain(lists_of(node).map(|list| &**list));
-    let declared_stolen = own
+    let theft = own
         .as_ref()
-        .and_then(|own| all_lists().filter_map(|it| it.declared_stolen(seal, own)).min());
-    let is_ended =
-        all_lists().any(|it| it.lists(KeyUse::LAYER, &seal.key) && !it.allows_seal(seal));
-    let server = replay.forwarding().and_then(|it| it.server);
+        .map(|own| Theft::of(seal, own, lists_of(node).map(|it| &**it).chain([own])))
+        .unwrap_or_default();
+    let (server, peer_seal) =
+        replay.forwarding().map(|it| (it.server, it.seal)).unwrap_or_default();
+    let peer_theft = peer_seal
+        .map(|it| Theft::of(&it.to_seal(), &it.keys, lists_of(server).map(|list| &**list)));
     let mut exchange = Exchange {
         node,
         unproved,
         timestamps: expected.timestamps.check(&replay),
-        declared_stolen,
+        declared_stolen: theft.declared,
+        peer_theft: peer_theft.unwrap_or_default(),
         has_lost_key: status == KeyStatus::Lost,
         peer_missing: None,
         mismatch: expected.request.and_then(|check| check(&replay).err()),
@@ -147,13 +150,7 @@ fn examine(replay: Verified<Replay>, expected: &Expectations<'_>) -> Exchange {
     };
     exchange.peer_missing = expected.peer.and_then(|peer| exchange.missing_peer(peer));
     // [TSP-7] A timestamp MUST NOT make the message authentic.
-    if let Some((stamped, declared)) = exchange.existed_by().zip(declared_stolen)
-        && stamped < declared
-        && !is_ended
-        && unproved == Some(Unproved::CompromisedKey)
-    {
-        exchange.unproved = Some(Unproved::StampedBeforeTheft { stamped, declared });
-    }
+    weigh_timestamps(&mut exchange, theft, expected);
     exchange
 }
 
@@ -175,7 +172,10 @@ fn decide(exchange: &Exchange, expected: &Expectations<'_>) -> ProofVerdict {
         ProofVerdict::Mismatch(mismatch.clone())
     } else if let Some(unproved) = exchange.unproved {
         let is_accepted = expected.timestamps.accepts_earlier
-            && matches!(unproved, Unproved::StampedBeforeTheft { .. })
+            && matches!(
+                unproved,
+                Unproved::StampedBeforeTheft { .. } | Unproved::StampedBeforeCutoff { .. }
+            )
             && exchange.peer_missing.is_none()
             && is_witnessed;
         if is_accepted {

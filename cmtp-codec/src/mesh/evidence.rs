@@ -34,8 +34,14 @@ impl Forwarding {
         let Some(seal) = self.seal.as_ref().filter(|_| !self.vouched.is_empty()) else {
             return false;
         };
-        let bare = Seal { receipt: Some(seal.receipt.clone()), ..Seal::new(seal.key, seal.hash) };
-        latest.root == seal.keys.root && latest.status_of(&bare, &seal.keys).is_trusted()
+        latest.root == seal.keys.root && latest.status_of(&seal.to_seal(), &seal.keys).is_trusted()
+    }
+}
+
+impl PeerSeal {
+    /// Returns a seal with the key, the hash and the receipt.
+    pub fn to_seal(&self) -> Seal {
+        Seal { receipt: Some(self.receipt.clone()), ..Seal::new(self.key, self.hash) }
     }
 }
 

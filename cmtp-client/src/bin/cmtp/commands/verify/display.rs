@@ -1,7 +1,7 @@
 //! The text and the JSON of a verdict.
 
 use cmtp_client::{Paint, Style};
-use cmtp_codec::{LogInclusion, PublicKey};
+use cmtp_codec::{Grade, LogInclusion, PublicKey};
 use cmtp_spec::{FieldIndex, binding};
 use cmtp_view::{
     Cut, Exchange, HttpRequest, Input, InvalidCause, LayerGrades, Listed, PeerEvidence,
@@ -94,6 +94,17 @@ pub(super) fn text(
                 .to_owned(),
         );
     }
+    if *verdict == ProofVerdict::NotStamped && exchange.timestamps.is_empty() {
+        lines.push("there is no FILE.stamp beside this file; `cmtp stamp` makes one".to_owned());
+    }
+    if exchange.existed_by().is_some()
+        && matches!(
+            verdict,
+            ProofVerdict::Consistent(Unproved::CompromisedKey | Unproved::ExpiredKey)
+        )
+    {
+        lines.push("if the newer key list became known only after that timestamp, pass that time: --accept-stamped=TIME".to_owned());
+    }
     let grades = LayerGrades::of(replay);
     for listed in listed_layers(&message.links) {
         let (number, link) = match listed {
@@ -105,6 +116,9 @@ pub(super) fn text(
         };
         let label =
             attestation.as_ref().map_or_else(|| grades.label(number), |it| it.grade_label(number));
+        let is_accepted =
+            matches!(verdict, ProofVerdict::Accepted(_)) && label == Grade::Unproved.as_str();
+        let label = if is_accepted { "sealed with the disowned key" } else { label };
         let grade = style.paint(Paint::of(grades.grade(number)), label);
         lines.push(format!("{number} {}: {grade}", link.step()));
     }

@@ -1,6 +1,7 @@
 //! The options of `cmtp verify` for timestamps.
 
 use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
 use clap::Args;
@@ -16,9 +17,10 @@ pub(super) struct TrustedAuthorities {
     #[arg(long, value_name = "FILE")]
     tsa_roots: Option<String>,
     /// Exit 0 for an exchange whose key was declared stolen, if its timestamp is from before that. A thief
-    /// may have had the key earlier.
-    #[arg(long, requires = "tsa_roots")]
-    accept_stamped: bool,
+    /// may have had the key earlier. The operator can backdate a declaration, so BEFORE may give the time at
+    /// which it became known, such as 2027-03-01.
+    #[arg(long, value_name = "BEFORE", require_equals = true, requires = "tsa_roots", value_parser = cmtp_client::text::time)]
+    accept_stamped: Option<Option<SystemTime>>,
 }
 
 impl TrustedAuthorities {
@@ -31,7 +33,10 @@ impl TrustedAuthorities {
         }
         options.file = stamps::read(proof)?.map(Into::into);
         options.now = cmtp_base::clock::now();
-        options.accepts_earlier = self.accept_stamped;
+        options.accepts_earlier = self.accept_stamped.is_some();
+        let cutoff =
+            self.accept_stamped.flatten().and_then(|it| it.duration_since(UNIX_EPOCH).ok());
+        options.cutoff = cutoff.map(cmtp_base::clock::micros);
         Ok(options)
     }
 }

@@ -9,6 +9,7 @@ import { EXTRA_NAMES, sha256 } from "./report.js";
 /** @type {Map<ExtraName, File>} */
 const extraFiles = new Map();
 const acceptInput = /** @type {HTMLInputElement} */ (byId("accept"));
+const cutoffInput = /** @type {HTMLInputElement} */ (byId("cutoff"));
 
 /**
  * Calls `onChange` after the reader has changed one of the inputs.
@@ -31,7 +32,16 @@ export function watchExtras(onChange) {
       onChange();
     });
   }
-  acceptInput.addEventListener("change", onChange);
+  acceptInput.addEventListener("change", () => {
+    enableCutoff();
+    onChange();
+  });
+  cutoffInput.addEventListener("change", onChange);
+}
+
+function enableCutoff() {
+  cutoffInput.disabled = !acceptInput.checked;
+  if (cutoffInput.disabled) cutoffInput.value = "";
 }
 
 /** @param {ExtraName} name */
@@ -52,6 +62,7 @@ export function setExtra(name, file) {
   // `--accept-stamped` requires `--tsa-roots`.
   acceptInput.disabled = !extraFiles.has("roots");
   if (acceptInput.disabled) acceptInput.checked = false;
+  enableCutoff();
 }
 
 /**
@@ -65,7 +76,7 @@ export function extraAt(target) {
 /** @returns {Promise<Extras | ExtraError>} */
 export async function readExtras() {
   /** @type {Extras} */
-  const extras = { files: {}, acceptsEarlier: acceptInput.checked };
+  const extras = { files: {}, acceptsEarlier: acceptInput.checked, cutoff: cutoffInput.value };
   for (const [name, file] of [...extraFiles]) {
     const { mebibytes } = EXTRA_KINDS[name];
     if (file.size > mebibytes * 2 ** 20) return { name, text: `This file is larger than ${mebibytes} MiB. Choose another, or remove it.` };
@@ -113,14 +124,14 @@ export function showExtraError(error) {
  * @param {{ name: string, sha256: string }} proof
  * @param {Extras} extras
  */
-export function extrasView(proof, { files, acceptsEarlier }) {
+export function extrasView(proof, { files, acceptsEarlier, cutoff }) {
   if (Object.keys(files).length === 0) return null;
   const describe = (/** @type {typeof proof | undefined} */ file) =>
     file ? make("span", "", make("bdi", "", file.name), make("code", "quiet", `SHA-256 ${file.sha256}`)) : "None";
   const element = card("Inputs of this check", pairs("inputs", [
     { name: "Proof", value: describe(proof) },
     ...Object.entries(EXTRA_KINDS).map(([name, { label }]) => ({ name: label, value: describe(files[/** @type {ExtraName} */ (name)]) })),
-    { name: "Accept a proof stamped before its key was declared stolen", value: acceptsEarlier ? "Yes" : "No" },
+    { name: "Accept a proof stamped before its key was declared stolen", value: acceptsEarlier ? `Yes${cutoff ? `, if stamped before ${cutoff} 00:00 UTC` : ""}` : "No" },
   ]));
   element.id = "inputs";
   return element;

@@ -86,6 +86,7 @@
  * @typedef {object} Extras
  * @property {Partial<Record<ExtraName, { name: string, sha256: string, bytes: Uint8Array }>>} files
  * @property {boolean} acceptsEarlier Like `cmtp verify --accept-stamped`.
+ * @property {string} [cutoff] That option's value, as YYYY-MM-DD.
  */
 
 /** The optional files, in the order in which the module reads them. */
@@ -109,11 +110,11 @@ let compiled;
  * @param {Extras} [extras]
  * @returns {Promise<Valid | Invalid | Newer>}
  */
-export async function verify(trusted, file, { files, acceptsEarlier } = { files: {}, acceptsEarlier: false }) {
+export async function verify(trusted, file, { files, acceptsEarlier, cutoff } = { files: {}, acceptsEarlier: false }) {
   compiled ??= WebAssembly.compile(Uint8Array.from(atob(MODULE), it => it.charCodeAt(0)));
   const exports = /** @type {Exports} */ ((await WebAssembly.instantiate(await compiled)).exports);
   const lengths = Object.fromEntries(EXTRA_NAMES.map(name => [name, files[name]?.bytes.length]));
-  const json = JSON.stringify({ ...lengths, acceptsEarlier, now: Date.now() });
+  const json = JSON.stringify({ ...lengths, acceptsEarlier, cutoff: cutoff ? Math.max(0, Date.parse(cutoff)) || 0 : null, now: Date.now() });
   const [node, peer, options] = [trusted.node, trusted.peer, json].map(it => new TextEncoder().encode(it));
   const parts = [node, peer, options, ...EXTRA_NAMES.map(name => files[name]?.bytes ?? new Uint8Array()), file];
   // WebAssembly returns signed numbers. A call can grow the memory, which replaces its buffer.

@@ -38,7 +38,9 @@ export function verdictView(report, trusted, extras) {
   // [RCP-7] Without a receipt by a trusted key, the file is only consistent.
   if (report.verdict === "consistent") {
     return banner({ tone: "open", title: "Not proved: consistent, but not authentic", verdict: "consistent" },
-      `${sentence(report.fault)} Do not rely on the content below: it may be forged.`);
+      `${sentence(report.fault)} Do not rely on the content below: it may be forged.`,
+      report.declared_stolen !== null && report.timestamps.some(it => it.status === "trusted") && !extras.cutoff
+        && caveat("The operator chooses the time of the declaration. If it became known later, enter that date under More checks."));
   }
   if (report.verdict === "authentic, but not signed by the peer") {
     return banner({ tone: "open", title: "Not proved: the peer did not sign", verdict: "not signed by the peer" },
@@ -93,7 +95,7 @@ const AUTHENTIC = {
   "authentic, not witnessed": { tone: "open", title: "Authentic, but not witnessed", lack: NOT_WITNESSED },
   "authentic, not timestamped": { tone: "open", title: "Authentic, but not timestamped", lack: "It has no valid timestamp by an authority that you trust." },
 };
-/** The start of the text of `Unproved::StampedBeforeTheft`. */
+/** The start of the text of `Unproved::StampedBeforeTheft` and `StampedBeforeCutoff`. */
 const STAMPED_BEFORE_THEFT = "it existed by ";
 const EARLIER_THIEF = "A thief may have had the key before the theft was declared.";
 /** @type {Partial<Record<Invalid["cause"], string>>} */
