@@ -126,6 +126,7 @@ async fn metrics() {
     let route = "[[route]]\napi = \"shop\"\nto = \"http://127.0.0.1:1\"";
     let config = site.config(&[&witness]);
     let config = format!("bus = \"{}\"\n{config}\n[audit]\nstream = true\n{route}\n", server.url);
+    let config = format!("{config}[timestamp]\nurl = \"http://127.0.0.1:{}\"\n", reserve_port());
     let peer = format!("cmtp://{}@127.0.0.1:{}", Home::new().did, reserve_port());
     run("cmtpd", &["peer", "add", "bank", &peer, "--data", site.data().to_str().unwrap()]);
     let node = Node::start_in(&site.data(), &config, &[]);

@@ -8,6 +8,7 @@ mod door;
 mod exports;
 mod litewitness;
 mod node;
+mod page;
 mod refusals;
 mod scene;
 mod stamps;

@@ -7,6 +7,7 @@ mod stamps;
 mod task;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use cmtp_codec::Pattern;
@@ -39,6 +40,7 @@ pub struct ProofUpkeep {
 /// The running tasks. Dropping this ends them.
 #[derive(Debug)]
 pub(super) struct Upkeep {
+    store: Amender,
     tasks: TaskTracker,
     finishing: CancellationToken,
     _abort: DropGuard,
@@ -50,7 +52,9 @@ impl Upkeep {
         let ProofUpkeep { tsa, witnesses, exports } = settings;
         let (tasks, finishing, abort) =
             (TaskTracker::new(), CancellationToken::new(), CancellationToken::new());
+        let room = Arc::new(AtomicU64::new(store.free_space()));
         let task = || Task {
+            room: Arc::clone(&room),
             store: store.clone(),
             backlog: store.subscribe(),
             finishing: finishing.clone(),
@@ -67,13 +71,15 @@ impl Upkeep {
             tasks.spawn(abort.clone().run_until_cancelled_owned(retries::run(task(), exporter)));
         }
         tasks.close();
-        Self { tasks, finishing, _abort: abort.drop_guard() }
+        Self { store: store.clone(), tasks, finishing, _abort: abort.drop_guard() }
     }
 
     /// Gives the latest proofs a short time. The next start takes up the rest.
     pub(super) async fn finish(&self) {
         self.finishing.cancel();
-        let _elapsed = timeout(FINISH_TIMEOUT, self.tasks.wait()).await;
+        if timeout(FINISH_TIMEOUT, self.tasks.wait()).await.is_err() {
+            self.store.warn("some proofs still lack a timestamp, cosignatures or an export; the next start adds them".to_owned());
+        }
     }
 }
 

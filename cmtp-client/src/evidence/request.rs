@@ -1,9 +1,11 @@
 //! The requests to `0xI:log:proof`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cmtp_codec::{Digest, Fqmn, Receipt, Seal};
+use cmtp_codec::log::LogProof;
+use cmtp_codec::{Digest, Fqmn, KeyList, Receipt, Seal, Verified};
 use cmtp_spec::{Status, binding};
 use cmtp_view::printable;
 use serde_json::{Value, json};
@@ -28,7 +30,7 @@ impl ProofRequest {
     }
 
     /// Requests the inclusion proof of entry `index` in the marked tree of `size` leaves.
-    pub fn under_mark(seal: Digest, index: u64, size: u64) -> Self {
+    fn under_mark(seal: Digest, index: u64, size: u64) -> Self {
         Self { args: json!([seal.to_string(), index, size]), body: None }
     }
 
@@ -42,12 +44,43 @@ impl ProofRequest {
         Self { args: json!([format.as_str()]), body: Some(message) }
     }
 
+    /// Fetches the inclusion proof for `seal`. If `keys` marks the sealing key, the proof is under the earliest mark
+    /// that covers the entry, which makes the message authentic again (RCP-16).
+    ///
+    /// # Errors
+    /// See [`ProofRequestError`].
+    pub async fn prove(
+        channel: &Channel,
+        seal: &Seal,
+        keys: &Verified<KeyList>,
+    ) -> Result<Bytes, ProofRequestError> {
+        let proof = Self::inclusion(seal).send(channel).await?;
+        // The caller verifies the proof, and rejects a malformed one.
+        let parsed = str::from_utf8(&proof).ok().and_then(|it| LogProof::parse(it).ok());
+        let Some(LogProof { index, .. }) = parsed.filter(|_| keys.is_marked(&seal.key)) else {
+            return Ok(proof);
+        };
+        let sizes: BTreeSet<_> =
+            keys.marks().map(|mark| mark.size).filter(|it| *it > index).collect();
+        let mut result = Err(ProofRequestError::AfterMark);
+        // A restore may have lost the trees of some marks.
+        for size in sizes {
+            result = Self::under_mark(seal.hash, index, size).send(channel).await;
+            if result.is_ok() {
+                break;
+            }
+        }
+        result
+    }
+
     /// Sends the request, and returns the body of the response.
     ///
     /// # Errors
     /// See [`ProofRequestError`].
     pub async fn send(self, channel: &Channel) -> Result<Bytes, ProofRequestError> {
+        let wanted = if self.body.is_some() { "signature" } else { "proof" };
         let rejected = |status, detail, retry_after| ProofRequestError::Rejected {
+            wanted,
             status,
             detail,
             retry_after,
@@ -82,9 +115,16 @@ pub enum ProofRequestError {
     /// There was no valid response.
     #[error(transparent)]
     Call(#[from] ChannelError),
+    /// No mark covers the entry.
+    #[error(
+        "the response was sealed after the key may have been compromised, so it can no longer be proved"
+    )]
+    AfterMark,
     /// The node rejected the request.
-    #[error("the node returned no proof: {} {detail}", status.0)]
+    #[error("the node returned no {wanted}: {} {detail}", status.0)]
     Rejected {
+        /// `proof` or `signature`.
+        wanted: &'static str,
         /// The response's status.
         status: Status,
         /// The cause, safe for a terminal.

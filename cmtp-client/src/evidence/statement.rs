@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use cmtp_codec::http::header_name;
 use cmtp_codec::log::LogProof;
-use cmtp_codec::{Body, Digest, Layer, Link, Private, PublicKey};
-use cmtp_spec::{FieldIndex, Step, binding};
-use cmtp_view::{Exchange, PeerEvidence};
+use cmtp_codec::{Body, Digest, Layer, Link, Message, Private, PublicKey};
+use cmtp_spec::{FieldIndex, Status, Step, binding};
+use cmtp_view::{Exchange, PeerEvidence, value};
 use serde_json::{Value, json};
 
 /// The name of the stored message in an export.
@@ -23,25 +23,34 @@ pub(super) fn describe(
     let summary = exchange.summary(node, sealed.and_then(|it| it.forwarding().server));
     let mut layers = message.links.iter().filter_map(Link::layer);
     let response = layers.rfind(|it| matches!(it.step, Step::SERVE | Step::ASSEMBLE));
-    let (mut subjects, mut bodies) = (Vec::new(), Vec::new());
+    let mut bodies = Vec::new();
     // [EXP-2] The summary has no body that is withheld in part or whole.
-    for (side, body, head) in
-        [("request", summary.request, message.origin()), ("response", summary.body, response)]
-    {
-        let Some(body) = body.filter(|it| !it.is_empty()) else { continue };
+    let mut add = |side: &str, body: Option<Bytes>, head: Option<&Layer>| {
+        let body = body.filter(|it| !it.is_empty() && is_for_own_service(message))?;
         let encoding = head.and_then(content_encoding);
-        let name = format!("{side}.{}", extension(head.filter(|_| encoding.is_none())));
-        let mut subject = subject(&name, &body);
+        let extension = extension(head.filter(|_| encoding.is_none()));
+        // A validator must not show a caller's document as one that the operator has signed.
+        let extension = if side == REQUEST && extension == "pdf" { "bin" } else { extension };
+        let name = format!("{side}.{extension}");
+        let mut described = subject(&name, &body);
         if let Some(encoding) = encoding {
-            subject["annotations"] = json!({ "content-encoding": encoding });
+            described["annotations"] = json!({ "content-encoding": encoding });
         }
-        subjects.push(subject);
         bodies.push((name, body));
-    }
-    if subjects.is_empty() {
-        subjects.push(subject(PROOF, stored));
-    }
+        Some(described)
+    };
+    let request = add(REQUEST, summary.request, message.origin());
+    let subject = add("response", summary.body, response).unwrap_or_else(|| subject(PROOF, stored));
     let mut predicate = summary.json;
+    if predicate["user"].is_string()
+        && let Some(caveats) = predicate["caveats"].as_array_mut()
+    {
+        caveats.push(json!("only the shared door attests the user"));
+    }
+    predicate["meaning"] = json!(MEANING);
+    predicate["request"] = json!(request);
+    // A forwarder may have written the earlier layers.
+    predicate["time"] = json!(message.entry().map(|entry| value::time(entry.time)));
     predicate["is_redacted"] = json!(message.links.iter().any(is_redacted));
     predicate["seal"] = json!(message.seal.hash.to_string());
     predicate["log"] = json!(inclusion.checkpoint.untrusted().origin);
@@ -49,11 +58,19 @@ pub(super) fn describe(
     predicate.as_object_mut().into_iter().for_each(|it| it.retain(|_, value| !value.is_null()));
     let statement = json!({
         "_type": "https://in-toto.io/Statement/v1",
-        "subject": subjects,
+        "subject": [subject],
         "predicateType": binding::EXPORT_PREDICATE,
         "predicate": predicate,
     });
     (statement, bodies)
+}
+
+/// [EXP-6] Returns whether the node passed the request to a service of its operator. A built-in service
+/// returns what callers have sent, and a peer's response is that of another operator.
+fn is_for_own_service(message: &Message) -> bool {
+    let has =
+        |step| message.links.iter().any(|it| it.step() == step && it.status() == Status::NONE);
+    has(Step::DISPATCH) && (message.is_served() || !has(Step::FORWARD))
 }
 
 fn subject(name: &str, content: &[u8]) -> Value {
@@ -84,3 +101,6 @@ fn extension(head: Option<&Layer>) -> &'static str {
         _ => "bin",
     }
 }
+
+const REQUEST: &str = "sent-by-caller";
+const MEANING: &str = "The signer attests that this exchange took place. The bodies are a record of it, and not documents that the signer endorses.";

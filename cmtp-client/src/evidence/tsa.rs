@@ -4,7 +4,7 @@ use std::str::FromStr;
 use std::time::Duration;
 use std::{fmt, thread};
 
-use cmtp_base::{HttpClientOptions, entropy, text, without_password};
+use cmtp_base::{HttpClientOptions, clock, entropy, text, without_password};
 use cmtp_codec::Digest;
 use cmtp_pki::{Timestamp, TimestampError, TimestampRequest};
 use cmtp_spec::limits;
@@ -46,6 +46,16 @@ impl Tsa {
         Ok((reply, timestamp))
     }
 
+    /// Returns a warning if a timestamp that has just arrived does not have this machine's time.
+    pub fn clock_warning(&self, timestamp: &Timestamp) -> Option<String> {
+        let skew = Duration::from_micros(timestamp.time().abs_diff(clock::now())).as_secs();
+        let side = if timestamp.time() > clock::now() { "ahead of" } else { "behind" };
+        (skew > limits::CLOCK_SKEW_MAX).then(|| {
+            let skew = text::format_duration(Duration::from_secs(skew));
+            format!("the timestamp authority {self} is {skew} {side} this machine; if its clock is the wrong one, get timestamps from another")
+        })
+    }
+
     fn post(&self, request: &[u8]) -> Result<Vec<u8>, TsaError> {
         let options = HttpClientOptions {
             program: "cmtp",
@@ -67,7 +77,11 @@ impl Tsa {
     }
 
     fn unreachable(&self, cause: impl fmt::Display) -> TsaError {
-        TsaError::Unreachable { url: self.to_string(), cause: cause.to_string() }
+        let cause = cause.to_string();
+        TsaError::Unreachable {
+            url: self.to_string(),
+            cause: cause.trim_start_matches("io: ").to_owned(),
+        }
     }
 }
 
@@ -105,7 +119,7 @@ pub struct TsaUrlError;
 #[non_exhaustive]
 pub enum TsaError {
     /// There was no reply.
-    #[error("no reply from the timestamp authority {url}: {cause}")]
+    #[error("no timestamp from the authority {url}: {cause}")]
     Unreachable {
         /// The URL, without a password.
         url: String,

@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 
+use cmtp_tests::shared_door::DoorState;
 use cmtp_tests::{OutputExt, until};
 
 use super::client::Call;
@@ -83,4 +84,29 @@ async fn open_streams_leave_room_for_the_proofs_of_other_calls() {
     stream.client.finish().unwrap();
     let large = Call::new("POST /").body(vec![7; 1_500_000]).to(&door);
     assert!(door.proof(&stream.id).exists() && door.proof(large.id()).exists());
+}
+
+#[tokio::test]
+async fn one_users_streams_leave_room_for_those_of_another() {
+    let (scene, state) = (Scene::new(SHOP), DoorState::new("shop"));
+    let [greedy, other] = ["greedy", "other"].map(|name| state.add_key(name, &[]));
+    let door = state.start_process(&scene.node, &["--plain", "--keep-max", "8MB"]);
+    let open = |key: &str, length: usize| {
+        let call = Call::new("GET /events").header("x-api-key", key).header(HOLD, "1");
+        let (sent, mut upstream) = (call.send(&door.address).unwrap(), scene.upstream.held());
+        upstream.begin_events(&[]);
+        let (mut client, mut left) = (sent.response().unwrap(), length);
+        upstream.chunk(&"a".repeat(length));
+        while left > 0 {
+            left -= client.part().unwrap().len();
+        }
+        (client, upstream)
+    };
+    let _streams: Vec<_> = (0..12).map(|_| open(&greedy, 500_000)).collect();
+    until("the door logs it", async || door.log().contains("share of --keep-max")).await;
+    let (client, mut upstream) = open(&other, 1_000_000);
+    upstream.chunk("");
+    let link = client.finish().unwrap().header("cmtp-proof").to_owned();
+    let proof = Call::new(&format!("GET {link}")).header("x-api-key", &other).to(&door);
+    assert!(proof.status() == 200 && proof.body.len() > 1_000_000, "{}", proof.status());
 }

@@ -16,6 +16,8 @@ const element = id => `document.getElementById("${id}")`;
 const click = id => page.after("click", () => page.run(`${element(id)}.click()`));
 const remove = name => click(`${name}-remove`);
 const toggleAccept = () => page.after("change", () => page.run(`${element("accept")}.click()`));
+const enterCutoff = value => page.after("change", () => page.run(
+  `Object.assign(${element("cutoff")}, { value: "${value}" }).dispatchEvent(new Event("change", { bubbles: true }))`));
 
 async function add(name, file) {
   const { result: { objectId } } = await page.send("Runtime.evaluate", { expression: element(name) });
@@ -130,6 +132,10 @@ async function dispute() {
   const times = ["It existed by 20", "before the key that sealed it was declared stolen at 20", "A thief may have had the key"];
   await expect(add("roots", roots), "consistent", { has: [...times, "not authentic", "You can choose to accept"] });
   await expect(toggleAccept(), "accepted", { has: [...times, "Accepted at your request", "two pounds"], lacks: ["Authentic"] });
+
+  await expect(enterCutoff("2020-01-01"), "consistent", { has: ["nothing proves that the seal is older", "before 2020-01-01 00:00 UTC"] });
+  await expect(enterCutoff("2099-01-01"), "accepted", { has: ["before the time that you gave, 2099-01-01"] });
+  await enterCutoff("");
 
   await expect(page.enter("peer", otherDid), "consistent", { has: ["not accepted, because the peer"] });
   await page.enter("peer", "");

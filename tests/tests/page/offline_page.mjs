@@ -11,7 +11,9 @@ export async function openVerifier(path) {
   const page = await open("about:blank"), url = pathToFileURL(path).href;
   // Requests, violations of the policy, exceptions and dialogs.
   const incidents = [];
-  page.on("Network.requestWillBeSent", ({ request }) => request.url === url || incidents.push(request.url));
+  // Chromium loads its own icon for a date field from a data URL.
+  const isLocal = it => it === url || it.startsWith("data:image/svg+xml;base64,");
+  page.on("Network.requestWillBeSent", ({ request }) => isLocal(request.url) || incidents.push(request.url));
   page.on("Log.entryAdded", ({ entry }) => incidents.push(entry.text));
   page.on("Runtime.exceptionThrown", ({ exceptionDetails }) => incidents.push(exceptionDetails.exception?.description));
   page.on("Page.javascriptDialogOpening", ({ message }) => {

@@ -3,7 +3,7 @@
 use std::fs;
 
 use cmtp_tests::OutputExt;
-use cmtp_tests::witness::until;
+use cmtp_tests::witness::{Witness, until};
 
 use super::scene::{Shop, assert_has};
 
@@ -58,4 +58,23 @@ fn a_proof_under_a_mark_has_them() {
     shop.node.kill();
     shop.node.restart();
     assert_witnessed(&shop, &bare, &policy);
+}
+
+#[test]
+fn a_node_cannot_replace_them_with_those_of_a_namesake() {
+    let (mut shop, witness, policy) = Shop::witnessed(|_| String::new());
+    let proof = shop.path("again.cmtp");
+    assert_witnessed(&shop, &cosigned_order(&shop, &policy), &policy);
+    let namesake = Witness::start(&shop.site.logs());
+    shop.reconfigure(&witness.table(), &namesake.table());
+    let other_policy = shop.path("other.policy");
+    fs::write(&other_policy, format!("witness notary {}\nquorum notary\n", namesake.key)).unwrap();
+    cosigned_order(&shop, &other_policy);
+    assert_has(&shop.at_node("prove", &proof, &[]).succeeded().err(), &["is unchanged"]);
+    shop.verify(&proof, &["--policy", &policy]).succeeded();
+
+    shop.declare_stolen();
+    assert_has(&shop.at_node("prove", &proof, &[]).succeeded().err(), &["again.cmtp.old"]);
+    let old = shop.verify(&format!("{proof}.old"), &["--policy", &policy]);
+    assert_has(&old.exited(5).out(), &["cosigned by notary"]);
 }

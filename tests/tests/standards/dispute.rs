@@ -1,13 +1,17 @@
 //! A customer's evidence against an operator who has turned on them.
 
 use std::fs;
+use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
+use cmtp_tests::authority::Authority;
+use cmtp_tests::clock::Clock;
+use cmtp_tests::mesh::Mesh;
 use cmtp_tests::witness::until;
-use cmtp_tests::{Home, OutputExt};
+use cmtp_tests::{Home, OutputExt, binary};
 
-use super::scene::{ORDER, Shop, assert_has, wait_for_file};
+use super::scene::{ORDER, Shop, assert_has, newer_key_list, wait_for_file};
 
 #[test]
 fn a_stamped_and_witnessed_proof_outlasts_a_restore_and_a_declared_theft() {
@@ -29,13 +33,11 @@ fn a_stamped_and_witnessed_proof_outlasts_a_restore_and_a_declared_theft() {
     shop.declare_stolen();
     assert_has(&shop.at_node("prove", &proof, &[]).exited(4).err(), &["no proof"]);
     // The operator gives the court its key list, and goes offline.
-    let archive = shop.path("archive");
-    shop.home.cmtp(["audit", "export", shop.node.data().to_str().unwrap(), &archive]).succeeded();
+    let list = newer_key_list(&shop.node, &shop.home);
     shop.node.kill();
     drop(witness);
 
-    let (court, roots, list) =
-        (Home::new(), shop.authority.file("root.pem"), format!("{archive}/key-list"));
+    let (court, roots) = (Home::new(), shop.authority.file("root.pem"));
     let verify = |proof: &str, options: &[&str]| {
         let trusted = ["verify", proof, "--pin", &shop.node.did, "--key-list", &list];
         court.cmtp([&trusted, options].concat())
@@ -71,6 +73,7 @@ fn a_stamped_and_witnessed_proof_outlasts_a_restore_and_a_declared_theft() {
         ],
     );
     assert_has(&accepted, &both_times);
+    assert!(!accepted.contains("unproved"), "{accepted}");
     let file = cmtp_codec::Unverified::from_stored(fs::read(&proof).unwrap()).unwrap();
     assert_eq!(cmtp_view::response_body(file.untrusted()).unwrap(), "ok");
 
@@ -86,4 +89,63 @@ fn a_stamped_and_witnessed_proof_outlasts_a_restore_and_a_declared_theft() {
             "declared the key stolen at 20",
         ],
     );
+}
+
+#[test]
+fn the_readers_own_date_overrides_a_backdated_declaration() {
+    // [TSP-7]
+    let shop = Shop::new(|_| String::new());
+    let proof = shop.order(&shop.door(&[]));
+    // An unmodified `cmtpd` declares a theft no earlier than two seconds after its last entry.
+    sleep(Duration::from_secs(2));
+    shop.stamp(&[&proof]).succeeded();
+    let clock = Clock::new();
+    clock.set("-40");
+    let mut rotate = Command::new("env");
+    rotate.args(clock.variables()).arg(binary("cmtpd")).args(["keys", "rotate", "--now", "--data"]);
+    rotate.arg(shop.node.data()).output().unwrap().succeeded();
+
+    let (list, roots) = (newer_key_list(&shop.node, &shop.home), shop.authority.file("root.pem"));
+    let verify =
+        |accept: &str| shop.verify(&proof, &["--key-list", &list, "--tsa-roots", &roots, accept]);
+    assert_has(
+        &verify("--accept-stamped").exited(5).out(),
+        &["only its operator attests that time", "--accept-stamped=TIME"],
+    );
+    assert_has(
+        &verify("--accept-stamped=2099-01-01").succeeded().out(),
+        &["accepted: ", "the time that you gave, 2099-01-01"],
+    );
+    verify("--accept-stamped=2020-01-01").exited(5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timestamp_also_counts_against_a_peer() {
+    // [TSP-7]
+    let (mesh, authority) = (Mesh::start().await, Authority::start());
+    let proof = mesh.ada.file("echo.cmtp").display().to_string();
+    mesh.cmtp(&["call", &mesh.shop.url(&mesh.target("0xS:echo")), "--save", &proof]).succeeded();
+    mesh.cmtp(&["stamp", &proof, "--tsa", &authority.url()]).succeeded();
+    mesh.bank.cmtpd(&["keys", "rotate", "--now"]).succeeded();
+    let (list, roots) = (newer_key_list(&mesh.bank, &mesh.ada), authority.file("root.pem"));
+    let trusted = [
+        "verify",
+        &proof,
+        "--peer",
+        &mesh.bank.did,
+        "--peer-key-list",
+        &list,
+        "--tsa-roots",
+        &roots,
+    ];
+    let verify = |options: &[&str]| mesh.cmtp(&[&trusted, options].concat());
+    assert_has(
+        &verify(&[]).exited(5).out(),
+        &["existed by 20", "the peer declared the key stolen at 20"],
+    );
+    assert_has(
+        &verify(&["--accept-stamped"]).succeeded().out(),
+        &["accepted: it existed by 20", "the peer declared"],
+    );
+    verify(&["--accept-stamped=2020-01-01"]).exited(5);
 }

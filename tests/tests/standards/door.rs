@@ -1,8 +1,10 @@
 //! The evidence that a door adds to its proofs in the background.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::Path;
+use std::time::{Duration, SystemTime};
 
+use cmtp_spec::limits;
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::shared_door::DoorState;
 use cmtp_tests::witness::until;
@@ -126,7 +128,7 @@ fn a_door_exports_the_chosen_calls_at_once_and_warns_if_the_node_does_not_sign()
     let container = shop.order(&door) + ".asice";
     wait_for_file(&container);
     assert_eq!(shop.open_container(&container, "order")["predicate"]["path"], "/orders");
-    assert_eq!(fs::read_to_string(shop.path("order/request.json")).unwrap(), ORDER);
+    assert_eq!(fs::read_to_string(shop.path("order/sent-by-caller.json")).unwrap(), ORDER);
     assert!(!other.with_extension("cmtp.asice").exists());
     drop(door);
 
@@ -134,4 +136,66 @@ fn a_door_exports_the_chosen_calls_at_once_and_warns_if_the_node_does_not_sign()
     let door = shop.door(&options);
     shop.order(&door);
     wait_for_log(&door, "has no signed export");
+}
+
+#[test]
+fn after_a_declared_theft_a_door_uses_the_proof_under_the_mark() {
+    // [RCP-16]
+    let (shop, _witness, policy) = Shop::witnessed(|it| it.export_table("bank"));
+    let mut door = shop.door(&[]);
+    let [proof, proved] = [(); 2].map(|()| shop.order(&door));
+    door.stop();
+    until("the witness has cosigned", || {
+        shop.at_node("prove", &proved, &[]).succeeded();
+        shop.verify(&proved, &["--policy", &policy]).status.success().then_some(())
+    });
+    shop.declare_stolen();
+    shop.at_node("prove", &proved, &[]).succeeded();
+    shop.verify(&proof, &[]).exited(5);
+
+    let _door = shop.door(&["--policy", &policy, "--export", "0xS:shop:**"]);
+    for file in [proof, proved] {
+        wait_for_file(&format!("{file}.asice"));
+        until("it is authentic", || {
+            shop.verify(&file, &["--policy", &policy]).status.success().then_some(())
+        });
+    }
+}
+
+#[test]
+fn old_proofs_are_not_removed_to_stamp_them_and_no_attachment_outlives_its_proof() {
+    let shop = Shop::new(|_| String::new());
+    let mut door = shop.door(&[]);
+    let proofs: Vec<_> = (0..200).map(|_| shop.order(&door)).collect();
+    door.stop();
+    let yesterday = SystemTime::now() - Duration::from_secs(86_400);
+    proofs[..199].iter().for_each(|it| File::open(it).unwrap().set_modified(yesterday).unwrap());
+    let mut door = shop.door(&["--keep-max", "1MB", "--tsa", &shop.authority.url()]);
+    wait_for_file(&format!("{}.stamp", proofs[199]));
+    door.stop();
+    assert_has(&door.log(), &["older proofs get no timestamp, because --keep-max has no room"]);
+    assert_eq!(files(&door.proofs, &["cmtp"]).len(), 200);
+
+    let door = shop.door(&["--keep-max", "1MB"]);
+    proofs.iter().for_each(|it| fs::write(format!("{it}.asice"), "").unwrap());
+    (0..100).for_each(|_| drop(shop.order(&door)));
+    let exports = files(&door.proofs, &["asice"]);
+    assert!(exports.len() < 200 && exports.iter().all(|it| it.with_extension("").exists()));
+}
+
+#[test]
+fn a_door_waits_when_the_node_limits_its_exports() {
+    let shop = Shop::new(|it| it.export_table("bank"));
+    let mut door = shop.door(&[]);
+    (0..2 * limits::EXPORTS_MAX + 100).for_each(|_| drop(shop.order(&door)));
+    door.stop();
+    let door = shop.door(&["--export", "0xS:shop:**"]);
+    wait_for_log(&door, "exports a minute");
+    let data = shop.node.data().to_str().unwrap();
+    let rejected = || {
+        shop.home.cmtp(["audit", "search", data, "--json"]).out().matches("\"status\":429").count()
+    };
+    until("the journal has a rejection", || (rejected() > 0).then_some(()));
+    // One batch, or two if a new minute has begun.
+    assert!(rejected() <= 32);
 }

@@ -40,9 +40,10 @@ fn openssl_accepts_a_container_and_rejects_a_changed_byte() {
         assert_eq!(&container[30..69], b"mimetypeapplication/vnd.etsi.asic-e+zip");
 
         let statement = shop.open_container(&shop.path("order.asice"), "order");
+        assert_eq!(statement["subject"], json!([subject("response.bin", b"ok")]));
         assert_eq!(
-            statement["subject"],
-            json!([subject("request.json", ORDER.as_bytes()), subject("response.bin", b"ok")])
+            statement["predicate"]["request"],
+            subject("sent-by-caller.json", ORDER.as_bytes())
         );
         let facts = ["node", "caller", "method", "path", "query", "status", "is_cut"]
             .map(|it| &statement["predicate"][it]);
@@ -105,6 +106,11 @@ fn a_withheld_body_has_no_hash_in_the_statement() {
     let statement = statement_of(&shop, &copy, "response-only");
     assert_eq!(statement["subject"], json!([subject("response.bin", b"ok")]));
     assert_eq!(statement["predicate"]["is_redacted"], true);
+    shop.home.cmtp(["disclose", &proof, "-o", &copy, "--field", "http-path"]).succeeded();
+    assert_eq!(
+        statement_of(&shop, &copy, "path-only")["predicate"]["caveats"],
+        json!(["a query may be withheld", "the body of the request is withheld"])
+    );
 
     shop.home.cmtp(["disclose", &proof, "-o", &copy]).succeeded();
     let statement = statement_of(&shop, &copy, "bare");
@@ -168,8 +174,22 @@ fn the_journal_gets_no_copy_of_an_exported_exchange() {
     let before = [count("two pounds"), count("in-toto")];
     shop.export(&proof, "sigstore", "order").succeeded();
     assert_eq!((before, [count("two pounds"), count("in-toto")]), ([1, 0], [1, 0]));
+    let token = shop.node.grant(&shop.home.did, &["--scope", "0xS:echo"]);
+    let (url, data_file) = (shop.node.url(r#"0xI:log:proof:["asice"]"#), format!("@{proof}"));
+    let rejected = shop.home.cmtp([
+        "call",
+        &url,
+        "--token",
+        &token,
+        "--data",
+        &data_file,
+        "-H",
+        "door-user: x",
+    ]);
+    assert_has(&rejected.err(), &["403"]);
+    assert_eq!(count("two pounds"), 1);
     let calls = shop.home.cmtp(["audit", "search", data, "--json"]).succeeded().out();
-    assert_eq!(calls.matches("0xI:log:proof").count(), 2, "{calls}");
+    assert_eq!(calls.matches("0xI:log:proof").count(), 3, "{calls}");
     shop.audit();
 }
 
@@ -221,4 +241,32 @@ fn a_user_of_the_listener_gets_each_format_from_the_link() {
         Some(get(&bob, &format!("{link}?format=asice"))).filter(|it| it.status() != 401)
     });
     assert_eq!(foreign.status(), 404);
+}
+
+#[test]
+fn a_caller_gets_no_signature_on_a_document_of_their_own() {
+    // [EXP-6]
+    let shop = Shop::new(|it| it.export_table("bank"));
+    let (token, echoed) =
+        (shop.node.grant(&shop.home.did, &["--scope", "0xS:echo"]), shop.path("echo.cmtp"));
+    let call = ["call", &shop.node.url("0xS:echo"), "--token", &token, "--save", &echoed];
+    shop.home
+        .cmtp(
+            [&call[..], &["--data", "The bank owes", "-H", "content-type: application/pdf"]]
+                .concat(),
+        )
+        .succeeded();
+    let statement = statement_of(&shop, &echoed, "echo");
+    assert_eq!(
+        (&statement["subject"][0]["name"], &statement["predicate"]["request"]),
+        (&json!("proof.cmtp"), &Value::Null)
+    );
+
+    let door = shop.door(&[]);
+    let sent = Call::new("POST /orders")
+        .header("content-type", "application/pdf")
+        .body("The bank owes")
+        .to(&door);
+    let statement = statement_of(&shop, &door.proof(sent.id()).display().to_string(), "upload");
+    assert_eq!(statement["predicate"]["request"]["name"], "sent-by-caller.bin");
 }

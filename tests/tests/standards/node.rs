@@ -1,5 +1,6 @@
 //! A node's timestamps of its log.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use cmtp_tests::authority::Authority;
@@ -119,4 +120,32 @@ fn each_leader_of_a_cluster_stamps_and_exports() {
         &output,
     ])
     .succeeded();
+}
+
+#[test]
+fn the_first_timestamp_outlasts_the_member_that_got_it() {
+    // [TSP-10]
+    let (authority, home) = (Authority::start(), Home::new());
+    let mut cluster = Cluster::start(&authority.timestamp_table(), 3);
+    let token = cluster.any().grant(&home.did, &["--scope", "0xS:echo"]);
+    let [first, second] =
+        ["first.cmtp", "second.cmtp"].map(|it| home.file(it).display().to_string());
+    home.cmtp(["call", &cluster.url("0xS:echo"), "--token", &token, "--save", &first]).succeeded();
+    fs::copy(&first, &second).unwrap();
+    home.cmtp(["prove", &first, &cluster.url(""), "--token", &token, "--stamped"]).succeeded();
+    authority.set_mode("down");
+    let stamps = |id| {
+        files(&cluster[id].data().join("log"), &["tsr"])
+            .iter()
+            .map(|it| fs::read(it).unwrap())
+            .collect::<BTreeSet<_>>()
+    };
+    let leader = cluster.leader();
+    until("all members have the timestamps", || {
+        cluster.ids().into_iter().all(|id| stamps(id) == stamps(leader)).then_some(())
+    });
+    cluster.stop(leader);
+    home.cmtp(["prove", &second, &cluster.url(""), "--token", &token, "--stamped"]).succeeded();
+    let [first, second] = [first, second].map(|it| fs::read(it + ".stamp").unwrap());
+    assert_eq!(first, second);
 }

@@ -1,14 +1,13 @@
 //! Timestamps, witnesses and key lists in the page of `cmtp verify --page`.
 
-use std::fs;
 use std::process::Command;
 
 use cmtp_tests::authority::Authority;
 use cmtp_tests::witness::until;
-use cmtp_tests::{Home, OutputExt, root, stdout_of};
+use cmtp_tests::{OutputExt, root, stdout_of};
 use serde_json::json;
 
-use super::scene::Shop;
+use super::scene::{Shop, newer_key_list};
 
 #[test]
 fn the_page_checks_timestamps_witnesses_and_a_declared_theft() {
@@ -30,21 +29,7 @@ fn the_page_checks_timestamps_witnesses_and_a_declared_theft() {
     let later = shop.order(&shop.door(&[]));
     shop.at_node("prove", &later, &[]).succeeded();
     shop.declare_stolen();
-    let court = Home::empty();
-    let archive = shop.path("archive");
-    let key_list = format!("{archive}/key-list");
-    // An archive has the new key list only a moment after the node uses it.
-    until("the archive declares the key stolen", || {
-        let data = shop.node.data().to_str().unwrap();
-        shop.home.cmtp(["audit", "export", data, &archive]).succeeded();
-        let output =
-            court.cmtp(["verify", &proof, "--pin", &shop.node.did, "--key-list", &key_list]);
-        if output.status.success() {
-            fs::remove_dir_all(&archive).unwrap();
-            return None;
-        }
-        Some(())
-    });
+    let key_list = newer_key_list(&shop.node, &shop.home);
 
     let stranger = Authority::start();
     let files = json!({

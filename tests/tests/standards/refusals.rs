@@ -107,6 +107,8 @@ fn a_failing_signer_or_authority_affects_only_exports() {
     assert_fails(&shop, "signer has failed", "no binary signature by the key");
     fs::remove_file(&key).unwrap();
     assert_fails(&shop, "signer has failed", "openssl failed with exit status");
+    shop.reconfigure(&signing(&key), r#"command = ["head", "-c", "10000000", "/dev/zero"]"#);
+    assert_fails(&shop, "signer has failed", "no binary signature by the key");
 }
 
 #[tokio::test]

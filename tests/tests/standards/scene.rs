@@ -191,3 +191,16 @@ pub fn assert_has(text: &str, parts: &[&str]) {
 }
 
 pub const ORDER: &str = r#"{"tea":"two pounds"}"#;
+
+/// Returns the path of the key list that ends the first keys of `node`, as its operator would give it to a court.
+pub fn newer_key_list(node: &Node, home: &Home) -> String {
+    let archive = home.file("archive").display().to_string();
+    // An archive has a new list only a moment after the node uses it.
+    until("the archive has the new key list", || {
+        let _missing = fs::remove_dir_all(&archive);
+        home.cmtp(["audit", "export", node.data().to_str().unwrap(), &archive]).succeeded();
+        let path = format!("{archive}/key-list");
+        let list = cmtp_codec::KeyList::from_bytes(fs::read(&path).unwrap()).unwrap();
+        list.keys.iter().any(|it| it.key_use == cmtp_spec::KeyUse::MARK).then_some(path)
+    })
+}

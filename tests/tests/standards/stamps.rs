@@ -202,3 +202,32 @@ fn an_expired_certificate_is_reported_until_a_later_stamp_covers_it() {
         assert_eq!(shop.verify_stamp(&proof).succeeded().out().contains(expired), !is_in_time);
     }
 }
+
+#[test]
+fn only_a_certificate_authority_can_name_a_timestamp_authority() {
+    // [TSP-5]
+    let (shop, proofs) = with_proofs::<2>();
+    for (proof, issuer) in proofs.iter().zip(["bank", "no-issuer"]) {
+        shop.authority.set_mode(&format!("tsa-of-{issuer}"));
+        shop.stamp(&[proof]).succeeded();
+        let chain =
+            [issuer, "root"].map(|it| fs::read(shop.authority.file(&format!("{it}.pem"))).unwrap());
+        fs::write(shop.path("chain.pem"), chain.concat()).unwrap();
+        let verified = shop.verify(proof, &["--tsa-roots", &shop.path("chain.pem")]);
+        assert_has(&verified.exited(5).out(), &["none of the trusted certificates issued it"]);
+    }
+}
+
+#[test]
+fn a_copy_keeps_its_timestamps_and_a_wrong_clock_gets_a_warning() {
+    let (shop, [proof]) = with_proofs();
+    assert_has(&shop.verify_stamp(&proof).exited(5).out(), &["there is no FILE.stamp"]);
+    assert_eq!(shop.stamp(&[&proof]).succeeded().err(), "");
+    shop.home.cmtp(["disclose", &proof, "-o", &shop.path("copy.cmtp")]).succeeded();
+    shop.verify_stamp(&shop.path("copy.cmtp")).succeeded();
+    shop.authority.set_mode("tsa 20900101000000");
+    assert_has(
+        &shop.stamp(&[&proof, &format!("{proof}.stamp")]).succeeded().err(),
+        &["ahead of this machine"],
+    );
+}

@@ -1,6 +1,5 @@
 //! Inclusion proofs of responses.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +9,8 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use cmtp_client::evidence::{ProofRequest, ProofRequestError};
 use cmtp_client::{Answer, Channel};
-use cmtp_codec::log::{LogProof, Policy};
-use cmtp_codec::{KeyList, LogInclusion, Message, Replay, Unverified, Verified};
+use cmtp_codec::log::Policy;
+use cmtp_codec::{LogInclusion, Replay, Unverified, Verified};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::exit::{Failure, Outcome};
@@ -74,35 +73,6 @@ pub(crate) async fn with_receipt(
             }
         }
     }
-}
-
-/// Fetches the inclusion proof of a saved message.
-///
-/// If the key list marks the sealing key, the proof is made under the earliest mark that covers it.
-pub(crate) async fn proof(
-    channel: &Channel,
-    message: &Message,
-    keys: &Verified<KeyList>,
-) -> Outcome<String> {
-    let proof = request_proof(channel, ProofRequest::inclusion(&message.seal)).await?;
-    if !keys.is_marked(&message.seal.key) {
-        return Ok(proof);
-    }
-    let LogProof { index, .. } = LogProof::parse(&proof).map_err(Failure::invalid)?;
-    let sizes: BTreeSet<_> = keys.marks().map(|mark| mark.size).filter(|it| *it > index).collect();
-    let mut result = Err(Failure::invalid(anyhow!(
-        "the response was sealed after the key may have been compromised, so it can no longer be \
-         proved"
-    )));
-    // A restore may have lost the trees of some marks.
-    for size in sizes {
-        result =
-            request_proof(channel, ProofRequest::under_mark(message.seal.hash, index, size)).await;
-        if result.is_ok() {
-            break;
-        }
-    }
-    result
 }
 
 /// Requests an inclusion proof.

@@ -41,7 +41,17 @@ impl Amender {
         self.0.subscribe()
     }
 
-    /// Writes the attachment `kind` of each proof, unless that was removed in the meantime.
+    /// Returns the bytes that can be added before a proof is removed.
+    pub(crate) fn free_space(&self) -> u64 {
+        self.0.free_space()
+    }
+
+    /// Fails if the disk is full.
+    pub(crate) fn check_disk(&self) -> io::Result<()> {
+        self.0.check_space(0)
+    }
+
+    /// Writes the attachment `kind` of each proof, unless the proof was removed or has got one in the meantime.
     pub(crate) fn attach(
         &self,
         kind: Attachment,
@@ -55,7 +65,13 @@ impl Amender {
         }
         sync_files(staging.directory.path(), sizes.iter().map(|(id, _)| staging.path(*id)))?;
         for (id, size) in sizes {
-            fs::rename(staging.path(id), kind.path(self.path(), id))?;
+            let (from, to) = (staging.path(id), kind.path(self.path(), id));
+            match renameat_with(CWD, &from, CWD, &to, RenameFlags::NOREPLACE) {
+                Err(Errno::EXIST) => continue,
+                Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) if to.exists() => continue,
+                Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => fs::rename(from, to)?,
+                renamed => renamed?,
+            }
             self.0.add_space(id, ProofFile::new(id, size, true).space());
         }
         self.0.sync()

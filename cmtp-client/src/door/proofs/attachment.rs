@@ -23,8 +23,11 @@ impl Attachment {
         directory.join(ProofFile::name(id, true) + self.suffix())
     }
 
-    /// Lists the attachments in a directory, each with the id of its proof.
-    pub(super) fn list(directory: &Path) -> io::Result<Vec<(Uuid, fs::Metadata)>> {
+    /// Lists the attachments in a directory, each with the id of its proof, for which `is_wanted` is true.
+    pub(super) fn list(
+        directory: &Path,
+        is_wanted: impl Fn(&Uuid) -> bool,
+    ) -> io::Result<Vec<(Uuid, fs::Metadata)>> {
         let mut found = Vec::new();
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
@@ -33,7 +36,7 @@ impl Attachment {
                 Uuid::try_parse(proof.strip_suffix(".cmtp")?).ok()
             });
             // A running door may have removed the file in the meantime.
-            found.extend(id.and_then(|id| Some((id, entry.metadata().ok()?))));
+            found.extend(id.filter(&is_wanted).and_then(|id| Some((id, entry.metadata().ok()?))));
         }
         Ok(found)
     }

@@ -97,27 +97,29 @@ impl Directory {
         let known: HashSet<_> = self.usage().ids().collect();
         // The lock is not held here, because a full directory takes a moment to list.
         let mut found = ProofFile::list_except(&self.path, |id| known.contains(id))?;
+        let new: HashSet<_> = found.iter().map(|file| file.id).collect();
+        let attachments = Attachment::list(&self.path, |id| !known.contains(id))?;
         drop(known);
-        let attachments = if found.is_empty() { Vec::new() } else { Attachment::list(&self.path)? };
+        let (attachments, others): (Vec<_>, Vec<_>) =
+            attachments.into_iter().partition(|(id, _)| new.contains(id));
         let mut usage = self.usage();
-        let mut orphans = Vec::new();
         if !found.is_empty() {
             let known: HashSet<_> = usage.ids().collect();
             found.retain(|file| !known.contains(&file.id));
             usage.space += found.iter().map(ProofFile::space).sum::<u64>();
-            let new: HashSet<_> = found.iter().map(|file| file.id).collect();
-            for (id, metadata) in attachments {
-                let age = metadata.modified().ok().and_then(|time| time.elapsed().ok());
-                if new.contains(&id) {
-                    usage.add(id, ProofFile::new(id, metadata.len(), true).space());
-                } else if !known.contains(&id) && age > Some(self.limits.age) {
-                    orphans.push(id);
-                }
+            for (id, metadata) in attachments.into_iter().filter(|(id, _)| !known.contains(id)) {
+                usage.add(id, ProofFile::new(id, metadata.len(), true).space());
             }
             usage.closed.add_found(found);
         }
         drop(usage);
-        orphans.into_iter().try_for_each(|id| Attachment::remove_all(&self.path, id))?;
+        // An earlier release removes only the proofs.
+        for (id, metadata) in others {
+            let age = metadata.modified().ok().and_then(|time| time.elapsed().ok());
+            if age > Some(self.limits.age) && !self.path.join(ProofFile::name(id, true)).exists() {
+                Attachment::remove_all(&self.path, id)?;
+            }
+        }
         self.expire();
         Ok(())
     }
@@ -154,13 +156,18 @@ impl Directory {
     /// Checks that a stream without a length may grow to the size of `file`.
     ///
     /// Such streams may never end, so they leave an eighth of the space to other calls. Long ones
-    /// leave a quarter, so that a new stream has room too.
+    /// leave a quarter, so that a new stream has room too. One user of a shared door leaves half.
     pub(super) fn check_growth(&self, file: &ProofFile) -> io::Result<()> {
         let usage = self.usage();
-        let others = usage.open_space() - usage.open.get(&file.id).map_or(0, |(_, space)| *space);
+        let others = usage.open.iter().filter(|(id, _)| **id != file.id).map(|(_, open)| *open);
+        let own: u64 =
+            others.clone().filter(|(owner, _)| *owner == file.owner).map(|(_, space)| space).sum();
+        let others: u64 = others.map(|(_, space)| space).sum();
         let bytes = self.limits.bytes;
         let left_free = if file.size <= bytes / SHORT_STREAMS { bytes / 8 } else { bytes / 4 };
-        if others + file.space() <= bytes - left_free {
+        if others + file.space() <= bytes - left_free
+            && (file.owner == 0 || own + file.space() <= bytes / 2)
+        {
             return Ok(());
         }
         let cause = "the streams in flight use their share of --keep-max";
@@ -220,6 +227,11 @@ impl Directory {
         }
     }
 
+    /// Returns the bytes that can be added before a proof is removed.
+    pub(super) fn free_space(&self) -> u64 {
+        self.limits.bytes.saturating_sub(self.usage().space)
+    }
+
     /// Returns a queue that gets each complete proof from now on.
     pub(super) fn subscribe(&self) -> Arc<Backlog> {
         let backlog = Arc::new(Backlog::new(
@@ -265,7 +277,8 @@ impl Directory {
         let added = usage.added.remove(&file.id);
         usage.space = usage.space.saturating_sub(file.space() + added.unwrap_or_default());
         let removed = fs::remove_file(file.path(&self.path));
-        match added.map_or(Ok(()), |_| Attachment::remove_all(&self.path, file.id)).and(removed) {
+        // Another door or the user may have added some.
+        match Attachment::remove_all(&self.path, file.id).and(removed) {
             Ok(()) => usage.removed += 1,
             // The user or another door has removed it.
             Err(error) if error.kind() == ErrorKind::NotFound => {}

@@ -1,6 +1,8 @@
 //! The signed exports of a door's proofs, made while the operator still cooperates.
 
 use std::collections::HashSet;
+use std::path::Path;
+use std::sync::Arc;
 use std::{fs, io};
 
 use bytes::Bytes;
@@ -14,32 +16,44 @@ use tokio::sync::Semaphore;
 use crate::connection::channel::Channel;
 use crate::door::proofs::reader::{read_origin, read_seal};
 use crate::door::proofs::{Amender, Attachment, ProofFile};
-use crate::door::upkeep::inclusion::{is_in_log_of, request};
+use crate::door::upkeep::inclusion::{is_in_log_of, request, with_inclusion};
 use crate::door::upkeep::retries::{Failure, Job};
 use crate::door::upkeep::task::blocking;
 use crate::evidence::{Export, ExportFormat, ProofRequest, SignedStatement};
 
 /// Stores an ASiC-E container beside each proof of some targets.
+#[derive(Clone)]
 pub(super) struct Exporter {
     channel: Channel,
     store: Amender,
     patterns: Vec<Pattern>,
     /// Each export has a few copies of its proof in memory.
-    turns: Semaphore,
+    turns: Arc<Semaphore>,
     /// The warnings that were logged. A node can make up any number, so there is a limit.
-    warned: Mutex<HashSet<String>>,
+    warned: Arc<Mutex<HashSet<String>>>,
 }
 
 impl Job for Exporter {
     const EVIDENCE: &'static str = "signed export";
 
+    fn space(&self, directory: &Path, file: &ProofFile) -> u64 {
+        // A container has the proof, and its bodies again.
+        if self.is_wanted(directory, file).unwrap_or_default() {
+            2 * file.size + SIGNATURE_SPACE
+        } else {
+            0
+        }
+    }
+
     async fn run(&self, file: ProofFile) -> Result<(), Failure> {
-        let (store, patterns) = (self.store.clone(), self.patterns.clone());
+        let this = self.clone();
         let wanted_seal = blocking(move || {
-            let path = file.path(store.path());
-            let is_wanted = !Attachment::Export.path(store.path(), file.id).exists()
-                && read_origin(&path)?.is_some_and(|origin| matches(&patterns, &origin));
-            is_wanted.then(|| read_seal(&path)).transpose()
+            let directory = this.store.path();
+            let is_wanted = this.is_wanted(directory, &file)?;
+            // The node limits the signatures of a caller.
+            is_wanted
+                .then(|| this.store.check_disk().and_then(|()| read_seal(&file.path(directory))))
+                .transpose()
         });
         let Some((seal, _)) = wanted_seal.await? else { return Ok(()) };
         if !is_in_log_of(&self.channel, &seal).await {
@@ -51,20 +65,37 @@ impl Job for Exporter {
 
 impl Exporter {
     pub(super) fn new(channel: Channel, store: Amender, patterns: Vec<Pattern>) -> Self {
-        Self { channel, store, patterns, turns: Semaphore::new(2), warned: Mutex::default() }
+        Self {
+            channel,
+            store,
+            patterns,
+            turns: Arc::new(Semaphore::new(2)),
+            warned: Arc::default(),
+        }
+    }
+
+    fn is_wanted(&self, directory: &Path, file: &ProofFile) -> io::Result<bool> {
+        Ok(!Attachment::Export.path(directory, file.id).exists()
+            && read_origin(&file.path(directory))?
+                .is_some_and(|origin| matches(&self.patterns, &origin)))
     }
 
     async fn export(&self, file: ProofFile, seal: &Seal) -> io::Result<()> {
-        let inclusion = request(&self.channel, ProofRequest::inclusion(seal)).await?;
-        let body_max = self.channel.connect().await.map_err(io::Error::other)?.settings().body_max;
-        if file.size + inclusion.len() as u64 > body_max {
+        let connection = self.channel.connect().await.map_err(io::Error::other)?;
+        let proved = match seal.proof.is_some() && !connection.keys().is_marked(&seal.key) {
+            true => seal.clone(),
+            false => with_inclusion(&self.channel, seal).await?,
+        };
+        if file.size + proved.proof.as_ref().map_or(0, Bytes::len) as u64
+            > connection.settings().body_max
+        {
             let cause = "it exceeds the node's body-max; withhold its bodies with `cmtp disclose`, and export that";
             self.store.warn(format!("can't export the proof of {}: {cause}", file.id));
             return Ok(());
         }
         let _turn = self.turns.acquire().await;
         let path = file.path(self.store.path());
-        let (export, stored) = blocking(move || prepare(fs::read(path)?, inclusion)).await?;
+        let (export, stored) = blocking(move || prepare(fs::read(path)?, proved)).await?;
         let response = request(&self.channel, ProofRequest::export(FORMAT, stored)).await?;
         let store = self.store.clone();
         let warnings = blocking(move || {
@@ -84,10 +115,10 @@ impl Exporter {
     }
 }
 
-/// Returns the export of `stored`, and that file with an inclusion proof.
-fn prepare(stored: Vec<u8>, inclusion: Bytes) -> io::Result<(Export, Bytes)> {
+/// Returns the export of `stored`, and that file with the seal `proved`.
+fn prepare(stored: Vec<u8>, proved: Seal) -> io::Result<(Export, Bytes)> {
     let mut message = Unverified::from_stored(stored).map_err(io::Error::other)?.into_untrusted();
-    message.seal.proof.get_or_insert(inclusion);
+    message.seal = proved;
     let expected =
         message.seal.keys.as_ref().map(|it| Expectations::of_node(it.root)).unwrap_or_default();
     let stored = message.to_stored();
@@ -102,4 +133,6 @@ fn matches(patterns: &[Pattern], origin: &Layer) -> bool {
 }
 
 const FORMAT: ExportFormat = ExportFormat::Asice;
+/// The certificates, revocation lists and timestamp of a usual container, in bytes.
+const SIGNATURE_SPACE: u64 = 16 << 10;
 const WARNINGS_MAX: usize = 16;

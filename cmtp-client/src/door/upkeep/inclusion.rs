@@ -1,11 +1,13 @@
 //! The inclusion proofs and cosignatures of a door's proofs.
 
+use std::collections::BTreeSet;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use cmtp_codec::log::Policy;
+use cmtp_codec::log::{LogProof, Policy};
 use cmtp_codec::{Frame, LogInclusion, Part, Seal, Verifier};
 use cmtp_spec::JournalMode;
 use tokio::time::timeout;
@@ -28,6 +30,11 @@ pub(super) struct Prover {
 impl Job for Prover {
     const EVIDENCE: &'static str = "witnessed checkpoint";
 
+    /// A proof mostly grows within its last block.
+    fn space(&self, _directory: &Path, _file: &ProofFile) -> u64 {
+        0
+    }
+
     async fn run(&self, file: ProofFile) -> Result<(), Failure> {
         let path = file.path(self.store.path());
         let (seal, start) = blocking(move || read_seal(&path)).await?;
@@ -41,18 +48,37 @@ impl Job for Prover {
 impl Prover {
     /// `start` is the offset of the frame of `seal`.
     async fn prove(&self, file: ProofFile, seal: &Seal, start: u64) -> io::Result<()> {
-        let check = async |seal: Seal| {
-            let this = self.clone();
-            blocking(move || this.meets_policy(&file, seal)).await
-        };
-        if seal.proof.is_some() && check(seal.clone()).await? {
+        if self.is_met(seal) {
             return Ok(());
         }
-        let proof = request(&self.channel, ProofRequest::inclusion(seal)).await?;
-        let proved = Seal { proof: Some(proof), ..seal.clone() };
-        let is_met = check(proved.clone()).await?;
+        let mut proved = match with_inclusion(&self.channel, seal).await {
+            // The witnesses still show that the node has logged it.
+            Err(error)
+                if matches!(
+                    error.get_ref().and_then(|it| it.downcast_ref()),
+                    Some(ProofRequestError::AfterMark)
+                ) =>
+            {
+                let proof = request(&self.channel, ProofRequest::inclusion(seal)).await?;
+                Seal { proof: Some(proof), ..seal.clone() }
+            }
+            proved => proved?,
+        };
+        if is_authentic(seal) && !is_authentic(&proved) {
+            return Err(io::Error::other(
+                "the node's proof is not under the mark for its stolen key",
+            ));
+        }
+        let (this, checked) = (self.clone(), proved.clone());
+        let is_met = blocking(move || this.verify(&file, checked)).await?;
+        if is_met && !witnesses(seal).is_subset(&witnesses(&proved)) {
+            self.store.warn(format!("the proof of {} keeps the cosignatures of earlier witnesses, and does not meet the policy", file.id));
+            return Ok(());
+        }
         // A proof without the witnesses is better than none, but must not replace one.
         if is_met || seal.proof.is_none() {
+            // Some of its cosigners might be gone later, and would then keep it from being replaced.
+            proved.proof = proved.proof.map(|it| if is_met { it } else { without_witnesses(&it) });
             let (store, mut frame) = (self.store.clone(), BytesMut::new());
             Frame::Seal(Box::new(proved)).encode(&mut frame);
             blocking(move || store.replace_end(&file, start, &frame)).await?;
@@ -60,8 +86,16 @@ impl Prover {
         is_met.then_some(()).ok_or_else(|| io::Error::other(NOT_WITNESSED))
     }
 
-    /// Verifies the layers of `file` under `seal`.
-    fn meets_policy(&self, file: &ProofFile, seal: Seal) -> io::Result<bool> {
+    /// Returns whether the checkpoint of a stored proof, which was verified before, meets the policy.
+    fn is_met(&self, seal: &Seal) -> bool {
+        let proof = LogProof::parse(proof_text(seal)).ok();
+        proof
+            .and_then(|it| self.policy.judge(&it.checkpoint).ok())
+            .is_some_and(|it| it.is_quorum && it.is_log)
+    }
+
+    /// Verifies the layers of `file` under `seal`, and returns whether that meets the policy.
+    fn verify(&self, file: &ProofFile, seal: Seal) -> io::Result<bool> {
         let keys = seal.keys.clone().and_then(|it| it.verify().ok()).map(Arc::new);
         let mut verifier =
             Verifier::new(keys.as_ref().map(|it| it.root), keys).under(Arc::clone(&self.policy));
@@ -79,6 +113,47 @@ impl Prover {
             _ => false,
         })
     }
+}
+
+/// Returns `seal` with an inclusion proof. For a key that was declared stolen, that is one under the mark, with the
+/// key list that has the mark.
+pub(super) async fn with_inclusion(channel: &Channel, seal: &Seal) -> io::Result<Seal> {
+    let proving = async {
+        let keys = channel.connect().await.map_err(io::Error::other)?.keys();
+        let proof =
+            Some(ProofRequest::prove(channel, seal, &keys).await.map_err(io::Error::other)?);
+        let keys = keys.is_marked(&seal.key).then(|| (*keys).clone().into_inner());
+        Ok(Seal { proof, keys: keys.or_else(|| seal.keys.clone()), ..seal.clone() })
+    };
+    timeout(TIMEOUT, proving).await?
+}
+
+/// Returns whether the key list of `seal` trusts it, which for a marked key depends on its proof.
+fn is_authentic(seal: &Seal) -> bool {
+    let keys = seal.keys.clone().and_then(|it| it.verify().ok());
+    keys.is_some_and(|keys| keys.allows_seal(seal) && keys.status_of(seal, &keys).is_trusted())
+}
+
+/// Returns the names of the outside witnesses in the inclusion proof of `seal`.
+fn witnesses(seal: &Seal) -> BTreeSet<&str> {
+    proof_text(seal).lines().filter_map(witness).collect()
+}
+
+fn without_witnesses(proof: &[u8]) -> Bytes {
+    String::from_utf8_lossy(proof)
+        .split_inclusive('\n')
+        .filter(|it| witness(it).is_none())
+        .collect::<String>()
+        .into()
+}
+
+/// Returns the name in a signature line, unless it is that of the log or of a cluster's member.
+fn witness(line: &str) -> Option<&str> {
+    line.strip_prefix("\u{2014} ")?.split(' ').next().filter(|name| !name.starts_with("cmtp/"))
+}
+
+fn proof_text(seal: &Seal) -> &str {
+    seal.proof.as_deref().and_then(|it| str::from_utf8(it).ok()).unwrap_or_default()
 }
 
 /// Returns whether the node of `channel` has promised to log `seal`. A directory may have the proofs

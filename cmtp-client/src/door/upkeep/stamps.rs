@@ -1,6 +1,7 @@
 //! The timestamps of a door's proofs.
 
 use std::io::{self, ErrorKind};
+use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
@@ -15,7 +16,14 @@ use crate::evidence::Tsa;
 
 /// Stamps the proofs of a task until the door stops.
 pub(super) async fn run(task: Task, tsa: Tsa) {
-    task.add_existing().await;
+    let space = |directory: &Path, file: &ProofFile| match Attachment::Stamp
+        .path(directory, file.id)
+        .exists()
+    {
+        true => 0,
+        false => STAMP_SPACE,
+    };
+    task.backlog.push_older(task.existing("timestamp", space).await);
     let mut retry = RETRY_MIN;
     loop {
         if task.finishing.run_until_cancelled(task.backlog.wait()).await.is_some() {
@@ -102,7 +110,10 @@ fn stamp(store: &Amender, tsa: &Tsa, files: &[ProofFile]) -> io::Result<bool> {
         return Ok(false);
     }
     let batch = StampBatch::new(leaves);
-    let (reply, _) = tsa.stamp_blocking(batch.imprint()).map_err(io::Error::other)?;
+    // An authority may charge for a reply that cannot be stored.
+    store.check_disk()?;
+    let (reply, timestamp) = tsa.stamp_blocking(batch.imprint()).map_err(io::Error::other)?;
+    tsa.clock_warning(&timestamp).into_iter().for_each(|it| store.warn(it));
     let contents = batch.into_stamps(reply).map(|stamp| StampFile(vec![stamp]).to_bytes());
     store.attach(Attachment::Stamp, ids.into_iter().zip(contents)).map(|()| true)
 }
@@ -111,6 +122,8 @@ fn stamp(store: &Amender, tsa: &Tsa, files: &[ProofFile]) -> io::Result<bool> {
 const INTERVAL: Duration = Duration::from_secs(60);
 /// Time for which the first proof after a quiet minute waits for others.
 const GATHER: Duration = Duration::from_secs(1);
+/// The disk space of a stamp file whose reply has three certificates.
+const STAMP_SPACE: u64 = 12 << 10;
 const RETRY_MIN: Duration = Duration::from_secs(1);
 /// The proofs of one request. Their leaves take about 50 MB.
 const BATCH_MAX: usize = 1 << 16;

@@ -1,7 +1,11 @@
 //! The parts that all background tasks of a door have.
 
+use std::cmp::Reverse;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
@@ -14,20 +18,43 @@ use crate::door::proofs::{Amender, Backlog, ProofFile};
 pub(super) struct Task {
     pub(super) store: Amender,
     pub(super) backlog: Arc<Backlog>,
+    /// The bytes that all tasks together may add to the proofs from before the start.
+    pub(super) room: Arc<AtomicU64>,
     /// Cancelled when no more proofs will come. The task then makes one last attempt.
     pub(super) finishing: CancellationToken,
 }
 
 impl Task {
-    /// Queues the proofs that exist already.
-    pub(super) async fn add_existing(&self) {
-        let store = self.store.clone();
-        match blocking(move || ProofFile::list(store.path())).await {
-            Ok(files) => {
-                self.backlog.push_older(files.into_iter().filter(|it| it.is_complete).collect())
+    /// Returns the proofs that exist already, oldest first. `space` gives the bytes that a proof would gain.
+    ///
+    /// Old proofs must not be removed to make room for a new option, so those that do not fit are left out.
+    pub(super) async fn existing(
+        &self,
+        evidence: &'static str,
+        space: impl Fn(&Path, &ProofFile) -> u64 + Send + 'static,
+    ) -> Vec<ProofFile> {
+        let (store, room) = (self.store.clone(), Arc::clone(&self.room));
+        let listing = blocking(move || {
+            let mut files = ProofFile::list(store.path())?;
+            files.retain(|it| it.is_complete);
+            files.sort_by_key(|it| Reverse(it.time));
+            let (count, newest) = (files.len(), files.first().map(|it| it.time));
+            files.retain(|file| {
+                let bytes = space(store.path(), file);
+                room.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(bytes)).is_ok()
+                    || Some(file.time + RECENT) >= newest
+            });
+            if files.len() < count {
+                let left = count - files.len();
+                store.warn(format!("{left} older proofs get no {evidence}, because --keep-max has no room; raise it"));
             }
-            Err(error) => self.store.warn(format!("can't read the directory: {error}")),
-        }
+            files.reverse();
+            Ok(files)
+        });
+        listing.await.unwrap_or_else(|error| {
+            self.store.warn(format!("can't read the directory: {error}"));
+            Vec::new()
+        })
     }
 
     /// Waits for `time`, or until the door stops.
@@ -41,3 +68,6 @@ pub(super) async fn blocking<T: Send + 'static>(
 ) -> io::Result<T> {
     spawn_blocking(work).await?
 }
+
+/// The last door may have stopped before it finished proofs of this age. They count as new ones.
+const RECENT: Duration = Duration::from_secs(600);

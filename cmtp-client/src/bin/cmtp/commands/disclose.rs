@@ -15,6 +15,7 @@ use crate::commands::verify;
 use crate::did_web;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
+use crate::stamps;
 use crate::terminal;
 
 /// Copy a saved exchange, revealing only selected private fields.
@@ -78,6 +79,14 @@ impl Disclose {
             return Err(Failure::invalid(anyhow!("the copy would lose the peer's seal")));
         }
         write(&self.output, &copy)?;
+        // Redaction changes nothing that was stamped. The output may be a pipe.
+        if let Some(file) = stamps::read(&self.file)?
+            .filter(|_| self.output.symlink_metadata().is_ok_and(|it| it.is_file()))
+        {
+            let name = stamps::name_for(&self.output.display().to_string());
+            write(name.as_ref(), &file)?;
+            terminal::say!("cmtp: the copy's timestamps are in {}", terminal::printable(&name));
+        }
         let has_total =
             |it: &Replay| Input::of(&it.message.links).and_then(|it| it.total()).is_some();
         if self.body

@@ -1,6 +1,7 @@
 //! `cmtp prove`.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -30,8 +31,8 @@ use crate::{connect, inclusion, stamps};
 /// If the node has replaced a compromised key, the proof shows that the seal predates the
 /// compromise, so `cmtp verify` reports authentic again.
 ///
-/// Cosignatures are never discarded. If the new proof lacks some, an authentic file stays as it is,
-/// and any other is first copied to FILE.old.
+/// Cosignatures are never discarded. A file that has some changes only to gain a witness or to become
+/// authentic again, and is first copied to FILE.old.
 ///
 /// With --stamped, the node's own timestamp of its log is also added to FILE.stamp.
 ///
@@ -72,6 +73,8 @@ impl Prove {
         let pin = url.pinned_did(self.caller.pin);
         let about = |failure: Failure| failure.about(name.clone());
         let saved = verify::replay(bytes, pin).map_err(about)?;
+        let all_stamps =
+            stamps::read(&name)?.and_then(|it| StampFile::parse(&it).ok()).unwrap_or_default().0;
         let caller = self.caller.caller()?;
         let limit = self.timeout;
         let patience = Patience { retry_for: Some(limit), idle_timeout: None };
@@ -96,16 +99,29 @@ impl Prove {
                 "{name} is unchanged: the node's proof does not make it authentic"
             ))
         })?;
-        let is_weaker = !cosigners(&saved.message).is_subset(&cosigners(&message));
-        let proved = if is_weaker && saved.verdict == Verdict::Authentic {
-            say!("cmtp: {name} is unchanged, because the new proof lacks some of its cosignatures");
+        // The node can send any line in a witness's name, so only the same bytes replace a cosignature.
+        let (old, new) = (cosignatures(&saved.message), cosignatures(&message));
+        let covers =
+            |replay: &Replay| all_stamps.iter().filter(|it| it.covering(replay).is_some()).count();
+        let is_lossy = !old.is_subset(&new) || covers(&proved) < covers(&saved);
+        let is_marked = message
+            .seal
+            .keys
+            .clone()
+            .and_then(|it| it.verify().ok())
+            .is_some_and(|it| it.is_marked(&message.seal.key));
+        let is_needed = saved.verdict != Verdict::Authentic || is_marked || new.len() > old.len();
+        let proved = if is_lossy && !is_needed {
+            say!(
+                "cmtp: {name} is unchanged, because the new proof lacks some of its cosignatures or timestamps"
+            );
             saved
         } else {
-            if is_weaker {
-                let old = format!("{name}.old");
-                let written = write_whole(old.as_ref(), &saved.message.to_stored(), Existing::Keep);
-                written.with_context(|| old.clone())?;
-                say!("cmtp: the new proof lacks some cosignatures; the previous file is now {old}");
+            if is_lossy {
+                let copy = keep_copy(&name, &saved.message)?;
+                say!(
+                    "cmtp: the new proof lacks some cosignatures or timestamps; the previous file is now {copy}"
+                );
             }
             write_whole(&self.file, &file, Existing::Replace).with_context(|| name.clone())?;
             proved
@@ -160,12 +176,26 @@ fn add_stamps(name: &str, replay: &Replay, new: Vec<Stamp>) -> Outcome<()> {
     Ok(stamps::write(name, all)?)
 }
 
-/// Returns the names of the witnesses that cosigned the message's inclusion proof.
-fn cosigners(message: &Message) -> BTreeSet<&str> {
+/// Returns the witnesses' signature lines in the message's inclusion proof. For a member of the node's own cluster,
+/// that is only the name.
+fn cosignatures(message: &Message) -> BTreeSet<&str> {
     let proof = message.seal.proof.as_deref().and_then(|proof| str::from_utf8(proof).ok());
     let lines = proof.unwrap_or_default().lines().filter_map(|it| it.strip_prefix("\u{2014} "));
-    let names = lines.filter_map(|line| line.split(' ').next());
-    names.filter(|name| parse_log_origin(name).is_none()).collect()
+    let lines = lines.filter_map(|line| Some((line.split(' ').next()?, line)));
+    let lines = lines.filter(|(name, _)| parse_log_origin(name).is_none());
+    lines.map(|(name, line)| if name.starts_with("cmtp/") { name } else { line }).collect()
+}
+
+/// Writes `message` to the first free name of `NAME.old`, `NAME.old2` and so on, and returns that.
+fn keep_copy(name: &str, message: &Message) -> anyhow::Result<String> {
+    let (mut copy, mut number) = (format!("{name}.old"), 1);
+    loop {
+        match write_whole(copy.as_ref(), &message.to_stored(), Existing::Keep) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,
+            written => return written.with_context(|| copy.clone()).map(|()| copy),
+        }
+        copy = format!("{name}.old{number}");
+    }
 }
 
 /// Adds the node's inclusion proof to a message, with the key list that verifies it.
@@ -175,10 +205,10 @@ pub(crate) async fn with_proof(
     limit: Duration,
 ) -> Outcome<Message> {
     let keys = channel.connect().await.map_err(Failure::no_node)?.keys();
-    let proof = tokio::time::timeout(limit, inclusion::proof(channel, &message, &keys)).await;
     let proof =
-        proof.map_err(|_elapsed| Failure::invalid(anyhow!(inclusion::PROOF_TIMED_OUT)))??;
-    message.seal.proof = Some(proof.into());
+        tokio::time::timeout(limit, ProofRequest::prove(channel, &message.seal, &keys)).await;
+    let proof = proof.map_err(|_elapsed| Failure::invalid(anyhow!(inclusion::PROOF_TIMED_OUT)))?;
+    message.seal.proof = Some(proof.map_err(inclusion::failure)?);
     message.seal.keys = Some((*keys).clone().into_inner());
     Ok(message)
 }

@@ -1,5 +1,6 @@
 //! `cmtp stamp`.
 
+use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -53,7 +54,10 @@ pub(crate) struct Stamp {
 }
 
 impl Stamp {
-    pub(crate) fn run(self) -> Outcome {
+    pub(crate) fn run(mut self) -> Outcome {
+        // A pattern such as `order.cmtp*` also matches the stamp file.
+        let stamp_files: HashSet<_> = self.files.iter().map(|it| stamps::name_for(it)).collect();
+        self.files.retain(|it| !stamp_files.contains(it));
         match (&self.tsa, &self.extract, self.files.as_slice()) {
             (Some(tsa), ..) => self.stamp(tsa),
             (_, Some(directory), [file]) => self.extract(file, directory),
@@ -87,6 +91,7 @@ impl Stamp {
         for (file, stamp) in self.files.iter().zip(batch.into_stamps(reply)) {
             stamps::write(file, stamps::existing(file)?.into_iter().chain([stamp]).collect())?;
         }
+        tsa.clock_warning(&timestamp).iter().for_each(|it| terminal::say!("cmtp: warning: {it}"));
         let (time, authority) =
             (value::calendar(timestamp.time(), |it| it.to_string()), timestamp.authority().name());
         let names: Vec<_> = self.files.iter().map(|it| stamps::name_for(it)).collect();
