@@ -54,8 +54,11 @@ impl Roots {
         verified.map_err(|error| {
             TimestampError::Untrusted(match error {
                 webpki::Error::UnknownIssuer => {
-                    "none of the trusted certificates issued it".to_owned()
+                    "none of the trusted certificates issued it; add its root, and any intermediate certificate".to_owned()
                 }
+                webpki::Error::UnsupportedCriticalExtension => {
+ "its chain has an unsupported critical extension; to trust it, add the authority's own certificate".to_owned()
+}
                 other => other.to_string(),
             })
         })

@@ -128,7 +128,9 @@ pub enum TimestampError {
     #[error("the reply lacks the certificate of its signer")]
     NoCertificate,
     /// The signer's key or hash is not supported.
-    #[error("the reply's algorithm is not supported; expected RSA, P-256 or P-384, with SHA-2")]
+    #[error(
+        "the reply's algorithm is not supported; expected RSA, P-256 or P-384, with SHA-2 and not SHA-1"
+    )]
     Algorithm,
     /// The signature does not verify.
     #[error("the reply's signature is invalid")]

@@ -5,7 +5,7 @@ use cmtp_codec::http::header_name;
 use cmtp_codec::log::LogProof;
 use cmtp_codec::{Body, Digest, Layer, Link, Message, Private, PublicKey};
 use cmtp_spec::{FieldIndex, Status, Step, binding};
-use cmtp_view::{Exchange, PeerEvidence, value};
+use cmtp_view::{Exchange, Input, PeerEvidence, value};
 use serde_json::{Value, json};
 
 /// The name of the stored message in an export.
@@ -42,11 +42,27 @@ pub(super) fn describe(
     let request = add(REQUEST, summary.request, message.origin());
     let subject = add("response", summary.body, response).unwrap_or_else(|| subject(PROOF, stored));
     let mut predicate = summary.json;
-    if predicate["user"].is_string()
-        && let Some(caveats) = predicate["caveats"].as_array_mut()
-    {
-        caveats.push(json!("only the shared door attests the user"));
+    let input = Input::of(&message.links);
+    let further = [
+        (predicate["user"].is_string(), "only the shared door attests the user"),
+        (
+            input.is_some() && request.is_none(),
+            "the caller also sent input, which this statement does not include",
+        ),
+        (
+            predicate["status"] == 101,
+            "the bodies are the frames of a WebSocket, and proof.cmtp has their order",
+        ),
+    ];
+    if let Some(caveats) = predicate["caveats"].as_array_mut() {
+        caveats.extend(
+            further.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| json!(text)),
+        );
     }
+    // [EXP-2] The message itself discloses this hash.
+    let total = input.and_then(|it| it.total());
+    predicate["input"] =
+        json!(total.map(|it| json!({ "length": it.length, "sha256": it.digest.to_string() })));
     predicate["meaning"] = json!(MEANING);
     predicate["request"] = json!(request);
     // A forwarder may have written the earlier layers.

@@ -191,6 +191,18 @@ pub enum Unproved {
         /// [`TimestampOptions::cutoff`](crate::TimestampOptions::cutoff).
         cutoff: u64,
     },
+    /// The expected peer disowns the key of its seal, and a trusted timestamp is from before that.
+    #[error(
+        "it existed by {}, and the peer's seal is disowned only from {}",
+        short_time(*stamped),
+        short_time(*before)
+    )]
+    StampedBeforePeerTheft {
+        /// The time of the earliest trusted timestamp, in microseconds since 1970.
+        stamped: u64,
+        /// The verifier's cutoff, or else the time of the peer's declaration.
+        before: u64,
+    },
 }
 
 /// An exchange with valid hashes and signatures, and each objection to it.
@@ -212,6 +224,8 @@ pub struct Exchange {
     /// The time at which the node declared the sealing key stolen, if that applies to this seal.
     pub declared_stolen: Option<u64>,
     pub(crate) peer_theft: Theft,
+    /// The reason that a verifier may accept the exchange in spite of `peer_missing`.
+    pub(crate) peer_finding: Option<Unproved>,
     pub(crate) has_lost_key: bool,
     pub(crate) peer_lists: Vec<Arc<Verified<KeyList>>>,
 }
@@ -287,6 +301,11 @@ impl Exchange {
             ),
         ];
         caveats.into_iter().filter_map(|(applies, text)| applies.then_some(text))
+    }
+
+    /// Returns the time at which the peer declared the key of its seal stolen.
+    pub const fn peer_declared_stolen(&self) -> Option<u64> {
+        self.peer_theft.declared
     }
 
     /// Returns the time of the earliest trusted timestamp, in microseconds since 1970.

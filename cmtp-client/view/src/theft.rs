@@ -45,6 +45,10 @@ impl Theft {
 pub(crate) fn weigh_timestamps(exchange: &mut Exchange, theft: Theft, expected: &Expectations<'_>) {
     let Some(stamped) = exchange.existed_by() else { return };
     let cutoff = expected.timestamps.cutoff;
+    // A time in the future would accept whatever a thief has stamped so far.
+    if cutoff > Some(expected.timestamps.now) {
+        return;
+    }
     if matches!(exchange.unproved, Some(Unproved::CompromisedKey | Unproved::ExpiredKey)) {
         exchange.unproved = theft.after(stamped, cutoff).or(exchange.unproved);
     }
@@ -53,13 +57,9 @@ pub(crate) fn weigh_timestamps(exchange: &mut Exchange, theft: Theft, expected: 
         && expected.peer.is_some_and(|peer| {
             Attestation::missing_peer(Attestation::of(&exchange.replay).as_ref(), peer).is_none()
         });
-    if let Some(finding) = exchange
-        .peer_theft
-        .after(stamped, cutoff)
-        .filter(|_| is_only_disowned && expected.timestamps.accepts_earlier)
-    {
-        exchange.unproved.get_or_insert(finding);
-        exchange.peer_missing = None;
-        exchange.peer_lists.clear();
-    }
+    let before = cutoff.or(exchange.peer_theft.declared);
+    let is_earlier = is_only_disowned && exchange.peer_theft.after(stamped, cutoff).is_some();
+    exchange.peer_finding = before
+        .filter(|_| is_earlier)
+        .map(|before| Unproved::StampedBeforePeerTheft { stamped, before });
 }

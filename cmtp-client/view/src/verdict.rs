@@ -79,6 +79,9 @@ pub fn evaluate(file: impl Into<Bytes>, expected: &Expectations<'_>) -> Report {
 /// Checks hashes, signatures and keys.
 fn verify(file: Bytes, expected: &Expectations<'_>) -> Result<Verified<Replay>, ProofVerdict> {
     let has_magic = file.starts_with(&binding::STORED_MAGIC);
+    if let Some((_, kind)) = RELATED_FILES.iter().find(|(start, _)| file.starts_with(start)) {
+        return Err(invalid(InvalidCause::NotAProof, kind));
+    }
     let message = Unverified::from_stored(file).map_err(|error| match error.error.kind {
         DecodeErrorKind::UnknownVersion if error.place.is_none() => newer("a version number"),
         _ if has_magic => invalid(InvalidCause::Damaged, error),
@@ -142,6 +145,7 @@ fn examine(replay: Verified<Replay>, expected: &Expectations<'_>) -> Exchange {
         timestamps: expected.timestamps.check(&replay),
         declared_stolen: theft.declared,
         peer_theft: peer_theft.unwrap_or_default(),
+        peer_finding: None,
         has_lost_key: status == KeyStatus::Lost,
         peer_missing: None,
         mismatch: expected.request.and_then(|check| check(&replay).err()),
@@ -168,21 +172,21 @@ fn decide(exchange: &Exchange, expected: &Expectations<'_>) -> ProofVerdict {
     let needs_witnesses = expected.witnesses.as_ref().is_some_and(|it| it.asks_for_witnesses());
     let is_witnessed =
         !needs_witnesses || matches!(replay.standing, LogInclusion::Witnessed { .. });
+    let is_weakened = |it: Unproved| {
+        matches!(it, Unproved::StampedBeforeTheft { .. } | Unproved::StampedBeforeCutoff { .. })
+    };
+    let is_accepted = expected.timestamps.accepts_earlier
+        && exchange.unproved.is_none_or(is_weakened)
+        && (exchange.peer_missing.is_none() || exchange.peer_finding.is_some())
+        && is_witnessed;
     if let Some(mismatch) = &exchange.mismatch {
         ProofVerdict::Mismatch(mismatch.clone())
+    } else if let Some(finding) =
+        exchange.unproved.or(exchange.peer_finding).filter(|_| is_accepted)
+    {
+        ProofVerdict::Accepted(finding)
     } else if let Some(unproved) = exchange.unproved {
-        let is_accepted = expected.timestamps.accepts_earlier
-            && matches!(
-                unproved,
-                Unproved::StampedBeforeTheft { .. } | Unproved::StampedBeforeCutoff { .. }
-            )
-            && exchange.peer_missing.is_none()
-            && is_witnessed;
-        if is_accepted {
-            ProofVerdict::Accepted(unproved)
-        } else {
-            ProofVerdict::Consistent(unproved)
-        }
+        ProofVerdict::Consistent(unproved)
     } else if let Some(cause) = &exchange.peer_missing {
         ProofVerdict::PeerMissing(cause.clone())
     } else if !is_witnessed {
@@ -203,3 +207,12 @@ fn newer(part: &str) -> ProofVerdict {
         "the file has {part} that this verifier does not know; upgrade it, and verify again"
     ))
 }
+
+/// The starts of the files that come with a proof, which a reader may take for one.
+const RELATED_FILES: [(&[u8], &str); 2] = [
+    (
+        b"PK\x03\x04",
+        "this is a ZIP archive, such as an export; unpack it, and verify its proof.cmtp",
+    ),
+    (b"{\"cmtp-stamp\"", "this is a timestamp file; verify the proof that it belongs to"),
+];

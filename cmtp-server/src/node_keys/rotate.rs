@@ -87,7 +87,11 @@ pub(super) fn next(
         }
     };
     if let Some(not_after) = marked_until {
-        add_mark(&mut keys, KeyList::mark(log, not_after), rotation.at_once);
+        add_mark(
+            &mut keys,
+            KeyList::mark(log, not_after),
+            rotation.at_once.then_some(moment.last_entry),
+        );
     }
     for &key_use in &rotation.uses {
         let seed = online.seeds.of(key_use).ok_or(RotateError::Use { key_use })?;
@@ -105,14 +109,15 @@ pub(super) fn next(
 }
 
 /// Adds `mark`. If the log has not grown since the last rotation, `keys` has a mark for the same tree, and a
-/// list cannot have duplicate rows.
-fn add_mark(keys: &mut Vec<ListedKey>, mut mark: ListedKey, at_once: bool) {
+/// list cannot have duplicate rows. `last_entry` is the time of the journal's last entry, if the keys are stolen.
+fn add_mark(keys: &mut Vec<ListedKey>, mut mark: ListedKey, last_entry: Option<u64>) {
     let row = |it: &ListedKey| (it.key_use, it.key, it.not_before);
     let earlier =
         keys.iter().position(|it| row(it) == row(&mark)).map(|at| keys.remove(at).not_after);
     let is_layer = |it: &ListedKey| it.key_use == KeyUse::LAYER;
     // [NKY-12] A later time would let a verifier accept what a thief has stamped in between (TSP-7).
-    if let Some(earlier) = earlier.filter(|time| at_once && *time < mark.not_after)
+    if let Some(earlier) =
+        earlier.filter(|time| last_entry.is_some_and(|last| last < *time) && *time < mark.not_after)
         && keys.iter().filter(|it| is_layer(it)).all(|it| it.not_before < earlier)
     {
         mark.not_after = earlier;

@@ -134,7 +134,10 @@ async function dispute() {
   await expect(toggleAccept(), "accepted", { has: [...times, "Accepted at your request", "two pounds"], lacks: ["Authentic"] });
 
   await expect(enterCutoff("2020-01-01"), "consistent", { has: ["nothing proves that the seal is older", "before 2020-01-01 00:00 UTC"] });
-  await expect(enterCutoff("2099-01-01"), "accepted", { has: ["before the time that you gave, 2099-01-01"] });
+  await expect(enterCutoff("2099-01-01"), "consistent", {});
+  await expect(page.choose(old, `${old}.stamp`), "consistent", {});
+  await expect(enterCutoff("2021-01-01"), "accepted", { has: ["before the time that you gave, 2021-01-01"] });
+  await page.choose(proof, stamp);
   await enterCutoff("");
 
   await expect(page.enter("peer", otherDid), "consistent", { has: ["not accepted, because the peer"] });

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use cmtp_tests::authority::Authority;
 use cmtp_tests::clock::Clock;
@@ -112,9 +112,22 @@ fn the_readers_own_date_overrides_a_backdated_declaration() {
         &verify("--accept-stamped").exited(5).out(),
         &["only its operator attests that time", "--accept-stamped=TIME"],
     );
-    assert_has(
-        &verify("--accept-stamped=2099-01-01").succeeded().out(),
-        &["accepted: ", "the time that you gave, 2099-01-01"],
+    // A timestamp is accurate to a second.
+    sleep(Duration::from_secs(2));
+    let now = format!(
+        "--accept-stamped={}",
+        cmtp_view::value::time(
+            SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros() as u64
+        )
+    );
+    assert_has(&verify(&now).succeeded().out(), &["accepted: ", "the time that you gave"]);
+    verify("--accept-stamped=2099-01-01").exited(2);
+    verify("--accept-stamped=1s").exited(2);
+    assert_eq!(
+        shop.verify(&proof, &["--tsa-roots", &roots, "--accept-stamped", "2020-01-01"])
+            .exited(2)
+            .out(),
+        ""
     );
     verify("--accept-stamped=2020-01-01").exited(5);
 }
@@ -145,7 +158,7 @@ async fn a_timestamp_also_counts_against_a_peer() {
     );
     assert_has(
         &verify(&["--accept-stamped"]).succeeded().out(),
-        &["accepted: it existed by 20", "the peer declared"],
+        &["accepted: it existed by 20", "the peer's seal is disowned", "has revoked"],
     );
     verify(&["--accept-stamped=2020-01-01"]).exited(5);
 }

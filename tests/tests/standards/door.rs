@@ -1,13 +1,12 @@
 //! The evidence that a door adds to its proofs in the background.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
 
 use cmtp_spec::limits;
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::shared_door::DoorState;
-use cmtp_tests::witness::until;
+use cmtp_tests::witness::{Site, Witness, until};
 use cmtp_tests::{OutputExt, files, signal};
 
 use super::scene::{ORDER, Shop, assert_has, wait_for_file};
@@ -168,10 +167,8 @@ fn old_proofs_are_not_removed_to_stamp_them_and_no_attachment_outlives_its_proof
     let mut door = shop.door(&[]);
     let proofs: Vec<_> = (0..200).map(|_| shop.order(&door)).collect();
     door.stop();
-    let yesterday = SystemTime::now() - Duration::from_secs(86_400);
-    proofs[..199].iter().for_each(|it| File::open(it).unwrap().set_modified(yesterday).unwrap());
     let mut door = shop.door(&["--keep-max", "1MB", "--tsa", &shop.authority.url()]);
-    wait_for_file(&format!("{}.stamp", proofs[199]));
+    until("some have a timestamp", || files(&door.proofs, &["stamp"]).pop());
     door.stop();
     assert_has(&door.log(), &["older proofs get no timestamp, because --keep-max has no room"]);
     assert_eq!(files(&door.proofs, &["cmtp"]).len(), 200);
@@ -198,4 +195,31 @@ fn a_door_waits_when_the_node_limits_its_exports() {
     until("the journal has a rejection", || (rejected() > 0).then_some(()));
     // One batch, or two if a new minute has begun.
     assert!(rejected() <= 32);
+}
+
+#[test]
+fn a_door_keeps_cosignatures_that_do_not_meet_its_policy() {
+    let site = Site::new();
+    let (first, mut second) = (Witness::start(&site.logs()), Witness::start(&site.logs()));
+    second.kill();
+    let shop = Shop::at(site, &[&first, &second], |_| String::new());
+    let [one, both] = ["one.policy", "both.policy"].map(|it| shop.path(it));
+    fs::write(&one, format!("witness a {}\nquorum a\n", first.key)).unwrap();
+    fs::write(
+        &both,
+        format!("witness a {}\nwitness b {}\ngroup ab all a b\nquorum ab\n", first.key, second.key),
+    )
+    .unwrap();
+    let door = shop.door(&["--witnesses", &both]);
+    let proof = shop.order(&door);
+    let meets =
+        |policy: &str| shop.verify(&proof, &["--witnesses", policy]).status.success().then_some(());
+    until("the first witness has cosigned", || meets(&one));
+    let stored = cmtp_codec::Unverified::from_stored(fs::read(&proof).unwrap()).unwrap();
+    second.restart();
+    until("both have cosigned", || meets(&both));
+    assert_eq!(
+        fs::read(proof + ".tlog-proof").unwrap(),
+        stored.into_untrusted().seal.proof.unwrap()
+    );
 }

@@ -270,3 +270,21 @@ fn a_caller_gets_no_signature_on_a_document_of_their_own() {
     let statement = statement_of(&shop, &door.proof(sent.id()).display().to_string(), "upload");
     assert_eq!(statement["predicate"]["request"]["name"], "sent-by-caller.bin");
 }
+
+#[test]
+fn the_statement_has_the_hash_of_a_streamed_upload() {
+    let shop = Shop::new(|it| {
+        format!("duplex = true\n[limits]\nbody-max = 200000\n{}", it.export_table("bank"))
+    });
+    let (door, upload) = (shop.door(&[]), vec![7; 300_000]);
+    let sent = Call::new("PUT /files/1").body(upload.clone()).to(&door);
+    let (proof, copy) = (door.proof(sent.id()).display().to_string(), shop.path("copy.cmtp"));
+    wait_for_file(&proof);
+    shop.home.cmtp(["disclose", &proof, "-o", &copy, "--field", "input-total"]).succeeded();
+    let predicate = &statement_of(&shop, &copy, "upload")["predicate"];
+    assert_eq!(
+        predicate["input"],
+        json!({ "length": 300_000, "sha256": Digest::of(&upload).to_string() })
+    );
+    assert_has(&predicate["caveats"].to_string(), &["the caller also sent input"]);
+}

@@ -221,10 +221,17 @@ fn only_a_certificate_authority_can_name_a_timestamp_authority() {
 #[test]
 fn a_copy_keeps_its_timestamps_and_a_wrong_clock_gets_a_warning() {
     let (shop, [proof]) = with_proofs();
-    assert_has(&shop.verify_stamp(&proof).exited(5).out(), &["there is no FILE.stamp"]);
+    assert_has(&shop.verify_stamp(&proof).exited(5).out(), &["there is no .stamp file"]);
     assert_eq!(shop.stamp(&[&proof]).succeeded().err(), "");
-    shop.home.cmtp(["disclose", &proof, "-o", &shop.path("copy.cmtp")]).succeeded();
-    shop.verify_stamp(&shop.path("copy.cmtp")).succeeded();
+    let copy = shop.path("copy.cmtp");
+    shop.home.cmtp(["disclose", &proof, "-o", &copy]).succeeded();
+    shop.stamp(&[&copy]).succeeded();
+    shop.home.cmtp(["disclose", &proof, "-o", &copy]).succeeded();
+    assert_eq!(shop.verify_stamp(&copy).succeeded().out().matches("existed by").count(), 2);
+    assert_has(
+        &shop.verify(&(copy + ".stamp"), &[]).exited(4).err(),
+        &["this is a timestamp file"],
+    );
     shop.authority.set_mode("tsa 20900101000000");
     assert_has(
         &shop.stamp(&[&proof, &format!("{proof}.stamp")]).succeeded().err(),

@@ -14,10 +14,12 @@ use crate::door::proofs::file::ProofFile;
 pub(crate) enum Attachment {
     Stamp,
     Export,
+    /// An inclusion proof that was replaced, with its cosignatures.
+    Inclusion,
 }
 
 impl Attachment {
-    const ALL: [Self; 2] = [Self::Stamp, Self::Export];
+    const ALL: [Self; 3] = [Self::Stamp, Self::Export, Self::Inclusion];
 
     pub(crate) fn path(self, directory: &Path, id: Uuid) -> PathBuf {
         directory.join(ProofFile::name(id, true) + self.suffix())
@@ -53,6 +55,7 @@ impl Attachment {
         match self {
             Self::Stamp => StampFile::SUFFIX,
             Self::Export => ".asice",
+            Self::Inclusion => ".tlog-proof",
         }
     }
 }

@@ -49,6 +49,21 @@ impl Backlog {
         files.drain(..count).collect()
     }
 
+    /// Takes up to `count` proofs with the latest times, wherever they are in the queue.
+    pub(crate) fn take_newest(&self, count: usize) -> Vec<ProofFile> {
+        let mut files = self.files();
+        let mut times: Vec<_> = files.iter().map(|it| it.time).collect();
+        let at = times.len().saturating_sub(count);
+        let since = (!times.is_empty()).then(|| *times.select_nth_unstable(at).1);
+        let mut newest = Vec::new();
+        files.retain(|file| {
+            let is_taken = newest.len() < count && Some(file.time) >= since;
+            newest.extend(is_taken.then_some(*file));
+            !is_taken
+        });
+        newest
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.files().len()
     }

@@ -36,13 +36,14 @@ pub(super) struct Exporter {
 impl Job for Exporter {
     const EVIDENCE: &'static str = "signed export";
 
-    fn space(&self, directory: &Path, file: &ProofFile) -> u64 {
+    fn space(&self, directory: &Path, file: &ProofFile) -> Option<u64> {
         // A container has the proof, and its bodies again.
-        if self.is_wanted(directory, file).unwrap_or_default() {
+        let bytes = if self.is_wanted(directory, file).unwrap_or_default() {
             2 * file.size + SIGNATURE_SPACE
         } else {
             0
-        }
+        };
+        (!Attachment::Export.path(directory, file.id).exists()).then_some(bytes)
     }
 
     async fn run(&self, file: ProofFile) -> Result<(), Failure> {

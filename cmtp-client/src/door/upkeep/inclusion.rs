@@ -1,20 +1,20 @@
 //! The inclusion proofs and cosignatures of a door's proofs.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use bytes::{Bytes, BytesMut};
 use cmtp_codec::log::{LogProof, Policy};
 use cmtp_codec::{Frame, LogInclusion, Part, Seal, Verifier};
-use cmtp_spec::JournalMode;
+use cmtp_spec::{JournalMode, KeyUse};
 use tokio::time::timeout;
 
 use crate::connection::channel::Channel;
 use crate::door::proofs::reader::{PartReader, read_seal};
-use crate::door::proofs::{Amender, ProofFile};
+use crate::door::proofs::{Amender, Attachment, ProofFile};
 use crate::door::upkeep::retries::{Failure, Job};
 use crate::door::upkeep::task::blocking;
 use crate::evidence::{ProofRequest, ProofRequestError};
@@ -31,8 +31,8 @@ impl Job for Prover {
     const EVIDENCE: &'static str = "witnessed checkpoint";
 
     /// A proof mostly grows within its last block.
-    fn space(&self, _directory: &Path, _file: &ProofFile) -> u64 {
-        0
+    fn space(&self, _directory: &Path, _file: &ProofFile) -> Option<u64> {
+        Some(0)
     }
 
     async fn run(&self, file: ProofFile) -> Result<(), Failure> {
@@ -51,7 +51,7 @@ impl Prover {
         if self.is_met(seal) {
             return Ok(());
         }
-        let mut proved = match with_inclusion(&self.channel, seal).await {
+        let proved = match with_inclusion(&self.channel, seal).await {
             // The witnesses still show that the node has logged it.
             Err(error)
                 if matches!(
@@ -71,19 +71,31 @@ impl Prover {
         }
         let (this, checked) = (self.clone(), proved.clone());
         let is_met = blocking(move || this.verify(&file, checked)).await?;
-        if is_met && !witnesses(seal).is_subset(&witnesses(&proved)) {
-            self.store.warn(format!("the proof of {} keeps the cosignatures of earlier witnesses, and does not meet the policy", file.id));
-            return Ok(());
-        }
         // A proof without the witnesses is better than none, but must not replace one.
         if is_met || seal.proof.is_none() {
-            // Some of its cosigners might be gone later, and would then keep it from being replaced.
-            proved.proof = proved.proof.map(|it| if is_met { it } else { without_witnesses(&it) });
-            let (store, mut frame) = (self.store.clone(), BytesMut::new());
-            Frame::Seal(Box::new(proved)).encode(&mut frame);
-            blocking(move || store.replace_end(&file, start, &frame)).await?;
+            let (this, old) = (self.clone(), seal.clone());
+            blocking(move || this.replace(&file, &old, proved, start)).await?;
         }
         is_met.then_some(()).ok_or_else(|| io::Error::other(NOT_WITNESSED))
+    }
+
+    /// Replaces the seal `old` of `file` at offset `start`, and keeps any cosignatures that `new` lacks.
+    fn replace(&self, file: &ProofFile, old: &Seal, new: Seal, start: u64) -> io::Result<()> {
+        // The node can send any line in a witness's name, and an earlier time is worth more.
+        if !cosignatures(old).is_subset(&cosignatures(&new)) {
+            let (kept, earlier) = (
+                Attachment::Inclusion.path(self.store.path(), file.id),
+                proof_text(old).as_bytes(),
+            );
+            self.store.attach(Attachment::Inclusion, [(file.id, earlier.to_vec())].into_iter())?;
+            if fs::read(kept)? != earlier {
+                self.store.warn(format!("the proof of {} keeps the cosignatures of earlier witnesses, and does not meet the policy", file.id));
+                return Ok(());
+            }
+        }
+        let mut frame = BytesMut::new();
+        Frame::Seal(Box::new(new)).encode(&mut frame);
+        self.store.replace_end(file, start, &frame)
     }
 
     /// Returns whether the checkpoint of a stored proof, which was verified before, meets the policy.
@@ -122,7 +134,12 @@ pub(super) async fn with_inclusion(channel: &Channel, seal: &Seal) -> io::Result
         let keys = channel.connect().await.map_err(io::Error::other)?.keys();
         let proof =
             Some(ProofRequest::prove(channel, seal, &keys).await.map_err(io::Error::other)?);
-        let keys = keys.is_marked(&seal.key).then(|| (*keys).clone().into_inner());
+        // A timestamp of a checkpoint counts only under a list with its log's key.
+        let mut log_keys =
+            seal.keys.iter().flat_map(|it| &it.keys).filter(|it| it.key_use == KeyUse::LOG);
+        let is_needed =
+            keys.is_marked(&seal.key) && log_keys.all(|it| keys.lists(KeyUse::LOG, &it.key));
+        let keys = is_needed.then(|| (*keys).clone().into_inner());
         Ok(Seal { proof, keys: keys.or_else(|| seal.keys.clone()), ..seal.clone() })
     };
     timeout(TIMEOUT, proving).await?
@@ -134,22 +151,10 @@ fn is_authentic(seal: &Seal) -> bool {
     keys.is_some_and(|keys| keys.allows_seal(seal) && keys.status_of(seal, &keys).is_trusted())
 }
 
-/// Returns the names of the outside witnesses in the inclusion proof of `seal`.
-fn witnesses(seal: &Seal) -> BTreeSet<&str> {
-    proof_text(seal).lines().filter_map(witness).collect()
-}
-
-fn without_witnesses(proof: &[u8]) -> Bytes {
-    String::from_utf8_lossy(proof)
-        .split_inclusive('\n')
-        .filter(|it| witness(it).is_none())
-        .collect::<String>()
-        .into()
-}
-
-/// Returns the name in a signature line, unless it is that of the log or of a cluster's member.
-fn witness(line: &str) -> Option<&str> {
-    line.strip_prefix("\u{2014} ")?.split(' ').next().filter(|name| !name.starts_with("cmtp/"))
+/// Returns the signature lines in the inclusion proof of `seal`, apart from those of the log and a cluster's members.
+fn cosignatures(seal: &Seal) -> BTreeSet<&str> {
+    let lines = proof_text(seal).lines().filter_map(|line| line.strip_prefix("\u{2014} "));
+    lines.filter(|line| !line.starts_with("cmtp/")).collect()
 }
 
 fn proof_text(seal: &Seal) -> &str {

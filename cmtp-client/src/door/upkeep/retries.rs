@@ -19,8 +19,8 @@ pub(super) trait Job: Clone + Send + Sync + 'static {
     /// The evidence, as the object of "has no".
     const EVIDENCE: &'static str;
 
-    /// Returns about the bytes that a proof in `directory` would gain. Blocks on the disk.
-    fn space(&self, directory: &Path, file: &ProofFile) -> u64;
+    /// Returns about the bytes that a proof in `directory` would gain, or `None` if it has the evidence. Blocks on the disk.
+    fn space(&self, directory: &Path, file: &ProofFile) -> Option<u64>;
 
     /// Does nothing if the proof has the evidence, or needs none. It must be safe to repeat.
     /// [`ErrorKind::NotFound`] means that the proof was removed.
@@ -85,6 +85,10 @@ impl Retries {
     /// Repeats failed attempts for as long as some succeed. Each is an entry in the node's log.
     async fn repeat(&mut self, task: &Task, job: &impl Job) {
         let mut has_progressed = false;
+        // Some proofs never succeed, as after a restore. A new one must not wait for all of them.
+        if self.files.len() > CONCURRENCY {
+            has_progressed = self.attempt(task, job, self.files.take_newest(CONCURRENCY)).await;
+        }
         for _ in 0..self.files.len().div_ceil(CONCURRENCY) {
             if !self.attempt(task, job, self.files.take(CONCURRENCY)).await {
                 break;

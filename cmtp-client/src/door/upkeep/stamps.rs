@@ -16,12 +16,8 @@ use crate::evidence::Tsa;
 
 /// Stamps the proofs of a task until the door stops.
 pub(super) async fn run(task: Task, tsa: Tsa) {
-    let space = |directory: &Path, file: &ProofFile| match Attachment::Stamp
-        .path(directory, file.id)
-        .exists()
-    {
-        true => 0,
-        false => STAMP_SPACE,
+    let space = |directory: &Path, file: &ProofFile| {
+        (!Attachment::Stamp.path(directory, file.id).exists()).then_some(STAMP_SPACE)
     };
     task.backlog.push_older(task.existing("timestamp", space).await);
     let mut retry = RETRY_MIN;

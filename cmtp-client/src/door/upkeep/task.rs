@@ -25,25 +25,30 @@ pub(super) struct Task {
 }
 
 impl Task {
-    /// Returns the proofs that exist already, oldest first. `space` gives the bytes that a proof would gain.
+    /// Returns the proofs that exist already, oldest first. `space` gives the bytes that a proof would gain, or
+    /// `None` if it has the evidence.
     ///
     /// Old proofs must not be removed to make room for a new option, so those that do not fit are left out.
     pub(super) async fn existing(
         &self,
         evidence: &'static str,
-        space: impl Fn(&Path, &ProofFile) -> u64 + Send + 'static,
+        space: impl Fn(&Path, &ProofFile) -> Option<u64> + Send + 'static,
     ) -> Vec<ProofFile> {
         let (store, room) = (self.store.clone(), Arc::clone(&self.room));
         let listing = blocking(move || {
             let mut files = ProofFile::list(store.path())?;
             files.retain(|it| it.is_complete);
             files.sort_by_key(|it| Reverse(it.time));
-            let (count, newest) = (files.len(), files.first().map(|it| it.time));
-            files.retain(|file| {
-                let bytes = space(store.path(), file);
-                room.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(bytes)).is_ok()
-                    || Some(file.time + RECENT) >= newest
-            });
+            let spaces: Vec<_> = files.iter().map(|file| space(store.path(), file)).collect();
+            // The option was on already for the proofs after one that has its evidence.
+            let (count, new) = (files.len(), spaces.iter().position(Option::is_none).unwrap_or(0));
+            let fits =
+                |bytes| room.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(bytes)).is_ok();
+            let mut is_kept = spaces
+                .into_iter()
+                .enumerate()
+                .map(|(at, bytes)| bytes.is_none_or(fits) || at < new);
+            files.retain(|_| is_kept.next().unwrap_or_default());
             if files.len() < count {
                 let left = count - files.len();
                 store.warn(format!("{left} older proofs get no {evidence}, because --keep-max has no room; raise it"));
@@ -68,6 +73,3 @@ pub(super) async fn blocking<T: Send + 'static>(
 ) -> io::Result<T> {
     spawn_blocking(work).await?
 }
-
-/// The last door may have stopped before it finished proofs of this age. They count as new ones.
-const RECENT: Duration = Duration::from_secs(600);

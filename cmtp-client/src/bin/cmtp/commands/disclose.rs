@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use cmtp_client::{Existing, write_whole};
+use cmtp_codec::stamp::StampFile;
 use cmtp_codec::{Body, Layer, Link, Name, PublicKey, Replay, Withheld};
 use cmtp_spec::{Step, limits};
 use cmtp_view::Input;
@@ -40,7 +41,7 @@ use crate::terminal;
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Disclose {
-    /// File from `cmtp call --save` or `cmtpd journal export`.
+    /// File from `cmtp call --save` or `cmtp audit show --save`.
     file: String,
     /// Private field to reveal; may be repeated.
     #[arg(long, value_name = "NAME")]
@@ -79,13 +80,9 @@ impl Disclose {
             return Err(Failure::invalid(anyhow!("the copy would lose the peer's seal")));
         }
         write(&self.output, &copy)?;
-        // Redaction changes nothing that was stamped. The output may be a pipe.
-        if let Some(file) = stamps::read(&self.file)?
-            .filter(|_| self.output.symlink_metadata().is_ok_and(|it| it.is_file()))
-        {
-            let name = stamps::name_for(&self.output.display().to_string());
-            write(name.as_ref(), &file)?;
-            terminal::say!("cmtp: the copy's timestamps are in {}", terminal::printable(&name));
+        // The output may be a pipe.
+        if self.output.symlink_metadata().is_ok_and(|it| it.is_file()) {
+            copy_stamps(&self.file, &self.output.display().to_string(), &again)?;
         }
         let has_total =
             |it: &Replay| Input::of(&it.message.links).and_then(|it| it.total()).is_some();
@@ -162,6 +159,32 @@ impl Disclose {
 /// Returns the names of a layer's visible private fields.
 fn fields(layer: &Layer) -> impl Iterator<Item = &Name> {
     layer.private.iter().filter_map(|private| private.field()).map(|field| &field.name)
+}
+
+/// Gives the file `copy` the timestamps of `original`, which redaction leaves valid. It keeps its own.
+fn copy_stamps(original: &str, copy: &str, replay: &Replay) -> anyhow::Result<()> {
+    let read = |proof| {
+        anyhow::Ok(
+            stamps::read(proof)?.and_then(|it| StampFile::parse(&it).ok()).unwrap_or_default().0,
+        )
+    };
+    let (mut all, own) = (read(original)?, read(copy)?);
+    if all.is_empty() {
+        return Ok(());
+    }
+    for stamp in own {
+        if !all.contains(&stamp) && stamp.covering(replay).is_some() {
+            all.push(stamp);
+        }
+    }
+    let name = terminal::printable(&stamps::name_for(copy));
+    anyhow::ensure!(
+        all.len() as u64 <= limits::STAMPS_MAX,
+        "{name} has too many timestamps to add those of the original"
+    );
+    stamps::write(copy, all)?;
+    terminal::say!("cmtp: the copy's timestamps are in {name}");
+    Ok(())
 }
 
 fn write(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {

@@ -119,6 +119,9 @@ impl Prove {
         } else {
             if is_lossy {
                 let copy = keep_copy(&name, &saved.message)?;
+                if !all_stamps.is_empty() {
+                    stamps::write(&copy, all_stamps.clone())?;
+                }
                 say!(
                     "cmtp: the new proof lacks some cosignatures or timestamps; the previous file is now {copy}"
                 );

@@ -19,7 +19,7 @@ pub(crate) fn cause(verdict: &ProofVerdict, pin: Option<PublicKey>) -> String {
         ProofVerdict::Consistent(unproved) => missing(*unproved),
         ProofVerdict::Mismatch(mismatch) => with_advice(mismatch),
         ProofVerdict::Invalid { cause: InvalidCause::NotAProof, fault } => {
-            format!("not a file from `cmtp call --save` or `cmtpd journal export`: {fault}")
+            format!("not a file from `cmtp call --save` or a proof link: {fault}")
         }
         ProofVerdict::Invalid { cause: InvalidCause::Peer(forwarder), fault } => format!(
             "the pinned node is this file's peer; pass it as --peer, and the forwarder as --pin \
@@ -95,7 +95,7 @@ pub(super) fn text(
         );
     }
     if *verdict == ProofVerdict::NotStamped && exchange.timestamps.is_empty() {
-        lines.push("there is no FILE.stamp beside this file; `cmtp stamp` makes one".to_owned());
+        lines.push("there is no .stamp file beside this one; ask its sender for that".to_owned());
     }
     if exchange.existed_by().is_some()
         && matches!(
@@ -103,7 +103,7 @@ pub(super) fn text(
             ProofVerdict::Consistent(Unproved::CompromisedKey | Unproved::ExpiredKey)
         )
     {
-        lines.push("if the newer key list became known only after that timestamp, pass that time: --accept-stamped=TIME".to_owned());
+        lines.push("a thief may have made this file; if you know that the key was declared stolen only after that timestamp, pass that time: --accept-stamped=TIME".to_owned());
     }
     let grades = LayerGrades::of(replay);
     for listed in listed_layers(&message.links) {
@@ -158,6 +158,8 @@ pub(crate) fn json(report: &Report, pin: Option<PublicKey>) -> Value {
     view["caveats"] = json!(exchange.caveats());
     view["timestamps"] = exchange.timestamps.iter().map(TimestampCheck::json).collect();
     view["declared_stolen"] = json!(exchange.declared_stolen.map(cmtp_view::value::time));
+    view["peer_declared_stolen"] =
+        json!(exchange.peer_declared_stolen().map(cmtp_view::value::time));
     if matches!(report.verdict, ProofVerdict::Accepted(_) | ProofVerdict::NotStamped) {
         view["verdict"] = json!(report.verdict.name());
     }

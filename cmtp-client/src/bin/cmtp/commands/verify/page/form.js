@@ -115,7 +115,9 @@ function choose(files) {
   const stamp = stamps.length === 1 ? stamps[0] : undefined;
   const proofs = [...files].filter(it => it !== stamp);
   setExtra("stamps", stamp ?? stampChosenFor(proofs[0]));
-  if (proofs.length > 0) chosen = proofs;
+  // A door stores an export beside the proof, and a reader may choose all the files.
+  const others = proofs.filter(it => !it.name.endsWith(".cmtp.asice"));
+  if (proofs.length > 0) chosen = others.length > 0 ? others : proofs;
   update();
 }
 

@@ -26,12 +26,12 @@ export function verdictView(report, trusted, extras) {
   }
   // [TSP-7] A timestamp MUST NOT make a message authentic.
   if (report.verdict === "accepted") {
-    return banner({ tone: "open", title: "Accepted at your request: the key was declared stolen", verdict: "accepted" },
+    return banner({ tone: "open", title: "Accepted at your request: a signing key is disowned", verdict: "accepted" },
       `${readableTimes(sentence(report.fault))} This does not prove it authentic. ${EARLIER_THIEF}`, ...caveats(report, trusted));
   }
   if (report.verdict === "consistent" && report.fault.startsWith(STAMPED_BEFORE_THEFT)) {
     const unmet = report.peer_missing === null ? "it does not meet your witness policy" : "the peer that you entered did not sign it";
-    return banner({ tone: "open", title: "Not proved: stamped before the key was declared stolen", verdict: "consistent" },
+    return banner({ tone: "open", title: `Not proved: stamped before ${extras.cutoff ? "your date" : "the key was declared stolen"}`, verdict: "consistent" },
       `${readableTimes(sentence(report.fault))} The file is consistent, but not authentic. ${EARLIER_THIEF}`,
       caveat(extras.acceptsEarlier ? `It is not accepted, because ${unmet}.` : "You can choose to accept such a proof under More checks."));
   }
@@ -39,8 +39,8 @@ export function verdictView(report, trusted, extras) {
   if (report.verdict === "consistent") {
     return banner({ tone: "open", title: "Not proved: consistent, but not authentic", verdict: "consistent" },
       `${sentence(report.fault)} Do not rely on the content below: it may be forged.`,
-      report.declared_stolen !== null && report.timestamps.some(it => it.status === "trusted") && !extras.cutoff
-        && caveat("The operator chooses the time of the declaration. If it became known later, enter that date under More checks."));
+      extras.files.keyList !== undefined && report.timestamps.some(it => it.status === "trusted") && !extras.cutoff
+        && caveat("The operator chooses the times in its key list. If you know that it disowned the key only after the timestamp, enter that date under More checks."));
   }
   if (report.verdict === "authentic, but not signed by the peer") {
     return banner({ tone: "open", title: "Not proved: the peer did not sign", verdict: "not signed by the peer" },
