@@ -11,6 +11,7 @@ mod name;
 mod path;
 mod reading;
 mod secrets;
+mod url;
 mod user;
 
 use cmtp_spec::{FieldIndex, Step, binding};
@@ -23,6 +24,7 @@ pub use self::headers::{
 pub use self::name::{ApiName, ApiNameError};
 pub use self::path::{ApiPath, PathError};
 pub use self::secrets::Secrets;
+pub use self::url::ApiUrl;
 pub use self::user::{Door, DoorUser, DoorUserError};
 use crate::layer::Layer;
 

@@ -33,7 +33,7 @@ pub fn all_help(program: &str) -> Vec<Help> {
         let mut arguments: Vec<&str> = path.iter().map(String::as_str).collect();
         arguments.push("--help");
         let text = run(program, &arguments);
-        for (name, _summary) in section(&text, "Commands").into_iter().rev() {
+        for (name, _summary) in commands(&text).into_iter().rev() {
             if name != "help" {
                 todo.push(path.iter().cloned().chain([name]).collect());
             }
@@ -41,6 +41,14 @@ pub fn all_help(program: &str) -> Vec<Help> {
         found.push(Help { path, text });
     }
     found
+}
+
+/// Returns the names and descriptions of the subcommands in a help text, under all of its headings.
+pub fn commands(help: &str) -> Vec<(String, String)> {
+    let headings = help.lines().filter_map(|line| line.strip_suffix(':'));
+    let headings = headings
+        .filter(|it| *it == "Commands" || it.ends_with(" commands") && it.split(' ').count() == 2);
+    headings.flat_map(|heading| section(help, heading)).collect()
 }
 
 /// Parses a two-column section, such as `Commands:`, into names and descriptions.

@@ -28,5 +28,6 @@ mod slow;
 mod streams;
 mod tls;
 mod truncation;
+mod typed_paths;
 pub(crate) mod upstream;
 mod upstreams;

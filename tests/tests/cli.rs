@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::process::Output;
 use std::thread;
 
-use cmtp_tests::help::{Help, all_help, section};
+use cmtp_tests::help::{Help, all_help, commands};
 use cmtp_tests::modules::module;
 use cmtp_tests::{CONTRACT_PRIORITY, Home, Node, OutputExt};
 use serde_json::{Value, json};
@@ -76,7 +76,7 @@ fn every_command_has_json_or_a_reason() {
     for Help { path, text } in all_help("cmtp") {
         assert!(!text.contains("--at-once"), "{path:?} shows a hidden alias");
         let has_json = text.lines().any(|line| line.trim() == "--json");
-        if !has_json && section(&text, "Commands").is_empty() {
+        if !has_json && commands(&text).is_empty() {
             without.push(path.join(" "));
         }
     }

@@ -73,7 +73,7 @@ fn missing_credentials() {
     let narrow = node.grant(&home.did, &["--scope", "0xS:time"]);
     let wide = node.grant(&home.did, &["--scope", "0xS:**", "--scope", "0xR:**"]);
     let write = node.url("0xSW:0x001:color");
-    let read = format!("the operator runs: cmtpd grant --to {} --scope '0xS:echo'", home.did);
+    let read = format!("the operator runs: cmtpd grant --to {} --read '0xS:echo'", home.did);
     let wider = format!("cmtpd grant --to {} --write '0xSW:0x001:color'", home.did);
     let you = format!("you are {}", home.did);
     let (unrouted, unknown) = (node.url("0xS:nowhere"), node.url("nowhere.mcom"));
@@ -443,19 +443,19 @@ fn grant_errors() {
     let data = tempfile::tempdir().unwrap();
     let grant = |more: &[&'static str]| [&["grant", "--to", &did], more].concat();
     let rows: Vec<Row<'_>> = vec![
-        ("nothing granted", grant(&[]), 2, vec!["--scope <PATTERN>"]),
+        ("nothing granted", grant(&[]), 2, vec!["--read <PATTERN>"]),
         ("nobody", vec!["grant", "--to", "me", "--scope", "0xS:**"], 2, vec!["--to", "did:key:z"]),
         (
             "no pattern",
             grant(&["--scope", "echo"]),
             1,
-            vec!["invalid pattern in --scope echo", "examples: 0xS:echo"],
+            vec!["invalid pattern in --read echo", "examples: 'orders/v1/**'"],
         ),
         (
             "half an element",
             grant(&["--write", "0xS:a**"]),
             1,
-            vec!["invalid pattern in --write 0xS:a**", "'0xS:**'"],
+            vec!["invalid pattern in --write 0xS:a**", "'orders/v1/**'"],
         ),
         ("too long", grant(&["--scope", "0xS:**", "--ttl", "16m"]), 2, vec!["--ttl", "1s to 15m"]),
         ("no time", grant(&["--scope", "0xS:**", "--ttl", "0"]), 2, vec!["--ttl", "1s to 15m"]),
@@ -743,7 +743,7 @@ fn invalid_policies() {
     let explain = format!("cmtpd policy explain --as {} --target '0xS:echo'", home.did);
     let [with_token, in_a_session] =
         ["operator", "session"].map(|it| format!("{explain} --granted {it}"));
-    let grant = format!("the operator runs: cmtpd grant --to {} --scope '0xS:echo'", home.did);
+    let grant = format!("the operator runs: cmtpd grant --to {} --read '0xS:echo'", home.did);
     let denied = "403 forbidden: no policy of this node permits 0xS:echo";
     let rows: Vec<Row<'_>> = vec![
         (

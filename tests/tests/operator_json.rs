@@ -5,7 +5,7 @@ use std::fs;
 use std::process::{Command, Output, Stdio};
 use std::time::UNIX_EPOCH;
 
-use cmtp_tests::help::{Help, all_help, section};
+use cmtp_tests::help::{Help, all_help, commands};
 use cmtp_tests::load::entries;
 use cmtp_tests::{Home, Node, OutputExt, binary};
 use data_encoding::{BASE64, BASE64URL_NOPAD};
@@ -62,7 +62,7 @@ fn every_command_has_json_or_is_exempt() {
     let (mut without_json, mut with_json) = (Vec::new(), 0);
     for Help { path, text } in all_help("cmtpd") {
         let options = text.split("\nOptions:\n").nth(1).unwrap();
-        if !section(&text, "Commands").is_empty() {
+        if !commands(&text).is_empty() {
             continue;
         }
         if options.lines().any(|line| line.split_whitespace().next() == Some("--json")) {
@@ -202,8 +202,7 @@ fn older_spellings_work_but_are_not_documented() {
 
     let help = cmtpd(&["--help"]).succeeded().out();
     assert!(
-        section(&help, "Commands").iter().any(|(name, _)| name == "revoke")
-            && !help.contains("hangup"),
+        commands(&help).iter().any(|(name, _)| name == "revoke") && !help.contains("hangup"),
         "{help}"
     );
     let help = cmtpd(&["mine", "--help"]).succeeded().out();

@@ -12,7 +12,12 @@ use clap_mangen::Man;
 ///
 /// An environment variable that is set but empty counts as unset.
 pub fn parse<P: Parser>() -> P {
-    let mut matches = without_empty_variables(command::<P>()).get_matches();
+    parse_with(command::<P>())
+}
+
+/// Like [`parse`], with a changed copy of the result of [`command`].
+pub fn parse_with<P: Parser>(changed: Command) -> P {
+    let mut matches = without_empty_variables(changed).get_matches();
     P::from_arg_matches_mut(&mut matches)
         .unwrap_or_else(|error| error.format(&mut command::<P>()).exit())
 }
@@ -20,6 +25,26 @@ pub fn parse<P: Parser>() -> P {
 /// Returns the command-line definition, with help texts that wrap at the terminal's width.
 pub fn command<P: CommandFactory>() -> Command {
     reflow(P::command())
+}
+
+/// Lists the subcommands of `command` under headings in its help. `groups` has each heading with the names below it.
+pub fn with_headings(command: Command, groups: &[(&str, &[&'static str])]) -> Command {
+    let style = command.get_styles().get_header();
+    let mut template = "{before-help}{about-with-newline}\n{usage-heading} {usage}\n\n".to_owned();
+    for (heading, names) in groups {
+        let listed = names.iter().enumerate().filter_map(|(order, name)| {
+            let about =
+                command.find_subcommand(name)?.get_about().map(paragraphs).unwrap_or_default();
+            Some(Command::new(name).about(about).display_order(order))
+        });
+        let mut list = Command::new("")
+            .subcommands(listed)
+            .disable_help_subcommand(true)
+            .help_template("{subcommands}");
+        template += &format!("{style}{heading}:{style:#}\n{}\n", list.render_help().ansi());
+    }
+    template += &format!("{style}Options:{style:#}\n{{options}}{{after-help}}");
+    command.help_template(template)
 }
 
 /// Writes the manual pages of `command` and its subcommands to `folder`, creating it if needed.
@@ -34,7 +59,9 @@ pub fn write_pages(command: &Command, folder: &Path) -> io::Result<()> {
 fn write_recursively(command: &Command, folder: &Path) -> io::Result<()> {
     let (name, text) = page(command);
     fs::write(folder.join(name), text)?;
-    let commands = command.get_subcommands().filter(|command| command.get_name() != "help");
+    let commands = command
+        .get_subcommands()
+        .filter(|command| command.get_name() != "help" && !command.is_hide_set());
     commands.into_iter().try_for_each(|command| write_recursively(command, folder))
 }
 

@@ -7,6 +7,7 @@
 //! Use [`read`] for a file, [`decode`] for other bytes, and [`variable`] for the environment.
 
 mod lines;
+mod pattern;
 mod retention;
 mod time;
 mod web_did;
@@ -23,6 +24,7 @@ use unicode_normalization::UnicodeNormalization;
 use zeroize::Zeroizing;
 
 pub use self::lines::{Line, LineFault, LineReader};
+pub use self::pattern::{BadPattern, pattern};
 pub use self::retention::{age, size};
 pub use self::time::{BadDuration, BadTime, duration, format_duration, seconds, time};
 pub use self::web_did::WebDid;

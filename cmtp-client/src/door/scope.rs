@@ -1,4 +1,4 @@
-//! The door's allowlist of targets: `--scope` and `--write`.
+//! The door's allowlist of targets: `--read` and `--write`.
 
 use axum::http::StatusCode;
 use cmtp_codec::http::ApiName;
@@ -36,7 +36,7 @@ impl Scope {
             return Ok(());
         }
         let (patterns, option) =
-            if target.is_write() { (&self.write, "--write") } else { (&self.read, "--scope") };
+            if target.is_write() { (&self.write, "--write") } else { (&self.read, "--read") };
         let (opcode, resource) = name.split_once(':').unwrap_or((name, ""));
         if !patterns.iter().any(|pattern| pattern.covers(target)) {
             let pattern = format!("{}:{resource}", opcode.trim_end_matches('W'));

@@ -241,16 +241,16 @@ pub enum ApiKeyError {
     #[error("a key named {0} exists; choose another name, or replace the key with --next")]
     Taken(String),
     /// The user already has a second key.
-    #[error("{0} already has two keys; remove the first: cmtpd door key remove {0} --old")]
+    #[error("{0} already has two keys; remove the first: cmtpd api-key remove {0} --old")]
     HasTwo(String),
     /// The user has no second key.
-    #[error("{0} has only one key; add its replacement first: cmtpd door key add {0} --next")]
+    #[error("{0} has only one key; add its replacement first: cmtpd api-key add {0} --next")]
     HasOne(String),
     /// The system provides no random numbers.
     #[error(transparent)]
     Randomness(#[from] entropy::NoEntropy),
     /// No key has this name.
-    #[error("there is no key named {0:?}; see `cmtpd door key list`")]
+    #[error("there is no key named {0:?}; see `cmtpd api-key list`")]
     Unknown(String),
     /// The file would exceed its limit.
     #[error("the file of API keys is limited to {} MiB; remove unused keys", FILE_MAX >> 20)]

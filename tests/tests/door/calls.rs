@@ -87,7 +87,7 @@ fn an_error_says_what_to_do() {
         ("GET /0xS:nowhere", 404, "not-found", "fix-request", "0xS:nowhere"),
         ("PUT /0xS:0x001:a", 405, "write-form-required", "use-write-form", "PUT /0xSW:0x001:a"),
         ("PUT /0xSW:0x001:a", 403, "forbidden", "ask-access", "--write '0xS:0x001:a'"),
-        ("GET /greeter.mcom", 403, "forbidden", "ask-access", "--scope '0xR:greeter.mcom'"),
+        ("GET /greeter.mcom", 403, "forbidden", "ask-access", "--read '0xR:greeter.mcom'"),
         ("GET /0xS%3Aecho", 400, "bad-request", "fix-request", "/0xS:echo"),
     ] {
         let answer = door.ask(&format!("{request} {HOST}"), b"");

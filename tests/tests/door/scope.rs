@@ -56,7 +56,7 @@ fn a_change_feed_needs_the_keys_that_it_names() {
     for (feed, missing) in [("0xE:0xS:0x001", "'0xS:0x001:**'"), ("0xE:0xR:a.mcom", "'0xR:a.mcom'")]
     {
         let detail = get(&door, feed, "").problem("detail").to_string();
-        assert!(detail.contains(&format!("--scope {missing}")), "{detail}");
+        assert!(detail.contains(&format!("--read {missing}")), "{detail}");
     }
     // The door forwards this one. The node rejects it, because the owner's token excludes events.
     let passed = get(&door, "0xE:0xS:0x002:a", "");

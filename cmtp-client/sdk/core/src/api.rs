@@ -49,8 +49,8 @@ pub struct ApiOptions {
     pub proofs: Option<PathBuf>,
     /// The URL of the authority that stamps the proofs, like `--tsa`.
     pub tsa: Option<String>,
-    /// The file with the witnesses that must cosign each proof, like `--policy`.
-    pub policy: Option<PathBuf>,
+    /// The file with the witnesses that must cosign each proof, like `--witnesses`.
+    pub witnesses: Option<PathBuf>,
 }
 
 /// A request to an [`Api`].
@@ -133,9 +133,10 @@ impl ApiOptions {
         let mut upkeep = ProofUpkeep::default();
         upkeep.tsa =
             self.tsa.as_deref().map(str::parse).transpose().map_err(|it| invalid("tsa", &it))?;
-        if let Some(path) = &self.policy {
-            let policy = text::read(path, POLICY_MAX).map_err(|it| invalid("policy", &it))?;
-            upkeep.witnesses = Some(Arc::new(policy.parse().map_err(|it| invalid("policy", &it))?));
+        if let Some(path) = &self.witnesses {
+            let policy = text::read(path, POLICY_MAX).map_err(|it| invalid("witnesses", &it))?;
+            upkeep.witnesses =
+                Some(Arc::new(policy.parse().map_err(|it| invalid("witnesses", &it))?));
         }
         Ok(upkeep)
     }

@@ -95,7 +95,7 @@ export interface FetchOptions {
   /** The URL of a timestamp authority, which stamps each minute's proofs in the background. */
   tsa?: string;
   /** A witness policy file. Each proof gets those cosignatures in the background, or a warning on standard error. */
-  policy?: string;
+  witnesses?: string;
 }
 
 /** A verified response. */

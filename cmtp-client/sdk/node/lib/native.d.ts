@@ -37,7 +37,7 @@ export interface Node {
   subscribe(channel: string, start: Start): Immediate<Source<Event>>;
   resume(channel: string, sequence: bigint, time?: bigint): Immediate<Source<Event>>;
   group(channel: string, name: string): Immediate<Group>;
-  api(name: string, proofs?: string, tsa?: string, policy?: string): Immediate<Api>;
+  api(name: string, proofs?: string, tsa?: string, witnesses?: string): Immediate<Api>;
   atPeer(peer: string): Operation<Node>;
   close(): Operation<void>;
 }

@@ -70,9 +70,9 @@ class Node {
 
   /** @type {Declared["fetchFor"]} */
   fetchFor(api, options = {}) {
-    const { proofs, tsa, policy } = only(options, ["proofs", "tsa", "policy"]);
+    const { proofs, tsa, witnesses } = only(options, ["proofs", "tsa", "witnesses"]);
     const native = this.#node.api(
-      text("api", api), optional(text, "proofs", proofs), optional(text, "tsa", tsa), optional(text, "policy", policy));
+      text("api", api), optional(text, "proofs", proofs), optional(text, "tsa", tsa), optional(text, "witnesses", witnesses));
     return fetchFrom(unwrap(native));
   }
 

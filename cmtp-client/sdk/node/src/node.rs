@@ -134,12 +134,12 @@ impl Node {
         name: String,
         proofs: Option<String>,
         tsa: Option<String>,
-        policy: Option<String>,
+        witnesses: Option<String>,
     ) -> napi::Result<Unknown<'env>> {
         let options = cmtp_sdk::ApiOptions {
             proofs: proofs.map(Into::into),
             tsa,
-            policy: policy.map(Into::into),
+            witnesses: witnesses.map(Into::into),
         };
         let api = self.bound.handle.api_with(&name, options);
         immediate(env, api.map(|it| Js::handle(Api { bound: self.bound.with(it) })))

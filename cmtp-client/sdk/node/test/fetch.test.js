@@ -167,8 +167,8 @@ test("proofs get timestamps and inclusion proofs", async () => {
   fs.mkdirSync(folder);
   const [address] = await start("/usr/bin/env", ["python3", source("tests/authority.py"), folder, "serve"]).says(/127\.0\.0\.1:\d+/);
   fs.writeFileSync(policy, `${await server.cmtpd("did", "--log", "0")}\nquorum none\n`);
-  for (const name of ["tsa", "policy"]) assert.throws(() => node.fetchFor("llm", { [name]: "nowhere" }), new RegExp(`invalid ${name}`));
-  const response = await node.fetchFor("llm", { proofs: local("stamped"), tsa: `http://${address}`, policy })("http://llm/a");
+  for (const name of ["tsa", "witnesses"]) assert.throws(() => node.fetchFor("llm", { [name]: "nowhere" }), new RegExp(`invalid ${name}`));
+  const response = await node.fetchFor("llm", { proofs: local("stamped"), tsa: `http://${address}`, witnesses: policy })("http://llm/a");
   await response.arrayBuffer();
   await until(async () => {
     const check = start("cmtp", ["verify", local(`stamped/${proofOf(response).id}.cmtp`), "--pin", node.did, "--tsa-roots", `${folder}/root.pem`]);

@@ -62,9 +62,9 @@ def optional_path(option: str, value: FilePath | None) -> FilePath | None:
 
 
 def api_arguments(
-    api: str, proofs: FilePath | None, tsa: str | None, policy: FilePath | None
+    api: str, proofs: FilePath | None, tsa: str | None, witnesses: FilePath | None
 ) -> tuple[str, FilePath | None, str | None, FilePath | None]:
-    return text("api", api), optional_path("proofs", proofs), optional_text("tsa", tsa), optional_path("policy", policy)
+    return text("api", api), optional_path("proofs", proofs), optional_text("tsa", tsa), optional_path("witnesses", witnesses)
 
 
 def to_bytes(data: Data) -> bytes:

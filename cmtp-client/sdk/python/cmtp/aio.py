@@ -143,7 +143,7 @@ class Node:
         return Node(await run_async(self._native.at_peer(text("peer", peer))))
 
     def transport(
-        self, api: str, *, proofs: FilePath | None = None, tsa: str | None = None, policy: FilePath | None = None
+        self, api: str, *, proofs: FilePath | None = None, tsa: str | None = None, witnesses: FilePath | None = None
     ) -> Any:
         """Returns a transport to an API, for the `AsyncClient` of httpx or httpx2.
 
@@ -152,10 +152,10 @@ class Node:
         Args:
             proofs: The directory for the proofs. The default is `proofs/API` in the home directory.
             tsa: The URL of a timestamp authority, which stamps each minute's proofs in the background.
-            policy: A witness policy file. Each proof gets those cosignatures in the background, or a
+            witnesses: A witness policy file. Each proof gets those cosignatures in the background, or a
                 warning on standard error.
         """
-        return AsyncTransport(self._native.api(*_arguments.api_arguments(api, proofs, tsa, policy)))
+        return AsyncTransport(self._native.api(*_arguments.api_arguments(api, proofs, tsa, witnesses)))
 
     async def close(self) -> None:
         """Ends all streams, completes their proofs, and disconnects."""

@@ -229,11 +229,11 @@ impl Node {
         name: &str,
         proofs: Option<PathBuf>,
         tsa: Option<String>,
-        policy: Option<PathBuf>,
+        witnesses: Option<PathBuf>,
     ) -> PyResult<Api> {
         let api = self
             .node
-            .with(|node| node.api_with(name, cmtp_sdk::ApiOptions { proofs, tsa, policy }))?;
+            .with(|node| node.api_with(name, cmtp_sdk::ApiOptions { proofs, tsa, witnesses }))?;
         Ok(Api(Local::new(api, self.node.runtime())))
     }
 }

@@ -186,9 +186,9 @@ def test_proofs_get_timestamps_and_inclusion_proofs(world, server, tmp_path):
     url = f"http://{authority.says(r'127.0.0.1:[0-9]+').group()}"
     (tmp_path / "policy").write_text(server.cmtpd("did", "--log", "0") + "\nquorum none\n")
     with cmtp.connect(server.url, home=world.home, login=True) as node:
-        for option in ["tsa", "policy"]:
+        for option in ["tsa", "witnesses"]:
             with pytest.raises(cmtp.CmtpError, match=f"invalid {option}"):
                 node.transport("orders", **{option: "nowhere"})
-        transport = node.transport("orders", proofs=tmp_path / "proofs", tsa=url, policy=tmp_path / "policy")
+        transport = node.transport("orders", proofs=tmp_path / "proofs", tsa=url, witnesses=tmp_path / "policy")
         proof = cmtp.proof_of(httpx.Client(transport=transport).get("http://orders/v1/a")).path
         until(lambda: "(R1)" in (it := world.attempt("cmtp", "verify", proof, "--tsa-roots", tmp_path / "root.pem").stdout) and "existed by" in it)

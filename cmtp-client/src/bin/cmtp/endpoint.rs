@@ -7,10 +7,11 @@ use std::net::Ipv6Addr;
 use std::ops::Deref;
 use std::str::FromStr;
 
-use anyhow::{anyhow, bail};
+use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use cmtp_client::{NodeUrl, PeerRef, UrlError, text};
 use cmtp_codec::PublicKey;
+use cmtp_codec::http::{ApiName, ApiUrl};
 use cmtp_spec::binding;
 
 use crate::peer;
@@ -50,6 +51,11 @@ impl Endpoint {
     /// Returns the peer of the node that is to serve the target.
     pub(crate) const fn peer(&self) -> Option<&PeerRef> {
         self.peer.as_ref()
+    }
+
+    /// Returns the target, if it is an API's name with a path.
+    pub(crate) fn api(&self) -> anyhow::Result<Option<ApiUrl>> {
+        ApiUrl::parse(&self.url.path).with_context(|| self.url.path.clone())
     }
 
     /// Fails if there is a peer. `what` names the feature that needs a direct connection.
@@ -125,7 +131,9 @@ impl FromStr for Endpoint {
         let target = text::value(argument);
         match argument.parse() {
             // `0xE:2024/orders` also parses as a host, a port and a target.
-            Ok(_url) if target.starts_with("0x") && matches!(Self::from_env(), Ok(Some(_))) => {}
+            Ok(_url)
+                if (target.starts_with("0x") || is_api_path(target))
+                    && matches!(Self::from_env(), Ok(Some(_))) => {}
             Ok(url) => return Self::with_target(url, false),
             Err(error) if resembles_url(target) => return Err(error.into()),
             Err(_not_a_url) => {}
@@ -161,6 +169,15 @@ impl NodeArg {
     pub(crate) fn url(&self) -> anyhow::Result<Endpoint> {
         self.url.clone().map_or_else(Endpoint::default_node, Ok)
     }
+}
+
+/// Whether a valid URL such as `orders/v1/orders` is rather an API's name with a path.
+///
+/// With fewer segments, it is a name at the host `orders`.
+fn is_api_path(argument: &str) -> bool {
+    let Some((first, rest)) = argument.split_once('/') else { return false };
+    let is_host = first.contains('.') || first.eq_ignore_ascii_case("localhost");
+    !is_host && first.parse::<ApiName>().is_ok() && !matches!(ApiUrl::parse(rest), Ok(None))
 }
 
 /// Whether an argument that failed to parse as a URL was probably meant as one.

@@ -1,7 +1,9 @@
 //! Method and query for HTTP services. See `cmtp-spec/spec/26-http.md`.
 
 use anyhow::{bail, ensure};
-use cmtp_codec::Fqmn;
+use cmtp_codec::http::ApiUrl;
+use cmtp_codec::{Field, Fqmn};
+use cmtp_spec::binding;
 pub(crate) use cmtp_view::field_text::{method_and_query as fields, split_query};
 
 /// Parses a method, in any case.
@@ -10,6 +12,13 @@ pub(crate) fn method(typed: &str) -> anyhow::Result<String> {
         (1..=20).contains(&typed.len()) && typed.bytes().all(|it| it.is_ascii_alphabetic());
     ensure!(is_word, "expected a method such as PUT or DELETE");
     Ok(typed.to_ascii_uppercase())
+}
+
+/// Returns the fields of a request for the path of an API.
+pub(crate) fn api_fields(method: &str, url: &ApiUrl) -> anyhow::Result<Vec<Field>> {
+    let mut all = fields(Some(method), url.query())?;
+    all.push(Field::new(binding::HTTP_PATH, url.path().to_owned())?);
+    Ok(all)
 }
 
 /// Rejects a method that does not match the target's form, and names the right target.
@@ -21,13 +30,6 @@ pub(crate) fn check_form(method: &str, target: &Fqmn) -> anyhow::Result<()> {
     }
     // [HTP-2] `GET` and `HEAD` are reads; any other method is a write.
     let is_read = ["GET", "HEAD"].contains(&method);
-    if opcode == "0xR" && rest.contains('/') {
-        let opcode = if is_read { "0xS" } else { "0xSW" };
-        bail!(
-            "a target has colons where a path has slashes: call {opcode}:{}, or use cmtp door --for",
-            rest.replace('/', ":")
-        );
-    }
     if is_read && target.is_write() {
         bail!("{method} reads: call {}:{rest}", opcode.trim_end_matches('W'));
     }

@@ -23,7 +23,7 @@ pub(crate) enum ReceiptLevel {
     Promise,
     /// R1: a proof that the response is in the node's log.
     Proof,
-    /// R2: that proof, under a checkpoint signed by the witnesses in --policy.
+    /// R2: that proof, under a checkpoint signed by the witnesses in --witnesses.
     Witnessed,
 }
 

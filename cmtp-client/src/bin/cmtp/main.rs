@@ -31,6 +31,7 @@ mod unlocked;
 use std::process::ExitCode;
 
 use clap::{ColorChoice, Parser, Subcommand};
+use cmtp_client::manual::{parse_with, with_headings};
 use cmtp_client::text;
 
 use crate::commands::{
@@ -44,10 +45,9 @@ use crate::exit::Failure;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Call CMTP nodes and verify their responses.
+/// Verify proofs of API calls, and call APIs with signed requests.
 ///
-/// Requests are made with your identity. Each response is a chain of layers that the node has
-/// sealed, and is verified before it is printed. Run `cmtp COMMAND --help` for details and
+/// A CMTP node is an API gateway that signs every response. Run `cmtp COMMAND --help` for details and
 /// examples.
 #[derive(Parser)]
 #[command(name = "cmtp", version, after_long_help = AFTER)]
@@ -61,7 +61,7 @@ struct Cmtp {
 
 #[derive(Subcommand)]
 enum Command {
-    // In the order in which a new user meets them.
+    // Each must be in `HEADINGS`.
     #[command(subcommand)]
     Id(id::Id),
     Login(login::Login),
@@ -102,20 +102,28 @@ enum Command {
     Completions(manual::Completions),
 }
 
+const HEADINGS: &[(&str, &[&str])] = &[
+    (
+        "Proof commands",
+        &["verify", "inspect", "proofs", "disclose", "stamp", "prove", "export", "audit"],
+    ),
+    ("Call commands", &["door", "call", "id", "login", "logout", "sessions", "ls"]),
+    ("Key-value commands", &["get", "put", "del", "batch", "list", "history", "watch"]),
+    ("Event commands", &["pub", "sub", "group", "jetstream"]),
+    ("Other commands", &["name", "contract", "services", "bench", "man", "completions"]),
+];
+
 const VARIABLES: [&str; 3] = ["CMTP_TOKEN", "CMTP_PERSONA", "CMTP_BUS"];
 
 const AFTER: &str = "\
 Getting started:
-  cmtpd serve &                           start a test node; prints its address
-  export CMTP_URL=cmtp://127.0.0.1:4433   make it the default node
-  cmtp id new                             create an identity; prints its DID
-  cmtp login                              open a session
-  cmtp ls                                 list the targets that you may call
-  cmtp call 0xS:echo --data hello --save hello.cmtp
-  cmtp verify hello.cmtp                  verify the saved response offline
+  cmtp verify order.cmtp --pin DID        verify a proof offline
+  cmtp id new                             create an identity, to sign your requests
+  cmtp door cmtp://HOST --for orders      run a local proxy that stores a proof of each call
+  cmtp proofs                             list those proofs
 
 Peers:
-  @NAME/ before a target calls it at a peer of the node, as in cmtp://shop.example/@bank/0xS:rates.
+  @NAME/ before a target calls it at a peer of the node, as in cmtp://shop.example/@bank/rates/eur.
   `cmtp ls` lists the peers that you may call. See `cmtp call --help`.
 
 Trust by domain name:
@@ -125,8 +133,9 @@ Trust by domain name:
 Environment:
   CMTP_URL             Default node, as cmtp://[DID@]HOST[:PORT]. A bare target can then replace a
                        URL, and commands that need only the node need no argument. Its DID also
-                       applies to a full URL with the same address. A bare target that looks like a
-                       URL, such as one with a slash, needs its opcode: 0xS:files:a/b
+                       applies to a full URL with the same address. A bare path of an API needs two
+                       segments or more: orders/v1/orders. Any other bare target with a slash needs
+                       its opcode: 0xS:files:a/b
   CMTP_HOME            Directory of identities, sessions and known nodes [default: ~/.config/cmtp]
   CMTP_TOKEN           Token to send instead of the session's, for every command that has --token
   CMTP_IDENTITY        Service account to act as: the content of a file from `cmtp id export`, or
@@ -160,7 +169,8 @@ fn main() -> ExitCode {
     if let Err(error) = read {
         return exit::report(Err(Failure::usage(error)));
     }
-    let Cmtp { color, command } = cmtp_client::manual::parse();
+    let Cmtp { color, command } =
+        parse_with(with_headings(cmtp_client::manual::command::<Cmtp>(), HEADINGS));
     let outcome = match command {
         Command::Audit(audit) => audit.run(color),
         Command::Bench(bench) => bench.run(),

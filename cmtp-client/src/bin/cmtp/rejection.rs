@@ -177,7 +177,7 @@ impl Rejection {
             // Policies may permit a request with a granted token that they deny in a session.
             if !self.is_forbidden && (!self.is_denied_by_policy || caller.token().is_none()) {
                 let resolved = self.resolved_target();
-                let resolved = resolved.map(|it| format!(" --scope '{}'", quoted(&it)));
+                let resolved = resolved.map(|it| format!(" --read '{}'", quoted(&it)));
                 let command = grant_command(caller, target);
                 say!("the operator runs: {command}{}", resolved.unwrap_or_default());
                 say!("then pass the token that it prints: --token TOKEN, or CMTP_TOKEN");
@@ -437,7 +437,7 @@ fn is_fixed_by_grant(remedy: &str) -> bool {
 
 /// Returns the command that grants `caller` access to `target` only.
 fn grant_command(caller: &Caller, target: &Fqmn) -> String {
-    let option = if target.is_write() { "--write" } else { "--scope" };
+    let option = if target.is_write() { "--write" } else { "--read" };
     // Deployed code is useless without the right to instantiate it.
     let deploys = target.target() == "0xAW:code:deploy";
     let pattern = if deploys { "0xA:code:**".to_owned() } else { quoted(target) };

@@ -1,10 +1,9 @@
 //! The target of an expected request, as a user types it.
 
-use cmtp_codec::http::{ApiName, ApiPath, PathError, is_safe_method};
+use cmtp_codec::http::{ApiUrl, PathError, is_safe_method};
 use cmtp_codec::mesh::{ForwardedTarget, ForwardedTargetError};
 use cmtp_codec::{Fqmn, FqmnError, Message, PublicKey};
 use cmtp_spec::{FieldIndex, Step};
-use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use crate::expected::Mismatch;
 use crate::field_text::split_query;
@@ -30,15 +29,6 @@ pub(super) struct Meaning {
     pub(super) query: Option<String>,
 }
 
-/// `NAME/path?query`.
-#[derive(Clone, Debug)]
-struct ApiUrl {
-    read: Fqmn,
-    write: Fqmn,
-    path: String,
-    query: Option<String>,
-}
-
 impl Asked {
     /// Parses the text. It has no `@peer/` prefix.
     ///
@@ -48,7 +38,7 @@ impl Asked {
         let (target, query) = split_query(text);
         let query = query.map(str::to_owned);
         let called = Fqmn::from_sugar(target).map(|target| Meaning { target, path: None, query });
-        let (called, api) = match (called, ApiUrl::parse(text)) {
+        let (called, api) = match (called, ApiUrl::parse(text).transpose()) {
             (Err(_), Some(Err(error))) => return Err(error.into()),
             (Err(error), None) => return Err(error.into()),
             (called, api) => (called.ok(), api.and_then(Result::ok)),
@@ -83,11 +73,12 @@ impl Asked {
     pub(super) fn meaning(&self, message: &Message, method: &str) -> Result<Meaning, Mismatch> {
         let sent = message.origin().and_then(|origin| origin.text(FieldIndex::TARGET));
         let is_api = HttpRequest::of(message).is_some();
-        if let Some(ApiUrl { read, write, path, query }) = self.api.clone().filter(|_| is_api) {
+        if let Some(url) = self.api.as_ref().filter(|_| is_api) {
             // [HTP-18] A `POST` may have the read form, and the node has checked that.
-            let is_read = is_safe_method(method) || method == "POST" && sent == Some(read.target());
-            let target = if is_read { read } else { write };
-            return Ok(Meaning { target, path: Some(path), query });
+            let is_read = is_safe_method(method)
+                || method == "POST" && sent == Some(url.target(false).target());
+            let (path, query) = (Some(url.path().to_owned()), url.query().map(str::to_owned));
+            return Ok(Meaning { target: url.target(!is_read).clone(), path, query });
         }
         // For an HTTP service, `?` always starts the query.
         let mut dispatches = message.links.iter().filter(|link| link.step() == Step::DISPATCH);
@@ -116,24 +107,4 @@ pub enum BadAsked {
     /// No node forwards the target.
     #[error("can't call {0} at a peer: {1}")]
     NotForwarded(String, ForwardedTargetError),
-}
-
-impl ApiUrl {
-    /// Returns `None` unless the text begins with the name of an API and a slash.
-    fn parse(text: &str) -> Option<Result<Self, PathError>> {
-        let (name, rest) = text.split_at(text.find('/')?);
-        let api: ApiName = name.parse().ok()?;
-        // The door encodes bytes outside ASCII in the same way.
-        let rest = utf8_percent_encode(rest, CONTROLS).to_string();
-        let (path, query) = match rest.split_once('?') {
-            Some((path, query)) => (path, Some(query.to_owned())),
-            None => (rest.as_str(), None),
-        };
-        Some(ApiPath::parse(path).map(|parsed| Self {
-            read: parsed.target(&api, false),
-            write: parsed.target(&api, true),
-            path: path.to_owned(),
-            query,
-        }))
-    }
 }

@@ -227,7 +227,7 @@ fn print_https_call(upstream: SocketAddr, call: &ProvenCall) -> anyhow::Result<(
     print_line(format_args!(
         "1  An unmodified HTTP API runs behind a node. Its customer needs only an API key:
    cmtpd serve --api {name}=http://{upstream} --https {host}
-   KEY=$(cmtpd door key add {user} --for {name})
+   KEY=$(cmtpd api-key add {user} --for {name})
    curl https://{host}{path} -H \"Authorization: Bearer $KEY\"
    {body}
    The header cmtp-proof links to a proof of the call ({proof_size} bytes). It is authentic.\n",

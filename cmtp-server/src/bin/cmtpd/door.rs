@@ -1,7 +1,7 @@
 //! `cmtpd door`.
 
 mod enrol;
-mod key;
+pub(crate) mod key;
 mod key_store;
 mod reload;
 mod serve;
@@ -56,6 +56,8 @@ pub(crate) struct Door {
 
 #[derive(Subcommand)]
 enum Command {
+    /// The earlier name of `cmtpd api-key`.
+    #[command(hide = true)]
     Key(key::Key),
     /// Permanently remove a user's proofs from a door's directory.
     ///

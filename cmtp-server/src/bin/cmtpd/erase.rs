@@ -41,7 +41,7 @@ use crate::terminal::{confirm, note, print_line};
 ///              time, message ID and seal.
 ///
 /// Identify a message by its seal, by the index of one of its entries, or by its ID, as shown by
-/// `cmtpd journal list` and `cmtp inspect`. If several messages share the ID, the command fails and
+/// `cmtp audit search --json` and `cmtp inspect`. If several messages share the ID, the command fails and
 /// lists them.
 ///
 ///   cmtpd erase --redact 17

@@ -20,13 +20,13 @@ use crate::terminal::note;
 /// The token works only with the identity's private key. It is signed with the node's key, so this
 /// command needs the node's data directory. The node may be running.
 ///
-/// Pass at least one --scope or --write pattern. A pattern is a target in which * matches one whole
-/// element and a final ** matches the rest. Calling a name needs an 0xR pattern for the name and
+/// Pass at least one --read or --write pattern. A pattern is an API's path or a target, in which * matches
+/// one whole element and a final ** matches the rest. Calling a name needs an 0xR pattern for the name and
 /// another pattern for the target that it resolves to.
 ///
-///   cmtpd grant --to did:key:z6Mk… --scope 0xS:echo --scope '0xR:**'
-///   cmtpd grant --to did:key:z6Mk… --scope '0xS:**' --write '0xS:0x001:*' --ttl 5m
-///   export CMTP_TOKEN=$(cmtpd grant --to "$(cmtp id show)" --scope '0xS:**')
+///   cmtpd grant --to did:key:z6Mk… --read 0xS:echo --read '0xR:**'
+///   cmtpd grant --to did:key:z6Mk… --read 'orders/**' --write 'orders/v1/orders/*' --ttl 5m
+///   export CMTP_TOKEN=$(cmtpd grant --to "$(cmtp id show)" --read '0xS:**')
 ///
 /// --json prints `token`, `to` and `expires` (seconds since 1970).
 ///
@@ -38,7 +38,12 @@ pub(crate) struct Grant {
     #[arg(long, value_name = "DID", value_parser = text::did)]
     to: PublicKey,
     /// Allow reads of targets that match this pattern; may be repeated.
-    #[arg(long, value_name = "PATTERN", required_unless_present = "write")]
+    #[arg(
+        long = "read",
+        alias = "scope",
+        value_name = "PATTERN",
+        required_unless_present = "write"
+    )]
     scope: Vec<String>,
     /// Allow writes to targets that match this pattern; may be repeated.
     #[arg(long, value_name = "PATTERN")]
@@ -56,10 +61,7 @@ impl Grant {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let grant = cmtp_server::Grant {
             to: self.to,
-            scope: Scope::new(
-                patterns("--scope", &self.scope)?,
-                patterns("--write", &self.write)?,
-            )?,
+            scope: Scope::new(patterns("--read", &self.scope)?, patterns("--write", &self.write)?)?,
             lifetime: self.ttl,
         };
         // Validate the arguments first, so that a mistake does not create keys.
@@ -79,15 +81,16 @@ impl Grant {
 
 pub(crate) fn patterns(flag: &str, texts: &[String]) -> anyhow::Result<Vec<Pattern>> {
     let parse = |text: &String| {
+        let text = &*text::pattern(text).with_context(|| format!("{flag} {text}"))?;
         // `--write 0xSW:x` equals `--write 0xS:x`. Tokens use the read opcode.
         let spelled = match text.split_once(':') {
             Some((opcode, rest)) if flag == "--write" => {
                 format!("{}:{rest}", opcode.strip_suffix('W').unwrap_or(opcode))
             }
-            _ => text.clone(),
+            _ => text.to_owned(),
         };
         Pattern::parse(&spelled).with_context(|| {
-            format!("invalid pattern in {flag} {text} (examples: 0xS:echo, '0xS:**')")
+            format!("invalid pattern in {flag} {text} (examples: 'orders/v1/**', 0xS:echo)")
         })
     };
     texts.iter().map(parse).collect()

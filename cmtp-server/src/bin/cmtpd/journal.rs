@@ -15,14 +15,11 @@ use crate::data::Data;
 use crate::output::{Output, print_json};
 use crate::terminal::{Stream, ignore_broken_pipe, write_out};
 
-/// Check, list and export the entries of a node's journal.
+/// Check the node's journal and its index for damage.
 ///
-/// These commands change nothing, and the node may be running.
+/// This changes nothing, and the node may be running. To read the journal, use `cmtp audit`.
 ///
 ///   cmtpd journal check
-///   cmtpd journal list
-///   cmtpd journal list --json
-///   cmtpd journal export 17 > message.cmtp
 ///
 /// Exit codes: 0 on success; 1 if a check fails or there is no journal; 2 for a usage error.
 #[derive(Args)]
@@ -63,7 +60,7 @@ enum Command {
     ///
     ///   cmtpd journal list | tail
     ///   cmtpd journal list --json | jq 'select(.status >= 400)'
-    #[command(verbatim_doc_comment)]
+    #[command(verbatim_doc_comment, hide = true)]
     List {
         #[command(flatten)]
         data: Data,
@@ -77,7 +74,7 @@ enum Command {
     ///
     ///   cmtpd journal export 17 > message.cmtp
     ///   cmtpd journal export 17 | cmtp inspect
-    #[command(verbatim_doc_comment)]
+    #[command(verbatim_doc_comment, hide = true)]
     Export {
         /// Index of the entry, as in its receipt (R0) and in `cmtpd journal list`.
         index: u64,

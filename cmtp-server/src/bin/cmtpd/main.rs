@@ -42,6 +42,7 @@ mod witness;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use cmtp_client::manual::{parse_with, with_headings};
 use serde_json::json;
 
 use crate::output::Output;
@@ -53,16 +54,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Run and manage a CMTP node, an API gateway that signs every response.
 ///
-/// See how it works:
+/// Put a node in front of an API:
 ///
-///   cmtpd demo
-///
-/// Start a node and call it:
-///
-///   cmtpd serve &                     start the node and print its address and DID
-///   cmtp id new                       create an identity and print its DID
-///   cmtp login cmtp://127.0.0.1       open a session
-///   cmtp call cmtp://127.0.0.1/0xS:echo --data hi
+///   cmtpd serve --api orders=http://127.0.0.1:8080 --https localhost:8443 &
+///   cmtpd api-key add billing         print an API key for a caller
+///   cmtpd did                         print the identifier with which anyone verifies a proof
+///   cmtpd demo                        or see it all work, in a temporary directory
 #[derive(Parser)]
 #[command(name = "cmtpd", version, verbatim_doc_comment, after_long_help = AFTER_HELP)]
 struct Arguments {
@@ -72,10 +69,11 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    // Listed in the order in which a new user needs them.
+    // Each must be in `HEADINGS`.
     Demo(demo::Demo),
     Init(init::Init),
     Serve(serve::Serve),
+    ApiKey(door::key::Key),
     Status(status::Status),
     Door(Box<door::Door>),
     Member(member::Member),
@@ -129,6 +127,17 @@ enum Command {
     Completions(manual::Completions),
 }
 
+const HEADINGS: &[(&str, &[&str])] = &[
+    (
+        "Gateway commands",
+        &["serve", "api-key", "policy", "did", "status", "init", "check-config", "demo"],
+    ),
+    ("Maintenance commands", &["backup", "restore", "erase", "keys", "journal", "upgrade"]),
+    ("Access commands", &["member", "issuer", "grant", "sessions", "revoke"]),
+    ("Network commands", &["cluster", "peer", "door", "witness"]),
+    ("Other commands", &["mine", "bench", "man", "completions"]),
+];
+
 const AFTER_HELP: &str = "\
 Environment:
   CMTPD_DATA              Data directory of the node [default: ~/.local/share/cmtpd]
@@ -157,11 +166,13 @@ fn main() -> ExitCode {
     if std::env::args_os().skip(1).eq([compile::ARGUMENT]) {
         return compile::run().map_or_else(|error| report_error(&error), |()| ExitCode::SUCCESS);
     }
-    let arguments: Arguments = cmtp_client::manual::parse();
+    let arguments: Arguments =
+        parse_with(with_headings(cmtp_client::manual::command::<Arguments>(), HEADINGS));
     let result = match arguments.command {
         Command::Init(init) => init.run(),
         Command::Serve(serve) => serve.run(),
         Command::Door(door) => door.run(),
+        Command::ApiKey(key) => key.run(),
         Command::Grant(grant) => grant.run(),
         Command::Backup(backup) => backup.run(),
         Command::Restore(restore) => restore.run(),

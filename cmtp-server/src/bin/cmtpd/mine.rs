@@ -58,7 +58,7 @@ use crate::terminal::note;
 ///   cmtp sub cmtp://127.0.0.1/mined --from 1 --json   read the outcomes
 ///
 /// The miner runs on the node's data directory, and sends requests as the node's own persona.
-/// Requests have only the rights that --scope and --write give them, and can never publish an
+/// Requests have only the rights that --read and --write give them, and can never publish an
 /// outcome. A streamed response is closed after its first sealed part.
 ///
 /// The final counts go to standard error, or with --json to standard output.
@@ -73,7 +73,7 @@ pub(crate) struct Mine {
     #[arg(value_name = "QUEUE")]
     queue: String,
     /// Allow reads of targets that match this pattern; may be repeated [default: 0xS:** and 0xR:**]
-    #[arg(long, value_name = "PATTERN")]
+    #[arg(long = "read", alias = "scope", value_name = "PATTERN")]
     scope: Vec<String>,
     /// Allow writes to targets that match this pattern; may be repeated [default: no writes]
     #[arg(long, value_name = "PATTERN")]
@@ -128,11 +128,10 @@ impl Mine {
             );
             channels.push(channel.target().to_owned());
         }
-        let lines_scope =
-            Scope::new(patterns("--scope", read)?, patterns("--write", &self.write)?)?;
+        let lines_scope = Scope::new(patterns("--read", read)?, patterns("--write", &self.write)?)?;
         let published = [outcomes.published.target().to_owned()];
         let own_scope =
-            Scope::new(patterns("--scope", &channels)?, patterns("--write", &published)?)?;
+            Scope::new(patterns("--read", &channels)?, patterns("--write", &published)?)?;
         let data = self.data.directory()?;
         if !operator::is_running(&data)? {
             return Ok(ExitCode::from(NO_NODE));

@@ -1,5 +1,6 @@
 //! `cmtpd policy`.
 
+mod allow;
 mod doors;
 mod peers;
 mod source;
@@ -12,7 +13,7 @@ use clap::{Args, Subcommand};
 use cmtp_client::policy::{
     Action, Decider, Decision, GrantedBy, Policies, Question, Readings, Subject, User, is_judged,
 };
-use cmtp_codec::http::DoorUser;
+use cmtp_codec::http::{ApiUrl, DoorUser};
 use cmtp_codec::mesh::{ForwardedTarget, PeerList};
 use cmtp_codec::team::{ListedMember, MemberState, user_key};
 use cmtp_codec::{Fqmn, PolicyName};
@@ -27,7 +28,10 @@ use crate::policy::source::{Loaded, PolicySource};
 use crate::team::{self, Who};
 use crate::terminal::{note, print_line};
 
-/// Validate access policies and explain their decisions.
+/// Give callers access to paths, and check or explain the policies.
+///
+///   cmtpd policy allow orders/v1/orders --group api_key/readers
+///   cmtpd policy explain --user api_key/billing --group api_key/readers --target orders/v1/orders/7
 ///
 /// Policies decide which requests within a token's scope are allowed. They are written in Cedar
 /// (docs.cedarpolicy.com). A request is allowed only if a `permit` matches and no `forbid` does.
@@ -53,9 +57,6 @@ use crate::terminal::{note, print_line};
 ///                    Fqmn::"0xS"; writes also use the read opcode, so
 ///                    resource.opcode is "0xS"
 ///   context.granted  "operator" (cmtpd grant) or "session"
-///
-///   cmtpd policy check
-///   cmtpd policy explain --as did:key:z6Mk… --target 0xSW:0x001:color
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Policy {
@@ -65,6 +66,7 @@ pub(crate) struct Policy {
 
 #[derive(Subcommand)]
 enum Command {
+    Allow(allow::Allow),
     Check(Check),
     Explain(Explain),
 }
@@ -97,7 +99,7 @@ struct Check {
 /// evaluates policies. If the node is running, a member's groups are included.
 ///
 ///   cmtpd policy explain --as ada --target 0xSW:docs:1
-///   cmtpd policy explain --user api_key/billing --group api_key/orders --target 0xSW:orders:7
+///   cmtpd policy explain --user api_key/billing --group api_key/orders --target orders/v1/orders --write
 ///   cmtpd policy explain --as did:key:z6Mk… --target 0xSW:0x001:color
 ///   cmtpd policy explain --as did:key:z6Mk… --target 0xS:a --granted operator
 ///   cmtpd policy explain --as did:key:z6Mk… --target 0xS:a \
@@ -121,9 +123,12 @@ struct Explain {
     /// Peer that forwards the request. --group and --attribute are then what that peer attests.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["user", "granted"])]
     peer: Option<String>,
-    /// Target of the request. Use the write opcode for a write, such as 0xSW:0x001:color.
-    #[arg(long, value_name = "FQMN", value_parser = target)]
+    /// Path or target of the request, such as orders/v1/orders/7 or 0xSW:0x001:color.
+    #[arg(long, value_parser = target)]
     target: Fqmn,
+    /// The request is a write, such as a POST.
+    #[arg(long)]
+    write: bool,
     /// Additional group of the caller; may be repeated. A --user has only these groups.
     #[arg(long, value_name = "GROUP")]
     group: Vec<String>,
@@ -140,6 +145,7 @@ struct Explain {
 impl Policy {
     pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
         match self.command {
+            Command::Allow(allow) => allow.run().map(|()| ExitCode::SUCCESS),
             Command::Check(check) => check.run(),
             Command::Explain(explain) => explain.run(),
         }
@@ -186,7 +192,12 @@ impl Check {
 }
 
 impl Explain {
-    fn run(self) -> anyhow::Result<ExitCode> {
+    fn run(mut self) -> anyhow::Result<ExitCode> {
+        if self.write && !self.target.is_write() {
+            let written = Fqmn::parse_target(&self.target.target().replacen(':', "W:", 1));
+            self.target =
+                written.with_context(|| format!("--write: {} has no write form", self.target))?;
+        }
         let mut subject = Subject {
             groups: self.group.iter().cloned().collect(),
             attributes: self.attribute.iter().cloned().collect(),
@@ -212,7 +223,7 @@ impl Explain {
             )?;
             if code != ExitCode::SUCCESS && !has_groups {
                 note(
-                    "this user has no groups here; pass each with --group, as `cmtpd door key list` or the user's token has it",
+                    "this user has no groups here; pass each with --group, as `cmtpd api-key list` or the user's token has it",
                 );
             }
             return Ok(code);
@@ -382,7 +393,10 @@ fn group_warning(
 }
 
 fn target(text: &str) -> Result<Fqmn, String> {
-    let expected = "expected a target such as 0xS:echo, or 0xSW:0x001:color for a write";
+    if let Some(url) = ApiUrl::parse(text).map_err(|error| error.to_string())? {
+        return Ok(url.target(false).clone());
+    }
+    let expected = "expected an API's name and a path, such as orders/v1/orders/7, or a target such as 0xS:echo";
     Fqmn::parse_target(text).map_err(|error| format!("{error}; {expected}"))
 }
 

@@ -36,8 +36,10 @@ pub(crate) enum Audit {
     Export(export::Export),
     Search(Box<search::Search>),
     Show(Box<show::Show>),
+    #[command(alias = "grep")]
+    Entries(Box<entries::Entries>),
+    #[command(hide = true)]
     Tail(Box<entries::Tail>),
-    Grep(Box<entries::Grep>),
     Replay(replay::Replay),
     Accept(accept::Accept),
 }
@@ -51,7 +53,7 @@ impl Audit {
             Self::Search(search) => search.run(),
             Self::Show(show) => show.run(),
             Self::Tail(tail) => tail.run(),
-            Self::Grep(grep) => grep.run(),
+            Self::Entries(entries) => entries.run(),
             Self::Replay(replay) => replay.run(color),
             Self::Accept(accept) => accept.run(),
         }

@@ -164,7 +164,13 @@ impl Bench {
 
     /// Returns the target of a slot.
     fn target(&self, slot: u32) -> anyhow::Result<Fqmn> {
-        let target = Fqmn::from_sugar(&self.url.path).with_context(|| self.url.path.clone())?;
+        let target = match self.url.api()? {
+            Some(url) => {
+                anyhow::ensure!(url.query().is_none(), "a path here can't have a query; remove it");
+                url.target(false).clone()
+            }
+            None => Fqmn::from_sugar(&self.url.path).with_context(|| self.url.path.clone())?,
+        };
         if !self.write && self.keys.is_none() {
             return Ok(target);
         }

@@ -10,9 +10,10 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow, bail, ensure};
 use clap::{Args, ColorChoice, Command};
 use cmtp_client::{Caller, Channel, Pending, PreparedRequest, Request, text};
+use cmtp_codec::http::is_safe_method;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Field, Fqmn, PublicKey};
 use cmtp_spec::limits;
@@ -32,9 +33,15 @@ use crate::{header, http, inclusion};
 /// Call a target, verify the response and print its body.
 ///
 /// The URL is `cmtp://[DID@]HOST[:PORT]/TARGET`. The scheme is optional, and the default port
-/// is 4433. With CMTP_URL set, TARGET alone is enough. A target is an FQMN such as 0xS:echo, or a
-/// name such as helloworld.mcom. Words after the URL become its arguments, as a JSON array of
-/// strings. For other types, append a colon and a JSON array to the URL.
+/// is 4433. With CMTP_URL set, TARGET alone is enough. For an API, the target is its name and a path:
+///
+///   cmtp call cmtp://node.example/orders/v1/orders/7 --save order.cmtp
+///   cmtp call cmtp://node.example/orders/v1/orders --data @order.json
+///   cmtp call cmtp://node.example/orders/v1/orders/7 -X DELETE -H "authorization: Bearer $KEY"
+///
+/// Any other target is an FQMN such as 0xS:echo, or a name such as helloworld.mcom. Words after the
+/// URL become its arguments, as a JSON array of strings. For other types, append a colon and a JSON
+/// array to the URL.
 ///
 ///   cmtp call cmtp://127.0.0.1:4433/helloworld.mcom Dexter
 ///   cmtp call cmtp://127.0.0.1:4433/0xS:echo --data @- < body.txt
@@ -49,11 +56,10 @@ use crate::{header, http, inclusion};
 ///   cmtp call cmtp://127.0.0.1:4433/0xS:0x001:color                  read it
 ///   cmtp call cmtp://127.0.0.1:4433/0xSW:0x001:color --delete        remove it
 ///
-/// HTTP services accept a query and a method:
+/// A target of an HTTP service accepts a query and a method too:
 ///
 ///   cmtp call 'cmtp://node.example/0xS:orders?page=2'
 ///   cmtp call cmtp://node.example/0xSW:orders:7 -X DELETE
-///   cmtp call cmtp://node.example/0xS:orders:7 -H "authorization: Bearer $KEY"
 ///
 /// On a route to an HTTP service, credentials such as authorization and cookie are secret headers.
 /// Only their names are signed, journalled and stored by --save or --pending. To learn the route,
@@ -61,7 +67,7 @@ use crate::{header, http, inclusion};
 ///
 /// With @NAME/ before the target, the node forwards the request to that peer (see `cmtp ls`):
 ///
-///   cmtp call shop.example/@bank/0xSW:pay:order --data @order.json --save paid.cmtp
+///   cmtp call shop.example/@bank/pay/v1/orders --data @order.json --save paid.cmtp
 ///   cmtp call shop.example/@bank/hello.mcom:hi
 ///   cmtp call shop.example/@did:key:z6Mk…/0xS:rates
 ///
@@ -112,7 +118,12 @@ pub(crate) struct Call {
     #[arg(long, value_enum, default_value_t = ReceiptLevel::Promise)]
     receipt: ReceiptLevel,
     /// Witnesses for --receipt witnessed, as a C2SP tlog-policy file.
-    #[arg(long, value_name = "FILE", required_if_eq("receipt", "witnessed"))]
+    #[arg(
+        long = "witnesses",
+        alias = "policy",
+        value_name = "FILE",
+        required_if_eq("receipt", "witnessed")
+    )]
     policy: Option<PathBuf>,
     /// Print the whole response as JSON.
     #[arg(long)]
@@ -217,6 +228,13 @@ impl Call {
     }
 
     fn target(&self) -> anyhow::Result<Fqmn> {
+        if let Some(url) = self.url.api()? {
+            ensure!(
+                self.words.is_empty(),
+                "an API takes no arguments; put them in the query, or use --data"
+            );
+            return Ok(url.target(!is_safe_method(self.api_method())).clone());
+        }
         let (path, _) = http::split_query(&self.url.path);
         let target = Fqmn::from_sugar(path).with_context(|| path.to_owned())?;
         if let Some(method) = &self.method {
@@ -229,6 +247,12 @@ impl Call {
             bail!("the URL has arguments already; give them there or as words, not both");
         }
         Ok(target.with_words(self.words.iter().map(String::as_str))?)
+    }
+
+    /// Returns the method for the path of an API, with the defaults of curl.
+    fn api_method(&self) -> &str {
+        let default = if self.data.is_some() { "POST" } else { "GET" };
+        self.method.as_deref().unwrap_or(if self.delete { "DELETE" } else { default })
     }
 
     /// Returns the request and its target as they are sent, once the peer's key is known.
@@ -298,15 +322,18 @@ impl Call {
 
     /// Builds the request without the `-H` fields, whose form depends on the route.
     fn request(&self, target: Fqmn) -> anyhow::Result<Request> {
-        let guard = self.state_request(&target)?.guard();
+        let api = self.url.api()?;
+        // Only an API takes a request with a path.
+        let guard = self.state_request(&target)?.guard().filter(|_| api.is_none());
         let mut request = Request::new(target);
         if let Some(guard) = guard {
             request = request.field(guard);
         }
-        let (_, query) = http::split_query(&self.url.path);
-        for field in http::fields(self.method.as_deref(), query)? {
-            request = request.field(field);
-        }
+        let fields = match &api {
+            Some(url) => http::api_fields(self.api_method(), url)?,
+            None => http::fields(self.method.as_deref(), http::split_query(&self.url.path).1)?,
+        };
+        request = fields.into_iter().fold(request, Request::field);
         if let Some(data) = &self.data {
             if is_option(data) {
                 bail!(

@@ -38,7 +38,7 @@ use crate::terminal::{self, say};
 /// Run the door, a local HTTP proxy to a node.
 ///
 /// The door calls the node with your identity and verifies each response, so programs need no CMTP
-/// library. By default, programs may read everything that you may, and write nothing. --scope
+/// library. By default, programs may read everything that you may, and write nothing. --read
 /// restricts reads, and --write allows writes.
 ///
 /// With --for, the door is a reverse proxy for one API. A program changes only its base URL, and
@@ -96,11 +96,11 @@ pub(crate) struct Door {
     /// door rejects or cannot deliver are only in its log.
     #[arg(long)]
     open: bool,
-    /// Limit reads to this pattern, such as '0xS:**'; may be repeated. A name needs one pattern for
+    /// Limit reads to this pattern, such as 'orders/v1/**'; may be repeated. A name needs one pattern for
     /// itself and one for its target.
-    #[arg(long, value_name = "PATTERN", value_parser = read_pattern)]
+    #[arg(long = "read", alias = "scope", value_name = "PATTERN", value_parser = read_pattern)]
     scope: Vec<ScopePattern>,
-    /// Allow writes to this pattern, such as '0xS:orders:**'; may be repeated.
+    /// Allow writes to this pattern, such as 'orders/**'; may be repeated.
     #[arg(long, value_name = "PATTERN", value_parser = write_pattern)]
     write: Vec<ScopePattern>,
     #[command(flatten)]
@@ -116,7 +116,7 @@ struct Api {
     name: ApiName,
 }
 
-/// The value of `--scope` or `--write`.
+/// The value of `--read` or `--write`.
 #[derive(Clone)]
 struct ScopePattern {
     peer: Option<PeerRef>,
@@ -142,9 +142,9 @@ struct KeepArgs {
     tsa: Option<Tsa>,
     /// Logs and witnesses to trust, as a C2SP tlog-policy file. The door adds their cosignatures to
     /// each proof in the background, and warns if that is overdue.
-    #[arg(long, value_name = "FILE", requires = "api")]
+    #[arg(long = "witnesses", alias = "policy", value_name = "FILE", requires = "api")]
     policy: Option<PathBuf>,
-    /// Get a signed export of each call that matches this pattern, such as '0xS:orders:v1:pay:**',
+    /// Get a signed export of each call that matches this pattern, such as 'orders/v1/pay/**',
     /// and store it as ID.cmtp.asice; may be repeated. See `cmtp export`.
     #[arg(long, value_name = "PATTERN", requires = "api", value_parser = write_pattern)]
     export: Vec<ScopePattern>,
@@ -294,7 +294,7 @@ impl KeepArgs {
         let mut api = ApiConfig::new(name, proofs.with_context(cause)?);
         api.upkeep.tsa = self.tsa;
         api.upkeep.witnesses =
-            self.policy.as_deref().map(read_policy).transpose().context("--policy")?;
+            self.policy.as_deref().map(read_policy).transpose().context("--witnesses")?;
         api.upkeep.exports = exports;
         Ok(api)
     }
@@ -335,7 +335,7 @@ fn api_name(text: &str) -> anyhow::Result<Api> {
 
 fn read_pattern(text: &str) -> anyhow::Result<ScopePattern> {
     let (peer, text) = PeerRef::split(text)?;
-    Ok(ScopePattern { peer, pattern: Pattern::parse(text)? })
+    Ok(ScopePattern { peer, pattern: Pattern::parse(&cmtp_client::text::pattern(text)?)? })
 }
 
 /// Parses a `--write` pattern. Its opcode may be in the read or the write form.
@@ -345,7 +345,7 @@ fn write_pattern(text: &str) -> anyhow::Result<ScopePattern> {
         Some((opcode, rest)) if opcode.starts_with("0x") => {
             Pattern::parse(&format!("{}:{rest}", opcode.trim_end_matches('W')))
         }
-        _ => Pattern::parse(text),
+        _ => Pattern::parse(&cmtp_client::text::pattern(text)?),
     };
     Ok(ScopePattern { peer, pattern: pattern? })
 }

@@ -28,7 +28,7 @@ use crate::{did_web, terminal};
 ///   xxd -p response.cmtp | cmtp inspect -
 ///   cmtp inspect 89434d54500d0a1a00…
 ///   cmtp inspect response.cmtp --pin did:key:z6Mk… --json
-///   cmtpd journal export 17 | cmtp inspect
+///   cat response.cmtp | cmtp inspect
 ///   cmtp inspect chat.cmtp --messages
 ///
 /// A streamed upload is shown with its length and SHA-256. A WebSocket or a full-duplex gRPC call is

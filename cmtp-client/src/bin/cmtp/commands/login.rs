@@ -214,8 +214,14 @@ impl Login {
     }
 
     fn request(&self, caller: &Caller) -> Outcome<LoginRequest> {
-        let scope = (!self.read.is_empty() || !self.write.is_empty())
-            .then(|| ScopeTexts { read: self.read.clone(), write: self.write.clone() });
+        let patterns = |typed: &[String]| {
+            typed
+                .iter()
+                .map(|it| Ok(text::pattern(it).with_context(|| it.clone())?.into_owned()))
+                .collect::<anyhow::Result<_>>()
+        };
+        let scope = ScopeTexts { read: patterns(&self.read)?, write: patterns(&self.write)? };
+        let scope = (!self.read.is_empty() || !self.write.is_empty()).then_some(scope);
         if let Some(scope) = &scope {
             scope.parse().context("--read or --write").map_err(Failure::usage)?;
         }

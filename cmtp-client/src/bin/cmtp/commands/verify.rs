@@ -38,7 +38,7 @@ use crate::{did_web, inclusion, terminal};
 ///   consistent  (exit 5)  all checks pass, but nothing ties it to a node that you trust;
 ///                         anyone can create such a file
 ///   incomplete  (exit 5)  a door's .cmtp.part file, valid as far as it goes; --peer,
-///                         --policy and timestamps are not checked
+///                         --witnesses and timestamps are not checked
 ///   invalid     (exit 4)  a check failed; the output names the layer or the seal
 ///
 /// A file with a step or an item that this version does not know exits 5 with "needs a newer
@@ -64,7 +64,7 @@ use crate::{did_web, inclusion, terminal};
 ///   cmtp verify $(cmtp proofs --last) -X DELETE --asked 'orders/v1/orders/7?force=1'
 ///   cmtp verify upload.cmtp --body disk.img                  compare a file with the upload
 ///   cmtp verify paid.cmtp --pin did:key:z6MkA… --peer did:key:z6MkB…
-///   cmtp verify response.cmtp --policy witnesses.policy
+///   cmtp verify response.cmtp --witnesses witnesses.policy
 ///   cmtp verify response.cmtp --tsa-roots roots.pem
 ///   cmtp verify response.cmtp --json | jq .verdict,.standing
 ///   cmtp verify --pin did:key:z6Mk… *.cmtp
@@ -82,7 +82,7 @@ pub(crate) struct Verify {
     #[arg(long, value_name = "DID", value_parser = did_web::parse_pin)]
     pin: Option<PublicKey>,
     /// Logs and witnesses to trust, as a C2SP tlog-policy file; exits 5 without their quorum.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long = "witnesses", alias = "policy", value_name = "FILE")]
     policy: Option<PathBuf>,
     /// A key list of the node, such as key-list in an archive. It applies in addition to the
     /// lists that the node sent you.
@@ -112,6 +112,7 @@ impl Verify {
             return page::write(path, self.format);
         }
         check_known_nodes(self.pin.as_ref())?;
+        self.authorities.check_files(&self.files)?;
         let matcher = self.expected.read(self.peer.peer).map_err(Failure::usage)?;
         if let [file] = self.files.as_slice() {
             return self.verify_file(file, matcher.as_ref(), color);

@@ -1,4 +1,4 @@
-//! `cmtpd door key`.
+//! `cmtpd api-key`.
 
 use std::collections::BTreeSet;
 
@@ -14,19 +14,19 @@ use crate::door::state::StateArgs;
 use crate::output::{Output, print_json};
 use crate::terminal::{note, print_line};
 
-/// Create, list and remove API keys, for `cmtpd serve --https` or for a door.
+/// Create, list and remove the API keys of HTTPS callers.
 ///
 /// Changes apply from the next request on. A key works for one API, and only its hash is stored. If
 /// both the node and a door serve the API, choose the node with --data, or the door with --state.
 ///
-///   cmtpd door key add billing --for orders
-///   cmtpd door key list --for orders
-///   cmtpd door key remove billing --for orders
+///   cmtpd api-key add billing --for orders
+///   cmtpd api-key list --for orders
+///   cmtpd api-key remove billing --for orders
 ///
 /// Exit codes: 0 on success; 1 on failure; 2 for a usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
-pub(super) struct Key {
+pub(crate) struct Key {
     #[command(subcommand)]
     command: Command,
 }
@@ -38,9 +38,9 @@ enum Command {
     /// Policies see the user Persona::"api_key/NAME", in Group::"api_key/GROUP" for each group. The
     /// policy from the first start permits the group that is named like the API.
     ///
-    ///   cmtpd door key add billing --for orders
-    ///   cmtpd door key add dashboard --for orders --group readers
-    ///   cmtpd door key add billing --for orders --next
+    ///   cmtpd api-key add billing --for orders
+    ///   cmtpd api-key add dashboard --for orders --group readers
+    ///   cmtpd api-key add billing --for orders --next
     #[command(verbatim_doc_comment)]
     Add {
         /// Name of the key, such as the program that uses it.
@@ -58,7 +58,7 @@ enum Command {
     },
     /// List the API keys, with their users and groups.
     ///
-    ///   cmtpd door key list --for orders
+    ///   cmtpd api-key list --for orders
     #[command(verbatim_doc_comment)]
     List {
         #[command(flatten)]
@@ -68,7 +68,7 @@ enum Command {
     },
     /// Remove an API key, and end its streams within a second.
     ///
-    ///   cmtpd door key remove billing --for orders
+    ///   cmtpd api-key remove billing --for orders
     #[command(verbatim_doc_comment)]
     Remove {
         /// Name of the key.
@@ -84,7 +84,7 @@ enum Command {
 }
 
 impl Key {
-    pub(super) fn run(self) -> anyhow::Result<()> {
+    pub(crate) fn run(self) -> anyhow::Result<()> {
         match self.command {
             Command::Add { name, group, next, store, output } => {
                 let store = store.open(StateArgs::open_known)?;

@@ -82,7 +82,7 @@ pub(super) struct Serve {
     keep_for: Duration,
     /// Logs and witnesses to trust, as a C2SP tlog-policy file. The door adds their cosignatures to
     /// each proof in the background, and warns if that is overdue.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long = "witnesses", alias = "policy", value_name = "FILE")]
     policy: Option<PathBuf>,
     /// TCP address for /healthz and /metrics, such as 127.0.0.1:9434.
     #[arg(long, value_name = "ADDRESS", value_parser = socket_address)]
@@ -273,9 +273,9 @@ impl Serve {
         config.scope = Scope { read: Vec::new(), write: vec![state.api.below().clone()] };
         let mut api = ApiConfig::new(state.api.clone(), proofs);
         if let Some(path) = &self.policy {
-            let policy = text::read(path, POLICY_MAX).context("--policy")?.parse();
+            let policy = text::read(path, POLICY_MAX).context("--witnesses")?.parse();
             api.upkeep.witnesses =
-                Some(Arc::new(policy.with_context(|| format!("--policy {}", path.display()))?));
+                Some(Arc::new(policy.with_context(|| format!("--witnesses {}", path.display()))?));
         }
         config.api = Some(api);
         Ok(Gateway::new(channel, config))

@@ -99,7 +99,7 @@ impl OpenCall {
         let is_in_node = self.door.as_ref().is_some_and(|door| door.is_in_node);
         match user.split_once('/') {
             Some((DoorUser::API_KEY, name)) if is_in_node => format!(
-                "end it with `cmtpd door key remove {} --for {}`, or {erase}",
+                "end it with `cmtpd api-key remove {} --for {}`, or {erase}",
                 printable(name),
                 printable(&self.api)
             ),

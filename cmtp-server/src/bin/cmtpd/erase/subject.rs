@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use cmtp_codec::http::{ApiName, DoorUser};
+use cmtp_codec::http::{ApiName, ApiUrl, DoorUser};
 use cmtp_codec::team::Naming;
 use cmtp_codec::{Field, Fqmn, Layer, Link, PublicKey, encode_segment};
 use cmtp_spec::{FieldIndex, Step};
@@ -141,8 +141,12 @@ impl FromStr for Subject {
             let dids = [persona.multibase(), encode_segment(&did).into_owned(), did];
             return Ok(Self::new(text, &persona.multibase(), Kind::Person(persona, dids)));
         }
-        let expected = "expected a DID, or a target such as 0xS:0x001:color";
-        let target = Fqmn::parse_target(text).map_err(|error| format!("{expected}: {error}"))?;
+        let expected = "expected a DID, or a target such as orders/v1/orders/7 or 0xS:0x001:color";
+        // With one slash, it is more likely a user, for whom nothing would match.
+        let url = ApiUrl::parse(text).ok().flatten().filter(|_| text.matches('/').count() > 1);
+        let target =
+            url.map_or_else(|| Fqmn::parse_target(text), |url| Ok(url.target(false).clone()));
+        let target = target.map_err(|error| format!("{expected}: {error}"))?;
         let (_, word) = target.target().split_once(':').ok_or(expected)?;
         let (target, first) = (read_form(target.target()), word.split(':').next().unwrap_or(word));
         let target = match target.split_once(':') {

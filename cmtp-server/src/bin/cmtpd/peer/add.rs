@@ -64,10 +64,10 @@ struct Options {
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = word)]
     vouch_attribute: Vec<String>,
     /// Targets that the peer's callers may read here.
-    #[arg(long, value_name = "PATTERN")]
+    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     read: Vec<String>,
-    /// Targets that the peer's callers may write here, with the read opcode, such as 0xS:pay:**.
-    #[arg(long, value_name = "PATTERN")]
+    /// Targets that the peer's callers may write here, such as pay/v1/** or, with the read opcode, 0xS:pay:**.
+    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     write: Vec<String>,
     /// Serve only callers for whom the peer attests this group [default: all of its callers]
     #[arg(long, value_name = "GROUP", value_delimiter = ',', value_parser = group)]
@@ -302,4 +302,8 @@ fn word(typed: &str) -> anyhow::Result<String> {
 
 fn size(typed: &str) -> Result<u64, &'static str> {
     text::number(typed).ok().filter(|bytes| *bytes > 0).map_or_else(|| text::size(typed), Ok)
+}
+
+fn pattern(typed: &str) -> Result<String, text::BadPattern> {
+    text::pattern(text::value(typed)).map(Into::into)
 }

@@ -28,7 +28,7 @@ pub(crate) struct LocalNode {
 
 /// The state of a change once the files are written.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Effect {
+pub(crate) enum Effect {
     Applied,
     /// The node runs, but did not report its status.
     Unconfirmed,
@@ -61,6 +61,16 @@ impl LocalNode {
     /// Waits until a running single node uses the peers on disk, and the policies for the callers
     /// of the peers in `names`.
     pub(super) fn apply(&self, names: &[&str]) -> anyhow::Result<Effect> {
+        let files: Vec<_> = names.iter().map(|name| callers_file_name(name)).collect();
+        self.wait_for_files(&files)
+    }
+
+    /// Waits until a running single node uses the policy file with this name.
+    pub(crate) fn apply_policy(&self, file: &str) -> anyhow::Result<Effect> {
+        self.wait_for_files(&[file.to_owned()])
+    }
+
+    fn wait_for_files(&self, policies: &[String]) -> anyhow::Result<Effect> {
         // The node's user must be able to read the new files.
         if self.is_member {
             return Ok(Effect::Cluster);
@@ -70,13 +80,13 @@ impl LocalNode {
             let active = status.settings.as_ref().context(
                 "the files were saved, but the running node is from a release without peers; restart it",
             )?;
-            let is_loaded = |file: String| {
-                let stored = fs::read(self.config.policy_folder().join(&file)).ok();
-                active.policy_files.get(&file) == stored.map(|bytes| digest(&bytes)).as_ref()
+            let is_loaded = |file: &String| {
+                let stored = fs::read(self.config.policy_folder().join(file)).ok();
+                active.policy_files.get(file) == stored.map(|bytes| digest(&bytes)).as_ref()
             };
             // Another command may change the files meanwhile, so they are read each time.
             Ok(active.peers_digest == digest(&read_peers(&self.data)?.to_note())
-                && names.iter().map(|name| callers_file_name(name)).all(is_loaded))
+                && policies.iter().all(is_loaded))
         })?;
         Ok(match (is_applied, self.is_running) {
             (true, _) => Effect::Applied,
@@ -116,7 +126,7 @@ impl LocalNode {
 }
 
 impl Effect {
-    pub(super) fn is_applied(self) -> bool {
+    pub(crate) fn is_applied(self) -> bool {
         self == Self::Applied
     }
 }

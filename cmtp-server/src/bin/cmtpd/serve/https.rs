@@ -23,7 +23,7 @@ pub(super) struct HttpsFlags {
     ///
     /// With several APIs, repeat the flag as in --https orders=orders.example.com. For localhost, the
     /// node makes its own certificate and listens only on this machine. Create API keys with `cmtpd
-    /// door key add`. The value `off` overrides the table `[https]` of the configuration file.
+    /// api-key add`. The value `off` overrides the table `[https]` of the configuration file.
     #[arg(long, value_name = "[API=]HOST[:PORT]")]
     https: Vec<Public>,
     /// Get and renew the certificates from Let's Encrypt, or from this ACME directory.
@@ -136,7 +136,7 @@ impl Serving {
             note(format_args!("serving {api} on {url}"));
             let keys = api.parse().map(|api| ApiKeyFile::in_node(&config.data, &api));
             if keys.is_ok_and(|keys| !keys.path().exists()) {
-                note(format_args!("  create an API key: cmtpd door key add NAME --for {api}"));
+                note(format_args!("  create an API key: cmtpd api-key add NAME --for {api}"));
             }
         }
         if let Some(file) = Https::self_signed(config) {

@@ -1,4 +1,4 @@
-//! `cmtp audit tail` and `cmtp audit grep`.
+//! `cmtp audit entries`.
 
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal};
@@ -19,16 +19,7 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::terminal;
 
-/// Print the last entries of a journal.
-///
-/// Each line has index, time, type, status, caller and target. Caller and target appear only if the
-/// records are readable: in a data directory, or in an archive with --keys. A member of the node's
-/// team appears by name, and --json has both name and DID. The user of a shared door or a login
-/// follows in parentheses. A request from a peer shows CALLER@PEER and the target at this node.
-///
-///   cmtp audit tail ~/.local/share/cmtpd
-///   cmtp audit tail ~/.local/share/cmtpd -n 100 --status 400-599
-///   cmtp audit tail archive --type config --json
+/// The earlier form of `cmtp audit entries -n`.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Tail {
@@ -40,21 +31,24 @@ pub(crate) struct Tail {
     selection: Selection,
 }
 
-/// Search the entries of a journal.
+/// List the entries of a journal, including changes of keys, policies and configuration.
 ///
-/// Prints one line for each entry that matches all filters. --text searches the fields and bodies
-/// of messages whose records are readable, including WebSocket messages. Text that spans entries
-/// matches the one in which it ends. For one line per request, use `cmtp audit search`.
+/// For one line per request, use `cmtp audit search`. Here, each line has index, time, type, status,
+/// caller and target. Caller and target appear only if the records are readable: in a data
+/// directory, or in an archive with --keys. A member of the node's team appears by name, and --json
+/// has both name and DID. A user follows in parentheses. A request from a peer shows CALLER@PEER.
 ///
-///   cmtp audit grep ~/.local/share/cmtpd --opcode 0xSW --since 2026-11-01
-///   cmtp audit grep ~/.local/share/cmtpd --caller did:key:z6Mk…
-///   cmtp audit grep ~/.local/share/cmtpd --member ada
-///   cmtp audit grep ~/.local/share/cmtpd --user corp/ada
-///   cmtp audit grep ~/.local/share/cmtpd --text dexter
-///   cmtp audit grep archive --keys archive.keys --target 0xS:0x001 --json
+/// An entry must match all filters. Text that spans entries matches the one in which it ends.
+///
+///   cmtp audit entries ~/.local/share/cmtpd -n 20
+///   cmtp audit entries ~/.local/share/cmtpd --type config --since 2026-11-01
+///   cmtp audit entries archive --keys archive.keys --text dexter --json
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
-pub(crate) struct Grep {
+pub(crate) struct Entries {
+    /// Only this many of the last entries, 1 to 1000000.
+    #[arg(short = 'n', long = "lines", value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    count: Option<u32>,
     #[command(flatten)]
     selection: Selection,
     /// Only messages with this text in a field, a body or a WebSocket message.
@@ -108,9 +102,15 @@ pub(crate) struct Selection {
 
 impl Tail {
     pub(crate) fn run(self) -> Outcome {
-        let count = usize::try_from(self.count).unwrap_or(usize::MAX);
+        Entries { count: Some(self.count), selection: self.selection, text: None }.run()
+    }
+}
+
+impl Entries {
+    fn print_last(self, count: u32) -> Outcome {
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
         let mut last = VecDeque::new();
-        self.selection.each(None, |row, _progress| {
+        self.selection.each(self.text.clone(), |row, _progress| {
             if last.len() == count {
                 last.pop_front();
             }
@@ -122,10 +122,11 @@ impl Tail {
         }
         Ok(Exit::Success)
     }
-}
 
-impl Grep {
     pub(crate) fn run(self) -> Outcome {
+        if let Some(count) = self.count {
+            return self.print_last(count);
+        }
         let (mut printed, is_terminal) = (Ok(()), io::stdout().is_terminal());
         self.selection.each(self.text.clone(), |row, progress| {
             if printed.is_ok() {

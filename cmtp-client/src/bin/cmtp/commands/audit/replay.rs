@@ -28,7 +28,7 @@ use crate::terminal;
 ///   cmtp audit replay response.cmtp
 ///   cmtp audit replay response.cmtp --all | less
 ///   cmtp audit replay response.cmtp --html response.html
-///   cmtpd journal export 17 > message.cmtp && cmtp audit replay message.cmtp
+///   cmtp audit show ~/.local/share/cmtpd 17 --save message.cmtp && cmtp audit replay message.cmtp
 ///
 /// --execute runs a contract write again on the code and rows in the node's archive, and reports
 /// the first difference. It trusts the archive's earlier entries; `cmtp audit verify --execute`
@@ -40,7 +40,7 @@ use crate::terminal;
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Replay {
-    /// File from `cmtp call --save` or `cmtpd journal export`.
+    /// File from `cmtp call --save` or `cmtp audit show --save`.
     file: String,
     /// DID of the node to trust, or did:web:DOMAIN [default: every node in CMTP_HOME/known_nodes]
     #[arg(long, value_name = "DID", value_parser = did_web::parse_pin)]

@@ -56,14 +56,14 @@ use crate::terminal::{self, say};
 ///   consistent  (exit 5)  no check failed, but nothing ties the log to a trusted node
 ///   invalid     (exit 4)  a check failed; the output names it
 ///
-/// Without the witnesses of --policy, `sound` means only that the data agrees with itself and with
+/// Without the witnesses of --witnesses, `sound` means only that the data agrees with itself and with
 /// your earlier checkpoints. Its operator could have rewritten everything that you had not seen.
 ///
 /// Examples:
 ///
 ///   cmtp audit verify ~/.local/share/cmtpd --pin did:key:z6Mk…
 ///   cmtp audit verify archive --keys archive.keys --receipt response.cmtp --report audit.txt
-///   cmtp audit verify http://127.0.0.1:8080/log/0 --key-list key-list --policy policy.txt
+///   cmtp audit verify http://127.0.0.1:8080/log/0 --key-list key-list --witnesses policy.txt
 ///   cmtp audit verify ~/.local/share/cmtpd --policies journal --decide --execute
 ///   cmtp audit verify archive --json | jq .first
 ///
@@ -90,14 +90,14 @@ pub(crate) struct Verify {
     vkey: Option<VerifierKey>,
     /// Witnesses that must have cosigned the checkpoint: a file of `witness`, `group` and `quorum`
     /// lines. For access rules, see --policies.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long = "witnesses", alias = "policy", value_name = "FILE")]
     policy: Option<String>,
     /// Re-evaluate policy decisions against the policies in the journal, and those in DIR.
     ///
     /// Pass the word journal to use only the journal's. DIR holds .cedar files, as on a node, or
     /// one subdirectory of them for each set that was ever in force. Reports decisions that differ
     /// from the policies, and decisions made under policies that are unavailable. For witnesses,
-    /// see --policy.
+    /// see --witnesses.
     #[arg(long, value_name = "DIR|journal", conflicts_with = "log_only")]
     policies: Option<PathBuf>,
     /// Re-evaluate each write to State, a name or a channel, and compare versions, conditions,

@@ -13,7 +13,7 @@ use crate::{terminal, unlocked};
 ///
 ///   cmtp id show
 ///   cmtp id show work --json
-///   cmtpd grant --to "$(cmtp id show)" --scope '0xS:**'
+///   cmtpd grant --to "$(cmtp id show)" --read '0xS:**'
 ///
 /// Exit codes: 0 success, 2 no such identity or persona, or other users can read the file.
 #[derive(Args)]

@@ -75,7 +75,7 @@ fn line([entry, time, status, method, caller, target]: [&str; 6]) -> String {
     format!("{entry:>7}  {time:20}  {status:6}  {method:7}  {caller:20}  {target}\n")
 }
 
-/// Formats the caller as `cmtp audit grep` does: `NAME`, `DOOR(USER)` or `NAME@PEER`.
+/// Formats the caller as `cmtp audit entries` does: `NAME`, `DOOR(USER)` or `NAME@PEER`.
 fn caller(request: &Request) -> String {
     let name = request.name.clone().or_else(|| request.caller().map(abbreviated));
     let name = name.unwrap_or_else(|| "-".to_owned());
@@ -113,7 +113,7 @@ fn abbreviated(key: PublicKey) -> String {
     key.multibase().chars().take(KEY_WIDTH).collect()
 }
 
-/// Number of characters shown of a key, as in `cmtp audit grep`.
+/// Number of characters shown of a key, as in `cmtp audit entries`.
 const KEY_WIDTH: usize = 12;
 /// Bytes of output after which it is written.
 const BUFFER: usize = 1 << 16;

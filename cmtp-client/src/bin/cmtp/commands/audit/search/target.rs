@@ -1,6 +1,6 @@
 //! Target patterns, and the targets of a request that they are compared with.
 
-use anyhow::{anyhow, ensure};
+use anyhow::anyhow;
 use cmtp_client::text;
 use cmtp_codec::http::{ApiName, ApiPath};
 use cmtp_codec::mesh::ForwardedTarget;
@@ -21,13 +21,7 @@ pub(super) struct TargetPattern {
 
 impl TargetPattern {
     pub(super) fn parse(typed: &str) -> anyhow::Result<Self> {
-        let typed = text::value(typed);
-        ensure!(
-            !typed.starts_with('/'),
-            "a path needs its API's name; for /v1/orders/7 of the API shop, pass shop/v1/orders/7 or shop:v1:orders:7"
-        );
-        let of_path = target_of_path(typed)?;
-        let typed = of_path.as_deref().unwrap_or(typed);
+        let typed = &*text::pattern(text::value(typed))?;
         let (opcode, resource) = match typed.split_once(':') {
             Some((opcode, resource)) if Opcode::from_name(opcode).is_some() => (opcode, resource),
             _ => ("0xS", typed),
@@ -94,21 +88,6 @@ pub(super) fn spellings(request: &Request) -> Vec<Fqmn> {
 /// Returns the target with which a caller reaches `inner` at `peer`.
 pub(super) fn forwarded(peer: PublicKey, inner: &Fqmn) -> Option<Fqmn> {
     ForwardedTarget { peer, inner: inner.clone() }.to_fqmn().ok()
-}
-
-/// Converts `shop/v1/orders/7` to its target. Returns `None` for text in any other form.
-fn target_of_path(typed: &str) -> anyhow::Result<Option<String>> {
-    let (api, path) = typed.split_at(typed.find('/').unwrap_or(0));
-    let Ok(api) = api.parse::<ApiName>() else { return Ok(None) };
-    ensure!(!path.contains('?'), "a search can't filter by the query; remove it");
-    let target = ApiPath::parse(path)?.target(&api, false);
-    // The target of a path has its asterisks escaped.
-    let elements = target.target().split(':').map(|element| match element {
-        "%2A" => "*",
-        "%2A%2A" => "**",
-        other => other,
-    });
-    Ok(Some(elements.collect::<Vec<_>>().join(":")))
 }
 
 /// [HTP-17] A service may take `/orders/7;x` or `/ORDERS/7` for `/orders/7`.

@@ -1,0 +1,70 @@
+//! An API's name with a path, as a user types it in place of a target.
+
+use std::fmt::Write;
+
+use crate::fqmn::Fqmn;
+use crate::http::{ApiName, ApiPath, PathError};
+
+/// `NAME/path?query`.
+///
+/// ```
+/// use cmtp_codec::http::ApiUrl;
+///
+/// let url = ApiUrl::parse("orders/v1/orders/7?full=1")?.ok_or("not a path")?;
+/// assert_eq!(url.target(false).target(), "0xS:orders:v1:orders:7");
+/// assert_eq!((url.path(), url.query()), ("/v1/orders/7", Some("full=1")));
+/// assert!(ApiUrl::parse("0xS:files:a/b")?.is_none());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ApiUrl {
+    read: Fqmn,
+    write: Fqmn,
+    path: String,
+    query: Option<String>,
+}
+
+impl ApiUrl {
+    /// Returns `None` unless the text begins with the name of an API and a slash.
+    ///
+    /// # Errors
+    /// If the path is invalid.
+    pub fn parse(text: &str) -> Result<Option<Self>, PathError> {
+        let (name, typed) = text.split_at(text.find('/').unwrap_or(0));
+        let Ok(api) = name.parse::<ApiName>() else { return Ok(None) };
+        // A door encodes bytes outside ASCII in the same way.
+        let mut rest = String::new();
+        for byte in typed.bytes() {
+            // Writing to a string does not fail.
+            let _written = match byte.is_ascii() && !byte.is_ascii_control() {
+                true => rest.write_char(char::from(byte)),
+                false => write!(rest, "%{byte:02X}"),
+            };
+        }
+        let (path, query) = rest
+            .split_once('?')
+            .map_or((&*rest, None), |(path, query)| (path, Some(query.to_owned())));
+        let parsed = ApiPath::parse(path)?;
+        Ok(Some(Self {
+            read: parsed.target(&api, false),
+            write: parsed.target(&api, true),
+            path: path.to_owned(),
+            query,
+        }))
+    }
+
+    /// Returns the target of a request for this path.
+    pub const fn target(&self, is_write: bool) -> &Fqmn {
+        if is_write { &self.write } else { &self.read }
+    }
+
+    /// Returns the path, which starts with a slash.
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// Returns the query, without its `?`.
+    pub fn query(&self) -> Option<&str> {
+        self.query.as_deref()
+    }
+}

@@ -1,0 +1,100 @@
+//! An API's name with a path, in place of a target or a pattern on the command line.
+
+use std::fs;
+
+use cmtp_tests::{Home, Node, OutputExt};
+
+use super::client::Call;
+use super::scene::{SHOP, Scene};
+use super::upstream::Upstream;
+
+#[test]
+fn call_takes_a_path_and_its_proof_has_the_request() {
+    let scene = Scene::new(SHOP);
+    let token =
+        scene.node.grant(&scene.home.did, &["--read", "shop/v1/**", "--write", "shop/v1/orders"]);
+    let (url, proof) = (scene.node.url(""), scene.home.file("call.cmtp").display().to_string());
+    let call = |arguments: &[&str]| {
+        let mut command = scene.home.command();
+        command.env("CMTP_URL", &url).args(["call", "--token", &token, "--save", &proof]);
+        command.args(arguments).output().unwrap()
+    };
+    for (arguments, line) in [
+        (&["shop/v1/a%2Fb:c?x=1"][..], "GET shop/v1/a%2Fb:c?x=1"),
+        (&[&scene.node.url("shop/v1/orders"), "--data", "tea"], "POST shop/v1/orders"),
+        (&["shop/v1/orders", "-X", "delete"], "DELETE shop/v1/orders"),
+    ] {
+        call(arguments).succeeded();
+        let received = scene.upstream.take_one().to_string();
+        assert!(received.starts_with(&line.replace("shop", "")), "{received}");
+        assert!(scene.home.cmtp(["verify", &proof]).succeeded().out().contains(line));
+    }
+    scene.home.cmtp(["verify", &proof, "--asked", "shop/v1/orders", "-X", "DELETE"]).succeeded();
+    assert!(call(&["shop/v2/orders"]).exited(1).err().contains("403"));
+    assert!(call(&["shop/v1/users", "--data", "x"]).exited(1).err().contains("403"));
+    assert!(call(&["shop/v1/../admin"]).exited(2).err().contains(".. segment"));
+}
+
+#[test]
+fn a_write_to_an_unknown_api_is_not_stored() {
+    let scene = Scene::new(SHOP);
+    let token = scene.node.grant(&scene.home.did, &["--write", "0xS:**", "--read", "0xS:**"]);
+    let call = |target: &str, data: &[&str]| {
+        scene.home.cmtp([&["call", &scene.node.url(target), "--token", &token], data].concat())
+    };
+    call("shops/v1/orders", &["--data", "tea"]).exited(1);
+    assert!(call("0xS:shops:v1:orders", &[]).exited(1).err().contains("404"));
+}
+
+#[test]
+fn a_door_takes_paths_as_patterns() {
+    let scene = Scene::new(SHOP);
+    let door = scene.door(&["--read", "shop/v1/**"]);
+    assert_eq!(Call::new("GET /v2").to(&door).status(), 403);
+    assert_eq!(Call::new("GET /v1/orders/7").to(&door).status(), 200);
+}
+
+#[test]
+fn policy_allow_gives_and_takes_access_at_once() {
+    let (upstream, home) = (Upstream::start(), Home::new());
+    let node = Node::start(&SHOP.replace("UPSTREAM", &upstream.url()));
+    node.cmtpd(&["member", "add", "ada", &home.did, "--group", "buyers"]).succeeded();
+    let policy =
+        |line: &str| node.cmtpd(&["policy"].into_iter().chain(line.split(' ')).collect::<Vec<_>>());
+    let may = |path: &str, options: &[&str]| {
+        let output = home.cmtp([&["call", &node.url(path), "--login"], options].concat());
+        assert!(output.status.success() || output.err().contains("403"), "{output:?}");
+        output.status.success()
+    };
+    assert!(!may("shop/v1/orders/7", &[]));
+    assert!(
+        policy("allow shop/v1/orders/ --group buyers")
+            .succeeded()
+            .out()
+            .contains("the node has applied")
+    );
+    assert!(may("shop/v1/orders/7", &[]) && may("shop/v1/orders", &[]));
+    assert!(!may("shop/v1/orders-old", &[]) && !may("shop/v1/orders/7", &["-X", "DELETE"]));
+    policy("explain --as ada --target shop/v1/orders/7").succeeded();
+    policy("explain --as ada --target shop/v1/orders/7 --write").exited(1);
+
+    policy("allow shop/v1/orders/** --group buyers --write").succeeded();
+    policy("explain --as ada --target shop/v1/orders/7 --write").succeeded();
+    let file = node.data().join("policies/allow.cedar");
+    assert_eq!(fs::read_to_string(&file).unwrap().matches("permit").count(), 1);
+    policy("allow shop/v1/orders --group buyers --remove").succeeded();
+    assert!(!may("shop/v1/orders/7", &[]));
+    policy("allow shop/v1/orders --group buyers --remove").exited(1);
+    policy("allow shop --as ada").succeeded();
+    assert!(may("shop/", &[]) && may("shop/v2", &[]));
+
+    // User text stays text.
+    let hostile = policy(
+        r#"allow shop/a"b --group x",action,resource);permit(principal,action,resource);//\"#,
+    );
+    assert!(hostile.succeeded().err().contains("no caller can be in"));
+    policy("explain --user anonymous --target shop/a").exited(1);
+    policy("allow shop/*/items --group buyers").exited(2);
+    policy("allow shop --user anonymous").succeeded();
+    policy("explain --user anonymous --target shop/a").succeeded();
+}
