@@ -115,7 +115,7 @@ def start_traefik(servers: Servers, service: str, program: Path) -> Gateway:
     return Gateway("Traefik", address, servers.start("traefik", address, program, *options))
 
 
-def start_node(servers: Servers, service: str) -> tuple[Gateway, str]:
+def start_node(servers: Servers, service: str, settings: str = "") -> tuple[Gateway, str]:
     """Returns the node, and an API key. Only the limits of that one user are raised."""
     address, config, data = free_address(), servers.folder / "cmtpd.toml", servers.folder / "node"
     config.write_text(f"""
@@ -123,6 +123,7 @@ def start_node(servers: Servers, service: str) -> tuple[Gateway, str]:
         data = "{data}"
         limits.address-journal-max = {1 << 40}
         route = [{{ api = "bench", to = "http://{service}", public = ["localhost"] }}]
+        {settings}
         [https]
         listen = "{address}"
         cert = "{servers.cert}"

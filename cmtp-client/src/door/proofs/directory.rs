@@ -244,11 +244,17 @@ impl Directory {
     /// Counts `space` more bytes for a closed proof, or removes its attachments if it is gone.
     /// [`Self::expire`] applies the limit.
     pub(super) fn add_space(&self, id: Uuid, space: u64) {
-        let mut usage = self.usage();
-        // An erasure removes the proof first, and the lock excludes any other removal.
+        // The caller may have the lowest priority, so it must not hold the lock while it waits for the disk.
+        self.usage().add(id, space);
+        // A later removal finds the attachments, also that of an erasure, which removes the proof first.
         if self.path.join(ProofFile::name(id, true)).exists() {
-            usage.add(id, space);
-        } else if let Err(error) = Attachment::remove_all(&self.path, id) {
+            return;
+        }
+        let mut usage = self.usage();
+        let added = usage.added.remove(&id).unwrap_or_default();
+        usage.space = usage.space.saturating_sub(added);
+        drop(usage);
+        if let Err(error) = Attachment::remove_all(&self.path, id) {
             self.warn(|| format!("can't remove the files of {id}: {error}"));
         }
     }
