@@ -24,7 +24,7 @@ use unicode_normalization::UnicodeNormalization;
 use zeroize::Zeroizing;
 
 pub use self::lines::{Line, LineFault, LineReader};
-pub use self::pattern::{BadPattern, pattern};
+pub use self::pattern::{BadPattern, pattern, subtree};
 pub use self::retention::{age, size};
 pub use self::time::{BadDuration, BadTime, duration, format_duration, seconds, time};
 pub use self::web_did::WebDid;

@@ -1,6 +1,7 @@
 //! An API's name with a path, in place of a target or a pattern on the command line.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 
 use cmtp_tests::{Home, Node, OutputExt};
 
@@ -30,6 +31,11 @@ fn call_takes_a_path_and_its_proof_has_the_request() {
         assert!(scene.home.cmtp(["verify", &proof]).succeeded().out().contains(line));
     }
     scene.home.cmtp(["verify", &proof, "--asked", "shop/v1/orders", "-X", "DELETE"]).succeeded();
+    let keys = [(); 2].map(|()| {
+        call(&["shop/v1/orders", "--data", "tea", "-H", "Idempotency-Key: one"]).succeeded();
+        scene.upstream.take_one().header("idempotency-key").to_owned()
+    });
+    assert_eq!(keys[0], keys[1]);
     assert!(call(&["shop/v2/orders"]).exited(1).err().contains("403"));
     assert!(call(&["shop/v1/users", "--data", "x"]).exited(1).err().contains("403"));
     assert!(call(&["shop/v1/../admin"]).exited(2).err().contains(".. segment"));
@@ -66,7 +72,11 @@ fn policy_allow_gives_and_takes_access_at_once() {
         assert!(output.status.success() || output.err().contains("403"), "{output:?}");
         output.status.success()
     };
-    assert!(!may("shop/v1/orders/7", &[]));
+    let denied = home.cmtp(["call", &node.url("shop/v1/orders/7?a=1"), "--login"]).exited(1).err();
+    assert!(
+        denied.contains(&format!("cmtpd policy allow 'shop/v1/orders/7' --as {}\n", home.did)),
+        "{denied}"
+    );
     assert!(
         policy("allow shop/v1/orders/ --group buyers")
             .succeeded()
@@ -82,6 +92,9 @@ fn policy_allow_gives_and_takes_access_at_once() {
     policy("explain --as ada --target shop/v1/orders/7 --write").succeeded();
     let file = node.data().join("policies/allow.cedar");
     assert_eq!(fs::read_to_string(&file).unwrap().matches("permit").count(), 1);
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o644);
+    policy("allow shop/v1/orders --group buyers").succeeded();
+    assert!(!may("shop/v1/orders/7", &["-X", "DELETE"]));
     policy("allow shop/v1/orders --group buyers --remove").succeeded();
     assert!(!may("shop/v1/orders/7", &[]));
     policy("allow shop/v1/orders --group buyers --remove").exited(1);
@@ -94,7 +107,24 @@ fn policy_allow_gives_and_takes_access_at_once() {
     );
     assert!(hostile.succeeded().err().contains("no caller can be in"));
     policy("explain --user anonymous --target shop/a").exited(1);
+    assert!(policy("allow shops --as ada").succeeded().err().contains("no API named shops"));
+    policy("allow shop/a%2Fb --as ada").exited(2);
+    policy("allow shop/V1/Orders/7.json --as ada").succeeded();
     policy("allow shop/*/items --group buyers").exited(2);
     policy("allow shop --user anonymous").succeeded();
     policy("explain --user anonymous --target shop/a").succeeded();
+}
+
+#[test]
+fn removing_the_last_permit_does_not_open_a_local_api() {
+    let (upstream, home, data) = (Upstream::start(), Home::new(), tempfile::tempdir().unwrap());
+    let api = format!("shop={}", upstream.url());
+    let node = Node::start_in(data.path(), "", &["sh", "-c", "exec \"$@\" --api \"$0\"", &api]);
+    let call = || home.cmtp(["call", &node.url("shop/admin"), "--login"]);
+    call().succeeded();
+    let allow = ["policy", "allow", "shop/v1", "--as", &home.did];
+    assert_eq!(node.cmtpd(&allow).succeeded().err(), "");
+    node.cmtpd(&[&allow[..], &["--remove"]].concat()).succeeded();
+    assert!(call().exited(1).err().contains("403"));
+    assert_eq!(node.cmtpd(&["policy", "check"]).succeeded().err(), "");
 }

@@ -1,4 +1,4 @@
-//! Runs the programs in `docs/guides/door.md`, except the Go one, which takes minutes to compile.
+//! Runs the programs in `docs/guides/door.md`.
 
 use std::fs;
 use std::process::Command;

@@ -34,6 +34,15 @@ impl Endpoint {
         Ok(Self { url, peer, is_default: false })
     }
 
+    /// Like [`Endpoint::from_str`], but a bare target may also be an API's name with a path.
+    pub(crate) fn of_call(argument: &str) -> anyhow::Result<Self> {
+        let target = text::value(argument);
+        match Self::from_env().ok().flatten().filter(|_| is_api_path(target)) {
+            Some(node) => Self::with_target(format!("{}{target}", node.url).parse()?, true),
+            None => argument.parse(),
+        }
+    }
+
     /// Splits the peer, if any, from the target of `url`.
     fn with_target(mut url: NodeUrl, is_default: bool) -> anyhow::Result<Self> {
         let (peer, target) = peer::split(&url.path)?;
@@ -131,9 +140,7 @@ impl FromStr for Endpoint {
         let target = text::value(argument);
         match argument.parse() {
             // `0xE:2024/orders` also parses as a host, a port and a target.
-            Ok(_url)
-                if (target.starts_with("0x") || is_api_path(target))
-                    && matches!(Self::from_env(), Ok(Some(_))) => {}
+            Ok(_url) if target.starts_with("0x") && matches!(Self::from_env(), Ok(Some(_))) => {}
             Ok(url) => return Self::with_target(url, false),
             Err(error) if resembles_url(target) => return Err(error.into()),
             Err(_not_a_url) => {}

@@ -35,6 +35,8 @@ pub(crate) struct Rejection {
     message_id: Option<[u8; 16]>,
     /// Whether to suggest a grant for the target, if one would help.
     suggests_grant: bool,
+    /// The API's name and the path, if the user typed the target so.
+    path: Option<String>,
 }
 
 impl Rejection {
@@ -55,6 +57,7 @@ impl Rejection {
             is_still_open: response.is_still_open(),
             message_id: response.replay().message.seal.receipt.as_ref().map(|it| it.message_id),
             suggests_grant: true,
+            path: None,
         })
     }
 
@@ -76,12 +79,18 @@ impl Rejection {
             is_still_open: false,
             message_id: ending.receipt().map(|it| it.message_id),
             suggests_grant: true,
+            path: None,
         })
     }
 
     /// Omits the grant command, for a request that only prepares the user's own.
     pub(crate) fn without_grant(self) -> Self {
         Self { suggests_grant: false, ..self }
+    }
+
+    /// Makes the advice name `path`, such as `orders/v1/orders`, instead of a target.
+    pub(crate) fn for_path(self, path: Option<&str>) -> Self {
+        Self { path: path.map(str::to_owned), ..self }
     }
 
     /// Whether `step` rejected the request with `status`, in CMTP's meaning of that status.
@@ -174,8 +183,16 @@ impl Rejection {
             && self.remedy.as_deref().is_some_and(is_fixed_by_grant)
             && !has_suggestion
         {
+            if let Some(path) =
+                self.path.as_deref().filter(|_| self.is_denied_by_policy && !self.is_forbidden)
+            {
+                let (path, did) =
+                    (terminal::printable(&path.replace('\'', "%27")), caller.identity().did());
+                let write = if target.is_write() { " --write" } else { "" };
+                say!("the operator runs: cmtpd policy allow '{path}' --as {did}{write}");
             // Policies may permit a request with a granted token that they deny in a session.
-            if !self.is_forbidden && (!self.is_denied_by_policy || caller.token().is_none()) {
+            } else if !self.is_forbidden && (!self.is_denied_by_policy || caller.token().is_none())
+            {
                 let resolved = self.resolved_target();
                 let resolved = resolved.map(|it| format!(" --read '{}'", quoted(&it)));
                 let command = grant_command(caller, target);

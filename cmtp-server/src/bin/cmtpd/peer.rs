@@ -25,8 +25,8 @@ use crate::peer::apply::LocalNode;
 /// nodes have signed. Each operator adds the other node by the DID that `cmtpd did` prints:
 ///
 ///   cmtpd peer add bank cmtp://did:key:z6MkB…@bank.example --callers buyers    # at the shop
-///   cmtpd peer add shop did:key:z6MkA… --write '0xS:pay:**'                    # at the bank
-///   cmtp call shop.example/@bank/0xSW:pay:order --save paid.cmtp               # a buyer
+///   cmtpd peer add shop did:key:z6MkA… --write 'pay/**'                        # at the bank
+///   cmtp call shop.example/@bank/pay/v1/payments -d 7 --save paid.cmtp         # a buyer
 ///
 /// The settings are files in DATA/peers. A running node applies a change before the command returns.
 /// In a cluster, follow a change with `cmtpd cluster apply`.

@@ -65,8 +65,8 @@ pub(crate) struct Serve {
     /// Serve an HTTP API, such as orders=http://127.0.0.1:8080; may be repeated.
     ///
     /// This is short for a route with `api` and `to`. Repeat a name to give it several upstreams.
-    /// Callers use the API through --https, or through `cmtp door --for NAME`. A policy must permit
-    /// them 0xS:NAME. Without --https, and if the node and the API both listen on loopback addresses,
+    /// Callers use the API through --https, or through `cmtp door --for NAME`. `cmtpd policy allow`
+    /// gives them access. Without --https, and if the node and the API both listen on loopback addresses,
     /// every caller may use the API until one of your policies names it.
     #[arg(long, value_name = "NAME=URL", value_parser = api)]
     api: Vec<(ApiName, String)>,

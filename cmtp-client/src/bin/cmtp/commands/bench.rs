@@ -37,6 +37,7 @@ use crate::{connect, peer};
 #[command(verbatim_doc_comment)]
 pub(crate) struct Bench {
     /// Target to call: cmtp://HOST:PORT/TARGET, or TARGET with CMTP_URL
+    #[arg(value_parser = Endpoint::of_call)]
     url: Endpoint,
     #[command(flatten)]
     caller: CallerArgs,

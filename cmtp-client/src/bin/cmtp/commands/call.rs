@@ -91,6 +91,7 @@ use crate::{header, http, inclusion};
 #[command(verbatim_doc_comment, after_long_help = AFTER)]
 pub(crate) struct Call {
     /// Target to call: cmtp://HOST:PORT/TARGET, or TARGET with CMTP_URL
+    #[arg(value_parser = Endpoint::of_call)]
     url: Endpoint,
     /// Arguments of the call, as strings.
     #[arg(value_name = "ARG", allow_negative_numbers = true)]
@@ -144,7 +145,15 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    pub(crate) fn run(self, color: ColorChoice) -> Outcome {
+    pub(crate) fn run(mut self, color: ColorChoice) -> Outcome {
+        let api = self.url.api().map_err(Failure::usage)?;
+        if api.is_some() {
+            // [HTP-20] Under its own name, the node would drop this header, and a retry would run a write again.
+            for field in self.fields.iter_mut().filter(|it| it.name.as_str() == "idempotency-key") {
+                *field = Field::new("http-idempotency-key", field.value.clone())
+                    .map_err(Failure::usage)?;
+            }
+        }
         let target = self.target().map_err(Failure::usage)?;
         for (option, path) in [("--save", &self.save), ("--pending", &self.pending)] {
             path.as_deref().map_or(Ok(()), |path| terminal::check_parent_dir(option, path))?;
@@ -209,11 +218,18 @@ impl Call {
                     Ok(Exit::Cut)
                 }
                 Ok(Ok(CallResult::Rejected(rejection))) => {
+                    let missing_body_hint = state_request.missing_body_hint(&rejection);
                     match state_request.guard_message(&rejection) {
                         Some(saved) => say!("{saved}"),
-                        None => rejection.show(&caller, &sent, node),
+                        None => {
+                            let path = api
+                                .as_ref()
+                                .filter(|_| peer.is_none())
+                                .map(|_| http::split_query(&self.url.path).0);
+                            rejection.for_path(path).show(&caller, &sent, node);
+                        }
                     }
-                    if let Some(missing_body_hint) = state_request.missing_body_hint(&rejection) {
+                    if let Some(missing_body_hint) = missing_body_hint {
                         say!("{missing_body_hint}");
                     }
                     Ok(Exit::Rejected)

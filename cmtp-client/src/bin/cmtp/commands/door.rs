@@ -44,7 +44,7 @@ use crate::terminal::{self, say};
 /// With --for, the door is a reverse proxy for one API. A program changes only its base URL, and
 /// the door stores a proof of each call (see `cmtp proofs`):
 ///
-///   cmtp door cmtp://127.0.0.1 --for orders --listen 127.0.0.1:9000 --write '0xS:orders:**' &
+///   cmtp door cmtp://127.0.0.1 --for orders --listen 127.0.0.1:9000 --write 'orders/**' &
 ///   curl http://127.0.0.1:9000/v1/orders/7
 ///
 /// Without --for, the HTTP path is the target:
@@ -57,11 +57,10 @@ use crate::terminal::{self, say};
 ///   cmtp door cmtp://127.0.0.1 --socket ~/.cmtp-door/socket --write '0xS:0x001:**'
 ///   cmtp door cmtp://127.0.0.1 --open
 ///
-/// A path or a pattern that starts with @NAME/ is at that peer of the node, as for `cmtp call`. This
-/// does not work with --for.
+/// A path or a pattern that starts with @NAME/ is at that peer of the node, as for `cmtp call`.
 ///
-///   cmtp door cmtp://127.0.0.1 --listen 127.0.0.1:9000 --write '@bank/0xS:pay:**' &
-///   curl http://127.0.0.1:9000/@bank/0xSW:pay:order -d @order.json
+///   cmtp door cmtp://127.0.0.1 --for @bank/pay --listen 127.0.0.1:9000 --write '@bank/pay/**' &
+///   curl http://127.0.0.1:9000/v1/payments -d @order.json
 ///
 /// Anyone who can use the door calls as you. The socket's directory must therefore be private (mode
 /// 0700), and the port serves only your own programs. The door logs rejected requests to standard

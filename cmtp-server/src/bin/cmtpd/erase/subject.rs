@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use cmtp_codec::http::{ApiName, ApiUrl, DoorUser};
+use cmtp_codec::http::{ApiName, DoorUser};
 use cmtp_codec::team::Naming;
 use cmtp_codec::{Field, Fqmn, Layer, Link, PublicKey, encode_segment};
 use cmtp_spec::{FieldIndex, Step};
@@ -143,9 +143,10 @@ impl FromStr for Subject {
         }
         let expected = "expected a DID, or a target such as orders/v1/orders/7 or 0xS:0x001:color";
         // With one slash, it is more likely a user, for whom nothing would match.
-        let url = ApiUrl::parse(text).ok().flatten().filter(|_| text.matches('/').count() > 1);
+        let path =
+            if text.matches('/').count() > 1 { cmtp_client::text::subtree(text) } else { Ok(None) };
         let target =
-            url.map_or_else(|| Fqmn::parse_target(text), |url| Ok(url.target(false).clone()));
+            path.map_err(|error| error.to_string())?.map_or_else(|| Fqmn::parse_target(text), Ok);
         let target = target.map_err(|error| format!("{expected}: {error}"))?;
         let (_, word) = target.target().split_once(':').ok_or(expected)?;
         let (target, first) = (read_form(target.target()), word.split(':').next().unwrap_or(word));

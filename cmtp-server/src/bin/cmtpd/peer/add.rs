@@ -28,7 +28,7 @@ use crate::terminal::note;
 /// the peer's own policy, DATA/peers/NAME/permit.cedar. None of the node's other `permit` policies
 /// apply to forwarded calls, but all `forbid` policies do. A route needs `peers = true`.
 ///
-///   cmtpd peer add shop did:key:z6MkA… --read '0xS:rates:**' --write '0xS:pay:**' --group buyers
+///   cmtpd peer add shop did:key:z6MkA… --read 'rates/**' --write 'pay/**' --group buyers
 ///
 /// Every option that takes a group, a name or a pattern may be repeated.
 #[derive(Args)]
@@ -83,7 +83,7 @@ struct Options {
 /// An option replaces its whole list. To empty a list, use `cmtpd peer add --replace`.
 ///
 ///   cmtpd peer set bank --address bank.example:4500
-///   cmtpd peer set shop --write '0xS:pay:**' --write '0xS:refunds:**'
+///   cmtpd peer set shop --write 'pay/**' --write 'refunds/**'
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(super) struct Set {

@@ -129,7 +129,7 @@ fn is_generated(path: &Path) -> bool {
 
 /// Replaces a file atomically. The directory may be root's, so the node's user must be able to
 /// read a file that it does not own.
-fn write_readable(directory: &Path, name: &str, text: &str) -> anyhow::Result<()> {
+pub(crate) fn write_readable(directory: &Path, name: &str, text: &str) -> anyhow::Result<()> {
     let path = directory.join(name);
     let write = || {
         let mut file = tempfile::NamedTempFile::new_in(directory)?;

@@ -7,15 +7,18 @@ use std::path::Path;
 use anyhow::{Context, ensure};
 use clap::{ArgGroup, Args};
 use cmtp_client::policy::{IS_BUILT_IN, Policies, read_policy_folder};
-use cmtp_client::{Existing, text, write_whole};
-use cmtp_codec::http::{ApiName, ApiUrl};
+use cmtp_client::text;
+use cmtp_codec::http::ApiPath;
 use cmtp_codec::{Fqmn, PolicyName};
+use cmtp_server::Destination;
+use cmtp_spec::limits;
 use serde_json::json;
 
 use crate::data::Data;
 use crate::output::Output;
 use crate::owner;
 use crate::peer::apply::LocalNode;
+use crate::peer::policies::write_readable;
 use crate::policy::{group_warning, user};
 use crate::team::{self, Who};
 use crate::terminal::note;
@@ -25,7 +28,8 @@ use crate::terminal::note;
 /// The command adds an ordinary policy to allow.cedar in the node's policy directory, and waits until
 /// a running node has loaded it. Access is read-only (GET, HEAD, OPTIONS) unless you pass --write.
 ///
-/// An API key that was created without --group already has access to its whole API.
+/// An API key that was created without --group already has access to its whole API. The first policy for an
+/// API ends the access that `cmtpd serve --api` gives to all callers on its own machine.
 ///
 ///   cmtpd policy allow orders/v1/orders --group api_key/readers
 ///   cmtpd policy allow orders --group corp/staff --write
@@ -88,8 +92,13 @@ impl Allow {
         let policy = if self.write { &write } else { &read };
         let directory = node.config.policy_folder();
         let added = (!self.remove).then_some(policy.as_str());
+        let api = self.resource.target().split(':').nth(1).unwrap_or_default();
+        // A node opens an API on its own machine to all callers while no policy names it.
+        let closed = format!(
+            "permit (principal == Persona::\"anonymous\", action, resource == Fqmn::\"0xS:{api}\") when {{ false }}; {CLOSED}"
+        );
         owner::in_policy_folder(&node.config, || {
-            replace_lines(&directory, [&read, &write], added)
+            replace_lines(&directory, [&read, &write], added, &closed)
         })?;
         let (effect, file) = (node.apply_policy(FILE)?, directory.join(FILE));
         let result = json!({ "file": file, "policy": added, "applied": effect.is_applied() });
@@ -101,13 +110,21 @@ impl Allow {
             .group
             .filter(|_| !self.remove)
             .and_then(|it| group_warning(&it, config, team.as_deref()));
-        warning.iter().for_each(|warning| note(format_args!("warning: {warning}")));
+        let is_api = |route: &cmtp_server::RouteConfig| matches!(route.service(), Destination::Http(http) if http.api().is_some_and(|it| it.as_str() == api));
+        let is_unknown = node.status.is_some() && !node.config.routes.iter().any(is_api);
+        let unknown = is_unknown.then(|| format!("the node has no API named {api}"));
+        warning.iter().chain(&unknown).for_each(|warning| note(format_args!("warning: {warning}")));
         Ok(())
     }
 }
 
-/// Removes the lines `old` from the file, and appends `new`.
-fn replace_lines(directory: &Path, old: [&str; 2], new: Option<&str>) -> anyhow::Result<()> {
+/// Removes the lines `old` from the file. Appends `new`, or else `closed` unless the file has that.
+fn replace_lines(
+    directory: &Path,
+    old: [&str; 2],
+    new: Option<&str>,
+    closed: &str,
+) -> anyhow::Result<()> {
     // A directory with only this file would keep the node from writing its default policies.
     let lock = File::open(directory)
         .with_context(|| format!("{}; start the node once to create it", directory.display()))?;
@@ -117,7 +134,7 @@ fn replace_lines(directory: &Path, old: [&str; 2], new: Option<&str>) -> anyhow:
     let path = directory.join(FILE);
     let before = match path.metadata() {
         Err(error) if error.kind() == ErrorKind::NotFound => HEADER.to_owned(),
-        _ => text::read(&path, FILE_MAX)?,
+        _ => text::read(&path, limits::POLICY_BYTES_MAX)?,
     };
     let mut lines: Vec<_> = before.lines().filter(|line| !old.contains(&line.trim())).collect();
     ensure!(
@@ -125,23 +142,27 @@ fn replace_lines(directory: &Path, old: [&str; 2], new: Option<&str>) -> anyhow:
         "{} has no such policy",
         path.display()
     );
-    lines.extend(new);
-    write_whole(&path, (lines.join("\n") + "\n").as_bytes(), Existing::Replace)
-        .with_context(|| path.display().to_string())
+    lines.extend(new.or(Some(closed).filter(|it| !lines.contains(it))));
+    write_readable(directory, FILE, &(lines.join("\n") + "\n"))
 }
 
 fn resource(typed: &str) -> anyhow::Result<Fqmn> {
     let typed = text::value(typed);
-    let typed = typed.strip_suffix("/**").unwrap_or(typed).trim_end_matches('/');
-    ensure!(
-        !typed.contains(['*', '?']),
-        "a path covers all paths below it, and can't have a wildcard or a query"
-    );
-    let with_path =
-        if typed.parse::<ApiName>().is_ok() { format!("{typed}/") } else { typed.to_owned() };
-    let url = ApiUrl::parse(&with_path)?
+    let path = if typed.contains('/') { typed.to_owned() } else { format!("{typed}/") };
+    let target = text::subtree(&path)?
         .context("expected an API's name and a path, such as orders/v1/orders")?;
-    Ok(url.target(false).clone())
+    // [HTP-17] A request needs a permit for each reading of its path.
+    let (api, rest) = path.split_once('/').unwrap_or_default();
+    let rest = format!("/{}", rest.trim_end_matches(['*', '/']));
+    let readings = ApiPath::parse(&rest)
+        .ok()
+        .zip(api.parse().ok())
+        .map(|(path, api)| path.readings(&api, false));
+    ensure!(
+        readings.is_none_or(|it| it.len() == 1),
+        "servers read this path in several ways, so one policy can't allow it; pass one of its parents"
+    );
+    Ok(target)
 }
 
 fn group(typed: &str) -> anyhow::Result<String> {
@@ -154,6 +175,7 @@ fn group(typed: &str) -> anyhow::Result<String> {
 }
 
 const FILE: &str = "allow.cedar";
+const CLOSED: &str =
+    "// Allows nothing. It keeps `cmtpd serve --api` from opening the API to local callers again.";
 const HEADER: &str =
     "// `cmtpd policy allow` adds and removes one line for each policy. You may edit this file.\n";
-const FILE_MAX: u64 = 16 << 20;

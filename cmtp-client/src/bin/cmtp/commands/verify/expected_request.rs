@@ -29,7 +29,7 @@ pub(super) struct ExpectedRequest {
     /// its own. Another body exits 4, and so does an upload that did not end.
     #[arg(long, value_name = "FILE", conflicts_with = "data")]
     body: Option<String>,
-    /// The request's message id or Idempotency-Key. An older response to the same request exits 4.
+    /// The request's message id, or its Idempotency-Key at a door without --for. An older response to the same request exits 4.
     #[arg(long, value_name = "UUID", requires = "asked")]
     id: Option<Uuid>,
     /// A field or HTTP header of the request, such as 'x-tenant: 7'; may be repeated. Name all
