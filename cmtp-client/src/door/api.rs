@@ -68,7 +68,9 @@ impl ApiProxy {
         let mut route = self.route(user.is_some()).await?;
         let mut request = self.read(&head, &route, is_grpc)?;
         if let Some(user) = &user {
-            self.context.backend.screen(user, &request.target, body.size_hint().upper())?;
+            // An HTTP/2 request without a body has no length. Its denial must reach the journal too.
+            let bytes = if body.is_end_stream() { Some(0) } else { body.size_hint().upper() };
+            self.context.backend.screen(user, &request.target, bytes)?;
         }
         let own_share = || Share { memory: Arc::clone(&self.context.memory), owner: 0 };
         let share = user.as_ref().map_or_else(own_share, |user| user.share.clone());
