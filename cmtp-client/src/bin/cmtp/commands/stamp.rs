@@ -27,7 +27,7 @@ use crate::{did_web, stamps, terminal};
 /// Each FILE stays as it is, and gets a FILE.stamp. Keep the two together. A further timestamp is
 /// added to that file and covers the earlier ones, so repeat this before their certificates expire.
 ///
-///   cmtp stamp order.cmtp --tsa https://tsa.example/tsr
+///   cmtp stamp order.cmtp --tsa "$TSA_URL"
 ///   cmtp verify order.cmtp --tsa-roots roots.pem
 ///   cmtp stamp order.cmtp --extract parts
 ///   openssl ts -verify -data parts/1.data -in parts/1.tsr -CAfile roots.pem

@@ -113,6 +113,11 @@ impl Allow {
         let is_api = |route: &cmtp_server::RouteConfig| matches!(route.service(), Destination::Http(http) if http.api().is_some_and(|it| it.as_str() == api));
         let is_unknown = node.status.is_some() && !node.config.routes.iter().any(is_api);
         let unknown = is_unknown.then(|| format!("the node has no API named {api}"));
+        if !self.remove && self.user.is_some_and(|it| it.starts_with("api_key/")) {
+            note(
+                "this only adds access; to limit a key to it, create the key with a --group that has no other policy",
+            );
+        }
         warning.iter().chain(&unknown).for_each(|warning| note(format_args!("warning: {warning}")));
         Ok(())
     }
