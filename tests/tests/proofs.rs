@@ -254,7 +254,7 @@ fn asked_compares_the_http_request() {
     scene.cmtp(&format!("disclose {read} --body -o {copy}")).expect(0, &[]);
     let [called, name, key] = ["called", "name", "key"].map(|name| scene.file(name));
     scene.call(&format!("0xS:plain:a?x=1 --save {called}")).expect(0, &[]);
-    scene.call(&format!("shop/v1/a --save {name}")).expect(1, &[]);
+    scene.call(&format!("0xR:shop/v1/a --save {name}")).expect(1, &[]);
     scene.call(&format!("0xS:0x001:why? --save {key}")).expect(1, &[]);
     for (file, asked, exit, text) in [
         (&read, "shop/v1/a?x=1", 0, "\n  GET shop/v1/a?x=1\n"),

@@ -167,12 +167,12 @@ fn mistakes_and_damage_are_explained() {
 
     for (line, error) in [
         ("search a --member ada", "pass --keys FILE"),
-        ("search a --target /v1/orders/7", "shop:v1:orders:7"),
+        ("search a --target /v1/orders/7", "shop/v1/orders/7"),
         ("search a --target orders:**:7", "last element"),
         ("search a --since 03/01/2026", "2026-12-24"),
         ("search a --since 2026-03-01 --until 2026-03-01", "pass the next day"),
         ("search a --status 599-400", "pass 400-599"),
-        ("search a --target shop/orders?page=2", "can't filter by the query"),
+        ("search a --target shop/orders?page=2", "have a query"),
         ("search a/record-keys", "unpack it first"),
         ("verify a/record-keys", "unpack it first"),
         ("show a 3", "pass --keys FILE"),

@@ -60,9 +60,8 @@ async fn an_http_client_reaches_the_api_of_a_peer() {
     let shown = mesh.ada.cmtp(["verify", proof.trim(), "--peer", &mesh.bank.did]).succeeded().out();
     assert!(shown.contains("POST orders/pay"), "{shown}");
     let url = mesh.shop.url("@bank/orders/v1/pay");
-    let advice =
-        mesh.ada.cmtp(["call", &url, "-X", "POST", "--token", &mesh.token]).exited(2).err();
-    assert!(advice.contains("0xSW:orders:v1:pay"), "{advice}");
+    let paid = mesh.ada.cmtp(["call", &url, "--data", "called", "--token", &mesh.token]);
+    assert_eq!((paid.succeeded().err(), counter.count("called")), (String::new(), 1));
 }
 
 #[test]

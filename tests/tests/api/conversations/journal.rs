@@ -127,7 +127,7 @@ fn erasure_names_the_user_of_an_open_call_and_the_commands_that_end_it() {
     let error = duplex.node.cmtpd(&erase).exited(1).err();
     assert_has(
         &error,
-        &["`cmtpd erase --user api_key/ada`", "`cmtpd door key remove ada --for shop`"],
+        &["`cmtpd erase --user api_key/ada`", "`cmtpd api-key remove ada --for shop`"],
     );
     assert!(!error.contains("cmtpd revoke"), "{error}");
     duplex.node.cmtpd(&["door", "key", "remove", "ada", "--for", "shop"]).succeeded();

@@ -79,7 +79,8 @@ fn one_command_serves_https_and_its_proofs() {
     ]);
     assert!(stdout_of(denied.arg("--http2")).contains("\"status\": 403"));
     let mut search = home.command();
-    search.args(["audit", "search", "--user", "api_key/eve", "--status", "403"]).arg(node.data());
+    search.args(["audit", "search", "--user", "api_key/eve", "--status", "403", "--json"]);
+    search.arg(node.data());
     assert_eq!(stdout_of(&mut search).lines().count(), 1);
 }
 
