@@ -1,34 +1,28 @@
-// What this node allows of what a token's scope covers. The node made this file at its first start; change it as you like.
-// What you save is in force within a second; what can't be read changes nothing, and the node's log says why. Try first:
+// The node's default policies. The first start wrote this file, and you may edit it. `cmtpd policy allow`
+// writes the common policies for you.
 //
-//   cmtpd policy check
-//   cmtpd policy explain --as did:key:z6Mk... --target 0xS:echo
+// A request needs a matching `permit` and no matching `forbid`, in all .cedar files of this directory together.
+// It must also be within its token's scope. The language is Cedar: https://docs.cedarpolicy.com
 //
-// Nothing is allowed that no `permit` permits, and what a `forbid` forbids is denied, whatever permits it. All files of this
-// folder whose names end in .cedar count together. The language is Cedar: https://docs.cedarpolicy.com
+// Changes apply within a second. If a file is invalid, the node keeps its policies and logs the cause.
+// `cmtpd policy check` validates the files, and `cmtpd policy --help` lists the names that a policy can use.
 //
-// principal        Persona::"did:key:z6Mk...": who asks; groups come from `cmtpd member` or an identity provider:
-//                  principal in Group::"editors", principal.hasTag("country") && principal.getTag("country") == "ch"
-// action           read, write, publish, subscribe, register or deploy
-// resource         Fqmn::"0xS:0x001:color", in Fqmn::"0xS:0x001" and in Fqmn::"0xS"; spelled with 0xS for a write, too
-// context.granted  "operator" where you granted the token (cmtpd grant), "session" where a session did
-//
-// The log's proofs (0xI:log) and sessions (0xI:session) are for everybody, and not judged here.
+// Policies do not apply to logins (0xI:session) and inclusion proofs (0xI:log), which are open to all callers.
 
-// What you grant by hand is allowed as far as its scope goes.
+// Tokens from `cmtpd grant` may use their whole scope. So may the operator's commands, such as `cmtpd status`.
 @id("operator")
 permit (principal, action, resource)
 when { context.granted == "operator" };
 
-// Everybody may try the node, and ask it for the time.
+// Every caller may test the node and read its time.
 @id("everybody")
 permit (principal, action == Action::"read", resource)
 when { resource in [Fqmn::"0xS:echo", Fqmn::"0xS:time"] };
 
-// More of this kind:
+// Examples:
 //
 // @id("editors")
-// permit (principal in Group::"editors", action in [Action::"read", Action::"write"], resource in Fqmn::"0xS:0x001");
+// permit (principal in Group::"editors", action in [Action::"read", Action::"write"], resource in Fqmn::"0xS:orders");
 //
 // @id("no-deploys")
 // forbid (principal, action == Action::"deploy", resource) unless { context.granted == "operator" };
