@@ -11,7 +11,7 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 export function requireCaller(options: RequireCallerOptions): Middleware;
 
 export interface RequireCallerOptions {
-  /** The route's pattern with the read opcode, such as `0xS:orders:**`. */
+  /** The API's name, such as `orders`, or the route's pattern with the read opcode. */
   service: string;
   /** For a route with `sign = true`: the node's JWK Set, or its file or URL. A file or URL is read again every minute. */
   jwks?: string | URL | KeySet;

@@ -9,8 +9,9 @@ import { SignedRequest } from "./express/signature.js";
 
 /** @type {typeof import("./express.js").requireCaller} */
 export function requireCaller({ service, jwks, secret, maxBody = BODY_MAX } = { service: "" }) {
+  if (typeof service === "string" && API_NAME.test(service)) service = `0xS:${service}:**`;
   if (typeof service !== "string" || !service.startsWith("0x")) {
-    throw new TypeError(`invalid service ${JSON.stringify(service)}; expected the route's pattern, such as 0xS:orders:**`);
+    throw new TypeError(`invalid service ${JSON.stringify(service)}; expected the API's name, such as orders, or the route's pattern`);
   }
   if (!Number.isSafeInteger(maxBody) || maxBody < 0) throw new TypeError(`invalid maxBody ${maxBody}; expected a number of bytes`);
   const signer = signerOf(jwks, secret);
@@ -49,3 +50,4 @@ function signerOf(jwks, secret) {
 
 /** The node's default `body-max`. */
 const BODY_MAX = 16 * 1024 * 1024;
+const API_NAME = /^(?!0x)[A-Za-z0-9][\w.-]*$/;

@@ -167,7 +167,7 @@ test("the specification's vectors get their verdicts", async (t) => {
 
 test("invalid options fail at once", () => {
   for (const [options, message] of [
-    [{ service: "orders" }, /invalid service "orders"/],
+    [{ service: "orders/v1" }, /invalid service "orders.v1"/],
     [{ jwks: undefined }, /exactly one of/],
     [{ secret: SECRET }, /exactly one of/],
     [{ jwks: undefined, secret: "greeter.secret" }, /not its name/],

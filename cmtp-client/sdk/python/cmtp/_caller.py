@@ -108,8 +108,10 @@ class Verifier:
     """The checks of one service: first of a request's head, so that only the node can make it buffer a body."""
 
     def __init__(self, *, service: str, jwks: Source | None, secret: str | bytes | None, max_body: int) -> None:
+        if isinstance(service, str) and _API_NAME.fullmatch(service):
+            service = f"0xS:{service}:**"
         if not isinstance(service, str) or not service.startswith("0x"):
-            raise ValueError(f"service is {service!r}; pass the route's pattern, such as '0xS:orders:**'")
+            raise ValueError(f"service is {service!r}; pass the API's name, such as 'orders', or the route's pattern")
         if (jwks is None) == (secret is None):
             raise ValueError("pass either jwks, for a route with `sign = true`, or secret, for a route with `secret`")
         if not isinstance(max_body, int) or max_body < 0:
@@ -214,6 +216,7 @@ _INPUT = re.compile(
 )
 # Base64 of an HMAC-SHA256 or an Ed25519 signature.
 _SIGNATURE = re.compile(r"cmtp=:([A-Za-z0-9+/]{43}=|[A-Za-z0-9+/]{86}==):")
+_API_NAME = re.compile(r"(?!0x)[A-Za-z0-9][A-Za-z0-9._-]*")
 # Each reading costs a signature check, and anyone can send ambiguous headers.
 _MAX_READINGS = 16
 

@@ -18,7 +18,7 @@ _Send = Callable[[_Message], Awaitable[None]]
 class RequireCaller:
     """Verifies the node's signature, and puts the caller's DID in `scope["cmtp.caller"]`.
 
-        app.add_middleware(cmtp.asgi.RequireCaller, service="0xS:orders:**", jwks="node.jwks")
+        app.add_middleware(cmtp.asgi.RequireCaller, service="orders", jwks="node.jwks")
 
     `scope["cmtp"]` is a `cmtp.Caller`, with the other signed headers. A request without a valid
     signature gets 403 and never reaches `app`. So does a WebSocket, which no node passes on.
@@ -26,7 +26,7 @@ class RequireCaller:
     An invalid option or an unreadable `jwks` file stops the server at startup.
 
     Args:
-        service: The route's pattern with the read opcode, as in the header `cmtp-service`.
+        service: The API's name, or the route's pattern with the read opcode, as in the header `cmtp-service`.
         jwks: For a route with `sign = true`, the node's keys: a file from `cmtpd keys jwks`, the URL
             of the node's `/.well-known/jwks.json`, or the parsed set. A file or URL is read again
             when a request names an unknown key, and after a minute.

@@ -18,7 +18,7 @@ _Environ = dict[str, Any]
 class RequireCaller:
     """Verifies the node's signature, and puts the caller's DID in `environ["cmtp.caller"]`.
 
-        app.wsgi_app = cmtp.wsgi.RequireCaller(app.wsgi_app, service="0xS:orders:**", jwks="node.jwks")
+        app.wsgi_app = cmtp.wsgi.RequireCaller(app.wsgi_app, service="orders", jwks="node.jwks")
 
     `environ["cmtp"]` is a `cmtp.Caller`. The arguments and responses are those of
     `cmtp.asgi.RequireCaller`. The server must set `RAW_URI` or `REQUEST_URI`, as gunicorn, waitress

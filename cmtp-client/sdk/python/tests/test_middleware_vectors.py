@@ -155,7 +155,7 @@ def test_invalid_options_raise_at_once(guard, tmp_path):
         ({"jwks": {"keys": [JWK]}, "secret": "x" * 32}, "either jwks"),
         ({"secret": "greeter.secret"}, "32 or more"),
         ({"secret": "x" * 32, "max_body": -1}, "max_body"),
-        ({"secret": "x" * 32, "service": "orders"}, "route's pattern"),
+        ({"secret": "x" * 32, "service": "orders/v1"}, "route's pattern"),
         ({"jwks": {"keys": []}}, "not a JWK Set"),
         ({"jwks": __file__}, "not a JWK Set"),
         ({"jwks": "http://node.example/jwks.json"}, "use https://"),
