@@ -58,6 +58,12 @@ impl Problem {
         response.extensions().get::<Cause>().is_some()
     }
 
+    /// Creates a 410 for a proof that is lost. The protocol's own 410 means an erasure.
+    pub fn lost(detail: impl Into<String>) -> Self {
+        let remedy = Some(remedies::ASK_OPERATOR.0.to_owned());
+        Self { title: "Gone".to_owned(), remedy, ..Self::new(StatusCode::GONE, detail) }
+    }
+
     /// Creates a 421 for a `Host` that is not served. The protocol's own 421 has another meaning.
     pub fn misdirected(detail: impl Into<String>) -> Self {
         let title = "Misdirected Request".to_owned();

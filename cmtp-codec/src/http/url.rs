@@ -14,6 +14,8 @@ use crate::http::{ApiName, ApiPath, PathError};
 /// assert_eq!(url.target(false).target(), "0xS:orders:v1:orders:7");
 /// assert_eq!((url.path(), url.query()), ("/v1/orders/7", Some("full=1")));
 /// assert!(ApiUrl::parse("0xS:files:a/b")?.is_none());
+/// assert_eq!(ApiUrl::text_of(url.target(true)).as_deref(), Some("orders/v1/orders/7"));
+/// assert_eq!(ApiUrl::text_of(&cmtp_codec::Fqmn::parse_target("0xS:files:a/b")?), None);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +53,13 @@ impl ApiUrl {
             path: path.to_owned(),
             query,
         }))
+    }
+
+    /// Returns the `NAME/path` that has this target, unless one of its elements needs an escape.
+    pub fn text_of(target: &Fqmn) -> Option<String> {
+        let text = target.target().split_once(':')?.1.replace(':', "/");
+        let url = Self::parse(&text).ok()??;
+        (url.target(target.is_write()).target() == target.target()).then_some(text)
     }
 
     /// Returns the target of a request for this path.

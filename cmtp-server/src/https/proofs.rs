@@ -196,10 +196,9 @@ impl From<Missing> for Problem {
             Missing::Erased => {
                 Self::new(StatusCode::GONE, "the exchange was erased, or has expired")
             }
-            Missing::Lost => Self::new(
-                StatusCode::GONE,
-                "the exchange was lost when the node was restored from a backup",
-            ),
+            Missing::Lost => {
+                Self::lost("the exchange was lost when the node was restored from a backup")
+            }
             Missing::Unreadable(error) => unreadable(error),
         }
     }

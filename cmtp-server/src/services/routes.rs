@@ -240,10 +240,10 @@ impl Routes {
 
     /// Whether all upstreams of some HTTP route have failed recently.
     pub(crate) fn has_failing_service(&self) -> bool {
-        self.upstreams.iter().any(|it| it.is_failing())
+        self.upstreams.iter().any(|it| it.is_unusable())
     }
 
-    /// Returns the APIs whose upstreams have all failed recently.
+    /// Returns the APIs whose upstreams have all failed, until one responds.
     pub(crate) fn failing_apis(&self) -> impl Iterator<Item = &ApiSettings> {
         self.upstreams.iter().filter(|it| it.is_failing()).filter_map(|it| it.api())
     }

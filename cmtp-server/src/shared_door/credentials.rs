@@ -121,6 +121,7 @@ impl Authenticator {
             ([key], _) => self.key(key),
             ([_, _, ..], _) => Err(unauthorized("the request has several API keys; send one")),
             ([], Ok(Some(token))) => self.token(token, &may_verify).await,
+            ([], Ok(None)) if headers.contains_key(X_API_KEY) => self.anonymous(FOREIGN_KEY),
             ([], Ok(None)) => self.anonymous(NO_CREDENTIALS),
             ([], Err(problem)) => Err(problem),
         };
@@ -414,6 +415,8 @@ const CANDIDATES_MAX: usize = 16;
 const X_API_KEY: HeaderName = HeaderName::from_static("x-api-key");
 const NO_CREDENTIALS: &str =
     "no credentials; send an API key or a token as `Authorization: Bearer …`";
+const FOREIGN_KEY: &str =
+    "X-Api-Key is not a key of this server; send the whole key, which starts with cmtp_";
 const MISPLACED_KEY: &str =
     "send the API key only as `Authorization: Bearer …`, as `X-Api-Key: …` or as a password";
 /// Maximum number of lines for one change of the API keys.

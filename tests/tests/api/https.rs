@@ -2,6 +2,7 @@
 
 mod acme;
 mod cluster;
+mod hints;
 mod hosts;
 mod links;
 mod operation;

@@ -240,6 +240,8 @@ fn peers_are_added_replaced_and_removed_while_the_node_is_stopped() {
     explain(&other).succeeded();
     explain(&format!("{bank} --group corp/buyers")).succeeded();
     explain(&bank).exited(1);
+    let by_name = format!("policy explain --target @bank/pay/v1 --write --as {other}");
+    assert!(cmtpd(&node, &by_name).succeeded().out().contains(":0xS:pay:v1"));
 
     // A replacement keeps the operator's own policies, also under a new name.
     fs::write(data.join("peers/bank/mine.cedar"), "forbid (principal, action, resource);").unwrap();

@@ -132,8 +132,8 @@ enum Command {
     /// whether it can use the new ones, and commits them. Without --config, the configuration stays.
     /// The policies or peers stay if this machine has no such directory.
     ///
-    /// Each member has its own listen, threads, data, bus, `[http]`, `[limits]` and
-    /// journal.segment-bytes, which it reads at its start.
+    /// Each member has its own listen, threads, data, bus, `[http]`, `[https]`, `[limits]`, `[policy]`,
+    /// `[timestamp]`, `[export]` and journal.segment-bytes, which it reads at its start.
     ///
     ///   cmtpd cluster apply --config /etc/cmtpd.toml
     ///   cmtpd cluster apply --dry-run

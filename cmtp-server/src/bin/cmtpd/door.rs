@@ -2,7 +2,7 @@
 
 mod enrol;
 pub(crate) mod key;
-mod key_store;
+pub(crate) mod key_store;
 mod reload;
 mod serve;
 mod state;

@@ -100,8 +100,8 @@ enum Command {
     ///
     /// The key is written to the file, read back, and then removed from the data directory. The
     /// node runs without it. Pass the file with --root to the commands that need it:
-    /// `cmtpd keys rotate`, `cmtpd revoke`, and `cmtpd erase` on a running node. Back up the file,
-    /// because the node's keys can't be rotated without it.
+    /// `keys rotate`, `revoke`, `restore`, `cluster recover`, changes with `member`, and `erase` on a
+    /// running node. Back up the file, because the node's keys can't be rotated without it.
     ///
     /// The file is encrypted (age) with a passphrase from CMTP_PASSPHRASE or a prompt.
     ///

@@ -6,7 +6,7 @@ use cmtp_policy::{Readings, User, for_every_caller};
 use cmtp_spec::binding;
 
 use crate::refusal::Refusal;
-use crate::services::iam::policies::{PolicyCaller, denied};
+use crate::services::iam::policies::{PolicyCaller, denied, denied_to_user};
 use crate::services::iam::sessions::Sessions;
 use crate::services::iam::token::{Token, TokenKind};
 
@@ -68,7 +68,7 @@ impl Access<'_> {
         own.or_else(|| readings.denied(target, decider.policies(), decide)).map_or(
             Ok(()),
             |(target, decision)| {
-                let refusal = denied(&target, &decision);
+                let refusal = denied_to_user(&target, &decision);
                 Err(Refusal {
                     detail: format!("user {}: {}", user.id(), refusal.detail),
                     ..refusal

@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use cmtp_base::files::{Existing, FileStamp, write_whole};
-use cmtp_codec::http::ApiName;
+use cmtp_codec::http::{ApiName, ApiUrl};
 use cmtp_codec::session::ScopeTexts;
 use cmtp_codec::{Digest, Fqmn, PublicKey};
 use cmtp_policy::{
@@ -94,11 +94,21 @@ impl PolicyCaller {
 
 /// Returns the error for a target that the policies deny.
 pub(crate) fn denied(target: &Fqmn, decision: &Decision) -> Refusal {
-    let target = target.target();
+    denial(target.target(), decision)
+}
+
+/// Like [`denied`], for an HTTP user, who knows paths and not targets.
+pub(crate) fn denied_to_user(target: &Fqmn, decision: &Decision) -> Refusal {
+    let Some(path) = ApiUrl::text_of(target) else { return denied(target, decision) };
+    let action = if target.is_write() { "writing to" } else { "reading" };
+    denial(&format!("{action} {path}"), decision)
+}
+
+fn denial(request: &str, decision: &Decision) -> Refusal {
     // [POL-9] The error MUST NOT reveal a policy's text; it only names the `forbid` policies.
     let detail = match decision.named() {
-        [] => format!("no policy of this node permits {target}"),
-        forbids => format!("policies of this node deny {target}: {}", forbids.join(" ")),
+        [] => format!("no policy of this node permits {request}"),
+        forbids => format!("policies of this node deny {request}: {}", forbids.join(" ")),
     };
     Refusal::forbidden(detail)
 }

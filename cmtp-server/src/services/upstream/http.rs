@@ -210,8 +210,13 @@ impl HttpService {
         self.api.as_ref().map(|api| &api.settings)
     }
 
-    /// Whether all upstreams have failed recently.
+    /// Whether all upstreams have failed, and none has responded since.
     pub(crate) fn is_failing(&self) -> bool {
+        self.connections.are_all_failing()
+    }
+
+    /// Whether all upstreams have failed, and none is due for another attempt.
+    pub(crate) fn is_unusable(&self) -> bool {
         self.connections.are_all_unusable()
     }
 

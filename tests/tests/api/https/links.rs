@@ -117,7 +117,9 @@ fn a_restore_keeps_keys_and_earlier_links_and_accepts_writes() {
     for _ in 0..8 {
         public.proof(&public.link(&public.call("POST /new")));
     }
-    assert!(lost.iter().all(|link| public.get(link).status() == 410));
+    for gone in lost.iter().map(|link| public.get(link)) {
+        assert!(gone.status() == 410 && !gone.text().contains("erased"), "{gone}");
+    }
     for link in kept {
         until("the proof is from the old log", || {
             (public.proof(&link).standing != LogInclusion::Promised).then_some(())

@@ -85,6 +85,9 @@ fn health_and_the_access_log_say_what_happened() {
     public.scene.upstream.stop();
     assert_eq!(public.send(&public.call("GET /")).status(), 503);
     warns("no upstream of the API shop responds");
+    // The upstream is due for another attempt after a second. The warning stays.
+    std::thread::sleep(std::time::Duration::from_millis(1100));
+    warns("no upstream of the API shop responds");
     assert_eq!(public.send(&Call::new("GET /.cmtp/healthz")).status(), 200);
     fs::write(public.scene.node.data().join("doors/shop/api-keys.json"), "[{").unwrap();
     assert_eq!(public.send(&Call::new("GET /.cmtp/healthz")).status(), 503);

@@ -22,7 +22,7 @@ pub(super) struct KeyStoreArgs {
 }
 
 /// The keys of one API.
-pub(super) struct KeyStore {
+pub(crate) struct KeyStore {
     pub(super) api: ApiName,
     place: Place,
 }
@@ -83,18 +83,21 @@ impl KeyStoreArgs {
             (Some(api), _) | (None, [api]) => api.clone(),
             (None, _) => bail!("name the API with --for; the node has served {names}"),
         };
-        let data = self.data.directory()?;
-        let place = if is_member {
-            Place::Cluster(data)
-        } else {
-            Place::File(ApiKeyFile::in_node(&data, &api))
-        };
-        Ok(KeyStore { api, place })
+        Ok(KeyStore::of_node(self.data.directory()?, api))
     }
 }
 
 impl KeyStore {
-    pub(super) fn list(&self) -> anyhow::Result<Vec<ApiKey>> {
+    /// Returns the keys of the HTTPS listener of the node in `data`.
+    pub(crate) fn of_node(data: PathBuf, api: ApiName) -> Self {
+        let place = match cluster::is_member(&data) {
+            true => Place::Cluster(data),
+            false => Place::File(ApiKeyFile::in_node(&data, &api)),
+        };
+        Self { api, place }
+    }
+
+    pub(crate) fn list(&self) -> anyhow::Result<Vec<ApiKey>> {
         match &self.place {
             Place::File(file) | Place::DefaultDoor(file) => Ok(file.list()?),
             Place::Cluster(data) => {

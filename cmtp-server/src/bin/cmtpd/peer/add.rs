@@ -191,7 +191,7 @@ impl Add {
         let verb = if old.is_some() { "replaced" } else { "added" };
         self.output.print(&result, format_args!("{verb} {name}; {effect}"))?;
         warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
-        advice::notes(&peer, &peers).into_iter().for_each(note);
+        advice::note(&peer, &peers).into_iter().for_each(note);
         Ok(())
     }
 

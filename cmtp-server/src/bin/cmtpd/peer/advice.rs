@@ -42,20 +42,12 @@ pub(super) fn warnings(peer: &PeerSettings, node: &LocalNode) -> Vec<String> {
     warnings
 }
 
-/// Returns the consequences of adding `peer` to the peers `before`.
-pub(super) fn notes(peer: &PeerSettings, before: &PeerList) -> Vec<&'static str> {
+/// Returns the consequence of adding `peer` to the peers `before`.
+pub(super) fn note(peer: &PeerSettings, before: &PeerList) -> Option<&'static str> {
     let is_called = |peer: &PeerSettings| peer.address.is_some();
-    let notes = [
-        (
-            is_called(peer) && !before.peers().iter().any(is_called),
-            "existing sessions have no 0xP in their scope; to call a peer, their users must log in again",
-        ),
-        (
-            before.peers().is_empty(),
-            "earlier releases can't run this node now, and their `cmtp audit` reports forwarded messages as faults; ask your auditors to upgrade",
-        ),
-    ];
-    notes.into_iter().filter_map(|(applies, note)| applies.then_some(note)).collect()
+    (is_called(peer) && !before.peers().iter().any(is_called)).then_some(
+        "existing sessions have no 0xP in their scope; to call a peer, their users must log in again",
+    )
 }
 
 /// Whether the scope of a session can cover any target at `peer`.

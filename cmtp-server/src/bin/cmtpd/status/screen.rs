@@ -63,7 +63,7 @@ fn requests(requests: &Requests) -> Vec<(&'static str, String)> {
 
 fn disk(disk: &Disk) -> String {
     let share = 100 * u128::from(disk.free) / u128::from(disk.size.max(1));
-    format!("{} free of {} ({share} %)", bytes(disk.free), bytes(disk.size))
+    format!("{} ({share} %) free of {}", bytes(disk.free), bytes(disk.size))
 }
 
 fn log(log: &LogStatus) -> Vec<(&'static str, String)> {

@@ -164,6 +164,10 @@ impl Connections {
         Err(last)
     }
 
+    pub(super) fn are_all_failing(&self) -> bool {
+        self.upstreams.iter().all(|upstream| upstream.health().is_failing())
+    }
+
     pub(super) fn are_all_unusable(&self) -> bool {
         self.upstreams.iter().all(|upstream| upstream.health().is_unusable(Instant::now()))
     }

@@ -74,6 +74,11 @@ pub(super) fn text(
     lines.extend(
         user.map(|it| format!("the node says that the caller logged in as {}", printable(it))),
     );
+    lines.extend(
+        message
+            .entry()
+            .map(|it| format!("at {} by the node's clock", cmtp_view::value::time(it.time))),
+    );
     let target = message.origin().and_then(|origin| origin.text(FieldIndex::TARGET));
     lines.push(format!("target {}", target.map_or_else(|| "withheld".to_owned(), printable)));
     lines.extend(Input::of(&message.links).map(|input| format!("input of {input}")));

@@ -44,7 +44,7 @@ pub(super) struct Filter {
     caller: Option<String>,
     /// Only requests of this user, such as api_key/billing or corp/ada.
     #[arg(long, value_name = "ID")]
-    user: Option<String>,
+    pub(super) user: Option<String>,
     /// Only requests forwarded to or from this peer. --target then also matches the peer's targets.
     #[arg(long, value_name = "NAME|DID")]
     peer: Option<String>,

@@ -251,7 +251,6 @@ fn named(name: Option<&str>, did: PublicKey) -> String {
 /// The fields that every request has. `cmtp inspect` shows them.
 const ROUTING: [FieldIndex; 4] =
     [FieldIndex::MESSAGE_ID, FieldIndex::AUDIENCE, FieldIndex::TARGET, FieldIndex::NOT_AFTER];
-const UNTRUSTED: &str =
-    "consistent, not authentic: get the node's DID from its operator, and pass it with --pin";
+const UNTRUSTED: &str = "consistent, not authentic: pass the node's DID with --pin; its operator prints it with `cmtpd did`";
 const MARKED: &str = "consistent, not authentic: its key was replaced as possibly compromised; \
     save it, and get a proof from the node: cmtp prove FILE URL";

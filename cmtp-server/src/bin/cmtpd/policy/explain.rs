@@ -1,0 +1,294 @@
+//! `cmtpd policy explain`.
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use anyhow::{Context, anyhow};
+use clap::Args;
+use cmtp_client::PeerRef;
+use cmtp_client::policy::{
+    Action, Decider, Decision, GrantedBy, Policies, Question, Readings, Subject, User, is_judged,
+};
+use cmtp_codec::http::{ApiUrl, DoorUser};
+use cmtp_codec::mesh::{ForwardedTarget, PeerList, PeerSettings};
+use cmtp_codec::team::{MemberState, user_key};
+use cmtp_codec::{Fqmn, PolicyName};
+use cmtp_server::{ApiKey, Destination};
+use cmtp_spec::Opcode;
+use serde_json::json;
+
+use crate::door::key_store::KeyStore;
+use crate::output::Output;
+use crate::policy::source::{Loaded, PolicySource};
+use crate::policy::user;
+use crate::team::{self, Who};
+use crate::terminal::note;
+
+/// Show whether a request is allowed, and by which policies.
+///
+/// This does not check a token's scope. The node rejects a request outside the scope before it
+/// evaluates policies. If the node is running, a member's groups are included. A key of the HTTPS
+/// listener has its own groups, unless you pass --group.
+///
+///   cmtpd policy explain --as ada --target 0xSW:docs:1
+///   cmtpd policy explain --user api_key/billing --target orders/v1/orders --write
+///   cmtpd policy explain --as did:key:z6Mk… --target 0xSW:0x001:color
+///   cmtpd policy explain --as did:key:z6Mk… --target 0xS:a --granted operator
+///   cmtpd policy explain --as did:key:z6Mk… --target 0xS:a \
+///     --group corp/editors --attribute country=ch
+///   cmtpd policy explain --peer shop --as did:key:z6Mk… --group buyers --target 0xSW:pay:order
+///   cmtpd policy explain ./new-policies --as did:key:z6Mk… --target 0xE:audit --json
+///
+/// Exit codes: 0 if the request is allowed; 1 if it is denied or the policies are invalid; 2 for a
+/// usage error.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(super) struct Explain {
+    #[command(flatten)]
+    source: PolicySource,
+    /// DID of the caller, or a member's name.
+    #[arg(long = "as", value_name = "NAME|DID", value_parser = Who::parse, required_unless_present = "user")]
+    principal: Option<Who>,
+    /// User of the HTTPS listener or a shared door, such as corp/ada, api_key/billing or anonymous.
+    #[arg(long, value_name = "ID", value_parser = user, conflicts_with_all = ["principal", "granted"])]
+    user: Option<String>,
+    /// Peer that forwards the request. --group and --attribute are then what that peer attests.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["user", "granted"])]
+    peer: Option<String>,
+    /// Path or target of the request, such as orders/v1/orders/7, @bank/pay/v1/rates or 0xSW:0x001:color.
+    #[arg(long = "target", value_name = "TARGET", value_parser = TargetOption::parse)]
+    typed: TargetOption,
+    /// The request is a write, such as a POST.
+    #[arg(long)]
+    write: bool,
+    /// Additional group of the caller; may be repeated. It replaces the groups of an API key.
+    #[arg(long, value_name = "GROUP")]
+    group: Vec<String>,
+    /// Attribute of the caller; may be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = attribute)]
+    attribute: Vec<(String, String)>,
+    /// Origin of the caller's token: session (cmtp login) or operator (cmtpd grant).
+    #[arg(long, value_name = "WHO", default_value = "session")]
+    granted: GrantedBy,
+    #[command(flatten)]
+    output: Output,
+}
+
+impl Explain {
+    pub(super) fn run(self) -> anyhow::Result<ExitCode> {
+        let mut subject = Subject {
+            groups: self.group.iter().cloned().collect(),
+            attributes: self.attribute.iter().cloned().collect(),
+        };
+        subject.check()?;
+        let Loaded { policies, peers, .. } = self.source.load()?;
+        let target = &self.target(peers.as_ref())?;
+        let team = team::fetch_if_possible(&self.source.data.directory()?);
+        let (is_team_known, team) = (team.is_some(), team.unwrap_or_default());
+        let is_removed =
+            |key| team.iter().any(|it| it.did == key && it.state == MemberState::Removed);
+        let Some(who) = &self.principal else {
+            let mut user = DoorUser::with_id(self.user.clone().unwrap_or_default());
+            if is_removed(user_key(&user.id)) {
+                return self.print_removed("user");
+            }
+            (user.groups, user.attributes) = (subject.groups, subject.attributes);
+            if user.groups.is_empty() {
+                user.groups = self.groups_of_key(&user.id, target).unwrap_or_default();
+            }
+            let (has_groups, user) = (!user.groups.is_empty(), User::new(user)?);
+            let code = self.print(
+                target,
+                &policies,
+                &policies,
+                |it| policies.decide_user(&user, it).into(),
+                false,
+            )?;
+            if code != ExitCode::SUCCESS && !has_groups {
+                note(
+                    "this user has no groups here; pass each with --group, as `cmtpd api-key list` or the user's token has it",
+                );
+            }
+            return Ok(code);
+        };
+        let principal = match who.resolve(&team) {
+            Ok(principal) => principal,
+            Err(error) => {
+                note(format_args!("--as: {error}"));
+                return Ok(ExitCode::from(USAGE));
+            }
+        };
+        let member = team.iter().find(|it| it.did == principal);
+        if is_removed(principal) {
+            return self.print_removed("persona");
+        }
+        if let Some(name) = &self.peer {
+            let question = Question { principal, subject: &subject, granted: self.granted, target };
+            let peers = self.source.peers(peers)?;
+            return self.explain_forwarded(name, &peers, policies, &question, is_team_known);
+        }
+        subject.groups.extend(member.into_iter().flat_map(|it| it.groups.clone()));
+        let question = Question { principal, subject: &subject, granted: self.granted, target };
+        self.print(
+            target,
+            &policies,
+            &policies,
+            |target| policies.decide(&Question { target, ..question }).into(),
+            is_team_known,
+        )
+    }
+
+    /// Returns the target as the node's policies see it. `peers` are those of a cluster.
+    fn target(&self, peers: Option<&PeerList>) -> anyhow::Result<Fqmn> {
+        let mut inner = self.typed.target.clone();
+        if self.write && !inner.is_write() {
+            let written = Fqmn::parse_target(&inner.target().replacen(':', "W:", 1));
+            inner = written.with_context(|| format!("--write: {inner} has no write form"))?;
+        }
+        let peer = match &self.typed.peer {
+            None => return Ok(inner),
+            Some(PeerRef::Key(key)) => *key,
+            Some(PeerRef::Name(name)) => peer_named(&self.source.peers(peers.cloned())?, name)?.did,
+        };
+        Ok(ForwardedTarget { peer, inner }.to_fqmn()?)
+    }
+
+    /// Returns the groups of `user`, if the HTTPS listener has that API key for the target's API.
+    fn groups_of_key(&self, user: &str, target: &Fqmn) -> Option<BTreeSet<String>> {
+        let api = target.target().split(':').nth(1)?.parse().ok()?;
+        let keys = KeyStore::of_node(self.source.data.directory().ok()?, api).list().ok()?;
+        keys.iter().map(ApiKey::user).find(|it| it.id == user).map(|it| it.groups)
+    }
+
+    fn print_removed(&self, noun: &str) -> anyhow::Result<ExitCode> {
+        let result = json!({ "allowed": false, "removed": true, "policies": [] });
+        let text = format!("denied: this {noun} was removed; see `cmtpd member list`");
+        self.output.print(&result, text).map(|()| ExitCode::FAILURE)
+    }
+
+    /// [MSH-11] Explains the decision on a request that the peer `name` forwards.
+    fn explain_forwarded(
+        &self,
+        name: &str,
+        peers: &PeerList,
+        own: Policies,
+        question: &Question<'_>,
+        is_team_known: bool,
+    ) -> anyhow::Result<ExitCode> {
+        let target = question.target;
+        let peer = peer_named(peers, name)?;
+        if peer.scope()?.admit(target).is_err() {
+            let option = if target.is_write() { "--write" } else { "--read" };
+            let result = json!({ "allowed": false, "in_scope": false, "policies": [] });
+            self.output.print(
+                &result,
+                format_args!("denied: no {option} pattern of {name} covers the target"),
+            )?;
+            return Ok(ExitCode::FAILURE);
+        }
+        let (own, peers) = (Decider::new(own), Decider::new(Policies::of(&peer.policy_files()?)?));
+        let decide =
+            |target: &Fqmn| own.decide_forwarded(&peers, &Question { target, ..*question });
+        self.print(target, own.policies(), peers.policies(), decide, is_team_known)
+    }
+
+    /// Returns whether the configuration or a door's policy shows that the target is an API's.
+    fn is_api(&self, target: &Fqmn, policies: &Policies) -> anyhow::Result<bool> {
+        let name = target.target().split(':').nth(1);
+        let routes = self.source.data.config()?.routes;
+        let routed = routes.iter().filter_map(|it| match it.service() {
+            Destination::Http(http) => http.api(),
+            _ => None,
+        });
+        Ok(routed
+            .chain(policies.doors().iter().map(|it| &it.api))
+            .any(|api| Some(api.as_str()) == name))
+    }
+
+    /// Prints the result of `decide`, whose permits are in `permits`.
+    fn print(
+        &self,
+        target: &Fqmn,
+        policies: &Policies,
+        permits: &Policies,
+        decide: impl Fn(&Fqmn) -> Arc<Decision>,
+        is_team_known: bool,
+    ) -> anyhow::Result<ExitCode> {
+        let mut decision = decide(target);
+        let readings = Readings::of_target(target).filter(|_| decision.is_allowed);
+        let reading = readings.and_then(|it| it.denied(target, permits, &decide));
+        // Only an API has readings. A door serves nothing else, and a forwarder assumes one.
+        let is_api = self.user.is_some()
+            || ForwardedTarget::is_opcode(target.opcode())
+            || self.is_api(target, policies)?;
+        if let Some((_, denied)) = reading.as_ref().filter(|_| is_api) {
+            decision = Arc::clone(denied);
+        }
+        let reading = reading.map(|(reading, _)| reading.to_string());
+        let is_judged = is_judged(target);
+        let (action, resource) = (Action::of(target), PolicyName::of(target));
+        let result = json!({
+            "allowed": decision.is_allowed,
+            "action": action.name(),
+            "resource": resource.as_str(),
+            "policies": decision.policies,
+            "denied_reading": reading,
+            "judged": is_judged,
+            "team_known": is_team_known,
+            "digest": policies.digest().to_string(),
+        });
+        let word = if decision.is_allowed { "allowed" } else { "denied" };
+        let mut lines = vec![format!("{word}: {action} Fqmn::{:?}", resource.as_str())];
+        lines.extend(decision.policies.iter().map(|id| format!("by {id}")));
+        if !is_judged {
+            lines.push("policies do not apply: this target is open to all callers".into());
+        } else if decision.policies.is_empty() {
+            lines.push("no policy permits it, so it is denied by default".into());
+        }
+        if let Some(reading) = reading {
+            let condition = if is_api { "" } else { "if this is an API, the request is denied: " };
+            lines.push(format!("{condition}a server may read the path as {reading}"));
+        }
+        if decision.is_allowed && target.opcode() == Opcode::R {
+            lines.push(
+                "the target that the name resolves to must also be allowed; explain it separately"
+                    .into(),
+            );
+        }
+        self.output.print(&result, lines.join("\n  "))?;
+        Ok(if decision.is_allowed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+}
+
+/// The value of `--target`.
+#[derive(Clone)]
+struct TargetOption {
+    peer: Option<PeerRef>,
+    target: Fqmn,
+}
+
+impl TargetOption {
+    fn parse(text: &str) -> anyhow::Result<Self> {
+        let (peer, text) = PeerRef::split(text)?;
+        let expected = "expected an API's name and a path, such as orders/v1/orders/7, or a target such as 0xS:echo";
+        let target = match ApiUrl::parse(text)? {
+            Some(url) => url.target(false).clone(),
+            None => Fqmn::parse_target(text).map_err(|error| anyhow!("{error}; {expected}"))?,
+        };
+        Ok(Self { peer, target })
+    }
+}
+
+fn peer_named<'a>(peers: &'a PeerList, name: &str) -> anyhow::Result<&'a PeerSettings> {
+    let peer = peers.peers().iter().find(|peer| peer.name == name);
+    peer.with_context(|| format!("there is no peer {name}; see `cmtpd peer list`"))
+}
+
+fn attribute(text: &str) -> Result<(String, String), String> {
+    let parts = text.split_once('=').ok_or("expected NAME=VALUE, such as country=ch")?;
+    Ok((parts.0.to_owned(), parts.1.to_owned()))
+}
+
+/// The exit code of a usage error. 1 would mean that the request is denied.
+const USAGE: u8 = 2;
