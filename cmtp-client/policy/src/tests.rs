@@ -126,8 +126,7 @@ fn default_policies_are_valid_and_decide_as_documented() {
     assert_eq!(operator("0xSW:0x001:color"), "allowed: operator");
     assert_eq!(operator("0xS:echo"), "allowed: everybody operator");
     // The examples in the file's comments are valid.
-    let more: Vec<_> =
-        DEFAULT_POLICIES.split_once("Examples:").unwrap().1.lines().collect();
+    let more: Vec<_> = DEFAULT_POLICIES.split_once("Examples:").unwrap().1.lines().collect();
     let more: String = more.iter().map(|line| line.trim_start_matches("//")).collect();
     assert_eq!(set(&more).ids().collect::<Vec<_>>(), ["editors", "no-deploys"]);
 }
