@@ -64,6 +64,13 @@ standards() {
     CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" RUST_LOG=info cargo test --workspace --test all --locked -- standards:: --ignored 9>&-
 }
 
+long_suite kubernetes "the Helm chart with Kubernetes' API server and controllers; its pods run in namespaces, as root"
+kubernetes() {
+    tests/install system kubernetes
+    cargo build --profile test --workspace --locked --bins --test all
+    tests/kubernetes/run 9>&-
+}
+
 long_suite mirror "cmtp-mirror with a real node and Hypercore peers, under kills, forked logs and a restore"
 mirror() {
     tests/install mirror

@@ -1,0 +1,14 @@
+{{- /* A budget for a single pod would block every drain. */}}
+{{- if eq .Values.mode "cluster" -}}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ .Release.Name | quote }}
+  labels:
+    {{- include "cmtpd.labels" . | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      {{- include "cmtpd.selector" . | nindent 6 }}
+{{- end }}

@@ -1,0 +1,292 @@
+"""The Helm chart, with the values of docs/guides/kubernetes.md. tests/kubernetes/run starts this."""
+
+import http.server
+import json
+import os
+import re
+import secrets
+import tempfile
+import threading
+import unittest
+from pathlib import Path
+
+from control_plane import GATEWAY, ControlPlane, make_certificate, run, until
+from kubelet import Kubelet, create_network
+
+ROOT = Path(__file__).resolve().parents[2]
+CHART = ROOT / "cmtp-server/helm"
+VALUES, CLUSTER = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/guides/kubernetes.md").read_text(), re.DOTALL)
+HOST = "api.example.com"
+
+
+class Orders(http.server.BaseHTTPRequestHandler):
+    writes = []
+
+    def do_GET(self):
+        self.send_response(200)
+        self.send_header("content-length", "2")
+        self.end_headers()
+        self.wfile.write(b"ok")
+
+    def do_POST(self):
+        self.writes.append(self.rfile.read(int(self.headers["content-length"])).decode())
+        self.do_GET()
+
+    def log_message(self, *arguments):
+        pass
+
+
+def setUpModule():
+    global api, kubelet, folder
+    temporary = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
+    unittest.addModuleCleanup(temporary.cleanup)
+    folder = Path(temporary.name)
+    for name in [name for name in os.environ if re.search("_proxy$|^CMTPD?_|^HELM_|^XDG_", name, re.IGNORECASE)]:
+        del os.environ[name]
+    os.environ["HOME"] = str(folder)
+    create_network()
+    threading.Thread(target=http.server.ThreadingHTTPServer((GATEWAY, 8080), Orders).serve_forever, daemon=True).start()
+    api = ControlPlane(folder)
+    unittest.addModuleCleanup(lambda: [(it.kill(), it.wait()) for it in api.processes])
+    kubelet = Kubelet(api, folder, {"orders": GATEWAY})
+    kubelet.start()
+
+
+def value_options(*texts):
+    options = []
+    for text in texts:
+        path = folder / f"{secrets.token_hex(4)}.yaml"
+        path.write_text(text)
+        options += ["--values", path]
+    return options
+
+
+class Values(unittest.TestCase):
+    def test_lint_passes_in_each_mode(self):
+        for values in ([VALUES], [VALUES, CLUSTER], ["image: {repository: cmtpd}"]):
+            run("helm", "lint", "--strict", CHART, *value_options(*values))
+
+    def test_the_version_is_the_products(self):
+        version = run("cmtpd", "--version").stdout.split()[1]
+        self.assertIn(f'/cmtpd:{version}"', run("helm", "template", "api", CHART, *value_options(VALUES)).stdout)
+
+    def test_a_mistake_names_its_cause(self):
+        for values, cause in [
+            ("image: {repository: ''}", "set image.repository"),
+            ("mode: fleet", "mode"),
+            ("mode: cluster", "needs joinSecret"),
+            ("replicas: 3", "replicas"),
+            ("policies: {orders: ''}", "orders"),
+            ("config: '[https'", "not TOML"),
+            ("config: 'data = \"/srv\"'", "the chart sets them"),
+            ("config: '[https]'", "0.0.0.0:8443"),
+            ("config: 'https.listen = \"127.0.0.1:8443\"'", "0.0.0.0:8443"),
+            ("config: 'https.listen = \"0.0.0.0:443\"'", "0.0.0.0:8443"),
+            ("{config: '[policy]', policies: {a.cedar: ''}}", "remove [policy]"),
+        ]:
+            with self.subTest(values):
+                self.assertIn(cause, run("helm", "template", "api", CHART, *value_options(VALUES, values), check=False).stderr)
+
+
+class Pods(unittest.TestCase):
+    def setUp(self):
+        self.namespace = f"test-{secrets.token_hex(3)}"
+        labels = {"pod-security.kubernetes.io/enforce": "restricted"}
+        api.request("POST", "/api/v1/namespaces", {"metadata": {"name": self.namespace, "labels": labels}})
+        self.addCleanup(self.clean_up)
+        self.certificate, self.home = folder / f"{self.namespace}.pem", folder / self.namespace
+        self.renew_certificate()
+        self.kubectl("create", "secret", "generic", "api-join", f"--from-literal=secret={secrets.token_hex(32)}")
+        until("pods can be created", lambda: api.request("GET", f"/api/v1/namespaces/{self.namespace}/serviceaccounts/default"))
+
+    def clean_up(self):
+        # unittest shows this only for a test that fails.
+        for log in sorted(folder.glob(f"{self.namespace}.*/log")):
+            print(f"\n== {log.parent.name}", *log.read_text().splitlines()[-30:], sep="\n")
+        self.kubectl("delete", "statefulset", "--all", "--cascade=foreground")
+
+    def kubectl(self, *arguments, **options):
+        return run("kubectl", "--namespace", self.namespace, *arguments, **options)
+
+    def helm(self, *values, wait=True):
+        run("helm", "upgrade", "--install", "api", CHART, "--namespace", self.namespace, *value_options(*values))
+        if wait:
+            self.wait()
+
+    def wait(self):
+        # `helm --wait` would also wait for the load balancer's address.
+        def is_rolled_out():
+            for pod in list(kubelet.pods.values()):
+                self.assertTrue(pod.is_stopping or pod.process.poll() is None, f"{pod.key} has exited")
+            return "complete" in self.kubectl("rollout", "status", "statefulset/api", "--timeout=3s", check=False).stdout
+
+        until("the rollout is complete", is_rolled_out, seconds=200)
+
+    def pod(self, number):
+        return until(f"api-{number} runs", lambda: kubelet.pod(self.namespace, f"api-{number}"))
+
+    def restart(self, number):
+        old = self.pod(number)
+        self.kubectl("delete", "pod", f"api-{number}")
+        until("the new pod is ready", lambda: self.pod(number) is not old and self.pod(number).is_ready)
+        self.assertEqual(old.process.returncode, 0, old.log.read_text())
+
+    def cmtpd(self, *arguments, number=0):
+        return self.pod(number).exec("cmtpd", *arguments).stdout.strip()
+
+    def cmtp(self, *arguments):
+        return run("cmtp", *arguments, env={**os.environ, "CMTP_HOME": str(self.home)}).stdout.strip()
+
+    def renew_certificate(self):
+        key = folder / "tls.key"
+        make_certificate(self.certificate, key, f"DNS:{HOST}")
+        secret = self.kubectl("create", "secret", "tls", "api-tls", "--cert", self.certificate, "--key", key, "--dry-run=client", "-o=json")
+        self.kubectl("apply", "-f", "-", input=secret.stdout)
+
+    def endpoints(self, service, port):
+        """Returns the addresses to which a Service sends the port of that name."""
+        path = f"/apis/discovery.k8s.io/v1/namespaces/{self.namespace}/endpointslices"
+        groups = api.request("GET", f"{path}?labelSelector=kubernetes.io/service-name={service}")["items"]
+        return [
+            f"{endpoint['addresses'][0]}:{it['port']}"
+            for group in groups
+            for it in group["ports"] or []
+            for endpoint in group["endpoints"] or []
+            if it["name"] == port and endpoint["conditions"]["ready"]
+        ]
+
+    def curl(self, address, path, *options):
+        connection = ["--cacert", self.certificate, "--connect-to", f"::{address}", "--max-time", "20"]
+        return run("curl", "-s", *connection, *options, f"https://{HOST}{path}", check=False).stdout
+
+    def listener(self, service):
+        """Returns an address that passes the health check, as a load balancer would choose it."""
+        status = ["-o", "/dev/null", "-w", "%{http_code}", "--connect-timeout", "2"]
+        healthy = (it for it in self.endpoints(service, "https") if self.curl(it, "/.cmtp/healthz", *status) == "200")
+        return next(healthy, None)
+
+    def call(self, key, *options, service="api", path="/v1/orders"):
+        """Returns the status and the proof's link."""
+        address = until("a pod serves HTTPS", lambda: self.listener(service))
+        written = ["-o", "/dev/null", "-w", "%{http_code} %header{cmtp-proof}"]
+        return tuple(self.curl(address, path, "--oauth2-bearer", key, *written, *options).split(" "))
+
+    def assert_proofs(self, links, key, did, service="api"):
+        address, file = until("a pod serves HTTPS", lambda: self.listener(service)), folder / "proof.cmtp"
+        for link in links:
+            self.curl(address, link, "--oauth2-bearer", key, "-o", file)
+            self.assertIn("authentic: signed by", self.cmtp("verify", file, "--pin", did))
+            file.unlink()
+
+    def test_a_single_node_keeps_its_proofs(self):
+        self.helm(VALUES)
+        did, key = self.cmtpd("did"), self.cmtpd("api-key", "add", "billing")
+        status, link = self.call(key)
+        self.assertEqual(status, "200")
+        self.assertIn("cmtpd_", run("curl", "-sf", f"http://{self.endpoints('api-pods', 'metrics')[0]}/metrics").stdout)
+
+        self.cmtp("id", "new", "--no-passphrase")
+        self.cmtpd("policy", "allow", "orders", "--as", self.cmtp("id", "show"))
+        [address] = self.endpoints("api", "quic")
+        self.assertEqual(self.cmtp("call", f"cmtp://{address}/orders/v1/orders", "--login", "--pin", did), "ok")
+
+        first = self.pod(0)
+        self.renew_certificate()
+        self.assertEqual(self.call(key)[0], "200")
+        self.assertIs(self.pod(0), first)
+        self.cmtpd("keys", "export-root", "/var/lib/cmtpd/root.key", "--no-passphrase")
+        self.cmtpd("backup", "/var/lib/cmtpd/backup")
+
+        self.helm(VALUES.replace("prefixes = []", 'prefixes = ["config"]'))
+        self.assertIsNot(self.pod(0), first)
+        self.assertEqual(first.process.returncode, 0)
+        self.kubectl("scale", "statefulset", "api", "--replicas=2")
+        self.wait()
+        self.assertEqual(self.endpoints("api", "https"), [f"{self.pod(0).address}:8443"])
+
+        run("helm", "uninstall", "api", "--namespace", self.namespace, "--cascade=foreground")
+        self.kubectl("wait", "--for=delete", "statefulset/api", "--timeout=100s")
+        self.helm(VALUES)
+        self.assert_proofs([link], key, did)
+
+    def test_a_single_node_loads_new_policies_without_a_restart(self):
+        policies = CLUSTER.replace("mode: cluster", "mode: single")
+        self.helm(VALUES, policies)
+        pod, key = self.pod(0), self.cmtpd("api-key", "add", "billing")
+        self.assertEqual(self.call(key)[0], "200")
+        self.assertRegex(self.cmtpd("status"), "health +ok")
+        self.helm(VALUES, policies, "policies: {closed.cedar: 'forbid (principal in Group::\"api_key/orders\", action, resource);'}")
+        until("the policy applies", lambda: self.call(key)[0] == "403")
+        self.assertIs(self.pod(0), pod)
+
+    def test_plain_http_is_on_port_80(self):
+        self.helm(re.sub("cert = .*\n.*", "plain = true", VALUES))
+        self.assertIn("80/TCP", re.sub(r":\d+/", "/", self.kubectl("get", "service", "api").stdout))
+        [address] = until("the Service has the pod", lambda: self.endpoints("api", "http"))
+        options = ["--oauth2-bearer", self.cmtpd("api-key", "add", "billing"), "-H", f"host: {HOST}"]
+        self.assertEqual(run("curl", "-sf", *options, f"http://{address}/").stdout, "ok")
+
+    def test_a_cluster_survives_an_upgrade_and_a_lost_volume(self):
+        self.helm(VALUES, CLUSTER)
+        did, key = self.cmtpd("did"), self.cmtpd("api-key", "add", "billing", number=1)
+        self.assertEqual(self.endpoints("api", "https"), [])
+        self.cmtp("id", "new", "--no-passphrase")
+        self.assertEqual(len(self.endpoints("api", "quic")), 3)
+        for address in self.endpoints("api", "quic"):
+            self.cmtp("login", f"cmtp://{address}", "--pin", did, "--yes")
+
+        # Every pod restarts, with a new address.
+        results, done, old = {}, threading.Event(), [self.pod(number) for number in range(3)]
+
+        def write():
+            while not done.wait(0.3):
+                body = secrets.token_hex(8)
+                results[body] = self.call(key, "-d", body, service="api-pods")
+
+        writer = threading.Thread(target=write)
+        writer.start()
+        try:
+            self.helm(VALUES.replace("orders:8080", "orders:8081"), CLUSTER)
+        finally:
+            done.set()
+            writer.join()
+        self.assertEqual([pod.process.returncode for pod in old], [0, 0, 0])
+        links = {body: link for body, (status, link) in results.items() if status == "200"}
+        self.assertGreater(len(links), 0.75 * len(results), results)
+        self.assertTrue(all(Orders.writes.count(body) == 1 for body in links))
+        self.assertTrue(all(Orders.writes.count(body) <= 1 for body in results))
+
+        self.assertEqual(self.call(key, service="api-pods")[0], "200")
+        self.cmtpd("cluster", "apply", "--config", "/etc/cmtpd/cmtpd.toml", "--yes")
+        self.assertEqual(self.call(key, service="api-pods")[0], "503")
+
+        self.kubectl("delete", "pvc", "data-api-0", "--wait=false")
+        self.restart(0)
+        self.assertEqual(self.cmtpd("did"), did)
+        self.assertNotIn("node.key", self.pod(0).exec("ls", "/var/lib/cmtpd/node").stdout)
+        self.wait()
+        self.assert_proofs(links.values(), key, did, service="api-pods")
+
+        def evict(name):
+            path = f"/api/v1/namespaces/{self.namespace}/pods/{name}/eviction"
+            eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}
+            return self.kubectl("create", "--raw", path, "-f", "-", input=json.dumps(eviction), check=False)
+
+        until("a drain evicts one pod", lambda: evict("api-1").returncode == 0)
+        self.assertIn("disruption budget", evict("api-2").stderr)
+
+    def test_a_single_node_becomes_a_cluster(self):
+        self.helm(VALUES)
+        did, key = self.cmtpd("did"), self.cmtpd("api-key", "add", "billing")
+        _, link = self.call(key)
+        self.helm(VALUES, CLUSTER, wait=False)
+        until("the new pods wait", lambda: "waiting to join" in self.pod(2).log.read_text())
+        self.restart(0)
+        self.wait()
+        self.assertEqual(self.cmtpd("did", number=2), did)
+        self.assert_proofs([link], key, did, service="api-pods")
+        self.assertEqual(self.call(key, service="api-pods")[0], "200")
+
+
+if __name__ == "__main__":
+    unittest.main()
