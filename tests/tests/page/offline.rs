@@ -11,7 +11,7 @@ use cmtp_tests::door::ApiDoor;
 use cmtp_tests::http::Service;
 use cmtp_tests::mesh::Mesh;
 use cmtp_tests::witness::until;
-use cmtp_tests::{Fixture, Home, Node, OutputExt, root, stdout_of};
+use cmtp_tests::{Fixture, Home, Node, OutputExt, reserve_port, root, stdout_of};
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
@@ -99,6 +99,38 @@ fn http_proof_shows_the_exchange_and_hostile_text_stays_text() {
     let mut form = Command::new("node");
     form.arg(script("offline_form.mjs")).arg(reader.file("verify.html")).arg(&hostile);
     stdout_of(form.args([&node.did, &home.did]));
+}
+
+#[test]
+fn an_https_call_has_no_signer_but_the_node() {
+    // [DOR-22]
+    let api = Service::start(Command::new("node").arg(script("offline_api.mjs")));
+    let port = reserve_port();
+    let (node, home) = (
+        Node::start(&format!(
+            "[[route]]\napi = \"orders\"\nto = \"http://127.0.0.1:{}\"\npublic = [\"*\"]\n\
+             [https]\nlisten = \"127.0.0.1:{port}\"\nplain = true\n",
+            api.port()
+        )),
+        Home::empty(),
+    );
+    let key = node.cmtpd(&["api-key", "add", "ada"]).succeeded().out();
+    let curl = |path: &str, file: &Path, options: &[&str]| {
+        let mut curl = Command::new("curl");
+        curl.args(["-sSf", "--noproxy", "*", "--oauth2-bearer", key.trim(), "-o"]).arg(file);
+        curl.args(options);
+        stdout_of(curl.args([
+            "-w",
+            "%header{cmtp-proof}",
+            &format!("http://127.0.0.1:{port}{path}"),
+        ]))
+    };
+    let proof = home.file("order.cmtp");
+    let link = curl("/v1/orders", &home.file("body"), &["-d", "tea", "-H", "x-note: 1"]);
+    curl(&link, &proof, &[]);
+    let shown = compare(&home, &[Case::new(&proof, &node.did, "")]);
+    assert_shows(&shown[0]["text"], &["Only the node attests that the user api_key/ada sent"]);
+    assert!(!shown[0]["text"].as_str().unwrap().contains("proxy signed"));
 }
 
 #[test]

@@ -137,7 +137,9 @@ function callerSigner({ layers: [origin], door }) {
   const did = origin.actor;
   if (door) {
     const user = door.user === null ? "a user whose name is withheld" : `the user ${door.user}`;
-    return signer("Door", { tone: "signed", state: "Signed", did, note: `This proxy signed the request for ${user}. The user signed nothing.` });
+    return door.is_in_node
+      ? signer("Caller", { tone: "plain", state: "Unsigned", did: null, note: `Only the node attests that ${user} sent the request.` })
+      : signer("Door", { tone: "signed", state: "Signed", did, note: `This proxy signed the request for ${user}. The user signed nothing.` });
   }
   return origin.grade.startsWith("signed")
     ? signer("Caller", { tone: "signed", state: "Signed", did, note: "The holder of this key signed exactly this request." })
