@@ -41,6 +41,7 @@ pub use crate::audit::error::AuditError;
 pub use crate::audit::export::{Exported, export};
 pub use crate::audit::journal::{Journal, Next, RecordKeys};
 use crate::audit::log::LogReader;
+pub use crate::audit::log::inclusion_proof;
 use crate::audit::order::WriteChecker;
 pub use crate::audit::rows::{Filter, Row, TeamChange, request_user, rows};
 pub use crate::audit::text::{RecordSearch, record_links};

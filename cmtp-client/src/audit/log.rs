@@ -4,8 +4,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use cmtp_codec::log::{SignedCheckpoint, Tile};
-use cmtp_codec::{Digest, Entry};
+use cmtp_codec::log::{LogProof, SignedCheckpoint, Tile, parse_log_origin};
+use cmtp_codec::{Digest, Entry, Receipt};
 
 use crate::audit::error::AuditError;
 use crate::audit::http_log::HttpLog;
@@ -101,6 +101,15 @@ impl LogReader {
             }
         }
     }
+}
+
+/// Returns an unverified inclusion proof for `receipt`, from the log in a data directory or an
+/// archive. Returns `None` if that log is unreadable or does not cover the entry yet.
+pub fn inclusion_proof(folder: &Path, receipt: &Receipt) -> Option<LogProof> {
+    let (_, number) = parse_log_origin(&receipt.statement.log_origin)?;
+    let source = LogSource::Folder(folder.join(LOG).join(number.to_string()));
+    let log = LogReader { number, source };
+    LogProof::from_tiles(receipt.index()?, log.checkpoint().ok()??, |tile| log.tile(tile).ok()?)
 }
 
 /// Name of the directory of logs, in a data directory and in an archive.

@@ -61,6 +61,28 @@ impl Tile {
     }
 }
 
+/// A function that returns the hashes of a tile, as a source for `tlog_tiles`.
+pub(super) struct Tiles<F>(pub(super) F);
+
+impl<F: Fn(Tile) -> Option<Vec<Digest>>> tlog_tiles::TileReader for Tiles<F> {
+    fn height(&self) -> u8 {
+        HEIGHT
+    }
+
+    fn read_tiles(&self, tiles: &[tlog_tiles::Tile]) -> Result<Vec<Vec<u8>>, tlog_tiles::Error> {
+        let read = |tile: &tlog_tiles::Tile| {
+            let width = tile.width() as usize;
+            let tile = Tile { level: tile.level(), number: tile.level_index(), width };
+            let hashes = self.0(tile).filter(|hashes| hashes.len() == width);
+            let hashes = hashes.ok_or_else(|| tlog_tiles::Error::InvalidInput(tile.path()))?;
+            Ok(hashes.iter().flat_map(|hash| hash.0).collect())
+        };
+        tiles.iter().map(read).collect()
+    }
+
+    fn save_tiles(&self, _tiles: &[tlog_tiles::Tile], _data: &[Vec<u8>]) {}
+}
+
 /// The partial tile of each level, which is all the state needed to append to a tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Levels {

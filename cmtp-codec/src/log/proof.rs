@@ -4,10 +4,12 @@ use std::fmt;
 
 use cmtp_spec::binding;
 use data_encoding::BASE64;
-use tlog_tiles::tlog::check_record;
+use tlog_tiles::TileHashReader;
+use tlog_tiles::tlog::{check_record, prove_record};
 
 use crate::hash::Digest;
 use crate::log::checkpoint::{Checkpoint, CheckpointError, SignedCheckpoint};
+use crate::log::levels::{Tile, Tiles};
 use crate::log::note::VerifierKey;
 use crate::log::{read_number, read_path, tlog_hash, write_hash};
 use crate::receipt::Entry;
@@ -41,6 +43,25 @@ impl LogProof {
         };
         let (index, path, checkpoint) = parse().ok_or(LogProofError::Malformed)?;
         Ok(Self { index, path, checkpoint: SignedCheckpoint::parse(checkpoint)? })
+    }
+
+    /// Builds the proof of entry `index` from the log's tiles, which `read` returns.
+    ///
+    /// Returns `None` if a tile is missing, or the checkpoint does not cover the entry. Verify the
+    /// result, because a tile may be damaged.
+    pub fn from_tiles(
+        index: u64,
+        checkpoint: SignedCheckpoint,
+        read: impl Fn(Tile) -> Option<Vec<Digest>>,
+    ) -> Option<Self> {
+        let (tree, tiles) = (checkpoint.untrusted(), Tiles(read));
+        let reader = TileHashReader::new(tree.size, tlog_hash(&tree.root), &tiles);
+        let path = prove_record(tree.size, index, &reader).ok()?;
+        Some(Self {
+            index,
+            path: path.into_iter().map(|hash| Digest(hash.0)).collect(),
+            checkpoint,
+        })
     }
 
     /// Verifies that `leaf` is at the proof's index, under a checkpoint signed by `log`.

@@ -3,12 +3,14 @@
 mod find;
 mod view;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
+use bytes::Bytes;
 use clap::{Args, ValueEnum};
-use cmtp_client::{Existing, write_whole};
-use cmtp_codec::PublicKey;
+use cmtp_client::{Existing, audit, write_whole};
+use cmtp_codec::{LogInclusion, PublicKey, Unverified};
+use cmtp_view::Exchange;
 
 use crate::commands::audit::commits::Source;
 use crate::commands::audit::request::Content;
@@ -48,7 +50,8 @@ pub(crate) struct Show {
     /// DID of the node to trust [default: every node in CMTP_HOME/known_nodes]
     #[arg(long, value_name = "DID", value_parser = crate::did_web::parse_pin)]
     pin: Option<PublicKey>,
-    /// Also save the message for `cmtp verify` and `cmtp inspect`, replacing any existing file.
+    /// Also save the message for `cmtp verify` and `cmtp inspect`, with its inclusion proof if it is
+    /// logged. This replaces any existing file.
     #[arg(long, value_name = "FILE")]
     save: Option<PathBuf>,
     /// Print only this body, unchanged.
@@ -108,11 +111,23 @@ impl Show {
             let stored = found.stored.as_ref().ok_or_else(|| {
                 Failure::new(Exit::Rejected, anyhow!("nothing was saved, because {}", gap(found)))
             })?;
-            let written = write_whole(path, stored, Existing::Replace);
+            let proved = exchange.and_then(|it| with_inclusion_proof(&self.source.path, it));
+            let written = write_whole(path, proved.as_ref().unwrap_or(stored), Existing::Replace);
             written.with_context(|| format!("can't write {}", path.display()))?;
         }
         Ok(())
     }
+}
+
+/// Returns the exchange as a file with its inclusion proof, if the log in `source` gives a valid one.
+fn with_inclusion_proof(source: &Path, exchange: &Exchange) -> Option<Bytes> {
+    let mut message = exchange.replay.message.clone();
+    let proof = audit::inclusion_proof(source, message.seal.receipt.as_ref()?)?;
+    message.seal.proof = Some(proof.to_string().into());
+    // A damaged log must not make the file invalid.
+    let root = message.seal.keys.as_ref()?.root;
+    let proved = Unverified::new(message).verify(Some(&root)).ok()?;
+    matches!(proved.standing, LogInclusion::Logged { .. }).then(|| proved.message.to_stored())
 }
 
 fn print_body(part: &Part<'_>, found: &Found) -> Outcome<()> {

@@ -118,7 +118,7 @@ fn entries_of(source: &Source, wanted: &[Wanted]) -> Outcome<Vec<u64>> {
         }
     }
     match ids.iter().find(|(_, (_, is_found))| !is_found) {
-        Some((id, _)) => Err(anyhow!("{}: there is no message {id}", source.path.display()).into()),
+        Some((id, _)) => Err(anyhow!("{}: there is no message {id}; if a restore lost it, try a subdirectory before-restore-TIME", source.path.display()).into()),
         None => Ok(entries),
     }
 }
