@@ -27,13 +27,19 @@ impl MemberState {
     /// [CLU-38] Returns the reason why clients should use another member than this one, which does not
     /// serve.
     fn standby_trouble(&self) -> Option<String> {
-        if self.consensus.status().removed {
+        let status = self.consensus.status();
+        if status.removed {
             return Some(REMOVED.to_owned());
         }
         let is_serious = |kind| matches!(kind, ProblemKind::Stalled | ProblemKind::Conflict);
         let problem = self.consensus.problem().filter(|it| is_serious(it.kind));
         let problem = problem.or_else(|| self.consensus.relay_problem());
-        problem.map(|it| format!("this member {}", it.detail)).or_else(|| self.leaderless_trouble())
+        let problem = problem.map(|it| format!("this member {}", it.detail));
+        // Otherwise a rolling restart would stop the next member too early, and lose the majority.
+        let own = status.members.iter().find(|member| member.id == status.reporter);
+        let behind = own.is_none_or(|own| own.catching_up).then(|| CATCHING_UP.to_owned());
+        let troubles = [problem.or_else(|| self.leaderless_trouble()), behind];
+        troubles.into_iter().flatten().reduce(|first, second| format!("{first}; {second}"))
     }
 
     /// [CLU-38] Logs each problem of a member when it starts and when it ends. Never returns.
@@ -96,6 +102,7 @@ impl Pages for MemberState {
     }
 }
 
+const CATCHING_UP: &str = "this member has not caught up with a leader since its start";
 const NO_LEADER: &str = "this member knows no leader: a majority of the voters is down, or the others \
                          cannot reach its address";
 /// Time without a leader after which a member rejects clients. An election takes under two seconds.

@@ -32,6 +32,17 @@ fn hung_disks_are_named() {
 }
 
 #[test]
+fn a_member_is_not_ready_until_it_has_caught_up() {
+    // [CLU-38]
+    let mut cluster = Cluster::start(CONFIG, 3);
+    (1..=3).for_each(|id| cluster[id].kill());
+    let member = Watched::restart(&mut cluster, 3, &[]);
+    member.shows("/healthz", &[" 503 ", "has not caught up with a leader"]);
+    (1..=2).for_each(|id| cluster[id].restart());
+    member.shows("/healthz", &[" 200 "]);
+}
+
+#[test]
 fn a_member_that_cannot_relay_is_not_ready() {
     // [CLU-38] The leader reaches the learner, but is no longer at its own address.
     let mut cluster = Cluster::start(CONFIG, 1);
