@@ -53,6 +53,15 @@ impl ApiKey {
         user
     }
 
+    /// Returns the ID by which logs name the key: the start of its hash.
+    pub fn id(&self) -> &str {
+        Self::id_of(&self.sha256)
+    }
+
+    pub(crate) fn id_of(sha256: &str) -> &str {
+        sha256.get(..8).unwrap_or(sha256)
+    }
+
     /// Adds a new user's key to `keys`, and returns it with its secret.
     ///
     /// # Errors

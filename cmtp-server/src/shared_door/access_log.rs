@@ -21,6 +21,8 @@ struct Fields {
     started: Instant,
     from: IpAddr,
     user: Option<String>,
+    /// The ID of the API key.
+    key: Option<String>,
     method: Method,
     host: Option<String>,
     path: String,
@@ -49,6 +51,7 @@ impl AccessLine {
             started: Instant::now(),
             from,
             user: None,
+            key: None,
             method: request.method().clone(),
             host: request.headers().get(header::HOST).and_then(|it| it.to_str().ok()).map(shown),
             path: shown(request.uri().path()),
@@ -65,8 +68,11 @@ impl AccessLine {
         Self(fields)
     }
 
-    pub(super) fn set_user(&mut self, user: &str) {
-        self.0.iter_mut().for_each(|fields| fields.user = Some(user.to_owned()));
+    pub(super) fn set_user(&mut self, user: &str, key: Option<&str>) {
+        if let Some(fields) = &mut self.0 {
+            fields.user = Some(user.to_owned());
+            fields.key = key.map(str::to_owned);
+        }
     }
 
     /// Passes the line to the body of `response`.
@@ -103,6 +109,7 @@ impl Fields {
             status = self.status,
             bytes = self.bytes,
             micros = self.started.elapsed().as_micros(),
+            key = self.key.as_deref(),
             cut = self.cut.as_deref(),
             "{event}"
         );

@@ -78,6 +78,16 @@ enum Credential {
     },
 }
 
+impl Identity {
+    /// Returns the ID of the API key, if that is the credential.
+    pub(super) fn key_id(&self) -> Option<&str> {
+        match &self.credential {
+            Credential::Key { hash } => Some(ApiKey::id_of(hash)),
+            Credential::None | Credential::Token { .. } => None,
+        }
+    }
+}
+
 impl Authenticator {
     pub(super) fn configure(&self, keys: KeySource, issuers: Arc<Issuers>, allows_anonymous: bool) {
         *self.file.lock() = match keys {
@@ -239,8 +249,13 @@ impl Authenticator {
         let new: HashMap<_, Arc<DoorUser>> =
             keys.iter().map(|key| (key.sha256.clone(), key.user().into())).collect();
         let old = self.keys.send_replace(new.clone());
-        for (_, user) in old.iter().filter(|(hash, _)| !new.contains_key(*hash)).take(LOGGED_MAX) {
-            tracing::info!(user = user.id, "an API key is no longer accepted");
+        for (hash, user) in old.iter().filter(|(hash, _)| !new.contains_key(*hash)).take(LOGGED_MAX)
+        {
+            tracing::info!(
+                user = user.id,
+                key = ApiKey::id_of(hash),
+                "an API key is no longer accepted"
+            );
         }
     }
 
@@ -268,8 +283,11 @@ impl Authenticator {
     }
 
     fn key(&self, key: &[u8]) -> Result<Identity, Problem> {
-        let unknown = || invalid_token("this server does not know the API key");
-        let hash = ApiKey::has_form(key).then(|| ApiKey::hash(key)).ok_or_else(unknown)?;
+        let malformed =
+            || invalid_token(format!("{UNKNOWN_KEY}, which is malformed; send the whole key"));
+        let hash = ApiKey::has_form(key).then(|| ApiKey::hash(key)).ok_or_else(malformed)?;
+        let unknown =
+            || invalid_token(format!("{UNKNOWN_KEY} with the ID {}", ApiKey::id_of(&hash)));
         let user = self.keys.borrow().get(&hash).cloned().ok_or_else(unknown)?;
         Ok(Identity { user, credential: Credential::Key { hash } })
     }
@@ -415,6 +433,7 @@ const CANDIDATES_MAX: usize = 16;
 const X_API_KEY: HeaderName = HeaderName::from_static("x-api-key");
 const NO_CREDENTIALS: &str =
     "no credentials; send an API key or a token as `Authorization: Bearer …`";
+const UNKNOWN_KEY: &str = "this server does not know the API key";
 const FOREIGN_KEY: &str =
     "X-Api-Key is not a key of this server; send the whole key, which starts with cmtp_";
 const MISPLACED_KEY: &str =

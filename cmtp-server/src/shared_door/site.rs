@@ -129,7 +129,7 @@ impl Site {
         Visit { client, rejections, is_grpc, line }: Visit<'_>,
     ) -> Result<Response, Problem> {
         let identity = self.authenticate(client, &mut request).await?;
-        line.set_user(&identity.user.id);
+        line.set_user(&identity.user.id, identity.key_id());
         let is_anonymous = identity.user.id == DoorUser::ANONYMOUS;
         let party = match is_anonymous {
             true => Party::Anonymous(client.address),

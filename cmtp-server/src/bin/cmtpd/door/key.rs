@@ -56,7 +56,7 @@ enum Command {
         #[command(flatten)]
         output: Output,
     },
-    /// List the API keys, with their users and groups.
+    /// List the API keys, with their users, groups and IDs. The access log has the ID of each call's key.
     ///
     ///   cmtpd api-key list --for orders
     #[command(verbatim_doc_comment)]
@@ -120,8 +120,10 @@ fn list(keys: &[ApiKey], output: Output) -> anyhow::Result<()> {
     if output.is_json() {
         return keys.iter().try_for_each(|key| print_json(&to_json(key)));
     }
-    let row = |key: &ApiKey| [key.user().id, groups_text(key), amounts::time(key.created)];
-    let head = ["USER", "GROUPS", "CREATED"].map(str::to_owned);
+    let row = |key: &ApiKey| {
+        [key.user().id, groups_text(key), amounts::time(key.created), key.id().to_owned()]
+    };
+    let head = ["USER", "GROUPS", "CREATED", "ID"].map(str::to_owned);
     print_line(table([head].into_iter().chain(keys.iter().map(row))))
 }
 
@@ -136,5 +138,5 @@ fn groups_text(key: &ApiKey) -> String {
 
 fn to_json(key: &ApiKey) -> Value {
     let user = key.user();
-    json!({ "name": key.name, "user": user.id, "groups": user.groups, "created": key.created })
+    json!({ "name": key.name, "user": user.id, "groups": user.groups, "created": key.created, "id": key.id() })
 }
