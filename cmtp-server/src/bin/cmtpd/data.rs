@@ -17,7 +17,7 @@ pub(crate) struct Data {
     #[arg(long, value_name = "DIR", env = "CMTPD_DATA")]
     data: Option<PathBuf>,
     /// Configuration file to read the data directory from; --data and CMTPD_DATA take precedence.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", env = "CMTPD_CONFIG")]
     config: Option<PathBuf>,
 }
 
@@ -86,11 +86,14 @@ impl Data {
         owner::as_operator(|| std::fs::read(self.config.as_ref()?).ok())
     }
 
-    /// Returns whether the command line names a node. CMTPD_DATA may be set for other commands.
+    /// Returns whether the command line names a node. The variables may be set for other commands.
     pub(crate) fn is_named_by_flag(&self) -> bool {
-        let is_from_variable =
-            |data: &PathBuf| std::env::var_os("CMTPD_DATA").is_some_and(|it| it == *data);
-        self.has_config() || self.data.as_ref().is_some_and(|data| !is_from_variable(data))
+        let is_flag = |value: &Option<PathBuf>, variable| {
+            value
+                .as_ref()
+                .is_some_and(|value| std::env::var_os(variable).is_none_or(|it| it != *value))
+        };
+        is_flag(&self.config, "CMTPD_CONFIG") || is_flag(&self.data, "CMTPD_DATA")
     }
 
     pub(crate) const fn has_config(&self) -> bool {

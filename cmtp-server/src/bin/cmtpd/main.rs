@@ -141,8 +141,9 @@ const HEADINGS: &[(&str, &[&str])] = &[
 const AFTER_HELP: &str = "\
 Environment:
   CMTPD_DATA              Data directory of the node [default: ~/.local/share/cmtpd]
+  CMTPD_CONFIG            Configuration file of the node, like --config
   CMTPD_BUS               NATS URL for `serve` and `bench` [default: local]
-  CMTPD_DOOR_STATE        Directory of the shared doors [default: ~/.local/share/cmtpd-door, or beside CMTPD_DATA]
+  CMTPD_DOOR_STATE        Directory of the shared doors [default: ~/.local/share/cmtpd-door, or $CMTPD_DATA/../cmtpd-door]
   CMTPD_INTERPRET         If true, `serve` interprets contracts instead of compiling them
   CMTPD_MEMBERS           Addresses of all members of the cluster, for `serve`
   CMTPD_MEMBER_ADDRESS    Address at which the other members reach this one

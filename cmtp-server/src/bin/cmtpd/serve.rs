@@ -60,7 +60,7 @@ use crate::{address_file, owner, service_manager};
 #[command(verbatim_doc_comment, after_long_help = AFTER_HELP)]
 pub(crate) struct Serve {
     /// Configuration file.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", env = "CMTPD_CONFIG")]
     config: Option<PathBuf>,
     /// Serve an HTTP API, such as orders=http://127.0.0.1:8080; may be repeated.
     ///
