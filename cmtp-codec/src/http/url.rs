@@ -55,9 +55,13 @@ impl ApiUrl {
         }))
     }
 
-    /// Returns the `NAME/path` that has this target, unless one of its elements needs an escape.
+    /// Returns the `NAME/path` that has this target. Returns `None` if it is no target of an API, or
+    /// if the path needs percent-encoding.
     pub fn text_of(target: &Fqmn) -> Option<String> {
-        let text = target.target().split_once(':')?.1.replace(':', "/");
+        let mut text = target.target().split_once(':')?.1.replace(':', "/");
+        if !text.contains('/') {
+            text.push('/');
+        }
         let url = Self::parse(&text).ok()??;
         (url.target(target.is_write()).target() == target.target()).then_some(text)
     }

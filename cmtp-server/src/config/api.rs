@@ -209,7 +209,10 @@ impl Config {
             other.target == *name.root() || name.below().includes(&other.target)
         };
         if let Some(other) = self.routes.iter().filter(|it| !is_same(it)).find(is_inside) {
-            let expected = "this route serves a part of the API; make the API a route after it";
+            let expected = match api_of(other) {
+                Some(_) => "the configuration already has this API; remove the flag",
+                None => "this route serves a part of the API; make the API a route after it",
+            };
             let error = HttpRouteError::ApiKey { key: "--api", expected };
             return Err(ConfigError::Http { target: other.target.to_string(), error });
         }

@@ -239,7 +239,7 @@ impl Routes {
     }
 
     /// Whether all upstreams of some HTTP route have failed recently.
-    pub(crate) fn has_failing_service(&self) -> bool {
+    pub(crate) fn has_unusable_service(&self) -> bool {
         self.upstreams.iter().any(|it| it.is_unusable())
     }
 

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
-use clap::Args;
+use clap::{ArgGroup, Args};
 use cmtp_client::Request;
 use cmtp_codec::http::{ApiName, DoorUser};
 use cmtp_codec::mesh::PeerList;
@@ -91,13 +91,13 @@ use crate::terminal::{confirm, note, print_line};
 ///
 /// Exit codes: 0 on success; 1 if a message was not erased, or a member has not confirmed; 2 for a usage error.
 #[derive(Args)]
-#[command(verbatim_doc_comment)]
+#[command(verbatim_doc_comment, group = ArgGroup::new("degree").required(true))]
 pub(crate) struct Erase {
     /// Destroy the content: fields, bodies, salts.
-    #[arg(long, required_unless_present = "forget", conflicts_with = "forget")]
+    #[arg(long, group = "degree")]
     redact: bool,
     /// Destroy the content, and also each layer's author, time and hashes.
-    #[arg(long)]
+    #[arg(long, group = "degree")]
     forget: bool,
     /// Message to erase: a seal (64 hex digits), an entry index, or a message ID (32 hex digits,
     /// hyphens optional).

@@ -67,8 +67,11 @@ impl Access<'_> {
         let own = Some((target.clone(), decide(target))).filter(|(_, it)| !it.is_allowed);
         own.or_else(|| readings.denied(target, decider.policies(), decide)).map_or(
             Ok(()),
-            |(target, decision)| {
-                let refusal = denied_to_user(&target, &decision);
+            |(reading, decision)| {
+                let mut refusal = denied_to_user(&reading, &decision);
+                if reading != *target {
+                    refusal.detail += ", and a server may read the path in that way";
+                }
                 Err(Refusal {
                     detail: format!("user {}: {}", user.id(), refusal.detail),
                     ..refusal

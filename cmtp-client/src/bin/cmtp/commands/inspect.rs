@@ -9,7 +9,7 @@ use clap::{Args, ColorChoice};
 use cmtp_client::Style;
 use cmtp_codec::{Link, PublicKey, Unverified};
 use cmtp_spec::{binding, limits};
-use cmtp_view::{Conversation, Cut, Input, PeerEvidence, partial_tree};
+use cmtp_view::{Conversation, Cut, Input, PeerEvidence, Unproved, partial_tree};
 use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::commands::verify;
@@ -86,7 +86,11 @@ impl Inspect {
             (None, false) => write_tree(salvaged(&bytes, style))?,
         }
         // The tree knows only the key list in the file.
-        let attestation = verify::valid(&report, self.pin)?.attestation();
+        let exchange = verify::valid(&report, self.pin)?;
+        if let Some(unknown @ Unproved::UnknownNode(_)) = exchange.unproved.filter(|_| !self.json) {
+            eprintln!("cmtp: {}", display::missing(unknown));
+        }
+        let attestation = exchange.attestation();
         if let Some(revoked) = attestation.filter(|it| it.evidence() == PeerEvidence::Revoked) {
             eprintln!("cmtp: warning: {}", revoked.peer_text());
         }

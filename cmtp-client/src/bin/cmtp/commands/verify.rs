@@ -44,7 +44,8 @@ use crate::{did_web, inclusion, terminal};
 /// A file with a step or an item that this version does not know exits 5 with "needs a newer
 /// version".
 ///
-/// The target follows, and for a call to an API also the HTTP request. Secret headers are named,
+/// The time at which the exchange ended and its target follow, and for a call to an API also the HTTP
+/// request. Secret headers are named,
 /// because their values are not part of the evidence. The next line gives the exchange's status in
 /// the node's log: promised, proved or witnessed. Each timestamp in FILE.stamp gets a line too.
 ///

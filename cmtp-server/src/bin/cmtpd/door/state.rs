@@ -23,7 +23,7 @@ pub(super) struct StateArgs {
     /// Name of the node's API, such as orders [default: the only one in --state]
     #[arg(long = "for", value_name = "API")]
     pub(super) api: Option<ApiName>,
-    /// Directory with a subdirectory for each door [default: ~/.local/share/cmtpd-door, or beside CMTPD_DATA]
+    /// Directory with a subdirectory for each door [default: ~/.local/share/cmtpd-door, or $CMTPD_DATA/../cmtpd-door]
     #[arg(long, value_name = "DIR", env = "CMTPD_DOOR_STATE")]
     state: Option<PathBuf>,
 }

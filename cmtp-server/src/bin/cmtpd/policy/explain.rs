@@ -1,6 +1,5 @@
 //! `cmtpd policy explain`.
 
-use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -94,8 +93,12 @@ impl Explain {
                 return self.print_removed("user");
             }
             (user.groups, user.attributes) = (subject.groups, subject.attributes);
-            if user.groups.is_empty() {
-                user.groups = self.groups_of_key(&user.id, target).unwrap_or_default();
+            if user.groups.is_empty()
+                && let Some(key) = self.key_of(&user.id, target)
+            {
+                user.groups = key.groups;
+                let groups = Vec::from_iter(user.groups.iter().map(String::as_str)).join(", ");
+                note(format_args!("the HTTPS listener's key {} is in {groups}", user.id));
             }
             let (has_groups, user) = (!user.groups.is_empty(), User::new(user)?);
             let code = self.print(
@@ -154,11 +157,14 @@ impl Explain {
         Ok(ForwardedTarget { peer, inner }.to_fqmn()?)
     }
 
-    /// Returns the groups of `user`, if the HTTPS listener has that API key for the target's API.
-    fn groups_of_key(&self, user: &str, target: &Fqmn) -> Option<BTreeSet<String>> {
-        let api = target.target().split(':').nth(1)?.parse().ok()?;
-        let keys = KeyStore::of_node(self.source.data.directory().ok()?, api).list().ok()?;
-        keys.iter().map(ApiKey::user).find(|it| it.id == user).map(|it| it.groups)
+    /// Returns the user `id`, if the HTTPS listener has that API key for the target's API.
+    fn key_of(&self, id: &str, target: &Fqmn) -> Option<DoorUser> {
+        let is_key = id.split('/').next() == Some(DoorUser::API_KEY);
+        let api = target.target().split(':').nth(1).filter(|_| is_key)?.parse().ok()?;
+        let keys = self.source.data.directory().and_then(|it| KeyStore::of_node(it, api).list());
+        let keys = keys
+            .inspect_err(|error| note(format_args!("warning: can't read the API keys: {error:#}")));
+        keys.ok()?.iter().map(ApiKey::user).find(|user| user.id == id)
     }
 
     fn print_removed(&self, noun: &str) -> anyhow::Result<ExitCode> {

@@ -6,7 +6,7 @@ use cmtp_spec::{FieldIndex, binding};
 use cmtp_view::{
     Cut, Exchange, HttpRequest, Input, InvalidCause, LayerGrades, Listed, PeerEvidence,
     ProofVerdict, Report, SecretNames, StatusText, TimestampCheck, Unproved, listed_layers,
-    omitted_text, printable,
+    omitted_text, printable, value,
 };
 use serde_json::{Value, json};
 
@@ -36,11 +36,14 @@ pub(crate) fn cause(verdict: &ProofVerdict, pin: Option<PublicKey>) -> String {
                 ),
             }
         }
+        ProofVerdict::Invalid { cause: InvalidCause::Damaged, fault } => {
+            format!("{fault}; the file was changed or damaged")
+        }
         verdict => verdict.cause(),
     }
 }
 
-fn missing(unproved: Unproved) -> String {
+pub(crate) fn missing(unproved: Unproved) -> String {
     let advice = match unproved {
         Unproved::UnknownNode(_) => "; get the node's DID from its operator and pass it with --pin",
         Unproved::CompromisedKey => "; get a proof from the node: cmtp prove FILE URL",
@@ -74,11 +77,12 @@ pub(super) fn text(
     lines.extend(
         user.map(|it| format!("the node says that the caller logged in as {}", printable(it))),
     );
-    lines.extend(
-        message
-            .entry()
-            .map(|it| format!("at {} by the node's clock", cmtp_view::value::time(it.time))),
-    );
+    lines.extend(message.entry().map(|entry| {
+        // The time is only as good as the key that signed it.
+        let claim = if *verdict == ProofVerdict::Authentic { "" } else { "claims to be " };
+        let signer = if attestation.is_some() { "forwarder" } else { "node" };
+        format!("{claim}sealed at {} by the {signer}'s clock", value::time(entry.time))
+    }));
     let target = message.origin().and_then(|origin| origin.text(FieldIndex::TARGET));
     lines.push(format!("target {}", target.map_or_else(|| "withheld".to_owned(), printable)));
     lines.extend(Input::of(&message.links).map(|input| format!("input of {input}")));
@@ -162,9 +166,8 @@ pub(crate) fn json(report: &Report, pin: Option<PublicKey>) -> Value {
     view["missing"] = json!(exchange.unproved.map(missing));
     view["caveats"] = json!(exchange.caveats());
     view["timestamps"] = exchange.timestamps.iter().map(TimestampCheck::json).collect();
-    view["declared_stolen"] = json!(exchange.declared_stolen.map(cmtp_view::value::time));
-    view["peer_declared_stolen"] =
-        json!(exchange.peer_declared_stolen().map(cmtp_view::value::time));
+    view["declared_stolen"] = json!(exchange.declared_stolen.map(value::time));
+    view["peer_declared_stolen"] = json!(exchange.peer_declared_stolen().map(value::time));
     if matches!(report.verdict, ProofVerdict::Accepted(_) | ProofVerdict::NotStamped) {
         view["verdict"] = json!(report.verdict.name());
     }
