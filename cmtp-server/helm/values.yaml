@@ -3,19 +3,23 @@
 # "single" runs one pod. "cluster" runs three that replicate one node.
 mode: single
 
+# Runs the pods without a node, for commands that need it stopped, such as `cmtpd restore`.
+maintenance: false
+
 image:
-  # Your build of the Containerfile. Required.
+  # Your build of the Containerfile, without a tag. Required.
   repository: ""
-  # Default: the chart's appVersion.
+  # Default: the chart's appVersion. To pin a digest, write 0.1.0@sha256:….
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
 # The text of the node's configuration file. The chart sets listen, data and http.listen.
-# It is stored in a ConfigMap, so put passwords and keys in `secrets`.
+# Anyone who can list the pods can read it, so put passwords and keys in `secrets`.
 config: ""
 
-# Policy files by name, such as orders.cedar. Default: the policies are on the volume.
+# Policy files by name, such as orders.cedar. Required for a cluster. Default: the policies are on the volume.
+# Unless there is a default.cedar, the chart adds one that permits the operator's commands and granted tokens.
 policies: {}
 
 # Names of existing Secrets. Each is mounted at /run/secrets/NAME.
@@ -29,13 +33,14 @@ extraArgs: []
 # Further environment variables, as in a container's `env`.
 extraEnv: []
 
-# The volume of each pod. Kubernetes does not let an upgrade change these.
+# The volume of each pod. An upgrade can't change these. To grow a volume, edit its claim.
 storage:
   size: 20Gi
   # Default: the cluster's default class.
   className: ""
 
 # There is no CPU limit, because throttling delays calls and a cluster's heartbeats.
+# Keep the memory limit above the request. Unlocking an exported root key takes up to 1 GiB of it.
 resources:
   requests:
     cpu: 500m
@@ -43,9 +48,16 @@ resources:
   limits:
     memory: 2Gi
 
+# Two Services, because many load balancers can't mix TCP and UDP.
 service:
-  type: ClusterIP
-  annotations: {}
+  # For the HTTPS listener of a single node.
+  https:
+    type: ClusterIP
+    annotations: {}
+  # For callers who sign. Anyone who reaches it can open a session, unless `session.open` is false.
+  quic:
+    type: ClusterIP
+    annotations: {}
 
 podAnnotations: {}
 nodeSelector: {}

@@ -53,7 +53,11 @@ class Kubelet(threading.Thread):
             time.sleep(0.3)
 
     def reconcile(self):
-        for manifest in self.api.request("GET", "/api/v1/pods")["items"]:
+        manifests = self.api.request("GET", "/api/v1/pods")["items"]
+        # The API server deletes a pod that has ended without waiting for the kubelet.
+        for uid in self.pods.keys() - {manifest["metadata"]["uid"] for manifest in manifests}:
+            del self.pods[uid]
+        for manifest in manifests:
             metadata = manifest["metadata"]
             path = f"/api/v1/namespaces/{metadata['namespace']}/pods/{metadata['name']}"
             pod = self.pods.get(metadata["uid"])
@@ -90,6 +94,7 @@ class Kubelet(threading.Thread):
 class Pod:
     def __init__(self, kubelet, manifest, number):
         self.api, self.spec, metadata = kubelet.api, manifest["spec"], manifest["metadata"]
+        self.annotations = metadata["annotations"]
         self.key = (metadata["namespace"], metadata["name"])
         [self.container] = self.spec["containers"]
         self.user = self.spec["securityContext"]
@@ -99,7 +104,7 @@ class Pod:
         self.log = self.folder / "log"
         self.is_ready, self.reported, self.is_stopping, self.files = False, None, False, {}
         self.environment = {"PATH": "/opt:/usr/bin"}
-        for variable in self.container["env"]:
+        for variable in self.container.get("env", []):
             value = variable.get("value") or metadata[variable["valueFrom"]["fieldRef"]["fieldPath"].removeprefix("metadata.")]
             self.environment[variable["name"]] = self.expand(value)
         self.connect()
@@ -135,14 +140,16 @@ class Pod:
         return folder
 
     def project(self, volume):
-        """Writes a ConfigMap or a Secret as the kubelet does: behind a link that it replaces."""
+        """Writes a ConfigMap, a Secret or an annotation as the kubelet does: behind a link that it replaces."""
         if source := volume.get("configMap"):
             files = {name: text.encode() for name, text in self.get("configmaps", source["name"])["data"].items()}
         elif source := volume.get("secret"):
             files = {name: base64.b64decode(text) for name, text in self.get("secrets", source["secretName"])["data"].items()}
+        elif source := volume.get("downwardAPI"):
+            files = {it["path"]: self.annotations[it["fieldRef"]["fieldPath"].split("'")[1]].encode() for it in source["items"]}
         else:
             return
-        if "items" in source:
+        if "secret" in volume and "items" in source:
             files = {item["path"]: files[item["key"]] for item in source["items"]}
         folder, before = self.folder / volume["name"], self.files.get(volume["name"], {})
         if files == before:
@@ -194,6 +201,9 @@ class Pod:
 
     def poll(self):
         """Updates the volumes, and returns the pod's status if it has changed."""
+        if self.spec["restartPolicy"] == "Never":
+            code = self.process.poll()
+            return None if code is None or self.reported is not None else {"phase": "Failed" if code else "Succeeded"}
         for volume in self.spec["volumes"]:
             self.project(volume)
         probe = self.container["readinessProbe"]

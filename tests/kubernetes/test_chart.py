@@ -5,8 +5,10 @@ import json
 import os
 import re
 import secrets
+import shutil
 import tempfile
 import threading
+import tomllib
 import unittest
 from pathlib import Path
 
@@ -68,13 +70,33 @@ class Values(unittest.TestCase):
 
     def test_the_version_is_the_products(self):
         version = run("cmtpd", "--version").stdout.split()[1]
-        self.assertIn(f'/cmtpd:{version}"', run("helm", "template", "api", CHART, *value_options(VALUES)).stdout)
+        self.assertIn(f'"cmtpd:{version}"', run("helm", "template", "api", CHART, "--set=image.repository=cmtpd").stdout)
+
+    def test_the_file_of_cmtpd_init_works_with_policies(self):
+        written, rendered = folder / "init.toml", folder / "rendered.toml"
+        run("cmtpd", "init", written)
+        written.write_bytes(b"\xef\xbb\xbf" + written.read_bytes().replace(b"\n", b"\r\n"))
+        options = [*value_options(VALUES, CLUSTER, "podAnnotations:"), f"--set-file=config={written}"]
+        annotations = re.search("annotations: (.*)", run("helm", "template", "api", CHART, *options).stdout)[1]
+        rendered.write_text(json.loads(annotations)["cmtpd.toml"], newline="")
+        self.assertEqual(tomllib.loads(rendered.read_bytes().decode())["policy"], {"folder": "/etc/cmtpd/policies"})
+
+    def test_a_subchart_has_names_of_its_own(self):
+        parent = folder / "parent"
+        shutil.copytree(CHART, parent / "charts/cmtpd")
+        (parent / "Chart.yaml").write_text("{apiVersion: v2, name: shop, version: 1.0.0}")
+        rendered = run("helm", "template", "shop", parent, "--set=cmtpd.enabled=true,cmtpd.image.repository=cmtpd").stdout
+        self.assertEqual(set(re.findall('^  name: "?([-a-z]+)', rendered, re.MULTILINE)), {f"shop-cmtpd{it}" for it in ("", "-quic", "-pods", "-check")})
 
     def test_a_mistake_names_its_cause(self):
         for values, cause in [
             ("image: {repository: ''}", "set image.repository"),
             ("mode: fleet", "mode"),
             ("mode: cluster", "needs joinSecret"),
+            ("image: {repository: 'cmtpd:1'}", "repository"),
+            ("{mode: cluster, joinSecret: a}", "needs the value policies"),
+            ("{mode: cluster, joinSecret: a, policies: {a.cedar: ''}}", "no HTTPS Service"),
+            ("config: 'https = {listen = \"0.0.0.0:8443\", plain = true}'", "without encryption"),
             ("replicas: 3", "replicas"),
             ("policies: {orders: ''}", "orders"),
             ("config: '[https'", "not TOML"),
@@ -82,7 +104,7 @@ class Values(unittest.TestCase):
             ("config: '[https]'", "0.0.0.0:8443"),
             ("config: 'https.listen = \"127.0.0.1:8443\"'", "0.0.0.0:8443"),
             ("config: 'https.listen = \"0.0.0.0:443\"'", "0.0.0.0:8443"),
-            ("{config: '[policy]', policies: {a.cedar: ''}}", "remove [policy]"),
+            ("{config: 'policy.folder = \"a\"', policies: {a.cedar: ''}}", "remove policy.folder"),
         ]:
             with self.subTest(values):
                 self.assertIn(cause, run("helm", "template", "api", CHART, *value_options(VALUES, values), check=False).stderr)
@@ -116,7 +138,7 @@ class Pods(unittest.TestCase):
     def wait(self):
         # `helm --wait` would also wait for the load balancer's address.
         def is_rolled_out():
-            for pod in list(kubelet.pods.values()):
+            for pod in [pod for pod in list(kubelet.pods.values()) if pod.key[1] != "api-check"]:
                 self.assertTrue(pod.is_stopping or pod.process.poll() is None, f"{pod.key} has exited")
             return "complete" in self.kubectl("rollout", "status", "statefulset/api", "--timeout=3s", check=False).stdout
 
@@ -187,15 +209,13 @@ class Pods(unittest.TestCase):
 
         self.cmtp("id", "new", "--no-passphrase")
         self.cmtpd("policy", "allow", "orders", "--as", self.cmtp("id", "show"))
-        [address] = self.endpoints("api", "quic")
+        [address] = self.endpoints("api-quic", "quic")
         self.assertEqual(self.cmtp("call", f"cmtp://{address}/orders/v1/orders", "--login", "--pin", did), "ok")
 
         first = self.pod(0)
         self.renew_certificate()
         self.assertEqual(self.call(key)[0], "200")
         self.assertIs(self.pod(0), first)
-        self.cmtpd("keys", "export-root", "/var/lib/cmtpd/root.key", "--no-passphrase")
-        self.cmtpd("backup", "/var/lib/cmtpd/backup")
 
         self.helm(VALUES.replace("prefixes = []", 'prefixes = ["config"]'))
         self.assertIsNot(self.pod(0), first)
@@ -215,12 +235,18 @@ class Pods(unittest.TestCase):
         pod, key = self.pod(0), self.cmtpd("api-key", "add", "billing")
         self.assertEqual(self.call(key)[0], "200")
         self.assertRegex(self.cmtpd("status"), "health +ok")
+        self.assertIn("orders#0", self.cmtpd("policy", "check"))
         self.helm(VALUES, policies, "policies: {closed.cedar: 'forbid (principal in Group::\"api_key/orders\", action, resource);'}")
         until("the policy applies", lambda: self.call(key)[0] == "403")
+
+        for mistake, cause in [("config: 'state.prefixs = []'", "prefixs"), ("policies: {closed.cedar: forbid}", "closed.cedar")]:
+            with self.assertRaisesRegex(AssertionError, "pre-upgrade"):
+                self.helm(VALUES, policies, mistake)
+            self.assertIn(cause, kubelet.pod(self.namespace, "api-check").log.read_text())
         self.assertIs(self.pod(0), pod)
 
     def test_plain_http_is_on_port_80(self):
-        self.helm(re.sub("cert = .*\n.*", "plain = true", VALUES))
+        self.helm(re.sub("cert = .*\n.*", "plain = true", VALUES), "service: {https: {type: ClusterIP}}")
         self.assertIn("80/TCP", re.sub(r":\d+/", "/", self.kubectl("get", "service", "api").stdout))
         [address] = until("the Service has the pod", lambda: self.endpoints("api", "http"))
         options = ["--oauth2-bearer", self.cmtpd("api-key", "add", "billing"), "-H", f"host: {HOST}"]
@@ -231,8 +257,8 @@ class Pods(unittest.TestCase):
         did, key = self.cmtpd("did"), self.cmtpd("api-key", "add", "billing", number=1)
         self.assertEqual(self.endpoints("api", "https"), [])
         self.cmtp("id", "new", "--no-passphrase")
-        self.assertEqual(len(self.endpoints("api", "quic")), 3)
-        for address in self.endpoints("api", "quic"):
+        self.assertEqual(len(self.endpoints("api-quic", "quic")), 3)
+        for address in self.endpoints("api-quic", "quic"):
             self.cmtp("login", f"cmtp://{address}", "--pin", did, "--yes")
 
         # Every pod restarts, with a new address.
@@ -257,7 +283,7 @@ class Pods(unittest.TestCase):
         self.assertTrue(all(Orders.writes.count(body) <= 1 for body in results))
 
         self.assertEqual(self.call(key, service="api-pods")[0], "200")
-        self.cmtpd("cluster", "apply", "--config", "/etc/cmtpd/cmtpd.toml", "--yes")
+        self.cmtpd("cluster", "apply", "--yes")
         self.assertEqual(self.call(key, service="api-pods")[0], "503")
 
         self.kubectl("delete", "pvc", "data-api-0", "--wait=false")
@@ -283,9 +309,37 @@ class Pods(unittest.TestCase):
         until("the new pods wait", lambda: "waiting to join" in self.pod(2).log.read_text())
         self.restart(0)
         self.wait()
+        self.cmtpd("cluster", "apply", "--yes")
+        self.assertIn("orders#0", self.cmtpd("policy", "check", number=2))
         self.assertEqual(self.cmtpd("did", number=2), did)
         self.assert_proofs([link], key, did, service="api-pods")
         self.assertEqual(self.call(key, service="api-pods")[0], "200")
+
+        with self.assertRaisesRegex(AssertionError, "this release is a cluster"):
+            self.helm(VALUES)
+
+    def test_a_cluster_is_restored_after_it_lost_every_volume(self):
+        self.helm(VALUES, CLUSTER)
+        did, key = self.cmtpd("did"), self.cmtpd("api-key", "add", "billing")
+        _, link = self.call(key, service="api-pods")
+        self.cmtpd("keys", "export-root", "/tmp/root.key", "--no-passphrase")
+        self.cmtpd("backup", "/tmp/backup")
+        saved = self.pod(0).folder / "tmp"
+
+        old = self.pod(0)
+        self.kubectl("delete", "pvc", "--all", "--wait=false")
+        self.helm(VALUES, "maintenance: true", wait=False)
+        until("the pod runs without a node", lambda: self.pod(0) is not old)
+        run("cp", "--archive", saved / "backup", saved / "root.key", self.pod(0).folder / "tmp")
+        self.cmtpd("restore", "/tmp/backup", "--root", "/tmp/root.key")
+        self.helm(VALUES)
+        self.assert_proofs([link], key, did)
+        self.helm(VALUES, CLUSTER, wait=False)
+        until("the new pods wait", lambda: "waiting to join" in self.pod(2).log.read_text())
+        self.restart(0)
+        self.wait()
+        self.assertEqual(self.call(key, service="api-pods")[0], "200")
+        self.assertEqual(self.cmtpd("did", number=1), did)
 
 
 if __name__ == "__main__":

@@ -1,30 +1,30 @@
+{{/* The name of the StatefulSet, and the start of all other names. */}}
+{{- define "cmtpd.name" -}}
+{{- .Release.Name }}{{ if not .Chart.IsRoot }}-{{ .Chart.Name }}{{ end }}
+{{- end }}
+
 {{- define "cmtpd.selector" -}}
 app.kubernetes.io/name: cmtpd
-app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/instance: {{ include "cmtpd.name" . | quote }}
 {{- end }}
 
 {{- define "cmtpd.labels" -}}
 {{ include "cmtpd.selector" . }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
 {{/* The configuration file. */}}
 {{- define "cmtpd.config" -}}
-{{- $text := .Values.config | trimPrefix "\ufeff" }}
+{{- $text := .Values.config | default "" | trimPrefix "\ufeff" }}
 {{- $config := fromToml $text }}
 {{- with $config.Error }}{{ fail (printf "config is not TOML: %s" .) }}{{ end }}
-{{- if or $config.listen $config.data (dig "http" "listen" "" $config) }}
-{{- fail "config: remove listen, data and http.listen, because the chart sets them" }}
+{{- if .Values.policies }}
+{{- if $config.policy }}{{ fail "config: remove policy.folder, because the value policies sets it" }}{{ end }}
+{{- /* `cmtpd init` writes an empty table. */}}
+{{- $text = printf "%s\n[policy]\nfolder = \"/etc/cmtpd/policies\"\n" (regexReplaceAll "(?m)^[[]policy[]]" $text "") }}
 {{- end }}
 {{- $text }}
-{{- if .Values.policies }}
-{{- if hasKey $config "policy" }}{{ fail "config: remove [policy], because the value policies sets it" }}{{ end }}
-
-[policy]
-folder = "/etc/cmtpd/policies"
 {{- end }}
-{{ end }}
 
 {{/* The port of the HTTPS listener, or nothing if it is off. */}}
 {{- define "cmtpd.httpsPort" -}}
@@ -42,4 +42,47 @@ folder = "/etc/cmtpd/policies"
 {{/* The name of that port: http if a load balancer terminates TLS, or else https. */}}
 {{- define "cmtpd.httpsName" -}}
 {{- include "cmtpd.config" . | fromToml | dig "https" "plain" false | ternary "http" "https" }}
+{{- end }}
+
+{{/* The policy files, as the data of a ConfigMap. */}}
+{{- define "cmtpd.policies" -}}
+{{- if not (hasKey (.Values.policies | default dict) "default.cedar") }}
+default.cedar: |
+  // Tokens from `cmtpd grant` may use their whole scope. So may the operator's commands, such as `cmtpd status`.
+  permit (principal, action, resource) when { context.granted == "operator" };
+{{- end }}
+{{- range $name, $text := .Values.policies }}
+{{ $name | quote }}: {{ $text | toJson }}
+{{- end }}
+{{- end }}
+
+{{/* The settings of every pod. */}}
+{{- define "cmtpd.pod" -}}
+automountServiceAccountToken: false
+# A Service named cmtpd would otherwise set variables that start with CMTPD_.
+enableServiceLinks: false
+{{- range $key, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" }}
+{{- with $value }}
+{{ $key }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 100
+  runAsGroup: 101
+  fsGroup: 101
+  # Otherwise each start makes the keys readable by the group.
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- end }}
+
+{{/* The settings of every container. */}}
+{{- define "cmtpd.container" -}}
+image: {{ printf "%s:%s" (required "set image.repository to your build of the Containerfile" .Values.image.repository) (.Values.image.tag | default .Chart.AppVersion) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+resources: {{ .Values.resources | toJson }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
 {{- end }}

@@ -3,7 +3,7 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name | quote }}
+  name: {{ include "cmtpd.name" . | quote }}
   labels:
     {{- include "cmtpd.labels" . | nindent 4 }}
 spec:

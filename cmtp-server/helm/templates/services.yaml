@@ -1,36 +1,46 @@
+{{- $name := include "cmtpd.name" . }}
 {{- $cluster := eq .Values.mode "cluster" }}
 {{- $https := include "cmtpd.httpsPort" . }}
-{{- $scheme := include "cmtpd.httpsName" . -}}
-apiVersion: v1
-kind: Service
-metadata:
-  name: {{ .Release.Name | quote }}
-  labels:
-    {{- include "cmtpd.labels" . | nindent 4 }}
-  annotations: {{ .Values.service.annotations | toJson }}
-spec:
-  type: {{ .Values.service.type }}
-  {{- if ne .Values.service.type "ClusterIP" }}
-  # The node limits callers by address, so it must see theirs.
-  externalTrafficPolicy: Local
-  {{- end }}
-  selector:
-    {{- include "cmtpd.selector" . | nindent 4 }}
-    {{- if not $cluster }}
-    # After `kubectl scale`, further pods would be other nodes, with other DIDs.
-    statefulset.kubernetes.io/pod-name: {{ .Release.Name }}-0
-    {{- end }}
-  ports:
-    - {name: quic, protocol: UDP, port: 4433, targetPort: quic}
-    {{- /* Followers reject HTTPS calls, and a Service can't tell them from the leader. */}}
-    {{- if and $https (not $cluster) }}
-    - {name: {{ $scheme }}, port: {{ eq $scheme "http" | ternary 80 443 }}, targetPort: {{ $scheme }}}
-    {{- end }}
+{{- $scheme := include "cmtpd.httpsName" . }}
+
+{{- $quic := dict "name" "quic" "protocol" "UDP" "port" 4433 "targetPort" "quic" }}
+{{- $services := dict (printf "%s-quic" $name) (dict "port" $quic "values" .Values.service.quic) }}
+{{- /* Followers reject HTTPS calls, and a Service can't tell them from the leader. */}}
+{{- if and $https (not $cluster) }}
+{{- $port := dict "name" $scheme "port" (eq $scheme "http" | ternary 80 443) "targetPort" $scheme }}
+{{- $_ := set $services $name (dict "port" $port "values" .Values.service.https) }}
+{{- end }}
+
+{{- range $serviceName, $service := $services }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-pods
+  name: {{ $serviceName | quote }}
+  labels:
+    {{- include "cmtpd.labels" $ | nindent 4 }}
+  {{- with $service.values.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+spec:
+  type: {{ $service.values.type }}
+  {{- if ne $service.values.type "ClusterIP" }}
+  # The node limits callers by address, so it must see theirs.
+  externalTrafficPolicy: Local
+  {{- end }}
+  selector:
+    {{- include "cmtpd.selector" $ | nindent 4 }}
+    {{- if not $cluster }}
+    # After `kubectl scale`, further pods would be other nodes, with other DIDs.
+    statefulset.kubernetes.io/pod-name: {{ $name }}-0
+    {{- end }}
+  ports: [{{ toJson $service.port }}]
+{{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-pods
   labels:
     {{- include "cmtpd.labels" . | nindent 4 }}
 spec:

@@ -1,11 +1,7 @@
 {{- $cluster := eq .Values.mode "cluster" }}
 {{- $https := include "cmtpd.httpsPort" . }}
-{{- $name := .Release.Name }}
-{{- $domain := printf "%s-pods.%s.svc" $name .Release.Namespace }}
-{{- /* Kubernetes appends 11 characters to the name, in a label of at most 63. */}}
-{{- if not (regexMatch "^[a-z]([-a-z0-9]{0,50}[a-z0-9])?$" $name) }}
-{{- fail "the release's name must start with a letter, and have at most 52 letters, digits and hyphens" }}
-{{- end -}}
+{{- $name := include "cmtpd.name" . }}
+{{- $domain := printf "%s-pods.%s.svc" $name .Release.Namespace -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -17,7 +13,9 @@ spec:
   replicas: {{ $cluster | ternary 3 1 }}
   # A cluster forms only when all its pods run. This can't be changed later, so a single node has it too.
   podManagementPolicy: Parallel
-  minReadySeconds: {{ $cluster | ternary 10 0 }}
+  {{- if $cluster }}
+  minReadySeconds: 10
+  {{- end }}
   selector:
     matchLabels:
       {{- include "cmtpd.selector" . | nindent 6 }}
@@ -25,27 +23,12 @@ spec:
     metadata:
       labels:
         {{- include "cmtpd.selector" . | nindent 8 }}
-      annotations:
-        checksum/config: {{ include "cmtpd.config" . | sha256sum | quote }}
-        {{- with omit .Values.podAnnotations "checksum/config" | default dict }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+      # The configuration is part of the template, so that a change restarts the pods.
+      {{- $config := dict "cmtpd.toml" (include "cmtpd.config" .) }}
+      annotations: {{ merge $config (.Values.podAnnotations | default dict) | toJson }}
     spec:
-      automountServiceAccountToken: false
-      # A Service named cmtpd would otherwise set variables that start with CMTPD_.
-      enableServiceLinks: false
+      {{- include "cmtpd.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: 75
-      imagePullSecrets: {{ .Values.imagePullSecrets | toJson }}
-      nodeSelector: {{ .Values.nodeSelector | toJson }}
-      tolerations: {{ .Values.tolerations | toJson }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 100
-        runAsGroup: 101
-        fsGroup: 101
-        # Otherwise each start makes the keys readable by the group.
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
       {{- if $cluster }}
       topologySpreadConstraints:
         {{- range $key, $action := dict "kubernetes.io/hostname" "DoNotSchedule" "topology.kubernetes.io/zone" "ScheduleAnyway" }}
@@ -60,17 +43,21 @@ spec:
       {{- end }}
       containers:
         - name: cmtpd
-          image: {{ printf "%s:%s" (required "set image.repository to your build of the Containerfile" .Values.image.repository) (.Values.image.tag | default .Chart.AppVersion) | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "cmtpd.container" . | nindent 10 }}
+          {{- if .Values.maintenance }}
+          command: [sh, -c]
+          args: ["trap 'exit 0' TERM; sleep infinity & wait"]
+          {{- else }}
           command: [cmtpd, serve]
           args:
-            - --config=/etc/cmtpd/cmtpd.toml
             - --listen=0.0.0.0:4433
             - --http=0.0.0.0:9433
             {{- range .Values.extraArgs }}
             - {{ . | toJson }}
             {{- end }}
+          {{- end }}
           env:
+            - {name: CMTPD_CONFIG, value: /etc/cmtpd/cmtpd.toml}
             # The volume's root belongs to root, and may have lost+found.
             - {name: CMTPD_DATA, value: /var/lib/cmtpd/node}
             {{- if $cluster }}
@@ -100,11 +87,6 @@ spec:
             httpGet: {path: /healthz, port: metrics}
             periodSeconds: 2
             timeoutSeconds: 2
-          resources: {{ .Values.resources | toJson }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/cmtpd}
             - {name: tmp, mountPath: /tmp}
@@ -120,14 +102,16 @@ spec:
             {{- end }}
       volumes:
         - {name: tmp, emptyDir: {}}
-        - {name: config, configMap: {name: {{ $name | quote }}}}
+        - name: config
+          downwardAPI:
+            items: [{path: cmtpd.toml, fieldRef: {fieldPath: "metadata.annotations['cmtpd.toml']"}}]
         {{- if .Values.policies }}
         - {name: policies, configMap: {name: {{ $name }}-policies}}
         {{- end }}
         {{- if $cluster }}
         - name: join
           secret:
-            secretName: {{ required "a cluster needs joinSecret, the name of a Secret with the key `secret`" .Values.joinSecret | quote }}
+            secretName: {{ .Values.joinSecret | quote }}
             items: [{key: secret, path: secret}]
             defaultMode: 0440
         {{- end }}
@@ -135,7 +119,9 @@ spec:
         - {name: secret-{{ $number }}, secret: {secretName: {{ $secret | quote }}, defaultMode: 0440}}
         {{- end }}
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         accessModes: [ReadWriteOnce]

@@ -1,0 +1,32 @@
+{{- /* Rejects values that would install, and then fail or expose the node. This renders nothing. */}}
+{{- $name := include "cmtpd.name" . }}
+{{- $config := include "cmtpd.config" . | fromToml }}
+{{- $https := .Values.service.https }}
+
+{{- /* Kubernetes appends 11 characters to the name, in a label of at most 63. */}}
+{{- if not (regexMatch "^[a-z]([-a-z0-9]{0,50}[a-z0-9])?$" $name) }}
+{{- fail "the release's name must start with a letter, and have at most 52 letters, digits and hyphens" }}
+{{- end }}
+
+{{- if or $config.listen $config.data (dig "http" "listen" "" $config) }}
+{{- fail "config: remove listen, data and http.listen, because the chart sets them" }}
+{{- end }}
+
+{{- /* Annotations may ask a load balancer to terminate TLS. */}}
+{{- if and (dig "https" "plain" false $config) (ne $https.type "ClusterIP") (not $https.annotations) }}
+{{- fail "https.plain would publish API keys without encryption; set service.https.type to ClusterIP" }}
+{{- end }}
+
+{{- if eq .Values.mode "cluster" }}
+{{- if not .Values.joinSecret }}
+{{- fail "a cluster needs joinSecret, the name of a Secret with the key `secret`" }}
+{{- else if not .Values.policies }}
+{{- fail "a cluster needs the value policies, so that every member has the files" }}
+{{- else if dig "https" "acme" "" $config }}
+{{- fail "a cluster can't use ACME; set cert and key under [https]" }}
+{{- else if ne $https.type "ClusterIP" }}
+{{- fail "a cluster has no HTTPS Service, because only its leader serves HTTPS; set service.https.type to ClusterIP" }}
+{{- end }}
+{{- else if and (not .Values.maintenance) (lookup "policy/v1" "PodDisruptionBudget" .Release.Namespace $name) }}
+{{- fail "this release is a cluster, and one pod would have no majority; pass the values with mode: cluster" }}
+{{- end }}
