@@ -16,7 +16,7 @@ CONTROLLERS = "disruption,endpointslice,garbagecollector,namespace,pvc-protectio
 
 
 def run(*command, check=True, **options):
-    done = subprocess.run(command, capture_output=True, text=True, timeout=240, **options)
+    done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=240, **options)
     assert not check or done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
     return done
 

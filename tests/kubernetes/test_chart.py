@@ -19,11 +19,11 @@ ROOT = Path(__file__).resolve().parents[2]
 CHART = ROOT / "cmtp-server/helm"
 VALUES, CLUSTER = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/guides/kubernetes.md").read_text(), re.DOTALL)
 HOST = "api.example.com"
+# The bodies of the writes that have reached the API.
+writes = []
 
 
 class Orders(http.server.BaseHTTPRequestHandler):
-    writes = []
-
     def do_GET(self):
         self.send_response(200)
         self.send_header("content-length", "2")
@@ -31,7 +31,7 @@ class Orders(http.server.BaseHTTPRequestHandler):
         self.wfile.write(b"ok")
 
     def do_POST(self):
-        self.writes.append(self.rfile.read(int(self.headers["content-length"])).decode())
+        writes.append(self.rfile.read(int(self.headers["content-length"])).decode())
         self.do_GET()
 
     def log_message(self, *arguments):
@@ -279,8 +279,8 @@ class Pods(unittest.TestCase):
         self.assertEqual([pod.process.returncode for pod in old], [0, 0, 0])
         links = {body: link for body, (status, link) in results.items() if status == "200"}
         self.assertGreater(len(links), 0.75 * len(results), results)
-        self.assertTrue(all(Orders.writes.count(body) == 1 for body in links))
-        self.assertTrue(all(Orders.writes.count(body) <= 1 for body in results))
+        self.assertTrue(all(writes.count(body) == 1 for body in links))
+        self.assertTrue(all(writes.count(body) <= 1 for body in results))
 
         self.assertEqual(self.call(key, service="api-pods")[0], "200")
         self.cmtpd("cluster", "apply", "--yes")
