@@ -155,8 +155,11 @@ impl CallerRights {
                 let detail = "the peer's or the caller's rights have just changed";
                 return Refusal::unavailable(detail).after(1);
             }
-            let detail =
-                "the token expired or was revoked while the write was queued; get a new one";
+            // The clock may have jumped since admission.
+            let time = clock::text_of(now).unwrap_or_default();
+            let detail = format!(
+                "the token expired or was revoked while the write was queued, and this node's clock says {time}; get a new one"
+            );
             Refusal::new(Status::TOKEN_INVALID, detail)
         })?;
         self.under_new_policies()
