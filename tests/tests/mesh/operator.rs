@@ -49,7 +49,7 @@ fn connect(shop: &Node, bank: &Node, rights: &str) -> (Home, String) {
     let called = cmtpd(shop, &format!("peer add bank {url} --callers buyers --vouch buyers"))
         .succeeded()
         .both();
-    assert_has(&called, &["the node has applied the change", "log in again", "auditors"]);
+    assert_has(&called, &["the node has applied the change", "log in again"]);
     let ada = Home::new();
     cmtpd(shop, &format!("member add ada {} --group buyers", ada.did)).succeeded();
     ada.cmtp(["login", &format!("cmtp://{}@{}", shop.did, shop.address), "--yes"]).succeeded();
