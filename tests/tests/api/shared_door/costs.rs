@@ -144,7 +144,8 @@ fn a_permitted_user_is_served_during_a_flood() {
         "rejected {rejected} bytes, journalled {grown} + {own}; peaks of {peak} and {} MiB",
         shared.scene.node.peak_memory()
     );
-    assert!(grown < rejected / 100 + size(300_000, 0), "{grown} of {rejected}");
+    // The node may journal `door-denials-max` of them, however few a slow machine sends.
+    assert!(grown < rejected / 100 + 300_000, "{grown} of {rejected}");
     assert!(peak < 400, "{peak} MiB");
 }
 
