@@ -279,7 +279,13 @@ async fn serve(options: Serve, inherited: Inherited) -> anyhow::Result<()> {
     node.hold_services();
     let did = node.did();
     let report = node.journal_report();
-    tracing::info!(entries = report.entries, torn = report.torn, "the journal is open");
+    let retention_hours = config.retention.age.map(|age| age.as_secs() / 3600);
+    tracing::info!(
+        entries = report.entries,
+        torn = report.torn,
+        retention_hours,
+        "the journal is open"
+    );
     let mut sockets = Bound::sockets(&node, config.listen, config.threads)?.into_iter();
     let here = https.is_none().then(|| sockets.next()).flatten();
     let here = here.map(Bound::listen).transpose()?.map(Arc::new);
