@@ -85,11 +85,11 @@ impl Inspect {
             (Some(exchange), false) => write_tree(cmtp_client::tree(&exchange.replay, style))?,
             (None, false) => write_tree(salvaged(&bytes, style))?,
         }
-        // The tree knows only the key list in the file.
         let exchange = verify::valid(&report, self.pin)?;
         if let Some(unknown @ Unproved::UnknownNode(_)) = exchange.unproved.filter(|_| !self.json) {
             eprintln!("cmtp: {}", display::missing(unknown));
         }
+        // The tree knows only the key list in the file.
         let attestation = exchange.attestation();
         if let Some(revoked) = attestation.filter(|it| it.evidence() == PeerEvidence::Revoked) {
             eprintln!("cmtp: warning: {}", revoked.peer_text());
