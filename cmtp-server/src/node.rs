@@ -12,6 +12,7 @@ mod open;
 mod peers;
 pub(crate) mod recovery;
 mod reload;
+pub(crate) mod repeat;
 pub(crate) mod replica;
 mod timestamps;
 pub(crate) mod warnings;

@@ -147,6 +147,33 @@ fn the_right_backup_after_a_wrong_one_keeps_the_keys_and_marks_of_both() {
 }
 
 #[test]
+fn a_restore_revives_no_revoked_token_and_no_rights_of_members() {
+    // [LOG-30]
+    let mut fixture = Fixture::start("");
+    let (ada, bob, eve) = (Home::new(), Home::new(), Home::new());
+    let member =
+        |node: &Node, args: &[&str]| node.cmtpd(&[&["member"], args].concat()).succeeded().out();
+    member(&fixture.node, &["add", "ada", &ada.did, "--group", "editors"]);
+    member(&fixture.node, &["add", "bob", &bob.did, "--group", "editors", "--group", "admins"]);
+    member(&fixture.node, &["invite", "carl", "--group", "editors"]);
+    let backup = back_up(&fixture.node, &fixture.home, "backup");
+    member(&fixture.node, &["remove", "ada"]);
+    member(&fixture.node, &["add", "bob", "--group", "editors", "--group", "owners"]);
+    member(&fixture.node, &["remove", "carl"]);
+    member(&fixture.node, &["add", "eve", &eve.did, "--group", "admins"]);
+    fixture.node.cmtpd(&["revoke", &fixture.home.did]).succeeded();
+    restore(&mut fixture.node, &backup);
+    let call = ["call", &fixture.node.url("0xS:echo"), "--token", &fixture.token];
+    assert!(fixture.home.cmtp(call).exited(1).err().contains("401"));
+    let listed = member(&fixture.node, &["list", "--json"]);
+    let listed =
+        listed.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
+    let mut listed = Vec::from_iter(listed.map(|it| format!("{} {}", it["state"], it["groups"])));
+    listed.sort();
+    assert_eq!(listed, [r#""active" ["editors"]"#, r#""removed" []"#]);
+}
+
+#[test]
 fn prove_works_across_a_restore() {
     // [LOG-8] [LOG-11]
     let mut fixture = Fixture::start(FAST_LOG);

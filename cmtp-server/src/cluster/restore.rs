@@ -3,6 +3,8 @@
 //! The backup is prepared in a subdirectory of the data directory, which may be a mount point. No
 //! node starts while that subdirectory exists, and an interrupted restore can be repeated.
 
+mod removed;
+
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -14,6 +16,7 @@ use cmtp_spec::KeyUse;
 use crate::clock;
 use crate::cluster::error::ClusterError;
 use crate::cluster::recover::Survivor;
+use crate::cluster::restore::removed::Removed;
 use crate::config::{INDEX, JOURNAL, LOG};
 use crate::node::backup::files::{chown_tree, copy_dir};
 use crate::node::backup::{BackupError, copy_data, is_node_running, mark_as_copy};
@@ -36,6 +39,10 @@ pub struct Restored {
     pub key_list: u64,
     /// Whether the replaced data had readable keys. If not, rotations since the backup are unknown.
     pub has_later_keys: bool,
+    /// Whether the replaced data was intact. If not, some removals since the backup are unknown.
+    pub knows_removals: bool,
+    /// The backup's API keys that were removed since, each as `API/NAME`. They stay removed.
+    pub removed_api_keys: Vec<String>,
     /// Whether the backup is of a cluster member. The result is a single node.
     pub was_member: bool,
     /// The directory with the replaced data, if there was any.
@@ -153,6 +160,8 @@ fn prepare(
     }
     let key_list =
         if keys.is_member() { leave_cluster(staging, root)? } else { renew(staging, root)? };
+    let removed = Removed::read(&earlier, keys.public(), last_entry);
+    let removed_api_keys = removed.apply(staging).map_err(at(staging))?;
     keep_root_key_location(&earlier, staging).map_err(at(staging))?;
     chown_tree(staging, data)?;
     let directory = File::open(staging).map_err(at(staging))?;
@@ -162,6 +171,8 @@ fn prepare(
         last_entry,
         key_list,
         has_later_keys: !later.is_empty(),
+        knows_removals: removed.is_complete,
+        removed_api_keys,
         was_member: keys.is_member(),
         replaced: None,
     })

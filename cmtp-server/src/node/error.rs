@@ -32,6 +32,14 @@ pub enum NodeError {
         /// The data directory.
         data: std::path::PathBuf,
     },
+    /// The removals that a restore has lost cannot be repeated.
+    #[error("{}: can't repeat these removals from before the restore: {source}", path.display())]
+    Repeat {
+        /// The file that lists them.
+        path: std::path::PathBuf,
+        /// The cause.
+        source: std::io::Error,
+    },
     /// The policies cannot be loaded.
     #[error(transparent)]
     Policy(#[from] PolicyError),

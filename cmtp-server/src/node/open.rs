@@ -135,6 +135,7 @@ impl Node {
             Err(error) => unless_full(error)?,
         }
         node.retire(&keys).await?;
+        node.repeat_removals().await?;
         match node.apply_peers(peers).await {
             Err(NodeError::Rebuild(error)) => unless_full(error)?,
             applied => applied?,
@@ -366,14 +367,14 @@ async fn open_log(
     let (number, text) = past.next(number, &journal.follow(), keys)?;
     tracing::warn!(number, "{}", restore_notice(config.follow_log));
     tracing::warn!(
-        "values erased and sessions revoked after the backup are back, and so are removed members and used invitations; repeat those runs of cmtpd erase, cmtpd revoke and cmtpd member"
+        "values erased and sessions revoked after the backup are back, and so are removed members and used invitations, unless cmtpd restore could read the replaced data; otherwise repeat those runs of cmtpd erase, cmtpd revoke and cmtpd member"
     );
     for (api, keys) in ApiKeyFile::all_in_node(&config.data).unwrap_or_default() {
         let names: Vec<_> = keys.iter().map(|key| key.name.as_str()).collect();
         tracing::warn!(
             api,
             keys = names.join(" "),
-            "the API keys of the backup work again; check for ones that you have removed since"
+            "these API keys of the backup work; check for ones that you have removed since"
         );
     }
     let opened = Draft::opened(number, text.as_bytes()).map_err(RebuildError::from)?;

@@ -17,8 +17,9 @@ use crate::root::Root;
 /// Restore a backup of a node or a cluster.
 ///
 /// Stop the node, or all members, first. The backup is copied into the data directory, whose old
-/// content moves to a subdirectory. Everything since the backup is lost. Saved proofs stay valid, and
-/// clients, peers and auditors learn of the restore from the node's new log.
+/// content moves to a subdirectory. Everything since the backup is lost, but whatever the old content
+/// shows as removed, revoked or erased stays so. Saved proofs stay valid, and clients, peers and auditors
+/// learn of the restore from the node's new log.
 ///
 /// The command signs a new key list, so it needs the root key. The backup of a cluster member becomes
 /// a single node: start it, run `cmtpd cluster init`, and join new members.
@@ -59,8 +60,9 @@ impl Restore {
         ensure!(NodeKeys::is_in(backup), RestoreError::NoBackup(self.backup));
         let root =
             self.root.key(backup).or_else(|error| RootKey::in_data(&directory).or(Err(error)))?;
-        let Restored { node, last_entry, key_list, has_later_keys, was_member, replaced, .. } =
-            restore(backup, &directory, &root)?;
+        let restored = restore(backup, &directory, &root)?;
+        let Restored { node, last_entry, key_list, has_later_keys, was_member, .. } = restored;
+        let Restored { replaced, removed_api_keys, knows_removals, .. } = restored;
         let since = time(last_entry);
         let mut lines = vec![format!("{}: restored {node} as of {since}", directory.display())];
         lines.extend(replaced.iter().map(|replaced| {
@@ -73,15 +75,19 @@ impl Restore {
             true => "  it is a single node now: start it with `cmtpd serve`, then run `cmtpd cluster init`",
             false => "  start the node with `cmtpd serve`",
         }.to_owned());
-        lines.push(
-            "  repeat each later revocation, erasure and change of members, peers, policies or API keys"
-                .to_owned(),
-        );
+        if !removed_api_keys.is_empty() {
+            lines.push(format!("  these API keys stay removed: {}", removed_api_keys.join(", ")));
+        }
+        lines.push(match knows_removals {
+            true => "  later revocations, erasures and removals of members still apply; repeat each change of peers or policies",
+            false => "  the replaced data is missing or damaged, so repeat each later revocation, erasure and change of members, peers, policies or API keys",
+        }.to_owned());
         if !has_later_keys {
             lines.push("  if you replaced stolen keys since then, run `cmtpd keys rotate --now` before the start".to_owned());
         }
         let json = json!({
             "did": node.to_string(), "last_entry": last_entry, "key_list": key_list,
+            "removed_api_keys": removed_api_keys, "knows_removals": knows_removals,
             "was_member": was_member, "replaced": replaced.map(|it| it.display().to_string()),
         });
         self.output.print(&json, owner::with_named_paths(lines.join("\n")))

@@ -58,11 +58,13 @@ pub(crate) fn copy_dir(
     Ok(())
 }
 
-/// Copies a file with its mode. An error names whichever path caused it.
+/// Copies a file with its mode and its time. An error names whichever path caused it.
 pub(super) fn copy_file(from: &Path, to: &Path) -> Result<(), BackupError> {
     // Report an unreadable source before anything is written.
-    File::open(from).map_err(at(from))?;
-    fs::copy(from, to).map(drop).map_err(|source| match from.exists() {
+    let modified = File::open(from).and_then(|it| it.metadata()?.modified()).map_err(at(from))?;
+    // Some file systems can't set a time.
+    let set_time = |_bytes| drop(File::open(to).and_then(|it| it.set_modified(modified)));
+    fs::copy(from, to).map(set_time).map_err(|source| match from.exists() {
         true => at(to)(source),
         false => at(from)(source),
     })

@@ -128,6 +128,28 @@ fn a_restore_keeps_keys_and_earlier_links_and_accepts_writes() {
 }
 
 #[test]
+fn a_restore_revives_no_removed_key_and_no_erased_call() {
+    // [LOG-30]
+    let mut public = Public::new(FAST_LOG);
+    let (bob, backup) = (add_key(&public.scene.node, &["bob"]), public.scene.home.file("backup"));
+    let erased = public.link(&public.call("POST /a").body("private"));
+    public.scene.node.cmtpd(&["backup", backup.to_str().unwrap()]).succeeded();
+    public.scene.node.cmtpd(&["api-key", "remove", "bob"]).succeeded();
+    public.scene.node.cmtpd(&ERASE_ADA).succeeded();
+    // The second time, only the data that the first has replaced knows.
+    for _ in 0..2 {
+        public.scene.node.kill();
+        let said =
+            public.scene.node.cmtpd(&["restore", backup.to_str().unwrap()]).succeeded().out();
+        assert!(said.contains("/bob\n") && said.contains("still apply"), "{said}");
+        public.scene.node.restart();
+        assert_eq!(public.send(&with(&bob, "GET /a")).status(), 401);
+        assert_eq!(public.get(&erased).status(), 410);
+        assert!(!public.scene.journal_has("private"));
+    }
+}
+
+#[test]
 fn the_erasure_of_a_user_ends_their_streams_and_spares_others() {
     // [ERA-12]
     let public = Public::new("");

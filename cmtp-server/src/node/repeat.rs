@@ -1,0 +1,120 @@
+//! [LOG-30] The revocations, removals and erasures that a restore has lost, and that the node repeats.
+//!
+//! `cmtpd restore` finds them in the data that it replaces, and leaves them in a file. The node
+//! journals them before it serves, because only a running node can write its new log.
+
+use std::path::Path;
+use std::{fs, io};
+
+use cmtp_base::files::{Existing, sync_directory, write_whole};
+use cmtp_codec::Entry;
+use cmtp_codec::PublicKey;
+use cmtp_codec::journal::{Degree, Record};
+use cmtp_codec::session::Message;
+use cmtp_codec::team::{Change, MemberState, Team, TeamEntry};
+use cmtp_spec::EntryType;
+
+use crate::node::{Node, NodeError};
+use crate::services::iam::sessions::Revoked;
+use crate::storage::journal::Named;
+use crate::storage::ledger::RebuildError;
+
+/// Lost entries that took access or data away, one per line: the type, a space and the content.
+#[derive(Debug, Default)]
+pub(crate) struct Removals(Vec<String>);
+
+impl Removals {
+    /// Adds a lost record, if it may take something away.
+    pub(crate) fn add(&mut self, record: &Record) {
+        let Entry { entry_type, seal, .. } = record.entry;
+        let content = match entry_type {
+            EntryType::REVOKED | EntryType::TEAM => {
+                record.hidden.content(&seal).and_then(|it| String::from_utf8(it.into()).ok())
+            }
+            _ => Degree::of(entry_type).map(|_| seal.to_string()),
+        };
+        let line = |(name, content): (&str, String)| format!("{name} {}", content.trim_end());
+        self.0.extend(entry_type.name().zip(content).map(line));
+    }
+
+    /// Adds them to those that wait in the data directory `data`.
+    pub(crate) fn save(&self, data: &Path) -> io::Result<()> {
+        let mut all = Self::load(data)?;
+        all.0.extend_from_slice(&self.0);
+        if all.0.is_empty() {
+            return Ok(());
+        }
+        write_whole(&data.join(FILE), all.0.join("\n").as_bytes(), Existing::Replace)
+    }
+
+    fn load(data: &Path) -> io::Result<Self> {
+        match fs::read_to_string(data.join(FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
+            text => Ok(Self(text?.lines().map(str::to_owned).collect())),
+        }
+    }
+
+    fn of(&self, entry_type: EntryType) -> impl Iterator<Item = &str> {
+        let lines = self.0.iter().filter_map(|line| line.split_once(' '));
+        lines.filter(move |(name, _)| Some(*name) == entry_type.name()).map(|(_, content)| content)
+    }
+}
+
+impl Node {
+    /// Repeats the removals that wait in the data directory. An interrupted call can be repeated.
+    pub(super) async fn repeat_removals(&self) -> Result<(), NodeError> {
+        let failed = |source: io::Error| NodeError::Repeat { path: self.data.join(FILE), source };
+        let removals = Removals::load(&self.data).map_err(failed)?;
+        if removals.0.is_empty() {
+            return Ok(());
+        }
+        let sessions = &self.pipeline.iam.sessions;
+        let (mut revocations, mut members, mut erasures) = (0, 0, 0);
+        for line in removals.of(EntryType::REVOKED) {
+            let Some(revoked) = Revoked::from_line(&format!("{line}\n")) else { continue };
+            sessions.revoke(revoked).await.map_err(RebuildError::from)?;
+            revocations += 1;
+        }
+        for line in removals.of(EntryType::TEAM) {
+            let Ok(entry) = TeamEntry::from_bytes(line.as_bytes()) else { continue };
+            if let Some((key, change)) = sessions.with_team(|team| narrowing(team, entry)) {
+                sessions.change_team(key, change).await.map_err(RebuildError::from)?;
+                members += 1;
+            }
+        }
+        for degree in [Degree::Redact, Degree::Forget] {
+            let seals = Vec::from_iter(removals.of(degree.entry_type()).filter_map(Named::parse));
+            if !seals.is_empty() {
+                let erased = self.backends.local.shared.eraser.erase(seals, degree).await;
+                // The other messages were lost too.
+                erasures +=
+                    erased.map_err(|it| failed(io::Error::other(it)))?.iter().flatten().count();
+            }
+        }
+        tracing::info!(revocations, members, erasures, "repeated the removals since the backup");
+        fs::remove_file(self.data.join(FILE))
+            .and_then(|()| sync_directory(&self.data))
+            .map_err(failed)
+    }
+}
+
+/// Returns the part of a lost change that takes rights away from `team`.
+fn narrowing(team: &Team, entry: TeamEntry) -> Option<(PublicKey, Change)> {
+    let cancel = |key: PublicKey| {
+        team.get(&key).filter(|it| it.state == MemberState::Invited).map(|_| (key, Change::Cancel))
+    };
+    match entry.change {
+        Change::Remove => (!team.is_removed(&entry.key)).then_some((entry.key, Change::Remove)),
+        Change::Cancel => cancel(entry.key),
+        Change::Join { invitation } => cancel(invitation),
+        Change::Invite { groups, .. } => {
+            cancel(entry.key).filter(|_| team.get(&entry.key).is_some_and(|it| it.groups != groups))
+        }
+        Change::Add { groups } => {
+            let before = team.groups(&entry.key).filter(|it| !it.is_subset(&groups))?;
+            Some((entry.key, Change::Add { groups: before & &groups }))
+        }
+    }
+}
+
+const FILE: &str = "removals-to-repeat";
