@@ -208,6 +208,9 @@ crate::registry! {
         LOG = 4, "log", "Signs checkpoints and nothing else.";
         WITNESS = 5, "witness", "Cosigns checkpoints of other nodes.";
         MARK = 6, "mark", "Not a key: the size and hash of the node's log when possibly compromised keys were replaced.";
+        FLEET = 7, "fleet", "The key of the fleet that has certified the node; not-before is the node's number (chapter 37).";
+        FLEET_R = 8, "fleet-r", "Not a key: the first half of the certificate's signature.";
+        FLEET_S = 9, "fleet-s", "Not a key: the second half of the certificate's signature.";
     }
 }
 
@@ -1302,6 +1305,12 @@ pub mod uses {
     pub const LINK: &str = "link";
     /// Payload: the hash U of a piece of input (chapter 35); signer: the origin's actor.
     pub const INPUT: &str = "input";
+    /// Payload: node root key, u32 number of the node (chapter 37); signer: the fleet's key.
+    pub const FLEET_NODE: &str = "fleet-node";
+    /// Payload: a roster without its last line; signer: the fleet's key.
+    pub const FLEET_ROSTER: &str = "fleet-roster";
+    /// Payload: an erasure statement without its last line; signer: the fleet's key.
+    pub const FLEET_ERASED: &str = "fleet-erased";
 }
 
 /// NATS headers sent to a plain service: `spec/11-nats.md`.
