@@ -4,6 +4,7 @@
 //! This module finds and reads the files, and [`cmtp_codec::audit`] checks them. An audit never
 //! modifies its input, and can run while the node does. Start from [`Audit`].
 
+mod archived;
 mod checkpoints;
 mod compare;
 mod decisions;
@@ -24,7 +25,7 @@ use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cmtp_codec::audit::{Auditor, Finding, Summary, TreeHead, Unchecked, What};
+use cmtp_codec::audit::{Auditor, Finding, Summary, Unchecked, What};
 use cmtp_codec::journal::Commit;
 use cmtp_codec::log::{
     Checkpoint, Policy, SignedCheckpoint, Tile, VerifierKey, parse_log_origin, read_bundle,
@@ -32,7 +33,11 @@ use cmtp_codec::log::{
 use cmtp_codec::{Entry, KeyList, PublicKey, Replay, Verified};
 use cmtp_spec::EntryType;
 
+#[doc(hidden)]
+pub use crate::audit::archived::archived_inclusion_proof;
 pub use crate::audit::checkpoints::{accept, keep, keep_loss};
+#[doc(hidden)]
+pub use crate::audit::checkpoints::{keep_archived, keep_roster, kept_roster};
 pub use crate::audit::compare::{
     Comparison, Difference, DifferenceKind, LostCall, ServerResult, UnknownWrite, compare,
 };
@@ -103,6 +108,12 @@ pub struct Audit {
     is_finished: bool,
 }
 
+/// The tree that the entries are compared with.
+enum LogSource {
+    Tiles(LogReader),
+    Checkpoint(Option<SignedCheckpoint>),
+}
+
 impl Audit {
     /// Starts an audit of a data directory or an archive.
     ///
@@ -135,7 +146,9 @@ impl Audit {
         if is_archive || !is_locked_by_node(folder) {
             auditor = auditor.of_copy();
         }
-        Self::start(auditor, node, Some(journal), LogReader::in_folder(folder), options)
+        let log =
+            LogReader::in_folder(folder).map_or(LogSource::Checkpoint(None), LogSource::Tiles);
+        Self::start(auditor, node, Some(journal), log, options)
     }
 
     /// Starts an audit of the entries, tiles and checkpoint served at `url`, such as
@@ -160,14 +173,14 @@ impl Audit {
             (None, None) => return Err(AuditError::NoLogKey),
         }
         let options = AuditOptions { log_only: true, ..options.clone() };
-        Self::start(auditor, node, None, Some(log), &options)
+        Self::start(auditor, node, None, LogSource::Tiles(log), &options)
     }
 
     fn start(
         mut auditor: Auditor,
         node: PublicKey,
         journal: Option<Journal>,
-        log: Option<LogReader>,
+        log: LogSource,
         options: &AuditOptions,
     ) -> Result<Self, AuditError> {
         for (name, replay) in &options.receipts {
@@ -180,14 +193,20 @@ impl Audit {
             }
             None => Vec::new(),
         };
-        let checkpoint = match &log {
-            Some(log) => start_log(&mut auditor, log, &stored)?,
-            None if !stored.is_empty() => {
-                auditor.find(Finding::of_log(What::Checkpoint(LOG_GONE.to_owned())));
-                None
-            }
-            None => None,
+        let (checkpoint, log) = match log {
+            LogSource::Tiles(log) => (log.checkpoint()?, Some(log)),
+            LogSource::Checkpoint(checkpoint) => (checkpoint, None),
         };
+        let mut find =
+            |what: &str| auditor.find(Finding::of_log(What::Checkpoint(what.to_owned())));
+        match (&checkpoint, &log) {
+            (None, Some(_)) => find("malformed"),
+            (None, None) if !stored.is_empty() => find(LOG_GONE),
+            _ => {}
+        }
+        if checkpoint.is_some() || log.is_some() {
+            start_log(&mut auditor, checkpoint.as_ref(), &stored);
+        }
         let (log_key, policy) = (options.log_key.clone(), options.policy.clone());
         let log_only = options.log_only;
         let decisions = options.decisions.clone();
@@ -219,6 +238,11 @@ impl Audit {
     /// The number of entries checked so far.
     pub const fn entries(&self) -> u64 {
         self.auditor.next_index()
+    }
+
+    /// The time of the last entry checked so far, in microseconds since 1970.
+    pub const fn last_time(&self) -> u64 {
+        self.auditor.last_time()
     }
 
     /// Audits up to the end of the current file. Returns `false` if there is nothing more to read.
@@ -288,6 +312,9 @@ impl Audit {
     /// [`AuditError`] if a file can't be read.
     pub fn finish(mut self, now: u64) -> Result<(Summary, Vec<Finding>), AuditError> {
         self.load_tiles(self.auditor.next_index())?;
+        if let Some(archive) = self.journal.as_ref().and_then(Journal::archive) {
+            archive.each_statement(|statement| self.auditor.accept_erased(statement))?;
+        }
         if let Some(checkpoint) = &self.checkpoint {
             // Use the last key list in the log, because the keys may have been rotated.
             let origin = &checkpoint.untrusted().origin;
@@ -358,23 +385,15 @@ impl Audit {
 /// Passes the previously seen checkpoints and the log's current one to the auditor.
 fn start_log(
     auditor: &mut Auditor,
-    log: &LogReader,
+    current: Option<&SignedCheckpoint>,
     stored: &[SignedCheckpoint],
-) -> Result<Option<SignedCheckpoint>, AuditError> {
-    let head = |checkpoint: &Checkpoint| TreeHead { size: checkpoint.size, root: checkpoint.root };
-    let number =
-        |checkpoint: &Checkpoint| parse_log_origin(&checkpoint.origin).map_or(0, |it| it.1);
+) {
     for stored in stored.iter().map(SignedCheckpoint::untrusted) {
-        auditor.kept(number(stored), head(stored));
+        auditor.kept(checkpoints::sort_key(stored).0, checkpoints::head(stored));
     }
-    let checkpoint = log.checkpoint()?;
-    match &checkpoint {
-        Some(checkpoint) => {
-            auditor.log(number(checkpoint.untrusted()), head(checkpoint.untrusted()));
-        }
-        None => auditor.find(Finding::of_log(What::Checkpoint("malformed".to_owned()))),
+    if let Some(current) = current.map(SignedCheckpoint::untrusted) {
+        auditor.log(checkpoints::sort_key(current).0, checkpoints::head(current));
     }
-    Ok(checkpoint)
 }
 
 /// [AUD-3] The checkpoint MUST be signed by the log, and by as many witnesses as the policy

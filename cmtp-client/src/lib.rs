@@ -57,6 +57,9 @@
 
 mod api;
 #[cfg(feature = "audit")]
+#[doc(hidden)]
+pub mod archive;
+#[cfg(feature = "audit")]
 pub mod audit;
 mod connection;
 #[cfg(feature = "door")]

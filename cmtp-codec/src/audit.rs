@@ -35,7 +35,9 @@ pub use crate::audit::summary::{Grades, Restore, Summary};
 use crate::audit::tree::TreeCheck;
 pub use crate::audit::tree::TreeHead;
 pub use crate::audit::unchecked::{Unchecked, UncheckedReason};
+use crate::fleet::ErasedEntries;
 use crate::hash::Digest;
+use crate::journal::Expiry;
 use crate::key::PublicKey;
 use crate::keylist::KeyList;
 use crate::log::Tile;
@@ -90,6 +92,8 @@ pub struct Auditor {
     is_broken: bool,
     /// Whether the input is a copy that may be older than the live log.
     is_copy: bool,
+    /// Erasures from this time on may still be in progress, in microseconds since 1970.
+    erasing_since: u64,
 }
 
 impl Auditor {
@@ -119,6 +123,7 @@ impl Auditor {
             unchecked: Vec::new(),
             is_broken: false,
             is_copy: false,
+            erasing_since: u64::MAX,
         }
     }
 
@@ -171,6 +176,26 @@ impl Auditor {
     pub const fn of_copy(mut self) -> Self {
         self.is_copy = true;
         self
+    }
+
+    /// [ARC-7] Accepts that the keys of erasures from `time` on still exist.
+    pub const fn accept_erasures_since(&mut self, time: u64) {
+        self.erasing_since = time;
+    }
+
+    /// [FLT-8] Accepts the keys that the node's fleet has destroyed. Call this after the last commit.
+    pub fn accept_erased(&mut self, statement: &Verified<ErasedEntries>) {
+        let Some(last) = self.next.checked_sub(1).filter(|_| statement.node == self.node) else {
+            return;
+        };
+        let pieces = statement.pieces.iter().filter(|range| *range.start() <= last);
+        let pieces = pieces.map(|range| *range.start()..=last.min(*range.end())).collect();
+        self.erased.add_expiry(Expiry { pieces, ..Expiry::default() });
+    }
+
+    /// Returns the time of the last entry so far, in microseconds since 1970.
+    pub const fn last_time(&self) -> u64 {
+        self.last_time
     }
 
     /// [AUD-23] Accepts the losses of the restores that opened log `number` or an earlier one. They

@@ -199,8 +199,8 @@ impl KeyList {
             not_before: 0,
             not_after: Self::NO_END,
         };
-        let keys = KeyUse::ALL.iter().filter(|key_use| **key_use != KeyUse::MARK);
-        Self::sign(root, 0, keys.map(listed).collect())
+        let uses = [KeyUse::TLS, KeyUse::TOKEN, KeyUse::LAYER, KeyUse::LOG, KeyUse::WITNESS];
+        Self::sign(root, 0, uses.iter().map(listed).collect())
     }
 
     /// Verifies the root key's signature over the list.

@@ -47,6 +47,7 @@ mod cursor;
 mod envelope;
 mod error;
 mod field;
+pub mod fleet;
 mod fqmn;
 mod frame;
 mod framing;

@@ -66,7 +66,7 @@ fn write_hash(hash: &Digest) -> String {
 }
 
 /// Parses a canonical decimal number: no sign, leading zero or whitespace.
-fn read_number(text: &str) -> Option<u64> {
+pub(crate) fn read_number(text: &str) -> Option<u64> {
     let number: u64 = text.parse().ok()?;
     (number.to_string() == text).then_some(number)
 }

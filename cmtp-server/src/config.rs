@@ -2,6 +2,7 @@
 
 mod api;
 mod api_keys;
+mod archive;
 mod audit;
 mod bus;
 mod error;
@@ -39,6 +40,8 @@ use toml::Spanned;
 
 pub(crate) use crate::config::api::{ApiSettings, StoreMax};
 pub use crate::config::api_keys::{ApiKey, ApiKeyError, ApiKeyFile, ApiKeysByApi};
+pub use crate::config::archive::{ArchiveSettings, FleetSettings};
+use crate::config::archive::{ArchiveTable, FleetTable};
 pub use crate::config::audit::AuditSettings;
 use crate::config::audit::AuditTable;
 pub use crate::config::bus::Bus;
@@ -132,6 +135,10 @@ pub struct Config {
     pub timestamp: Option<TimestampSettings>,
     /// The signer of exports. `None` rejects them.
     pub export: Option<ExportSettings>,
+    /// The copy of the journal in S3. `None` makes none.
+    pub archive: Option<ArchiveSettings>,
+    /// The fleet that the node belongs to.
+    pub fleet: Option<FleetSettings>,
     /// Audit stream settings.
     pub audit: AuditSettings,
     /// Session settings.
@@ -184,6 +191,8 @@ impl Config {
             log: LogSettings::default(),
             timestamp: None,
             export: None,
+            archive: None,
+            fleet: None,
             audit: AuditSettings::default(),
             session: SessionSettings::default(),
             issuers: Vec::new(),
@@ -265,6 +274,14 @@ impl Config {
             let span = export.span();
             config.export = Some(export.into_inner().checked().map_err(at(span))?);
         }
+        if let Some(archive) = file.archive {
+            let span = archive.span();
+            config.archive = Some(archive.into_inner().settings().map_err(at(span))?);
+        }
+        if let Some(fleet) = file.fleet {
+            let span = fleet.span();
+            config.fleet = Some(fleet.into_inner().settings().map_err(at(span))?);
+        }
         if let Some(audit) = file.audit {
             let span = audit.span();
             config.audit = audit.into_inner().settings().map_err(at(span))?;
@@ -316,9 +333,9 @@ impl Config {
         let of_irma = self.irma.iter_mut().flat_map(|it| [&mut it.key, &mut it.secret_file]);
         let of_https = self.https.iter_mut().flat_map(|it| it.cert.iter_mut().chain(&mut it.key));
         let of_export = self.export.iter_mut().flat_map(ExportSettings::files);
-        for path in
-            of_routes.flatten().chain(of_issuers).chain(of_irma).chain(of_https).chain(of_export)
-        {
+        let of_fleet = self.fleet.iter_mut().flat_map(|it| &mut it.api_keys);
+        let of_tables = of_irma.chain(of_https).chain(of_export).chain(of_fleet);
+        for path in of_routes.flatten().chain(of_issuers).chain(of_tables) {
             let beside = folder.join(&*path);
             if !path.exists() && beside.exists() {
                 *path = beside;
@@ -351,6 +368,9 @@ impl Config {
             return Err(ConfigError::Threads { threads: self.threads });
         }
         self.check_https()?;
+        if self.fleet.is_some() && self.archive.is_none() {
+            return Err(ConfigError::FleetArchive);
+        }
         // [NAT-9] Scheme `none` MUST be rejected unless the operator opted in.
         let insecure = |route: &&RouteConfig| route.bus_auth == BusAuth::NONE;
         match self.routes.iter().find(insecure) {
@@ -391,6 +411,8 @@ impl Config {
             log: Some(spanned(LogTable::from(&self.log))),
             timestamp: self.timestamp.as_ref().map(TimestampTable::of).map(spanned),
             export: self.export.as_ref().map(ExportSettings::without_arguments).map(spanned),
+            archive: self.archive.as_ref().map(ArchiveTable::of).map(spanned),
+            fleet: self.fleet.as_ref().map(FleetTable::of).map(spanned),
             audit: Some(spanned(AuditTable::of(&self.audit))),
             session: Some(spanned(SessionTable::from(&self.session))),
             issuer: IssuerTable::all_of(self).map(spanned).collect(),
@@ -446,6 +468,8 @@ struct File {
     log: Option<Spanned<LogTable>>,
     timestamp: Option<Spanned<TimestampTable>>,
     export: Option<Spanned<ExportSettings>>,
+    archive: Option<Spanned<ArchiveTable>>,
+    fleet: Option<Spanned<FleetTable>>,
     audit: Option<Spanned<AuditTable>>,
     session: Option<Spanned<SessionTable>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

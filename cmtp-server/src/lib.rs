@@ -17,6 +17,8 @@ pub mod cluster;
 mod config;
 mod descriptors;
 #[doc(hidden)]
+pub mod fleet;
+#[doc(hidden)]
 pub mod https;
 mod limits;
 mod listeners;
@@ -41,11 +43,11 @@ pub mod service {
 }
 
 pub use crate::config::{
-    AuditSettings, Binding, Bus, Config, ConfigError, Destination, ExportSettings, HttpRoute,
-    HttpRouteError, HttpsSettings, IrmaId, IrmaSettings, IssuerAlgorithm, IssuerOptions,
-    IssuerSettings, IssuerSettingsError, KeySource, LogSettings, PeersError, ProxyNetwork,
-    RetentionSettings, RouteConfig, SessionSettings, StateSettings, TimestampSettings, WebOrigin,
-    WebOriginError, WitnessSettings,
+    ArchiveSettings, AuditSettings, Binding, Bus, Config, ConfigError, Destination, ExportSettings,
+    FleetSettings, HttpRoute, HttpRouteError, HttpsSettings, IrmaId, IrmaSettings, IssuerAlgorithm,
+    IssuerOptions, IssuerSettings, IssuerSettingsError, KeySource, LogSettings, PeersError,
+    ProxyNetwork, RetentionSettings, RouteConfig, SessionSettings, StateSettings,
+    TimestampSettings, WebOrigin, WebOriginError, WitnessSettings,
 };
 pub use crate::limits::{LimitError, Limits};
 pub use crate::listeners::http::Http;
@@ -65,6 +67,7 @@ pub use crate::services::iam::issuers::{
 pub use crate::services::iam::sessions::SessionFault;
 pub use crate::services::iam::token::{Grant, MintError, TokenError};
 pub use crate::services::service::Service;
+pub use crate::storage::archive::UploadError;
 pub use crate::storage::journal::{JournalOpenError, JournalReport};
 pub use crate::storage::ledger::RebuildError;
 pub use crate::storage::log::LogError;
@@ -78,6 +81,7 @@ pub use crate::{
         ApiKey, ApiKeyError, ApiKeyFile, ApiKeysByApi, JOURNAL, LOG, MINED, PEERS, read_peers,
         remove_peer, write_peer,
     },
+    node::archive::archived_entries,
     node::backup::{BackedUp, BackupError},
     node::erase_closed::erase_closed,
     services::evidence::erase::{EraseError, Erased},

@@ -1,9 +1,11 @@
 //! The node: startup, reload, background tasks and monitoring.
 
+pub(crate) mod archive;
 pub(crate) mod backup;
 pub(crate) mod epoch;
 pub(crate) mod erase_closed;
 mod error;
+pub(crate) mod fleet;
 pub(crate) mod keys;
 pub(crate) mod lag;
 pub(crate) mod lost_entries;
@@ -28,6 +30,7 @@ use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::LOG;
+use crate::node::archive::Archiving;
 use crate::node::monitor::Monitor;
 use crate::node::reload::Backends;
 use crate::node::warnings::WarningSubject;
@@ -47,6 +50,7 @@ pub struct Node {
     backends: Backends,
     /// The task that publishes journal entries to JetStream.
     _publishing: Option<AbortOnDropHandle<()>>,
+    archiving: Option<Archiving>,
     monitor: Arc<Monitor>,
     data: PathBuf,
     report: JournalReport,
@@ -152,7 +156,7 @@ impl Node {
 
     /// Runs all background tasks: [`Node::keep_keys`], [`Node::keep_policies`],
     /// [`Node::keep_peers`], [`Node::keep_summaries`], [`Node::keep_outcomes`],
-    /// [`Node::keep_timestamps`] and [`Node::keep_retention`]. Never returns.
+    /// [`Node::keep_timestamps`], [`Node::keep_archive`] and [`Node::keep_retention`]. Never returns.
     pub async fn keep(&self) {
         tokio::join!(
             self.keep_keys(),
@@ -161,6 +165,7 @@ impl Node {
             self.keep_summaries(),
             self.keep_outcomes(),
             self.keep_timestamps(),
+            self.keep_archive(),
             self.keep_retention()
         );
     }

@@ -3,6 +3,7 @@
 
 mod current;
 mod error;
+mod fleet;
 mod http;
 mod https;
 mod merge;

@@ -1,5 +1,6 @@
 //! Durable storage: the journal, and the index and transparency log that are derived from it.
 
+pub(crate) mod archive;
 pub(crate) mod cluster;
 pub(crate) mod index;
 pub(crate) mod journal;

@@ -8,7 +8,7 @@ use cmtp_tests::{files, root};
 
 /// The node's modules. Each may import only those in later rows.
 const SERVER: &[&[&str]] = &[
-    &["https"],
+    &["fleet", "https"],
     &["cluster", "shared_door", "witness"],
     &["listeners"],
     &["node"],
@@ -24,6 +24,7 @@ const SERVER: &[&[&str]] = &[
 const CLIENT: &[&[&str]] = &[
     &["door"],
     &["audit", "evidence", "load", "service"],
+    &["archive"],
     &["api"],
     &["connection"],
     &["session"],

@@ -1,9 +1,10 @@
 //! The reader's inputs to `verify.html`, as expectations.
 
+use std::str::FromStr;
 use std::sync::Arc;
 
+use cmtp_codec::DidError;
 use cmtp_codec::log::Policy;
-use cmtp_codec::{KeyList, PublicKey};
 use cmtp_view::{Expectations, Roots};
 use serde_json::{Value, json};
 
@@ -19,18 +20,14 @@ pub(crate) fn read(
 ) -> Result<Expectations<'static>, Value> {
     let [policy, key_list, roots, stamps] = ["policy", "keyList", "roots", "stamps"]
         .map(|name| options[name].as_u64().map(|length| take(length as usize)));
-    let mut expected = Expectations::of_node(did(node, "node-did")?);
-    expected.peer = (!peer.is_empty()).then(|| did(peer, "peer-did")).transpose()?;
+    let mut expected = Expectations::of(parse(node, "node-did")?);
+    expected.peer = (!peer.is_empty()).then(|| parse(peer, "peer-did")).transpose()?;
     if let Some(policy) = policy {
         let policy = String::from_utf8_lossy(&policy).parse::<Policy>();
         expected.witnesses = Some(Arc::new(policy.map_err(|error| unusable("policy", error))?));
     }
-    if let Some(list) = key_list {
-        let list = KeyList::from_bytes(list).ok().and_then(|list| list.verify().ok());
-        let list = list.filter(|it| [expected.node, expected.peer].contains(&Some(it.root)));
-        let list = list
-            .ok_or_else(|| unusable("key-list", "expected a key list that the node has signed"))?;
-        expected.key_lists.push(Arc::new(list));
+    if key_list.is_some_and(|list| !expected.add_key_list(list.into())) {
+        return Err(unusable("key-list", "expected a key list that the node has signed"));
     }
     let roots = roots.map(|file| Roots::read(&file).map_err(|error| unusable("roots", error)));
     expected.timestamps.roots = roots.transpose()?.map(Arc::new);
@@ -41,8 +38,8 @@ pub(crate) fn read(
     Ok(expected)
 }
 
-fn did(text: &[u8], input: &str) -> Result<PublicKey, Value> {
-    String::from_utf8_lossy(text).parse::<PublicKey>().map_err(|error| unusable(input, error))
+fn parse<T: FromStr<Err = DidError>>(text: &[u8], input: &str) -> Result<T, Value> {
+    String::from_utf8_lossy(text).parse().map_err(|error| unusable(input, error))
 }
 
 fn unusable(input: &str, fault: impl ToString) -> Value {

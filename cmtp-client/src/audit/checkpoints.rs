@@ -5,8 +5,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use cmtp_base::files::{Existing, write_whole};
-use cmtp_codec::PublicKey;
+use cmtp_codec::audit::TreeHead;
+use cmtp_codec::fleet::Roster;
 use cmtp_codec::log::{Checkpoint, SignedCheckpoint, parse_log_origin};
+use cmtp_codec::{PublicKey, Verified};
 
 use crate::audit::error::AuditError;
 use crate::home::Home;
@@ -71,7 +73,7 @@ pub fn keep(
 /// [`AuditError`] names the file.
 pub fn accept(home: &Home, node: &PublicKey) -> Result<Vec<(Checkpoint, PathBuf)>, AuditError> {
     let mut accepted = KnownLogs::accept(home, node).map_err(AuditError::Known)?;
-    for path in files(home, node)? {
+    for path in files(home, node)?.into_iter().chain([archive_file(home, node)]) {
         let Some(note) = read(&path)? else { continue };
         let stored = set_aside(home, node, &path, &note).map_err(AuditError::Known)?;
         accepted.push((note.untrusted().clone(), stored));
@@ -111,12 +113,67 @@ pub(crate) fn accepted_log(home: &Home, node: &PublicKey) -> Result<u32, AuditEr
     Ok(accepted.map_or(0, |note| sort_key(note.untrusted()).0))
 }
 
+/// [ARC-8] Returns the checkpoint that the last audit found in the node's archive in S3.
+pub(super) fn archived(
+    home: &Home,
+    node: &PublicKey,
+) -> Result<Option<SignedCheckpoint>, AuditError> {
+    read(&archive_file(home, node))
+}
+
+/// Stores the checkpoint of a node's archive in S3, which may then never have an older one.
+///
+/// # Errors
+/// [`AuditError`] names the file.
+pub fn keep_archived(
+    home: &Home,
+    node: &PublicKey,
+    checkpoint: &SignedCheckpoint,
+) -> Result<(), AuditError> {
+    write_archived(home, &archive_file(home, node), checkpoint.note().as_bytes())
+}
+
+/// [FLT-5] Returns the roster that the last audit of `fleet` found.
+///
+/// # Errors
+/// [`AuditError`] names the file.
+pub fn kept_roster(home: &Home, fleet: &PublicKey) -> Result<Option<Verified<Roster>>, AuditError> {
+    let path = archive_file(home, fleet).with_extension(ROSTER);
+    match fs::read(&path).and_then(|bytes| Roster::verify(&bytes).map_err(io::Error::other)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).map_err(|source| AuditError::Io { path, source }),
+    }
+}
+
+/// Stores the text of a fleet's roster.
+///
+/// # Errors
+/// [`AuditError`] names the file.
+pub fn keep_roster(home: &Home, fleet: &PublicKey, text: &[u8]) -> Result<(), AuditError> {
+    write_archived(home, &archive_file(home, fleet).with_extension(ROSTER), text)
+}
+
+fn write_archived(home: &Home, path: &Path, bytes: &[u8]) -> Result<(), AuditError> {
+    home.create()
+        .and_then(|()| fs::create_dir_all(home.file(ARCHIVES)))
+        .and_then(|()| write_whole(path, bytes, Existing::Replace))
+        .map_err(|source| AuditError::Io { path: path.to_owned(), source })
+}
+
+fn archive_file(home: &Home, key: &PublicKey) -> PathBuf {
+    home.file(ARCHIVES).join(key.multibase())
+}
+
+pub(super) const fn head(checkpoint: &Checkpoint) -> TreeHead {
+    TreeHead { size: checkpoint.size, root: checkpoint.root }
+}
+
 fn restores_file(home: &Home, node: &PublicKey, extension: &str) -> PathBuf {
     home.file(RESTORES).join(node.multibase()).with_extension(extension)
 }
 
 /// Returns the log number and the size, by which checkpoints are ordered.
-fn sort_key(checkpoint: &Checkpoint) -> (u32, u64) {
+pub(super) fn sort_key(checkpoint: &Checkpoint) -> (u32, u64) {
     (parse_log_origin(&checkpoint.origin).map_or(0, |(_, number)| number), checkpoint.size)
 }
 
@@ -162,3 +219,6 @@ const REPORTED: &str = "reported";
 const ACCEPTED: &str = "accepted";
 /// Maximum number of older checkpoints stored per node.
 const OLDER_MAX: usize = 64;
+/// The directory with the checkpoints and rosters of archives in S3.
+const ARCHIVES: &str = "archives";
+const ROSTER: &str = "roster";

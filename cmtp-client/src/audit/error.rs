@@ -8,6 +8,7 @@ use cmtp_codec::audit::{Finding, What};
 use cmtp_codec::log::CheckpointError;
 use cmtp_policy::PolicyError;
 
+use crate::archive::ArchiveError;
 use crate::trust::known_logs::KnownLogsError;
 
 /// An error that prevents auditing a journal, an archive or a log.
@@ -30,6 +31,9 @@ pub enum AuditError {
         /// The cause.
         source: Box<ureq::Error>,
     },
+    /// An archive in S3 can't be read.
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
     /// The URL serves no log.
     #[error("{url}: no log is served there; use a URL such as http://127.0.0.1:8080/log/0")]
     NoLog {

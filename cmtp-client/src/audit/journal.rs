@@ -14,6 +14,8 @@ use cmtp_codec::journal::{
 use cmtp_codec::{Entry, PublicKey};
 use cmtp_spec::binding;
 
+use crate::archive::NodeArchive;
+use crate::audit::archived::ArchivedCommits;
 use crate::audit::error::AuditError;
 
 /// A sequential reader of a journal's files.
@@ -33,6 +35,8 @@ pub struct Journal {
     current: Option<OpenFile>,
     /// The lock that blocks retention while the journal is read.
     retention_lock: Option<Arc<File>>,
+    /// The source in place of the directory, for an archive in S3.
+    archived: Option<Box<ArchivedCommits>>,
 }
 
 /// The location of the record keys.
@@ -100,6 +104,7 @@ impl Clone for Journal {
             is_last,
             current: None,
             retention_lock: self.retention_lock.clone(),
+            archived: self.archived.clone(),
         }
     }
 }
@@ -142,7 +147,31 @@ impl Journal {
             is_last: false,
             current: None,
             retention_lock,
+            archived: None,
         })
+    }
+
+    /// Opens an archive in S3 at the commit that starts with entry `next`.
+    #[doc(hidden)]
+    pub fn of_archive(archive: NodeArchive, next: u64) -> Self {
+        Self {
+            folder: archive.records.url().to_string().into(),
+            node: archive.did,
+            keys: if archive.reads_keys() { RecordKeys::Beside } else { RecordKeys::Nowhere },
+            entries_only: false,
+            next,
+            opened: None,
+            is_last: false,
+            current: None,
+            retention_lock: None,
+            archived: Some(Box::new(ArchivedCommits::new(archive))),
+        }
+    }
+
+    /// The archive in S3 that it reads, if any.
+    #[doc(hidden)]
+    pub fn archive(&self) -> Option<&NodeArchive> {
+        self.archived.as_deref().map(ArchivedCommits::archive)
     }
 
     /// Skips the records from now on.
@@ -178,6 +207,13 @@ impl Journal {
     /// [`AuditError`] if a file can't be read. Damaged content is reported as [`Next::Broken`], not
     /// as an error.
     pub fn read(&mut self) -> Result<Next, AuditError> {
+        if let Some(archived) = &mut self.archived {
+            let next = archived.read(self.next)?;
+            if let Next::Commit(commit) = &next {
+                self.next += commit.pieces.len() as u64;
+            }
+            return Ok(next);
+        }
         let Some(current) = &mut self.current else { return self.open_next_file() };
         let path = self.folder.join(format!("{:020}", self.next));
         let next = match current {

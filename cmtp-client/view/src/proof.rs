@@ -1,9 +1,8 @@
 //! Offline verification of a saved exchange, for the Python and Node.js packages.
 
-use std::sync::Arc;
-
 use bytes::{Bytes, BytesMut};
-use cmtp_codec::{Body, KeyList, Layer, Link, Message, Name, PublicKey, Replay, Verified};
+use cmtp_codec::fleet::Pin;
+use cmtp_codec::{Body, Layer, Link, Message, Name, PublicKey, Replay};
 use cmtp_spec::{FieldIndex, Step};
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -18,11 +17,11 @@ use crate::verdict::{Expectations, evaluate};
 /// The expectations for [`verify_proof`], as a user gives them. They mirror `cmtp verify`.
 #[derive(Clone, Debug, Default)]
 pub struct ProofOptions {
-    /// The DID of the node that must have signed the exchange.
+    /// The DID of the node that must have signed the exchange, or the ID of its fleet.
     pub node: String,
     /// The DID of the peer that must have served it. `asked` is then at that peer.
     pub peer: Option<String>,
-    /// The node's latest key list, which may mark the signing key as compromised.
+    /// The node's latest key list, which may mark the signing key as compromised, or the fleet's roster.
     pub key_list: Option<Vec<u8>>,
     /// The target, or an API with its path. The options below need it.
     pub asked: Option<String>,
@@ -99,17 +98,20 @@ impl ProofFault {
 /// # Errors
 /// [`ProofError`] unless the file is authentic and meets all of `options`.
 pub fn verify_proof(file: Vec<u8>, options: &ProofOptions) -> Result<ProofSummary, ProofError> {
-    let node = did("node", &options.node)?;
+    let pin: Pin = options.node.trim().parse().map_err(|error| usage("node", error))?;
     let peer = options.peer.as_deref().map(|peer| did("peer", peer)).transpose()?;
-    let latest = options.key_list.as_deref().map(|list| key_list(list, &node)).transpose()?;
+    let mut expected = Expectations::of(pin);
+    if options.key_list.clone().is_some_and(|list| !expected.add_key_list(list.into())) {
+        return Err(usage("key list", format!("expected one signed by {pin}")));
+    }
     let request = Description::read(options, peer)?;
     let check = |replay: &Replay| request.as_ref().map_or(Ok(()), |it| it.check(replay, options));
-    let key_lists = latest.into_iter().collect();
-    let expected =
-        Expectations { peer, key_lists, request: Some(&check), ..Expectations::of_node(node) };
+    let expected = Expectations { peer, request: Some(&check), ..expected };
     let Report { verdict, exchange } = evaluate(file, &expected);
     Err(match (&verdict, exchange) {
-        (ProofVerdict::Authentic, Some(exchange)) => return Ok(exchange.summary(node, peer)),
+        (ProofVerdict::Authentic, Some(exchange)) if let Some(node) = exchange.node => {
+            return Ok(exchange.summary(node, peer));
+        }
         (ProofVerdict::Invalid { fault, .. }, _) => ProofFault::Invalid.because(fault),
         (ProofVerdict::NeedsNewerVersion(_), _) => ProofFault::NeedsNewerVersion.because(verdict),
         (ProofVerdict::Mismatch(_), _) => ProofFault::Mismatch.because(verdict),
@@ -228,12 +230,6 @@ impl Exchange {
 /// Chapter 7: the body is that of the serve or assemble layer, followed by those of the segments.
 const fn has_response_body(step: Step) -> bool {
     matches!(step, Step::SERVE | Step::ASSEMBLE | Step::SEGMENT)
-}
-
-fn key_list(bytes: &[u8], node: &PublicKey) -> Result<Arc<Verified<KeyList>>, ProofError> {
-    let list = KeyList::from_bytes(bytes.to_vec()).ok().and_then(|list| list.verify().ok());
-    let list = list.filter(|list| list.root == *node);
-    list.map(Arc::new).ok_or_else(|| usage("key list", format!("expected one signed by {node}")))
 }
 
 fn did(option: &str, text: &str) -> Result<PublicKey, ProofError> {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use cmtp_codec::fleet::Certificate;
 use cmtp_codec::http::is_service_error;
 use cmtp_codec::{Body, KeyList, Link, LogInclusion, PublicKey, Replay, Verified};
 use cmtp_spec::{LayerFlags, Status, Step, limits};
@@ -167,6 +168,11 @@ pub enum Unproved {
          seal is older"
     )]
     CompromisedKey,
+    /// The fleet has revoked the node.
+    #[error(
+        "its fleet has revoked the node that sealed it, and nothing proves that the seal is older"
+    )]
+    RevokedNode,
     /// The node has declared a theft, and a trusted timestamp is from before that.
     #[error(
         "it existed by {}, before the key that sealed it was declared stolen at {}",
@@ -213,6 +219,8 @@ pub struct Exchange {
     pub replay: Verified<Replay>,
     /// The node that the file names.
     pub node: Option<PublicKey>,
+    /// The node's certificate, if a fleet was expected.
+    pub certificate: Option<Certificate>,
     /// The reason that it is not authentic.
     pub unproved: Option<Unproved>,
     /// The reason that it does not prove a response of the expected peer.

@@ -49,7 +49,10 @@ pub(crate) fn weigh_timestamps(exchange: &mut Exchange, theft: Theft, expected: 
     if cutoff > Some(expected.timestamps.now) {
         return;
     }
-    if matches!(exchange.unproved, Some(Unproved::CompromisedKey | Unproved::ExpiredKey)) {
+    if matches!(
+        exchange.unproved,
+        Some(Unproved::CompromisedKey | Unproved::ExpiredKey | Unproved::RevokedNode)
+    ) {
         exchange.unproved = theft.after(stamped, cutoff).or(exchange.unproved);
     }
     // The stamped seal covers that of the peer.

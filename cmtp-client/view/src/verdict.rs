@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cmtp_codec::fleet::{Certificate, Pin, Roster};
 use cmtp_codec::log::Policy;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{
@@ -22,6 +23,10 @@ use crate::timestamps::TimestampOptions;
 pub struct Expectations<'a> {
     /// The node that must have signed the exchange.
     pub node: Option<PublicKey>,
+    /// The fleet that must have certified the signing node, in place of `node`.
+    pub fleet: Option<PublicKey>,
+    /// Rosters of `fleet`. They name its revoked nodes.
+    pub rosters: Vec<Arc<Verified<Roster>>>,
     /// The nodes to trust without `node`.
     pub known_nodes: Vec<PublicKey>,
     /// Key lists of any nodes. Those of the exchange's node and peer apply, beside the file's own.
@@ -44,7 +49,36 @@ pub type RequestCheck<'a> = &'a dyn Fn(&Replay) -> Result<(), Mismatch>;
 impl Expectations<'_> {
     /// Expects an exchange that `node` has signed.
     pub fn of_node(node: PublicKey) -> Self {
-        Self { node: Some(node), ..Self::default() }
+        Self::of(Pin::Node(node))
+    }
+
+    /// Expects an exchange that this node has signed, or a node of this fleet.
+    pub fn of(pin: Pin) -> Self {
+        Self { node: pin.node(), fleet: pin.fleet(), ..Self::default() }
+    }
+
+    /// Adds a key list of the expected node, its peer or a node of the fleet, or the fleet's roster.
+    /// Returns `false` if `file` is none of them.
+    pub fn add_key_list(&mut self, file: Bytes) -> bool {
+        if let Some(roster) = Roster::verify(&file).ok().filter(|it| Some(it.fleet) == self.fleet) {
+            self.rosters.push(Arc::new(roster));
+            return true;
+        }
+        let list = KeyList::from_bytes(file).ok().and_then(|list| list.verify().ok());
+        let is_expected = |list: &Verified<KeyList>| {
+            [self.node, self.peer].contains(&Some(list.root)) || self.certificate(list).is_some()
+        };
+        list.filter(is_expected).map(|list| self.key_lists.push(Arc::new(list))).is_some()
+    }
+
+    fn disowns(&self, node: &PublicKey, replay: &Verified<Replay>) -> bool {
+        self.rosters.iter().any(|roster| roster.disowns(node, replay))
+    }
+
+    /// Returns the certificate in `list`, if it is from the expected fleet.
+    fn certificate(&self, list: &KeyList) -> Option<Certificate> {
+        let fleet = self.fleet?;
+        Certificate::of(list).filter(|certificate| certificate.fleet == fleet)
     }
 }
 
@@ -95,12 +129,26 @@ fn verify(file: Bytes, expected: &Expectations<'_>) -> Result<Verified<Replay>, 
         Some((root, claimed)) if root != claimed => (Some(claimed), true),
         _ => (root, false),
     };
-    let witnesses = expected.witnesses.clone();
-    let replay = message.verify_with_lists(root.as_ref(), witnesses, &expected.key_lists);
-    let replay = replay.map_err(|error| invalid(InvalidCause::Damaged, error))?;
+    // [FLT-2] The root key of a certified list counts as trusted.
+    let list = message.untrusted().seal.keys.as_ref().filter(|_| expected.fleet.is_some());
+    let is_outsider = list.is_some_and(|list| expected.certificate(list).is_none());
+    let root = if expected.fleet.is_some() { claimed } else { root };
+    let verify = |message: Unverified<Message>, root: Option<&PublicKey>| {
+        let replay =
+            message.verify_with_lists(root, expected.witnesses.clone(), &expected.key_lists);
+        replay.map_err(|error| invalid(InvalidCause::Damaged, error))
+    };
+    let replay = verify(message, root.as_ref())?;
+    if is_outsider {
+        return Err(invalid(InvalidCause::OtherNode, "the fleet has not certified its node"));
+    }
     if is_other_node {
         let error = cmtp_codec::Invalid { place: Place::Seal, fault: Fault::OtherNode };
         return Err(invalid(forwarder.map_or(InvalidCause::OtherNode, InvalidCause::Peer), error));
+    }
+    if root.is_some_and(|root| expected.disowns(&root, &replay)) {
+        // The grades of its layers must not rest on that node either.
+        return verify(Unverified::new(replay.into_inner().message), None);
     }
     Ok(replay)
 }
@@ -118,8 +166,10 @@ fn examine(replay: Verified<Replay>, expected: &Expectations<'_>) -> Exchange {
     let seal = &replay.message.seal;
     let own = seal.keys.clone().and_then(|keys| keys.verify().ok());
     let node = own.as_ref().map(|own| own.root).or(expected.node);
-    let is_trusted =
-        expected.node.is_some() || node.is_some_and(|it| expected.known_nodes.contains(&it));
+    let certificate = own.as_ref().and_then(|own| expected.certificate(own));
+    let is_trusted = expected.node.is_some()
+        || certificate.is_some()
+        || node.is_some_and(|it| expected.known_nodes.contains(&it));
     let lists_of = |node| expected.key_lists.iter().filter(move |list| Some(list.root) == node);
     let statuses = own.iter().flat_map(|own| lists_of(node).map(|list| list.status_of(seal, own)));
     let status = statuses.max().unwrap_or(KeyStatus::Valid);
@@ -128,6 +178,7 @@ fn examine(replay: Verified<Replay>, expected: &Expectations<'_>) -> Exchange {
         _ if seal.unlogged => Unproved::NoReceipt,
         None => Unproved::NoKeyList,
         Some(node) if !is_trusted => Unproved::UnknownNode(node),
+        Some(node) if expected.disowns(&node, &replay) => Unproved::RevokedNode,
         Some(_) if status == KeyStatus::Expired => Unproved::ExpiredKey,
         Some(_) => Unproved::CompromisedKey,
     });
@@ -141,6 +192,7 @@ fn examine(replay: Verified<Replay>, expected: &Expectations<'_>) -> Exchange {
         .map(|it| Theft::of(&it.to_seal(), &it.keys, lists_of(server).map(|list| &**list)));
     let mut exchange = Exchange {
         node,
+        certificate,
         unproved,
         timestamps: expected.timestamps.check(&replay),
         declared_stolen: theft.declared,

@@ -183,7 +183,9 @@ impl Auditor {
         if matches!(entry.entry_type, EntryType::REDACTED | EntryType::FORGOTTEN) {
             if self.reads_records {
                 let finding = self.erased.add_erasure_note(index, record);
-                self.findings.extend(finding);
+                let is_pending =
+                    |it: &Finding| it.what == What::NotErased && entry.time >= self.erasing_since;
+                self.findings.extend(finding.filter(|it| !is_pending(it)));
             }
             return;
         }

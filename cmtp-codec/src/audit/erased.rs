@@ -58,8 +58,12 @@ impl Erased {
         let Some(expiry) = Expiry::read(index, note) else {
             return Some(Finding::at(index, What::BadExpiry));
         };
-        self.expired.note(expiry);
+        self.add_expiry(expiry);
         None
+    }
+
+    pub(crate) fn add_expiry(&mut self, expiry: Expiry) {
+        self.expired.note(expiry);
     }
 
     /// Processes a `redacted` or `forgotten` entry.

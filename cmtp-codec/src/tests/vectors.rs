@@ -11,6 +11,7 @@
 
 mod api;
 mod envelopes;
+mod fleet;
 mod frames;
 mod identity;
 mod input;
@@ -39,6 +40,7 @@ use cmtp_spec::CloseCode;
 use crate::chain::LinkError;
 use crate::envelope::{AskError, EnvelopeError, KeysError};
 use crate::error::{DecodeError, DecodeErrorKind};
+use crate::fleet::{FleetError, RosterChange};
 use crate::fqmn::{FqmnError, FqmnErrorKind};
 use crate::hash::{Digest, Salt};
 use crate::key::{DidError, PublicKey, Signature, SignatureError};
@@ -99,6 +101,7 @@ files! {
     api: "api";
     mesh: "mesh";
     stamp: "stamp";
+    fleets: "fleet";
 }
 
 #[test]
@@ -195,6 +198,8 @@ stops!(
     DidError,
     EnvelopeError,
     ForwardedTargetError,
+    FleetError,
+    RosterChange,
     GrowthError,
     LinkError,
     LogProofError,
@@ -398,6 +403,10 @@ fn check_of(group: &str) -> fn(&Case) -> Outcome {
         "link-request" => mesh::link_request,
         "peers" => mesh::peers,
         "forwarded" => mesh::forwarded,
+        "fleet-certificate" => fleet::certificate,
+        "fleet-roster" => fleet::roster,
+        "fleet-erased" => fleet::erased,
+        "fleet-follows" => fleet::follows,
         "stamp-file" => stamps::file,
         "stamp" => stamps::stamp,
         "stolen" => stamps::stolen,

@@ -3,6 +3,7 @@
 //! The backup is prepared in a subdirectory of the data directory, which may be a mount point. No
 //! node starts while that subdirectory exists, and an interrupted restore can be repeated.
 
+mod archived;
 mod removed;
 
 use std::fs::{self, File};
@@ -10,12 +11,15 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use cmtp_base::files::sync_directory;
+use cmtp_client::archive::Archive;
+use cmtp_client::audit::AuditError;
 use cmtp_codec::PublicKey;
 use cmtp_spec::KeyUse;
 
 use crate::clock;
 use crate::cluster::error::ClusterError;
 use crate::cluster::recover::Survivor;
+use crate::cluster::restore::archived::Extended;
 use crate::cluster::restore::removed::Removed;
 use crate::config::{INDEX, JOURNAL, LOG};
 use crate::node::backup::files::{chown_tree, copy_dir};
@@ -35,6 +39,8 @@ pub struct Restored {
     pub node: PublicKey,
     /// Time of the backup's last entry, in microseconds since 1970. Everything later is lost.
     pub last_entry: u64,
+    /// Number of entries that came from the archive.
+    pub from_archive: u64,
     /// Number of the new key list.
     pub key_list: u64,
     /// Whether the replaced data had readable keys. If not, rotations since the backup are unknown.
@@ -52,11 +58,16 @@ pub struct Restored {
 /// Replaces the content of the data directory `data` with a copy of `backup`.
 ///
 /// The node gets new online keys, and starts a new log. Its key list has every key that the replaced
-/// data knows, so saved proofs stay valid. Must be called outside a runtime.
+/// data knows, so saved proofs stay valid. The journal is continued from `archive`, if there is one. Must be called outside a runtime.
 ///
 /// # Errors
 /// [`RestoreError`] names the cause. The restore can be repeated.
-pub fn restore(backup: &Path, data: &Path, root: &RootKey) -> Result<Restored, RestoreError> {
+pub fn restore(
+    backup: &Path,
+    data: &Path,
+    root: &RootKey,
+    archive: Option<&Archive>,
+) -> Result<Restored, RestoreError> {
     check(backup, data, root.public())?;
     fs::create_dir_all(data).map_err(at(data))?;
     let staging = data.join(RESTORING);
@@ -66,7 +77,7 @@ pub fn restore(backup: &Path, data: &Path, root: &RootKey) -> Result<Restored, R
         Ok(found) if !found.is_dir() => return Err(at(&staging)(ErrorKind::NotADirectory.into())),
         found => found.is_ok(),
     };
-    let prepared = clear(&staging).and_then(|()| prepare(backup, data, &staging, root));
+    let prepared = clear(&staging).and_then(|()| prepare(backup, data, &staging, root, archive));
     if prepared.is_err() && !was_interrupted {
         let _gone = fs::remove_dir_all(&staging);
     }
@@ -130,8 +141,9 @@ fn prepare(
     data: &Path,
     staging: &Path,
     root: &RootKey,
+    archive: Option<&Archive>,
 ) -> Result<Restored, RestoreError> {
-    let tree = match NodeKeys::load(backup) {
+    let copied = match NodeKeys::load(backup) {
         // The first format has only the root key.
         Err(NodeKeysError::Lost { .. }) => {
             copy_dir(backup, staging, &|name| name == INDEX, &mut Vec::new())
@@ -142,6 +154,13 @@ fn prepare(
     let keys = NodeKeys::load_or_create(staging)?;
     // A backup that has lost its online keys looks like one of the first format.
     newest_checkpoint(&staging.join(LOG), &keys).map_err(RestoreError::ForeignLog)?;
+    // A backup of the first format is older than any archive, and its size is not known here.
+    let archive =
+        archive.filter(|_| NodeKeys::load(backup).is_ok()).map(|it| it.node(keys.public()));
+    let Extended { tree, lists } = match &archive {
+        Some(archive) => archived::extend(staging, copied.size, archive)?,
+        None => Extended { tree: copied, lists: Vec::new() },
+    };
     mark_as_copy(staging, tree.size).map_err(at(staging))?;
     let mut earlier = replaced_data(data).map_err(at(data))?;
     earlier.push(data.to_owned());
@@ -151,12 +170,12 @@ fn prepare(
     let later = earlier.iter().filter_map(|directory| NodeKeys::load(directory).ok());
     let later: Vec<_> = later.filter(|it| it.public() == keys.public()).collect();
     let last_entry = last_time(&staging.join(JOURNAL), &keys.public()).map_err(at(staging))?;
-    if later.iter().any(|it| it.list() != keys.list()) {
+    if !lists.is_empty() || later.iter().any(|it| it.list() != keys.list()) {
         let moment = RotationTime { now: clock::now(), last_entry };
         let rotation = &Rotation { uses: Vec::new(), at_once: false };
         // [NKY-18] The backup's last responses may be in no checkpoint.
         let succession = Succession { root, rotation, log: tree, moment, number_min: 0 };
-        keys.merged(&later, &succession)?.save(staging, keys.is_member())?;
+        keys.merged(&later, &lists, &succession)?.save(staging, keys.is_member())?;
     }
     let key_list =
         if keys.is_member() { leave_cluster(staging, root)? } else { renew(staging, root)? };
@@ -169,6 +188,7 @@ fn prepare(
     Ok(Restored {
         node: keys.public(),
         last_entry,
+        from_archive: tree.size - copied.size,
         key_list,
         has_later_keys: !later.is_empty(),
         knows_removals: removed.is_complete,
@@ -313,6 +333,11 @@ pub enum RestoreError {
     /// The backup cannot be copied.
     #[error("cannot copy the backup, which may be damaged: {0}")]
     Copy(#[from] BackupError),
+    /// The archive cannot be read, or is damaged.
+    #[error(
+        "can't restore from the archive: {0}; to restore only the backup, use a configuration without [archive]"
+    )]
+    Archive(#[from] AuditError),
     /// The keys cannot be loaded or stored.
     #[error(transparent)]
     Keys(#[from] NodeKeysError),

@@ -128,6 +128,12 @@ impl ApiKey {
         Ok((key, secret))
     }
 
+    /// Returns a digest that is the same for all lists of the same keys.
+    pub fn digest_of(keys: &[Self]) -> String {
+        let keys = BTreeSet::from_iter(keys.iter().map(|it| (&it.sha256, &it.name, &it.groups)));
+        Digest::of(&serde_json::to_vec(&keys).unwrap_or_default()).to_string()
+    }
+
     pub(crate) fn has_form(text: &[u8]) -> bool {
         let digits = text.strip_prefix(Self::PREFIX.as_bytes());
         text.len() == Self::LENGTH && digits.is_some_and(|it| it.iter().all(u8::is_ascii_hexdigit))

@@ -248,6 +248,31 @@ pub enum ConfigError {
     /// The interval between timestamps is out of range.
     #[error("timestamp.interval-ms: expected 1000 to 86400000")]
     TimestampInterval,
+    /// A place in S3 is malformed.
+    #[error("archive.{key}: {error}")]
+    ArchiveUrl {
+        /// The key.
+        key: &'static str,
+        /// The cause.
+        error: cmtp_client::archive::ArchiveError,
+    },
+    /// The interval between uploads is out of range.
+    #[error("archive.interval-ms: expected 50 to 5000")]
+    ArchiveInterval,
+    /// The fleet's ID is malformed.
+    #[error("fleet.id: expected fleet:z6Mk…, as `cmtpd fleet init` prints it")]
+    FleetId,
+    /// The node's name is no DNS label.
+    #[error(
+        "the node's name {name:?} must have 1 to 63 lower-case letters, digits and hyphens; set fleet.name"
+    )]
+    FleetName {
+        /// The name.
+        name: String,
+    },
+    /// A fleet has no archive.
+    #[error("the nodes of a fleet share an archive; add the table [archive]")]
+    FleetArchive,
     /// The signer of exports is missing or ambiguous.
     #[error("export: expected either key = \"FILE\" or command = [\"PROGRAM\", \"ARGUMENT\"]")]
     ExportSigner,

@@ -17,6 +17,7 @@ impl Config {
         // [CLU-8] A receipt of mode `async` is signed before the commit.
         config.journal.mode = JournalMode::WAL;
         (config.timestamp, config.export) = (self.timestamp.clone(), self.export.clone());
+        config.archive = self.archive.clone();
         let (insecure_bus, compiler) = (self.insecure_bus, self.compiler);
         Ok(Self {
             listen,
@@ -68,7 +69,7 @@ fn without(entry: &str, keys: &[&str]) -> String {
     table.to_string()
 }
 
-const LOCAL_KEYS: [&str; 10] = [
+const LOCAL_KEYS: [&str; 12] = [
     "limits",
     "listen",
     "threads",
@@ -79,6 +80,8 @@ const LOCAL_KEYS: [&str; 10] = [
     "policy",
     "timestamp",
     "export",
+    "archive",
+    "fleet",
 ];
 const API_KEYS: &str = "api-keys";
 

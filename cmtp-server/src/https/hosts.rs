@@ -10,7 +10,7 @@ use cmtp_codec::http::{ApiName, DoorUser};
 use cmtp_policy::User;
 use parking_lot::RwLock;
 
-use crate::config::{ANY_HOST, ApiKeyFile, ApiSettings, Config, HttpsSettings, ProxyNetwork};
+use crate::config::{ANY_HOST, ApiSettings, Config, HttpsSettings, ProxyNetwork};
 use crate::https::node::{Current, InProcess};
 use crate::https::proofs::JournalProofs;
 use crate::pipeline::live::LiveConfig;
@@ -129,7 +129,7 @@ impl Table {
         SiteSettings {
             keys: match &config.api_keys {
                 Some(all) => KeySource::Fixed(all.get(api.as_str()).cloned().unwrap_or_default()),
-                None => KeySource::File(ApiKeyFile::in_node(&config.data, api)),
+                None => KeySource::File(config.api_key_file(api)),
             },
             issuers: Arc::clone(&self.issuers),
             allows_anonymous: anonymous,

@@ -2,6 +2,7 @@
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac;
+use cmtp_codec::fleet::Certificate;
 use cmtp_codec::http::ApiName;
 use data_encoding::HEXLOWER;
 
@@ -15,6 +16,8 @@ pub(super) struct Link {
     pub(super) log: u32,
     /// The entry with the message's first seal.
     pub(super) index: u64,
+    /// The number of the node, if that is another node of this one's fleet.
+    pub(super) other: Option<u32>,
 }
 
 /// The user whom a link is for. Users of different APIs may have the same name.
@@ -24,22 +27,30 @@ pub(super) struct Holder<'a> {
     pub(super) user: &'a str,
 }
 
-/// The keys of the MACs, the current one first, each with the last time that it is valid for.
-pub(super) struct LinkKeys(Vec<(hmac::Key, u64)>);
+/// The keys of the MACs.
+pub(super) struct LinkKeys {
+    /// The node's own, the current one first, each with the last time that it is valid for.
+    own: Vec<(hmac::Key, u64)>,
+    /// [FLT-10] The key of the node's fleet, and the node's number.
+    fleet: Option<(hmac::Key, u32)>,
+}
 
 impl LinkKeys {
     pub(super) fn new(keys: &NodeKeys) -> Self {
-        Self(
-            keys.link_secrets()
-                .map(|(secret, until)| (hmac::Key::new(hmac::HMAC_SHA256, &secret), until))
-                .collect(),
-        )
+        let key = |secret: [u8; 32]| hmac::Key::new(hmac::HMAC_SHA256, &secret);
+        let number = Certificate::of(keys.list()).map(|certificate| certificate.number);
+        Self {
+            own: keys.link_secrets().map(|(secret, until)| (key(secret), until)).collect(),
+            fleet: keys.fleet_link_secret().map(key).zip(number),
+        }
     }
 
-    /// Returns the name of `link`: its parts and their MAC, in hexadecimal.
+    /// Returns the name of a message of this node: the parts of `link` and their MAC, in hexadecimal.
     pub(super) fn name(&self, link: Link, holder: Holder<'_>) -> Option<String> {
-        let parts = [&link.id[..], &link.log.to_be_bytes(), &link.index.to_be_bytes()].concat();
-        let tag = mac(&self.0.first()?.0, &parts, holder);
+        let mut parts = [&link.id[..], &link.log.to_be_bytes(), &link.index.to_be_bytes()].concat();
+        parts.extend(self.fleet.iter().flat_map(|(_, number)| number.to_be_bytes()));
+        let key = self.fleet.as_ref().map(|it| &it.0).or(self.own.first().map(|it| &it.0))?;
+        let tag = mac(key, &parts, holder);
         Some(HEXLOWER.encode(&[&parts, &tag.as_ref()[..MAC_BYTES]].concat()))
     }
 
@@ -49,16 +60,27 @@ impl LinkKeys {
         let bytes = HEXLOWER.decode(name.as_bytes()).ok()?;
         let (parts, tag) = bytes.split_last_chunk::<MAC_BYTES>()?;
         let (id, rest) = parts.split_first_chunk()?;
-        let (log, index) = rest.split_first_chunk()?;
+        let (log, rest) = rest.split_first_chunk()?;
+        let (index, node) = rest.split_first_chunk()?;
         let link = Link {
             id: *id,
             log: u32::from_be_bytes(*log),
-            index: u64::from_be_bytes(index.try_into().ok()?),
+            index: u64::from_be_bytes(*index),
+            other: None,
         };
         let is_signer = |key| {
             verify_slices_are_equal(&mac(key, parts, holder).as_ref()[..MAC_BYTES], tag).is_ok()
         };
-        self.0.iter().find(|(key, _)| is_signer(key)).map(|(_, until)| (link, *until))
+        if node.is_empty() {
+            return self
+                .own
+                .iter()
+                .find(|(key, _)| is_signer(key))
+                .map(|(_, until)| (link, *until));
+        }
+        let node = u32::from_be_bytes(node.try_into().ok()?);
+        let (_, own) = self.fleet.as_ref().filter(|(key, _)| is_signer(key))?;
+        Some((Link { other: Some(node).filter(|node| node != own), ..link }, u64::MAX))
     }
 }
 

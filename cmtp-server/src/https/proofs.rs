@@ -1,5 +1,7 @@
 //! Proofs from the journal, in the stored form of `cmtp-spec/spec/12-stored.md`.
 
+mod archived;
+mod journalled;
 mod pieces;
 
 use std::io;
@@ -11,7 +13,7 @@ use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use cmtp_client::door::{JournalIndex, Problem, ProofFile};
 use cmtp_codec::http::{ApiName, DoorUser};
-use cmtp_codec::{Frame, Receipt, Seal, Unverified};
+use cmtp_codec::{Frame, KeyList, Receipt, Seal, Unverified, Verified};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use tokio::sync::Semaphore;
@@ -22,7 +24,6 @@ use self::pieces::{Missing, Piece, Pieces, Query};
 use crate::https::link::{Holder, Link};
 use crate::https::node::{InProcess, problem};
 use crate::node::Node;
-use crate::node_keys::NodeKeys;
 use crate::services::evidence::log::Wanted;
 use crate::shared_door::proofs::{Format, Proof, ProofSource, incomplete, not_yours, unreadable};
 
@@ -50,7 +51,13 @@ impl JournalProofs {
             Arc::clone(&current.node),
             Query { link, until, user: user.to_owned(), allows_partial },
         );
-        let pieces = on_reader(move || Pieces::open(node.pipeline(), &query)).await??;
+        let pieces = match link.other {
+            Some(number) => {
+                archived::open(node.fleet().ok_or_else(not_yours)?, number, query).await?
+            }
+            None => on_reader(move || journalled::open(node.pipeline(), &query)).await??,
+        };
+        let signer = pieces.keys.root;
         let file_name = ProofFile::name(Uuid::from_bytes(link.id), !pieces.is_open);
         let (start, pieces) = next(&current.node, pieces).await?;
         let length = pieces.is_none().then_some(start.len() as u64);
@@ -60,7 +67,7 @@ impl JournalProofs {
                 let (part, pieces) = next(&node, pieces).await.map_err(io::Error::other)?;
                 Ok(Some((part, (node, pieces))))
             });
-        Ok(Proof { node: current.node.did(), file_name, length, start, rest: rest.fuse().boxed() })
+        Ok(Proof { node: signer, file_name, length, start, rest: rest.fuse().boxed() })
     }
 
     /// Converts a proof that this node has just read from its journal.
@@ -69,11 +76,14 @@ impl JournalProofs {
         let message =
             Unverified::from_stored(stored).map_err(|error| unreadable(io::Error::other(error)))?;
         let mut message = message.into_untrusted();
+        if message.seal.keys.as_ref().is_some_and(|keys| keys.root != current.node.did()) {
+            return Err(Problem::new(StatusCode::CONFLICT, OF_OTHER_NODE));
+        }
         if message.seal.proof.is_none() {
             let index = message.seal.receipt.as_ref().and_then(Receipt::index);
             message.seal.proof = inclusion_proof(
                 &current.node,
-                &current.live.keys,
+                current.live.keys.list(),
                 &message.seal,
                 index,
                 CHECKPOINT_WAIT,
@@ -107,7 +117,7 @@ impl ProofSource for JournalProofs {
         let id = Uuid::try_parse_ascii(response.headers().get("cmtp-message-id")?.as_bytes());
         let (id, current) = (id.ok()?.into_bytes(), self.node.latest().ok()?);
         let log = current.node.pipeline().ledger.journal.log_number();
-        current.links.name(Link { id, log, index }, Holder { api: &self.api, user })
+        current.links.name(Link { id, log, index, other: None }, Holder { api: &self.api, user })
     }
 
     fn open<'a>(
@@ -131,13 +141,18 @@ impl ProofSource for JournalProofs {
 
 /// Returns the next part of a proof, and the reader unless that part is the last.
 async fn next(node: &Node, mut pieces: Pieces) -> Result<(Bytes, Option<Pieces>), Problem> {
-    let (piece, pieces) = on_reader(move || (pieces.next(), pieces)).await?;
+    let (piece, pieces) = match pieces.is_archived() {
+        true => archived::on_reader(move || Ok((pieces.next(), pieces))).await?,
+        false => on_reader(move || (pieces.next(), pieces)).await?,
+    };
     let (mut frames, mut seal, index) = match piece? {
         Piece::Earlier(frames) => return Ok((frames.freeze(), Some(pieces))),
         Piece::Last { frames, seal, index } => (frames, seal, index),
         Piece::None => return Ok((Bytes::new(), None)),
     };
-    seal.proof = inclusion_proof(node, &pieces.keys, &seal, Some(index), Duration::ZERO).await;
+    if !pieces.is_archived() {
+        seal.proof = inclusion_proof(node, &pieces.keys, &seal, Some(index), Duration::ZERO).await;
+    }
     // A damaged log must not make the file invalid.
     if seal.proof.is_some()
         && let Err(error) = pieces.verifier.seal(Seal::clone(&seal))
@@ -161,16 +176,15 @@ async fn on_reader<T: Send + 'static>(
 /// Returns the proof that entry `index` is in the log, if a checkpoint covers it within `patience`.
 async fn inclusion_proof(
     node: &Node,
-    keys: &NodeKeys,
+    keys: &Verified<KeyList>,
     seal: &Seal,
     index: Option<u64>,
     patience: Duration,
 ) -> Option<Bytes> {
     // [NKY-12] The seal of a key that may be stolen counts only in a marked tree.
     let mut trees = vec![None];
-    if keys.list().is_marked(&seal.key) {
+    if keys.is_marked(&seal.key) {
         trees = keys
-            .list()
             .marks()
             .map(|mark| mark.size)
             .filter(|size| Some(*size) > index)
@@ -199,10 +213,25 @@ impl From<Missing> for Problem {
             Missing::Lost => {
                 Self::lost("the exchange was lost when the node was restored from a backup")
             }
+            Missing::LostWithNode => {
+                Self::lost("the exchange was lost with the node that signed it")
+            }
+            Missing::NotArchived => {
+                Self::unavailable("the node that signed the exchange has not archived it yet")
+                    .after(RETRY_AFTER)
+            }
+            Missing::NoStorage => Self::unavailable(
+                "another node signed the exchange, and its archive is unreachable",
+            )
+            .after(RETRY_AFTER),
             Missing::Unreadable(error) => unreadable(error),
         }
     }
 }
 
 const NOT_LOGGED: &str = "the node has no proof that the exchange is in its log; try again later";
+const OF_OTHER_NODE: &str = "only the node that signed the exchange has this format, and another one got the request; \
+                             try again, or download the proof itself";
+/// Seconds.
+const RETRY_AFTER: u64 = 5;
 const CHECKPOINT_WAIT: Duration = Duration::from_secs(10);

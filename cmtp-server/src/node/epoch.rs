@@ -263,6 +263,7 @@ impl Node {
             self.keep_outcomes(),
             self.keep_retention(),
             self.keep_timestamps(),
+            self.keep_archive(),
             self.keep_links(),
             self.keep_clock_checked()
         );

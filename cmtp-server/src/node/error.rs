@@ -40,6 +40,15 @@ pub enum NodeError {
         /// The cause.
         source: std::io::Error,
     },
+    /// The archive cannot be used, or shows that the node must not run.
+    #[error(transparent)]
+    Archive(#[from] crate::storage::archive::UploadError),
+    /// The node has the certificate of a fleet that its configuration does not name.
+    #[error("this node belongs to {0}; set that as fleet.id, or use an empty data directory")]
+    OtherFleet(cmtp_codec::fleet::Pin),
+    /// A cluster member is configured for a fleet.
+    #[error("a cluster member can't be in a fleet; remove the table [fleet]")]
+    FleetMember,
     /// The policies cannot be loaded.
     #[error(transparent)]
     Policy(#[from] PolicyError),

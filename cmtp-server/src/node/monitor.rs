@@ -38,6 +38,8 @@ pub(crate) struct Monitor {
     cluster: Option<Arc<Consensus>>,
     /// The time of the oldest entry without a timestamp in microseconds since 1970, or 0 if there is none.
     pub(super) oldest_unstamped: AtomicU64,
+    /// The number of entries in the archive.
+    pub(super) archived: AtomicU64,
 }
 
 /// Metrics of the subsystems outside the request pipeline.
@@ -73,8 +75,17 @@ impl Monitor {
         witnesses: Vec<VerifierKey>,
         cluster: Option<Arc<Consensus>>,
     ) -> Self {
-        let (warnings, oldest_unstamped) = Default::default();
-        Self { pipeline, counters, warnings, publishes, witnesses, cluster, oldest_unstamped }
+        let (warnings, oldest_unstamped, archived) = Default::default();
+        Self {
+            pipeline,
+            counters,
+            warnings,
+            publishes,
+            witnesses,
+            cluster,
+            oldest_unstamped,
+            archived,
+        }
     }
 
     /// Returns the full status report for the operator.
@@ -119,10 +130,13 @@ impl Monitor {
     /// Returns the reason why the node cannot serve requests, if any.
     pub(crate) fn trouble(&self) -> Option<String> {
         let is_draining = || self.pipeline.traffic.is_draining();
+        let is_waiting = self.pipeline.live().config.fleet.is_some()
+            && self.pipeline.iam.keys.get().fleet_link_secret().is_none();
         // Commits that wait for other members look like a stall of this member's disk.
         let outage = self.cluster.as_ref().and_then(|cluster| cluster.status().outage());
         outage
             .or_else(|| journal_trouble(&self.pipeline.ledger.journal))
+            .or_else(|| is_waiting.then(|| NOT_CERTIFIED.to_owned()))
             .or_else(|| is_draining().then(|| "the node is shutting down".to_owned()))
     }
 
@@ -172,6 +186,19 @@ impl Monitor {
             let age = if oldest == 0 { 0 } else { now().saturating_sub(oldest) / 1_000_000 };
             let help = "Age of the oldest entry that no timestamp covers, or 0 if there is none";
             registry.register_with_unit("log_unstamped_age", help, Unit::Seconds, gauge(age));
+        }
+        if self.pipeline.live().config.archive.is_some() {
+            let lag = self
+                .pipeline
+                .ledger
+                .journal
+                .entries()
+                .saturating_sub(self.archived.load(Ordering::Relaxed));
+            registry.register(
+                "archive_lag",
+                "Number of durable entries that the archive lacks",
+                gauge(lag),
+            );
         }
         if self.witnesses.is_empty() {
             return;
@@ -270,3 +297,5 @@ fn gauge(value: u64) -> Gauge {
     gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
     gauge
 }
+
+const NOT_CERTIFIED: &str = "the fleet has not certified this node yet; see `cmtpd fleet status`";

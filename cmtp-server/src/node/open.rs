@@ -10,6 +10,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::clock::now;
 use crate::config::{ApiKeyFile, CLUSTER, Config, INDEX, JOURNAL, LOG, read_peers};
 use crate::node::Node;
+use crate::node::archive::Archiving;
 use crate::node::backup;
 use crate::node::error::{NodeError, unless_full};
 use crate::node::lost_entries::FailOn;
@@ -240,6 +241,7 @@ impl Node {
         let watched = Arc::downgrade(&monitor);
         backends.local.shared.operator.shows(move || Some(watched.upgrade()?.status()));
         Ok(Self {
+            archiving: Archiving::open(config, &pipeline)?,
             pipeline,
             changing: tokio::sync::Mutex::default(),
             backends,

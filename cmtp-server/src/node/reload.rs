@@ -66,6 +66,8 @@ impl Node {
             ("http.hosts", before.http_hosts == config.http_hosts),
             ("policy", before.policy == config.policy),
             ("audit", before.audit == config.audit),
+            ("archive", before.archive == config.archive),
+            ("fleet", before.fleet == config.fleet),
             ("limits", before.limits == config.limits),
             ("log", before.log == config.log),
             ("journal.segment-bytes", before.journal.segment_bytes == config.journal.segment_bytes),

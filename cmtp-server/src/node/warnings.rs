@@ -15,10 +15,14 @@ pub(crate) struct Warnings(Mutex<BTreeMap<WarningSubject, String>>);
 /// The subject of a warning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum WarningSubject {
+    /// The archive in S3.
+    Archive,
     /// The machine's clock.
     Clock,
     /// The configuration file.
     Configuration,
+    /// The fleet's roster.
+    Fleet,
     /// The HTTPS listener.
     Https,
     /// The keys in the data directory.
@@ -72,6 +76,10 @@ impl Warnings {
             Some(warning) => warnings.insert(subject, warning),
             None => warnings.remove(&subject),
         }
+    }
+
+    pub(super) fn has(&self, subject: WarningSubject) -> bool {
+        self.0.lock().contains_key(&subject)
     }
 
     /// Returns the warnings, one sentence each.

@@ -10,23 +10,26 @@ use crate::node_keys::rotate::{Rotation, Succession, next};
 
 impl NodeKeys {
     /// [NKY-18] Returns keys whose list has the layer keys and marks of both these and `others`,
-    /// without storing them. `succession.log` is marked if `others` declare another theft.
+    /// without storing them. `lists` are further lists, whose secrets are lost. `succession.log` is marked if `others` declare another theft.
     pub(crate) fn merged(
         &self,
         others: &[Self],
+        lists: &[KeyList],
         succession: &Succession<'_>,
     ) -> Result<Self, RotateError> {
-        let mut others: Vec<_> = others.iter().collect();
-        others.sort_by_key(|other| other.list().number);
+        let mut others: Vec<_> = others.iter().map(|it| (&**it.list(), Some(it))).collect();
+        others.extend(lists.iter().map(|list| (list, None)));
+        others.sort_by_key(|(list, other)| (list.number, other.is_none()));
         let mut online = self.online()?;
         let mut has_diverged = false;
         let mut may_be_stolen = false;
-        for other in others {
-            let list = other.list();
-            if list.number > online.list.number && covers(list, &online.list) {
+        for (list, other) in others {
+            if let Some(other) =
+                other.filter(|_| list.number > online.list.number && covers(list, &online.list))
+            {
                 online = other.online()?;
             } else if !covers(&online.list, list) {
-                // An earlier restore went back further than this backup.
+                // An earlier restore went back further than this backup, or the list is from an archive.
                 has_diverged = true;
                 may_be_stolen |= has_other_mark(list, &online.list);
                 online.list = KeyList::sign(

@@ -13,6 +13,7 @@ use cmtp_spec::{KeyUse, limits};
 use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::node_keys::error::NodeKeysError;
+use crate::node_keys::fleet::FLEET_LINKS;
 use crate::node_keys::https::{LINKS, OLD_LINKS};
 use crate::node_keys::root::RootKey;
 use crate::node_keys::{LOG_KEY, NodeKeys, OWN_PERSONA, RETIRED, Secrets, random};
@@ -134,7 +135,9 @@ impl OnlineKeys {
         let own = SigningKey::from_seed(&secrets.derived(OWN_PERSONA))?.public();
         let mut stored: Vec<_> =
             ERASED.iter().map(|&purpose| (purpose.to_owned(), secrets.derived(purpose))).collect();
-        let is_kept = |purpose: &str| purpose == RETIRED || purpose.starts_with(OLD_LINKS);
+        let is_kept = |purpose: &str| {
+            [RETIRED, FLEET_LINKS].contains(&purpose) || purpose.starts_with(OLD_LINKS)
+        };
         stored.extend(self.stored.drain(..).filter(|(purpose, _)| is_kept(purpose)));
         stored.push((format!("{OLD_LINKS}{until}"), secrets.derived(LINKS)));
         stored.push((RETIRED.to_owned(), own.0));

@@ -18,6 +18,7 @@ mod committer;
 mod condition;
 mod erase;
 mod expire;
+pub(crate) mod extend;
 mod fence;
 mod find;
 mod group;
@@ -51,7 +52,9 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use cmtp_base::entropy::{self, NoEntropy};
-use cmtp_codec::journal::{Degree, EncryptionKeys, Hidden, MessageReader, Record, RecordError};
+use cmtp_codec::journal::{
+    Commit, Degree, EncryptionKeys, Hidden, MessageReader, Record, RecordError,
+};
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry, PublicKey, Receipt};
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
@@ -156,6 +159,11 @@ impl Follower {
     /// once the journal is closed.
     pub(crate) async fn beyond(&mut self, seen: u64) -> Option<u64> {
         self.durable.wait_for(|&durable| durable > seen).await.ok().map(|durable| *durable)
+    }
+
+    /// Reads the commit that has entry `index`.
+    pub(crate) fn commit(&self, index: u64) -> io::Result<Commit> {
+        self.store.read(index)
     }
 
     /// Reads the piece of entry `index`.

@@ -14,7 +14,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use cmtp_base::HttpClientOptions;
 use cmtp_client::text::{self, WebDid};
 use cmtp_client::{Existing, Home, printable, write_whole};
-use cmtp_codec::PublicKey;
+use cmtp_codec::{PublicKey, fleet};
 use parking_lot::Mutex;
 use rustls::CertificateError;
 use serde_json::Value;
@@ -25,6 +25,10 @@ use crate::exit::{Exit, Failure};
 ///
 /// Exits the process if the lookup fails, because clap would report that as a usage error.
 pub(crate) fn parse_pin(typed: &str) -> anyhow::Result<PublicKey> {
+    ensure!(
+        !text::value(typed).starts_with(fleet::Pin::FLEET_PREFIX),
+        "this needs the DID of one node; a fleet serves only HTTPS, and `cmtp verify` checks its proofs"
+    );
     if !text::value(typed).starts_with(WebDid::PREFIX) {
         return text::did(typed).map_err(|error| match of_address(text::value(typed)) {
             Some(did) => anyhow!("{error}; to trust a node by its domain name, pass {did}"),
@@ -39,6 +43,14 @@ pub(crate) fn parse_pin(typed: &str) -> anyhow::Result<PublicKey> {
         Failure::no_node(error.context(did.to_string())).print();
         process::exit(Exit::NoNode as i32)
     }))
+}
+
+/// Like [`parse_pin`], for a command that accepts a fleet too.
+pub(crate) fn parse_pin_or_fleet(typed: &str) -> anyhow::Result<fleet::Pin> {
+    match text::value(typed).starts_with(fleet::Pin::FLEET_PREFIX) {
+        true => Ok(text::value(typed).parse()?),
+        false => parse_pin(typed).map(fleet::Pin::Node),
+    }
 }
 
 /// Returns the domain that stood for `key` on this command line, and the way to change its key.

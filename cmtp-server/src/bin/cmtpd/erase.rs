@@ -9,7 +9,7 @@ mod targets;
 
 use std::collections::{BTreeSet, HashSet};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, bail, ensure};
 use clap::{ArgGroup, Args};
@@ -17,7 +17,10 @@ use cmtp_client::Request;
 use cmtp_codec::http::{ApiName, DoorUser};
 use cmtp_codec::mesh::PeerList;
 use cmtp_codec::{Digest, Fqmn};
-use cmtp_server::{Degree, Erased, cluster, erase_closed, is_in_use, read_peers, replaced_data};
+use cmtp_server::{
+    Degree, Erased, JOURNAL, archived_entries, cluster, erase_closed, is_in_use, read_peers,
+    replaced_data,
+};
 use cmtp_spec::limits;
 use serde::Deserialize;
 
@@ -87,9 +90,12 @@ use crate::terminal::{confirm, note, print_line};
 /// In a cluster, the command names the members that have not finished, and exits 1. Repeat it until
 /// it exits 0. If --of or --name matches nothing there, it confirms all earlier erasures.
 ///
+/// A single node with an archive in S3 erases there too, and the command waits for that. For a fleet, use
+/// `cmtpd fleet erase`.
+///
 /// --json prints one object per erased message, or one for the plan of --dry-run.
 ///
-/// Exit codes: 0 on success; 1 if a message was not erased, or a member has not confirmed; 2 for a usage error.
+/// Exit codes: 0 on success; 1 if a message was not erased, or a member or the archive has not confirmed; 2 for a usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment, group = ArgGroup::new("degree").required(true))]
 pub(crate) struct Erase {
@@ -185,7 +191,7 @@ impl Erase {
                 if !has_streams {
                     readable = readable.and(ensure_ended(&plan));
                 }
-                earlier = plan.last_erasure.filter(|_| is_member);
+                earlier = plan.last_erasure.filter(|_| is_member || is_archived(&directory));
                 if messages.is_empty() && to_forget.is_none() && !has_streams {
                     readable?;
                     return confirm_earlier(&directory, subject, earlier);
@@ -244,7 +250,10 @@ impl Erase {
                     self.output
                         .print(&erased, describe(&erased) + &describe_copy(&erased, &peers))?;
                     // A member completes erasures in their order.
-                    earlier = earlier.filter(|entry| *entry > erased.noted);
+                    earlier = match is_archived(&directory) {
+                        true => earlier.max(Some(erased.noted)),
+                        false => earlier.filter(|entry| *entry > erased.noted),
+                    };
                     unconfirmed.extend(erased.unconfirmed);
                 }
                 Err(error) if self.of.is_none() => return Err(error),
@@ -316,7 +325,8 @@ fn confirm_earlier(data: &Path, subject: &Subject, earlier: Option<u64>) -> anyh
         subject.text
     ));
     ensure_confirmed(data, BTreeSet::new(), earlier)?;
-    note("every member has completed the earlier erasures");
+    let place = if is_archived(data) { "the archive" } else { "every member" };
+    note(format_args!("{place} has completed the earlier erasures"));
     Ok(())
 }
 
@@ -326,6 +336,9 @@ fn ensure_confirmed(
     mut unconfirmed: BTreeSet<u64>,
     earlier: Option<u64>,
 ) -> anyhow::Result<()> {
+    if let Some(entry) = earlier.filter(|_| is_archived(data)) {
+        return wait_for_archive(data, entry);
+    }
     if let Some(entry) = earlier {
         unconfirmed.extend(cluster::unconfirmed_members(data, entry)?);
     }
@@ -336,6 +349,24 @@ fn ensure_confirmed(
          destroy its disk",
         ids.join(", ")
     );
+    Ok(())
+}
+
+/// Returns whether `data` is a single node with an archive in S3.
+fn is_archived(data: &Path) -> bool {
+    archived_entries(data).is_some() && !cluster::has_started(data)
+}
+
+/// [ARC-5] Fails unless the node applies the erasure in `entry` to its archive soon.
+fn wait_for_archive(data: &Path, entry: u64) -> anyhow::Result<()> {
+    let deadline = Instant::now() + ARCHIVE_WAIT;
+    while archived_entries(data) <= Some(entry) {
+        ensure!(
+            Instant::now() < deadline && is_in_use(&data.join(JOURNAL))?,
+            "the archive still has the keys; the node erases them once it runs and reaches the storage, so run this again then"
+        );
+        std::thread::sleep(Duration::from_millis(50));
+    }
     Ok(())
 }
 
@@ -420,6 +451,7 @@ async fn erase_on_node(
     Ok(results)
 }
 
+const ARCHIVE_WAIT: Duration = Duration::from_secs(30);
 const UNFINISHED: &str = "the node stopped in the middle of calls, which may also match; start it \
                           so that it closes them, and run this again";
 /// Timeout of an erase request: enough to read 70 bytes of each of a few hundred million entries.

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow, ensure};
 use clap::{Args, Subcommand, ValueEnum};
 use cmtp_base::clock;
+use cmtp_codec::fleet::{Certificate, Pin};
 use cmtp_codec::{KeyList, ListedKey, Verified};
 use cmtp_server::cluster::{self, Admin};
 use cmtp_server::{NodeKeys, RootKey, Rotation, rotate};
@@ -168,9 +169,13 @@ fn list(keys: &NodeKeys, output: Output) -> anyhow::Result<()> {
     let list = keys.list();
     let state = |listed: &ListedKey| if keys.is_current(listed) { "current" } else { "retired" };
     let name = |listed: &ListedKey| listed.key_use.name().unwrap_or("unknown");
+    let rows = list.keys.iter().filter(|listed| !Certificate::USES.contains(&listed.key_use));
     let (marks, online): (Vec<&ListedKey>, Vec<&ListedKey>) =
-        list.keys.iter().partition(|listed| listed.key_use == KeyUse::MARK);
+        rows.partition(|listed| listed.key_use == KeyUse::MARK);
     let mut lines = vec![format!("list {} of {}", list.number, list.root)];
+    lines.extend(
+        Certificate::of(list).map(|it| format!("node {} of {}", it.number, Pin::Fleet(it.fleet))),
+    );
     let mut entries = Vec::new();
     for listed in online {
         let key = listed.key.multibase();

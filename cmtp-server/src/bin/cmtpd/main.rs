@@ -12,6 +12,7 @@ mod demo;
 mod did_web;
 mod door;
 mod erase;
+mod fleet;
 mod grant;
 mod init;
 mod issuer;
@@ -120,6 +121,7 @@ enum Command {
     Keys(keys::KeysCommand),
     Peer(peer::Peer),
     Cluster(cluster::Cluster),
+    Fleet(fleet::Fleet),
     Mine(mine::Mine),
     Witness(witness::Witness),
     Bench(bench::Bench),
@@ -134,7 +136,7 @@ const HEADINGS: &[(&str, &[&str])] = &[
     ),
     ("Maintenance commands", &["backup", "restore", "erase", "keys", "journal", "upgrade"]),
     ("Access commands", &["member", "issuer", "grant", "sessions", "revoke"]),
-    ("Network commands", &["cluster", "peer", "door", "witness"]),
+    ("Network commands", &["cluster", "fleet", "peer", "door", "witness"]),
     ("Other commands", &["mine", "bench", "man", "completions"]),
 ];
 
@@ -150,6 +152,7 @@ Environment:
   CMTPD_MEMBER_LISTEN     Local address of the member port
   CMTPD_JOIN_SECRET       The cluster's join secret, of at least 32 characters
   CMTPD_JOIN_SECRET_FILE  File with the join secret
+  AWS_…                   Endpoint, region and credentials of an archive in S3, such as AWS_ENDPOINT_URL
   CMTP_PASSPHRASE         Passphrase of an exported root key, instead of a prompt
   RUST_LOG                Log filter of `serve`, such as cmtp_server=debug [default: info]
   NO_COLOR                If set and not empty, disables colors in the log
@@ -182,6 +185,7 @@ fn main() -> ExitCode {
         Command::Revoke(revoke) => revoke.run(),
         Command::Keys(keys) => keys.run(),
         Command::Peer(peer) => peer.run(),
+        Command::Fleet(fleet) => fleet.run(),
         Command::Witness(witness) => witness.run(),
         Command::CheckConfig(check) => check.run(),
         Command::Issuer(issuer) => issuer.run(),

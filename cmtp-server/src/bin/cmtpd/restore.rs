@@ -5,9 +5,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
-use cmtp_server::{NodeKeys, RestoreError, Restored, RootKey, restore};
+use cmtp_server::{ArchiveSettings, NodeKeys, RestoreError, Restored, RootKey, restore};
 use serde_json::json;
 
+use crate::amounts::count;
 use crate::data::Data;
 use crate::keys::time;
 use crate::output::Output;
@@ -20,6 +21,9 @@ use crate::root::Root;
 /// content moves to a subdirectory. Everything since the backup is lost, but whatever the old content
 /// shows as removed, revoked or erased stays so. Saved proofs stay valid, and clients, peers and auditors
 /// learn of the restore from the node's new log.
+///
+/// If --config has an archive in S3, the journal is continued from there, and only the entries that
+/// were not uploaded are lost. The backup then provides the keys and the settings.
 ///
 /// The command signs a new key list, so it needs the root key. The backup of a cluster member becomes
 /// a single node: start it, run `cmtpd cluster init`, and join new members.
@@ -47,6 +51,7 @@ impl Restore {
         if NodeKeys::is_in(&self.backup) {
             owner::inherit(&self.data.path()?, &self.backup)?;
         }
+        let archive = self.data.foreign_config()?.archive;
         let directory = self.data.directory()?;
         let backup = &owner::reach(&self.backup);
         match std::fs::read_dir(backup) {
@@ -60,11 +65,15 @@ impl Restore {
         ensure!(NodeKeys::is_in(backup), RestoreError::NoBackup(self.backup));
         let root =
             self.root.key(backup).or_else(|error| RootKey::in_data(&directory).or(Err(error)))?;
-        let restored = restore(backup, &directory, &root)?;
+        let archive = archive.as_ref().map(ArchiveSettings::open).transpose()?;
+        let restored = restore(backup, &directory, &root, archive.as_ref())?;
         let Restored { node, last_entry, key_list, has_later_keys, was_member, .. } = restored;
-        let Restored { replaced, removed_api_keys, knows_removals, .. } = restored;
+        let Restored { replaced, removed_api_keys, knows_removals, from_archive, .. } = restored;
         let since = time(last_entry);
         let mut lines = vec![format!("{}: restored {node} as of {since}", directory.display())];
+        lines.extend(archive.map(|it| {
+            format!("  {} came from {}", count(from_archive, "entry", "entries"), it.records.url())
+        }));
         lines.extend(replaced.iter().map(|replaced| {
             format!(
                 "  the replaced data is in {}; delete it once you no longer need it",
@@ -87,7 +96,7 @@ impl Restore {
         }
         let json = json!({
             "did": node.to_string(), "last_entry": last_entry, "key_list": key_list,
-            "removed_api_keys": removed_api_keys, "knows_removals": knows_removals,
+            "from_archive": from_archive, "removed_api_keys": removed_api_keys, "knows_removals": knows_removals,
             "was_member": was_member, "replaced": replaced.map(|it| it.display().to_string()),
         });
         self.output.print(&json, owner::with_named_paths(lines.join("\n")))

@@ -18,8 +18,11 @@ use cmtp_client::program::Shutdown;
 use cmtp_codec::PublicKey;
 use cmtp_codec::http::ApiName;
 use cmtp_server::https::Https;
-use cmtp_server::{Bound, Bus, Config, Http, Listener, Node, raise_descriptor_limit};
+use cmtp_server::{
+    ArchiveSettings, Bound, Bus, Config, Http, Listener, Node, NodeError, raise_descriptor_limit,
+};
 use cmtp_spec::limits;
+use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
@@ -266,13 +269,23 @@ async fn serve(options: Serve, inherited: Inherited) -> anyhow::Result<()> {
         config.https_address().map(|address| inherited.or_listen(address, setting)).transpose()
     };
     if member.is_some() || cmtp_server::cluster::is_member(&config.data) {
+        // A member finds these errors only when it leads.
+        anyhow::ensure!(config.fleet.is_none(), NodeError::FleetMember);
+        config.archive.as_ref().map(ArchiveSettings::open).transpose()?;
         return member::serve(&options, &config, member, hangup, listen()?).await;
     }
     let node = Arc::new(Node::open(&config).await?);
-    let port = listen()?;
+    node.check_archive().await?;
+    // A load balancer must not reach a node that its fleet has not certified.
+    let mut listen_later = Some(listen);
+    let port = listen_later
+        .take_if(|_| !node.is_waiting_for_fleet())
+        .map_or(Ok(None), |listen| listen())?;
     https::prepare(&node, &config).await?;
-    let https =
-        port.as_ref().map(|_| Https::of_node(&node, &config, read_certificate)).transpose()?;
+    let https = config
+        .https_address()
+        .map(|_| Https::of_node(&node, &config, read_certificate))
+        .transpose()?;
     // Until here a stop signal kills the process. That is safe, and reading a long journal can
     // take minutes.
     let mut signals = Signals::new(hangup).context("can't install signal handlers")?;
@@ -299,16 +312,29 @@ async fn serve(options: Serve, inherited: Inherited) -> anyhow::Result<()> {
     let running = here.map(|listener| tokio::spawn(async move { listener.run().await }));
     boot(&node, address, config.session.is_open).await?;
     let published = address_file::write(&config.data, address);
-    let serving =
-        https.zip(port).map(|(https, port)| Serving::start(https, port, &config)).transpose()?;
+    let start = |port: Option<TcpListener>| {
+        https
+            .clone()
+            .zip(port)
+            .map(|(https, port)| Serving::start(https, port, &config))
+            .transpose()
+    };
+    let mut serving = start(port)?;
     // Announce the node only when startup can no longer fail.
     announce(&options, address, did)?;
+    if listen_later.is_some() {
+        tracing::info!("waiting for the fleet's maintenance job to certify this node");
+    }
     let maintenance = tokio::spawn({
         let node = Arc::clone(&node);
         async move { node.keep().await }
     });
     let failed = loop {
         tokio::select! {
+            () = node.certified(), if listen_later.is_some() => {
+                serving = start(listen_later.take().map_or(Ok(None), |listen| listen())?)?;
+            }
+            reason = node.superseded() => break Some(reason),
             signal = signals.next() => match signal {
                 Command::Reload => {
                     service_manager::reloading();
@@ -319,7 +345,7 @@ async fn serve(options: Serve, inherited: Inherited) -> anyhow::Result<()> {
                 Command::Stop => break None,
             },
             // Without a working journal, no request can be acknowledged.
-            reason = node.failed() => break Some(reason),
+            reason = node.failed() => break Some(format!("the journal failed: {reason}")),
         }
     };
     service_manager::stopping();
@@ -343,10 +369,11 @@ async fn serve(options: Serve, inherited: Inherited) -> anyhow::Result<()> {
     drop(published);
     node.summarize().await;
     node.close();
-    match failed {
-        Some(reason) => Err(anyhow!("the journal failed: {reason}")),
-        None => Ok(()),
+    tokio::select! {
+        () = node.close_archive() => {}
+        () = signals.stop() => {}
     }
+    failed.map_or(Ok(()), |reason| Err(anyhow!(reason)))
 }
 
 /// Waits for the requests in flight, and returns the number that did not finish in time.
@@ -489,8 +516,8 @@ store (0xS:ADDRESS:KEY, 0xSW:ADDRESS:KEY).
 Policies decide which requests within a token's scope are allowed (see `cmtpd policy --help`). They reload without a \
 signal.
 
-SIGHUP reloads the configuration file and the node's keys. Changes to listen, threads, data, https.listen, [http], [audit], [log], \
-[policy], [limits] and journal.segment-bytes need a restart. So does enabling or disabling NATS.";
+SIGHUP reloads the configuration file and the node's keys. Changes to listen, threads, data, https.listen, [http], [archive], [audit], \
+[fleet], [log], [policy], [limits] and journal.segment-bytes need a restart. So does enabling or disabling NATS.";
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -1,19 +1,21 @@
-//! The journal entries of one message, one at a time. Everything here blocks on the disk.
+//! The stored form of one message, a piece at a time. Everything here blocks.
 
-use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use cmtp_codec::http::Door;
 use cmtp_codec::journal::{Record, read_links};
-use cmtp_codec::{Chain, Digest, Entry, Frame, PublicKey, Receipt, Seal, StoredHeader, Verifier};
-use cmtp_spec::{EntryType, limits};
+use cmtp_codec::{
+    Chain, Digest, Entry, Frame, KeyList, PublicKey, Receipt, Seal, StoredHeader, Verified,
+    Verifier,
+};
+use cmtp_spec::{EntryType, KeyUse, limits};
 
 use crate::https::link::Link;
-use crate::node_keys::NodeKeys;
-use crate::pipeline::Pipeline;
-use crate::storage::journal::{Journal, has_damaged_key, unfinished};
+use crate::https::proofs::archived::ArchivedRecords;
+use crate::https::proofs::journalled::JournalRecords;
+use crate::storage::journal::has_damaged_key;
 
 /// A request for a proof, whose MAC is valid.
 pub(super) struct Query {
@@ -26,23 +28,22 @@ pub(super) struct Query {
 
 /// A reader of one message.
 pub(super) struct Pieces {
-    journal: Arc<Journal>,
-    pub(super) keys: Arc<NodeKeys>,
+    source: Source,
+    pub(super) keys: Arc<Verified<KeyList>>,
     /// It has seen the cores of the layers so far.
     pub(super) verifier: Verifier,
     /// Whether the message is a stream without a final seal.
     pub(super) is_open: bool,
-    id: [u8; 16],
     user: String,
-    /// The message's first entry.
-    begin: u64,
-    /// Entries that have the message's id, and have not been read.
-    found: VecDeque<u64>,
-    /// The first entry that has not been searched.
-    searched: u64,
     chain: Chain,
     /// The layer hashes, or `None` once there are too many to store.
     heads: Option<Vec<Digest>>,
+}
+
+/// The place of a message's records.
+pub(super) enum Source {
+    Journal(JournalRecords),
+    Archive(Box<ArchivedRecords>),
 }
 
 /// A part of the stored form.
@@ -64,52 +65,35 @@ pub(super) enum Missing {
     Open,
     Erased,
     Lost,
+    LostWithNode,
+    NotArchived,
+    NoStorage,
     Unreadable(io::Error),
 }
 
 impl Pieces {
-    pub(super) fn open(pipeline: &Pipeline, query: &Query) -> Result<Self, Missing> {
-        let (journal, Link { id, index, .. }) = (&pipeline.ledger.journal, query.link);
-        let entry = journal.follow().entries(index, 1)?.first().and_then(Entry::from_bytes);
-        // [DOR-24] After a restore, the index may be that of another message.
-        let entry =
-            entry.filter(|it| it.is_of_message() && it.message_id == id).ok_or(Missing::Lost)?;
-        if entry.time > query.until {
-            return Err(Missing::Forged);
-        }
-        let begin = journal.follow().piece(index)?.begin;
-        let mut found = VecDeque::from([begin]);
-        let segments = match entry.entry_type {
-            EntryType::SEGMENT => unfinished::segments(pipeline.ledger.writes.index(), begin)?,
-            _ => Vec::new(),
-        };
-        let is_open = !segments.is_empty();
-        if is_open && !query.allows_partial {
-            return Err(Missing::Open);
-        }
-        found.extend(
-            if is_open { segments } else { vec![index] }.into_iter().filter(|it| *it != begin),
-        );
-        let keys = pipeline.iam.keys.get();
-        Ok(Self {
-            journal: Arc::clone(journal),
-            verifier: Verifier::new(Some(keys.public()), Some(Arc::new(keys.list().clone()))),
+    pub(super) fn new(source: Source, keys: Verified<KeyList>, user: &str, is_open: bool) -> Self {
+        let keys = Arc::new(keys);
+        Self {
+            source,
+            verifier: Verifier::new(Some(keys.root), Some(Arc::clone(&keys))),
             keys,
             is_open,
-            id,
-            user: query.user.clone(),
-            begin,
-            found,
-            searched: index + 1,
+            user: user.to_owned(),
             chain: Chain::EMPTY,
             heads: Some(Vec::new()),
-        })
+        }
+    }
+
+    /// Returns whether the message is another node's.
+    pub(super) const fn is_archived(&self) -> bool {
+        matches!(self.source, Source::Archive(_))
     }
 
     /// Returns the frames up to the next seal, or fewer if that is far away.
     pub(super) fn next(&mut self) -> Result<Piece, Missing> {
         let mut frames = BytesMut::new();
-        let pause_at = self.searched + SEARCHED_PER_PART;
+        let pause_at = self.searched() + SEARCHED_PER_PART;
         while let Some((index, record, receipt)) = self.next_record(pause_at)? {
             self.append(&record, &mut frames)?;
             match record.entry.entry_type {
@@ -122,46 +106,32 @@ impl Pieces {
                 _ => {
                     let mut seal = self.seal(&record.entry, receipt, Chain::seal)?;
                     // [STO-5] A stored response has the key list, and SHOULD include `heads`.
-                    (seal.keys, seal.heads) = (Some(self.keys.key_list()), self.heads.take());
+                    (seal.keys, seal.heads) = (Some(KeyList::clone(&self.keys)), self.heads.take());
                     return Ok(Piece::Last { frames, seal, index });
                 }
             }
         }
         match self.is_open {
             true => Ok(Piece::None),
-            false if self.searched >= pause_at => Ok(Piece::Earlier(frames)),
+            false if self.searched() >= pause_at => Ok(Piece::Earlier(frames)),
             false => Err(Missing::Open),
         }
     }
 
-    /// Reads the message's next entry. Those of a stream are found among the later entries by their id,
-    /// up to the index `until`.
-    fn next_record(&mut self, until: u64) -> io::Result<Option<(u64, Record, Receipt)>> {
-        loop {
-            while let Some(index) = self.found.pop_front() {
-                let (record, receipt) = self.journal.piece_with_receipt(index)?;
-                // Any caller can use the same id.
-                if record.begin == self.begin {
-                    return Ok(Some((index, record, receipt)));
-                }
+    fn next_record(&mut self, until: u64) -> Result<Option<(u64, Record, Receipt)>, Missing> {
+        match &mut self.source {
+            Source::Journal(records) => {
+                Ok(records.next_record(if self.is_open { 0 } else { until })?)
             }
-            if self.is_open || self.searched >= until {
-                return Ok(None);
-            }
-            let entries = self.journal.follow().entries(self.searched, SEARCHED_AT_ONCE)?;
-            if entries.is_empty() {
-                return Ok(None);
-            }
-            let is_own = |bytes| {
-                Entry::from_bytes(bytes)
-                    .is_some_and(|it| it.message_id == self.id && it.is_of_message())
-            };
-            self.found = (self.searched..)
-                .zip(&entries)
-                .filter(|(_, it)| is_own(it))
-                .map(|(index, _)| index)
-                .collect();
-            self.searched += entries.len() as u64;
+            Source::Archive(records) => records.next_record(),
+        }
+    }
+
+    /// Returns the first entry of the journal that has not been searched.
+    const fn searched(&self) -> u64 {
+        match &self.source {
+            Source::Journal(records) => records.searched,
+            Source::Archive(_) => 0,
         }
     }
 
@@ -201,7 +171,8 @@ impl Pieces {
         receipt: Receipt,
         hash: fn(&Chain, &PublicKey) -> Digest,
     ) -> Result<Box<Seal>, Missing> {
-        let key = self.keys.sealers().into_iter().find(|key| hash(&self.chain, key) == entry.seal);
+        let sealers = self.keys.keys.iter().filter(|row| row.key_use == KeyUse::LAYER);
+        let key = sealers.map(|row| row.key).find(|key| hash(&self.chain, key) == entry.seal);
         let key = key.ok_or_else(|| damaged("the recorded layers do not match the seal"))?;
         Ok(Box::new(Seal { receipt: Some(receipt), ..Seal::new(key, entry.seal) }))
     }
@@ -217,7 +188,5 @@ fn damaged(cause: impl ToString) -> Missing {
     Missing::Unreadable(io::Error::new(io::ErrorKind::InvalidData, cause.to_string()))
 }
 
-/// About 300 kB of entries.
-const SEARCHED_AT_ONCE: usize = 4096;
 /// After this many entries, a download lets others read, and ends if its client has left.
-const SEARCHED_PER_PART: u64 = 16 * SEARCHED_AT_ONCE as u64;
+const SEARCHED_PER_PART: u64 = 1 << 16;

@@ -1,6 +1,7 @@
 //! `cmtp audit`.
 
 mod accept;
+mod bucket;
 mod commits;
 mod compare;
 mod difference;
@@ -24,8 +25,8 @@ use crate::exit::Outcome;
 /// Audit a node's log, its journal and its callers' receipts.
 ///
 /// An audit does not depend on the node or its cooperation. It needs only a copy of the data
-/// directory, an archive, or the log that the node serves. It changes none of these, and the node
-/// may keep running.
+/// directory, an archive in a directory or in S3, or the log that the node serves. It changes none of
+/// these, and the node may keep running.
 ///
 ///   cmtp audit verify ~/.local/share/cmtpd --pin did:key:z6Mk…
 #[derive(Subcommand)]

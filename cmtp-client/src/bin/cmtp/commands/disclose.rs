@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use cmtp_client::{Existing, write_whole};
+use cmtp_codec::fleet::Pin;
 use cmtp_codec::stamp::StampFile;
-use cmtp_codec::{Body, Layer, Link, Name, PublicKey, Replay, Withheld};
+use cmtp_codec::{Body, Layer, Link, Name, Replay, Withheld};
 use cmtp_spec::{Step, limits};
 use cmtp_view::Input;
 use serde_json::json;
@@ -55,9 +56,9 @@ pub(crate) struct Disclose {
     /// File to write, replacing any existing file.
     #[arg(short, long, value_name = "FILE")]
     output: PathBuf,
-    /// DID of the node to trust, or did:web:DOMAIN [default: every node in CMTP_HOME/known_nodes]
-    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin)]
-    pin: Option<PublicKey>,
+    /// DID of the node to trust, did:web:DOMAIN, or the ID of a fleet [default: every node in CMTP_HOME/known_nodes]
+    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin_or_fleet)]
+    pin: Option<Pin>,
     #[command(flatten)]
     format: Format,
 }

@@ -96,8 +96,8 @@ impl Export {
             let mut expected = Expectations::of_node(connection.keys().root);
             expected.key_lists.push(connection.keys());
             let report = cmtp_view::evaluate(saved.message.to_stored(), &expected);
-            let known =
-                verify::valid(&report, expected.node).map_err(|it| it.about(self.file.clone()))?;
+            let known = verify::valid(&report, expected.node.map(Into::into))
+                .map_err(|it| it.about(self.file.clone()))?;
             let mut message = saved.message.clone();
             if message.seal.proof.is_none() || known.replay.verdict != Verdict::Authentic {
                 message = with_proof(channel, message, PROOF_TIMEOUT).await?;

@@ -7,7 +7,8 @@ use anyhow::{Context, bail};
 use bytes::Bytes;
 use clap::{Args, ColorChoice};
 use cmtp_client::Style;
-use cmtp_codec::{Link, PublicKey, Unverified};
+use cmtp_codec::fleet::Pin;
+use cmtp_codec::{Link, Unverified};
 use cmtp_spec::{binding, limits};
 use cmtp_view::{Conversation, Cut, Input, PeerEvidence, Unproved, partial_tree};
 use data_encoding::HEXLOWER_PERMISSIVE;
@@ -46,9 +47,9 @@ pub(crate) struct Inspect {
     /// A file, hexadecimal digits, or - for standard input.
     #[arg(value_name = "FILE|HEX|-", default_value = "-")]
     input: String,
-    /// DID of the node to trust, or did:web:DOMAIN [default: every node in CMTP_HOME/known_nodes]
-    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin)]
-    pin: Option<PublicKey>,
+    /// DID of the node to trust, did:web:DOMAIN, or the ID of a fleet [default: every node in CMTP_HOME/known_nodes]
+    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin_or_fleet)]
+    pin: Option<Pin>,
     /// Print everything as JSON.
     #[arg(long)]
     json: bool,

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow};
 use clap::{ArgGroup, Args};
 use cmtp_client::evidence::{Tsa, TsaError};
-use cmtp_codec::PublicKey;
+use cmtp_codec::fleet::Pin;
 use cmtp_codec::stamp::{StampBatch, StampFile};
 use cmtp_spec::limits;
 use cmtp_view::value;
@@ -47,8 +47,8 @@ pub(crate) struct Stamp {
     #[arg(long, value_name = "DIR", group = "action")]
     extract: Option<PathBuf>,
     /// DID of the node that must have signed the files, or did:web:DOMAIN [default: any node]
-    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin)]
-    pin: Option<PublicKey>,
+    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin_or_fleet)]
+    pin: Option<Pin>,
     #[command(flatten)]
     format: Format,
 }

@@ -15,8 +15,9 @@ use std::sync::Arc;
 use anyhow::anyhow;
 use bytes::Bytes;
 use clap::{Args, ColorChoice};
-use cmtp_client::audit::read_key_list;
+use cmtp_client::audit::{kept_roster, read_key_list};
 use cmtp_client::{Home, HomeError, KnownKeys, KnownNodes};
+use cmtp_codec::fleet::{Pin, Roster};
 use cmtp_codec::{PublicKey, Replay, Verified};
 use cmtp_spec::limits;
 use cmtp_view::{Exchange, Expectations, ProofVerdict, Report, evaluate};
@@ -79,9 +80,9 @@ pub(crate) struct Verify {
     /// code: 4, then 2, then 5.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
-    /// DID of the node to trust, or did:web:DOMAIN [default: every node in CMTP_HOME/known_nodes]
-    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin)]
-    pin: Option<PublicKey>,
+    /// DID of the node to trust, did:web:DOMAIN, or the ID of a fleet [default: every node in CMTP_HOME/known_nodes]
+    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin_or_fleet)]
+    pin: Option<Pin>,
     /// Logs and witnesses to trust, as a C2SP tlog-policy file; exits 5 without their quorum.
     #[arg(long = "witnesses", alias = "policy", value_name = "FILE")]
     policy: Option<PathBuf>,
@@ -89,6 +90,9 @@ pub(crate) struct Verify {
     /// lists that the node sent you.
     #[arg(long, value_name = "FILE")]
     key_list: Option<PathBuf>,
+    /// The fleet's roster, which names its revoked nodes. That of your last audit applies too.
+    #[arg(long, value_name = "FILE", requires = "pin")]
+    roster: Option<String>,
     #[command(flatten)]
     authorities: TrustedAuthorities,
     #[command(flatten)]
@@ -148,7 +152,16 @@ impl Verify {
         let given =
             self.key_list.as_deref().map(read_key_list).transpose().map_err(Failure::usage)?;
         let owner = given.as_ref().map(|list| list.root);
-        self.check_key_list(owner, self.pin)?;
+        self.check_key_list(owner, expected.node)?;
+        if let Some(path) = &self.roster {
+            let file = terminal::read_file(path, limits::STORED_MAX)?;
+            if !(Roster::is_in(&file) && expected.add_key_list(file.into())) {
+                return Err(anyhow!(
+                    "--roster: {path} is not a roster that the fleet of --pin has signed"
+                )
+                .into());
+            }
+        }
         expected.key_lists.extend(given.into_iter().chain(self.peer.key_list()?).map(Arc::new));
         if let Some(prefix) = Prefix::read(file, &bytes, &expected, self.format.json)? {
             return self.report_partial(file, &prefix, matcher);
@@ -222,8 +235,12 @@ impl Verify {
 }
 
 /// Returns the nodes and key lists that this user trusts: `pin`, or else the known nodes.
-pub(crate) fn expectations(pin: Option<PublicKey>) -> Outcome<Expectations<'static>> {
-    let mut expected = pin.map(Expectations::of_node).unwrap_or_default();
+pub(crate) fn expectations(pin: Option<impl Into<Pin>>) -> Outcome<Expectations<'static>> {
+    let pin = pin.map(Into::into);
+    let mut expected = pin.map(Expectations::of).unwrap_or_default();
+    if let Some((fleet, home)) = expected.fleet.zip(Home::from_env().ok()) {
+        expected.rosters.extend(kept_roster(&home, &fleet).map_err(Failure::usage)?.map(Arc::new));
+    }
     if pin.is_none() {
         expected.known_nodes = known_nodes()?.iter().flat_map(KnownNodes::roots).collect();
     }
@@ -234,17 +251,21 @@ pub(crate) fn expectations(pin: Option<PublicKey>) -> Outcome<Expectations<'stat
 }
 
 /// Verifies a saved exchange against `pin`, or else against the known nodes.
-pub(crate) fn report(file: impl Into<Bytes>, pin: Option<PublicKey>) -> Outcome<Report> {
+pub(crate) fn report(file: impl Into<Bytes>, pin: Option<impl Into<Pin>>) -> Outcome<Report> {
     Ok(evaluate(file, &expectations(pin)?))
 }
 
 /// Like [`report`], but fails unless the exchange is authentic or consistent.
-pub(crate) fn replay(file: impl Into<Bytes>, pin: Option<PublicKey>) -> Outcome<Verified<Replay>> {
+pub(crate) fn replay(
+    file: impl Into<Bytes>,
+    pin: Option<impl Into<Pin>>,
+) -> Outcome<Verified<Replay>> {
+    let pin = pin.map(Into::into);
     Ok(valid(&report(file, pin)?, pin)?.replay.clone())
 }
 
 /// Returns the exchange of a report, unless its verdict ends the command.
-pub(crate) fn valid(report: &Report, pin: Option<PublicKey>) -> Outcome<&Exchange> {
+pub(crate) fn valid(report: &Report, pin: Option<Pin>) -> Outcome<&Exchange> {
     let verdict = &report.verdict;
     let exit = match (verdict, report.valid()) {
         (ProofVerdict::NeedsNewerVersion(_), _) => Exit::NotAuthentic,
@@ -255,7 +276,7 @@ pub(crate) fn valid(report: &Report, pin: Option<PublicKey>) -> Outcome<&Exchang
 }
 
 /// Fails if `known_nodes` is needed but unreadable, which must not be mistaken for an empty list.
-pub(crate) fn check_known_nodes(pin: Option<&PublicKey>) -> Outcome<()> {
+pub(crate) fn check_known_nodes(pin: Option<&impl Into<Pin>>) -> Outcome<()> {
     if pin.is_none() {
         known_nodes().map_err(Failure::usage)?;
     }

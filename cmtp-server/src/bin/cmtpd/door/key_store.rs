@@ -19,6 +19,9 @@ pub(super) struct KeyStoreArgs {
     state: StateArgs,
     #[command(flatten)]
     data: Data,
+    /// Use this file instead, for a fleet. It is named after its API, as in orders.json.
+    #[arg(long, value_name = "API.json")]
+    file: Option<PathBuf>,
 }
 
 /// The keys of one API.
@@ -41,6 +44,15 @@ impl KeyStoreArgs {
         &self,
         open_door: fn(&StateArgs) -> anyhow::Result<State>,
     ) -> anyhow::Result<KeyStore> {
+        if let Some(path) = &self.file {
+            let path = cmtp_client::text::path(path)?;
+            let api = crate::fleet::api_of_file(&path)?;
+            ensure!(
+                self.state.api.as_ref().is_none_or(|it| *it == api),
+                "--file has the keys of {api}; omit --for"
+            );
+            return Ok(KeyStore { api, place: Place::File(ApiKeyFile::new(path)) });
+        }
         let of_door = || {
             let door = open_door(&self.state)?;
             let place = if self.state.is_given() { Place::File } else { Place::DefaultDoor };
@@ -50,6 +62,17 @@ impl KeyStoreArgs {
             self.state.api.as_ref().map_or(!apis.is_empty(), |api| apis.contains(api))
         };
         let names_node = self.data.is_named_by_flag();
+        let shared = self
+            .data
+            .has_config()
+            .then(|| self.data.foreign_config().ok()?.fleet?.api_keys)
+            .flatten();
+        if let Some(directory) = shared.filter(|_| !self.state.is_given()) {
+            bail!(
+                "the fleet's keys are in {}; change the original of such a file with --file",
+                directory.display()
+            );
+        }
         if self.state.is_given() && !names_node {
             return of_door();
         }

@@ -9,7 +9,7 @@ use clap::Args;
 use cmtp_client::text;
 use cmtp_codec::http::ApiName;
 use cmtp_server::https::{Https, prepare_apis};
-use cmtp_server::{ApiKeyFile, Config, HttpsSettings, Node};
+use cmtp_server::{Config, HttpsSettings, Node};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
@@ -134,8 +134,8 @@ impl Serving {
         tracing::info!(%address, "the HTTPS listener is up");
         for (api, url) in https.urls(config, address.port()) {
             note(format_args!("serving {api} on {url}"));
-            let keys = api.parse().map(|api| ApiKeyFile::in_node(&config.data, &api));
-            if keys.is_ok_and(|keys| !keys.path().exists()) {
+            let keys = api.parse().map(|api| config.api_key_file(&api));
+            if config.fleet.is_none() && keys.is_ok_and(|keys| !keys.path().exists()) {
                 note(format_args!("  create an API key: cmtpd api-key add NAME --for {api}"));
             }
         }

@@ -1,31 +1,45 @@
 //! One pass over the commits of a journal, with a progress bar.
 
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use anyhow::anyhow;
 use clap::Args;
+use cmtp_client::archive::{Contents, NodeArchive};
 use cmtp_client::audit::{AuditError, Journal, Next, open_journal};
 use cmtp_client::program::Progress;
 use cmtp_codec::journal::{Commit, Expired, Expiry};
 
+use crate::commands::audit::bucket::{self, NodeChoice};
 use crate::commands::audit::progress;
+use crate::commands::audit::verify::failure;
 use crate::exit::{Failure, Outcome};
 
 /// The journal to read.
 #[derive(Args)]
 pub(super) struct Source {
-    /// A node's data directory, or an archive.
+    /// A node's data directory, or an archive: a directory or s3://BUCKET/PREFIX.
     #[arg(value_name = "DATA-DIR|ARCHIVE")]
     pub(super) path: PathBuf,
-    /// File with the keys of an archive's records.
+    /// File with the keys of an archive's records, or their own place in S3.
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
+    /// Read only this node of a fleet.
+    #[arg(long, value_name = "NUMBER|DID")]
+    pub(super) node: Option<NodeChoice>,
+}
+
+impl Source {
+    /// Returns the nodes, if the source is in S3.
+    pub(super) fn in_bucket(&self) -> Outcome<Option<Contents>> {
+        bucket::open(&self.path, self.keys.as_deref(), self.node)
+    }
 }
 
 /// A reader that holds one commit at a time.
 pub(super) struct Commits {
     pub(super) journal: Journal,
-    pub(super) progress: Progress,
+    pub(super) progress: Rc<Progress>,
     /// The journal before its first commit.
     start: Journal,
     expired: Option<Expired>,
@@ -35,10 +49,20 @@ pub(super) struct Commits {
 
 impl Commits {
     pub(super) fn open(source: &Source) -> Outcome<Self> {
+        if let Some(contents) = source.in_bucket()? {
+            let node = bucket::only_node(&source.path, contents)?;
+            return Ok(Self::of_archive(node, Rc::new(Progress::new(None))));
+        }
         check_unpacked(&source.path)?;
         let journal = open_journal(&source.path, source.keys.clone()).map_err(Failure::usage)?;
-        let (start, progress) = (journal.clone(), progress::bar(&source.path));
+        let (start, progress) = (journal.clone(), Rc::new(progress::bar(&source.path)));
         Ok(Self { journal, progress, start, expired: None, keys: source.keys.clone() })
+    }
+
+    /// Reads one node's archive in S3. The nodes of a fleet share their bar.
+    pub(super) fn of_archive(node: NodeArchive, progress: Rc<Progress>) -> Self {
+        let journal = Journal::of_archive(node, 0);
+        Self { start: journal.clone(), journal, progress, expired: None, keys: None }
     }
 
     /// Returns the next commit, or `None` at the end of the journal.
@@ -89,7 +113,7 @@ pub(super) fn explain_keys(failure: Failure, keys: Option<&Path>) -> Failure {
 
 fn read(journal: &mut Journal, progress: &Progress) -> Outcome<Option<Box<Commit>>> {
     loop {
-        match journal.read().map_err(Failure::usage)? {
+        match journal.read().map_err(failure)? {
             Next::Commit(commit) => {
                 progress.update(commit.first, || format!("{} entries", commit.first));
                 return Ok(Some(commit));

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ColorChoice};
 use cmtp_client::audit::open_journal;
 use cmtp_client::{Existing, walk, write_whole};
-use cmtp_codec::{PublicKey, Verdict};
+use cmtp_codec::Verdict;
+use cmtp_codec::fleet::Pin;
 use cmtp_spec::limits;
 use cmtp_view::page_with_download;
 
@@ -42,9 +43,9 @@ use crate::terminal;
 pub(crate) struct Replay {
     /// File from `cmtp call --save` or `cmtp audit show --save`.
     file: String,
-    /// DID of the node to trust, or did:web:DOMAIN [default: every node in CMTP_HOME/known_nodes]
-    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin)]
-    pin: Option<PublicKey>,
+    /// DID of the node to trust, did:web:DOMAIN, or the ID of a fleet [default: every node in CMTP_HOME/known_nodes]
+    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin_or_fleet)]
+    pin: Option<Pin>,
     /// Print every step without pausing.
     #[arg(long, conflicts_with = "json")]
     all: bool,

@@ -7,12 +7,15 @@ mod printer;
 mod target;
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use anyhow::anyhow;
 use clap::Args;
 use cmtp_client::audit::RecordSearch;
+use cmtp_client::program::Progress;
 use cmtp_codec::journal::Commit;
 
+use crate::commands::audit::bucket;
 use crate::commands::audit::commits::{Commits, Source};
 use crate::commands::audit::request::{Content, Names, Request};
 use crate::commands::audit::search::filter::Filter;
@@ -32,12 +35,17 @@ use crate::terminal::{count, say};
 ///   cmtp audit search archive --keys archive.keys --member ada --method DELETE --csv > ada.csv
 ///   cmtp audit search ~/.local/share/cmtpd --target 'shop:v1:orders:**' --status 5xx --json
 ///   cmtp audit search ~/.local/share/cmtpd --method WEBSOCKET --text 'order 7'
+///   cmtp audit search s3://evidence/prod --user api_key/acme
+///
+/// For a fleet, it lists the requests of all nodes by time, and each entry as NODE/ENTRY. JSON and CSV
+/// have the further column `node`.
 ///
 /// A write to the key-value store has the method PUT, DELETE or BATCH. Other requests without an
 /// HTTP method are GET or POST. A warning counts the requests that might match, but were erased or
 /// have expired. Another counts those that were left out because they are below a --target.
 ///
-/// Exit codes: 0 success, even if nothing matches, 2 usage error, 4 the journal is damaged.
+/// Exit codes: 0 success, even if nothing matches, 2 usage error, 3 S3 is unreachable, 4 the journal is
+/// damaged.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Search {
@@ -56,25 +64,34 @@ pub(crate) struct Search {
 /// A search in progress.
 struct Scan<'a> {
     filter: &'a Filter,
-    commits: Commits,
     printer: Printer,
-    names: Names,
     hints: Hints<'a>,
-    text: Option<RecordSearch<'a>>,
-    /// The requests in the period that have not ended, by their first entry.
-    open: BTreeMap<u64, Request>,
     found: usize,
     /// Requests of which too little is readable to apply the filters.
     undecided: usize,
     first_damaged: Option<u64>,
 }
 
+/// The state of the search in one node's journal.
+struct NodeScan<'a> {
+    commits: Commits,
+    /// The node's number, in a fleet.
+    number: Option<u32>,
+    /// The commit to read next, unless the journal has not been started.
+    next: Option<Box<Commit>>,
+    names: Names,
+    text: Option<RecordSearch<'a>>,
+    /// The requests in the period that have not ended, by their first entry.
+    open: BTreeMap<u64, Request>,
+}
+
 impl Search {
     pub(crate) fn run(self) -> Outcome {
         self.filter.check()?;
-        let commits = Commits::open(&self.source)?;
+        let journals = self.journals()?;
         let path = self.source.path.display();
-        if let Some(option) = self.filter.needs_keys().filter(|_| !commits.journal.has_keys()) {
+        let lacks_keys = journals.iter().any(|it| !it.journal.has_keys());
+        if let Some(option) = self.filter.needs_keys().filter(|_| lacks_keys) {
             return Err(Failure::usage(anyhow!(
                 "{path}: {option} searches messages, which can't be read without their keys; pass --keys FILE"
             )));
@@ -84,22 +101,18 @@ impl Search {
             (_, true) => Layout::Csv,
             _ => Layout::Table,
         };
+        let nodes = Vec::from_iter(journals.into_iter().map(|it| NodeScan::new(it, &self.filter)));
         let mut scan = Scan {
             filter: &self.filter,
-            commits,
-            printer: Printer::new(layout),
-            names: Names::default(),
+            printer: Printer::new(layout, nodes.iter().any(|it| it.number.is_some())),
             hints: Hints::new(&self.filter),
-            text: self.filter.text.as_deref().map(RecordSearch::new),
-            open: BTreeMap::new(),
             found: 0,
             undecided: 0,
             first_damaged: None,
         };
-        let scanned = scan.run();
+        let scanned = scan.run(nodes);
         // The requests before any damage are still printed.
-        let Scan { commits, mut printer, hints, found, undecided, first_damaged, .. } = scan;
-        drop(commits);
+        let Scan { mut printer, hints, found, undecided, first_damaged, .. } = scan;
         printer.flush()?;
         let is_complete = scanned?;
         if undecided > 0 {
@@ -120,60 +133,100 @@ impl Search {
             None => Ok(Exit::Success),
         }
     }
+
+    /// Opens the one journal, or all those of a fleet.
+    fn journals(&self) -> Outcome<Vec<Commits>> {
+        let Some(fleet) = self.source.in_bucket()?.filter(|it| it.roster.is_some()) else {
+            return Ok(vec![Commits::open(&self.source)?]);
+        };
+        let progress = Rc::new(Progress::new(None));
+        Ok(fleet
+            .nodes
+            .into_iter()
+            .map(|it| Commits::of_archive(it, Rc::clone(&progress)))
+            .collect())
+    }
+}
+
+impl<'a> NodeScan<'a> {
+    fn new(commits: Commits, filter: &'a Filter) -> Self {
+        Self {
+            number: commits.journal.archive().and_then(bucket::number),
+            commits,
+            next: None,
+            names: Names::default(),
+            text: filter.text.as_deref().map(RecordSearch::new),
+            open: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the time of its next commit. A journal is started at the time of its certificate, so that
+    /// only the nodes that ran at the same time have a part in memory.
+    fn time(&self) -> u64 {
+        let listed = self.commits.journal.archive().and_then(|it| it.listed.as_ref());
+        self.next.as_ref().map(|commit| commit.time).or(listed.map(|it| it.since)).unwrap_or(0)
+    }
 }
 
 impl Scan<'_> {
-    /// Returns `false` if it stopped early, because standard output was closed.
-    fn run(&mut self) -> Outcome<bool> {
-        while let Some(commit) = self.commits.read()? {
-            // [JRN-8] Entry times do not decrease.
-            if self.open.is_empty() && self.filter.ends_before(commit.time) {
-                break;
+    /// Reads the commits of all nodes in the order of their times. Returns `false` if it stopped early,
+    /// because standard output was closed.
+    fn run(&mut self, nodes: Vec<NodeScan<'_>>) -> Outcome<bool> {
+        let mut queue =
+            BTreeMap::from_iter(nodes.into_iter().map(|it| ((it.time(), it.number), Box::new(it))));
+        while let Some((_, mut node)) = queue.pop_first() {
+            if let Some(commit) = node.next.take() {
+                self.read(&mut node, &commit);
             }
-            self.read(&commit);
-            if self.printer.is_due() && !self.commits.progress.suspend(|| self.printer.flush())? {
+            if self.printer.is_due() && !node.commits.progress.suspend(|| self.printer.flush())? {
                 return Ok(false);
             }
-        }
-        for request in std::mem::take(&mut self.open).into_values() {
-            self.finish(&request);
+            // [JRN-8] Entry times do not decrease.
+            let is_past =
+                |commit: &Commit| node.open.is_empty() && self.filter.ends_before(commit.time);
+            node.next = node.commits.read()?.filter(|commit| !is_past(commit));
+            if node.next.is_some() {
+                queue.insert((node.time(), node.number), node);
+            } else {
+                node.open.values().for_each(|request| self.finish(request, node.number));
+            }
         }
         Ok(true)
     }
 
-    fn read(&mut self, commit: &Commit) {
+    fn read(&mut self, node: &mut NodeScan<'_>, commit: &Commit) {
         for (index, record) in (commit.first..).zip(&commit.pieces) {
-            self.names.learn(index, record);
+            node.names.learn(index, record);
             self.hints.learn(index, record);
             if !record.entry.is_of_message() {
                 continue;
             }
             let mut request = if record.begin != index {
-                let Some(mut request) = self.open.remove(&record.begin) else { continue };
+                let Some(mut request) = node.open.remove(&record.begin) else { continue };
                 request.extend(index, record);
                 request
             } else if self.filter.is_in_period(record.entry.time) {
-                Request::new(index, record, &self.names, &mut self.commits)
+                Request::new(index, record, &node.names, &mut node.commits)
             } else {
                 continue;
             };
-            request.has_text |= self.text.as_mut().is_some_and(|text| text.push(index, record));
+            request.has_text |= node.text.as_mut().is_some_and(|text| text.push(index, record));
             if record.entry.ends_message() {
-                self.finish(&request);
+                self.finish(&request, node.number);
             } else {
-                self.open.insert(request.begin, request);
+                node.open.insert(request.begin, request);
             }
         }
     }
 
-    fn finish(&mut self, request: &Request) {
+    fn finish(&mut self, request: &Request, node: Option<u32>) {
         if request.content == Content::Damaged {
             self.first_damaged.get_or_insert(request.begin);
         }
         match self.filter.matches(request) {
             Some(true) => {
                 self.found += 1;
-                self.printer.add(request);
+                self.printer.add(request, node);
             }
             Some(false) => self.hints.add(request),
             None => self.undecided += 1,

@@ -3,18 +3,20 @@
 mod find;
 mod view;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use cmtp_client::{Existing, audit, write_whole};
-use cmtp_codec::{LogInclusion, PublicKey, Unverified};
+use cmtp_codec::fleet::Pin;
+use cmtp_codec::{LogInclusion, Unverified};
 use cmtp_view::Exchange;
 
+use crate::commands::audit::bucket::{self, NodeChoice};
 use crate::commands::audit::commits::Source;
 use crate::commands::audit::request::Content;
-use crate::commands::audit::show::find::{Found, Wanted, find};
+use crate::commands::audit::show::find::{Found, WantedAt, find};
 use crate::commands::audit::show::view::{Part, View};
 use crate::commands::verify;
 use crate::exit::{Exit, Failure, Outcome};
@@ -24,7 +26,8 @@ use crate::terminal::{self, BodyOut};
 ///
 /// Verifies the message, and prints its caller, request and response with their fields and bodies.
 /// ENTRY is a number from `cmtp audit search` or from a receipt, a message ID, or the link in the
-/// header cmtp-proof. Any entry of a message selects the whole message. For an erased or expired message, it prints what remains.
+/// header cmtp-proof. In a fleet, write NODE/ENTRY. Any entry of a message selects the whole message.
+/// For an erased or expired message, it prints what remains.
 ///
 /// A WebSocket or a full-duplex gRPC call is printed as the messages of both sides, and a streamed
 /// upload as its length and SHA-256. --body request writes the caller's bytes as they were sent.
@@ -33,6 +36,7 @@ use crate::terminal::{self, BodyOut};
 ///   cmtp audit show archive --keys archive.keys 20 31 --json
 ///   cmtp audit show archive --keys archive.keys 20 --body request > order.json
 ///   cmtp audit show archive --keys archive.keys 20 --pin did:key:z6Mk… --save order.cmtp
+///   cmtp audit show s3://evidence/prod 3/20 --pin fleet:z6Mk…
 ///
 /// The output says whether you trust the node, but only `cmtp verify` reflects that in the exit
 /// code.
@@ -46,10 +50,10 @@ pub(crate) struct Show {
     source: Source,
     /// Numbers of the entries, message IDs, or links to proofs.
     #[arg(required = true, value_name = "ENTRY")]
-    entries: Vec<Wanted>,
-    /// DID of the node to trust [default: every node in CMTP_HOME/known_nodes]
-    #[arg(long, value_name = "DID", value_parser = crate::did_web::parse_pin)]
-    pin: Option<PublicKey>,
+    entries: Vec<WantedAt>,
+    /// DID of the node to trust, or the ID of a fleet [default: every node in CMTP_HOME/known_nodes]
+    #[arg(long, value_name = "DID", value_parser = crate::did_web::parse_pin_or_fleet)]
+    pin: Option<Pin>,
     /// Also save the message for `cmtp verify` and `cmtp inspect`, with its inclusion proof if it is
     /// logged. This replaces any existing file.
     #[arg(long, value_name = "FILE")]
@@ -69,7 +73,7 @@ enum Side {
 }
 
 impl Show {
-    pub(crate) fn run(self) -> Outcome {
+    pub(crate) fn run(mut self) -> Outcome {
         verify::check_known_nodes(self.pin.as_ref())?;
         if self.entries.len() > 1 && (self.save.is_some() || self.body.is_some()) {
             let count = self.entries.len();
@@ -78,7 +82,17 @@ impl Show {
         if let Some(path) = &self.save {
             terminal::check_parent_dir("--save", path)?;
         }
-        let found = find(&self.source, &self.entries)?;
+        let mut nodes = self.entries.iter().filter_map(|it| it.1);
+        if let Some(node) = nodes.next().filter(|_| bucket::is_url(&self.source.path)) {
+            if nodes.any(|other| other != node) {
+                return Err(anyhow!(
+                    "the entries are of several nodes; show those of each on their own"
+                )
+                .into());
+            }
+            self.source.node = Some(NodeChoice::Number(node));
+        }
+        let found = find(&self.source, &Vec::from_iter(self.entries.iter().map(|it| it.0)))?;
         if found.len() > 1 && (self.save.is_some() || self.body.is_some()) {
             let entries: Vec<_> = found.iter().map(|it| it.request.index.to_string()).collect();
             return Err(anyhow!(
@@ -111,7 +125,7 @@ impl Show {
             let stored = found.stored.as_ref().ok_or_else(|| {
                 Failure::new(Exit::Rejected, anyhow!("nothing was saved, because {}", gap(found)))
             })?;
-            let proved = exchange.and_then(|it| with_inclusion_proof(&self.source.path, it));
+            let proved = exchange.and_then(|it| with_inclusion_proof(&self.source, it));
             let written = write_whole(path, proved.as_ref().unwrap_or(stored), Existing::Replace);
             written.with_context(|| format!("can't write {}", path.display()))?;
         }
@@ -120,9 +134,15 @@ impl Show {
 }
 
 /// Returns the exchange as a file with its inclusion proof, if the log in `source` gives a valid one.
-fn with_inclusion_proof(source: &Path, exchange: &Exchange) -> Option<Bytes> {
+fn with_inclusion_proof(source: &Source, exchange: &Exchange) -> Option<Bytes> {
     let mut message = exchange.replay.message.clone();
-    let proof = audit::inclusion_proof(source, message.seal.receipt.as_ref()?)?;
+    let receipt = message.seal.receipt.as_ref()?;
+    let proof = match source.in_bucket().ok()? {
+        Some(contents) => {
+            audit::archived_inclusion_proof(contents.nodes.first()?, receipt.index()?)?
+        }
+        None => audit::inclusion_proof(&source.path, receipt)?,
+    };
     message.seal.proof = Some(proof.to_string().into());
     // A damaged log must not make the file invalid.
     let root = message.seal.keys.as_ref()?.root;

@@ -1,5 +1,8 @@
 //! `cmtp audit verify`.
 
+mod fleet;
+mod report;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,25 +11,27 @@ use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use clap::{Args, ColorChoice};
 use cmtp_base::clock;
+use cmtp_client::archive::NodeArchive;
 use cmtp_client::audit::{
-    Audit, AuditError, AuditOptions, Decisions, has_private_keys, keep, keep_loss, read_key_list,
+    Audit, AuditError, AuditOptions, Decisions, has_private_keys, keep, keep_archived, keep_loss,
+    read_key_list,
 };
 use cmtp_client::policy::IS_BUILT_IN;
 use cmtp_client::program::Progress;
-use cmtp_client::{
-    Existing, Home, Identity, KnownNodes, Paint, Style, without_password, write_whole,
-};
-use cmtp_codec::audit::{Finding, Restore, Summary, What};
-use cmtp_codec::log::{Policy, SignedCheckpoint, VerifierKey, parse_log_origin};
+use cmtp_client::{Existing, Home, Identity, KnownNodes, without_password, write_whole};
+use cmtp_codec::audit::{Finding, What};
+use cmtp_codec::fleet::Pin;
+use cmtp_codec::log::{Policy, VerifierKey};
 use cmtp_codec::{PublicKey, Replay, Verified};
 use cmtp_spec::limits;
-use cmtp_view::{InvalidCause, ProofVerdict, value};
-use serde_json::json;
+use cmtp_view::{InvalidCause, ProofVerdict};
 
 use crate::caller::PersonaArgs;
+use crate::commands::audit::bucket::{self, NodeChoice};
 use crate::commands::audit::commits::{check_unpacked, explain_keys};
 use crate::commands::audit::executor::Executor;
 use crate::commands::audit::skipped::Skipped;
+use crate::commands::audit::verify::report::{AuditReport, Findings};
 use crate::commands::contract::with_stack;
 use crate::commands::verify;
 use crate::did_web;
@@ -36,8 +41,9 @@ use crate::terminal::{self, say};
 
 /// Verify that a node's log and journal are intact and match its receipts.
 ///
-/// Reads a data directory, an archive (`cmtp audit export`), or the URL of a log, which has no
-/// records. It reports the first bad index. It checks:
+/// Reads a data directory, an archive (from `cmtp audit export`, or in S3), or the URL of a log, which
+/// has no records. For a fleet, it audits every node of the roster. It reports the first bad index. It
+/// checks:
 ///
 ///   - every entry against the log, and the log against the signed checkpoint
 ///   - the checkpoint against those of earlier audits, in CMTP_HOME/audited; an archive or
@@ -66,6 +72,7 @@ use crate::terminal::{self, say};
 ///   cmtp audit verify http://127.0.0.1:8080/log/0 --key-list key-list --witnesses policy.txt
 ///   cmtp audit verify ~/.local/share/cmtpd --policies journal --decide --execute
 ///   cmtp audit verify archive --json | jq .first
+///   cmtp audit verify s3://evidence/prod --pin fleet:z6Mk…
 ///
 /// Exits 2 if the source is unreadable, and 3 if the log is unreachable. Completeness is not
 /// checked: the audit cannot detect other nodes, and it detects an omitted message only if you pass
@@ -73,15 +80,19 @@ use crate::terminal::{self, say};
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Verify {
-    /// A node's data directory, an archive, or the URL of a log.
+    /// A node's data directory, an archive (a directory or s3://BUCKET/PREFIX), or the URL of a log.
     #[arg(value_name = "DATA-DIR|ARCHIVE|URL")]
     source: String,
-    /// DID of the node to trust, or did:web:DOMAIN [default: every node in CMTP_HOME/known_nodes]
-    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin)]
-    pin: Option<PublicKey>,
-    /// File with the keys of an archive's records; without it, messages are not read.
+    /// DID of the node to trust, did:web:DOMAIN, or the ID of a fleet [default: every node in CMTP_HOME/known_nodes]
+    #[arg(long, value_name = "DID", value_parser = did_web::parse_pin_or_fleet)]
+    pin: Option<Pin>,
+    /// File with the keys of an archive's records, or their own place in S3; without the keys, messages
+    /// are not read.
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
+    /// Audit only this node of a fleet.
+    #[arg(long, value_name = "NUMBER|DID")]
+    node: Option<NodeChoice>,
     /// The node's key list, such as the file key-list in an archive.
     #[arg(long, value_name = "FILE")]
     key_list: Option<PathBuf>,
@@ -139,6 +150,34 @@ impl Verify {
     fn audit(self, color: ColorChoice) -> Outcome {
         verify::check_known_nodes(self.pin.as_ref())?;
         let mut options = self.options()?;
+        let source = Path::new(&self.source);
+        let pinned = options.pin.filter(|_| bucket::is_url(source)).map(NodeChoice::Did);
+        let contents = bucket::open(source, self.keys.as_deref(), self.node)?;
+        let archive = match contents {
+            Some(fleet) if fleet.roster.is_some() && self.node.or(pinned).is_none() => {
+                return fleet::audit(&self, fleet, options, color);
+            }
+            Some(mut contents) => {
+                fleet::pin_node(self.pin, &contents, &mut options)?;
+                if contents.nodes.iter().any(|it| Some(it.did) == options.pin) {
+                    contents.nodes.retain(|it| Some(it.did) == options.pin);
+                }
+                if let Some(node) = options.pin.filter(|_| contents.nodes.is_empty()) {
+                    return Err(Failure::invalid(anyhow!(
+                        "{} has no archive of {node}",
+                        self.source
+                    )));
+                }
+                Some(bucket::only_node(source, contents)?)
+            }
+            None if self.pin.and_then(Pin::fleet).is_some() => {
+                return Err(anyhow!(
+                    "the archive of a fleet is in S3; for this source, pin the node's DID"
+                )
+                .into());
+            }
+            None => None,
+        };
         let signer = match &self.report {
             Some(path) => {
                 terminal::check_parent_dir("--report", path)?;
@@ -146,10 +185,27 @@ impl Verify {
             }
             None => None,
         };
-        let mut audit = self.open(&options)?;
+        let result = self.examine(archive.as_ref(), &mut options)?;
+        if let (Some(path), Some(signer)) = (&self.report, signer) {
+            let note = signer.sign_report(&result.lines()).map_err(Failure::usage)?;
+            let written = write_whole(path, note.as_bytes(), Existing::Replace);
+            written.with_context(|| path.display().to_string())?;
+        }
+        self.format.print(&result.text(terminal::style(&io::stdout(), color)), &result.json())?;
+        self.warn_of_unread(result.unread());
+        self.conclude(&result, &options)
+    }
+
+    /// Audits one node: `archive`, or else the source. Pins the node if it is known.
+    fn examine(
+        &self,
+        archive: Option<&NodeArchive>,
+        options: &mut AuditOptions,
+    ) -> Outcome<AuditReport> {
+        let mut audit = self.open(archive, options)?;
         if options.pin.is_none() && is_known(&audit.node()) {
             options.pin = Some(audit.node());
-            audit = self.open(&options)?;
+            audit = self.open(archive, options)?;
         }
         let (node, checkpoint) = (audit.node(), audit.checkpoint().cloned());
         let is_trusted = options.pin.is_some()
@@ -176,6 +232,7 @@ impl Verify {
         }
         drop(progress);
         let now = clock::now();
+        let last_time = audit.last_time();
         let (summary, findings) = audit.finish(now).map_err(failure)?;
         found.add(findings);
         let exit = match (summary.findings, is_trusted) {
@@ -185,7 +242,7 @@ impl Verify {
         };
         let has_keys = !self.is_url() && has_private_keys(Path::new(&self.source));
         let is_witnessed = options.policy.as_ref().is_some_and(Policy::asks_for_witnesses);
-        let result = AuditReport {
+        Ok(AuditReport {
             node,
             checkpoint,
             exit,
@@ -193,22 +250,25 @@ impl Verify {
             found,
             skipped,
             time: now,
+            last_time,
             has_keys,
+            is_trusted,
             is_witnessed,
-        };
-        if let (Some(path), Some(signer)) = (&self.report, signer) {
-            let note = signer.sign_report(&result.lines()).map_err(Failure::usage)?;
-            let written = write_whole(path, note.as_bytes(), Existing::Replace);
-            written.with_context(|| path.display().to_string())?;
-        }
-        self.format.print(&result.text(terminal::style(&io::stdout(), color)), &result.json())?;
+        })
+    }
+
+    /// Stores what the next audit needs, and fails with the first finding.
+    fn conclude(&self, result: &AuditReport, options: &AuditOptions) -> Outcome {
+        let node = result.node;
+        let kept =
+            options.home.as_ref().zip(result.checkpoint.as_ref()).filter(|_| result.is_trusted);
         if let Some(first) = result.found.first() {
-            let source = if self.is_url() { without_password(&self.source) } else { self.source };
+            let source =
+                if self.is_url() { without_password(&self.source) } else { self.source.clone() };
             let failure = Failure::invalid(anyhow!("{source}: {first}"));
             let mut failure = explain_keys(failure, self.keys.as_deref());
             let is_lost = |it: &Finding| matches!(it.what, What::Lost { .. });
-            if let (Some(home), Some(checkpoint)) = (&options.home, &result.checkpoint)
-                && is_trusted
+            if let Some((home, checkpoint)) = kept
                 && result.found.shown.iter().any(is_lost)
                 && result.is_of_last_restore(checkpoint)
             {
@@ -219,24 +279,28 @@ impl Verify {
             }
             return Err(failure);
         }
-        // Keys don't help with messages that were erased completely.
-        let unread = result.summary.not_checked.saturating_sub(result.summary.forgotten);
+        // Only a sound checkpoint from a trusted node becomes the baseline of the next audit.
+        if let Some((home, checkpoint)) = kept {
+            keep(home, &node, checkpoint).map_err(failure)?;
+            if bucket::is_url(Path::new(&self.source)) {
+                keep_archived(home, &node, checkpoint).map_err(failure)?;
+            }
+        }
+        Ok(result.exit)
+    }
+
+    fn warn_of_unread(&self, unread: u64) {
         if unread > 0 && self.keys.is_none() && !self.log_only && !self.is_url() {
             let messages = if unread == 1 { "message was" } else { "messages were" };
-            say!("{unread} {messages} not read; pass --keys FILE");
+            let keys =
+                if bucket::is_url(Path::new(&self.source)) { "s3://BUCKET/PREFIX" } else { "FILE" };
+            say!("{unread} {messages} not read; pass --keys {keys}");
         }
-        // Only a sound checkpoint from a trusted node becomes the baseline of the next audit.
-        if let (Some(home), Some(checkpoint), true) =
-            (&options.home, &result.checkpoint, is_trusted)
-        {
-            keep(home, &node, checkpoint).map_err(failure)?;
-        }
-        Ok(exit)
     }
 
     fn options(&self) -> Result<AuditOptions, Failure> {
         let mut options = AuditOptions::default();
-        (options.pin, options.log_only) = (self.pin, self.log_only);
+        (options.pin, options.log_only) = (self.pin.and_then(Pin::node), self.log_only);
         options.keys.clone_from(&self.keys);
         options.log_key.clone_from(&self.vkey);
         options.home = Home::from_env().ok();
@@ -275,8 +339,10 @@ impl Verify {
         ["http://", "https://"].iter().any(|scheme| self.source.starts_with(scheme))
     }
 
-    fn open(&self, options: &AuditOptions) -> Result<Audit, Failure> {
-        let audit = if self.is_url() {
+    fn open(&self, archive: Option<&NodeArchive>, options: &AuditOptions) -> Outcome<Audit> {
+        let audit = if let Some(archive) = archive {
+            Audit::open_archive(archive, options)
+        } else if self.is_url() {
             Audit::open_url(&self.source, options)
         } else {
             check_unpacked(Path::new(&self.source))?;
@@ -294,186 +360,8 @@ fn signer(persona: &PersonaArgs, home: Option<&Home>) -> Result<Identity, Failur
     identity.ok_or_else(|| anyhow!(missing).into())
 }
 
-/// The first [`FINDINGS_MAX`] findings, and a count of the rest.
-#[derive(Default)]
-struct Findings {
-    shown: Vec<Finding>,
-    more: usize,
-}
-
-impl Findings {
-    fn add(&mut self, findings: Vec<Finding>) {
-        let capacity = FINDINGS_MAX.saturating_sub(self.shown.len());
-        self.more += findings.len().saturating_sub(capacity);
-        self.shown.extend(findings.into_iter().take(capacity));
-    }
-
-    /// Returns the finding with the lowest index.
-    fn first(&self) -> Option<&Finding> {
-        self.shown.iter().min_by_key(|finding| finding.index.unwrap_or(u64::MAX))
-    }
-}
-
-/// The result of an audit.
-struct AuditReport {
-    node: PublicKey,
-    checkpoint: Option<SignedCheckpoint>,
-    exit: Exit,
-    summary: Summary,
-    found: Findings,
-    skipped: Skipped,
-    time: u64,
-    /// Whether the audited directory contains the node's private keys.
-    has_keys: bool,
-    /// Whether the checkpoint needed a quorum of witnesses.
-    is_witnessed: bool,
-}
-
-impl AuditReport {
-    /// Returns whether `checkpoint` is of the log that the last restore opened. One with a higher
-    /// number would accept future losses too.
-    fn is_of_last_restore(&self, checkpoint: &SignedCheckpoint) -> bool {
-        let number = parse_log_origin(&checkpoint.untrusted().origin).map(|(_, number)| number);
-        self.summary.restores.last().is_some_and(|last| Some(last.log) == number)
-    }
-
-    const fn verdict(&self) -> (Paint, &'static str) {
-        match self.exit {
-            Exit::Success => (Paint::Green, "sound"),
-            Exit::NotAuthentic => (Paint::Yellow, "consistent"),
-            _ => (Paint::Red, "invalid"),
-        }
-    }
-
-    fn text(&self, style: Style) -> String {
-        let (paint, word) = self.verdict();
-        let mut out = format!("{}: {}\n", style.paint(paint, word), self.node);
-        if self.exit == Exit::NotAuthentic {
-            out.push_str(
-                "  nothing ties it to a node that you trust; get the node's DID from its operator \
-                 and pass it with --pin\n",
-            );
-        }
-        for finding in self.found.shown.iter().take(PRINTED_FINDINGS_MAX) {
-            out.push_str(&format!("  {}\n", style.paint(Paint::Red, &finding.to_string())));
-        }
-        let more = self.summary.findings.saturating_sub(PRINTED_FINDINGS_MAX as u64);
-        if more > 0 {
-            out.push_str(&format!("  and {more} more\n"));
-        }
-        for line in self.skipped.lines() {
-            out.push_str(&format!("  {}\n", style.paint(Paint::Yellow, &line)));
-        }
-        let Summary { entries, known, .. } = self.summary;
-        if self.summary.is_replaced {
-            out.push_str(
-                "  a copy from before a restore, which may have lost some of its entries\n",
-            );
-        } else if known > 0 {
-            out.push_str(&format!(
-                "  an older copy: it has {entries} of the log's {known} known entries; those were \
-                 compared\n"
-            ));
-        }
-        for &Restore { index, time, lost, .. } in &self.summary.restores {
-            let loss = match lost {
-                0 => "no lost entry is known".to_owned(),
-                _ => {
-                    format!("its previous log had {lost} known entries, and some are missing here")
-                }
-            };
-            let time = value::time(time);
-            out.push_str(&format!(
-                "  the node was restored from a backup at entry {index} ({time}): {loss}\n"
-            ));
-        }
-        if self.exit == Exit::Success && !self.is_witnessed {
-            out.push_str(
-                "  no witness was checked: the data agrees with itself and with your earlier \
-                 checkpoints, but its operator could have rewritten the rest\n",
-            );
-        }
-        let logged = self.summary.logged;
-        if self.exit == Exit::Success && self.is_witnessed && logged < entries {
-            out.push_str(&format!("  the witnesses cosigned only the first {logged} entries\n"));
-        }
-        if self.has_keys {
-            out.push_str(
-                "  this directory contains the node's private keys, which let anyone act as the \
-                 node; give auditors an archive: cmtp audit export\n",
-            );
-        }
-        if self.summary.receipts_pending > 0 {
-            out.push_str(
-                "  some receipts are not due yet: audit a log or archive that is at least a \
-                 minute newer\n",
-            );
-        }
-        for line in self.summary.to_string().lines() {
-            out.push_str(&format!("  {line}\n"));
-        }
-        out + "  completeness not checked"
-    }
-
-    /// [AUD-12] A report MUST be a signed note of these lines.
-    fn lines(&self) -> String {
-        let mut text = format!("node {}\n", self.node);
-        if let Some(checkpoint) = &self.checkpoint {
-            text.push_str(&format!("log {}\n", checkpoint.untrusted().origin));
-        }
-        text.push_str(&format!("time {}\nverdict {}\n", self.time, self.verdict().1));
-        text.push_str(&self.summary.to_string());
-        for Restore { index, log, lost, .. } in &self.summary.restores {
-            text.push_str(&format!("restore {index} {log} {lost}\n"));
-        }
-        text.push_str(if self.is_witnessed {
-            "witnesses required\n"
-        } else {
-            "witnesses not checked\n"
-        });
-        for Finding { index, layer, what } in self.found.shown.iter().take(PRINTED_FINDINGS_MAX) {
-            let index = index.map_or("-".to_owned(), |index| index.to_string());
-            let layer = layer.map_or("-".to_owned(), |layer| layer.to_string());
-            text.push_str(&format!("finding {index} {layer} {}\n", what.kind()));
-        }
-        text.push_str("completeness not checked\n");
-        text
-    }
-
-    fn json(&self) -> serde_json::Value {
-        let finding = |finding: &Finding| {
-            json!({
-                "index": finding.index,
-                "layer": finding.layer,
-                "kind": finding.what.kind(),
-                "text": finding.what.to_string(),
-            })
-        };
-        let restore = |it: &Restore| json!({ "index": it.index, "log": it.log, "time": it.time, "lost": it.lost });
-        let findings: Vec<_> = self.found.shown.iter().map(finding).collect();
-        let counts = self.summary.all_counts().map(|(name, count)| (name.to_owned(), json!(count)));
-        json!({
-            "verdict": self.verdict().1,
-            "node": self.node.to_string(),
-            "log": self.checkpoint.as_ref().map(|it| it.untrusted().origin.clone()),
-            "root": self.summary.root.map(|root| root.to_string()),
-            "counts": counts.collect::<serde_json::Map<_, _>>(),
-            "completeness": "not checked",
-            "known": self.summary.known,
-            "lost": self.summary.lost,
-            "restores": self.summary.restores.iter().map(restore).collect::<Vec<_>>(),
-            "witnessed": self.is_witnessed && self.summary.findings == 0,
-            "private_keys": self.has_keys,
-            "first": self.found.first().map(finding),
-            "findings": findings,
-            "findings_not_shown": self.found.more,
-            "unchecked": self.skipped.json(),
-        })
-    }
-}
-
 /// Verifies a `--receipt` file. The audited node `pin` sealed it, or served it for a forwarder.
-fn read_receipt(file: Bytes, pin: Option<PublicKey>) -> Outcome<Verified<Replay>> {
+fn read_receipt(file: Bytes, pin: Option<Pin>) -> Outcome<Verified<Replay>> {
     let mut report = verify::report(file.clone(), pin)?;
     if let ProofVerdict::Invalid { cause: InvalidCause::Peer(forwarder), .. } = report.verdict {
         report = verify::report(file, Some(forwarder))?;
@@ -492,12 +380,11 @@ pub(super) fn failure(error: AuditError) -> Failure {
     match error {
         AuditError::OtherNode { .. } | AuditError::Unsound { .. } => Failure::invalid(error),
         AuditError::Http { .. } | AuditError::NoLog { .. } => Failure::no_node(error),
+        AuditError::Archive(error) => bucket::failure(error),
         error => Failure::usage(error),
     }
 }
 
-/// Maximum number of findings in JSON. After a lost entry, every later entry is a finding.
-const FINDINGS_MAX: usize = 1000;
 pub(super) const PRINTED_FINDINGS_MAX: usize = 20;
 /// Maximum size of a policy in bytes: a few hundred witnesses, even with post-quantum keys.
 const POLICY_MAX: u64 = 1 << 20;

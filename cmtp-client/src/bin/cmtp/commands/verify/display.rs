@@ -1,7 +1,8 @@
 //! The text and the JSON of a verdict.
 
 use cmtp_client::{Paint, Style};
-use cmtp_codec::{Grade, LogInclusion, PublicKey};
+use cmtp_codec::fleet::{Certificate, Pin};
+use cmtp_codec::{Grade, LogInclusion};
 use cmtp_spec::{FieldIndex, binding};
 use cmtp_view::{
     Cut, Exchange, HttpRequest, Input, InvalidCause, LayerGrades, Listed, PeerEvidence,
@@ -14,7 +15,7 @@ use crate::commands::verify::expected_request::with_advice;
 use crate::{did_web, inclusion};
 
 /// Returns the cause of a verdict, with the options or the command that resolve it.
-pub(crate) fn cause(verdict: &ProofVerdict, pin: Option<PublicKey>) -> String {
+pub(crate) fn cause(verdict: &ProofVerdict, pin: Option<Pin>) -> String {
     match verdict {
         ProofVerdict::Consistent(unproved) => missing(*unproved),
         ProofVerdict::Mismatch(mismatch) => with_advice(mismatch),
@@ -26,7 +27,7 @@ pub(crate) fn cause(verdict: &ProofVerdict, pin: Option<PublicKey>) -> String {
              (the file names {forwarder}): {fault}"
         ),
         ProofVerdict::Invalid { cause: InvalidCause::OtherNode, fault } => {
-            match pin.as_ref().and_then(did_web::explain_pin) {
+            match pin.and_then(Pin::node).as_ref().and_then(did_web::explain_pin) {
                 Some(pinned) => format!(
                     "{fault}; a proof from before a change of key needs the old did:key as --pin. \
                      {pinned}"
@@ -47,6 +48,7 @@ pub(crate) fn missing(unproved: Unproved) -> String {
     let advice = match unproved {
         Unproved::UnknownNode(_) => "; get the node's DID from its operator and pass it with --pin",
         Unproved::CompromisedKey => "; get a proof from the node: cmtp prove FILE URL",
+        Unproved::RevokedNode => "; ask its operator for the file of `cmtp audit show --save`",
         Unproved::StampedBeforeTheft { .. } => {
             "; --accept-stamped accepts that, if the file meets all other options"
         }
@@ -66,6 +68,9 @@ pub(super) fn text(
     let message = &replay.message;
     let mut lines = vec![headline(verdict, exchange, style)];
     lines.extend(Cut::of(&message.links).map(|cut| style.paint(Paint::Yellow, &cut.to_string())));
+    lines.extend(exchange.certificate.map(|Certificate { fleet, number, .. }| {
+        format!("the signer is node {number} of {}", Pin::Fleet(fleet))
+    }));
     if let Some(attestation) = &attestation {
         lines.push(format!("forwarder: {}", attestation.forwarder_text()));
         lines.push(format!("peer: {}", attestation.peer_text()));
@@ -109,7 +114,9 @@ pub(super) fn text(
     if exchange.existed_by().is_some()
         && matches!(
             verdict,
-            ProofVerdict::Consistent(Unproved::CompromisedKey | Unproved::ExpiredKey)
+            ProofVerdict::Consistent(
+                Unproved::CompromisedKey | Unproved::ExpiredKey | Unproved::RevokedNode
+            )
         )
     {
         lines.push("a thief may have made this file; if you know that the key was declared stolen only after that timestamp, pass that time: --accept-stamped=TIME".to_owned());
@@ -158,7 +165,7 @@ fn headline(verdict: &ProofVerdict, exchange: &Exchange, style: Style) -> String
 }
 
 /// Returns the JSON of `cmtp verify`.
-pub(crate) fn json(report: &Report, pin: Option<PublicKey>) -> Value {
+pub(crate) fn json(report: &Report, pin: Option<Pin>) -> Value {
     let Some(exchange) = report.valid() else {
         return json!({ "verdict": report.verdict.name(), "fault": cause(&report.verdict, pin) });
     };
@@ -177,6 +184,9 @@ pub(crate) fn json(report: &Report, pin: Option<PublicKey>) -> Value {
 /// Like [`cmtp_client::json`], which knows only the key lists in the message.
 pub(crate) fn exchange_json(exchange: &Exchange) -> Value {
     let mut view = cmtp_client::json(&exchange.replay);
+    if let Some(Certificate { fleet, number, .. }) = exchange.certificate {
+        view["fleet"] = json!({ "id": Pin::Fleet(fleet).to_string(), "node": number });
+    }
     if let Some(revoked) =
         exchange.attestation().filter(|it| it.evidence() == PeerEvidence::Revoked)
     {

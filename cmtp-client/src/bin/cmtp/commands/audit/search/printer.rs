@@ -26,20 +26,27 @@ pub(super) struct Printer {
 }
 
 impl Printer {
-    pub(super) fn new(layout: Layout) -> Self {
+    pub(super) fn new(layout: Layout, is_fleet: bool) -> Self {
         // A program that reads CSV needs the header even if nothing matches.
-        let lines = if layout == Layout::Csv { COLUMNS.join(",") + "\r\n" } else { String::new() };
+        let end = if is_fleet { ",node\r\n" } else { "\r\n" };
+        let lines = if layout == Layout::Csv { COLUMNS.join(",") + end } else { String::new() };
         Self { layout, lines, is_first: true, flushed: Instant::now() }
     }
 
-    pub(super) fn add(&mut self, request: &Request) {
+    pub(super) fn add(&mut self, request: &Request, node: Option<u32>) {
         if std::mem::take(&mut self.is_first) && self.layout == Layout::Table {
             self.lines += &line(["ENTRY", "TIME", "STATUS", "METHOD", "CALLER", "TARGET"]);
         }
         self.lines += &match self.layout {
-            Layout::Table => row(request),
-            Layout::Json => format!("{}\n", terminal::Json(&request.json())),
-            Layout::Csv => csv::record(&request.values()),
+            Layout::Table => row(request, node),
+            Layout::Json => {
+                let mut json = request.json();
+                node.into_iter().for_each(|node| json["node"] = node.into());
+                format!("{}\n", terminal::Json(&json))
+            }
+            Layout::Csv => csv::record(&Vec::from_iter(
+                request.values().into_iter().chain(node.map(Into::into)),
+            )),
         };
     }
 
@@ -55,13 +62,13 @@ impl Printer {
     }
 }
 
-fn row(request: &Request) -> String {
+fn row(request: &Request, node: Option<u32>) -> String {
     let status = match request.entry.status.0 {
         0 => "-".to_owned(),
         status => status.to_string(),
     };
     line([
-        &request.index.to_string(),
+        &format!("{}{}", node.map(|it| format!("{it}/")).unwrap_or_default(), request.index),
         &value::calendar(request.time, |at| format!("{at:.0}")),
         &status,
         request.method().unwrap_or("-"),

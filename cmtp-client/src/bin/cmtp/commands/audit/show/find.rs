@@ -35,6 +35,26 @@ pub(super) enum Wanted {
     Id(Uuid, Option<u64>),
 }
 
+/// A [`Wanted`] message, and its node in a fleet.
+#[derive(Clone, Copy)]
+pub(super) struct WantedAt(pub(super) Wanted, pub(super) Option<u32>);
+
+impl FromStr for WantedAt {
+    type Err = &'static str;
+
+    fn from_str(typed: &str) -> Result<Self, Self::Err> {
+        let numbered = text::value(typed).split_once('/');
+        if let Some((node, entry)) = numbered.and_then(|(node, it)| Some((node.parse().ok()?, it)))
+        {
+            return Ok(Self(entry.parse()?, Some(node)));
+        }
+        // [FLT-10] A fleet's link has the node's number after the entry.
+        let name = typed.split_once(PROOF_LINK).and_then(|(_, name)| name.get(..96));
+        let name = name.filter(|name| name.bytes().all(|byte| byte.is_ascii_hexdigit()));
+        Ok(Self(typed.parse()?, name.and_then(|name| u32::from_str_radix(&name[56..64], 16).ok())))
+    }
+}
+
 impl FromStr for Wanted {
     type Err = &'static str;
 

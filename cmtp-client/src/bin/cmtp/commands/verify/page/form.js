@@ -48,7 +48,7 @@ async function update() {
 async function evaluate() {
   const trusted = { node: didIn(nodeInput), peer: didIn(peerInput) };
   const files = chosen, [file] = files, isConfirmed = byId("from-link").hidden;
-  const errors = { nodeError: await didError(trusted.node), peerError: await didError(trusted.peer) };
+  const errors = { nodeError: await didError(trusted.node), peerError: trusted.peer.startsWith("fleet:") ? "A peer is one node. Enter its did:key." : await didError(trusted.peer) };
   const waiting = (/** @type {string} */ title, /** @type {string} */ text) => ({ ...errors, verdict: banner({ tone: "plain", title }, text) });
   if (!file) return extraFile("stamps") ? waiting("Choose the proof", "A timestamp file is checked with its proof, whose name ends in .cmtp.") : errors;
   if (files.length > 1) return waiting("Choose one proof", "This page verifies one proof at a time, with at most one .stamp file. Add other files under More checks.");
@@ -105,6 +105,7 @@ async function didError(did) {
   if (/…|\.\./.test(did)) return "This DID is shortened. Enter all 56 characters.";
   const report = await verify({ node: did, peer: "" }, new Uint8Array());
   const isInvalid = report.verdict === "invalid" && report.cause === "node-did";
+  if (isInvalid && did.startsWith("fleet:")) return "Not a valid fleet ID. It starts with fleet:z6Mk and has 54 characters.";
   return isInvalid ? "Not a valid DID. It starts with did:key:z6Mk and has 56 characters." : "";
 }
 

@@ -1,0 +1,108 @@
+//! Archives in S3-compatible storage: `cmtp-spec/spec/37-fleet.md`.
+//!
+//! This module names and reads the objects, and the node writes them. Every call blocks, so none may be
+//! made from an async task. Start from [`Archive`].
+
+mod bucket;
+mod node;
+mod part;
+mod reader;
+
+use cmtp_codec::fleet::Roster;
+use cmtp_codec::{PublicKey, Verified};
+
+pub use crate::archive::bucket::{ArchiveError, Bucket, BucketUrl, Object, Tag};
+pub use crate::archive::node::NodeArchive;
+pub use crate::archive::part::{Part, Shelf};
+pub use crate::archive::reader::PartReader;
+
+/// The journals of one node or of a fleet.
+#[derive(Clone, Debug)]
+pub struct Archive {
+    /// The place of everything that an auditor needs to check the logs.
+    pub records: Bucket,
+    /// The place of the records' keys. It may be the same.
+    pub keys: Bucket,
+}
+
+/// A roster, and the object that it was read from.
+#[derive(Clone, Debug)]
+pub struct StoredRoster {
+    /// The roster, which the key that it names has signed.
+    pub roster: Verified<Roster>,
+    /// The object.
+    pub object: Object,
+}
+
+/// The nodes of an archive.
+#[derive(Clone, Debug)]
+pub struct Contents {
+    /// The roster, if they are a fleet.
+    pub roster: Option<StoredRoster>,
+    /// The nodes of the roster, or else all that have objects.
+    pub nodes: Vec<NodeArchive>,
+}
+
+impl Archive {
+    /// The name of a fleet's roster.
+    pub const ROSTER: &'static str = "fleet/roster";
+    /// The directory with one subdirectory for each node.
+    pub const NODES: &'static str = "nodes";
+
+    /// Prepares the clients, without contacting the storage. `keys` defaults to `records`.
+    ///
+    /// # Errors
+    /// If the settings in the environment are invalid.
+    pub fn open(records: &BucketUrl, keys: Option<&BucketUrl>) -> Result<Self, ArchiveError> {
+        let records = Bucket::open(records)?;
+        let keys = keys.map_or_else(|| Ok(records.clone()), Bucket::open)?;
+        Ok(Self { records, keys })
+    }
+
+    /// Returns the archive of one node, which need not exist yet.
+    pub fn node(&self, did: PublicKey) -> NodeArchive {
+        NodeArchive::new(self, did)
+    }
+
+    /// Reads the roster, if there is one.
+    ///
+    /// # Errors
+    /// If the storage fails, or the roster is invalid.
+    pub fn roster(&self) -> Result<Option<StoredRoster>, ArchiveError> {
+        let Some(object) = self.records.get(Self::ROSTER)? else { return Ok(None) };
+        let roster = Roster::verify(&object.bytes);
+        let roster = roster.map_err(|error| self.records.damaged(Self::ROSTER, error))?;
+        Ok(Some(StoredRoster { roster, object }))
+    }
+
+    /// Lists the nodes for a reader. With `may_lack_keys`, they are read without keys if none has any.
+    ///
+    /// # Errors
+    /// If the storage fails, or the roster is invalid.
+    pub fn contents(&self, may_lack_keys: bool) -> Result<Contents, ArchiveError> {
+        let roster = self.roster()?;
+        let mut nodes: Vec<_> = match &roster {
+            Some(stored) => stored
+                .roster
+                .nodes
+                .iter()
+                .map(|it| self.node(it.did).listed_as(it.clone()))
+                .collect(),
+            None => Self::dids_in(&self.records)?.into_iter().map(|did| self.node(did)).collect(),
+        };
+        let mut found = nodes.iter().map(NodeArchive::has_key_objects);
+        if may_lack_keys && found.find(|it| !matches!(it, Ok(false))).transpose()?.is_none() {
+            nodes = nodes.into_iter().map(NodeArchive::without_keys).collect();
+        }
+        Ok(Contents { roster, nodes })
+    }
+
+    /// Lists the nodes that have a directory in `bucket`.
+    ///
+    /// # Errors
+    /// If the storage fails.
+    pub fn dids_in(bucket: &Bucket) -> Result<Vec<PublicKey>, ArchiveError> {
+        let names = bucket.directories(Self::NODES)?;
+        Ok(names.iter().filter_map(|name| PublicKey::from_multibase(name).ok()).collect())
+    }
+}

@@ -1,0 +1,152 @@
+//! The objects of one node.
+
+use cmtp_codec::fleet::{ErasedEntries, NodeState, RosterNode};
+use cmtp_codec::journal::Commit;
+use cmtp_codec::log::{Growth, parse_log_origin};
+use cmtp_codec::{KeyList, PublicKey, Verified};
+
+use crate::archive::Archive;
+use crate::archive::bucket::{ArchiveError, Bucket};
+use crate::archive::part::{Part, Shelf};
+
+/// The archive of one node. A request fails if the storage does, or if an object is invalid.
+#[derive(Clone, Debug)]
+pub struct NodeArchive {
+    /// The node's root key.
+    pub did: PublicKey,
+    /// Its directory among the records.
+    pub records: Bucket,
+    /// Its directory among the keys.
+    pub keys: Bucket,
+    /// The directory of its fleet's erasure statements.
+    pub statements: Bucket,
+    /// Its line in the roster, if that was read.
+    pub listed: Option<RosterNode>,
+    reads_keys: bool,
+}
+
+impl NodeArchive {
+    /// The object with the node's key list.
+    pub const KEY_LIST: &'static str = "key-list";
+    /// The object with the last checkpoint whose entries and erasures are archived.
+    pub const CHECKPOINT: &'static str = "checkpoint";
+    /// The number of parts in one listing.
+    pub const PAGE: usize = 1000;
+
+    pub(super) fn new(archive: &Archive, did: PublicKey) -> Self {
+        let directory = format!("{}/{}", Archive::NODES, did.multibase());
+        Self {
+            did,
+            records: archive.records.below(&directory),
+            keys: archive.keys.below(&directory),
+            statements: archive.records.below(&format!("fleet/erased/{}", did.multibase())),
+            listed: None,
+            reads_keys: true,
+        }
+    }
+
+    pub(super) fn listed_as(self, listed: RosterNode) -> Self {
+        Self { listed: Some(listed), ..self }
+    }
+
+    /// Returns an archive that reads all keys as zeros.
+    #[must_use]
+    pub fn without_keys(self) -> Self {
+        Self { reads_keys: false, ..self }
+    }
+
+    /// Returns whether it reads the records' keys.
+    pub const fn reads_keys(&self) -> bool {
+        self.reads_keys
+    }
+
+    /// Returns the node's line in the roster, if its fleet has revoked it.
+    pub fn revoked(&self) -> Option<&RosterNode> {
+        self.listed.as_ref().filter(|it| it.state == NodeState::Revoked)
+    }
+
+    /// Returns the bucket with one kind of object.
+    pub const fn bucket(&self, shelf: Shelf) -> &Bucket {
+        match shelf {
+            Shelf::Records => &self.records,
+            Shelf::Keys => &self.keys,
+        }
+    }
+
+    /// Returns whether any part has keys.
+    pub fn has_key_objects(&self) -> Result<bool, ArchiveError> {
+        let has = |is_recent: bool| Ok(!self.parts(Shelf::Keys, is_recent, 0)?.is_empty());
+        Ok(has(true)? || has(false)?)
+    }
+
+    /// Lists up to a page of the parts that end after entry `index`, in the order of their ends.
+    pub fn parts(
+        &self,
+        shelf: Shelf,
+        is_recent: bool,
+        index: u64,
+    ) -> Result<Vec<Part>, ArchiveError> {
+        let (bucket, directory) = (self.bucket(shelf), shelf.directory(is_recent));
+        let mut after = Part::last_name_until(index);
+        loop {
+            let mut names = bucket.list(directory, &after, Self::PAGE)?;
+            let parts = Vec::from_iter(names.iter().filter_map(|it| Part::parse(it, is_recent)));
+            match names.pop().filter(|last| parts.is_empty() && *last > after) {
+                // Other objects must not hide the parts behind them.
+                Some(last) => after = last,
+                None => return Ok(parts),
+            }
+        }
+    }
+
+    /// Reads a part. Returns `None` if an object is missing.
+    pub fn read(&self, part: Part) -> Result<Option<Vec<Commit>>, ArchiveError> {
+        // [ARC-5] Keys are destroyed before their records are emptied, so they are read afterwards.
+        let name = part.name(Shelf::Records);
+        let Some(records) = self.records.get(&name)? else { return Ok(None) };
+        let keys = self.reads_keys.then(|| self.keys.get(&part.name(Shelf::Keys))).transpose()?;
+        if matches!(keys, Some(None)) {
+            return Ok(None);
+        }
+        let keys = keys.flatten().map(|keys| keys.bytes);
+        let commits = part.decode(&self.did, &records.bytes, keys.as_deref());
+        commits.map(Some).ok_or_else(|| self.records.damaged(&name, "the part is damaged"))
+    }
+
+    /// Reads and verifies the node's key list.
+    pub fn key_list(&self) -> Result<Option<Verified<KeyList>>, ArchiveError> {
+        let Some(object) = self.records.get(Self::KEY_LIST)? else { return Ok(None) };
+        let list = KeyList::from_bytes(object.bytes).ok().and_then(|it| it.verify().ok());
+        let list = list.filter(|list| list.root == self.did).map(Some);
+        list.ok_or_else(|| self.records.damaged(Self::KEY_LIST, "the node has not signed it"))
+    }
+
+    /// Reads the last checkpoint, without verifying it.
+    pub fn checkpoint(&self) -> Result<Option<Growth>, ArchiveError> {
+        let Some(object) = self.records.get(Self::CHECKPOINT)? else { return Ok(None) };
+        let growth = str::from_utf8(&object.bytes).ok().and_then(|it| Growth::parse(it).ok());
+        let is_own = |growth: &Growth| {
+            parse_log_origin(&growth.checkpoint.untrusted().origin)
+                .is_some_and(|it| it.0 == self.did)
+        };
+        let damaged = || self.records.damaged(Self::CHECKPOINT, "not a checkpoint of this node");
+        growth.filter(is_own).map(Some).ok_or_else(damaged)
+    }
+
+    /// [FLT-8] Passes on each valid statement of its fleet, if the node no longer runs.
+    pub fn each_statement(
+        &self,
+        mut take: impl FnMut(&Verified<ErasedEntries>),
+    ) -> Result<(), ArchiveError> {
+        let Some(listed) = self.listed.as_ref().filter(|it| it.state != NodeState::Active) else {
+            return Ok(());
+        };
+        for name in self.statements.list("", "", usize::MAX)? {
+            let Some(object) = self.statements.get(&name)? else { continue };
+            ErasedEntries::verify(&object.bytes, &listed.certificate.fleet)
+                .iter()
+                .for_each(&mut take);
+        }
+        Ok(())
+    }
+}

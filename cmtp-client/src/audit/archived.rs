@@ -1,0 +1,197 @@
+//! Audits of an archive in S3: `cmtp-spec/spec/37-fleet.md`.
+
+use std::collections::VecDeque;
+
+use cmtp_base::clock;
+use cmtp_codec::audit::{Auditor, Finding, What};
+use cmtp_codec::fleet::NodeState;
+use cmtp_codec::journal::Commit;
+use cmtp_codec::log::{Levels, LogProof, SignedCheckpoint, Tile};
+use cmtp_codec::{Digest, Verified};
+
+use crate::archive::{ArchiveError, NodeArchive, PartReader};
+use crate::audit::checkpoints::{self, sort_key};
+use crate::audit::journal::{Journal, Next};
+use crate::audit::{Audit, AuditError, AuditOptions, LogSource, first_key_list};
+
+/// The commits of an archive, in order.
+#[derive(Clone, Debug)]
+pub(super) struct ArchivedCommits {
+    parts: PartReader,
+    /// The unread commits of the current part. `None` between parts.
+    current: Option<VecDeque<Commit>>,
+    /// The size of the last checkpoint that was seen.
+    known: u64,
+    /// The number of newer checkpoints to follow.
+    rounds: u8,
+}
+
+impl ArchivedCommits {
+    pub(super) const fn new(archive: NodeArchive) -> Self {
+        Self { parts: PartReader::new(archive), current: None, known: 0, rounds: ROUNDS }
+    }
+
+    pub(super) const fn archive(&self) -> &NodeArchive {
+        &self.parts.archive
+    }
+
+    /// Returns the commit that starts at entry `next`.
+    pub(super) fn read(&mut self, next: u64) -> Result<Next, AuditError> {
+        // [FLT-6] A thief may have written the rest.
+        if self.archive().revoked().is_some_and(|node| next >= node.size()) {
+            return Ok(Next::End);
+        }
+        let broken =
+            |what| Ok(Next::Broken { index: next, what: What::Files(what), entries: Vec::new() });
+        if self.current.is_none() {
+            if self.is_overtaken(next)? {
+                return Ok(Next::End);
+            }
+            self.current = match self.parts.read_from(next) {
+                Err(ArchiveError::Damaged { .. }) => return broken(DAMAGED),
+                Ok(commits) if commits.is_empty() => return Ok(Next::End),
+                commits => Some(commits?.into()),
+            };
+        }
+        match self.current.as_mut().and_then(VecDeque::pop_front) {
+            Some(commit) if commit.first == next => Ok(Next::Commit(Box::new(commit))),
+            Some(_) => broken("two parts disagree about their commits"),
+            None => {
+                self.current = None;
+                Ok(Next::FileEnd)
+            }
+        }
+    }
+
+    /// Returns whether to stop before the end. A key that was read as destroyed may have its note in a
+    /// later part, so a reader follows the node, but not for ever.
+    fn is_overtaken(&mut self, next: u64) -> Result<bool, ArchiveError> {
+        if next < self.known {
+            return Ok(false);
+        }
+        let size =
+            unless_damaged(self.archive().checkpoint())?.map(|it| it.checkpoint.untrusted().size);
+        let Some(size) = size.filter(|size| *size > self.known) else { return Ok(false) };
+        self.known = size;
+        self.rounds = self.rounds.saturating_sub(1);
+        Ok(self.rounds == 0)
+    }
+}
+
+impl Audit {
+    /// Starts an audit of one node's archive in S3.
+    ///
+    /// # Errors
+    /// [`AuditError`] if the storage fails, or the archive does not belong to the pinned node.
+    #[doc(hidden)]
+    pub fn open_archive(archive: &NodeArchive, options: &AuditOptions) -> Result<Self, AuditError> {
+        let node = archive.did;
+        if let Some(expected) = options.pin.filter(|pin| *pin != node) {
+            return Err(AuditError::OtherNode { expected, found: node });
+        }
+        let mut auditor = Auditor::new(node);
+        if options.pin.is_some() {
+            auditor = auditor.trusted();
+        }
+        // A running node is ahead of its archive.
+        let state = archive.listed.as_ref().map(|it| it.state);
+        if !matches!(state, Some(NodeState::Retired | NodeState::Lost)) {
+            auditor = auditor.of_copy();
+        }
+        auditor.accept_erasures_since(clock::now().saturating_sub(ERASURE_TIME));
+        let checkpoint = checkpoint_to_audit(archive, options, &mut auditor)?;
+        let archive =
+            if options.log_only { archive.clone().without_keys() } else { archive.clone() };
+        let journal = Journal::of_archive(archive.clone(), 0);
+        match (&options.key_list, archive.reads_keys()) {
+            (Some(keys), _) => auditor.key_list(Verified::clone(keys)),
+            (None, true) => first_key_list(journal.clone())?
+                .into_iter()
+                .for_each(|it| auditor.begin_with_keys(it)),
+            (None, false) => match unless_damaged(archive.key_list())? {
+                Some(keys) => auditor.key_list(keys),
+                None if checkpoint.is_some() => auditor.find(Finding::of_log(What::BadKeyList)),
+                None => {}
+            },
+        }
+        if !archive.reads_keys() {
+            auditor = auditor.without_record_keys();
+        }
+        Self::start(auditor, node, Some(journal), LogSource::Checkpoint(checkpoint), options)
+    }
+}
+
+/// [ARC-8] Returns the newest checkpoint that the archive must have, and reports if its own is older.
+fn checkpoint_to_audit(
+    archive: &NodeArchive,
+    options: &AuditOptions,
+    auditor: &mut Auditor,
+) -> Result<Option<SignedCheckpoint>, AuditError> {
+    if let Some(revoked) = archive.revoked() {
+        return Ok(revoked.checkpoint.clone());
+    }
+    let mut find = |what: String| auditor.find(Finding::of_log(What::Checkpoint(what)));
+    let own = match archive.checkpoint() {
+        Err(ArchiveError::Damaged { what, .. }) => {
+            find(what);
+            None
+        }
+        own => own?.map(|growth| growth.checkpoint),
+    };
+    let listed = archive.listed.as_ref().and_then(|it| it.checkpoint.clone());
+    let seen =
+        options.home.as_ref().map(|it| checkpoints::archived(it, &archive.did)).transpose()?;
+    let order = |it: &SignedCheckpoint| sort_key(it.untrusted());
+    let known = listed.iter().chain(seen.iter().flatten()).max_by_key(|it| order(it)).cloned();
+    if let Some(known) = known.filter(|known| Some(order(known)) > own.as_ref().map(order)) {
+        let size = known.untrusted().size;
+        find(format!(
+            "the archive had {size} entries before, but its checkpoint is now missing or older"
+        ));
+        return Ok(Some(known));
+    }
+    if let Some(listed) = listed.as_ref().map(SignedCheckpoint::untrusted) {
+        auditor.kept(sort_key(listed).0, checkpoints::head(listed));
+    }
+    Ok(own)
+}
+
+/// Returns an unverified inclusion proof of entry `index`, under the archive's last checkpoint. It reads
+/// all parts, because an archive has no tiles.
+pub fn archived_inclusion_proof(archive: &NodeArchive, index: u64) -> Option<LogProof> {
+    let checkpoint = match archive.revoked() {
+        Some(revoked) => revoked.checkpoint.clone()?,
+        None => archive.checkpoint().ok()??.checkpoint,
+    };
+    let size = Some(checkpoint.untrusted().size).filter(|size| index < *size)?;
+    let mut parts = PartReader::new(archive.clone().without_keys());
+    let mut levels = Levels::default();
+    let mut tiles: Vec<(Tile, Vec<Digest>)> = Vec::new();
+    while levels.size() < size {
+        let commits = parts.read_from(levels.size()).ok().filter(|it| !it.is_empty())?;
+        let left = usize::try_from(size - levels.size()).unwrap_or(usize::MAX);
+        for record in commits.iter().flat_map(|commit| &commit.pieces).take(left) {
+            levels.push(record.entry.leaf(), |tile, hashes| {
+                if (tile.first_leaf()..tile.leaf(Tile::FULL)).contains(&index) {
+                    tiles.push((tile, hashes.to_vec()));
+                }
+            });
+        }
+    }
+    tiles.extend(levels.partial().map(|(tile, hashes)| (tile, hashes.to_vec())));
+    LogProof::from_tiles(index, checkpoint, |tile| {
+        Some(tiles.iter().find(|it| it.0 == tile)?.1.clone())
+    })
+}
+
+fn unless_damaged<T>(read: Result<Option<T>, ArchiveError>) -> Result<Option<T>, ArchiveError> {
+    match read {
+        Err(ArchiveError::Damaged { .. }) => Ok(None),
+        read => read,
+    }
+}
+
+const DAMAGED: &str = "the part with this entry, or its keys, is missing or damaged";
+const ROUNDS: u8 = 5;
+/// [ARC-7] The time that an erasure may take to reach the archive, in microseconds.
+const ERASURE_TIME: u64 = 15 * 60 * 1_000_000;

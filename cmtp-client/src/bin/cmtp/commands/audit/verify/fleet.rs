@@ -1,0 +1,203 @@
+//! [FLT-9] The audit of every node in a fleet's roster.
+
+use std::io;
+use std::time::Duration;
+
+use anyhow::anyhow;
+use clap::ColorChoice;
+use cmtp_base::clock;
+use cmtp_client::archive::{Contents, StoredRoster};
+use cmtp_client::audit::{AuditOptions, keep_roster, kept_roster};
+use cmtp_client::text::format_duration;
+use cmtp_client::{Paint, Style};
+use cmtp_codec::fleet::{NodeState, Pin, Roster, RosterNode};
+use cmtp_codec::{PublicKey, Replay};
+use cmtp_view::value;
+use serde_json::{Value, json};
+
+use crate::commands::audit::verify::report::{AuditReport, verdict};
+use crate::commands::audit::verify::{PRINTED_FINDINGS_MAX, Verify, failure};
+use crate::exit::{Exit, Failure, Outcome};
+use crate::terminal;
+
+/// The result for a whole fleet.
+struct FleetReport<'a> {
+    roster: &'a Roster,
+    /// The findings that concern no single journal.
+    findings: Vec<String>,
+    nodes: Vec<(&'a RosterNode, AuditReport)>,
+    is_pinned: bool,
+}
+
+/// Audits all nodes of `contents`, which has a roster.
+pub(super) fn audit(
+    verify: &Verify,
+    contents: Contents,
+    options: AuditOptions,
+    color: ColorChoice,
+) -> Outcome {
+    if verify.report.is_some() || options.key_list.is_some() || options.log_key.is_some() {
+        return Err(anyhow!("--report, --key-list and --vkey are for one node; add --node").into());
+    }
+    let StoredRoster { roster, object } = pinned_roster(verify.pin, &contents)?;
+    let is_pinned = verify.pin.is_some();
+    let mut report = FleetReport { roster, findings: Vec::new(), nodes: Vec::new(), is_pinned };
+    report.findings.extend(change(roster, &options)?);
+    let is_unlisted = |replay: &Replay| signer(replay).is_none_or(|it| roster.find(&it).is_none());
+    for (name, _) in options.receipts.iter().filter(|(_, replay)| is_unlisted(replay)) {
+        report
+            .findings
+            .push(format!("{name}: the node that signed this proof is not in the roster"));
+    }
+    let mut first_failure = None;
+    for (listed, archive) in roster.nodes.iter().zip(&contents.nodes) {
+        let mut options = options.clone();
+        options.pin = is_pinned.then_some(listed.did);
+        options.receipts.retain(|(_, replay)| signer(replay) == Some(listed.did));
+        let about = |failure: Failure| failure.about(name(listed));
+        let result = verify.examine(Some(archive), &mut options).map_err(about)?;
+        first_failure = first_failure.or(verify.conclude(&result, &options).map_err(about).err());
+        report.nodes.push((listed, result));
+    }
+    verify.format.print(&report.text(terminal::style(&io::stdout(), color)), &report.json())?;
+    verify.warn_of_unread(report.nodes.iter().map(|(_, it)| it.unread()).sum());
+    if let Some(finding) = report.findings.first() {
+        return Err(Failure::invalid(anyhow!("{}: {finding}", verify.source)));
+    }
+    if let Some(home) = options.home.as_ref().filter(|_| is_pinned) {
+        keep_roster(home, &roster.fleet, &object.bytes).map_err(failure)?;
+    }
+    first_failure.map_or(Ok(report.exit()), Err)
+}
+
+/// If `pin` is a fleet, trusts the first node of `contents`, which that fleet must have listed.
+pub(super) fn pin_node(
+    pin: Option<Pin>,
+    contents: &Contents,
+    options: &mut AuditOptions,
+) -> Outcome<()> {
+    if pin.and_then(Pin::fleet).is_none() {
+        return Ok(());
+    }
+    if let Some(change) = change(&pinned_roster(pin, contents)?.roster, options)? {
+        return Err(Failure::invalid(anyhow!(change)));
+    }
+    options.pin = contents.nodes.first().map(|node| node.did);
+    Ok(())
+}
+
+fn pinned_roster(pin: Option<Pin>, contents: &Contents) -> Outcome<&StoredRoster> {
+    let missing = || {
+        Failure::invalid(anyhow!(
+            "the archive has no roster; it was deleted, or the URL is not the fleet's"
+        ))
+    };
+    let stored = contents.roster.as_ref().ok_or_else(missing)?;
+    let found = Pin::Fleet(stored.roster.fleet);
+    match pin.filter(|pin| *pin != found) {
+        Some(pin) => {
+            Err(Failure::invalid(anyhow!("the roster belongs to {found}, expected {pin}")))
+        }
+        None => Ok(stored),
+    }
+}
+
+/// [FLT-5] Returns the finding if `roster` may not follow that of the last audit.
+fn change(roster: &Roster, options: &AuditOptions) -> Outcome<Option<String>> {
+    let Some(home) = &options.home else { return Ok(None) };
+    let kept = kept_roster(home, &roster.fleet).map_err(failure)?;
+    let change = kept.and_then(|kept| roster.check_follows(&kept).err());
+    Ok(change.map(|change| format!("since your last audit, {change}")))
+}
+
+impl FleetReport<'_> {
+    fn exit(&self) -> Exit {
+        let is_invalid = self.nodes.iter().any(|(_, it)| it.exit == Exit::Invalid);
+        match (is_invalid || !self.findings.is_empty(), self.is_pinned) {
+            (true, _) => Exit::Invalid,
+            (false, true) => Exit::Success,
+            (false, false) => Exit::NotAuthentic,
+        }
+    }
+
+    fn text(&self, style: Style) -> String {
+        let (paint, word) = verdict(self.exit());
+        let Roster { fleet, number, time, .. } = *self.roster;
+        let mut lines = vec![format!("{}: {}", style.paint(paint, word), Pin::Fleet(fleet))];
+        if self.exit() == Exit::NotAuthentic {
+            lines.push("nothing ties it to a fleet that you trust; get its ID from its operator and pass it with --pin".to_owned());
+        }
+        lines.extend(self.findings.iter().map(|it| style.paint(Paint::Red, it)));
+        let age = Duration::from_secs(clock::now().saturating_sub(time) / 1_000_000);
+        lines.push(format!("roster {number}, signed {} ago", format_duration(age)));
+        for (listed, report) in &self.nodes {
+            let (paint, word) = verdict(report.exit);
+            let RosterNode { did, state, .. } = listed;
+            let entries = report.summary.entries;
+            lines.push(format!(
+                "{}: {}, {entries} entries, {state}, {did}",
+                name(listed),
+                style.paint(paint, word)
+            ));
+            let findings = report.found.shown.iter().take(PRINTED_FINDINGS_MAX);
+            lines.extend(
+                findings.map(|it| format!("  {}", style.paint(Paint::Red, &it.to_string()))),
+            );
+            let notes = notes(listed, report).into_iter().chain(report.skipped.lines());
+            lines.extend(notes.map(|it| format!("  {}", style.paint(Paint::Yellow, &it))));
+        }
+        if self.nodes.iter().any(|(_, it)| !it.is_witnessed) && self.exit() == Exit::Success {
+            lines.push("no witness was checked: the data agrees with itself and with your earlier audits, but its operator could have rewritten the rest".to_owned());
+        }
+        lines.push("completeness not checked: only a proof (--receipt) reveals a node that the roster omits".to_owned());
+        lines.join("\n  ")
+    }
+
+    fn json(&self) -> Value {
+        let node = |(listed, report): &(&RosterNode, AuditReport)| {
+            let mut json = report.json();
+            json["number"] = json!(listed.certificate.number);
+            json["name"] = json!(listed.name);
+            json["state"] = json!(listed.state.as_str());
+            json["last_time"] = json!(report.last_time);
+            json
+        };
+        json!({
+            "verdict": verdict(self.exit()).1,
+            "fleet": Pin::Fleet(self.roster.fleet).to_string(),
+            "roster": { "number": self.roster.number, "time": self.roster.time },
+            "findings": self.findings,
+            "nodes": self.nodes.iter().map(node).collect::<Value>(),
+            "completeness": "not checked",
+        })
+    }
+}
+
+/// Returns the facts about a node that are no findings.
+fn notes(listed: &RosterNode, report: &AuditReport) -> Vec<String> {
+    let last = match report.summary.entries {
+        0 => "its start".to_owned(),
+        _ => value::time(report.last_time),
+    };
+    let mut notes = Vec::from_iter(match listed.state {
+        NodeState::Lost => Some(format!("its volume was lost, with every entry after {last}")),
+        NodeState::Revoked => {
+            Some(format!("its keys may be stolen, so no entry after {last} counts"))
+        }
+        NodeState::Active | NodeState::Retired => None,
+    });
+    let restores = report.summary.restores.iter();
+    notes.extend(restores.map(|it| format!("it was restored from a backup at entry {}", it.index)));
+    if report.summary.receipts_pending > 0 {
+        notes.push("some receipts are not due yet: audit again in a minute".to_owned());
+    }
+    notes
+}
+
+fn name(node: &RosterNode) -> String {
+    format!("node {} ({})", node.certificate.number, node.name)
+}
+
+fn signer(replay: &Replay) -> Option<PublicKey> {
+    replay.message.seal.keys.as_ref().map(|keys| keys.root)
+}

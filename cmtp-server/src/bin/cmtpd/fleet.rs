@@ -1,0 +1,255 @@
+//! `cmtpd fleet`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+use clap::{Args, Subcommand};
+use cmtp_client::program::table;
+use cmtp_client::text;
+use cmtp_codec::fleet::NodeState;
+use cmtp_codec::http::ApiName;
+use cmtp_server::fleet::{self, FleetKey, NodeAddress, NodeLine};
+use cmtp_server::{ApiKey, ApiKeyFile, Config};
+use serde_json::json;
+
+use crate::amounts;
+use crate::erase::user_id;
+use crate::output::Output;
+use crate::terminal::{confirm, note};
+
+/// Run many nodes under one identity.
+///
+/// The nodes of a fleet serve HTTPS behind a load balancer, and share an archive in S3. These commands
+/// use only that archive: they need the `AWS_` variables, and a configuration with the nodes' `[archive]` and
+/// `[fleet]`.
+///
+///   cmtpd fleet init fleet.key
+///   cmtpd fleet status --config cmtpd.toml --api-keys orders.json
+///
+/// Exit codes: 0 on success; 1 on failure; 2 for a usage error.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Fleet {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Create the fleet's key, and print the ID that callers pin.
+    ///
+    /// The key can't be replaced. Anyone who has it can add a node, so give it only to the maintenance job.
+    ///
+    ///   cmtpd fleet init fleet.key
+    #[command(verbatim_doc_comment)]
+    Init {
+        /// File to create.
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+        #[command(flatten)]
+        output: Output,
+    },
+    /// List the nodes, and exit 1 if anything is pending or wrong.
+    ///
+    /// That is a node that waits, is silent or has other API keys, an erasure that some node has not done,
+    /// or a maintenance job that has not run for five minutes.
+    ///
+    ///   cmtpd fleet status --config cmtpd.toml --api-keys orders.json
+    #[command(verbatim_doc_comment)]
+    Status {
+        /// File with the keys that every running node should have; may be repeated. Without it, the
+        /// nodes are compared only with each other.
+        #[arg(long, value_name = "API.json")]
+        api_keys: Vec<PathBuf>,
+        #[command(flatten)]
+        settings: Settings,
+        #[command(flatten)]
+        output: Output,
+    },
+    /// Permanently erase the calls of one user, on every node and in the archive.
+    ///
+    /// Remove the user's API key first, because a node waits until it no longer has it. The command returns
+    /// at once, and `cmtpd fleet status` exits 1 until the erasure is done. Like `cmtpd erase --forget`, it
+    /// leaves only the entries.
+    ///
+    ///   cmtpd fleet erase --user api_key/acme --config cmtpd.toml --key fleet.key
+    #[command(verbatim_doc_comment)]
+    Erase {
+        /// The user, such as api_key/acme or corp/ada.
+        #[arg(long, value_name = "USER", value_parser = user_id)]
+        user: String,
+        /// Erase only the calls to this API. Required for an API key if the fleet serves several.
+        #[arg(long = "for", value_name = "API")]
+        api: Option<ApiName>,
+        /// Skip the confirmation prompt.
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        signing: Signing,
+        #[command(flatten)]
+        output: Output,
+    },
+    /// Remove a node for good. Its proofs and links stay valid.
+    ///
+    /// Stop the node first, and delete its data directory afterwards. A node that did not stop cleanly is
+    /// listed as lost. Its name is then free for a new node.
+    ///
+    ///   cmtpd fleet retire api-3 --config cmtpd.toml --key fleet.key
+    #[command(verbatim_doc_comment)]
+    Retire {
+        /// The node's name or number.
+        node: String,
+        /// Its keys may be stolen. For verifiers who have the roster, its proofs then count only with an
+        /// inclusion proof from `cmtp audit show --save`.
+        #[arg(long)]
+        revoke: bool,
+        /// Skip the confirmation prompt.
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        signing: Signing,
+        #[command(flatten)]
+        output: Output,
+    },
+    /// Run the maintenance job once. Schedule it for every minute, one run at a time.
+    ///
+    /// It certifies new nodes, signs the roster with every node's checkpoint, and applies erasures and
+    /// retention.age to the archives of retired nodes. No call waits for it.
+    ///
+    ///   cmtpd fleet maintain --nodes '{name}.api-pods:9433' --config cmtpd.toml --key fleet.key
+    #[command(verbatim_doc_comment)]
+    Maintain {
+        /// Address of each node's http.listen, with {name} for its name. Any host that responds there
+        /// can become a node.
+        #[arg(long, value_name = "ADDRESS")]
+        nodes: NodeAddress,
+        #[command(flatten)]
+        signing: Signing,
+        #[command(flatten)]
+        output: Output,
+    },
+}
+
+#[derive(Args)]
+struct Settings {
+    /// Configuration file with the tables `[archive]` and `[fleet]`.
+    #[arg(long, value_name = "FILE", env = "CMTPD_CONFIG")]
+    config: PathBuf,
+}
+
+#[derive(Args)]
+struct Signing {
+    #[command(flatten)]
+    settings: Settings,
+    /// File from `cmtpd fleet init`.
+    #[arg(long, value_name = "FILE")]
+    key: PathBuf,
+}
+
+impl Settings {
+    fn open(&self) -> anyhow::Result<fleet::Fleet> {
+        fleet::Fleet::open(&Config::from_file(&self.config)?)
+            .with_context(|| self.config.display().to_string())
+    }
+}
+
+impl Signing {
+    fn open(&self) -> anyhow::Result<(fleet::Fleet, FleetKey)> {
+        Ok((self.settings.open()?, FleetKey::load(&text::path(&self.key)?)?))
+    }
+}
+
+impl Fleet {
+    pub(crate) fn run(self) -> anyhow::Result<()> {
+        match self.command {
+            Command::Init { file, output } => {
+                let id = FleetKey::create(&text::path(&file)?)?.id().to_string();
+                output.print(&json!({ "id": id }), &id)
+            }
+            Command::Status { api_keys, settings, output } => {
+                status(&settings.open()?, &api_keys, output)
+            }
+            Command::Erase { user, api, yes, signing, output } => {
+                let (fleet, key) = signing.open()?;
+                ensure!(
+                    yes || confirm(&format!("permanently erase all calls of {user}"))?,
+                    "nothing was erased"
+                );
+                let id = fleet.erase(&key, &user, api.as_ref())?.to_string();
+                let text = format!(
+                    "ordered erasure {id:.8}; `cmtpd fleet status` exits 0 once it is done"
+                );
+                output.print(&json!({ "erasure": id }), text)
+            }
+            Command::Retire { node, revoke, yes, signing, output } => {
+                let (fleet, key) = signing.open()?;
+                let verb = if revoke { "revoke" } else { "retire" };
+                ensure!(
+                    yes || confirm(&format!("permanently {verb} the node {node}"))?,
+                    "nothing was changed"
+                );
+                let listed = fleet.retire(&key, &node, revoke)?;
+                let (number, state) = (listed.certificate.number, listed.state);
+                let next = match state {
+                    NodeState::Revoked => {
+                        "give the new roster to your verifiers, and replace the nodes' credentials for S3"
+                    }
+                    _ => "delete its data directory, which erasure and retention no longer reach",
+                };
+                let json =
+                    json!({ "number": number, "name": listed.name, "state": state.as_str() });
+                output.print(
+                    &json,
+                    format_args!("node {number} ({}) is {state}; {next}", listed.name),
+                )
+            }
+            Command::Maintain { nodes, signing, output } => {
+                let (fleet, key) = signing.open()?;
+                let result = fleet.maintain(&key, &nodes)?;
+                let lines = [&result.done[..], &["signed the roster".to_owned()]].concat();
+                output.print(
+                    &json!({ "done": result.done, "problems": result.problems }),
+                    lines.join("\n"),
+                )?;
+                fail_with(&result.problems)
+            }
+        }
+    }
+}
+
+/// Returns the API whose keys the file at `path` has.
+pub(crate) fn api_of_file(path: &Path) -> anyhow::Result<ApiName> {
+    let name = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".json")?.parse().ok());
+    name.with_context(|| {
+        format!("{}: name the file after its API, as in orders.json", path.display())
+    })
+}
+
+fn status(fleet: &fleet::Fleet, files: &[PathBuf], output: Output) -> anyhow::Result<()> {
+    let mut expected = BTreeMap::new();
+    for file in files {
+        let path = text::path(file)?;
+        ensure!(path.is_file(), "--api-keys: there is no file {}", path.display());
+        expected.insert(
+            api_of_file(&path)?.to_string(),
+            ApiKey::digest_of(&ApiKeyFile::new(path).list()?),
+        );
+    }
+    let status = fleet.status(&expected)?;
+    let row = |NodeLine { number, name, state, entries, did, .. }: &NodeLine| {
+        let number = number.map_or_else(|| "-".to_owned(), |it| it.to_string());
+        [number, name.clone(), (*state).to_owned(), entries.to_string(), did.clone()]
+    };
+    let head = ["NODE", "NAME", "STATE", "ENTRIES", "DID"].map(str::to_owned);
+    let nodes = table([head].into_iter().chain(status.nodes.iter().map(row)));
+    let time = amounts::time(status.time / 1_000_000);
+    output.print(&status, format_args!("roster {} of {time}\n{nodes}", status.roster))?;
+    fail_with(&status.problems)
+}
+
+fn fail_with(problems: &[String]) -> anyhow::Result<()> {
+    let Some((last, others)) = problems.split_last() else { return Ok(()) };
+    others.iter().for_each(note);
+    bail!("{last}")
+}

@@ -1,0 +1,72 @@
+//! The private key of a fleet, and its file.
+
+use std::path::Path;
+
+use aws_lc_rs::hmac;
+use cmtp_base::files::{Existing, write_whole};
+use cmtp_base::{entropy, text};
+use cmtp_codec::SigningKey;
+use cmtp_codec::fleet::Pin;
+use data_encoding::HEXLOWER_PERMISSIVE;
+
+use crate::fleet::FleetError;
+use crate::node_keys::keyed_hash;
+
+/// The key that certifies nodes and signs rosters.
+pub struct FleetKey {
+    key: SigningKey,
+    link_secret: [u8; 32],
+}
+
+impl FleetKey {
+    /// Creates a key in a new file that only its owner can read.
+    ///
+    /// # Errors
+    /// If the file exists, or cannot be written.
+    pub fn create(path: &Path) -> Result<Self, FleetError> {
+        let mut seed = [0; 32];
+        entropy::fill(&mut seed)?;
+        let text = format!("{HEADER} {}\n", HEXLOWER_PERMISSIVE.encode(&seed));
+        write_whole(path, text.as_bytes(), Existing::Keep).map_err(|error| {
+            FleetError::KeyFile(format!("can't create {}: {error}", path.display()))
+        })?;
+        Self::load(path)
+    }
+
+    /// Reads the key.
+    ///
+    /// # Errors
+    /// If the file is unreadable, or has no such key.
+    pub fn load(path: &Path) -> Result<Self, FleetError> {
+        let text =
+            text::read(path, FILE_MAX).map_err(|error| FleetError::KeyFile(error.to_string()))?;
+        let parse = || {
+            let digits = text.trim().strip_prefix(HEADER)?.trim_start();
+            let seed: [u8; 32] =
+                HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?.try_into().ok()?;
+            let link_secret =
+                keyed_hash(&hmac::Key::new(hmac::HMAC_SHA256, &seed), b"cmtpd/0 fleet links").0;
+            Some(Self { key: SigningKey::from_seed(&seed).ok()?, link_secret })
+        };
+        parse().ok_or_else(|| {
+            FleetError::KeyFile(format!("{}: not a file from `cmtpd fleet init`", path.display()))
+        })
+    }
+
+    /// Returns the fleet's ID.
+    pub const fn id(&self) -> Pin {
+        Pin::Fleet(self.key.public())
+    }
+
+    pub(super) const fn signer(&self) -> &SigningKey {
+        &self.key
+    }
+
+    /// [FLT-10] Returns the secret of the links to proofs.
+    pub(super) const fn link_secret(&self) -> [u8; 32] {
+        self.link_secret
+    }
+}
+
+const HEADER: &str = "cmtp-fleet-key-v0";
+const FILE_MAX: u64 = 4096;

@@ -1,0 +1,209 @@
+//! One run of the maintenance job.
+
+use std::str::FromStr;
+use std::time::{Duration, Instant};
+
+use cmtp_base::HttpClientOptions;
+use cmtp_client::archive::{Archive, ArchiveError};
+use cmtp_codec::Digest;
+use cmtp_codec::fleet::{Certificate, NodeState, Roster, RosterNode};
+use cmtp_codec::log::log_origin;
+
+use crate::clock::{self, micros};
+use crate::fleet::retired::RetiredNode;
+use crate::fleet::{Applicant, Fleet, FleetError, FleetKey, advance};
+use crate::node::fleet::{Membership, Order};
+use crate::storage::archive::check_key_storage;
+
+/// The address of every node's HTTP endpoints, such as `{name}.api-pods:9433`.
+#[derive(Clone, Debug)]
+pub struct NodeAddress(String);
+
+/// The result of a run, one sentence each.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Maintained {
+    /// The changes.
+    pub done: Vec<String>,
+    /// The nodes that could not be certified or maintained.
+    pub problems: Vec<String>,
+}
+
+impl FromStr for NodeAddress {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let text = text.trim().trim_start_matches("http://").trim_end_matches('/');
+        let is_valid = text.contains(NAME) && !text.contains('/');
+        is_valid
+            .then(|| Self(text.to_owned()))
+            .ok_or("expected HOST:PORT with {name} in it, such as {name}.api-pods:9433")
+    }
+}
+
+impl Fleet {
+    /// Certifies new nodes, records every node's checkpoint, and applies erasures and retention to the
+    /// archives of retired nodes. Work that takes longer than a minute continues in the next run.
+    ///
+    /// # Errors
+    /// If the storage fails.
+    pub fn maintain(
+        &self,
+        key: &FleetKey,
+        address: &NodeAddress,
+    ) -> Result<Maintained, FleetError> {
+        let deadline = Instant::now() + WORK_TIME;
+        self.check_key(key)?;
+        self.prepare(key)?;
+        let mut result = self.change_roster(key, |roster| {
+            let mut result = Maintained::default();
+            for listed in roster.nodes.iter_mut().filter(|it| it.state == NodeState::Active) {
+                match advance(listed, &self.archive.node(listed.did)) {
+                    Err(error @ ArchiveError::Damaged { .. }) => {
+                        result.problems.push(format!("{}: {error}", listed.name))
+                    }
+                    advanced => advanced?,
+                }
+            }
+            for applicant in self.applicants(roster)? {
+                match certify(roster, &applicant, key, address) {
+                    Ok(done) => result.done.push(done),
+                    Err(problem) => result
+                        .problems
+                        .push(format!("{} is not certified: {problem}", applicant.report.name)),
+                }
+            }
+            Ok(result)
+        })?;
+        let stored = self.roster()?;
+        // [RET-6] One wrong clock must not destroy anything.
+        let now = clock::now().min(stored.object.modified);
+        let expired = self.retention.map(|age| now.saturating_sub(micros(age)));
+        for listed in stored.roster.nodes.iter().filter(|it| it.state != NodeState::Active) {
+            let node = RetiredNode::open(&self.archive, listed.did, key);
+            if let Err(error) =
+                node.and_then(|it| it.maintain(&stored.roster.erasures, expired, deadline))
+            {
+                result.problems.push(format!("node {}: {error}", listed.certificate.number));
+            }
+        }
+        self.close_orders(key, &stored.roster, &mut result)?;
+        Ok(result)
+    }
+
+    /// Stores the secret of the links, and checks that a first roster replaces no other.
+    fn prepare(&self, key: &FleetKey) -> Result<(), FleetError> {
+        let secret = self.archive.keys.get(Membership::LINK_SECRET)?;
+        if self.stored_roster()?.is_none() {
+            for did in Archive::dids_in(&self.archive.records)? {
+                if self
+                    .archive
+                    .node(did)
+                    .key_list()?
+                    .is_some_and(|list| Certificate::of(&list).is_some())
+                {
+                    let what = "the roster of its nodes is missing; put back an earlier version, or an auditor's copy";
+                    return Err(self.archive.records.damaged("", what).into());
+                }
+            }
+        }
+        if secret.is_none_or(|it| it.bytes[..] != key.link_secret()) {
+            check_key_storage(&self.archive.keys.below("fleet"))?;
+            self.archive.keys.put(Membership::LINK_SECRET, key.link_secret().to_vec())?;
+        }
+        Ok(())
+    }
+
+    /// [FLT-11] Removes the orders that every node has done.
+    fn close_orders(
+        &self,
+        key: &FleetKey,
+        roster: &Roster,
+        result: &mut Maintained,
+    ) -> Result<(), FleetError> {
+        let mut closed = Vec::new();
+        if !roster.erasures.is_empty() {
+            closed = self.change_roster(key, |roster| {
+                let mut closed = Vec::from_iter(roster.erasures.iter().map(|id| (*id, 0)));
+                for listed in &roster.nodes {
+                    let erased = self.erased_by(listed)?;
+                    closed.retain_mut(|(id, sum): &mut (Digest, u64)| {
+                        erased
+                            .get(&id.to_string())
+                            .map(|it| *sum = sum.saturating_add(*it))
+                            .is_some()
+                    });
+                }
+                roster.erasures.retain(|id| closed.iter().all(|(closed, _)| closed != id));
+                Ok(closed)
+            })?;
+        }
+        result.done.extend(closed.iter().map(|(id, sum)| {
+            format!("erasure {:.8} is done on every node: {sum} messages", id.to_string())
+        }));
+        let mut unused = Vec::new();
+        for name in self.archive.keys.list(Order::DIRECTORY, "", usize::MAX)? {
+            let is = |id: &Digest| id.to_string() == name;
+            let path = format!("{}/{name}", Order::DIRECTORY);
+            // A new order is stored before the roster lists it.
+            let is_old = |modified: u64| modified.saturating_add(micros(ORDER_TIME)) < roster.time;
+            if closed.iter().any(|(id, _)| is(id))
+                || !roster.erasures.iter().any(is)
+                    && self.archive.keys.get(&path)?.is_some_and(|it| is_old(it.modified))
+            {
+                unused.push(path);
+            }
+        }
+        Ok(self.archive.keys.delete(unused)?)
+    }
+}
+
+/// [FLT-12] Adds `applicant` to `roster`, if the host of its name confirms its DID. Anyone who can write to
+/// the bucket can write a report.
+fn certify(
+    roster: &mut Roster,
+    applicant: &Applicant,
+    key: &FleetKey,
+    address: &NodeAddress,
+) -> Result<String, String> {
+    let Applicant { did, report } = applicant;
+    let name = &report.name;
+    if roster.nodes.iter().any(|it| it.name == *name && it.state == NodeState::Active) {
+        return Err(format!(
+            "another node has its name; if that one has lost its volume, run: cmtpd fleet retire {name}"
+        ));
+    }
+    let url = format!("http://{}/log/{}/checkpoint", address.0.replace(NAME, name), report.log);
+    let options = HttpClientOptions {
+        program: "cmtpd",
+        timeout: Some(CONFIRM_TIME),
+        follows_redirects: false,
+        uses_proxy: false,
+        uses_tls: false,
+    };
+    let response = options.agent().get(&url).call();
+    let text = response
+        .and_then(|mut it| it.body_mut().with_config().limit(CHECKPOINT_MAX).read_to_string());
+    if text.map_err(|error| format!("{url}: {error}"))?.lines().next()
+        != Some(&log_origin(did, report.log))
+    {
+        return Err(format!("{url} is not that of {did}"));
+    }
+    let number = u32::try_from(roster.nodes.len() + 1).map_err(|error| error.to_string())?;
+    roster.nodes.push(RosterNode {
+        name: name.clone(),
+        did: *did,
+        state: NodeState::Active,
+        since: clock::now(),
+        certificate: Certificate::sign(key.signer(), did, number),
+        checkpoint: None,
+    });
+    Ok(format!("certified {name} as node {number}: {did}"))
+}
+
+const NAME: &str = "{name}";
+/// Less than the minute between two runs.
+const WORK_TIME: Duration = Duration::from_secs(45);
+const CONFIRM_TIME: Duration = Duration::from_secs(3);
+const CHECKPOINT_MAX: u64 = 1 << 20;
+const ORDER_TIME: Duration = Duration::from_secs(3600);

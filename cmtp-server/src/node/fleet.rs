@@ -1,0 +1,229 @@
+//! A node's part in its fleet: `cmtp-spec/spec/37-fleet.md`. Nodes never call each other.
+
+mod erasing;
+mod order;
+mod report;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use cmtp_client::archive::{Archive, NodeArchive};
+use cmtp_codec::fleet::{Certificate, NodeState, Pin, Roster, RosterNode};
+use cmtp_codec::{PublicKey, Verified};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::config::{ApiKey, Config, ConfigError, FleetSettings};
+use crate::node::archive::on_own_thread;
+pub(crate) use crate::node::fleet::order::Order;
+pub(crate) use crate::node::fleet::report::NodeReport;
+use crate::node::{Node, NodeError};
+use crate::node_keys::{NodeKeys, RootKey};
+use crate::storage::archive::UploadError;
+
+/// What a node knows of its fleet.
+pub(crate) struct Membership {
+    id: PublicKey,
+    name: String,
+    pub(crate) archive: Archive,
+    own: NodeArchive,
+    roster: watch::Sender<Option<Arc<Verified<Roster>>>>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The orders that the journal has done.
+    erased: BTreeMap<String, Done>,
+    erasure_trouble: Option<String>,
+    upload_trouble: Option<String>,
+    /// The last report, and its time.
+    reported: Option<(NodeReport, Instant)>,
+    /// Whether the report of the previous run has been read.
+    is_resumed: bool,
+}
+
+/// An order that the journal has done.
+#[derive(Clone, Copy)]
+struct Done {
+    messages: u64,
+    /// The number of entries that the archive needs to have done it too.
+    entries: u64,
+}
+
+impl Membership {
+    /// The object with the secret of the links to proofs.
+    pub(crate) const LINK_SECRET: &'static str = "fleet/link-secret";
+
+    pub(super) fn new(
+        settings: &FleetSettings,
+        archive: Archive,
+        did: PublicKey,
+    ) -> Result<Self, ConfigError> {
+        let host =
+            std::fs::read_to_string(HOST_NAME).unwrap_or_default().trim().to_ascii_lowercase();
+        let name =
+            settings.name.as_deref().or(host.split('.').next()).unwrap_or_default().to_owned();
+        if !RosterNode::is_name(&name) {
+            return Err(ConfigError::FleetName { name });
+        }
+        let (roster, state) = Default::default();
+        Ok(Self { id: settings.id, name, own: archive.node(did), archive, roster, state })
+    }
+
+    /// Fails if the node's proofs would name a fleet that it does not report to.
+    pub(super) fn check_keys(config: &Config, keys: &NodeKeys) -> Result<(), NodeError> {
+        let configured = config.fleet.as_ref().map(|fleet| fleet.id);
+        match Certificate::of(keys.list()).filter(|it| Some(it.fleet) != configured) {
+            Some(certificate) => Err(NodeError::OtherFleet(Pin::Fleet(certificate.fleet))),
+            None if configured.is_some() && keys.is_member() => Err(NodeError::FleetMember),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the newest roster that the node has seen.
+    pub(crate) fn roster(&self) -> Option<Arc<Verified<Roster>>> {
+        self.roster.borrow().clone()
+    }
+
+    /// Returns the size of the node's checkpoint in that roster.
+    pub(super) fn listed_size(&self) -> u64 {
+        self.roster().and_then(|it| it.find(&self.own.did).map(RosterNode::size)).unwrap_or(0)
+    }
+
+    pub(super) fn set_upload_trouble(&self, error: Option<&UploadError>) {
+        self.state.lock().upload_trouble = error.map(ToString::to_string);
+    }
+
+    /// Reads the roster, and returns this node's line. Blocks.
+    fn read_roster(&self) -> Result<Option<RosterNode>, UploadError> {
+        if !self.state.lock().is_resumed {
+            let erased =
+                NodeReport::read(&self.own)?.map(|(report, _)| report.erased).unwrap_or_default();
+            let mut state = self.state.lock();
+            state.erased.extend(
+                erased.into_iter().map(|(id, messages)| (id, Done { messages, entries: 0 })),
+            );
+            state.is_resumed = true;
+        }
+        let damaged = |what: &str| self.archive.records.damaged(Archive::ROSTER, what);
+        let stored = self.archive.roster()?;
+        let roster = stored.ok_or_else(|| damaged("missing; run `cmtpd fleet maintain`"))?.roster;
+        if roster.fleet != self.id {
+            return Err(damaged("it is of another fleet; check fleet.id and archive.url").into());
+        }
+        if let Some(change) = self.roster().and_then(|it| roster.check_follows(&it).err()) {
+            return Err(damaged(&change.to_string()).into());
+        }
+        let listed = roster.find(&self.own.did).cloned();
+        self.roster.send_replace(Some(Arc::new(roster)));
+        Ok(listed)
+    }
+
+    fn link_secret(&self) -> Result<[u8; 32], UploadError> {
+        let secret =
+            self.archive.keys.get(Self::LINK_SECRET)?.and_then(|it| it.bytes[..].try_into().ok());
+        Ok(secret.ok_or_else(|| {
+            self.archive.keys.damaged(Self::LINK_SECRET, "missing; check archive.keys")
+        })?)
+    }
+}
+
+impl Node {
+    /// Waits until the node's fleet, if it has one, has certified it. [`Node::keep`] must be running.
+    pub async fn certified(&self) {
+        let mut keys = self.pipeline.iam.keys.watch();
+        while self.is_waiting_for_fleet() && keys.changed().await.is_ok() {}
+    }
+
+    /// Returns whether the node belongs to a fleet that has not certified it yet.
+    pub fn is_waiting_for_fleet(&self) -> bool {
+        self.fleet().is_some() && self.pipeline.iam.keys.get().fleet_link_secret().is_none()
+    }
+
+    pub(crate) fn fleet(&self) -> Option<&Arc<Membership>> {
+        self.archiving.as_ref()?.fleet.as_ref()
+    }
+
+    /// Reads the roster, and takes the node's certificate from it.
+    pub(super) async fn follow_roster(&self, fleet: &Arc<Membership>) -> Result<(), UploadError> {
+        let (fleet, data, is_waiting) =
+            (Arc::clone(fleet), self.data.clone(), self.is_waiting_for_fleet());
+        let follow = move || match fleet.read_roster()? {
+            None if is_waiting => Ok(false),
+            None => Err(fleet
+                .archive
+                .records
+                .damaged(Archive::ROSTER, "it has dropped this node")
+                .into()),
+            Some(listed) if listed.state != NodeState::Active => {
+                Err(UploadError::Retired(listed.state.as_str()))
+            }
+            Some(listed) if is_waiting => {
+                let root = RootKey::in_data(&data).map_err(io::Error::other)?;
+                NodeKeys::join_fleet(&data, &root, &listed.certificate, fleet.link_secret()?)
+                    .map_err(io::Error::other)?;
+                tracing::info!(
+                    number = listed.certificate.number,
+                    "the fleet has certified this node"
+                );
+                Ok(true)
+            }
+            Some(_) => Ok(false),
+        };
+        if on_own_thread(follow).await? {
+            self.renew_keys().await.map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the node's report, if it has changed or is due.
+    pub(super) async fn report_to_fleet(
+        &self,
+        fleet: &Arc<Membership>,
+        is_stopped: bool,
+    ) -> Result<(), UploadError> {
+        let (fleet, live) = (Arc::clone(fleet), self.pipeline.live());
+        let (log, archived) = (
+            self.pipeline.ledger.journal.log_number(),
+            self.monitor.archived.load(Ordering::Relaxed),
+        );
+        on_own_thread(move || {
+            let api_keys = live.config.public_apis().map(|api| {
+                let keys = live.config.api_key_file(&api.name).list();
+                (
+                    api.name.to_string(),
+                    keys.map_or_else(|_| "invalid".to_owned(), |it| ApiKey::digest_of(&it)),
+                )
+            });
+            let api_keys = api_keys.collect();
+            let state = fleet.state.lock();
+            let erased = state.erased.iter().filter(|(_, done)| done.entries <= archived);
+            let report = NodeReport {
+                name: fleet.name.clone(),
+                log,
+                is_stopped,
+                api_keys,
+                erased: erased.map(|(id, done)| (id.clone(), done.messages)).collect(),
+                trouble: state.upload_trouble.clone().or_else(|| state.erasure_trouble.clone()),
+            };
+            let is_current = |(last, time): &(NodeReport, Instant)| {
+                *last == report && time.elapsed() < NodeReport::INTERVAL
+            };
+            // The previous run's report has the erasures that it did.
+            if !state.is_resumed || state.reported.as_ref().is_some_and(is_current) {
+                return Ok(());
+            }
+            drop(state);
+            report.write(&fleet.own)?;
+            fleet.state.lock().reported = Some((report, Instant::now()));
+            Ok(())
+        })
+        .await
+    }
+}
+
+const HOST_NAME: &str = "/proc/sys/kernel/hostname";

@@ -1,0 +1,140 @@
+//! [FLT-11] The execution of a fleet's erasure orders in the node's own journal.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cmtp_client::audit::{Journal, Next, RecordKeys};
+use cmtp_codec::Digest;
+use cmtp_codec::journal::Degree;
+use tokio::time::sleep;
+
+use crate::config::{Config, JOURNAL};
+use crate::node::Node;
+use crate::node::archive::on_own_thread;
+use crate::node::fleet::{Done, Membership, Order};
+use crate::storage::journal::Named;
+
+impl Node {
+    /// Executes each order that a roster lists. Never returns.
+    pub(in crate::node) async fn keep_erasing(&self, fleet: &Arc<Membership>) {
+        let mut rosters = fleet.roster.subscribe();
+        rosters.mark_changed();
+        while rosters.changed().await.is_ok() {
+            let Some(mut open) = fleet.roster().map(|roster| roster.erasures.clone()) else {
+                continue;
+            };
+            {
+                let erased = &mut fleet.state.lock().erased;
+                erased.retain(|id, _| open.iter().any(|it| it.to_string() == *id));
+                open.retain(|id| !erased.contains_key(&id.to_string()));
+            }
+            let started = tokio::time::Instant::now();
+            let trouble =
+                self.erase_for(fleet, open).await.err().map(|it| format!("an erasure waits: {it}"));
+            let has_failed = trouble.is_some();
+            fleet.state.lock().erasure_trouble = trouble;
+            if has_failed {
+                // A search may have read the whole journal.
+                sleep(started.elapsed() * 4).await;
+            }
+        }
+    }
+
+    /// Executes as many of the orders as possible.
+    async fn erase_for(&self, fleet: &Arc<Membership>, ids: Vec<Digest>) -> io::Result<()> {
+        let (mut ready, mut orders, mut trouble) = (Vec::new(), Vec::new(), Ok(()));
+        for id in ids {
+            match self.prepare_order(fleet, id).await {
+                Ok(order) => {
+                    ready.push(id);
+                    orders.push(order);
+                }
+                Err(error) => trouble = Err(error),
+            }
+        }
+        if orders.is_empty() {
+            return trouble;
+        }
+        let journal = self.data.join(JOURNAL);
+        for (id, messages) in
+            ready.iter().zip(on_own_thread(move || select(&journal, &orders)).await?)
+        {
+            for chunk in messages.chunks(MESSAGES_AT_ONCE) {
+                let named = chunk.iter().copied().map(Named::Entry).collect();
+                let erased = self.backends.local.shared.eraser.erase(named, Degree::Forget).await;
+                erased
+                    .and_then(|it| it.into_iter().try_for_each(|it| it.map(drop)))
+                    .map_err(io::Error::other)?;
+            }
+            let done = Done {
+                messages: messages.len() as u64,
+                entries: self.pipeline.ledger.journal.entries(),
+            };
+            fleet.state.lock().erased.insert(id.to_string(), done);
+            tracing::info!(order = %id, messages = done.messages, "erased a user's calls for the fleet");
+        }
+        trouble
+    }
+
+    /// Reads an order, and waits until its user has no call in flight.
+    async fn prepare_order(&self, fleet: &Arc<Membership>, id: Digest) -> io::Result<Order> {
+        let (fleet, live) = (Arc::clone(fleet), self.pipeline.live());
+        let order = on_own_thread(move || {
+            let order = Order::read(&fleet.archive, &id).map_err(io::Error::other)?;
+            check_key_removed(&live.config, &order).map(|()| order)
+        });
+        let order = order.await?;
+        match self
+            .pipeline
+            .iam
+            .sessions
+            .end_calls(Digest::of(order.user.as_bytes()), CALL_WAIT)
+            .await
+        {
+            0 => Ok(order),
+            _ => Err(io::Error::other("a call of the user is still in flight")),
+        }
+    }
+}
+
+/// Fails while the user could make further calls with an API key.
+fn check_key_removed(config: &Config, order: &Order) -> io::Result<()> {
+    for api in config.public_apis().filter(|api| order.covers(Some(api.name.as_str()))) {
+        let keys = config.api_key_file(&api.name).list().map_err(io::Error::other)?;
+        if keys.iter().any(|key| key.user().id == order.user) {
+            return Err(io::Error::other(format!(
+                "the user still has a key for {}; remove it",
+                api.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the first entries of the messages that each order selects.
+fn select(directory: &Path, orders: &[Order]) -> io::Result<Vec<Vec<u64>>> {
+    let mut journal = Journal::open(directory, RecordKeys::Beside).map_err(io::Error::other)?;
+    let mut selected = vec![Vec::new(); orders.len()];
+    loop {
+        match journal.read().map_err(io::Error::other)? {
+            Next::Commit(commit) => {
+                for (index, record) in (commit.first..).zip(&commit.pieces) {
+                    Order::selecting(orders, index, record)
+                        .into_iter()
+                        .for_each(|it| selected[it].push(index));
+                }
+            }
+            Next::Broken { index, what, .. } => {
+                return Err(io::Error::other(format!("entry {index}: {what}")));
+            }
+            Next::End => return Ok(selected),
+            _ => {}
+        }
+    }
+}
+
+const CALL_WAIT: Duration = Duration::from_secs(10);
+/// As many as one request of `cmtpd erase` has.
+const MESSAGES_AT_ONCE: usize = 32_768;

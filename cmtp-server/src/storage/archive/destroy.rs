@@ -1,0 +1,126 @@
+//! [ARC-5] Destruction of keys in an archive.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use cmtp_client::archive::{NodeArchive, Part, Shelf};
+use cmtp_codec::journal::{Commit, Degree, EncryptionKeys, Erasure, Expiry, Hidden, Record};
+
+use crate::storage::archive::UploadError;
+
+/// Keys to destroy.
+#[derive(Debug, Default)]
+pub(crate) struct Destruction(Vec<Run>);
+
+#[derive(Debug)]
+struct Run {
+    entries: RangeInclusive<u64>,
+    degree: Degree,
+    /// Whether the records may be emptied too.
+    is_expiry: bool,
+}
+
+impl Destruction {
+    /// Adds the keys that the entry at `index` declares destroyed, if it is such a note.
+    pub(crate) fn add_note(&mut self, index: u64, record: &Record) {
+        if let Some(degree) = Degree::of(record.entry.entry_type) {
+            let pieces = Erasure::read(record).into_iter().flat_map(|it| it.pieces);
+            self.0.extend(pieces.map(|it| Run { entries: it..=it, degree, is_expiry: false }));
+        }
+        self.add_expired(Expiry::read(index, record).into_iter().flat_map(|it| it.pieces));
+    }
+
+    /// Adds entries of which nothing is to remain.
+    pub(crate) fn add_expired(&mut self, ranges: impl IntoIterator<Item = RangeInclusive<u64>>) {
+        let run = |entries| Run { entries, degree: Degree::Forget, is_expiry: true };
+        self.0.extend(ranges.into_iter().map(run));
+    }
+
+    /// Destroys the keys that the notes in `commits` name, in the same commits. The journal may still have them.
+    pub(crate) fn apply_within(part: Part, commits: &mut [Commit]) {
+        let mut own = Self::default();
+        for commit in commits.iter() {
+            (commit.first..).zip(&commit.pieces).for_each(|(index, it)| own.add_note(index, it));
+        }
+        let mut records = Vec::from_iter(commits.iter_mut().flat_map(|commit| &mut commit.pieces));
+        for run in &own.0 {
+            run.offsets(part).for_each(|at| run.destroy(&mut records[at].hidden.keys.0));
+        }
+    }
+
+    /// Destroys the keys in every part that has them, and then forgets them. A failed call can be repeated.
+    pub(crate) fn apply(&mut self, archive: &NodeArchive) -> Result<(), UploadError> {
+        self.0.sort_unstable_by_key(|run| *run.entries.start());
+        // The last entry of each run and of all before it.
+        let mut reach = Vec::from_iter(self.0.iter().map(|run| *run.entries.end()));
+        (1..reach.len()).for_each(|at| reach[at] = reach[at].max(reach[at - 1]));
+        let from = |index: u64| &self.0[reach.partition_point(|last| *last < index)..];
+        for is_recent in [true, false] {
+            let (mut index, mut done) = (0, BTreeSet::new());
+            while let Some(next) = from(index).first() {
+                let parts =
+                    archive.parts(Shelf::Keys, is_recent, index.max(*next.entries.start()))?;
+                let new =
+                    Vec::from_iter(parts.into_iter().filter(|it| done.insert((it.end, it.first))));
+                let Some(last) = new.last() else { break };
+                // Two parts may have the same end.
+                index = last.end - 1;
+                for &part in &new {
+                    let runs = from(part.first);
+                    destroy(
+                        archive,
+                        part,
+                        &runs[..runs.partition_point(|it| *it.entries.start() < part.end)],
+                    )?;
+                }
+            }
+        }
+        self.0.clear();
+        Ok(())
+    }
+}
+
+impl Run {
+    /// Returns the positions of its entries in `part`.
+    fn offsets(&self, part: Part) -> impl Iterator<Item = usize> {
+        let own = part.first.max(*self.entries.start())..=(part.end - 1).min(*self.entries.end());
+        own.map_while(move |index| usize::try_from(index - part.first).ok())
+    }
+
+    fn destroy(&self, keys: &mut [u8; EncryptionKeys::LENGTH]) {
+        let length = if self.degree == Degree::Forget { keys.len() } else { keys.len() / 2 };
+        keys[..length].fill(0);
+    }
+}
+
+fn destroy(archive: &NodeArchive, part: Part, runs: &[Run]) -> Result<(), UploadError> {
+    let runs = Vec::from_iter(runs.iter().filter(|run| run.offsets(part).next().is_some()));
+    let name = part.name(Shelf::Keys);
+    let found = if runs.is_empty() { None } else { archive.keys.get(&name)? };
+    let Some(found) = found else { return Ok(()) };
+    let mut bytes = found.bytes.to_vec();
+    let (keys, _) = bytes.as_chunks_mut();
+    let count = keys.len();
+    for run in &runs {
+        run.offsets(part).take_while(|at| *at < count).for_each(|at| run.destroy(&mut keys[at]));
+    }
+    if bytes != found.bytes && archive.keys.replace(&name, bytes, Some(&found.tag))?.is_versioned {
+        return Err(UploadError::Versioned(archive.keys.url().to_string()));
+    }
+    if runs.iter().any(|run| run.is_expiry) { compact(archive, part) } else { Ok(()) }
+}
+
+/// Empties the records that have no keys, if they are a quarter of the part.
+fn compact(archive: &NodeArchive, part: Part) -> Result<(), UploadError> {
+    // A damaged part must not keep later erasures from the archive. Audits report it.
+    let Ok(Some(mut commits)) = archive.read(part) else { return Ok(()) };
+    let size: usize = commits.iter().map(Commit::size).sum();
+    let records = commits.iter_mut().flat_map(|commit| &mut commit.pieces);
+    records
+        .filter(|it| it.hidden.keys == Hidden::EMPTIED.keys)
+        .for_each(|it| it.hidden = Hidden::EMPTIED);
+    if commits.iter().map(Commit::size).sum::<usize>() * 4 <= size * 3 {
+        archive.records.put(&part.name(Shelf::Records), part.encode(&archive.did, commits).0)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,221 @@
+//! Copies a node's journal to its archive, one checkpoint at a time.
+
+use std::sync::Arc;
+
+use cmtp_client::archive::{ArchiveError, NodeArchive, PartReader, Tag};
+use cmtp_codec::journal::Commit;
+use cmtp_codec::log::{SignedCheckpoint, parse_log_origin};
+use cmtp_spec::EntryType;
+
+use crate::node_keys::NodeKeys;
+use crate::storage::archive::{Destruction, Tail, UploadError, check_key_storage};
+use crate::storage::journal::Follower;
+use crate::storage::log::{SignedTree, TransparencyLog, read};
+
+/// The writer of a running node's archive.
+pub(crate) struct Uploader {
+    archive: NodeArchive,
+    journal: Follower,
+    log: Arc<TransparencyLog>,
+    /// Only their log key is used, which never changes.
+    keys: Arc<NodeKeys>,
+    /// `None` at first, and after an error.
+    progress: Option<Progress>,
+}
+
+/// The state of the archive.
+struct Progress {
+    tail: Tail,
+    /// The size of the recent parts in bytes.
+    recent_bytes: usize,
+    /// The tag of the claim, if there is one.
+    claim: Option<Tag>,
+    /// The checkpoint that this process has claimed, and whether it is published.
+    target: Option<(SignedTree, bool)>,
+    /// The size of the last published checkpoint, and the size that its proof starts from.
+    published: (u64, u64),
+    /// The keys that archived notes declare destroyed, and that may still exist.
+    pending: Destruction,
+}
+
+/// The result of [`Uploader::upload`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Uploaded {
+    /// The number of entries that are archived, with their erasures.
+    pub(crate) entries: u64,
+    /// Whether the checkpoint needs another call.
+    pub(crate) has_more: bool,
+}
+
+impl Uploader {
+    pub(crate) const fn new(
+        archive: NodeArchive,
+        journal: Follower,
+        log: Arc<TransparencyLog>,
+        keys: Arc<NodeKeys>,
+    ) -> Self {
+        Self { archive, journal, log, keys, progress: None }
+    }
+
+    /// Compares the archive with the journal. It adds no entry.
+    pub(crate) fn check(&mut self) -> Result<(), UploadError> {
+        self.progress = Some(self.resume()?);
+        Ok(())
+    }
+
+    /// Uploads some of the entries under the log's last checkpoint. After the last, it publishes the
+    /// checkpoint with a proof that it extends the first `known` entries.
+    pub(crate) fn upload(&mut self, known: u64) -> Result<Uploaded, UploadError> {
+        let mut progress = self.progress.take().map_or_else(|| self.resume(), Ok)?;
+        let (tree, mut is_published) = self.claim(&mut progress)?;
+        for _ in 0..PARTS_PER_CALL {
+            self.add_part(&mut progress, tree.size)?;
+        }
+        progress.pending.apply(&self.archive)?;
+        let (has_more, sizes) =
+            (progress.tail.end() < tree.size, (tree.size, known.min(tree.size)));
+        if !has_more && tree.size > 0 && (!is_published || progress.published != sizes) {
+            let growth = self.log.growth(&tree, sizes.1)?;
+            self.archive.records.put(NodeArchive::CHECKPOINT, growth.to_string())?;
+            (progress.published, is_published) = (sizes, true);
+        }
+        progress.target = Some((tree, is_published));
+        let entries = self.progress.insert(progress).published.0;
+        Ok(Uploaded { entries, has_more })
+    }
+
+    /// [ARC-4] Returns the checkpoint to upload, once no other copy of the node can upload another.
+    fn claim(&self, progress: &mut Progress) -> Result<(SignedTree, bool), UploadError> {
+        let tree = self.log.checkpoint();
+        match progress.target.take() {
+            Some(target) if target.0.note == tree.note || progress.tail.end() < target.0.size => {
+                Ok(target)
+            }
+            _ => {
+                let claim = self.archive.keys.replace(
+                    CLAIM,
+                    tree.note.to_string(),
+                    progress.claim.as_ref(),
+                );
+                if matches!(claim, Err(ArchiveError::Conflict { .. })) {
+                    self.resume()?;
+                }
+                progress.claim = Some(claim?);
+                Ok((tree, false))
+            }
+        }
+    }
+
+    /// Uploads the next entries below `size`, if there are any.
+    fn add_part(&self, progress: &mut Progress, size: u64) -> Result<(), UploadError> {
+        let Progress { tail, recent_bytes, pending, .. } = progress;
+        let mut commits = self.read(tail.end(), size, PART_BYTES.saturating_sub(*recent_bytes))?;
+        if commits.is_empty() {
+            return Ok(());
+        }
+        for (index, record) in commits.iter().flat_map(|it| (it.first..).zip(&it.pieces)) {
+            pending.add_note(index, record);
+            let is_list = record.entry.entry_type == EntryType::KEYS;
+            if let Some(list) = is_list.then(|| record.hidden.content(&record.entry.seal)).flatten()
+            {
+                self.archive.records.put(NodeArchive::KEY_LIST, list)?;
+            }
+        }
+        *recent_bytes += commits.iter().map(Commit::size).sum::<usize>();
+        let is_recent = *recent_bytes < PART_BYTES && tail.recent.len() < RECENT_MAX;
+        if !is_recent {
+            commits.splice(..0, self.read(tail.merged, tail.end(), usize::MAX)?);
+            *recent_bytes = 0;
+        }
+        tail.add(&self.archive, commits, is_recent)
+    }
+
+    /// Reads the commits from entry `next` up to entry `end`. It stops after `bytes`, but reads at least one.
+    fn read(&self, mut next: u64, end: u64, bytes: usize) -> Result<Vec<Commit>, UploadError> {
+        let (mut commits, mut size) = (Vec::new(), 0);
+        while next < end && (size < bytes || commits.is_empty()) {
+            let commit = self.journal.commit(next)?;
+            next = commit.first + commit.pieces.len() as u64;
+            size += commit.size();
+            commits.push(commit);
+        }
+        Ok(commits)
+    }
+
+    /// Reads the state of the archive, checks that the journal continues it, and deletes leftovers.
+    fn resume(&self) -> Result<Progress, UploadError> {
+        let claim = self.archive.keys.get(CLAIM)?;
+        let claimed = claim.as_ref().and_then(|it| self.signed(str::from_utf8(&it.bytes).ok()?));
+        // A restore from this archive has lost the entries that were claimed, but not uploaded.
+        if let Some((_, tree)) = claimed.filter(|(log, _)| *log >= self.journal.log()) {
+            self.check_extends(&tree)?;
+        }
+        let published = match self.archive.checkpoint() {
+            Err(ArchiveError::Damaged { .. }) => None,
+            read => read?.and_then(|it| self.signed(it.checkpoint.note())),
+        };
+        let size = published.map(|(_, tree)| self.check_extends(&tree).map(|()| tree.size));
+        let size = size.transpose()?.unwrap_or(0);
+        check_key_storage(&self.archive.keys)?;
+        let tail = Tail::find(&self.archive, size)?;
+        let recent_bytes = if tail.recent.is_empty() { 0 } else { PART_BYTES };
+        self.check_last_entry(tail.end())?;
+        tail.tidy(&self.archive, size)?;
+        let (mut pending, mut next) = (Destruction::default(), size);
+        while let Some(commit) = self.read(next, tail.end(), 0)?.pop() {
+            (commit.first..)
+                .zip(&commit.pieces)
+                .for_each(|(index, it)| pending.add_note(index, it));
+            next = commit.first + commit.pieces.len() as u64;
+        }
+        let claim = claim.map(|it| it.tag);
+        Ok(Progress { tail, recent_bytes, claim, target: None, published: (size, 0), pending })
+    }
+
+    /// Returns the log's number and the tree of a checkpoint, if this node has signed it. Anyone who can
+    /// write to the bucket could otherwise stop the node.
+    fn signed(&self, note: &str) -> Option<(u32, SignedTree)> {
+        let (_, number) =
+            parse_log_origin(&SignedCheckpoint::parse(note).ok()?.untrusted().origin)?;
+        Some((number, read(note, &self.keys.log_key(number).ok()?).ok()?))
+    }
+
+    fn check_extends(&self, earlier: &SignedTree) -> Result<(), UploadError> {
+        let tree = self.log.checkpoint();
+        // A new log has no checkpoint in its first moments.
+        if (tree.size + 1..=self.journal.durable()).contains(&earlier.size) {
+            return Err(
+                std::io::Error::other("no checkpoint covers the archived entries yet").into()
+            );
+        }
+        if self.log.extends(&tree, earlier)? {
+            return Ok(());
+        }
+        Err(UploadError::Diverged {
+            url: self.archive.records.url().to_string(),
+            size: earlier.size,
+        })
+    }
+
+    /// Fails unless the journal has the last of the archive's `size` entries.
+    fn check_last_entry(&self, size: u64) -> Result<(), UploadError> {
+        let Some(last) = size.checked_sub(1) else { return Ok(()) };
+        let commits = PartReader::new(self.archive.clone().without_keys()).read_from(last)?;
+        let archived =
+            commits.first().and_then(|it| it.pieces.last()).map(|it| it.entry.to_bytes());
+        if archived.is_some() && archived == self.journal.entries(last, 1)?.pop() {
+            return Ok(());
+        }
+        let what = "its last part is missing, or is not from this journal; set another archive.url";
+        Err(self.archive.records.damaged("", what).into())
+    }
+}
+
+/// The object with the checkpoint whose entries are being uploaded.
+const CLAIM: &str = "claim";
+/// A reader of one proof downloads a whole part.
+const PART_BYTES: usize = 4 << 20;
+/// An hour at the default interval, and fewer than one listing returns.
+const RECENT_MAX: usize = 720;
+/// A stop waits for this many parts.
+const PARTS_PER_CALL: usize = 8;
