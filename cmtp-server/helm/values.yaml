@@ -1,6 +1,7 @@
 # See docs/guides/kubernetes.md.
 
-# "single" runs one pod. "cluster" runs three that replicate one node.
+# "single" runs one pod. "cluster" runs three that replicate one node. "fleet" runs any number of independent
+# nodes under one identity: see docs/guides/scaling.md.
 mode: single
 
 # Runs the pods without a node, for commands that need it stopped, such as `cmtpd restore`.
@@ -28,6 +29,20 @@ secrets: []
 # Name of an existing Secret whose key `secret` is the join secret. Required for a cluster.
 joinSecret: ""
 
+fleet:
+  # The number of pods. Set it to null if an autoscaler or `kubectl scale` chooses it.
+  replicas: 3
+  # Name of an existing Secret whose key `fleet.key` is the fleet's key. Only the maintenance job mounts it. Required.
+  keySecret: ""
+  # The job's own envSecret and serviceAccountName, for wider rights in S3. Default: those of the nodes.
+  envSecret: ""
+  serviceAccountName: ""
+
+# Name of an existing Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID.
+envSecret: ""
+# Name of an existing ServiceAccount, for a cloud's workload identity.
+serviceAccountName: ""
+
 # Further options of `cmtpd serve`, such as --access-log.
 extraArgs: []
 # Further environment variables, as in a container's `env`.
@@ -50,11 +65,11 @@ resources:
 
 # Two Services, because many load balancers can't mix TCP and UDP.
 service:
-  # For the HTTPS listener of a single node.
+  # For the HTTPS listener of a single node or a fleet.
   https:
     type: ClusterIP
     annotations: {}
-  # For callers who sign. Anyone who reaches it can open a session, unless `session.open` is false.
+  # For callers who sign, except in a fleet. Anyone who reaches it can open a session, unless `session.open` is false.
   quic:
     type: ClusterIP
     annotations: {}

@@ -86,3 +86,17 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
 {{- end }}
+
+{{/* The volume with the configuration file, from the pod's annotation. */}}
+{{- define "cmtpd.configVolume" -}}
+name: config
+downwardAPI:
+  items: [{path: cmtpd.toml, fieldRef: {fieldPath: "metadata.annotations['cmtpd.toml']"}}]
+{{- end }}
+
+{{/* The mounts of the value `secrets`. */}}
+{{- define "cmtpd.secretMounts" -}}
+{{- range $number, $secret := .Values.secrets }}
+- {name: secret-{{ $number }}, mountPath: /run/secrets/{{ $secret }}, readOnly: true}
+{{- end }}
+{{- end }}

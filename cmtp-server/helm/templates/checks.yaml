@@ -17,7 +17,25 @@
 {{- fail "https.plain would publish API keys without encryption; set service.https.type to ClusterIP" }}
 {{- end }}
 
-{{- if eq .Values.mode "cluster" }}
+{{- if and $config.fleet (ne .Values.mode "fleet") }}
+{{- fail "config has [fleet]; set mode: fleet, which runs its maintenance job" }}
+{{- end }}
+
+{{- if eq .Values.mode "fleet" }}
+{{- if not .Values.fleet.keySecret }}
+{{- fail "a fleet needs fleet.keySecret, the name of a Secret with the key `fleet.key`" }}
+{{- else if has .Values.fleet.keySecret .Values.secrets }}
+{{- fail "remove the fleet's key from `secrets`, because every node would have it" }}
+{{- else if not (and $config.fleet $config.archive (hasKey $config "https")) }}
+{{- fail "config: a fleet needs the tables [fleet], [archive] and [https]" }}
+{{- else if $config.fleet.name }}
+{{- fail "config: remove fleet.name, because each node has the name of its pod" }}
+{{- else if dig "https" "acme" "" $config }}
+{{- fail "a fleet can't use ACME; set cert and key under [https]" }}
+{{- else if gt (len $name) 43 }}
+{{- fail "the release's name must have at most 43 characters, because that of a CronJob is limited" }}
+{{- end }}
+{{- else if eq .Values.mode "cluster" }}
 {{- if not .Values.joinSecret }}
 {{- fail "a cluster needs joinSecret, the name of a Secret with the key `secret`" }}
 {{- else if not .Values.policies }}
@@ -28,5 +46,5 @@
 {{- fail "a cluster has no HTTPS Service, because only its leader serves HTTPS; set service.https.type to ClusterIP" }}
 {{- end }}
 {{- else if and (not .Values.maintenance) (lookup "policy/v1" "PodDisruptionBudget" .Release.Namespace $name) }}
-{{- fail "this release is a cluster, and one pod would have no majority; pass the values with mode: cluster" }}
+{{- fail "this release is a cluster or a fleet, and can't continue with one pod; pass the values with its mode" }}
 {{- end }}

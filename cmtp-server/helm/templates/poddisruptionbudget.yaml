@@ -1,5 +1,5 @@
 {{- /* A budget for a single pod would block every drain. */}}
-{{- if eq .Values.mode "cluster" -}}
+{{- if ne .Values.mode "single" -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

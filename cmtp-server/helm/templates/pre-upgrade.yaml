@@ -32,9 +32,7 @@ spec:
       env: {{ .Values.extraEnv | default list | toJson }}
       volumeMounts:
         - {name: config, mountPath: /etc/cmtpd, readOnly: true}
-        {{- range $number, $secret := .Values.secrets }}
-        - {name: secret-{{ $number }}, mountPath: /run/secrets/{{ $secret }}, readOnly: true}
-        {{- end }}
+        {{- include "cmtpd.secretMounts" . | indent 8 }}
   volumes:
     - {name: config, configMap: {name: {{ $name }}}}
     {{- range $number, $secret := .Values.secrets }}

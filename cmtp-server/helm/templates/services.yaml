@@ -4,7 +4,11 @@
 {{- $scheme := include "cmtpd.httpsName" . }}
 
 {{- $quic := dict "name" "quic" "protocol" "UDP" "port" 4433 "targetPort" "quic" }}
-{{- $services := dict (printf "%s-quic" $name) (dict "port" $quic "values" .Values.service.quic) }}
+{{- $services := dict }}
+{{- /* A signed request is addressed to one node. */}}
+{{- if ne .Values.mode "fleet" }}
+{{- $_ := set $services (printf "%s-quic" $name) (dict "port" $quic "values" .Values.service.quic) }}
+{{- end }}
 {{- /* Followers reject HTTPS calls, and a Service can't tell them from the leader. */}}
 {{- if and $https (not $cluster) }}
 {{- $port := dict "name" $scheme "port" (eq $scheme "http" | ternary 80 443) "targetPort" $scheme }}
@@ -30,7 +34,7 @@ spec:
   {{- end }}
   selector:
     {{- include "cmtpd.selector" $ | nindent 4 }}
-    {{- if not $cluster }}
+    {{- if eq $.Values.mode "single" }}
     # After `kubectl scale`, further pods would be other nodes, with other DIDs.
     statefulset.kubernetes.io/pod-name: {{ $name }}-0
     {{- end }}
@@ -45,7 +49,7 @@ metadata:
     {{- include "cmtpd.labels" . | nindent 4 }}
 spec:
   clusterIP: None
-  # A member is ready only once it has reached the others.
+  # A member is ready only once it has reached the others, and a fleet's node once the job has reached it.
   publishNotReadyAddresses: true
   selector:
     {{- include "cmtpd.selector" . | nindent 4 }}

@@ -1,4 +1,5 @@
 {{- $cluster := eq .Values.mode "cluster" }}
+{{- $fleet := eq .Values.mode "fleet" }}
 {{- $https := include "cmtpd.httpsPort" . }}
 {{- $name := include "cmtpd.name" . }}
 {{- $domain := printf "%s-pods.%s.svc" $name .Release.Namespace -}}
@@ -10,7 +11,11 @@ metadata:
     {{- include "cmtpd.labels" . | nindent 4 }}
 spec:
   serviceName: {{ $name }}-pods
+  {{- if not $fleet }}
   replicas: {{ $cluster | ternary 3 1 }}
+  {{- else if not (kindIs "invalid" .Values.fleet.replicas) }}
+  replicas: {{ .Values.fleet.replicas | int }}
+  {{- end }}
   # A cluster forms only when all its pods run. This can't be changed later, so a single node has it too.
   podManagementPolicy: Parallel
   {{- if $cluster }}
@@ -28,10 +33,14 @@ spec:
       annotations: {{ merge $config (.Values.podAnnotations | default dict) | toJson }}
     spec:
       {{- include "cmtpd.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: 75
-      {{- if $cluster }}
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ . | quote }}
+      {{- end }}
+      # The node finishes its calls, and then its uploads.
+      terminationGracePeriodSeconds: 100
+      {{- if or $cluster $fleet }}
       topologySpreadConstraints:
-        {{- range $key, $action := dict "kubernetes.io/hostname" "DoNotSchedule" "topology.kubernetes.io/zone" "ScheduleAnyway" }}
+        {{- range $key, $action := dict "kubernetes.io/hostname" ($cluster | ternary "DoNotSchedule" "ScheduleAnyway") "topology.kubernetes.io/zone" "ScheduleAnyway" }}
         - topologyKey: {{ $key }}
           whenUnsatisfiable: {{ $action }}
           maxSkew: 1
@@ -50,11 +59,19 @@ spec:
           {{- else }}
           command: [cmtpd, serve]
           args:
-            - --listen=0.0.0.0:4433
+            - --listen={{ $fleet | ternary "127.0.0.1" "0.0.0.0" }}:4433
             - --http=0.0.0.0:9433
             {{- range .Values.extraArgs }}
             - {{ . | toJson }}
             {{- end }}
+          {{- end }}
+          {{- if $fleet }}
+          # Load balancers send new calls for a few seconds after a pod's deletion.
+          lifecycle:
+            preStop: {exec: {command: [sleep, "5"]}}
+          {{- end }}
+          {{- with .Values.envSecret }}
+          envFrom: [{secretRef: {name: {{ . | quote }}}}]
           {{- end }}
           env:
             - {name: CMTPD_CONFIG, value: /etc/cmtpd/cmtpd.toml}
@@ -73,7 +90,9 @@ spec:
             - {{ . | toJson }}
             {{- end }}
           ports:
+            {{- if not $fleet }}
             - {name: quic, protocol: UDP, containerPort: 4433}
+            {{- end }}
             - {name: metrics, containerPort: 9433}
             {{- if $cluster }}
             - {name: members, protocol: UDP, containerPort: 4434}
@@ -97,14 +116,10 @@ spec:
             {{- if $cluster }}
             - {name: join, mountPath: /run/join, readOnly: true}
             {{- end }}
-            {{- range $number, $secret := .Values.secrets }}
-            - {name: secret-{{ $number }}, mountPath: /run/secrets/{{ $secret }}, readOnly: true}
-            {{- end }}
+            {{- include "cmtpd.secretMounts" . | indent 12 }}
       volumes:
         - {name: tmp, emptyDir: {}}
-        - name: config
-          downwardAPI:
-            items: [{path: cmtpd.toml, fieldRef: {fieldPath: "metadata.annotations['cmtpd.toml']"}}]
+        - {{ include "cmtpd.configVolume" . | fromYaml | toJson }}
         {{- if .Values.policies }}
         - {name: policies, configMap: {name: {{ $name }}-policies}}
         {{- end }}
