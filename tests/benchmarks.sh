@@ -32,6 +32,13 @@ audit_search() {
     CMTP_BIN="$CARGO_TARGET_DIR/release" cargo test --workspace --test all --locked -- audit::search:: --ignored --nocapture
 }
 
+named_suite fleet-speed "the cost of an archive, CPU per call in fleets of 1 and 4 nodes, and an audit of 1,000,000 entries in S3; as root"
+fleet_speed() {
+    tests/install python fleet
+    cargo build --release --workspace --locked --bins
+    CMTP_BIN="$CARGO_TARGET_DIR/release" tests/fleet/run speed.py 9>&-
+}
+
 named_suite flood "the cost of bad tokens to a node on one core, and to another caller"
 flood() {
     build_tool flood

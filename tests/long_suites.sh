@@ -66,9 +66,16 @@ standards() {
 
 long_suite kubernetes "the Helm chart with Kubernetes' API server and controllers; its pods run in namespaces, as root"
 kubernetes() {
-    tests/install system kubernetes
+    tests/install system kubernetes s3
     cargo build --profile test --workspace --locked --bins --test all
     tests/kubernetes/run 9>&-
+}
+
+long_suite fleet "archives and fleets, with SeaweedFS and HAProxy, under kills, lost volumes and outages; as root"
+fleet() {
+    tests/install python fleet released
+    cargo build --profile test --workspace --locked --bins --test all
+    tests/fleet/run -m unittest --verbose --buffer test_archive test_fleet 9>&-
 }
 
 long_suite mirror "cmtp-mirror with a real node and Hypercore peers, under kills, forked logs and a restore"

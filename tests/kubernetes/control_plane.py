@@ -12,7 +12,7 @@ from pathlib import Path
 # The address of this machine in the pods' network.
 GATEWAY = "10.88.0.1"
 SERVER = "https://127.0.0.1:6443"
-CONTROLLERS = "disruption,endpointslice,garbagecollector,namespace,pvc-protection,serviceaccount,statefulset"
+CONTROLLERS = "cronjob,disruption,endpointslice,garbagecollector,job,namespace,pvc-protection,serviceaccount,statefulset"
 
 
 def run(*command, check=True, **options):

@@ -24,6 +24,8 @@ from pathlib import Path
 from control_plane import GATEWAY, run
 
 NODE = "machine"
+# The image has them too.
+ROOTS = "/etc/ssl/certs/ca-certificates.crt"
 
 
 def create_network():
@@ -104,6 +106,9 @@ class Pod:
         self.log = self.folder / "log"
         self.is_ready, self.reported, self.is_stopping, self.files = False, None, False, {}
         self.environment = {"PATH": "/opt:/usr/bin"}
+        for source in self.container.get("envFrom", []):
+            variables = self.get("secrets", source["secretRef"]["name"])["data"]
+            self.environment |= {name: base64.b64decode(text).decode() for name, text in variables.items()}
         for variable in self.container.get("env", []):
             value = variable.get("value") or metadata[variable["valueFrom"]["fieldRef"]["fieldPath"].removeprefix("metadata.")]
             self.environment[variable["name"]] = self.expand(value)
@@ -168,7 +173,7 @@ class Pod:
         self.files[volume["name"]] = files
 
     def start(self, hosts, volumes):
-        binds = [("--ro-bind", "/usr", "/usr"), ("--ro-bind", hosts, "/etc/hosts")]
+        binds = [("--ro-bind", "/usr", "/usr"), ("--ro-bind", ROOTS, ROOTS), ("--ro-bind", hosts, "/etc/hosts")]
         binds += [("--ro-bind", shutil.which(name), f"/opt/{name}") for name in ("cmtp", "cmtpd")]
         for mount in self.container["volumeMounts"]:
             source = volumes[mount["name"]] / mount.get("subPath", "")
@@ -179,6 +184,7 @@ class Pod:
         options += [word for bind in binds for word in bind]
         options += [word for name in ("bin", "lib", "lib64") for word in ("--symlink", f"usr/{name}", f"/{name}")]
         options += ["--proc", "/proc", "--dev", "/dev", "--remount-ro", "/", "--chdir", "/", "--unshare-pid", "--as-pid-1"]
+        options += ["--unshare-uts", "--hostname", self.key[1]]
         command = [self.expand(word) for word in self.container["command"] + self.container["args"]]
         reader, writer = os.pipe()
         sandbox = ["ip", "netns", "exec", self.network, "bwrap", "--info-fd", str(writer), *options]
@@ -226,5 +232,7 @@ class Pod:
             return True
         if not self.is_stopping:
             self.is_stopping = True
+            if hook := self.container.get("lifecycle"):
+                self.exec(*hook["preStop"]["exec"]["command"], check=False)
             os.kill(self.pid, signal.SIGTERM)
         return False

@@ -14,10 +14,12 @@ from pathlib import Path
 
 from control_plane import GATEWAY, ControlPlane, make_certificate, run, until
 from kubelet import Kubelet, create_network
+from storage import Storage
 
 ROOT = Path(__file__).resolve().parents[2]
 CHART = ROOT / "cmtp-server/helm"
 VALUES, CLUSTER = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/guides/kubernetes.md").read_text(), re.DOTALL)
+[FLEET] = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/guides/scaling.md").read_text(), re.DOTALL)
 HOST = "api.example.com"
 # The bodies of the writes that have reached the API.
 writes = []
@@ -43,7 +45,7 @@ def setUpModule():
     temporary = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
     unittest.addModuleCleanup(temporary.cleanup)
     folder = Path(temporary.name)
-    for name in [name for name in os.environ if re.search("_proxy$|^CMTPD?_|^HELM_|^XDG_", name, re.IGNORECASE)]:
+    for name in [name for name in os.environ if re.search("_proxy$|^AWS_|^CMTPD?_(?!WEED)|^HELM_|^XDG_", name, re.IGNORECASE)]:
         del os.environ[name]
     os.environ["HOME"] = str(folder)
     create_network()
@@ -65,7 +67,7 @@ def value_options(*texts):
 
 class Values(unittest.TestCase):
     def test_lint_passes_in_each_mode(self):
-        for values in ([VALUES], [VALUES, CLUSTER], ["image: {repository: cmtpd}"]):
+        for values in ([VALUES], [VALUES, CLUSTER], [FLEET], ["image: {repository: cmtpd}"]):
             run("helm", "lint", "--strict", CHART, *value_options(*values))
 
     def test_the_version_is_the_products(self):
@@ -91,7 +93,11 @@ class Values(unittest.TestCase):
     def test_a_mistake_names_its_cause(self):
         for values, cause in [
             ("image: {repository: ''}", "set image.repository"),
-            ("mode: fleet", "mode"),
+            ("mode: flock", "mode"),
+            ("mode: fleet", "needs fleet.keySecret"),
+            ("{mode: fleet, fleet: {keySecret: api-tls}}", "every node would have it"),
+            ("{mode: fleet, fleet: {keySecret: a}}", "needs the tables"),
+            ("config: 'fleet.id = \"a\"'", "set mode: fleet"),
             ("mode: cluster", "needs joinSecret"),
             ("image: {repository: 'cmtpd:1'}", "repository"),
             ("{mode: cluster, joinSecret: a}", "needs the value policies"),
@@ -125,7 +131,7 @@ class Pods(unittest.TestCase):
         # unittest shows this only for a test that fails.
         for log in sorted(folder.glob(f"{self.namespace}.*/log")):
             print(f"\n== {log.parent.name}", *log.read_text().splitlines()[-30:], sep="\n")
-        self.kubectl("delete", "statefulset", "--all", "--cascade=foreground")
+        self.kubectl("delete", "cronjob,statefulset", "--all", "--cascade=foreground")
 
     def kubectl(self, *arguments, **options):
         return run("kubectl", "--namespace", self.namespace, *arguments, **options)
@@ -138,7 +144,7 @@ class Pods(unittest.TestCase):
     def wait(self):
         # `helm --wait` would also wait for the load balancer's address.
         def is_rolled_out():
-            for pod in [pod for pod in list(kubelet.pods.values()) if pod.key[1] != "api-check"]:
+            for pod in [pod for pod in list(kubelet.pods.values()) if pod.spec["restartPolicy"] != "Never"]:
                 self.assertTrue(pod.is_stopping or pod.process.poll() is None, f"{pod.key} has exited")
             return "complete" in self.kubectl("rollout", "status", "statefulset/api", "--timeout=3s", check=False).stdout
 
@@ -340,6 +346,52 @@ class Pods(unittest.TestCase):
         self.wait()
         self.assertEqual(self.call(key, service="api-pods")[0], "200")
         self.assertEqual(self.cmtpd("did", number=1), did)
+
+    def test_a_fleet_scales_erases_and_retires(self):
+        storage = Storage(folder / "s3", GATEWAY)
+        self.addCleanup(storage.close)
+        variables = {**storage.environment(), "AWS_ALLOW_HTTP": "true"}
+        key_file, keys_file, settings = folder / "fleet.key", folder / "orders.json", folder / "fleet.toml"
+        fleet = run("cmtpd", "fleet", "init", key_file).stdout.strip()
+        key, erased = (run("cmtpd", "api-key", "add", name, "--file", keys_file).stdout.strip() for name in ("ada", "acme"))
+        values = FLEET.replace("fleet:z6Mk…", fleet).replace("s3://evidence", "s3://records")
+        settings.write_text(f'archive.url = "s3://records/prod"\nfleet.id = "{fleet}"')
+
+        def apply_secret(name, *options):
+            secret = self.kubectl("create", "secret", "generic", name, *options, "--dry-run=client", "-o=json")
+            self.kubectl("apply", "-f", "-", input=secret.stdout)
+
+        def outside(*command, **options):
+            return run(*command, env={**os.environ, **variables, "CMTP_HOME": str(self.home)}, **options)
+
+        def status():
+            return outside("cmtpd", "fleet", "status", "--api-keys", keys_file, "--config", settings, check=False)
+
+        apply_secret("api-fleet", f"--from-file={key_file}")
+        apply_secret("api-keys", f"--from-file={keys_file}")
+        apply_secret("api-s3", *(f"--from-literal={name}={value}" for name, value in variables.items()))
+        self.helm(values)
+        self.assertEqual(self.cmtpd("fleet", "status").count("running"), 3)
+        self.assertEqual(self.endpoints("api-quic", "quic"), [])
+        addresses = until("the Service has all pods", lambda: len(it := self.endpoints("api", "https")) == 3 and it)
+        link = ["-o", "/dev/null", "-w", "%header{cmtp-proof}"]
+        links = [self.curl(address, "/v1/orders", "--oauth2-bearer", key, *link) for address in addresses]
+        for address in addresses:
+            self.curl(address, "/v1/orders", "--oauth2-bearer", erased, "--data", "private")
+        self.assert_proofs(links, key, fleet)
+
+        self.helm(values, "fleet: {replicas: 2}")
+        until("api-2 has stopped", lambda: "stopped" in status().stdout)
+        self.assert_proofs(links, key, fleet)
+        run("cmtpd", "api-key", "remove", "acme", "--file", keys_file)
+        self.assertIn("api-1 does not have the keys", status().stderr)
+        apply_secret("api-keys", f"--from-file={keys_file}")
+        for command in ["erase", "--user", "api_key/acme"], ["retire", "api-2"]:
+            outside("cmtpd", "fleet", *command, "--config", settings, "--key", key_file, "--yes")
+        until("the erasure is done", lambda: status().returncode == 0, seconds=200)
+        self.assertEqual(outside("cmtp", "audit", "search", "s3://records/prod", "--text", "private").stdout, "")
+        self.assertIn("retired", outside("cmtp", "audit", "verify", "s3://records/prod", "--pin", fleet).stdout)
+        self.assert_proofs(links, key, fleet)
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@
 
 mod api;
 mod apps;
+mod archive;
 mod attacks;
 mod audit;
 mod audit_stream;

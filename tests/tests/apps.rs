@@ -97,7 +97,7 @@ fn boto3_with_seaweedfs() {
         "credentials": [{"accessKey": "test", "secretKey": "test-secret"}]}]}"#;
     fs::write(folder.path().join("s3.json"), identity).unwrap();
     let port = reserve_port();
-    let mut weed = installed("bin/bin/weed");
+    let mut weed = Command::new(std::env::var_os("CMTP_WEED").expect("tests/run installs it"));
     weed.current_dir(&folder).args(["server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1"]);
     weed.args(["-master.telemetry=false", "-master.volumeSizeLimitMB=200", "-volume.max=100"]);
     weed.args(["-s3", "-s3.config=s3.json", "-s3.port.iceberg=0", &format!("-s3.port={port}")]);

@@ -1,0 +1,96 @@
+"""A fleet of nodes, as processes. It needs the host names of tests/fleet/run."""
+
+import json
+import os
+import shutil
+import subprocess
+import threading
+from pathlib import Path
+
+from scene import Node, Scene
+from storage import free_port, until
+
+
+class Fleet(Scene):
+    def setUp(self):
+        super().setUp()
+        self.key, self.config, self.http_port = self.folder / "fleet.key", self.folder / "fleet.toml", free_port()
+        self.pin = self.run_program("cmtpd", "fleet", "init", self.key).stdout.strip()
+        self.config.write_text(f'{self.archive_table}fleet.id = "{self.pin}"\n')
+        self.api_keys, self.nodes, self.job = self.folder / "orders.json", [], threading.Lock()
+        self.ada, self.bob = (self.api_key("add", name).stdout.strip() for name in ("ada", "bob"))
+
+    def api_key(self, *arguments):
+        return self.run_program("cmtpd", "api-key", *arguments, "--file", self.api_keys)
+
+    def add_node(self):
+        number = len(self.nodes)
+        name = f"api-{number}"
+        fleet = f'fleet = {{ id = "{self.pin}", name = "{name}", api-keys = "{self.folder}/{name}.secret" }}'
+        self.nodes.append(Node(self, name, self.archive_table + fleet, f"127.0.1.1{number}", self.http_port))
+        self.distribute_keys(self.nodes[-1])
+        return self.nodes[-1]
+
+    def start(self, count):
+        nodes = [self.add_node().launch() for _ in range(count)]
+        self.certify(*nodes)
+        return nodes
+
+    def certify(self, *nodes):
+        """Runs the maintenance job until it has certified them."""
+        until("the nodes are certified", lambda: self.maintain(code=None) and all(it.health().startswith("ok") for it in nodes))
+        for node in nodes:
+            node.wait_until_ready()
+
+    def distribute_keys(self, *nodes):
+        """Updates the nodes' Secrets as a kubelet does: behind a link that it replaces."""
+        for node in nodes or self.nodes:
+            secret = self.folder / f"{node.name}.secret"
+            version = secret / f"..{os.urandom(4).hex()}"
+            version.mkdir(parents=True)
+            shutil.copy(self.api_keys, version)
+            (secret / "..new").symlink_to(version.name)
+            (secret / "..new").replace(secret / "..data")
+            if not (secret / "orders.json").exists():
+                (secret / "orders.json").symlink_to("..data/orders.json")
+
+    def fleet(self, command, *arguments, **options):
+        key = [] if command == "status" else ["--key", self.key]
+        return self.run_program("cmtpd", "fleet", command, *arguments, "--config", self.config, *key, **options)
+
+    def maintain(self, **options):
+        with self.job:
+            return self.fleet("maintain", "--nodes", f"{{name}}.fleet:{self.http_port}", **options)
+
+    def status(self, *arguments):
+        return json.loads(self.fleet("status", "--json", *arguments, code=None).stdout)
+
+    def wait_for_problems(self, *expected, options=()):
+        """Waits until each problem of the status has one of these texts, and each text is there."""
+
+        def is_so():
+            self.problems = self.status(*options)["problems"]
+            return len(self.problems) == len(expected) and all(any(text in it for it in self.problems) for text in expected)
+
+        try:
+            until(f"the problems are {expected}", is_so)
+        except AssertionError as error:
+            raise AssertionError(f"{error}; they are {self.problems}") from None
+        self.fleet("status", *options, code=1 if expected else 0)
+
+    def number(self, node):
+        return next(it["number"] for it in self.status()["nodes"] if it["did"] == node.did)
+
+    def balance(self):
+        """Starts HAProxy for every node that was added, and returns its port."""
+        port, config = free_port(), self.folder / "haproxy.cfg"
+        servers = "".join(f"  server {it.name} 127.0.0.1:{it.port} check inter 200ms fall 1 rise 1\n" for it in self.nodes)
+        config.write_text(
+            "defaults\n  mode http\n  timeout connect 5s\n  timeout client 60s\n  timeout server 60s\n  retries 5\n  option redispatch 1\n"
+            f"listen api\n  bind 127.0.0.1:{port}\n  balance roundrobin\n  option httpchk GET /.cmtp/healthz\n{servers}"
+        )
+        program = Path(os.environ["CARGO_TARGET_DIR"]) / "haproxy/haproxy"
+        process = subprocess.Popen([program, "-db", "-f", config], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+        return port

@@ -1,0 +1,318 @@
+"""A fleet under load, and under each failure of docs/guides/scaling.md."""
+
+import collections
+import concurrent.futures
+import contextlib
+import http.client
+import json
+import os
+import re
+import shutil
+import threading
+import time
+from pathlib import Path
+
+from fleets import Fleet
+from scene import Node, Orders, send
+from storage import until
+
+
+class UnderLoad(Fleet):
+    def test_kills_scaling_and_a_lost_volume(self):
+        # [FLT-1] [FLT-2] [FLT-9] [FLT-10]
+        nodes = self.start(3) + [self.add_node(), self.add_node()]
+        port, calls, done = self.balance(), [], threading.Event()
+        until("HAProxy is up", lambda: send(port, "/", self.ada).status == 200)
+
+        def load():
+            while not done.wait(0.02):
+                with contextlib.suppress(OSError, http.client.HTTPException):
+                    body = os.urandom(8).hex().encode()
+                    if (response := send(port, "/v1/orders", self.ada, body)).status == 200:
+                        calls.append((response.link, body, time.monotonic()))
+
+        def keep_maintaining():
+            while not done.wait(1):
+                self.maintain(code=None)
+
+        def let_calls_pass():
+            count = len(calls)
+            until("more calls have passed", lambda: len(calls) > count + 100)
+
+        threads = [threading.Thread(target=it) for it in (load, load, load, keep_maintaining)]
+        for thread in threads:
+            thread.start()
+            self.addCleanup(thread.join)
+        self.addCleanup(done.set)
+        for node in nodes[:3]:
+            let_calls_pass()
+            node.kill()
+            node.start()
+        for node in nodes[3:]:
+            node.start()
+        let_calls_pass()
+        self.assertEqual([node.stop() for node in nodes[3:]], [0, 0])
+        let_calls_pass()
+        # Its last second does not reach the archive.
+        victim, number, cut = nodes[1], self.number(nodes[1]), time.monotonic()
+        victim.line.cut()
+        held = self.save(victim.get(victim.call(self.ada), self.ada))
+        let_calls_pass()
+        victim.kill()
+        shutil.rmtree(victim.data)
+        victim.line.mend()
+        victim.launch()
+        self.wait_for_problems("api-1 has a new data directory")
+        self.assertIn("has not certified", victim.health())
+        self.assertIn("is lost", self.fleet("retire", "api-1", "--yes").stdout)
+        victim.wait_until_ready()
+        let_calls_pass()
+        done.set()
+        for thread in threads:
+            thread.join()
+
+        with concurrent.futures.ThreadPoolExecutor(4) as pool:
+            proofs = list(pool.map(lambda call: send(port, call[0], self.ada), calls))
+        files, lost = [], 0
+        for (link, body, at), proof in zip(calls, proofs, strict=True):
+            if proof.status == 410 and int(link[-40:-32], 16) == number and at > cut - 5:
+                lost += 1
+            else:
+                files.append(self.save(proof))
+                self.assertIn(body, proof.body)
+        self.assertGreater(lost, 0)
+        verdicts = self.cmtp("verify", "--pin", self.pin, held, *files).stdout
+        signers = collections.Counter(map(int, re.findall(r"the signer is node (\d+)", verdicts)))
+        self.assertEqual(sorted(signers), [1, 2, 3, 4, 5, 6])
+        print(f"{len(calls)} calls, {lost} lost, by node: {dict(signers)}")
+        for node in nodes[:3]:
+            node.wait_for_archive()
+        self.assertIn("its volume was lost, with every entry after", self.audit("--receipt", *files).stdout)
+        self.assertIn("proves the omission", self.audit("--receipt", held, code=4).stdout)
+        found = self.search("--user", "api_key/ada", "--method", "POST")
+        self.assertGreaterEqual(len(found), len(files))
+        self.assertEqual({it["node"] for it in found}, set(signers))
+        self.wait_for_problems()
+
+
+class Links(Fleet):
+    def test_a_link_works_at_any_node_and_only_for_its_user(self):
+        # [FLT-10]
+        one, other = self.start(2)
+        link = one.call(self.ada, b"hello")
+        proof = self.save(other.get(link, self.ada))
+        self.assertIn(f"of {self.pin}", self.cmtp("verify", proof, "--pin", self.pin).stdout)
+        self.assertEqual(other.get(link, self.bob).status, 404)
+        self.assertEqual(other.get(f"{link[:-33]}{self.number(other)}{link[-32:]}", self.ada).status, 404)
+        self.assertEqual([it.get(f"{link}?format=tlog-proof", self.ada).status for it in (one, other)], [200, 409])
+        [found] = self.search("--text", "hello")
+        for name in link, f"{found['node']}/{found['index']}":
+            self.assertEqual(self.show(name, "--body", "request").stdout, "hello")
+        self.assertIn("--node", self.show(found["index"], code=2).stderr)
+        # The certificate and the link outlast the node's keys.
+        one.cmtpd("keys", "rotate")
+        until("the node switches", lambda: one.log.read_text().count("switched to a new key") == 2)
+        self.cmtp("verify", "--pin", self.pin, *(self.save(other.get(it, self.ada)) for it in (link, one.call(self.ada))))
+
+    def test_a_stream_has_its_proof_at_another_node_once_it_ends(self):
+        one, other = self.start(2)
+        connection = http.client.HTTPConnection("127.0.0.1", one.port)
+        self.addCleanup(connection.close)
+        connection.request("GET", "/stream", headers={"authorization": f"Bearer {self.ada}", "host": "api.test"})
+        stream = connection.getresponse()
+        link = stream.getheader("cmtp-proof")
+        self.assertIn(b"first", stream.readline())
+        self.assertIn(b"first", until("it is archived", lambda: (it := other.get(f"{link}?partial", self.ada)).status == 200 and it).body)
+        for _ in range(5):
+            one.call(self.bob, os.urandom(500_000))
+        Orders.go_on.set()
+        stream.read()
+        proof = other.get(link, self.ada)
+        self.assertIn(b"last", proof.body)
+        self.cmtp("verify", self.save(proof), "--pin", self.pin)
+
+    def test_calls_continue_while_the_storage_is_down(self):
+        one, other = self.start(2)
+        link = one.call(self.ada)
+        one.wait_for_archive()
+        other.line.cut()
+        self.assertEqual(other.get(link, self.ada).status, 503)
+        other.kill()
+        other.start()
+        self.assertEqual(other.get(other.call(self.ada), self.ada).status, 200)
+        until("health warns", lambda: "warning: the archive is not up to date" in other.health())
+        other.line.mend()
+        self.assertEqual(other.get(link, self.ada).status, 200)
+
+
+class Identity(Fleet):
+    def test_only_the_fleets_own_nodes_are_authentic(self):
+        # [FLT-2]
+        [node] = self.start(1)
+        proof = self.save(node.get(node.call(self.ada), self.ada))
+        stranger = Node(self, "stranger", "").start()
+        key = stranger.cmtpd("api-key", "add", "ada").stdout.strip()
+        foreign = self.save(stranger.get(stranger.call(key), key))
+        other = self.run_program("cmtpd", "fleet", "init", self.folder / "other.key").stdout.strip()
+        for file, pin in (foreign, self.pin), (proof, other), (proof, self.pin.replace("fleet:", "did:key:")):
+            self.cmtp("verify", file, "--pin", pin, code=4)
+        self.cmtp("verify", proof, code=5)
+        self.assertIn("roster belongs to", self.cmtp("audit", "verify", self.url, "--pin", other, code=4).stderr)
+        # The first release can pin only the node.
+        released = Path(os.environ["CARGO_TARGET_DIR"]) / "released/debug/cmtp"
+        self.run_program(released, "verify", proof, "--pin", node.did)
+        self.run_program(released, "verify", proof, "--pin", self.pin, code=2)
+
+    def test_credentials_for_the_bucket_are_not_enough_to_join(self):
+        # [FLT-12]
+        self.start(1)
+        self.add_node()
+        for name, cause in ("api-0", "another node has its name"), ("api-1", "api-1.fleet"):
+            outsider = Node(self, f"outsider-{name}", f'{self.archive_table}fleet = {{ id = "{self.pin}", name = "{name}" }}').launch()
+            until("the job has seen it", lambda cause=cause: cause in self.maintain(code=None).stderr)
+            self.assertRaises(ConnectionRefusedError, outsider.call, self.ada)
+        self.assertEqual([it["state"] for it in self.status()["nodes"]], ["running", "waiting", "waiting"])
+
+    def test_new_nodes_and_erasures_wait_for_the_job_and_calls_do_not(self):
+        [node] = self.start(1)
+        self.add_node().launch()
+        self.wait_for_problems("api-1 waits for the maintenance job")
+        node.call(self.ada)
+        late = self.fleet("status", code=1, environment=self.clock("+6m")).stderr
+        self.assertIn("the maintenance job has not run for 6m", late)
+        self.assertIn("api-0 does not report", late)
+        self.certify(self.nodes[1])
+        self.wait_for_problems()
+
+    def test_a_revoked_nodes_proofs_need_the_archive(self):
+        # [FLT-6] [FLT-7]
+        node, other = self.start(2)
+        link = node.call(self.ada)
+        node.wait_for_archive()
+        self.assertIn("stop it first", self.fleet("retire", "api-0", "--yes", code=1).stderr)
+        node.line.cut()
+        stolen = node.call(self.ada)
+        forged = self.save(node.get(stolen, self.ada))
+        self.fleet("retire", "api-0", "--revoke", "--yes")
+        node.line.mend()
+        self.assertEqual(node.process.wait(60), 1)
+        self.assertEqual(node.launch().process.wait(60), 1)
+        self.assertIn("lists this node as revoked", node.log.read_text())
+        roster = self.folder / "roster"
+        roster.write_bytes(self.storage.request("GET", f"records/{self.prefix}/fleet/roster"))
+        self.assertIn("has revoked the node", self.cmtp("verify", forged, "--pin", self.pin, "--roster", roster, code=5).stdout)
+        self.assertIn("its keys may be stolen", self.audit().stdout)
+        # The audit has stored the roster.
+        self.assertEqual(json.loads(self.cmtp("verify", forged, "--pin", self.pin, "--json", code=5).stdout)["verdict"], "consistent")
+        self.show(link, "--save", self.folder / "saved.cmtp")
+        self.cmtp("verify", self.folder / "saved.cmtp", "--pin", self.pin)
+        self.assertEqual([other.get(it, self.ada).status for it in (link, stolen)], [200, 410])
+
+    def test_a_missing_or_shortened_log_names_its_node(self):
+        # [FLT-4] [FLT-5] [FLT-9]
+        [one], roster = self.start(1), f"records/{self.prefix}/fleet/roster"
+        older = self.storage.request("GET", roster)
+        [other] = self.start(1)
+        proof = self.save(other.get(other.call(self.ada), self.ada))
+        other.stop()
+        self.maintain()
+        newest, objects = self.storage.request("GET", roster), self.storage.list(f"records/{other.directory}/")
+        intact = {path: self.storage.request("GET", path) for path in objects}
+        last = [path for path in objects if "/recent/" in path][-1]
+        for removed in objects, [last, f"records/{other.directory}/checkpoint"]:
+            for path in removed:
+                self.storage.request("DELETE", path)
+            # A first audit finds it too.
+            self.assertIn("node 2 (api-1): invalid", self.audit(code=4, environment={"CMTP_HOME": str(self.folder / "new")}).stdout)
+            self.assertIn("api-1", self.maintain(code=1).stderr)
+            for path in removed:
+                self.storage.request("PUT", path, intact[path])
+        self.audit()
+        self.storage.request("PUT", roster, older)
+        self.assertIn("since your last audit", self.audit(code=4).stdout)
+        fresh = {"CMTP_HOME": str(self.folder / "newer")}
+        self.assertIn("is not in the roster", self.audit("--receipt", proof, code=4, environment=fresh).stdout)
+        until("the node warns", lambda: "can't follow the fleet's roster" in one.health())
+        self.storage.request("PUT", roster, newest.replace(b"active", b"retired"))
+        self.assertIn("has not signed", self.audit(code=4).stderr)
+        self.storage.request("DELETE", roster)
+        self.assertIn("no roster", self.audit(code=4).stderr)
+        self.assertIn("roster of its nodes is missing", self.maintain(code=1).stderr)
+
+
+class Erasure(Fleet):
+    def erase_ada(self):
+        self.fleet("erase", "--user", "api_key/ada", "--yes")
+
+    def test_status_names_a_node_that_misses_a_key_removal(self):
+        # [FLT-11]
+        one, other = self.start(2)
+        self.api_key("remove", "ada")
+        self.distribute_keys(one)
+        self.wait_for_problems("api-1 does not have the keys of orders.json", options=["--api-keys", self.api_keys])
+        self.wait_for_problems("the keys of orders differ")
+        self.assertEqual(one.get("/", self.ada).status, 401)
+        self.erase_ada()
+        self.wait_for_problems("differ", "api-1: an erasure waits: the user still has a key", "api-1 (node")
+        other.call(self.ada, b"private")
+        self.distribute_keys(other)
+        self.wait_for_problems(options=["--api-keys", self.api_keys])
+        self.assertEqual(self.search("--text", "private"), [])
+
+    def test_an_erasure_reaches_running_stopped_retired_and_late_nodes(self):
+        # [FLT-8] [FLT-11]
+        running, stopped, retired, late = nodes = self.start(4)
+        late.line.cut(b"PUT \\S*/records/")
+        links = [node.call(self.ada, b"private") for node in nodes for _ in range(3)]
+        kept = [node.call(self.bob, b"kept, and mentions api_key/ada") for node in nodes]
+        stopped.stop()
+        retired.stop()
+        self.assertIn("is retired", self.fleet("retire", retired.name, "--yes").stdout)
+        self.api_key("remove", "ada")
+        self.distribute_keys()
+        self.erase_ada()
+        waiting = ["api-1 (node", "api-3 (node", "api-3: s3://"]
+        self.wait_for_problems("the maintenance job does that", *waiting)
+        self.maintain()
+        self.wait_for_problems(*waiting)
+        late.line.mend()
+        self.wait_for_problems("start it, or retire it")
+        self.maintain()
+        self.assertEqual(len(self.search("--text", "private")), 3)
+        stopped.start()
+        self.wait_for_problems()
+        self.assertIn("done on every node: 12 messages", self.maintain().stdout)
+        self.assertEqual(self.storage.list(f"keys/{self.prefix}/fleet/orders/"), [])
+        self.assertEqual((self.search("--text", "private"), len(self.search("--text", "kept"))), ([], 4))
+        for node in running, stopped, late:
+            self.assertEqual(self.cmtp("audit", "search", node.data, "--text", "private").stdout, "")
+        self.assertEqual([running.get(link, self.bob).status for link in kept], [200] * 4)
+        again = self.api_key("add", "ada").stdout.strip()
+        self.distribute_keys()
+        self.assertEqual({running.get(link, again).status for link in links}, {410})
+        self.audit()
+        for statement in self.storage.list(f"records/{self.prefix}/fleet/erased/"):
+            self.storage.request("DELETE", statement)
+        self.assertIn("no erasure is recorded", self.audit(code=4).stdout)
+
+    def test_retention_reaches_a_retired_node(self):
+        # [FLT-8] [RET-6] S3 rejects requests from a wrong clock, so the node archives later.
+        node = self.add_node()
+        node.line.cut()
+        config = node.config.read_text()
+        node.configure("")
+        node.start(**self.clock("-5h"))
+        node.call(node.cmtpd("api-key", "add", "carl").stdout.strip(), b"private")
+        node.stop()
+        node.line.mend()
+        node.config.write_text(config)
+        self.certify(node.launch())
+        node.call(self.ada, b"kept")
+        node.stop()
+        self.fleet("retire", "1", "--yes")
+        self.maintain()
+        self.assertEqual(len(self.search("--text", "private")), 1)
+        self.config.write_text(f'{self.config.read_text()}retention.age = "2h"')
+        self.maintain()
+        self.assertEqual([len(self.search("--text", text)) for text in ("private", "kept")], [0, 1])
+        self.audit()

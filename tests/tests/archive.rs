@@ -1,0 +1,9 @@
+//! The archive in S3, with SeaweedFS. `tests/run fleet` has the longer tests.
+
+use cmtp_tests::{OutputExt, python, root};
+
+#[test]
+fn an_archive_is_audited_erased_and_restored() {
+    let test = root().join("tests/fleet/test_archive.py");
+    python().arg("-B").arg(test).arg("Basics").output().unwrap().succeeded();
+}
