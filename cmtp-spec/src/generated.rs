@@ -1311,6 +1311,8 @@ pub mod uses {
     pub const FLEET_ROSTER: &str = "fleet-roster";
     /// Payload: an erasure statement without its last line; signer: the fleet's key.
     pub const FLEET_ERASED: &str = "fleet-erased";
+    /// Payload: the text of a node's report (chapter 37); signer: a layer key of the node.
+    pub const FLEET_REPORT: &str = "fleet-report";
 }
 
 /// NATS headers sent to a plain service: `spec/11-nats.md`.
