@@ -8,7 +8,7 @@ mod node;
 mod part;
 mod reader;
 
-use cmtp_codec::fleet::Roster;
+use cmtp_codec::fleet::{Pin, Roster};
 use cmtp_codec::{PublicKey, Verified};
 
 pub use crate::archive::bucket::{ArchiveError, Bucket, BucketUrl, Object, Tag};
@@ -75,26 +75,39 @@ impl Archive {
         Ok(Some(StoredRoster { roster, object }))
     }
 
-    /// Lists the nodes for a reader. With `may_lack_keys`, they are read without keys if none has any.
+    /// Lists the nodes for a reader who trusts `fleet`. A node is read without keys if it has them in another
+    /// place, and none was given.
     ///
     /// # Errors
-    /// If the storage fails, or the roster is invalid.
-    pub fn contents(&self, may_lack_keys: bool) -> Result<Contents, ArchiveError> {
+    /// If the storage fails, or the roster is invalid or another fleet's.
+    pub fn contents(&self, fleet: Option<PublicKey>) -> Result<Contents, ArchiveError> {
         let roster = self.roster()?;
-        let mut nodes: Vec<_> = match &roster {
-            Some(stored) => stored
-                .roster
-                .nodes
-                .iter()
-                .map(|it| self.node(it.did).listed_as(it.clone()))
-                .collect(),
-            None => Self::dids_in(&self.records)?.into_iter().map(|did| self.node(did)).collect(),
-        };
-        let mut found = nodes.iter().map(NodeArchive::has_key_objects);
-        if may_lack_keys && found.find(|it| !matches!(it, Ok(false))).transpose()?.is_none() {
-            nodes = nodes.into_iter().map(NodeArchive::without_keys).collect();
+        let mut nodes = Vec::new();
+        if let Some(StoredRoster { roster, .. }) = &roster {
+            if let Some(expected) = fleet.filter(|it| *it != roster.fleet).map(Pin::Fleet) {
+                let what = format!(
+                    "the roster belongs to {}, expected {expected}",
+                    Pin::Fleet(roster.fleet)
+                );
+                return Err(self.records.damaged("", what));
+            }
+            for listed in &roster.nodes {
+                nodes.push(self.node(listed.did).listed_as(listed, fleet.is_some())?);
+            }
+        } else {
+            nodes.extend(Self::dids_in(&self.records)?.into_iter().map(|did| self.node(did)));
         }
-        Ok(Contents { roster, nodes })
+        let readable = |node: NodeArchive| match (node.recorded_keys()?, &node.separate_keys) {
+            (Some(Some(_)), None) if !node.has_key_objects()? => Ok(node.without_keys()),
+            (Some(recorded), Some(given))
+                if recorded.as_ref() != Some(given) && !node.has_key_objects()? =>
+            {
+                let recorded = recorded.unwrap_or_else(|| self.records.url().clone());
+                Err(ArchiveError::OtherKeys { given: given.clone(), recorded })
+            }
+            _ => Ok(node),
+        };
+        Ok(Contents { roster, nodes: nodes.into_iter().map(readable).collect::<Result<_, _>>()? })
     }
 
     /// Lists the nodes that have a directory in `bucket`.

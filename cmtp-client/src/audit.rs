@@ -37,7 +37,7 @@ use cmtp_spec::EntryType;
 pub use crate::audit::archived::archived_inclusion_proof;
 pub use crate::audit::checkpoints::{accept, keep, keep_loss};
 #[doc(hidden)]
-pub use crate::audit::checkpoints::{keep_archived, keep_roster, kept_roster};
+pub use crate::audit::checkpoints::{keep_archived, keep_roster, kept_roster, roster_file};
 pub use crate::audit::compare::{
     Comparison, Difference, DifferenceKind, LostCall, ServerResult, UnknownWrite, compare,
 };
@@ -314,6 +314,7 @@ impl Audit {
         self.load_tiles(self.auditor.next_index())?;
         if let Some(archive) = self.journal.as_ref().and_then(Journal::archive) {
             archive.each_statement(|statement| self.auditor.accept_erased(statement))?;
+            self.auditor.accept_erased_beyond_checkpoint();
         }
         if let Some(checkpoint) = &self.checkpoint {
             // Use the last key list in the log, because the keys may have been rotated.
@@ -448,6 +449,9 @@ fn check_log_number(auditor: &mut Auditor, checkpoint: &Checkpoint, policy: Opti
 /// # Errors
 /// [`AuditError`] if there is no journal.
 pub fn open_journal(folder: &Path, keys: Option<PathBuf>) -> Result<Journal, AuditError> {
+    if folder.starts_with("s3:") {
+        return Err(AuditError::InBucket);
+    }
     let keys = match keys {
         Some(keys) => RecordKeys::In(keys),
         None if folder.join(KEY_LIST).exists() => RecordKeys::Nowhere,

@@ -94,6 +94,8 @@ pub struct Auditor {
     is_copy: bool,
     /// Erasures from this time on may still be in progress, in microseconds since 1970.
     erasing_since: u64,
+    /// Entries that were due by this time must be in the input, in microseconds since 1970.
+    archived_until: u64,
 }
 
 impl Auditor {
@@ -124,6 +126,7 @@ impl Auditor {
             is_broken: false,
             is_copy: false,
             erasing_since: u64::MAX,
+            archived_until: 0,
         }
     }
 
@@ -181,6 +184,19 @@ impl Auditor {
     /// [ARC-7] Accepts that the keys of erasures from `time` on still exist.
     pub const fn accept_erasures_since(&mut self, time: u64) {
         self.erasing_since = time;
+    }
+
+    /// [ARC-7] Reports the receipts that were due by `time`, and that are beyond the end of a copy.
+    pub const fn expect_archived_until(&mut self, time: u64) {
+        self.archived_until = time;
+    }
+
+    /// [ARC-7] Accepts destroyed keys beyond the checkpoint, whose notes may not be uploaded yet. Call
+    /// this after the last commit.
+    pub fn accept_erased_beyond_checkpoint(&mut self) {
+        let size = self.tree.size();
+        let pieces = Vec::from_iter((size < self.next).then(|| size..=self.next - 1));
+        self.erased.add_expiry(Expiry { pieces, ..Expiry::default() });
     }
 
     /// [FLT-8] Accepts the keys that the node's fleet has destroyed. Call this after the last commit.
@@ -316,7 +332,7 @@ impl Auditor {
         self.findings.extend(self.erased.finish());
         // [AUD-10] A copy made before an entry was due does not prove that the entry is missing.
         let until = if self.is_copy { now.min(self.last_time) } else { now };
-        self.findings.extend(self.receipts.finish(until));
+        self.findings.extend(self.receipts.finish(until, self.archived_until));
         // [AUD-4] The supplied key list MUST be the last one recorded in the log.
         if let (Some(given), Some((index, noted))) = (self.given_keys, self.logged_keys)
             && given != noted

@@ -3,29 +3,32 @@
 //! It runs outside the nodes, and reads and writes only the archive. Everything here blocks. Start from
 //! [`Fleet`].
 
+mod checkpoint;
 mod key;
 mod maintain;
 mod retired;
+mod roster;
 mod status;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cmtp_base::entropy::{self, NoEntropy};
-use cmtp_client::archive::{Archive, ArchiveError, NodeArchive, StoredRoster};
+use cmtp_client::archive::{Archive, ArchiveError};
 use cmtp_client::audit::AuditError;
 use cmtp_codec::fleet::{NodeState, Pin, Roster, RosterNode};
 use cmtp_codec::http::{ApiName, DoorUser};
-use cmtp_codec::log::Checkpoint;
 use cmtp_codec::{Digest, PublicKey};
+use cmtp_view::printable;
 use data_encoding::HEXLOWER;
 
 use crate::clock;
 use crate::config::Config;
+use crate::fleet::checkpoint::{Step, advance};
 pub use crate::fleet::key::FleetKey;
 pub use crate::fleet::maintain::{Maintained, NodeAddress};
-pub use crate::fleet::status::{FleetStatus, NodeLine};
-use crate::node::fleet::{NodeReport, Order};
+pub use crate::fleet::status::{ErasureLine, FleetStatus, NodeLine};
+use crate::node::fleet::{NodeReport, Order, StoredReport};
 use crate::storage::archive::UploadError;
 
 /// A fleet, as its configuration describes it.
@@ -65,14 +68,20 @@ impl Fleet {
     ) -> Result<Digest, FleetError> {
         self.check_key(key)?;
         let mut apis = BTreeSet::new();
-        for node in &self.roster()?.roster.nodes {
+        let roster = self.roster()?;
+        if roster.nodes.is_empty() {
+            return Err(FleetError::NoNodes(self.archive.records.url().to_string()));
+        }
+        for node in &roster.nodes {
             apis.extend(
-                self.report(&node.did)?.into_iter().flat_map(|(it, _)| it.api_keys.into_keys()),
+                self.report(&node.did)?.into_iter().flat_map(|it| it.report.api_keys.into_keys()),
             );
         }
         let is_key = user.split('/').next() == Some(DoorUser::API_KEY);
         if api.map_or(is_key && apis.len() > 1, |api| !apis.contains(api.as_str())) {
-            return Err(FleetError::WhichApi(Vec::from_iter(apis).join(", ")));
+            return Err(FleetError::WhichApi(
+                printable(&Vec::from_iter(apis).join(", ")).to_string(),
+            ));
         }
         let mut salt = [0; 16];
         entropy::fill(&mut salt)?;
@@ -99,38 +108,40 @@ impl Fleet {
         node: &str,
         revokes: bool,
     ) -> Result<RosterNode, FleetError> {
-        self.roster()?;
+        self.check_key(key)?;
+        let mut current = self.roster()?.into_inner();
+        let listed = find(&mut current, node)?;
+        let archive = self.archive.node(listed.did);
+        // The checkpoint is final, so it must not stay behind for lack of a proof.
+        let checked = match advance(listed, &archive, None) {
+            Ok(Step::Unproved(it))
+                if listed.state == NodeState::Active && it.is_in(&archive)? =>
+            {
+                Some(it)
+            }
+            _ => None,
+        };
+        let now = self.storage_time()?;
         self.change_roster(key, |roster| {
-            let applicants = self.applicants(roster)?;
-            let is_named = |it: &RosterNode| it.name == node && it.state == NodeState::Active;
-            let is_numbered = |it: &RosterNode| node.parse() == Ok(it.certificate.number);
-            let at = roster
-                .nodes
-                .iter()
-                .position(is_numbered)
-                .or(roster.nodes.iter().position(is_named));
-            let listed =
-                &mut roster.nodes[at.ok_or_else(|| FleetError::NoNode(node.to_owned()))?];
+            let applicants = if revokes { Vec::new() } else { self.applicants(roster, now)? };
+            let listed = find(roster, node)?;
             if listed.state != NodeState::Active {
                 listed.state = if revokes { NodeState::Revoked } else { listed.state };
                 return Ok(listed.clone());
             }
-            let report = self.report(&listed.did)?;
             let is_replaced = applicants.iter().any(|it| it.report.name == listed.name);
-            listed.state = match report {
+            listed.state = match self.report(&listed.did)? {
                 _ if revokes => NodeState::Revoked,
-                Some((report, _)) if report.is_stopped => NodeState::Retired,
-                Some((_, age)) if age < NodeReport::SILENCE && !is_replaced => {
-                    return Err(FleetError::Running {
-                        name: listed.name.clone(),
-                        seconds: age.as_secs(),
-                    });
+                Some(stored) if stored.report.is_stopped => NodeState::Retired,
+                Some(stored) if stored.age(now) < NodeReport::SILENCE && !is_replaced => {
+                    let seconds = stored.age(now).as_secs();
+                    return Err(FleetError::Running { name: listed.name.clone(), seconds });
                 }
                 _ => NodeState::Lost,
             };
             // A node whose archive is damaged can still be retired.
-            match advance(listed, &self.archive.node(listed.did)) {
-                Ok(()) | Err(ArchiveError::Damaged { .. }) => Ok(listed.clone()),
+            match advance(listed, &self.archive.node(listed.did), checked.as_ref()) {
+                Ok(_) | Err(ArchiveError::Damaged { .. }) => Ok(listed.clone()),
                 Err(error) => Err(error.into()),
             }
         })
@@ -141,98 +152,47 @@ impl Fleet {
         if found == expected { Ok(()) } else { Err(FleetError::OtherKey { found, expected }) }
     }
 
-    fn roster(&self) -> Result<StoredRoster, FleetError> {
-        self.stored_roster()?
-            .ok_or_else(|| FleetError::NoRoster(self.archive.records.url().to_string()))
+    /// Returns the storage's time in microseconds since 1970, which is that of the reports.
+    fn storage_time(&self) -> Result<u64, ArchiveError> {
+        self.archive.keys.put(CLOCK, "")?;
+        Ok(self.archive.keys.get(CLOCK)?.map_or_else(clock::now, |it| it.modified))
     }
 
-    fn stored_roster(&self) -> Result<Option<StoredRoster>, FleetError> {
-        match self.archive.roster()? {
-            Some(stored) if stored.roster.fleet != self.id => {
-                let what =
-                    format!("it belongs to {}; check archive.url", Pin::Fleet(stored.roster.fleet));
-                Err(self.archive.records.damaged(Archive::ROSTER, what).into())
-            }
-            stored => Ok(stored),
-        }
-    }
-
-    /// [FLT-4] Signs the next roster. `change` runs again if another process was first.
-    fn change_roster<T>(
-        &self,
-        key: &FleetKey,
-        mut change: impl FnMut(&mut Roster) -> Result<T, FleetError>,
-    ) -> Result<T, FleetError> {
-        self.check_key(key)?;
-        let mut attempts = 0;
-        loop {
-            let stored = self.stored_roster()?;
-            let empty = Roster {
-                fleet: self.id,
-                number: 0,
-                time: 0,
-                nodes: Vec::new(),
-                erasures: Vec::new(),
-            };
-            let mut roster = stored.as_ref().map_or(empty, |it| Roster::clone(&it.roster));
-            let result = change(&mut roster)?;
-            (roster.number, roster.time) = (roster.number + 1, clock::now());
-            let text = roster.sign(key.signer());
-            match self.archive.records.replace(
-                Archive::ROSTER,
-                text,
-                stored.as_ref().map(|it| &it.object.tag),
-            ) {
-                Err(ArchiveError::Conflict { .. }) if attempts < ATTEMPTS => attempts += 1,
-                written => return Ok(written.map(|_tag| result)?),
-            }
-        }
-    }
-
-    fn report(&self, did: &PublicKey) -> Result<Option<(NodeReport, Duration)>, ArchiveError> {
+    fn report(&self, did: &PublicKey) -> Result<Option<StoredReport>, ArchiveError> {
         NodeReport::read(&self.archive.node(*did))
     }
 
-    /// Returns the running nodes that `roster` does not list.
-    fn applicants(&self, roster: &Roster) -> Result<Vec<Applicant>, FleetError> {
+    /// Returns the nodes that run at the time `now`, and that `roster` does not list.
+    fn applicants(&self, roster: &Roster, now: u64) -> Result<Vec<Applicant>, FleetError> {
         let mut applicants = Vec::new();
         for did in
             Archive::dids_in(&self.archive.keys)?.into_iter().filter(|it| roster.find(it).is_none())
         {
-            let report =
-                self.report(&did)?.filter(|(it, age)| !it.is_stopped && *age < NodeReport::SILENCE);
-            let report = report.filter(|(it, _)| RosterNode::is_name(&it.name));
-            applicants.extend(report.map(|(report, _)| Applicant { did, report }));
+            let Some(stored) = self.report(&did)? else { continue };
+            // Another process may have certified it a moment ago.
+            if stored.certificate.as_ref().is_some_and(|it| it.fleet == self.id)
+                && self.roster()?.find(&did).is_none()
+            {
+                let what = format!(
+                    "it has dropped {did}; put back the newest version, or an auditor's copy"
+                );
+                return Err(self.archive.records.damaged(Archive::ROSTER, what).into());
+            }
+            let is_running = !stored.report.is_stopped && stored.age(now) < NodeReport::SILENCE;
+            if is_running && RosterNode::is_name(&stored.report.name) {
+                applicants.push(Applicant { did, report: stored.report });
+            }
         }
         Ok(applicants)
     }
 }
 
-/// [FLT-4] Takes the node's archived checkpoint, if that provably extends the listed one.
-fn advance(listed: &mut RosterNode, archive: &NodeArchive) -> Result<(), ArchiveError> {
-    let damaged =
-        |what: &dyn std::fmt::Display| archive.records.damaged(NodeArchive::CHECKPOINT, what);
-    let Some(growth) = archive.checkpoint()? else {
-        return listed.checkpoint.as_ref().map_or(Ok(()), |_| Err(damaged(&"missing")));
-    };
-    let Checkpoint { origin, size, root } = growth.checkpoint.untrusted().clone();
-    // A log that follows a restore from the archive has the same first entries.
-    let known = listed
-        .checkpoint
-        .as_ref()
-        .map(|it| Checkpoint { origin: origin.clone(), ..it.untrusted().clone() });
-    let is_same = known.as_ref().is_some_and(|it| (it.size, it.root) == (size, root));
-    // The node has not seen the last roster yet.
-    if is_same || known.as_ref().is_some_and(|it| it.size < size && it.size != growth.old) {
-        return Ok(());
-    }
-    let key = archive.key_list()?.and_then(|list| list.log_keys(&origin).pop());
-    let key = key.ok_or_else(|| damaged(&"the node's key list has no key for it"))?;
-    growth.verify(known.as_ref(), &key).map_err(|error| damaged(&error))?;
-    // The cosignatures are in the archive, and would make the roster large.
-    listed.checkpoint =
-        Some(growth.checkpoint.signed_only_by(&key).map_err(|error| damaged(&error))?);
-    Ok(())
+/// Returns the node with this number, or the active one with this name.
+fn find<'a>(roster: &'a mut Roster, node: &str) -> Result<&'a mut RosterNode, FleetError> {
+    let is_named = |it: &RosterNode| it.name == node && it.state == NodeState::Active;
+    let is_numbered = |it: &RosterNode| node.parse() == Ok(it.certificate.number);
+    let at = roster.nodes.iter().position(is_numbered).or(roster.nodes.iter().position(is_named));
+    Ok(&mut roster.nodes[at.ok_or_else(|| FleetError::NoNode(node.to_owned()))?])
 }
 
 /// An error from a command for a fleet.
@@ -247,6 +207,9 @@ pub enum FleetError {
         "{0} has no roster; check archive.url, or run `cmtpd fleet maintain` for the first time"
     )]
     NoRoster(String),
+    /// The roster is empty.
+    #[error("the fleet in {0} has never had a node; check archive.url")]
+    NoNodes(String),
     /// The key is another fleet's.
     #[error("--key is the key of {found}, but fleet.id is {expected}")]
     OtherKey {
@@ -286,4 +249,4 @@ pub enum FleetError {
     Randomness(#[from] NoEntropy),
 }
 
-const ATTEMPTS: usize = 5;
+const CLOCK: &str = "fleet/clock";

@@ -81,7 +81,7 @@ pub use crate::{
         ApiKey, ApiKeyError, ApiKeyFile, ApiKeysByApi, JOURNAL, LOG, MINED, PEERS, read_peers,
         remove_peer, write_peer,
     },
-    node::archive::archived_entries,
+    node::archive::ArchiveState,
     node::backup::{BackedUp, BackupError},
     node::erase_closed::erase_closed,
     services::evidence::erase::{EraseError, Erased},

@@ -1,6 +1,7 @@
 //! A blocking client for one prefix of a bucket.
 
 use std::error::Error as _;
+use std::ffi::OsString;
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -80,6 +81,14 @@ impl fmt::Display for BucketUrl {
 impl Bucket {
     /// Prepares a client with the endpoint, region and credentials of the `AWS_` variables.
     pub fn open(url: &BucketUrl) -> Result<Self, ArchiveError> {
+        // An environment file that was saved on Windows leaves a CR in each value.
+        let is_broken = |(name, value): &(OsString, OsString)| {
+            name.as_encoded_bytes().starts_with(b"AWS_")
+                && value.as_encoded_bytes().ends_with(b"\r")
+        };
+        if let Some((name, _)) = std::env::vars_os().find(is_broken) {
+            return Err(ArchiveError::LineEnd(name.to_string_lossy().into_owned()));
+        }
         let mut builder = AmazonS3Builder::from_env().with_bucket_name(&url.bucket);
         let value = |setting: Setting| builder.get_config_value(&setting);
         if let Some(endpoint) = value(Setting::S3Endpoint).or(value(Setting::Endpoint)) {
@@ -118,8 +127,17 @@ impl Bucket {
         &self.url
     }
 
-    /// Reads an object, if it exists.
+    /// Reads an object that is not a part, if it exists.
     pub fn get(&self, name: &str) -> Result<Option<Object>, ArchiveError> {
+        self.get_up_to(name, OBJECT_MAX)
+    }
+
+    /// Reads the records or the keys of a part, if they exist.
+    pub fn get_part(&self, name: &str) -> Result<Option<Object>, ArchiveError> {
+        self.get_up_to(name, PART_MAX)
+    }
+
+    fn get_up_to(&self, name: &str, size_max: u64) -> Result<Option<Object>, ArchiveError> {
         let path = self.path(name);
         let found = self.run(name, async {
             match self.store.get(&path).await {
@@ -128,7 +146,7 @@ impl Bucket {
             }
         })?;
         let Some(found) = found else { return Ok(None) };
-        if found.meta.size > OBJECT_MAX {
+        if found.meta.size > size_max {
             return Err(self.damaged(name, "the object is larger than any that a node writes"));
         }
         let tag = Tag::new(found.meta.e_tag.clone(), found.meta.version.as_deref());
@@ -232,6 +250,11 @@ impl fmt::Debug for Bucket {
 }
 
 impl Tag {
+    /// Returns a tag that no object has.
+    pub fn unused() -> Self {
+        Self::new(Some(format!("\"{:032}\"", 0)), None)
+    }
+
     fn new(etag: Option<String>, version: Option<&str>) -> Self {
         Self { etag, is_versioned: version.is_some_and(|it| !["", "null"].contains(&it)) }
     }
@@ -249,6 +272,9 @@ pub enum ArchiveError {
         "AWS_ENDPOINT_URL is set, but no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
     )]
     NoCredentials,
+    /// The value of this variable ends in a carriage return.
+    #[error("{0} ends in a carriage return; save its file with Unix line ends")]
+    LineEnd(String),
     /// The endpoint is malformed, or has no TLS.
     #[error(
         "AWS_ENDPOINT_URL must start with https://; for http:// on another machine, set AWS_ALLOW_HTTP=true"
@@ -261,6 +287,14 @@ pub enum ArchiveError {
         url: String,
         /// The cause.
         cause: String,
+    },
+    /// A node's keys are in another place.
+    #[error("{given} does not have the keys, which the node has written to {recorded}")]
+    OtherKeys {
+        /// The place that was given.
+        given: BucketUrl,
+        /// The place that the archive names.
+        recorded: BucketUrl,
     },
     /// A conditional write failed.
     #[error("{url}: another process has changed it")]
@@ -290,7 +324,7 @@ impl ArchiveError {
         let cause = inner.map_or_else(|| error.to_string(), ToString::to_string);
         let code = cause.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>"));
         let advice = match code.map(|(code, _)| code) {
-            Some("NoSuchBucket") => "; create the bucket",
+            Some("NoSuchBucket") => "; check the bucket's name, or create it",
             Some("AccessDenied" | "InvalidAccessKeyId" | "SignatureDoesNotMatch") => {
                 "; check the credentials and their permissions"
             }
@@ -322,5 +356,7 @@ fn is_amazon(endpoint: &str) -> bool {
 const TIMEOUT: &str = "60s";
 const RETRY_TIME: Duration = Duration::from_secs(10);
 /// A part has at least one commit, which has at most a few bodies.
-const OBJECT_MAX: u64 = 2 << 30;
+const PART_MAX: u64 = 2 << 30;
+/// A roster of 20,000 nodes.
+const OBJECT_MAX: u64 = 16 << 20;
 const CAUSE_MAX: usize = 300;

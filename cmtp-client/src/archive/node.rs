@@ -1,12 +1,12 @@
 //! The objects of one node.
 
-use cmtp_codec::fleet::{ErasedEntries, NodeState, RosterNode};
+use cmtp_codec::fleet::{Certificate, ErasedEntries, NodeState, RosterNode};
 use cmtp_codec::journal::Commit;
 use cmtp_codec::log::{Growth, parse_log_origin};
 use cmtp_codec::{KeyList, PublicKey, Verified};
 
 use crate::archive::Archive;
-use crate::archive::bucket::{ArchiveError, Bucket};
+use crate::archive::bucket::{ArchiveError, Bucket, BucketUrl};
 use crate::archive::part::{Part, Shelf};
 
 /// The archive of one node. A request fails if the storage does, or if an object is invalid.
@@ -20,8 +20,10 @@ pub struct NodeArchive {
     pub keys: Bucket,
     /// The directory of its fleet's erasure statements.
     pub statements: Bucket,
-    /// Its line in the roster, if that was read.
+    /// Its line in the roster, if that was read, and is of its fleet.
     pub listed: Option<RosterNode>,
+    /// The place of all nodes' keys, unless it is that of the records.
+    pub separate_keys: Option<BucketUrl>,
     reads_keys: bool,
 }
 
@@ -30,6 +32,10 @@ impl NodeArchive {
     pub const KEY_LIST: &'static str = "key-list";
     /// The object with the last checkpoint whose entries and erasures are archived.
     pub const CHECKPOINT: &'static str = "checkpoint";
+    /// The object among the keys with the checkpoint whose entries are being uploaded.
+    pub const CLAIM: &'static str = "claim";
+    /// The object with the URL of the keys. It is empty if they are with the records.
+    pub const KEYS_URL: &'static str = "keys-url";
     /// The number of parts in one listing.
     pub const PAGE: usize = 1000;
 
@@ -41,12 +47,30 @@ impl NodeArchive {
             keys: archive.keys.below(&directory),
             statements: archive.records.below(&format!("fleet/erased/{}", did.multibase())),
             listed: None,
+            separate_keys: Some(archive.keys.url().clone())
+                .filter(|it| it != archive.records.url()),
             reads_keys: true,
         }
     }
 
-    pub(super) fn listed_as(self, listed: RosterNode) -> Self {
-        Self { listed: Some(listed), ..self }
+    /// [FLT-13] Adds the node's line, if its roster `is_trusted` or the node has the same certificate. Anyone
+    /// can sign a roster.
+    pub fn listed_as(self, listed: &RosterNode, is_trusted: bool) -> Result<Self, ArchiveError> {
+        let is_own = is_trusted
+            || match self.key_list() {
+                Err(ArchiveError::Damaged { .. }) => false,
+                list => {
+                    list?.and_then(|it| Certificate::of(&it)).as_ref() == Some(&listed.certificate)
+                }
+            };
+        Ok(Self { listed: is_own.then(|| listed.clone()), ..self })
+    }
+
+    /// [ARC-10] Returns the place that the node has written its keys to, if it has recorded one. The inner
+    /// value is like [`NodeArchive::separate_keys`].
+    pub fn recorded_keys(&self) -> Result<Option<Option<BucketUrl>>, ArchiveError> {
+        let Some(object) = self.records.get(Self::KEYS_URL)? else { return Ok(None) };
+        Ok(Some(str::from_utf8(&object.bytes).ok().and_then(|it| it.parse().ok())))
     }
 
     /// Returns an archive that reads all keys as zeros.
@@ -103,8 +127,9 @@ impl NodeArchive {
     pub fn read(&self, part: Part) -> Result<Option<Vec<Commit>>, ArchiveError> {
         // [ARC-5] Keys are destroyed before their records are emptied, so they are read afterwards.
         let name = part.name(Shelf::Records);
-        let Some(records) = self.records.get(&name)? else { return Ok(None) };
-        let keys = self.reads_keys.then(|| self.keys.get(&part.name(Shelf::Keys))).transpose()?;
+        let Some(records) = self.records.get_part(&name)? else { return Ok(None) };
+        let keys =
+            self.reads_keys.then(|| self.keys.get_part(&part.name(Shelf::Keys))).transpose()?;
         if matches!(keys, Some(None)) {
             return Ok(None);
         }

@@ -98,21 +98,24 @@ impl Audit {
         if !matches!(state, Some(NodeState::Retired | NodeState::Lost)) {
             auditor = auditor.of_copy();
         }
-        auditor.accept_erasures_since(clock::now().saturating_sub(ERASURE_TIME));
+        let due = clock::now().saturating_sub(UPLOAD_TIME);
+        auditor.accept_erasures_since(due);
+        auditor.expect_archived_until(archive.revoked().map_or(due, |_| u64::MAX));
         let checkpoint = checkpoint_to_audit(archive, options, &mut auditor)?;
         let archive =
             if options.log_only { archive.clone().without_keys() } else { archive.clone() };
         let journal = Journal::of_archive(archive.clone(), 0);
+        // Other nodes need it for proofs, and auditors without keys for everything.
+        let stored = unless_damaged(archive.key_list())?;
+        if stored.is_none() && checkpoint.is_some() {
+            auditor.find(Finding::of_log(What::Files("the object key-list is missing or damaged")));
+        }
         match (&options.key_list, archive.reads_keys()) {
             (Some(keys), _) => auditor.key_list(Verified::clone(keys)),
             (None, true) => first_key_list(journal.clone())?
                 .into_iter()
                 .for_each(|it| auditor.begin_with_keys(it)),
-            (None, false) => match unless_damaged(archive.key_list())? {
-                Some(keys) => auditor.key_list(keys),
-                None if checkpoint.is_some() => auditor.find(Finding::of_log(What::BadKeyList)),
-                None => {}
-            },
+            (None, false) => stored.into_iter().for_each(|it| auditor.key_list(it)),
         }
         if !archive.reads_keys() {
             auditor = auditor.without_record_keys();
@@ -127,18 +130,16 @@ fn checkpoint_to_audit(
     options: &AuditOptions,
     auditor: &mut Auditor,
 ) -> Result<Option<SignedCheckpoint>, AuditError> {
-    if let Some(revoked) = archive.revoked() {
-        return Ok(revoked.checkpoint.clone());
-    }
     let mut find = |what: String| auditor.find(Finding::of_log(What::Checkpoint(what)));
+    let listed = archive.listed.as_ref().and_then(|it| it.checkpoint.clone());
     let own = match archive.checkpoint() {
+        _ if archive.revoked().is_some() => listed.clone(),
         Err(ArchiveError::Damaged { what, .. }) => {
             find(what);
             None
         }
         own => own?.map(|growth| growth.checkpoint),
     };
-    let listed = archive.listed.as_ref().and_then(|it| it.checkpoint.clone());
     let seen =
         options.home.as_ref().map(|it| checkpoints::archived(it, &archive.did)).transpose()?;
     let order = |it: &SignedCheckpoint| sort_key(it.untrusted());
@@ -193,5 +194,5 @@ fn unless_damaged<T>(read: Result<Option<T>, ArchiveError>) -> Result<Option<T>,
 
 const DAMAGED: &str = "the part with this entry, or its keys, is missing or damaged";
 const ROUNDS: u8 = 5;
-/// [ARC-7] The time that an erasure may take to reach the archive, in microseconds.
-const ERASURE_TIME: u64 = 15 * 60 * 1_000_000;
+/// [ARC-7] The time that an entry or an erasure may take to reach the archive, in microseconds.
+const UPLOAD_TIME: u64 = 15 * 60 * 1_000_000;

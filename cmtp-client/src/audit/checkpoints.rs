@@ -138,7 +138,7 @@ pub fn keep_archived(
 /// # Errors
 /// [`AuditError`] names the file.
 pub fn kept_roster(home: &Home, fleet: &PublicKey) -> Result<Option<Verified<Roster>>, AuditError> {
-    let path = archive_file(home, fleet).with_extension(ROSTER);
+    let path = roster_file(home, fleet);
     match fs::read(&path).and_then(|bytes| Roster::verify(&bytes).map_err(io::Error::other)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         read => read.map(Some).map_err(|source| AuditError::Io { path, source }),
@@ -150,7 +150,12 @@ pub fn kept_roster(home: &Home, fleet: &PublicKey) -> Result<Option<Verified<Ros
 /// # Errors
 /// [`AuditError`] names the file.
 pub fn keep_roster(home: &Home, fleet: &PublicKey, text: &[u8]) -> Result<(), AuditError> {
-    write_archived(home, &archive_file(home, fleet).with_extension(ROSTER), text)
+    write_archived(home, &roster_file(home, fleet), text)
+}
+
+/// Returns the path of a fleet's stored roster.
+pub fn roster_file(home: &Home, fleet: &PublicKey) -> PathBuf {
+    archive_file(home, fleet).with_extension(ROSTER)
 }
 
 fn write_archived(home: &Home, path: &Path, bytes: &[u8]) -> Result<(), AuditError> {

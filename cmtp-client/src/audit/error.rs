@@ -56,6 +56,11 @@ pub enum AuditError {
     /// The checkpoints stored by earlier calls can't be read.
     #[error(transparent)]
     Known(KnownLogsError),
+    /// The source is in S3.
+    #[error(
+        "this command needs a directory; only `cmtp audit verify`, `search` and `show` read S3"
+    )]
+    InBucket,
     /// There is no journal.
     #[error("{}: no journal found; specify a node's data directory, or an archive from `cmtp audit export`", folder.display())]
     NoJournal {

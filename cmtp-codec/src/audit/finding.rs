@@ -209,6 +209,15 @@ pub enum What {
         /// Name of the receipt.
         receipt: String,
     },
+    /// An archive ends before the entry of an old receipt. The node's own log may have it.
+    #[error(
+        "{receipt}: the archive ends before this entry, which is overdue; the node has not uploaded \
+         it, or was revoked first"
+    )]
+    NotArchived {
+        /// Name of the receipt.
+        receipt: String,
+    },
     /// Two receipts attest different entries at the same index, which proves a split view.
     #[error(
         "{first} and {second} attest different entries at this index; together they prove a split \
@@ -348,6 +357,7 @@ impl What {
             Self::BadExpiry => "bad-expiry",
             Self::OtherPromised { .. } => "other-promised",
             Self::Omitted { .. } => "omitted",
+            Self::NotArchived { .. } => "not-archived",
             Self::Equivocation { .. } => "equivocation",
             Self::OtherLog { .. } => "other-log",
             Self::OtherDecision { .. } => "other-decision",

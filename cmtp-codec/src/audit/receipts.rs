@@ -123,15 +123,17 @@ impl CallerReceipts {
         findings
     }
 
-    /// Reports overdue receipts beyond the end of the log. `now` is the auditor's clock, in
-    /// microseconds since 1970.
-    pub(crate) fn finish(&mut self, now: u64) -> Vec<Finding> {
+    /// Reports overdue receipts beyond the end of the log. `now` is the auditor's clock, and entries
+    /// that were due by `archived` must be in an archive. Both are in microseconds since 1970.
+    pub(crate) fn finish(&mut self, now: u64, archived: u64) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (index, entries) in std::mem::take(&mut self.by_index) {
             for expected in entries {
+                let receipt = expected.name;
                 if expected.deadline < now {
-                    let receipt = expected.name;
                     findings.push(Finding::at(index, What::Omitted { receipt }));
+                } else if expected.deadline < archived {
+                    findings.push(Finding::at(index, What::NotArchived { receipt }));
                 } else {
                     self.pending += 1;
                 }

@@ -11,7 +11,6 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use cmtp_base::files::sync_directory;
-use cmtp_client::archive::Archive;
 use cmtp_client::audit::AuditError;
 use cmtp_codec::PublicKey;
 use cmtp_spec::KeyUse;
@@ -21,13 +20,16 @@ use crate::cluster::error::ClusterError;
 use crate::cluster::recover::Survivor;
 use crate::cluster::restore::archived::Extended;
 use crate::cluster::restore::removed::Removed;
-use crate::config::{INDEX, JOURNAL, LOG};
+use crate::config::{ArchiveSettings, INDEX, JOURNAL, LOG};
+use crate::node::archive::{ArchiveState, KeysAt};
 use crate::node::backup::files::{chown_tree, copy_dir};
 use crate::node::backup::{BackupError, copy_data, is_node_running, mark_as_copy};
 use crate::node::keys::{EMPTY_MARK, RESTORING, rotate};
+use crate::node::repeat::Removals;
 use crate::node_keys::{
     NodeKeys, NodeKeysError, RootKey, RotateError, Rotation, RotationTime, Succession,
 };
+use crate::storage::archive::UploadError;
 use crate::storage::journal::last_time;
 use crate::storage::log::{LogError, keep_lost_checkpoint, newest_checkpoint};
 
@@ -47,6 +49,10 @@ pub struct Restored {
     pub has_later_keys: bool,
     /// Whether the replaced data was intact. If not, some removals since the backup are unknown.
     pub knows_removals: bool,
+    /// Whether the archive had the removals up to `last_entry`, including those of API keys.
+    pub has_archived_removals: bool,
+    /// Losses that the archive shows, one sentence each.
+    pub warnings: Vec<String>,
     /// The backup's API keys that were removed since, each as `API/NAME`. They stay removed.
     pub removed_api_keys: Vec<String>,
     /// Whether the backup is of a cluster member. The result is a single node.
@@ -66,7 +72,7 @@ pub fn restore(
     backup: &Path,
     data: &Path,
     root: &RootKey,
-    archive: Option<&Archive>,
+    archive: Option<&ArchiveSettings>,
 ) -> Result<Restored, RestoreError> {
     check(backup, data, root.public())?;
     fs::create_dir_all(data).map_err(at(data))?;
@@ -141,7 +147,7 @@ fn prepare(
     data: &Path,
     staging: &Path,
     root: &RootKey,
-    archive: Option<&Archive>,
+    settings: Option<&ArchiveSettings>,
 ) -> Result<Restored, RestoreError> {
     let copied = match NodeKeys::load(backup) {
         // The first format has only the root key.
@@ -155,12 +161,31 @@ fn prepare(
     // A backup that has lost its online keys looks like one of the first format.
     newest_checkpoint(&staging.join(LOG), &keys).map_err(RestoreError::ForeignLog)?;
     // A backup of the first format is older than any archive, and its size is not known here.
-    let archive =
-        archive.filter(|_| NodeKeys::load(backup).is_ok()).map(|it| it.node(keys.public()));
-    let Extended { tree, lists } = match &archive {
-        Some(archive) => archived::extend(staging, copied.size, archive)?,
-        None => Extended { tree: copied, lists: Vec::new() },
+    let archive = settings.filter(|_| NodeKeys::load(backup).is_ok()).map(ArchiveSettings::open);
+    let archive = archive.transpose().map_err(AuditError::from)?;
+    let (Extended { tree, lists, erasures, warnings }, archived_keys) = match &archive {
+        Some(archive) => {
+            let own = archive.node(keys.public());
+            let extended = archived::extend(staging, copied.size, &own)?;
+            archived::check_active(archive, keys.list())?;
+            (extended, KeysAt::in_archive(&own).map_err(AuditError::from)?)
+        }
+        None => (
+            Extended {
+                tree: copied,
+                lists: Vec::new(),
+                erasures: Removals::default(),
+                warnings: Vec::new(),
+            },
+            None,
+        ),
     };
+    let state = ArchiveState::of(staging);
+    state
+        .forget_progress()
+        .and_then(|()| settings.map_or(Ok(()), |it| state.set(Some(it))))
+        .map_err(at(staging))?;
+    erasures.save(staging).map_err(at(staging))?;
     mark_as_copy(staging, tree.size).map_err(at(staging))?;
     let mut earlier = replaced_data(data).map_err(at(data))?;
     earlier.push(data.to_owned());
@@ -179,7 +204,9 @@ fn prepare(
     }
     let key_list =
         if keys.is_member() { leave_cluster(staging, root)? } else { renew(staging, root)? };
-    let removed = Removed::read(&earlier, keys.public(), last_entry);
+    let mut removed = Removed::read(&earlier, keys.public(), last_entry);
+    let has_archived_removals = archived_keys.is_some();
+    removed.keys.extend(archived_keys.into_iter().flatten());
     let removed_api_keys = removed.apply(staging).map_err(at(staging))?;
     keep_root_key_location(&earlier, staging).map_err(at(staging))?;
     chown_tree(staging, data)?;
@@ -192,6 +219,8 @@ fn prepare(
         key_list,
         has_later_keys: !later.is_empty(),
         knows_removals: removed.is_complete,
+        has_archived_removals,
+        warnings,
         removed_api_keys,
         was_member: keys.is_member(),
         replaced: None,
@@ -313,7 +342,7 @@ pub enum RestoreError {
     #[error("{}: a node is running on this data directory; stop it first", .0.display())]
     Running(PathBuf),
     /// The backup, the data directory and the root key are not all of one node.
-    #[error("{} belongs to {found}, but the root key to {node}; check the backup, --data and --root", path.display())]
+    #[error("{} belongs to {found}, but the root key to {node}; check the backup, --data and --root, and move the data of another node away", path.display())]
     OtherNode {
         /// The backup or the data directory.
         path: PathBuf,
@@ -338,6 +367,9 @@ pub enum RestoreError {
         "can't restore from the archive: {0}; to restore only the backup, use a configuration without [archive]"
     )]
     Archive(#[from] AuditError),
+    /// The node must not use the archive as it is configured.
+    #[error(transparent)]
+    ArchiveSettings(Box<UploadError>),
     /// The keys cannot be loaded or stored.
     #[error(transparent)]
     Keys(#[from] NodeKeysError),

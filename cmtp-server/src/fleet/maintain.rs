@@ -10,8 +10,11 @@ use cmtp_codec::fleet::{Certificate, NodeState, Roster, RosterNode};
 use cmtp_codec::log::log_origin;
 
 use crate::clock::{self, micros};
+use crate::fleet::checkpoint::advance;
 use crate::fleet::retired::RetiredNode;
-use crate::fleet::{Applicant, Fleet, FleetError, FleetKey, advance};
+use crate::fleet::roster::Rosters;
+use crate::fleet::status::{ErasureLine, Outcome};
+use crate::fleet::{Applicant, Fleet, FleetError, FleetKey};
 use crate::node::fleet::{Membership, Order};
 use crate::storage::archive::check_key_storage;
 
@@ -54,47 +57,60 @@ impl Fleet {
     ) -> Result<Maintained, FleetError> {
         let deadline = Instant::now() + WORK_TIME;
         self.check_key(key)?;
-        self.prepare(key)?;
-        let mut result = self.change_roster(key, |roster| {
-            let mut result = Maintained::default();
-            for listed in roster.nodes.iter_mut().filter(|it| it.state == NodeState::Active) {
-                match advance(listed, &self.archive.node(listed.did)) {
-                    Err(error @ ArchiveError::Damaged { .. }) => {
-                        result.problems.push(format!("{}: {error}", listed.name))
+        let (was_replaced, storage_time) = (self.prepare(key)?, self.storage_time()?);
+        let mut outcome = Outcome { problems: Vec::new(), ..Outcome::read(&self.archive)? };
+        let mut result =
+            self.change_roster(key, |roster| {
+                let mut result = Maintained::default();
+                result.done.extend(was_replaced.then(|| {
+                    "the roster was missing or older; continued from its copy".to_owned()
+                }));
+                outcome.problems.clear();
+                for listed in roster.nodes.iter_mut().filter(|it| it.state == NodeState::Active) {
+                    match advance(listed, &self.archive.node(listed.did), None) {
+                        Err(error @ ArchiveError::Damaged { .. }) => {
+                            outcome.problems.push(format!("{}: {error}", listed.name));
+                        }
+                        advanced => _ = advanced?,
                     }
-                    advanced => advanced?,
                 }
-            }
-            for applicant in self.applicants(roster)? {
-                match certify(roster, &applicant, key, address) {
-                    Ok(done) => result.done.push(done),
-                    Err(problem) => result
-                        .problems
-                        .push(format!("{} is not certified: {problem}", applicant.report.name)),
+                for applicant in self.applicants(roster, storage_time)? {
+                    match certify(roster, &applicant, key, address) {
+                        Ok(done) => result.done.push(done),
+                        Err(problem) => result
+                            .problems
+                            .push(format!("{} is not certified: {problem}", applicant.report.name)),
+                    }
                 }
-            }
-            Ok(result)
-        })?;
-        let stored = self.roster()?;
+                Ok(result)
+            })?;
+        let roster = self.roster()?;
         // [RET-6] One wrong clock must not destroy anything.
-        let now = clock::now().min(stored.object.modified);
+        let now = clock::now().min(storage_time);
         let expired = self.retention.map(|age| now.saturating_sub(micros(age)));
-        for listed in stored.roster.nodes.iter().filter(|it| it.state != NodeState::Active) {
-            let node = RetiredNode::open(&self.archive, listed.did, key);
-            if let Err(error) =
-                node.and_then(|it| it.maintain(&stored.roster.erasures, expired, deadline))
+        for listed in roster.nodes.iter().filter(|it| it.state != NodeState::Active) {
+            let node = RetiredNode::open(&self.archive, listed, key);
+            if let Err(error) = node.and_then(|it| it.maintain(&roster.erasures, expired, deadline))
             {
-                result.problems.push(format!("node {}: {error}", listed.certificate.number));
+                outcome.problems.push(format!("node {}: {error}", listed.certificate.number));
             }
         }
-        self.close_orders(key, &stored.roster, &mut result)?;
+        for closed in self.close_orders(key, &roster)? {
+            result.done.push(closed.to_string());
+            outcome.erasures.push(closed);
+        }
+        outcome.erasures.drain(..outcome.erasures.len().saturating_sub(ERASURES_SHOWN));
+        outcome.write(&self.archive)?;
+        result.problems.extend(outcome.problems);
         Ok(result)
     }
 
-    /// Stores the secret of the links, and checks that a first roster replaces no other.
-    fn prepare(&self, key: &FleetKey) -> Result<(), FleetError> {
+    /// Stores the secret of the links, and checks that a first roster replaces no other. Returns whether
+    /// the roster's object was missing or older.
+    fn prepare(&self, key: &FleetKey) -> Result<bool, FleetError> {
+        let Rosters { newest, is_replaced, .. } = self.rosters()?;
         let secret = self.archive.keys.get(Membership::LINK_SECRET)?;
-        if self.stored_roster()?.is_none() {
+        if newest.is_none() {
             for did in Archive::dids_in(&self.archive.records)? {
                 if self
                     .archive
@@ -102,7 +118,7 @@ impl Fleet {
                     .key_list()?
                     .is_some_and(|list| Certificate::of(&list).is_some())
                 {
-                    let what = "the roster of its nodes is missing; put back an earlier version, or an auditor's copy";
+                    let what = "the roster of its nodes and its copy are missing; put back the newest version, or an auditor's copy";
                     return Err(self.archive.records.damaged("", what).into());
                 }
             }
@@ -111,16 +127,18 @@ impl Fleet {
             check_key_storage(&self.archive.keys.below("fleet"))?;
             self.archive.keys.put(Membership::LINK_SECRET, key.link_secret().to_vec())?;
         }
-        Ok(())
+        if newest.is_none() {
+            self.start_roster(key)?;
+        }
+        Ok(is_replaced)
     }
 
-    /// [FLT-11] Removes the orders that every node has done.
+    /// [FLT-11] Removes the orders that every node has done, and returns them.
     fn close_orders(
         &self,
         key: &FleetKey,
         roster: &Roster,
-        result: &mut Maintained,
-    ) -> Result<(), FleetError> {
+    ) -> Result<Vec<ErasureLine>, FleetError> {
         let mut closed = Vec::new();
         if !roster.erasures.is_empty() {
             closed = self.change_roster(key, |roster| {
@@ -138,9 +156,6 @@ impl Fleet {
                 Ok(closed)
             })?;
         }
-        result.done.extend(closed.iter().map(|(id, sum)| {
-            format!("erasure {:.8} is done on every node: {sum} messages", id.to_string())
-        }));
         let mut unused = Vec::new();
         for name in self.archive.keys.list(Order::DIRECTORY, "", usize::MAX)? {
             let is = |id: &Digest| id.to_string() == name;
@@ -154,7 +169,11 @@ impl Fleet {
                 unused.push(path);
             }
         }
-        Ok(self.archive.keys.delete(unused)?)
+        self.archive.keys.delete(unused)?;
+        Ok(closed
+            .into_iter()
+            .map(|(id, messages)| ErasureLine { id: id.to_string(), messages, is_done: true })
+            .collect())
     }
 }
 
@@ -206,4 +225,5 @@ const NAME: &str = "{name}";
 const WORK_TIME: Duration = Duration::from_secs(45);
 const CONFIRM_TIME: Duration = Duration::from_secs(3);
 const CHECKPOINT_MAX: u64 = 1 << 20;
+const ERASURES_SHOWN: usize = 10;
 const ORDER_TIME: Duration = Duration::from_secs(3600);

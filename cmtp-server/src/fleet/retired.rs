@@ -3,20 +3,22 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use cmtp_client::archive::{Archive, ArchiveError, NodeArchive, PartReader};
-use cmtp_codec::fleet::ErasedEntries;
+use cmtp_client::archive::{Archive, ArchiveError, NodeArchive, Part, PartReader, Shelf};
+use cmtp_codec::fleet::{ErasedEntries, RosterNode};
 use cmtp_codec::journal::{Commit, Hidden, Record};
 use cmtp_codec::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
 
 use crate::fleet::{FleetError, FleetKey};
 use crate::node::fleet::Order;
-use crate::storage::archive::{Destruction, Tail, check_key_storage};
+use crate::storage::archive::{Destruction, check_key_storage};
 
 /// The archive of a retired, lost or revoked node.
 pub(super) struct RetiredNode<'a> {
     fleet: &'a Archive,
     archive: NodeArchive,
+    /// The number of entries under its checkpoint in the roster.
+    size: u64,
     key: &'a FleetKey,
     progress: Progress,
 }
@@ -25,7 +27,7 @@ pub(super) struct RetiredNode<'a> {
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Progress {
     /// Whether the node's own last erasures are applied.
-    is_tidy: bool,
+    has_last_notes: bool,
     /// The open orders that are done, each with the number of messages.
     pub(super) erased: BTreeMap<String, u64>,
     /// The orders that are in progress, each with the number of messages so far.
@@ -52,6 +54,8 @@ enum Stop {
     TooNew(u64),
     /// It has collected enough, or its time is up.
     Paused,
+    /// The keys of this part exist, and its records do not.
+    Unreadable(Part),
 }
 
 impl Progress {
@@ -68,10 +72,11 @@ impl Progress {
 impl<'a> RetiredNode<'a> {
     pub(super) fn open(
         fleet: &'a Archive,
-        did: PublicKey,
+        listed: &RosterNode,
         key: &'a FleetKey,
     ) -> Result<Self, FleetError> {
-        Ok(Self { fleet, archive: fleet.node(did), key, progress: Progress::read(fleet, &did)? })
+        let (archive, progress) = (fleet.node(listed.did), Progress::read(fleet, &listed.did)?);
+        Ok(Self { fleet, archive, size: listed.size(), key, progress })
     }
 
     /// Executes the open `orders`, and expires the messages that ended by the time `expired`.
@@ -81,44 +86,47 @@ impl<'a> RetiredNode<'a> {
         expired: Option<u64>,
         deadline: Instant,
     ) -> Result<(), FleetError> {
-        if !self.progress.is_tidy {
-            self.tidy()?;
+        if !self.progress.has_last_notes {
+            self.apply_last_notes()?;
         }
-        while Instant::now() < deadline && self.erase(orders, deadline)? {}
+        if let Some(interrupted) = self.fleet.keys.get(&self.statement_name())? {
+            let statement = ErasedEntries::verify(&interrupted.bytes, &self.key.signer().public());
+            if let Some(statement) = statement.ok().filter(|it| it.node == self.archive.did) {
+                self.execute(statement.into_inner())?;
+            }
+        }
+        let mut erased = Ok(true);
+        while Instant::now() < deadline && matches!(erased, Ok(true)) {
+            erased = self.erase(orders, deadline);
+        }
         while let Some(until) =
             expired.filter(|it| *it >= self.progress.next_time && Instant::now() < deadline)
         {
             let mut pass = std::mem::take(&mut self.progress.retention);
-            self.progress.next_time = match self.run(&mut pass, until, deadline, |_, _| true)? {
+            let stop = self.run(&mut pass, until, deadline, |_, _| true)?;
+            self.progress.next_time = match stop {
                 Stop::End => u64::MAX,
                 Stop::TooNew(time) => time,
-                Stop::Paused => 0,
+                Stop::Paused | Stop::Unreadable(_) => 0,
             };
             self.progress.retention = pass;
-            self.save()?;
+            self.save(&stop)?;
         }
-        Ok(())
+        erased.map(drop)
     }
 
-    /// Finishes the node's last upload, which may have been interrupted.
-    fn tidy(&mut self) -> Result<(), FleetError> {
-        if self.archive.has_key_objects()? {
-            let size = match self.archive.checkpoint() {
-                Err(ArchiveError::Damaged { .. }) => 0,
-                read => read?.map_or(0, |it| it.checkpoint.untrusted().size),
-            };
-            let (mut parts, mut next) = (PartReader::new(self.archive.clone()), size);
-            let mut pending = Destruction::default();
-            while let commits @ [.., last] = &parts.read_from(next)?[..] {
-                let records = commits.iter().flat_map(|it| (it.first..).zip(&it.pieces));
-                records.for_each(|(index, record)| pending.add_note(index, record));
-                next = last.first + last.pieces.len() as u64;
-            }
-            pending.apply(&self.archive)?;
-            Tail::find(&self.archive, size)?.tidy(&self.archive, size)?;
+    /// Finishes the erasures of the node's last upload, which may have been interrupted.
+    fn apply_last_notes(&mut self) -> Result<(), FleetError> {
+        let (mut parts, mut next) = (PartReader::new(self.archive.clone()), self.size);
+        let mut pending = Destruction::default();
+        while let commits @ [.., last] = &read_intact(&mut parts, next)?[..] {
+            let records = commits.iter().flat_map(|it| (it.first..).zip(&it.pieces));
+            records.for_each(|(index, record)| pending.add_note(index, record));
+            next = last.first + last.pieces.len() as u64;
         }
-        self.progress.is_tidy = true;
-        self.save()
+        pending.apply(&self.archive)?;
+        self.progress.has_last_notes = true;
+        self.save(&Stop::End)
     }
 
     /// Continues the erasure in progress, or starts the next. Returns `false` if there is none.
@@ -141,11 +149,12 @@ impl<'a> RetiredNode<'a> {
         let select = |index, record: &_| {
             Order::selecting(&orders, index, record).map(|it| erasing[it].1 += 1).is_some()
         };
-        match self.run(&mut pass, u64::MAX, deadline, select)? {
+        let stop = self.run(&mut pass, u64::MAX, deadline, select)?;
+        match stop {
             Stop::End => self.progress.erased.extend(erasing),
             _ => (self.progress.erasing, self.progress.erasure) = (erasing, pass),
         }
-        self.save().map(|()| true)
+        self.save(&stop).map(|()| true)
     }
 
     /// Destroys the keys of some of the messages that ended by `until`, and whose first record `select` accepts.
@@ -156,15 +165,19 @@ impl<'a> RetiredNode<'a> {
         deadline: Instant,
         mut select: impl FnMut(u64, &Record) -> bool,
     ) -> Result<Stop, FleetError> {
-        if !self.archive.has_key_objects()? {
-            return Ok(Stop::End);
-        }
         let (mut parts, mut pieces) = (PartReader::new(self.archive.clone()), Vec::new());
         let stop = 'parts: loop {
-            let commits = parts.read_from(pass.next)?;
+            let commits = read_intact(&mut parts, pass.next)?;
             if commits.is_empty() {
-                pieces.extend(std::mem::take(&mut pass.open).into_values().flatten());
-                break Stop::End;
+                // Entries without keys need no erasure.
+                match self.next_keys(pass.next)? {
+                    Some(part) if part.first > pass.next => pass.next = part.first,
+                    Some(part) if pass.next < self.size => break Stop::Unreadable(part),
+                    _ => {
+                        pieces.extend(std::mem::take(&mut pass.open).into_values().flatten());
+                        break Stop::End;
+                    }
+                }
             }
             for commit in &commits {
                 if commit.time > until {
@@ -189,18 +202,51 @@ impl<'a> RetiredNode<'a> {
         let runs = pieces.chunk_by(|before, next| before + 1 == *next);
         let pieces = runs.filter_map(|run| Some(*run.first()?..=*run.last()?)).collect();
         let statement = ErasedEntries { node: self.archive.did, pieces };
+        // Half-erased messages can't be selected again.
+        self.fleet.keys.put(&self.statement_name(), statement.sign(self.key.signer()))?;
+        self.execute(statement)
+    }
+
+    fn execute(&self, statement: ErasedEntries) -> Result<(), FleetError> {
         // [FLT-8] The statement MUST be stored before a key is destroyed.
         let text = statement.sign(self.key.signer());
         self.archive.statements.put(&Digest::of(text.as_bytes()).to_string(), text)?;
         let mut destruction = Destruction::default();
         destruction.add_expired(statement.pieces);
-        Ok(destruction.apply(&self.archive)?)
+        destruction.apply(&self.archive)?;
+        Ok(self.fleet.keys.delete([self.statement_name()])?)
     }
 
-    fn save(&self) -> Result<(), FleetError> {
+    /// Returns the name of the object with the statement in progress.
+    fn statement_name(&self) -> String {
+        format!("{}.statement", Progress::name(&self.archive.did))
+    }
+
+    /// Returns the first part with keys for entry `index` or a later one.
+    fn next_keys(&self, index: u64) -> Result<Option<Part>, ArchiveError> {
+        let parts = |is_recent| self.archive.parts(Shelf::Keys, is_recent, index);
+        Ok([parts(true)?, parts(false)?].concat().into_iter().min_by_key(|part| part.first))
+    }
+
+    /// Stores the progress, and fails if the pass can't continue.
+    fn save(&self, stop: &Stop) -> Result<(), FleetError> {
         let json = serde_json::to_vec(&self.progress).unwrap_or_default();
         self.fleet.keys.put(&Progress::name(&self.archive.did), json)?;
-        Ok(())
+        let Stop::Unreadable(part) = stop else { return Ok(()) };
+        let keys = self.archive.keys.below(&part.name(Shelf::Keys));
+        let what = format!(
+            "missing or damaged, so erasure and retention wait; put it back, or give its calls up by deleting {}",
+            keys.url()
+        );
+        Err(self.archive.records.damaged(&part.name(Shelf::Records), what).into())
+    }
+}
+
+/// Returns no commits if their part is missing or damaged.
+fn read_intact(parts: &mut PartReader, index: u64) -> Result<Vec<Commit>, ArchiveError> {
+    match parts.read_from(index) {
+        Err(ArchiveError::Damaged { .. }) => Ok(Vec::new()),
+        commits => commits,
     }
 }
 
@@ -215,10 +261,10 @@ impl Pass {
         for (index, record) in
             (commit.first..).zip(&commit.pieces).filter(|(_, it)| it.entry.is_of_message())
         {
-            // An interrupted run may have destroyed the first key of a message, and not yet the others.
-            let is_gone = record.hidden.keys == Hidden::EMPTIED.keys;
-            let is_whole = record.begin == index && record.entry.ends_message();
-            if record.begin == index && if is_gone { !is_whole } else { select(index, record) } {
+            if record.begin == index
+                && record.hidden.keys != Hidden::EMPTIED.keys
+                && select(index, record)
+            {
                 self.open.insert(index, Vec::new());
             }
             let Some(own) = self.open.get_mut(&record.begin) else { continue };

@@ -1,16 +1,19 @@
 //! The state of a fleet, from its roster and its nodes' reports.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::Duration;
 
 use cmtp_base::text::format_duration;
-use cmtp_client::archive::ArchiveError;
+use cmtp_client::archive::{Archive, ArchiveError};
+use cmtp_codec::Digest;
 use cmtp_codec::fleet::{NodeState, RosterNode};
 use cmtp_view::printable;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::clock;
 use crate::fleet::retired::Progress;
+use crate::fleet::roster::Rosters;
 use crate::fleet::{Fleet, FleetError};
 use crate::node::fleet::NodeReport;
 
@@ -24,6 +27,8 @@ pub struct FleetStatus {
     pub time: u64,
     /// The nodes of the roster, and then those that wait.
     pub nodes: Vec<NodeLine>,
+    /// The last erasures that are done, and then the open ones.
+    pub erasures: Vec<ErasureLine>,
     /// Everything that is not as it should be, one sentence each.
     pub problems: Vec<String>,
 }
@@ -44,15 +49,70 @@ pub struct NodeLine {
     pub did: String,
 }
 
+/// One erasure of a [`FleetStatus`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ErasureLine {
+    /// The order's digest.
+    pub id: String,
+    /// The number of messages that the nodes have erased.
+    pub messages: u64,
+    /// Whether every node has done it.
+    pub is_done: bool,
+}
+
+/// The facts that the maintenance job leaves for the status.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Outcome {
+    /// The damage that its last run found.
+    pub(super) problems: Vec<String>,
+    pub(super) erasures: Vec<ErasureLine>,
+}
+
+impl Outcome {
+    const OBJECT: &'static str = "fleet/outcome";
+
+    pub(super) fn read(archive: &Archive) -> Result<Self, ArchiveError> {
+        let object = archive.keys.get(Self::OBJECT)?;
+        Ok(object.and_then(|it| serde_json::from_slice(&it.bytes).ok()).unwrap_or_default())
+    }
+
+    pub(super) fn write(&self, archive: &Archive) -> Result<(), ArchiveError> {
+        archive.keys.put(Self::OBJECT, serde_json::to_vec(self).unwrap_or_default()).map(drop)
+    }
+}
+
+impl fmt::Display for ErasureLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (id, messages) = (printable(&self.id).to_string(), self.messages);
+        match (self.is_done, messages) {
+            (true, 0) => write!(f, "erasure {id:.8} found no message; check the user's name"),
+            (true, _) => write!(f, "erasure {id:.8} is done on every node: {messages} messages"),
+            (false, _) => write!(f, "erasure {id:.8} is open: {messages} messages so far"),
+        }
+    }
+}
+
 impl Fleet {
     /// Returns the state. `expected` has the digest of the keys that some APIs should have.
     ///
     /// # Errors
     /// If the storage fails, or there is no roster.
     pub fn status(&self, expected: &BTreeMap<String, String>) -> Result<FleetStatus, FleetError> {
-        let roster = self.roster()?.roster;
-        let (mut nodes, mut problems, mut running) = (Vec::new(), Vec::new(), Vec::new());
-        let age = Duration::from_secs(clock::now().saturating_sub(roster.time) / 1_000_000);
+        let Rosters { newest, is_replaced, .. } = self.rosters()?;
+        let (roster, now) = (newest.ok_or_else(|| self.no_roster())?, clock::now());
+        let Outcome { problems, mut erasures } = Outcome::read(&self.archive)?;
+        let mut problems = Vec::from_iter(problems.iter().map(|it| printable(it).to_string()));
+        let (mut nodes, mut running) = (Vec::new(), Vec::new());
+        let line = |id: &Digest| ErasureLine { id: id.to_string(), messages: 0, is_done: true };
+        let mut open = Vec::from_iter(roster.erasures.iter().map(line));
+        if is_replaced {
+            problems.push(
+                "the roster is missing or older than its copy; the maintenance job repairs that"
+                    .to_owned(),
+            );
+        }
+        let age = Duration::from_secs(now.saturating_sub(roster.time) / 1_000_000);
         if age > ROSTER_AGE_MAX {
             problems.push(format!("the maintenance job has not run for {}", format_duration(age)));
         }
@@ -61,8 +121,9 @@ impl Fleet {
             let mut state = listed.state.as_str();
             if listed.state == NodeState::Active {
                 state = match self.report(did)? {
-                    Some((report, _)) if report.is_stopped => "stopped",
-                    Some((report, age)) if age < NodeReport::SILENCE => {
+                    Some(stored) if stored.report.is_stopped => "stopped",
+                    Some(stored) if stored.age(now) < NodeReport::SILENCE => {
+                        let report = stored.report;
                         problems.extend(
                             report.trouble.as_ref().map(|it| format!("{name}: {}", printable(it))),
                         );
@@ -82,14 +143,17 @@ impl Fleet {
                 "running" => "",
                 _ => "; the maintenance job does that",
             };
-            let open = roster
-                .erasures
-                .iter()
-                .map(ToString::to_string)
-                .filter(|id| !erased.contains_key(id));
-            problems.extend(open.map(|id| {
-                format!("{name} (node {}) has not done erasure {id:.8}{advice}", certificate.number)
-            }));
+            for line in &mut open {
+                let messages = erased.get(&line.id);
+                line.messages = line.messages.saturating_add(messages.copied().unwrap_or(0));
+                if messages.is_none() {
+                    line.is_done = false;
+                    problems.push(format!(
+                        "{name} (node {}) has not done erasure {:.8}{advice}",
+                        certificate.number, line.id
+                    ));
+                }
+            }
             let number = Some(certificate.number);
             nodes.push(NodeLine {
                 number,
@@ -99,7 +163,7 @@ impl Fleet {
                 did: did.to_string(),
             });
         }
-        for applicant in self.applicants(&roster)? {
+        for applicant in self.applicants(&roster, now)? {
             let name = applicant.report.name;
             problems.push(match roster.nodes.iter().any(|it| it.name == name && it.state == NodeState::Active) {
                 true => format!("{name} has a new data directory; if the old one is lost, run: cmtpd fleet retire {name}"),
@@ -114,7 +178,11 @@ impl Fleet {
             });
         }
         problems.extend(key_problems(&running, expected));
-        Ok(FleetStatus { roster: roster.number, time: roster.time, nodes, problems })
+        if nodes.is_empty() {
+            problems.push(FleetError::NoNodes(self.archive.records.url().to_string()).to_string());
+        }
+        erasures.extend(open);
+        Ok(FleetStatus { roster: roster.number, time: roster.time, nodes, erasures, problems })
     }
 
     /// Returns the open orders that are done for a node, each with the number of messages.
@@ -124,7 +192,7 @@ impl Fleet {
     ) -> Result<BTreeMap<String, u64>, ArchiveError> {
         Ok(match listed.state {
             NodeState::Active => {
-                self.report(&listed.did)?.map(|(it, _)| it.erased).unwrap_or_default()
+                self.report(&listed.did)?.map(|it| it.report.erased).unwrap_or_default()
             }
             _ => Progress::read(&self.archive, &listed.did)?.erased,
         })
@@ -144,7 +212,20 @@ fn key_problems(
         let mut groups: BTreeMap<Option<&String>, Vec<&str>> = BTreeMap::new();
         running.iter().for_each(|(name, keys)| groups.entry(keys.get(api)).or_default().push(name));
         let shown = printable(api);
+        let invalid =
+            groups.iter().filter(|(it, _)| it.is_some_and(|it| it == NodeReport::INVALID_KEYS));
+        let invalid = invalid.flat_map(|(_, names)| names);
+        problems.extend(
+            invalid.map(|name| {
+                format!("{name} can't read {shown}.json, and accepts none of its keys")
+            }),
+        );
         match expected.get(api) {
+            Some(_) if groups.keys().all(Option::is_none) && !running.is_empty() => {
+                problems.push(format!(
+                    "no node serves an API named {shown}; name the file after its API"
+                ));
+            }
             Some(digest) => {
                 let others = groups
                     .iter()

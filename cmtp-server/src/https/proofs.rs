@@ -47,10 +47,9 @@ impl JournalProofs {
             Some((current.links.read(name, Holder { api: &self.api, user })?, user))
         });
         let ((link, until), user) = found.ok_or_else(not_yours)?;
-        let (node, query) = (
-            Arc::clone(&current.node),
-            Query { link, until, user: user.to_owned(), allows_partial },
-        );
+        let node = Arc::clone(&current.node);
+        let api = node.fleet().map(|_| self.api.clone());
+        let query = Query { link, until, user: user.to_owned(), api, allows_partial };
         let pieces = match link.other {
             Some(number) => {
                 archived::open(node.fleet().ok_or_else(not_yours)?, number, query).await?

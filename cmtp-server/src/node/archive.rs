@@ -1,17 +1,23 @@
 //! The task that copies the journal to S3. No request waits for it.
 
-use std::path::Path;
+mod api_keys;
+mod state;
+
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use std::{fs, io};
 
+use cmtp_client::archive::NodeArchive;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use crate::config::{ArchiveSettings, Config};
+pub(crate) use crate::node::archive::api_keys::KeysAt;
+pub use crate::node::archive::state::ArchiveState;
 use crate::node::fleet::Membership;
+use crate::node::monitor::Monitor;
 use crate::node::warnings::WarningSubject;
 use crate::node::{Node, NodeError};
 use crate::pipeline::Pipeline;
@@ -19,16 +25,27 @@ use crate::storage::archive::{UploadError, Uploaded, Uploader};
 
 /// The state of a node that has an archive.
 pub(super) struct Archiving {
-    uploader: Arc<Mutex<Uploader>>,
+    writer: Arc<Mutex<Writer>>,
     interval: Duration,
     pub(super) fleet: Option<Arc<Membership>>,
     /// The reason why the node must stop.
     fatal: watch::Sender<Option<String>>,
 }
 
+struct Writer {
+    uploader: Uploader,
+    own: NodeArchive,
+    /// The API keys that were uploaded last.
+    api_keys: Option<Vec<KeysAt>>,
+}
+
 impl Archiving {
     /// Returns `None` unless `config` has an archive.
-    pub(super) fn open(config: &Config, pipeline: &Pipeline) -> Result<Option<Self>, NodeError> {
+    pub(super) fn open(
+        config: &Config,
+        pipeline: &Pipeline,
+        monitor: &Monitor,
+    ) -> Result<Option<Self>, NodeError> {
         let keys = pipeline.iam.keys.get();
         Membership::check_keys(config, &keys)?;
         let Some(settings @ ArchiveSettings { interval, .. }) = &config.archive else {
@@ -37,13 +54,14 @@ impl Archiving {
         let archive = settings.open().map_err(UploadError::from)?;
         let (own, journal) = (archive.node(keys.public()), pipeline.ledger.journal.follow());
         let fleet = config.fleet.as_ref().map(|it| Membership::new(it, archive, keys.public()));
+        let is_stopped = ArchiveState::of(&config.data).is_reported_stopped();
+        monitor
+            .awaits_fleet
+            .send_replace(fleet.is_some() && (is_stopped || keys.fleet_link_secret().is_none()));
+        monitor.has_archive.store(true, Ordering::Relaxed);
+        let uploader = Uploader::new(own.clone(), journal, Arc::clone(&pipeline.log), keys);
         Ok(Some(Self {
-            uploader: Arc::new(Mutex::new(Uploader::new(
-                own,
-                journal,
-                Arc::clone(&pipeline.log),
-                keys,
-            ))),
+            writer: Arc::new(Mutex::new(Writer { uploader, own, api_keys: None })),
             interval: *interval,
             fleet: fleet.transpose()?.map(Arc::new),
             fatal: watch::Sender::new(None),
@@ -58,11 +76,13 @@ impl Node {
     /// # Errors
     /// [`NodeError::Archive`] names the cause.
     pub async fn check_archive(&self) -> Result<(), NodeError> {
-        let Some(archiving) = &self.archiving else {
-            note_progress(&self.data, None);
-            return Ok(());
-        };
-        note_progress(&self.data, Some(archived_entries(&self.data).unwrap_or(0)));
+        let state = ArchiveState::of(&self.data);
+        state.set(self.pipeline.live().config.archive.as_ref()).map_err(UploadError::from)?;
+        state.former_archives().iter().for_each(|warning| tracing::warn!("{warning}"));
+        let Some(archiving) = &self.archiving else { return Ok(()) };
+        if let Some(reason) = state.superseded() {
+            return Err(UploadError::Superseded(reason).into());
+        }
         let check = async {
             if let Some(fleet) = &archiving.fleet {
                 self.follow_roster(fleet).await?;
@@ -70,11 +90,14 @@ impl Node {
             while self.pipeline.log.checkpoint().size < self.report.entries {
                 sleep(POLL_INTERVAL).await;
             }
-            let uploader = Arc::clone(&archiving.uploader);
-            on_own_thread(move || uploader.lock().check()).await
+            let writer = Arc::clone(&archiving.writer);
+            on_own_thread(move || writer.lock().uploader.check()).await
         };
         match timeout(START_WAIT, check).await {
-            Ok(Err(error)) if error.is_fatal() => Err(error.into()),
+            Ok(Err(error)) if error.is_fatal() => {
+                self.remember(&error);
+                Err(error.into())
+            }
             _ => Ok(()),
         }
     }
@@ -167,6 +190,7 @@ impl Node {
             }
             Err(error) if error.is_fatal() => {
                 warn(&error);
+                self.remember(&error);
                 archiving.fatal.send_replace(Some(error.to_string()));
             }
             Err(error) => warn(&error),
@@ -176,17 +200,10 @@ impl Node {
 
     async fn upload(&self, archiving: &Archiving) -> Result<bool, UploadError> {
         let Some(fleet) = &archiving.fleet else { return self.upload_entries(archiving, 0).await };
-        let followed = self.follow_roster(fleet).await;
-        if followed.as_ref().is_err_and(UploadError::is_fatal) {
-            return followed.map(|()| false);
-        }
-        self.set_warning(
-            WarningSubject::Fleet,
-            followed.err().map(|it| format!("can't follow the fleet's roster: {it}")),
-        );
-        let uploaded = match self.is_waiting_for_fleet() {
-            true => Ok(false),
-            false => self.upload_entries(archiving, fleet.listed_size()).await,
+        // [FLT-7] Without the roster, the node can't know that it may still upload.
+        let uploaded = match self.follow_roster(fleet).await {
+            Ok(true) => self.upload_entries(archiving, fleet.listed_size()).await,
+            other => other,
         };
         if uploaded.as_ref().is_err_and(UploadError::is_fatal) {
             return uploaded;
@@ -197,12 +214,19 @@ impl Node {
     }
 
     async fn upload_entries(&self, archiving: &Archiving, known: u64) -> Result<bool, UploadError> {
-        let (uploader, data) = (Arc::clone(&archiving.uploader), self.data.clone());
-        let before = self.monitor.archived.load(Ordering::Relaxed);
+        let (writer, data) = (Arc::clone(&archiving.writer), self.data.clone());
+        let (keys, before) =
+            (self.pipeline.iam.keys.get(), self.monitor.archived.load(Ordering::Relaxed));
         let upload = move || {
-            let uploaded = uploader.lock().upload(known)?;
-            if uploaded.entries != before && archived_entries(&data).is_some() {
-                note_progress(&data, Some(uploaded.entries));
+            let Writer { uploader, own, api_keys } = &mut *writer.lock();
+            let uploaded = uploader.upload(known, keys)?;
+            let current = Vec::from_iter(KeysAt::in_node(&data).into_iter().flatten());
+            if api_keys.as_ref() != Some(&current) {
+                KeysAt::upload(&current, own)?;
+                *api_keys = Some(current);
+            }
+            if uploaded.entries != before {
+                ArchiveState::of(&data).set_entries(uploaded.entries);
             }
             Ok::<_, UploadError>(uploaded)
         };
@@ -210,21 +234,13 @@ impl Node {
         self.monitor.archived.store(entries, Ordering::Relaxed);
         Ok(has_more)
     }
-}
 
-/// Returns the number of entries that the single node in `data` has archived with their erasures, or
-/// `None` if it has no archive.
-pub fn archived_entries(data: &Path) -> Option<u64> {
-    Some(fs::read_to_string(data.join(PROGRESS)).ok()?.trim().parse().unwrap_or(0))
-}
-
-/// Tells `cmtpd erase` how far the archive is. A lost write only makes it wait.
-fn note_progress(data: &Path, entries: Option<u64>) {
-    let path = data.join(PROGRESS);
-    let _or_outdated = match entries {
-        Some(entries) => fs::write(path, format!("{entries}\n")),
-        None => fs::remove_file(path),
-    };
+    /// Keeps the node from starting again while the storage is unreachable.
+    fn remember(&self, fatal: &UploadError) {
+        if let Err(error) = ArchiveState::of(&self.data).set_superseded(&fatal.to_string()) {
+            tracing::error!(%error, "can't record that this node must not start again");
+        }
+    }
 }
 
 /// Runs `work` on a thread that the process does not wait for when it exits.
@@ -238,7 +254,6 @@ pub(crate) async fn on_own_thread<T: Send + 'static, E: From<io::Error> + Send +
     result.await.map_err(io::Error::other)?
 }
 
-const PROGRESS: &str = "archived";
 const START_WAIT: Duration = Duration::from_secs(5);
 const STOP_WAIT: Duration = Duration::from_secs(20);
 /// The time after which an upload causes a warning.

@@ -10,16 +10,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use cmtp_client::archive::{Archive, NodeArchive};
+use bytes::Bytes;
+use cmtp_client::archive::{Archive, ArchiveError, NodeArchive, StoredRoster};
 use cmtp_codec::fleet::{Certificate, NodeState, Pin, Roster, RosterNode};
 use cmtp_codec::{PublicKey, Verified};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::config::{ApiKey, Config, ConfigError, FleetSettings};
-use crate::node::archive::on_own_thread;
+use crate::node::archive::{ArchiveState, on_own_thread};
 pub(crate) use crate::node::fleet::order::Order;
-pub(crate) use crate::node::fleet::report::NodeReport;
+pub(crate) use crate::node::fleet::report::{NodeReport, StoredReport};
 use crate::node::{Node, NodeError};
 use crate::node_keys::{NodeKeys, RootKey};
 use crate::storage::archive::UploadError;
@@ -42,6 +43,7 @@ struct State {
     upload_trouble: Option<String>,
     /// The last report, and its time.
     reported: Option<(NodeReport, Instant)>,
+    roster_text: Option<Bytes>,
     /// Whether the report of the previous run has been read.
     is_resumed: bool,
 }
@@ -57,6 +59,8 @@ struct Done {
 impl Membership {
     /// The object with the secret of the links to proofs.
     pub(crate) const LINK_SECRET: &'static str = "fleet/link-secret";
+    /// The object in which a node keeps the last roster that it has read, if the stored one is older.
+    pub(crate) const ROSTER_COPY: &'static str = "roster";
 
     pub(super) fn new(
         settings: &FleetSettings,
@@ -102,25 +106,36 @@ impl Membership {
     fn read_roster(&self) -> Result<Option<RosterNode>, UploadError> {
         if !self.state.lock().is_resumed {
             let erased =
-                NodeReport::read(&self.own)?.map(|(report, _)| report.erased).unwrap_or_default();
+                NodeReport::read(&self.own)?.map(|it| it.report.erased).unwrap_or_default();
             let mut state = self.state.lock();
             state.erased.extend(
                 erased.into_iter().map(|(id, messages)| (id, Done { messages, entries: 0 })),
             );
             state.is_resumed = true;
         }
-        let damaged = |what: &str| self.archive.records.damaged(Archive::ROSTER, what);
-        let stored = self.archive.roster()?;
-        let roster = stored.ok_or_else(|| damaged("missing; run `cmtpd fleet maintain`"))?.roster;
-        if roster.fleet != self.id {
-            return Err(damaged("it is of another fleet; check fleet.id and archive.url").into());
+        let read = self.archive.roster().and_then(|stored| self.check_roster(stored));
+        let known = self.state.lock().roster_text.clone();
+        if let (Err(ArchiveError::Damaged { .. }), Some(text)) = (&read, known) {
+            // [FLT-4] The maintenance job continues from the newest copy.
+            self.own.keys.put(Self::ROSTER_COPY, text)?;
         }
-        if let Some(change) = self.roster().and_then(|it| roster.check_follows(&it).err()) {
-            return Err(damaged(&change.to_string()).into());
-        }
+        let StoredRoster { roster, object } = read?;
+        self.state.lock().roster_text = Some(object.bytes);
         let listed = roster.find(&self.own.did).cloned();
         self.roster.send_replace(Some(Arc::new(roster)));
         Ok(listed)
+    }
+
+    fn check_roster(&self, stored: Option<StoredRoster>) -> Result<StoredRoster, ArchiveError> {
+        let damaged = |what: &str| self.archive.records.damaged(Archive::ROSTER, what);
+        let stored = stored.ok_or_else(|| damaged("missing; run `cmtpd fleet maintain`"))?;
+        if stored.roster.fleet != self.id {
+            return Err(damaged("it is of another fleet; check fleet.id and archive.url"));
+        }
+        match self.roster().and_then(|it| stored.roster.check_follows(&it).err()) {
+            Some(change) => Err(damaged(&change.to_string())),
+            None => Ok(stored),
+        }
     }
 
     fn link_secret(&self) -> Result<[u8; 32], UploadError> {
@@ -133,38 +148,36 @@ impl Membership {
 }
 
 impl Node {
-    /// Waits until the node's fleet, if it has one, has certified it. [`Node::keep`] must be running.
+    /// Waits until [`Node::is_waiting_for_fleet`] is false. [`Node::keep`] must be running.
     pub async fn certified(&self) {
-        let mut keys = self.pipeline.iam.keys.watch();
-        while self.is_waiting_for_fleet() && keys.changed().await.is_ok() {}
+        let mut awaits = self.monitor.awaits_fleet.subscribe();
+        let _sender_lives = awaits.wait_for(|awaits| !awaits).await;
     }
 
-    /// Returns whether the node belongs to a fleet that has not certified it yet.
+    /// Returns whether the node belongs to a fleet that has not certified it, or believes it stopped.
     pub fn is_waiting_for_fleet(&self) -> bool {
-        self.fleet().is_some() && self.pipeline.iam.keys.get().fleet_link_secret().is_none()
+        *self.monitor.awaits_fleet.borrow()
     }
 
     pub(crate) fn fleet(&self) -> Option<&Arc<Membership>> {
         self.archiving.as_ref()?.fleet.as_ref()
     }
 
-    /// Reads the roster, and takes the node's certificate from it.
-    pub(super) async fn follow_roster(&self, fleet: &Arc<Membership>) -> Result<(), UploadError> {
-        let (fleet, data, is_waiting) =
-            (Arc::clone(fleet), self.data.clone(), self.is_waiting_for_fleet());
-        let follow = move || match fleet.read_roster()? {
+    /// Reads the roster, and takes the node's certificate from it. Returns whether the node is listed.
+    pub(super) async fn follow_roster(&self, fleet: &Arc<Membership>) -> Result<bool, UploadError> {
+        let is_certified = || self.pipeline.iam.keys.get().fleet_link_secret().is_some();
+        let (own, data, is_waiting) = (Arc::clone(fleet), self.data.clone(), !is_certified());
+        let follow = move || match own.read_roster()? {
             None if is_waiting => Ok(false),
-            None => Err(fleet
-                .archive
-                .records
-                .damaged(Archive::ROSTER, "it has dropped this node")
-                .into()),
+            None => {
+                Err(own.archive.records.damaged(Archive::ROSTER, "it has dropped this node").into())
+            }
             Some(listed) if listed.state != NodeState::Active => {
                 Err(UploadError::Retired(listed.state.as_str()))
             }
             Some(listed) if is_waiting => {
                 let root = RootKey::in_data(&data).map_err(io::Error::other)?;
-                NodeKeys::join_fleet(&data, &root, &listed.certificate, fleet.link_secret()?)
+                NodeKeys::join_fleet(&data, &root, &listed.certificate, own.link_secret()?)
                     .map_err(io::Error::other)?;
                 tracing::info!(
                     number = listed.certificate.number,
@@ -177,7 +190,13 @@ impl Node {
         if on_own_thread(follow).await? {
             self.renew_keys().await.map_err(io::Error::other)?;
         }
-        Ok(())
+        if is_certified() && self.is_waiting_for_fleet() {
+            // [FLT-14] The fleet would otherwise retire a node that serves.
+            self.report_to_fleet(fleet, false).await?;
+            ArchiveState::of(&self.data).set_reported_stopped(false)?;
+            self.monitor.awaits_fleet.send_replace(false);
+        }
+        Ok(is_certified())
     }
 
     /// Writes the node's report, if it has changed or is due.
@@ -191,12 +210,16 @@ impl Node {
             self.pipeline.ledger.journal.log_number(),
             self.monitor.archived.load(Ordering::Relaxed),
         );
+        let (keys, local) = (self.pipeline.iam.keys.get(), ArchiveState::of(&self.data));
         on_own_thread(move || {
             let api_keys = live.config.public_apis().map(|api| {
                 let keys = live.config.api_key_file(&api.name).list();
                 (
                     api.name.to_string(),
-                    keys.map_or_else(|_| "invalid".to_owned(), |it| ApiKey::digest_of(&it)),
+                    keys.map_or_else(
+                        |_| NodeReport::INVALID_KEYS.to_owned(),
+                        |it| ApiKey::digest_of(&it),
+                    ),
                 )
             });
             let api_keys = api_keys.collect();
@@ -218,7 +241,10 @@ impl Node {
                 return Ok(());
             }
             drop(state);
-            report.write(&fleet.own)?;
+            if is_stopped {
+                local.set_reported_stopped(true)?;
+            }
+            report.write(&fleet.own, &keys)?;
             fleet.state.lock().reported = Some((report, Instant::now()));
             Ok(())
         })

@@ -4,7 +4,7 @@ mod peers;
 
 use std::path::absolute;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cmtp_codec::log::{SignedCheckpoint, VerifierKey};
 use cmtp_codec::{Digest, PolicyFiles};
@@ -40,6 +40,9 @@ pub(crate) struct Monitor {
     pub(super) oldest_unstamped: AtomicU64,
     /// The number of entries in the archive.
     pub(super) archived: AtomicU64,
+    pub(super) has_archive: AtomicBool,
+    /// Whether the node must not serve until it has heard from its fleet.
+    pub(super) awaits_fleet: tokio::sync::watch::Sender<bool>,
 }
 
 /// Metrics of the subsystems outside the request pipeline.
@@ -75,7 +78,7 @@ impl Monitor {
         witnesses: Vec<VerifierKey>,
         cluster: Option<Arc<Consensus>>,
     ) -> Self {
-        let (warnings, oldest_unstamped, archived) = Default::default();
+        let (warnings, oldest_unstamped, archived, has_archive, awaits_fleet) = Default::default();
         Self {
             pipeline,
             counters,
@@ -85,6 +88,8 @@ impl Monitor {
             cluster,
             oldest_unstamped,
             archived,
+            has_archive,
+            awaits_fleet,
         }
     }
 
@@ -130,8 +135,7 @@ impl Monitor {
     /// Returns the reason why the node cannot serve requests, if any.
     pub(crate) fn trouble(&self) -> Option<String> {
         let is_draining = || self.pipeline.traffic.is_draining();
-        let is_waiting = self.pipeline.live().config.fleet.is_some()
-            && self.pipeline.iam.keys.get().fleet_link_secret().is_none();
+        let is_waiting = *self.awaits_fleet.borrow();
         // Commits that wait for other members look like a stall of this member's disk.
         let outage = self.cluster.as_ref().and_then(|cluster| cluster.status().outage());
         outage
@@ -187,7 +191,7 @@ impl Monitor {
             let help = "Age of the oldest entry that no timestamp covers, or 0 if there is none";
             registry.register_with_unit("log_unstamped_age", help, Unit::Seconds, gauge(age));
         }
-        if self.pipeline.live().config.archive.is_some() {
+        if self.has_archive.load(Ordering::Relaxed) {
             let lag = self
                 .pipeline
                 .ledger
@@ -298,4 +302,4 @@ fn gauge(value: u64) -> Gauge {
     gauge
 }
 
-const NOT_CERTIFIED: &str = "the fleet has not certified this node yet; see `cmtpd fleet status`";
+const NOT_CERTIFIED: &str = "the fleet has not certified this node yet, or its archive is unreachable; see `cmtpd fleet status`";

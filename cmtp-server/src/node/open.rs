@@ -241,7 +241,7 @@ impl Node {
         let watched = Arc::downgrade(&monitor);
         backends.local.shared.operator.shows(move || Some(watched.upgrade()?.status()));
         Ok(Self {
-            archiving: Archiving::open(config, &pipeline)?,
+            archiving: Archiving::open(config, &pipeline, &monitor)?,
             pipeline,
             changing: tokio::sync::Mutex::default(),
             backends,

@@ -8,15 +8,17 @@ use std::{fs, io};
 
 use cmtp_base::files::{Existing, sync_directory, write_whole};
 use cmtp_codec::Entry;
-use cmtp_codec::PublicKey;
-use cmtp_codec::journal::{Degree, Record};
+use cmtp_codec::journal::{Degree, Erasure, Record};
 use cmtp_codec::session::Message;
 use cmtp_codec::team::{Change, MemberState, Team, TeamEntry};
+use cmtp_codec::{Digest, PublicKey};
 use cmtp_spec::EntryType;
+use data_encoding::HEXLOWER;
 
 use crate::node::{Node, NodeError};
+use crate::services::evidence::erase::EraseError;
 use crate::services::iam::sessions::Revoked;
-use crate::storage::journal::Named;
+use crate::storage::journal::{FindError, Named};
 use crate::storage::ledger::RebuildError;
 
 /// Lost entries that took access or data away, one per line: the type, a space and the content.
@@ -26,15 +28,24 @@ pub(crate) struct Removals(Vec<String>);
 impl Removals {
     /// Adds a lost record, if it may take something away.
     pub(crate) fn add(&mut self, record: &Record) {
-        let Entry { entry_type, seal, .. } = record.entry;
+        let Entry { entry_type, seal, message_id, .. } = record.entry;
         let content = match entry_type {
             EntryType::REVOKED | EntryType::TEAM => {
                 record.hidden.content(&seal).and_then(|it| String::from_utf8(it.into()).ok())
             }
-            _ => Degree::of(entry_type).map(|_| seal.to_string()),
+            _ => Degree::of(entry_type).map(|_| {
+                let first = Erasure::read(record).and_then(|it| it.pieces.first().copied());
+                let id = HEXLOWER.encode(&message_id);
+                first.map_or_else(|| seal.to_string(), |first| format!("{seal} {first} {id}"))
+            }),
         };
         let line = |(name, content): (&str, String)| format!("{name} {}", content.trim_end());
         self.0.extend(entry_type.name().zip(content).map(line));
+    }
+
+    /// Adds the erasure of the message with this seal.
+    pub(crate) fn add_erasure(&mut self, degree: Degree, seal: &Digest) {
+        self.0.extend(degree.entry_type().name().map(|name| format!("{name} {seal}")));
     }
 
     /// Adds them to those that wait in the data directory `data`.
@@ -83,18 +94,44 @@ impl Node {
             }
         }
         for degree in [Degree::Redact, Degree::Forget] {
-            let seals = Vec::from_iter(removals.of(degree.entry_type()).filter_map(Named::parse));
-            if !seals.is_empty() {
-                let erased = self.backends.local.shared.eraser.erase(seals, degree).await;
-                // The other messages were lost too.
-                erasures +=
-                    erased.map_err(|it| failed(io::Error::other(it)))?.iter().flatten().count();
+            let names =
+                removals.of(degree.entry_type()).filter_map(|line| self.erased_message(line));
+            let names = Vec::from_iter(names);
+            if names.is_empty() {
+                continue;
+            }
+            let erased = self.backends.local.shared.eraser.erase(names, degree).await;
+            for result in erased.map_err(|it| failed(io::Error::other(it)))? {
+                match result {
+                    Ok(_) => erasures += 1,
+                    // The message was lost too.
+                    Err(EraseError::Find(FindError::Missing(_))) => {}
+                    Err(error) => {
+                        tracing::error!(%error, "can't repeat an erasure; the data is readable")
+                    }
+                }
             }
         }
         tracing::info!(revocations, members, erasures, "repeated the removals since the backup");
         fs::remove_file(self.data.join(FILE))
             .and_then(|()| sync_directory(&self.data))
             .map_err(failed)
+    }
+
+    /// Returns the message of a line `SEAL` or `SEAL FIRST ID`. One that was in flight during the backup has
+    /// another seal now.
+    fn erased_message(&self, line: &str) -> Option<Named> {
+        let mut names = line.split(' ').map(Named::parse);
+        let seal = names.next()??;
+        let (Some(Some(Named::Entry(first))), Some(Some(Named::Id(id)))) =
+            (names.next(), names.next())
+        else {
+            return Some(seal);
+        };
+        let entries = self.pipeline.ledger.journal.follow().entries(first, 1).unwrap_or_default();
+        let entry = entries.first().and_then(Entry::from_bytes);
+        let is_same = entry.is_some_and(|it| it.is_of_message() && it.message_id == id);
+        Some(if is_same { Named::Entry(first) } else { seal })
     }
 }
 

@@ -21,8 +21,6 @@ pub(crate) enum WarningSubject {
     Clock,
     /// The configuration file.
     Configuration,
-    /// The fleet's roster.
-    Fleet,
     /// The HTTPS listener.
     Https,
     /// The keys in the data directory.

@@ -3,16 +3,20 @@
 //! An archive has one writer: its node, and after that node's retirement the fleet's maintenance job.
 
 mod destroy;
+mod repair;
 mod tail;
 mod uploader;
 
 use std::io;
+use std::ops::Range;
 
-use cmtp_client::archive::{ArchiveError, Bucket};
+use cmtp_client::archive::{ArchiveError, Bucket, NodeArchive, Part, Shelf, Tag};
+use cmtp_codec::journal::Commit;
 
 pub(crate) use crate::storage::archive::destroy::Destruction;
-pub(crate) use crate::storage::archive::tail::Tail;
+use crate::storage::archive::tail::Tail;
 pub(crate) use crate::storage::archive::uploader::{Uploaded, Uploader};
+use crate::storage::journal::Follower;
 use crate::storage::log::LogError;
 
 /// An error that interrupts the writes to an archive.
@@ -30,14 +34,28 @@ pub enum UploadError {
     Log(#[from] LogError),
     /// Destroyed keys would survive.
     #[error(
-        "{0} is versioned, so erased keys would survive; set archive.keys to a bucket without versioning"
+        "{0} is versioned, so erased keys would survive; set archive.keys to a bucket without versioning, and delete any keys and their versions there"
     )]
     Versioned(String),
     /// Two writers would not notice each other.
     #[error(
-        "{0} ignores conditional writes (If-None-Match), which an archive needs; upgrade the storage"
+        "{0} ignores conditional writes (If-Match and If-None-Match), which an archive needs; upgrade the storage"
     )]
     Unconditional(String),
+    /// Erasure would miss the keys in their earlier place.
+    #[error(
+        "this node's keys are in {place}, and archive.keys names another place. Set it back; or delete the keys there, and \
+         then the object {object}, so that the node uploads them again"
+    )]
+    KeysMoved {
+        /// The earlier place.
+        place: String,
+        /// The object that names it.
+        object: String,
+    },
+    /// An earlier run found this reason to stop.
+    #[error("{0}")]
+    Superseded(String),
     /// The node has signed a checkpoint in the archive that its journal does not have.
     #[error(
         "{url} has {size} entries of this node, and the journal is shorter or different: the data directory is an older copy, or a \
@@ -57,20 +75,75 @@ pub enum UploadError {
 impl UploadError {
     /// [ARC-4] [FLT-7] Returns whether the node must stop.
     pub(crate) const fn is_fatal(&self) -> bool {
-        matches!(self, Self::Diverged { .. } | Self::Retired(_))
+        matches!(self, Self::Diverged { .. } | Self::Retired(_) | Self::Superseded(_))
     }
 }
 
 /// [ARC-6] Fails unless `keys` forgets what is overwritten, and honours conditions.
 pub(crate) fn check_key_storage(keys: &Bucket) -> Result<(), UploadError> {
-    if keys.put(PROBE, "")?.is_versioned {
-        return Err(UploadError::Versioned(keys.url().to_string()));
+    check_unversioned(keys, &keys.put(PROBE, "")?)?;
+    for old in [None, Some(&Tag::unused())] {
+        match keys.replace(PROBE, "", old) {
+            Err(ArchiveError::Conflict { .. }) => {}
+            Err(error) => return Err(error.into()),
+            Ok(_) => return Err(UploadError::Unconditional(keys.url().to_string())),
+        }
     }
-    match keys.replace(PROBE, "", None) {
-        Err(ArchiveError::Conflict { .. }) => Ok(()),
-        Err(error) => Err(error.into()),
-        Ok(_) => Err(UploadError::Unconditional(keys.url().to_string())),
+    Ok(())
+}
+
+/// [ARC-10] Fails if the node has written its keys to another place. Returns whether it has recorded one.
+pub(crate) fn check_keys_place(archive: &NodeArchive) -> Result<bool, UploadError> {
+    match archive.recorded_keys()? {
+        Some(recorded) if recorded != archive.separate_keys => Err(UploadError::KeysMoved {
+            place: recorded.as_ref().unwrap_or(archive.records.url()).to_string(),
+            object: archive.records.below(NodeArchive::KEYS_URL).url().to_string(),
+        }),
+        recorded => Ok(recorded.is_some()),
     }
 }
 
+fn check_unversioned(keys: &Bucket, written: &Tag) -> Result<(), UploadError> {
+    if written.is_versioned { Err(UploadError::Versioned(keys.url().to_string())) } else { Ok(()) }
+}
+
+/// [ARC-2] Uploads the keys of `part`, and then its records.
+fn write_part(archive: &NodeArchive, part: Part, commits: Vec<Commit>) -> Result<(), UploadError> {
+    let (records, keys) = part.encode(&archive.did, commits);
+    let (name, keys) = (part.name(Shelf::Keys), bytes::Bytes::from(keys));
+    // Without a condition, a request that arrives late could bring destroyed keys back.
+    let written = match archive.keys.replace(&name, keys.clone(), None) {
+        Err(ArchiveError::Conflict { .. }) => {
+            let old = archive.keys.get_part(&name)?;
+            archive.keys.replace(&name, keys, old.as_ref().map(|it| &it.tag))
+        }
+        written => written,
+    };
+    check_unversioned(&archive.keys, &written?)?;
+    archive.records.put(&part.name(Shelf::Records), records)?;
+    Ok(())
+}
+
+/// Reads the commits of `entries`. It stops after `bytes`, but reads at least one.
+fn read_commits(journal: &Follower, entries: Range<u64>, bytes: usize) -> io::Result<Vec<Commit>> {
+    let (mut commits, mut size, mut next) = (Vec::new(), 0, entries.start);
+    while next < entries.end && (size < bytes || commits.is_empty()) {
+        let commit = journal.commit(next)?;
+        next = commit.first + commit.pieces.len() as u64;
+        size += commit.size();
+        commits.push(commit);
+    }
+    Ok(commits)
+}
+
+/// Returns the part that `commits` form, unless there are none.
+fn part_of(commits: &[Commit], is_recent: bool) -> Option<Part> {
+    let (first, last) = commits.first().zip(commits.last())?;
+    Some(Part { first: first.first, end: last.first + last.pieces.len() as u64, is_recent })
+}
+
+/// A reader of one proof downloads a whole part.
+const PART_BYTES: usize = 4 << 20;
+/// A stop waits for this many parts.
+const PARTS_PER_CALL: usize = 8;
 const PROBE: &str = "probe";

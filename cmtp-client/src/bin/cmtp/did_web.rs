@@ -49,6 +49,9 @@ pub(crate) fn parse_pin(typed: &str) -> anyhow::Result<PublicKey> {
 pub(crate) fn parse_pin_or_fleet(typed: &str) -> anyhow::Result<fleet::Pin> {
     match text::value(typed).starts_with(fleet::Pin::FLEET_PREFIX) {
         true => Ok(text::value(typed).parse()?),
+        false if text::value(typed).starts_with("z6Mk") => {
+            Err(anyhow!("expected did:key:z6Mk… for a node, or fleet:z6Mk… for a fleet"))
+        }
         false => parse_pin(typed).map(fleet::Pin::Node),
     }
 }

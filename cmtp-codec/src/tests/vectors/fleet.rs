@@ -9,7 +9,7 @@ use crate::fleet::{Certificate, ErasedEntries, Roster, RosterNode};
 pub(super) fn certificate(case: &Case) -> Outcome {
     let list = KeyList::from_bytes(case.bytes("keyList")).unwrap();
     let certificate = Certificate::of(&list).ok_or_else(|| Stop::invalid("no certificate"))?;
-    Ok(json!({ "fleet": hex(&certificate.fleet.0), "number": certificate.number }))
+    Ok(json!({ "fleet": hex(certificate.fleet.0), "number": certificate.number }))
 }
 
 pub(super) fn roster(case: &Case) -> Outcome {

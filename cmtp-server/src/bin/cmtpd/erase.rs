@@ -1,5 +1,6 @@
 //! `cmtpd erase`.
 
+mod archive;
 mod contracts;
 mod names;
 mod open;
@@ -9,7 +10,7 @@ mod targets;
 
 use std::collections::{BTreeSet, HashSet};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
 use clap::{ArgGroup, Args};
@@ -18,14 +19,14 @@ use cmtp_codec::http::{ApiName, DoorUser};
 use cmtp_codec::mesh::PeerList;
 use cmtp_codec::{Digest, Fqmn};
 use cmtp_server::{
-    Degree, Erased, JOURNAL, archived_entries, cluster, erase_closed, is_in_use, read_peers,
-    replaced_data,
+    ArchiveState, Degree, Erased, cluster, erase_closed, is_in_use, read_peers, replaced_data,
 };
 use cmtp_spec::limits;
 use serde::Deserialize;
 
 use crate::amounts::count;
 use crate::data::Data;
+use crate::erase::archive::{is_archived, wait_for_archive};
 use crate::erase::plan::Plan;
 use crate::erase::subject::Subject;
 use crate::operator::{self, Operator};
@@ -90,7 +91,7 @@ use crate::terminal::{confirm, note, print_line};
 /// In a cluster, the command names the members that have not finished, and exits 1. Repeat it until
 /// it exits 0. If --of or --name matches nothing there, it confirms all earlier erasures.
 ///
-/// A single node with an archive in S3 erases there too, and the command waits for that. For a fleet, use
+/// A node with an archive in S3 erases there too, and the command waits for that. For a fleet, use
 /// `cmtpd fleet erase`.
 ///
 /// --json prints one object per erased message, or one for the plan of --dry-run.
@@ -158,6 +159,10 @@ impl Erase {
                 "warning: {replaced} has data from before a restore, which is not erased; delete it"
             ));
         }
+        ArchiveState::of(&directory)
+            .former_archives()
+            .iter()
+            .for_each(|it| note(format!("warning: {it}")));
         let is_member = cluster::has_started(&directory);
         if is_member && self.of.is_some() && !self.dry_run && is_in_use(&journal)? {
             // [CLU-48] The messages are selected from this member's journal.
@@ -325,7 +330,7 @@ fn confirm_earlier(data: &Path, subject: &Subject, earlier: Option<u64>) -> anyh
         subject.text
     ));
     ensure_confirmed(data, BTreeSet::new(), earlier)?;
-    let place = if is_archived(data) { "the archive" } else { "every member" };
+    let place = if cluster::has_started(data) { "every member" } else { "the archive" };
     note(format_args!("{place} has completed the earlier erasures"));
     Ok(())
 }
@@ -337,9 +342,9 @@ fn ensure_confirmed(
     earlier: Option<u64>,
 ) -> anyhow::Result<()> {
     if let Some(entry) = earlier.filter(|_| is_archived(data)) {
-        return wait_for_archive(data, entry);
+        wait_for_archive(data, entry)?;
     }
-    if let Some(entry) = earlier {
+    if let Some(entry) = earlier.filter(|_| cluster::has_started(data)) {
         unconfirmed.extend(cluster::unconfirmed_members(data, entry)?);
     }
     let ids: Vec<_> = unconfirmed.iter().map(u64::to_string).collect();
@@ -349,24 +354,6 @@ fn ensure_confirmed(
          destroy its disk",
         ids.join(", ")
     );
-    Ok(())
-}
-
-/// Returns whether `data` is a single node with an archive in S3.
-fn is_archived(data: &Path) -> bool {
-    archived_entries(data).is_some() && !cluster::has_started(data)
-}
-
-/// [ARC-5] Fails unless the node applies the erasure in `entry` to its archive soon.
-fn wait_for_archive(data: &Path, entry: u64) -> anyhow::Result<()> {
-    let deadline = Instant::now() + ARCHIVE_WAIT;
-    while archived_entries(data) <= Some(entry) {
-        ensure!(
-            Instant::now() < deadline && is_in_use(&data.join(JOURNAL))?,
-            "the archive still has the keys; the node erases them once it runs and reaches the storage, so run this again then"
-        );
-        std::thread::sleep(Duration::from_millis(50));
-    }
     Ok(())
 }
 
@@ -451,7 +438,6 @@ async fn erase_on_node(
     Ok(results)
 }
 
-const ARCHIVE_WAIT: Duration = Duration::from_secs(30);
 const UNFINISHED: &str = "the node stopped in the middle of calls, which may also match; start it \
                           so that it closes them, and run this again";
 /// Timeout of an erase request: enough to read 70 bytes of each of a few hundred million entries.

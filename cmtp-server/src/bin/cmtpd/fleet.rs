@@ -53,7 +53,7 @@ enum Command {
     /// List the nodes, and exit 1 if anything is pending or wrong.
     ///
     /// That is a node that waits, is silent or has other API keys, an erasure that some node has not done,
-    /// or a maintenance job that has not run for five minutes.
+    /// or a maintenance job that has found damage, or has not run for five minutes.
     ///
     ///   cmtpd fleet status --config cmtpd.toml --api-keys orders.json
     #[command(verbatim_doc_comment)]
@@ -244,7 +244,9 @@ fn status(fleet: &fleet::Fleet, files: &[PathBuf], output: Output) -> anyhow::Re
     let head = ["NODE", "NAME", "STATE", "ENTRIES", "DID"].map(str::to_owned);
     let nodes = table([head].into_iter().chain(status.nodes.iter().map(row)));
     let time = amounts::time(status.time / 1_000_000);
-    output.print(&status, format_args!("roster {} of {time}\n{nodes}", status.roster))?;
+    let mut lines = vec![format!("roster {} of {time}", status.roster), nodes];
+    lines.extend(status.erasures.iter().map(ToString::to_string));
+    output.print(&status, lines.join("\n"))?;
     fail_with(&status.problems)
 }
 

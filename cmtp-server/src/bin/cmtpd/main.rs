@@ -244,7 +244,13 @@ fn did(data: &data::Data, log: Option<u32>, output: Output) -> anyhow::Result<()
 }
 
 fn web_document(data: &data::Data, did: &str, output: Output) -> anyhow::Result<()> {
-    let document = did_web::document(did, &data.keys()?.public());
+    let keys = data.keys()?;
+    if cmtp_codec::fleet::Certificate::of(keys.list()).is_some() {
+        terminal::note(
+            "warning: this document names only one node of the fleet; publish the fleet's ID instead",
+        );
+    }
+    let document = did_web::document(did, &keys.public());
     output.print(&document, format_args!("{document:#}"))
 }
 

@@ -5,7 +5,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
-use cmtp_server::{ArchiveSettings, NodeKeys, RestoreError, Restored, RootKey, restore};
+use cmtp_server::{
+    ArchiveSettings, ArchiveState, NodeKeys, RestoreError, Restored, RootKey, restore,
+};
 use serde_json::json;
 
 use crate::amounts::count;
@@ -47,11 +49,24 @@ pub(crate) struct Restore {
 }
 
 impl Restore {
+    /// Returns the archive of `--config`. Without it, the node would lose entries that are safe.
+    fn archive(&self) -> anyhow::Result<Option<ArchiveSettings>> {
+        let (config, url) = (self.data.foreign_config(), ArchiveState::of(&self.backup).url());
+        match url {
+            Some(url) if !self.data.has_config() => {
+                bail!("this node has later entries in {url}; pass its configuration with --config")
+            }
+            Some(_) => Ok(config?.archive),
+            // With --data, nothing else is needed from the file.
+            None => Ok(config.ok().and_then(|config| config.archive)),
+        }
+    }
+
     pub(crate) fn run(self) -> anyhow::Result<()> {
         if NodeKeys::is_in(&self.backup) {
             owner::inherit(&self.data.path()?, &self.backup)?;
         }
-        let archive = self.data.foreign_config()?.archive;
+        let archive = self.archive()?;
         let directory = self.data.directory()?;
         let backup = &owner::reach(&self.backup);
         match std::fs::read_dir(backup) {
@@ -65,15 +80,15 @@ impl Restore {
         ensure!(NodeKeys::is_in(backup), RestoreError::NoBackup(self.backup));
         let root =
             self.root.key(backup).or_else(|error| RootKey::in_data(&directory).or(Err(error)))?;
-        let archive = archive.as_ref().map(ArchiveSettings::open).transpose()?;
         let restored = restore(backup, &directory, &root, archive.as_ref())?;
         let Restored { node, last_entry, key_list, has_later_keys, was_member, .. } = restored;
         let Restored { replaced, removed_api_keys, knows_removals, from_archive, .. } = restored;
         let since = time(last_entry);
         let mut lines = vec![format!("{}: restored {node} as of {since}", directory.display())];
         lines.extend(archive.map(|it| {
-            format!("  {} came from {}", count(from_archive, "entry", "entries"), it.records.url())
+            format!("  {} came from {}", count(from_archive, "entry", "entries"), it.url)
         }));
+        lines.extend(restored.warnings.iter().map(|warning| format!("  warning: {warning}")));
         lines.extend(replaced.iter().map(|replaced| {
             format!(
                 "  the replaced data is in {}; delete it once you no longer need it",
@@ -89,6 +104,7 @@ impl Restore {
         }
         lines.push(match knows_removals {
             true => "  later revocations, erasures and removals of members still apply; repeat each change of peers or policies",
+            false if restored.has_archived_removals => "  the archive has the revocations, erasures and removals of members and API keys until then; repeat later ones, and each change of peers or policies",
             false => "  the replaced data is missing or damaged, so repeat each later revocation, erasure and change of members, peers, policies or API keys",
         }.to_owned());
         if !has_later_keys {
@@ -97,7 +113,7 @@ impl Restore {
         let json = json!({
             "did": node.to_string(), "last_entry": last_entry, "key_list": key_list,
             "from_archive": from_archive, "removed_api_keys": removed_api_keys, "knows_removals": knows_removals,
-            "was_member": was_member, "replaced": replaced.map(|it| it.display().to_string()),
+            "warnings": restored.warnings, "was_member": was_member, "replaced": replaced.map(|it| it.display().to_string()),
         });
         self.output.print(&json, owner::with_named_paths(lines.join("\n")))
     }

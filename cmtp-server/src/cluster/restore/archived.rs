@@ -1,17 +1,22 @@
 //! [ARC-9] Adds the entries that an archive in S3 has beyond a backup.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
-use cmtp_client::archive::NodeArchive;
+use cmtp_client::archive::{Archive, NodeArchive};
 use cmtp_client::audit::{Audit, AuditError, AuditOptions, Journal, Next};
 use cmtp_codec::audit::{Finding, What};
-use cmtp_codec::journal::Commit;
-use cmtp_codec::log::{Levels, SignedCheckpoint};
-use cmtp_codec::{KeyList, Mark};
+use cmtp_codec::fleet::{Certificate, NodeState};
+use cmtp_codec::journal::{Commit, Degree};
+use cmtp_codec::log::{Checkpoint, Levels, SignedCheckpoint};
+use cmtp_codec::{KeyList, Mark, Verified};
 use cmtp_spec::EntryType;
 
+use crate::clock;
 use crate::cluster::restore::{RestoreError, at};
 use crate::config::JOURNAL;
+use crate::node::repeat::Removals;
+use crate::storage::archive::{UploadError, check_keys_place};
 use crate::storage::journal::extend::{append, finish_logs};
 
 /// A journal with all archived entries.
@@ -20,6 +25,10 @@ pub(super) struct Extended {
     pub(super) tree: Mark,
     /// The key lists that the backup lacks.
     pub(super) lists: Vec<KeyList>,
+    /// The erasures whose notes were not uploaded.
+    pub(super) erasures: Removals,
+    /// Facts that the operator should know.
+    pub(super) warnings: Vec<String>,
 }
 
 /// Extends the journal in `staging`, which has `size` entries, and verifies the result.
@@ -28,7 +37,10 @@ pub(super) fn extend(
     size: u64,
     archive: &NodeArchive,
 ) -> Result<Extended, RestoreError> {
+    check_keys_place(archive).map_err(|error| RestoreError::ArchiveSettings(Box::new(error)))?;
     let checkpoint = archive.checkpoint().map_err(AuditError::from)?.map(|it| it.checkpoint);
+    let checkpoint = checkpoint
+        .ok_or_else(|| unusable(archive, "it has no checkpoint of this node; check archive.url"))?;
     let (directory, node) = (staging.join(JOURNAL), archive.did);
     finish_logs(&directory, &node).map_err(at(&directory))?;
     let mut source = Journal::of_archive(archive.clone(), size);
@@ -50,11 +62,39 @@ pub(super) fn extend(
             }
         }
     }
-    if checkpoint.is_none() && source.next_index() == size {
-        return Err(unusable(archive, "it has no entries of this node; check archive.url"));
-    }
     append(&directory, &node, commits).map_err(at(&directory))?;
-    verify(staging, size, archive, checkpoint.as_ref())
+    let mut extended = verify(staging, size, archive, checkpoint.untrusted())?;
+    let claim = archive.keys.get(NodeArchive::CLAIM).map_err(AuditError::from)?;
+    let claim = claim.and_then(|it| SignedCheckpoint::parse(str::from_utf8(&it.bytes).ok()?).ok());
+    if let Some(claimed) = claim.map(|it| it.untrusted().size).filter(|it| *it > extended.tree.size)
+    {
+        let found = extended.tree.size;
+        extended
+            .warnings
+            .push(format!("the node had {claimed} entries, but the archive has only {found}"));
+    }
+    Ok(extended)
+}
+
+/// [FLT-7] Fails if the fleet of the node with the key `list` no longer has it.
+pub(super) fn check_active(
+    archive: &Archive,
+    list: &Verified<KeyList>,
+) -> Result<(), RestoreError> {
+    let Some(certificate) = Certificate::of(list) else { return Ok(()) };
+    let stored = archive
+        .roster()
+        .map_err(AuditError::from)?
+        .filter(|it| it.roster.fleet == certificate.fleet);
+    match stored
+        .and_then(|it| Some(it.roster.find(&list.root)?.state))
+        .filter(|it| *it != NodeState::Active)
+    {
+        Some(state) => {
+            Err(RestoreError::ArchiveSettings(Box::new(UploadError::Retired(state.as_str()))))
+        }
+        None => Ok(()),
+    }
 }
 
 /// Audits the journal, because the node is about to sign a log with whatever it has.
@@ -62,19 +102,20 @@ fn verify(
     staging: &Path,
     size: u64,
     archive: &NodeArchive,
-    checkpoint: Option<&SignedCheckpoint>,
+    checkpoint: &Checkpoint,
 ) -> Result<Extended, RestoreError> {
     let mut options = AuditOptions::default();
     options.pin = Some(archive.did);
     let mut audit = Audit::open(staging, &options)?;
-    let archived = checkpoint.map(|it| (it.untrusted().size, it.untrusted().root));
-    let (mut levels, mut lists, mut is_continued) =
-        (Levels::default(), Vec::new(), archived.is_none());
+    let (mut levels, mut lists, mut is_continued) = (Levels::default(), Vec::new(), false);
+    let mut unlogged = BTreeMap::new();
     let mut take = |commit: &Commit| {
         for record in &commit.pieces {
+            if levels.size() >= checkpoint.size && !record.hidden.keys.has_content() {
+                unlogged.insert(levels.size(), record.entry.seal);
+            }
             levels.push(record.entry.leaf(), |_, _| {});
-            is_continued |=
-                archived.is_some_and(|it| it.0 == levels.size() && it.1 == levels.root());
+            is_continued |= checkpoint.size == levels.size() && checkpoint.root == levels.root();
             if record.entry.entry_type == EntryType::KEYS && levels.size() > size {
                 let list = record.hidden.content(&record.entry.seal);
                 let list = list.and_then(|it| KeyList::from_bytes(it).ok()?.verify().ok());
@@ -97,7 +138,30 @@ fn verify(
     if !is_continued {
         return Err(unusable(archive, "it lacks entries, or does not continue this backup"));
     }
-    Ok(Extended { tree: Mark { size: levels.size(), root: levels.root() }, lists })
+    let (mut erasures, mut unexplained) = (Removals::default(), 0);
+    for Finding { index, what, .. } in
+        audit.finish(clock::now())?.1.into_iter().filter(|it| it.index >= Some(size))
+    {
+        let degree = match what {
+            What::ErasedSilently => Degree::Redact,
+            What::ForgottenSilently => Degree::Forget,
+            _ => continue,
+        };
+        match index.and_then(|index| unlogged.get(&index)) {
+            Some(seal) => erasures.add_erasure(degree, seal),
+            None => unexplained += 1,
+        }
+    }
+    let warning = format!(
+        "messages whose keys were destroyed in the archive without a record: {unexplained}"
+    );
+    let tree = Mark { size: levels.size(), root: levels.root() };
+    Ok(Extended {
+        tree,
+        lists,
+        erasures,
+        warnings: Vec::from_iter((unexplained > 0).then_some(warning)),
+    })
 }
 
 fn unusable(archive: &NodeArchive, what: impl ToString) -> RestoreError {

@@ -1,61 +1,49 @@
 //! [LOG-30] Access and data that were removed since a backup, according to the data that it replaces.
 
-use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
 
 use cmtp_client::audit::{Journal, Next, RecordKeys};
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::Record;
 use cmtp_spec::EntryType;
 
+use crate::clock;
 use crate::config::{ApiKey, ApiKeyFile, JOURNAL, api_keys_of};
+use crate::node::archive::KeysAt;
 use crate::node::repeat::Removals;
 
 /// The facts that replaced data has about the time since a backup.
 #[derive(Debug, Default)]
 pub(super) struct Removed {
     entries: Removals,
-    keys: Vec<KeysAt>,
-    /// Whether the newest replaced journal could be read to its end.
+    pub(super) keys: Vec<KeysAt>,
+    /// The time of an earlier restore that did not know all removals since this backup.
+    gap: Option<u64>,
+    /// Whether the replaced data has the whole time since the backup.
     pub(super) is_complete: bool,
-}
-
-/// The keys of one API at some time.
-#[derive(Debug)]
-struct KeysAt {
-    api: String,
-    keys: Vec<ApiKey>,
-    /// Seconds since 1970. Keys that were created later are missing for another reason.
-    time: u64,
 }
 
 impl Removed {
     /// Reads the replaced `directories` of `node`, oldest first, as far as they are intact. The
-    /// backup's last entry has the time `since`.
+    /// restored journal's last entry has the time `since`.
     pub(super) fn read(directories: &[PathBuf], node: PublicKey, since: u64) -> Self {
         let mut removed = Self::default();
+        let mut newest = None;
         for directory in directories {
-            removed.is_complete = removed.read_journal(directory, node, since).is_some();
-            for api in ApiKeyFile::apis_in_node(directory) {
-                let file = ApiKeyFile::in_node(directory, &api);
-                let modified = fs::metadata(file.path()).and_then(|it| it.modified());
-                let Some(time) = modified.ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok())
-                else {
-                    continue;
-                };
-                match file.list() {
-                    // A file's time comes from a coarser clock.
-                    Ok(keys) => removed.keys.push(KeysAt {
-                        api: api.to_string(),
-                        keys,
-                        time: time.as_secs() + 1,
-                    }),
-                    Err(_damaged) => removed.is_complete = false,
-                }
-            }
+            let last = removed.read_journal(directory, node, since);
+            newest = newest.max(last);
+            let gap =
+                fs::read_to_string(directory.join(GAP)).ok().and_then(|it| it.trim().parse().ok());
+            removed.gap = removed.gap.max(gap.filter(|gap| *gap >= since));
+            let keys = KeysAt::in_node(directory);
+            // An older copy knows nothing of the time in between.
+            removed.is_complete = last.is_some()
+                && newest >= Some(since)
+                && removed.gap.is_none()
+                && !keys.contains(&None);
+            removed.keys.extend(keys.into_iter().flatten());
         }
         removed
     }
@@ -64,16 +52,13 @@ impl Removed {
     /// as `API/NAME`.
     pub(super) fn apply(&self, staging: &Path) -> io::Result<Vec<String>> {
         self.entries.save(staging)?;
+        if !self.is_complete {
+            fs::write(staging.join(GAP), format!("{}\n", self.gap.unwrap_or_else(clock::now)))?;
+        }
         let mut names = Vec::new();
         for api in ApiKeyFile::apis_in_node(staging) {
             let file = ApiKeyFile::in_node(staging, &api);
-            let later = self.keys.iter().filter(|it| it.api == api.as_str());
-            let later = Vec::from_iter(later.map(|it| {
-                (it.time, HashSet::<_>::from_iter(it.keys.iter().map(|key| &key.sha256)))
-            }));
-            let is_removed = |key: &ApiKey| {
-                later.iter().any(|(time, keys)| key.created <= *time && !keys.contains(&key.sha256))
-            };
+            let is_removed = |key: &ApiKey| self.keys.iter().any(|it| it.lacks(api.as_str(), key));
             // A damaged file admits nobody.
             if !file.list().unwrap_or_default().iter().any(is_removed) {
                 continue;
@@ -90,22 +75,24 @@ impl Removed {
         Ok(names)
     }
 
-    /// Returns `None` unless the journal is intact.
-    fn read_journal(&mut self, directory: &Path, node: PublicKey, since: u64) -> Option<()> {
+    /// Returns the time of the last entry, if the journal is intact.
+    fn read_journal(&mut self, directory: &Path, node: PublicKey, since: u64) -> Option<u64> {
         let journal = Journal::open(&directory.join(JOURNAL), RecordKeys::Beside).ok();
         let mut journal = journal.filter(|it| it.node() == node)?;
         // A clock that was set back gives many entries the same time. Repeating one is harmless.
         let is_later = |record: &&Record| record.entry.time >= since;
+        let mut last = 0;
         loop {
             match journal.read().ok()? {
                 Next::Commit(commit) => {
+                    last = commit.time;
                     for record in commit.pieces.iter().filter(is_later) {
                         self.entries.add(record);
                         self.keys.extend(cluster_keys(record).into_iter().flatten());
                     }
                 }
                 Next::FileEnd => {}
-                Next::End => return Some(()),
+                Next::End => return Some(last),
                 _ => return None,
             }
         }
@@ -116,9 +103,8 @@ impl Removed {
 fn cluster_keys(record: &Record) -> Option<impl Iterator<Item = KeysAt>> {
     let entry = Some(record.entry).filter(|it| it.entry_type == EntryType::CONFIG)?;
     let keys = api_keys_of(str::from_utf8(&record.hidden.content(&entry.seal)?).ok()?).ok()??;
-    Some(keys.into_iter().map(move |(api, keys)| KeysAt {
-        api,
-        keys,
-        time: entry.time / 1_000_000,
-    }))
+    Some(keys.into_iter().map(move |(api, keys)| KeysAt::new(api, keys, entry.time / 1_000_000)))
 }
+
+/// The file with the time of a restore that did not know all removals, in microseconds since 1970.
+const GAP: &str = "removals-unknown-until";

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_client::archive::{ArchiveError, PartReader};
@@ -13,6 +12,7 @@ use cmtp_codec::log::log_origin;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::https::link::Link;
 use crate::https::proofs::pieces::{Missing, Pieces, Query, Source};
 use crate::node::archive::on_own_thread;
 use crate::node::fleet::Membership;
@@ -27,23 +27,63 @@ pub(super) struct ArchivedRecords {
     found: VecDeque<u64>,
 }
 
+/// A search for the entries of one message.
+struct Search {
+    records: ArchivedRecords,
+    link: Link,
+    /// The message's first entry, once it is known.
+    begin: Option<u64>,
+    /// The first entry that has not been searched.
+    next: u64,
+}
+
+/// The reason why a search has paused.
+enum EndOf {
+    Message,
+    Part,
+    Archive,
+}
+
 /// Opens the message of node `number`, and waits for its upload if need be.
-pub(super) async fn open(
-    fleet: &Arc<Membership>,
-    number: u32,
-    query: Query,
-) -> Result<Pieces, Missing> {
-    let (query, deadline) = (Arc::new(query), Instant::now() + UPLOAD_WAIT);
-    loop {
-        let (fleet, asked) = (Arc::clone(fleet), Arc::clone(&query));
-        match on_reader(move || open_now(&fleet, number, &asked)).await {
-            // The end of a stream may not be uploaded yet either.
-            Err(Missing::NotArchived | Missing::Open) if Instant::now() < deadline => {
-                sleep(POLL_INTERVAL).await
-            }
-            opened => return opened,
+pub(super) async fn open(fleet: &Membership, number: u32, query: Query) -> Result<Pieces, Missing> {
+    let deadline = Instant::now() + UPLOAD_WAIT;
+    // The link's MAC shows that the node exists, so this one has yet to read the newest roster.
+    let listed = loop {
+        match fleet.roster().and_then(|it| it.node(number).cloned()) {
+            Some(listed) => break listed,
+            None if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+            None => return Err(Missing::NoStorage),
         }
+    };
+    if listed.state == NodeState::Revoked && query.link.index >= listed.size() {
+        return Err(Missing::LostWithNode);
     }
+    let archive = fleet.archive.node(listed.did);
+    let records = ArchivedRecords {
+        parts: PartReader::new(archive.clone()),
+        commits: Vec::new(),
+        origin: log_origin(&listed.did, query.link.log),
+        found: VecDeque::new(),
+    };
+    let mut search = Search { records, link: query.link, begin: None, next: query.link.index };
+    let is_final = listed.state != NodeState::Active;
+    let is_open = loop {
+        // One part at a time, so that others get their turn, and a client that leaves ends the search.
+        let reached;
+        (reached, search) = on_reader(move || Ok((search.step()?, search))).await?;
+        let has_begun = search.begin.is_some();
+        match reached {
+            EndOf::Message => break false,
+            EndOf::Part => {}
+            EndOf::Archive if has_begun && query.allows_partial => break true,
+            EndOf::Archive if is_final => return Err(Missing::LostWithNode),
+            EndOf::Archive if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+            EndOf::Archive if has_begun => return Err(Missing::Open),
+            EndOf::Archive => return Err(Missing::NotArchived),
+        }
+    };
+    let keys = on_reader(move || archive.key_list()?.ok_or(Missing::NotArchived)).await?;
+    Ok(Pieces::new(Source::Archive(Box::new(search.records)), keys, &query, is_open))
 }
 
 /// Runs `read` on one of a few threads, which the journal's own readers do not need.
@@ -55,33 +95,42 @@ pub(super) async fn on_reader<T: Send + 'static>(
         let reader = READERS.acquire().await;
         on_own_thread(move || (read(), reader).0).await
     };
-    timeout(READ_TIME, reading).await.unwrap_or(Err(Missing::NotArchived))
+    timeout(READ_TIME, reading).await.unwrap_or(Err(Missing::NoStorage))
 }
 
-fn open_now(fleet: &Membership, number: u32, query: &Query) -> Result<Pieces, Missing> {
-    let listed =
-        fleet.roster().and_then(|it| it.node(number).cloned()).ok_or(Missing::NotArchived)?;
-    if listed.state == NodeState::Revoked && query.link.index >= listed.size() {
-        return Err(Missing::LostWithNode);
+impl Search {
+    /// Searches the rest of one part.
+    fn step(&mut self) -> Result<EndOf, Missing> {
+        loop {
+            let index = self.next;
+            let Some((commit, offset)) = self.records.commit(index)? else {
+                return Ok(EndOf::Archive);
+            };
+            let Record { entry, begin, .. } = commit.pieces[offset];
+            if self.begin.is_none() {
+                if !entry.is_of_message() || entry.message_id != self.link.id {
+                    return Err(Missing::Lost);
+                }
+                self.begin = Some(begin);
+                self.records.found.extend((begin != index).then_some(begin));
+            }
+            self.next += 1;
+            if Some(begin) == self.begin && entry.is_of_message() {
+                self.records.found.push_back(index);
+                if entry.ends_message() {
+                    return Ok(EndOf::Message);
+                }
+            }
+            if self
+                .records
+                .commits
+                .last()
+                .is_some_and(|it| it.first + it.pieces.len() as u64 == self.next)
+            {
+                return Ok(EndOf::Part);
+            }
+        }
     }
-    let mut records = ArchivedRecords {
-        parts: PartReader::new(fleet.archive.node(listed.did)),
-        commits: Vec::new(),
-        origin: log_origin(&listed.did, query.link.log),
-        found: VecDeque::new(),
-    };
-    let is_final = listed.state != NodeState::Active;
-    let absent = if is_final { Missing::LostWithNode } else { Missing::NotArchived };
-    let first = records.record(query.link.index)?.ok_or(absent)?.clone();
-    if !first.entry.is_of_message() || first.entry.message_id != query.link.id {
-        return Err(Missing::Lost);
-    }
-    let is_open = !records.find_pieces(query.link.index, &first)?;
-    if is_open && !query.allows_partial {
-        return Err(Missing::Open);
-    }
-    let keys = records.parts.archive.key_list()?.ok_or(Missing::NotArchived)?;
-    Ok(Pieces::new(Source::Archive(Box::new(records)), keys, &query.user, is_open))
 }
 
 impl ArchivedRecords {
@@ -93,26 +142,6 @@ impl ArchivedRecords {
         Ok(commit
             .receipt(&origin, offset)
             .map(|receipt| (index, commit.pieces[offset].clone(), receipt)))
-    }
-
-    /// Lists the entries of the message whose first seal is in entry `index`. Returns whether it has ended.
-    fn find_pieces(&mut self, index: u64, first: &Record) -> Result<bool, ArchiveError> {
-        self.found.extend(Some(first.begin).filter(|begin| *begin != index));
-        for index in index.. {
-            let Some(record) = self.record(index)? else { break };
-            let is_last = record.entry.ends_message();
-            if record.begin == first.begin && record.entry.is_of_message() {
-                self.found.push_back(index);
-                if is_last {
-                    return Ok(true);
-                }
-            }
-        }
-        Ok(false)
-    }
-
-    fn record(&mut self, index: u64) -> Result<Option<&Record>, ArchiveError> {
-        Ok(self.commit(index)?.map(|(commit, offset)| &commit.pieces[offset]))
     }
 
     /// Returns the commit of entry `index`, and the entry's position in it.
@@ -142,4 +171,5 @@ impl From<ArchiveError> for Missing {
 /// Twice the longest interval between uploads.
 const UPLOAD_WAIT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-const READ_TIME: Duration = Duration::from_secs(30);
+/// Less than the 30 s after which many clients give up.
+const READ_TIME: Duration = Duration::from_secs(15);

@@ -49,7 +49,7 @@ pub(super) fn open(pipeline: &Pipeline, query: &Query) -> Result<Pieces, Missing
     let records =
         JournalRecords { journal: Arc::clone(journal), id, begin, found, searched: index + 1 };
     let keys = pipeline.iam.keys.get().list().clone();
-    Ok(Pieces::new(Source::Journal(records), keys, &query.user, is_open))
+    Ok(Pieces::new(Source::Journal(records), keys, query, is_open))
 }
 
 impl JournalRecords {

@@ -4,13 +4,13 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use cmtp_codec::http::Door;
+use cmtp_codec::http::{ApiName, Door};
 use cmtp_codec::journal::{Record, read_links};
 use cmtp_codec::{
     Chain, Digest, Entry, Frame, KeyList, PublicKey, Receipt, Seal, StoredHeader, Verified,
     Verifier,
 };
-use cmtp_spec::{EntryType, KeyUse, limits};
+use cmtp_spec::{EntryType, FieldIndex, KeyUse, limits};
 
 use crate::https::link::Link;
 use crate::https::proofs::archived::ArchivedRecords;
@@ -23,6 +23,8 @@ pub(super) struct Query {
     /// The time of the last message that the MAC's key is valid for.
     pub(super) until: u64,
     pub(super) user: String,
+    /// The API that the message must be for. The secret of a fleet's links is in many places.
+    pub(super) api: Option<ApiName>,
     pub(super) allows_partial: bool,
 }
 
@@ -35,6 +37,7 @@ pub(super) struct Pieces {
     /// Whether the message is a stream without a final seal.
     pub(super) is_open: bool,
     user: String,
+    api: Option<ApiName>,
     chain: Chain,
     /// The layer hashes, or `None` once there are too many to store.
     heads: Option<Vec<Digest>>,
@@ -72,14 +75,20 @@ pub(super) enum Missing {
 }
 
 impl Pieces {
-    pub(super) fn new(source: Source, keys: Verified<KeyList>, user: &str, is_open: bool) -> Self {
+    pub(super) fn new(
+        source: Source,
+        keys: Verified<KeyList>,
+        query: &Query,
+        is_open: bool,
+    ) -> Self {
         let keys = Arc::new(keys);
         Self {
             source,
             verifier: Verifier::new(Some(keys.root), Some(Arc::clone(&keys))),
             keys,
             is_open,
-            user: user.to_owned(),
+            user: query.user.clone(),
+            api: query.api.clone(),
             chain: Chain::EMPTY,
             heads: Some(Vec::new()),
         }
@@ -152,6 +161,10 @@ impl Pieces {
             door.and_then(|door| door.user.filter(|user| door.is_in_node && user.id == self.user))
                 .ok_or(Missing::Lost)?;
             let origin = links.first().and_then(|link| link.layer()).ok_or(Missing::Lost)?;
+            let api = origin.text(FieldIndex::TARGET).and_then(|target| target.split(':').nth(1));
+            if self.api.as_ref().is_some_and(|it| Some(it.as_str()) != api) {
+                return Err(Missing::Forged);
+            }
             StoredHeader::for_origin(origin).encode(frames);
         }
         for core in read_links(cores, self.chain.length()).map_err(damaged)? {

@@ -3,12 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cmtp_client::archive::{ArchiveError, NodeArchive};
+use cmtp_client::archive::{ArchiveError, NodeArchive, Object};
+use cmtp_codec::fleet::Certificate;
+use cmtp_codec::{KeyList, PublicKey, Signature};
+use cmtp_spec::{KeyUse, uses};
+use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 
-use crate::clock;
+use crate::node_keys::NodeKeys;
 
-/// A node's report. It is not signed, so it earns the node nothing.
+/// A node's report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NodeReport {
     pub(crate) name: String,
@@ -24,21 +28,57 @@ pub(crate) struct NodeReport {
     pub(crate) trouble: Option<String>,
 }
 
+/// A report that its node has signed.
+pub(crate) struct StoredReport {
+    pub(crate) report: NodeReport,
+    pub(crate) certificate: Option<Certificate>,
+    /// The time of its upload by the storage's clock, in microseconds since 1970.
+    time: u64,
+}
+
 impl NodeReport {
     /// The time after which a running node repeats its report.
     pub(super) const INTERVAL: Duration = Duration::from_secs(20);
     /// The age of a report from which its node counts as gone.
     pub(crate) const SILENCE: Duration = Duration::from_secs(90);
 
-    /// Returns the node's last valid report, and its age. Blocks.
-    pub(crate) fn read(node: &NodeArchive) -> Result<Option<(Self, Duration)>, ArchiveError> {
-        let Some(object) = node.keys.get(OBJECT)? else { return Ok(None) };
-        let age = Duration::from_micros(clock::now().saturating_sub(object.modified));
-        Ok(serde_json::from_slice(&object.bytes).ok().map(|report| (report, age)))
+    /// The value in `api_keys` for a file that cannot be read.
+    pub(crate) const INVALID_KEYS: &'static str = "invalid";
+
+    /// Returns the node's last report, if it has signed that. Blocks.
+    pub(crate) fn read(node: &NodeArchive) -> Result<Option<StoredReport>, ArchiveError> {
+        match node.keys.get(OBJECT) {
+            Err(ArchiveError::Damaged { .. }) => Ok(None),
+            read => Ok(read?.and_then(|object| StoredReport::verify(&object, &node.did))),
+        }
     }
 
-    pub(super) fn write(&self, node: &NodeArchive) -> Result<(), ArchiveError> {
-        node.keys.put(OBJECT, serde_json::to_vec(self).unwrap_or_default()).map(drop)
+    pub(super) fn write(&self, node: &NodeArchive, keys: &NodeKeys) -> Result<(), ArchiveError> {
+        let text = serde_json::to_string(self).unwrap_or_default();
+        let signature =
+            BASE64.encode(&keys.layer_key().sign(uses::FLEET_REPORT, text.as_bytes()).0);
+        let list = BASE64.encode(&keys.list().to_bytes());
+        node.keys.put(OBJECT, format!("{list}\n{signature}\n{text}")).map(drop)
+    }
+}
+
+impl StoredReport {
+    /// Returns its age at the time `now`.
+    pub(crate) const fn age(&self, now: u64) -> Duration {
+        Duration::from_micros(now.saturating_sub(self.time))
+    }
+
+    /// [FLT-14] Anyone who can write to the bucket could otherwise close an erasure.
+    fn verify(object: &Object, did: &PublicKey) -> Option<Self> {
+        let mut lines = object.bytes.splitn(3, |byte| *byte == b'\n');
+        let list = KeyList::from_bytes(BASE64.decode(lines.next()?).ok()?).ok()?.verify().ok()?;
+        let signature = Signature(BASE64.decode(lines.next()?).ok()?.try_into().ok()?);
+        let text = lines.next().filter(|_| list.root == *did)?;
+        let mut keys =
+            list.keys.iter().filter(|it| it.key_use == KeyUse::LAYER && !list.is_marked(&it.key));
+        keys.find(|it| it.key.verify(uses::FLEET_REPORT, text, &signature).is_ok())?;
+        let report = serde_json::from_slice(text).ok()?;
+        Some(Self { report, certificate: Certificate::of(&list), time: object.modified })
     }
 }
 

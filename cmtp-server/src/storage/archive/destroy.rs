@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use cmtp_client::archive::{NodeArchive, Part, Shelf};
 use cmtp_codec::journal::{Commit, Degree, EncryptionKeys, Erasure, Expiry, Hidden, Record};
 
-use crate::storage::archive::UploadError;
+use crate::storage::archive::{UploadError, check_unversioned};
 
 /// Keys to destroy.
 #[derive(Debug, Default)]
@@ -42,8 +42,13 @@ impl Destruction {
         for commit in commits.iter() {
             (commit.first..).zip(&commit.pieces).for_each(|(index, it)| own.add_note(index, it));
         }
+        own.apply_to(part, commits);
+    }
+
+    /// Destroys the keys in the `commits` of `part`.
+    pub(super) fn apply_to(&self, part: Part, commits: &mut [Commit]) {
         let mut records = Vec::from_iter(commits.iter_mut().flat_map(|commit| &mut commit.pieces));
-        for run in &own.0 {
+        for run in &self.0 {
             run.offsets(part).for_each(|at| run.destroy(&mut records[at].hidden.keys.0));
         }
     }
@@ -96,7 +101,7 @@ impl Run {
 fn destroy(archive: &NodeArchive, part: Part, runs: &[Run]) -> Result<(), UploadError> {
     let runs = Vec::from_iter(runs.iter().filter(|run| run.offsets(part).next().is_some()));
     let name = part.name(Shelf::Keys);
-    let found = if runs.is_empty() { None } else { archive.keys.get(&name)? };
+    let found = if runs.is_empty() { None } else { archive.keys.get_part(&name)? };
     let Some(found) = found else { return Ok(()) };
     let mut bytes = found.bytes.to_vec();
     let (keys, _) = bytes.as_chunks_mut();
@@ -104,8 +109,8 @@ fn destroy(archive: &NodeArchive, part: Part, runs: &[Run]) -> Result<(), Upload
     for run in &runs {
         run.offsets(part).take_while(|at| *at < count).for_each(|at| run.destroy(&mut keys[at]));
     }
-    if bytes != found.bytes && archive.keys.replace(&name, bytes, Some(&found.tag))?.is_versioned {
-        return Err(UploadError::Versioned(archive.keys.url().to_string()));
+    if bytes != found.bytes {
+        check_unversioned(&archive.keys, &archive.keys.replace(&name, bytes, Some(&found.tag))?)?;
     }
     if runs.iter().any(|run| run.is_expiry) { compact(archive, part) } else { Ok(()) }
 }

@@ -3,11 +3,11 @@
 use cmtp_client::archive::{NodeArchive, Part, Shelf};
 use cmtp_codec::journal::Commit;
 
-use crate::storage::archive::{Destruction, UploadError};
+use crate::storage::archive::{Destruction, UploadError, part_of, write_part};
 
 /// The last parts of an archive.
 #[derive(Debug)]
-pub(crate) struct Tail {
+pub(super) struct Tail {
     /// The number of entries in parts that are not recent.
     pub(super) merged: u64,
     /// The recent parts that follow them without a gap.
@@ -16,7 +16,7 @@ pub(crate) struct Tail {
 
 impl Tail {
     /// Lists the parts of an archive whose last checkpoint has `size` entries.
-    pub(crate) fn find(archive: &NodeArchive, size: u64) -> Result<Self, UploadError> {
+    pub(super) fn find(archive: &NodeArchive, size: u64) -> Result<Self, UploadError> {
         let mut listed = archive.parts(Shelf::Records, true, 0)?;
         let mut merged = listed.iter().map(|part| part.first).fold(size, u64::min);
         while let Some(last) = archive.parts(Shelf::Records, false, merged)?.pop() {
@@ -33,13 +33,13 @@ impl Tail {
     }
 
     /// Returns the number of entries.
-    pub(crate) fn end(&self) -> u64 {
+    pub(super) fn end(&self) -> u64 {
         self.recent.last().map_or(self.merged, |part| part.end)
     }
 
     /// Deletes the objects that an interrupted write or merge has left behind entry `size`, or among
     /// the recent ones.
-    pub(crate) fn tidy(&self, archive: &NodeArchive, size: u64) -> Result<(), UploadError> {
+    pub(super) fn tidy(&self, archive: &NodeArchive, size: u64) -> Result<(), UploadError> {
         for shelf in [Shelf::Records, Shelf::Keys] {
             let mut unused = archive.parts(shelf, true, 0)?;
             unused.retain(|part| !self.recent.contains(part));
@@ -56,22 +56,16 @@ impl Tail {
         Ok(())
     }
 
-    /// [ARC-2] Uploads `commits`, which follow the recent parts, or replace them unless `is_recent`.
+    /// Uploads `commits`, which follow the recent parts, or replace them unless `is_recent`.
     pub(super) fn add(
         &mut self,
         archive: &NodeArchive,
         mut commits: Vec<Commit>,
         is_recent: bool,
     ) -> Result<(), UploadError> {
-        let Some((first, last)) = commits.first().zip(commits.last()) else { return Ok(()) };
-        let part =
-            Part { first: first.first, end: last.first + last.pieces.len() as u64, is_recent };
+        let Some(part) = part_of(&commits, is_recent) else { return Ok(()) };
         Destruction::apply_within(part, &mut commits);
-        let (records, keys) = part.encode(&archive.did, commits);
-        if archive.keys.put(&part.name(Shelf::Keys), keys)?.is_versioned {
-            return Err(UploadError::Versioned(archive.keys.url().to_string()));
-        }
-        archive.records.put(&part.name(Shelf::Records), records)?;
+        write_part(archive, part, commits)?;
         if is_recent {
             self.recent.push(part);
             return Ok(());

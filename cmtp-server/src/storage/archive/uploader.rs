@@ -3,12 +3,16 @@
 use std::sync::Arc;
 
 use cmtp_client::archive::{ArchiveError, NodeArchive, PartReader, Tag};
-use cmtp_codec::journal::Commit;
+use cmtp_codec::journal::{Commit, Record};
 use cmtp_codec::log::{SignedCheckpoint, parse_log_origin};
 use cmtp_spec::EntryType;
 
 use crate::node_keys::NodeKeys;
-use crate::storage::archive::{Destruction, Tail, UploadError, check_key_storage};
+use crate::storage::archive::repair::Repair;
+use crate::storage::archive::{
+    Destruction, PART_BYTES, PARTS_PER_CALL, Tail, UploadError, check_key_storage,
+    check_keys_place, check_unversioned, read_commits,
+};
 use crate::storage::journal::Follower;
 use crate::storage::log::{SignedTree, TransparencyLog, read};
 
@@ -17,8 +21,9 @@ pub(crate) struct Uploader {
     archive: NodeArchive,
     journal: Follower,
     log: Arc<TransparencyLog>,
-    /// Only their log key is used, which never changes.
     keys: Arc<NodeKeys>,
+    repair: Repair,
+    calls_until_repair: u32,
     /// `None` at first, and after an error.
     progress: Option<Progress>,
 }
@@ -36,6 +41,8 @@ struct Progress {
     published: (u64, u64),
     /// The keys that archived notes declare destroyed, and that may still exist.
     pending: Destruction,
+    /// The number of entries that have the notes of all destroyed keys in the parts.
+    notes_end: u64,
 }
 
 /// The result of [`Uploader::upload`].
@@ -48,13 +55,21 @@ pub(crate) struct Uploaded {
 }
 
 impl Uploader {
-    pub(crate) const fn new(
+    pub(crate) fn new(
         archive: NodeArchive,
         journal: Follower,
         log: Arc<TransparencyLog>,
         keys: Arc<NodeKeys>,
     ) -> Self {
-        Self { archive, journal, log, keys, progress: None }
+        Self {
+            archive,
+            journal,
+            log,
+            keys,
+            repair: Repair::default(),
+            calls_until_repair: 0,
+            progress: None,
+        }
     }
 
     /// Compares the archive with the journal. It adds no entry.
@@ -64,17 +79,31 @@ impl Uploader {
     }
 
     /// Uploads some of the entries under the log's last checkpoint. After the last, it publishes the
-    /// checkpoint with a proof that it extends the first `known` entries.
-    pub(crate) fn upload(&mut self, known: u64) -> Result<Uploaded, UploadError> {
+    /// checkpoint with a proof that it extends the first `known` entries. `keys` are the current ones.
+    pub(crate) fn upload(
+        &mut self,
+        known: u64,
+        keys: Arc<NodeKeys>,
+    ) -> Result<Uploaded, UploadError> {
+        self.keys = keys;
         let mut progress = self.progress.take().map_or_else(|| self.resume(), Ok)?;
         let (tree, mut is_published) = self.claim(&mut progress)?;
         for _ in 0..PARTS_PER_CALL {
             self.add_part(&mut progress, tree.size)?;
         }
         progress.pending.apply(&self.archive)?;
-        let (has_more, sizes) =
-            (progress.tail.end() < tree.size, (tree.size, known.min(tree.size)));
-        if !has_more && tree.size > 0 && (!is_published || progress.published != sizes) {
+        let mut has_more = progress.tail.end() < tree.size;
+        // [ARC-5] The next checkpoint has the notes of the keys that were already gone.
+        let is_whole = !has_more && tree.size >= progress.notes_end.max(1);
+        if is_whole {
+            self.calls_until_repair = self.calls_until_repair.saturating_sub(1);
+            has_more = self.calls_until_repair == 0 && self.repair(&mut progress, &tree)?;
+            if self.calls_until_repair == 0 && !has_more {
+                self.calls_until_repair = CALLS_PER_REPAIR;
+            }
+        }
+        let sizes = (tree.size, known.min(tree.size));
+        if is_whole && (!is_published || progress.published != sizes) {
             let growth = self.log.growth(&tree, sizes.1)?;
             self.archive.records.put(NodeArchive::CHECKPOINT, growth.to_string())?;
             (progress.published, is_published) = (sizes, true);
@@ -93,14 +122,15 @@ impl Uploader {
             }
             _ => {
                 let claim = self.archive.keys.replace(
-                    CLAIM,
+                    NodeArchive::CLAIM,
                     tree.note.to_string(),
                     progress.claim.as_ref(),
                 );
                 if matches!(claim, Err(ArchiveError::Conflict { .. })) {
                     self.resume()?;
                 }
-                progress.claim = Some(claim?);
+                // [ARC-6] Versioning may have been switched on since the start.
+                check_unversioned(&self.archive.keys, progress.claim.insert(claim?))?;
                 Ok((tree, false))
             }
         }
@@ -108,8 +138,12 @@ impl Uploader {
 
     /// Uploads the next entries below `size`, if there are any.
     fn add_part(&self, progress: &mut Progress, size: u64) -> Result<(), UploadError> {
-        let Progress { tail, recent_bytes, pending, .. } = progress;
-        let mut commits = self.read(tail.end(), size, PART_BYTES.saturating_sub(*recent_bytes))?;
+        let Progress { tail, recent_bytes, pending, notes_end, .. } = progress;
+        let mut commits = read_commits(
+            &self.journal,
+            tail.end()..size,
+            PART_BYTES.saturating_sub(*recent_bytes),
+        )?;
         if commits.is_empty() {
             return Ok(());
         }
@@ -124,27 +158,41 @@ impl Uploader {
         *recent_bytes += commits.iter().map(Commit::size).sum::<usize>();
         let is_recent = *recent_bytes < PART_BYTES && tail.recent.len() < RECENT_MAX;
         if !is_recent {
-            commits.splice(..0, self.read(tail.merged, tail.end(), usize::MAX)?);
+            commits.splice(..0, read_commits(&self.journal, tail.merged..tail.end(), usize::MAX)?);
             *recent_bytes = 0;
+        }
+        let is_erased = |it: &Record| !it.hidden.keys.has_content();
+        if commits.iter().any(|commit| commit.pieces.iter().any(is_erased)) {
+            *notes_end = self.journal.durable();
         }
         tail.add(&self.archive, commits, is_recent)
     }
 
-    /// Reads the commits from entry `next` up to entry `end`. It stops after `bytes`, but reads at least one.
-    fn read(&self, mut next: u64, end: u64, bytes: usize) -> Result<Vec<Commit>, UploadError> {
-        let (mut commits, mut size) = (Vec::new(), 0);
-        while next < end && (size < bytes || commits.is_empty()) {
-            let commit = self.journal.commit(next)?;
-            next = commit.first + commit.pieces.len() as u64;
-            size += commit.size();
-            commits.push(commit);
+    /// [ARC-11] Replaces some of the objects that are missing. Returns whether there may be more.
+    fn repair(&mut self, progress: &mut Progress, tree: &SignedTree) -> Result<bool, UploadError> {
+        self.record_keys_place()?;
+        if tree.size == self.journal.durable() && !is_valid(self.archive.key_list())? {
+            self.archive.records.put(NodeArchive::KEY_LIST, self.keys.list().to_bytes())?;
         }
-        Ok(commits)
+        if !is_valid(self.archive.checkpoint())? {
+            // No proof starts from there, so the checkpoint is published again.
+            progress.published.1 = u64::MAX;
+        }
+        self.repair.step(&self.archive, &self.journal, &progress.tail)
+    }
+
+    fn record_keys_place(&self) -> Result<(), UploadError> {
+        if !check_keys_place(&self.archive)? {
+            let url = self.archive.separate_keys.as_ref().map(ToString::to_string);
+            self.archive.records.put(NodeArchive::KEYS_URL, url.unwrap_or_default())?;
+        }
+        Ok(())
     }
 
     /// Reads the state of the archive, checks that the journal continues it, and deletes leftovers.
     fn resume(&self) -> Result<Progress, UploadError> {
-        let claim = self.archive.keys.get(CLAIM)?;
+        check_keys_place(&self.archive)?;
+        let claim = self.archive.keys.get(NodeArchive::CLAIM)?;
         let claimed = claim.as_ref().and_then(|it| self.signed(str::from_utf8(&it.bytes).ok()?));
         // A restore from this archive has lost the entries that were claimed, but not uploaded.
         if let Some((_, tree)) = claimed.filter(|(log, _)| *log >= self.journal.log()) {
@@ -159,17 +207,29 @@ impl Uploader {
         check_key_storage(&self.archive.keys)?;
         let tail = Tail::find(&self.archive, size)?;
         let recent_bytes = if tail.recent.is_empty() { 0 } else { PART_BYTES };
-        self.check_last_entry(tail.end())?;
+        let notes_end = match tail.end() > size {
+            true => self.check_last_entry(tail.end()).map(|()| self.journal.durable())?,
+            false => 0,
+        };
+        self.record_keys_place()?;
         tail.tidy(&self.archive, size)?;
         let (mut pending, mut next) = (Destruction::default(), size);
-        while let Some(commit) = self.read(next, tail.end(), 0)?.pop() {
+        while let Some(commit) = read_commits(&self.journal, next..tail.end(), 0)?.pop() {
             (commit.first..)
                 .zip(&commit.pieces)
                 .for_each(|(index, it)| pending.add_note(index, it));
             next = commit.first + commit.pieces.len() as u64;
         }
         let claim = claim.map(|it| it.tag);
-        Ok(Progress { tail, recent_bytes, claim, target: None, published: (size, 0), pending })
+        Ok(Progress {
+            tail,
+            recent_bytes,
+            claim,
+            target: None,
+            published: (size, 0),
+            pending,
+            notes_end,
+        })
     }
 
     /// Returns the log's number and the tree of a checkpoint, if this node has signed it. Anyone who can
@@ -211,11 +271,15 @@ impl Uploader {
     }
 }
 
-/// The object with the checkpoint whose entries are being uploaded.
-const CLAIM: &str = "claim";
-/// A reader of one proof downloads a whole part.
-const PART_BYTES: usize = 4 << 20;
+/// Returns whether an object exists and is intact.
+fn is_valid<T>(read: Result<Option<T>, ArchiveError>) -> Result<bool, ArchiveError> {
+    match read {
+        Err(ArchiveError::Damaged { .. }) => Ok(false),
+        read => Ok(read?.is_some()),
+    }
+}
+
 /// An hour at the default interval, and fewer than one listing returns.
 const RECENT_MAX: usize = 720;
-/// A stop waits for this many parts.
-const PARTS_PER_CALL: usize = 8;
+/// Once a minute at the default interval.
+const CALLS_PER_REPAIR: u32 = 12;

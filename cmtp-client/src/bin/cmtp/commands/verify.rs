@@ -149,6 +149,13 @@ impl Verify {
         expected.timestamps = self.authorities.options_for(file)?;
         expected.peer = self.peer.peer;
         expected.request = Some(&check);
+        if self
+            .key_list
+            .as_ref()
+            .is_some_and(|it| std::fs::read(it).is_ok_and(|it| Roster::is_in(&it)))
+        {
+            return Err(anyhow!("--key-list: this is a fleet's roster; pass it as --roster").into());
+        }
         let given =
             self.key_list.as_deref().map(read_key_list).transpose().map_err(Failure::usage)?;
         let owner = given.as_ref().map(|list| list.root);

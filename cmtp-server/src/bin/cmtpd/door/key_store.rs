@@ -51,6 +51,9 @@ impl KeyStoreArgs {
                 self.state.api.as_ref().is_none_or(|it| *it == api),
                 "--file has the keys of {api}; omit --for"
             );
+            if !path.exists() {
+                crate::terminal::note(format_args!("there is no file {} yet", path.display()));
+            }
             return Ok(KeyStore { api, place: Place::File(ApiKeyFile::new(path)) });
         }
         let of_door = || {

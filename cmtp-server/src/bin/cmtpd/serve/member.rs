@@ -40,6 +40,7 @@ pub(super) async fn serve(
             (open.await?, signals)
         }
     };
+    cmtp_server::ArchiveState::of(&config.data).set(config.archive.as_ref())?;
     let report = member.journal_report();
     tracing::info!(
         entries = report.entries,

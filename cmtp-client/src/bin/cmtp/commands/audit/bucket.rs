@@ -33,6 +33,7 @@ pub(super) fn open(
     source: &Path,
     keys: Option<&Path>,
     choice: Option<NodeChoice>,
+    fleet: Option<PublicKey>,
 ) -> Outcome<Option<Contents>> {
     let Some(url) = url_of(source)? else {
         return match choice {
@@ -43,7 +44,7 @@ pub(super) fn open(
     let not_in_s3 = || Failure::usage(anyhow!("--keys: {}", ArchiveError::Url));
     let keys = keys.map(|keys| url_of(keys)?.ok_or_else(not_in_s3)).transpose()?;
     let archive = Archive::open(&url, keys.as_ref()).map_err(Failure::usage)?;
-    let mut contents = archive.contents(keys.is_none()).map_err(failure)?;
+    let mut contents = archive.contents(fleet).map_err(failure)?;
     contents.nodes.retain(|node| choice.is_none_or(|choice| is_chosen(node, choice)));
     if contents.nodes.is_empty() && choice.is_some() {
         return Err(anyhow!("{url} has no such node; `cmtp audit verify` lists its nodes").into());
@@ -82,7 +83,16 @@ fn is_chosen(node: &NodeArchive, choice: NodeChoice) -> bool {
 }
 
 pub(super) fn is_url(typed: &Path) -> bool {
-    typed.to_str().is_some_and(|it| it.starts_with(BucketUrl::SCHEME))
+    typed.to_str().is_some_and(|it| it.get(..3).is_some_and(|it| it.eq_ignore_ascii_case("s3:")))
+}
+
+/// Returns the option that provides the keys of an archive in S3, or else of one on disk.
+pub(super) fn keys_option(archive: Option<&NodeArchive>) -> String {
+    match archive.map(|it| it.recorded_keys().ok().flatten().flatten()) {
+        Some(Some(url)) => format!("--keys {url}"),
+        Some(None) => "--keys s3://BUCKET/PREFIX".to_owned(),
+        None => "--keys FILE".to_owned(),
+    }
 }
 
 fn url_of(typed: &Path) -> Outcome<Option<BucketUrl>> {

@@ -8,6 +8,7 @@ use clap::Args;
 use cmtp_client::archive::{Contents, NodeArchive};
 use cmtp_client::audit::{AuditError, Journal, Next, open_journal};
 use cmtp_client::program::Progress;
+use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{Commit, Expired, Expiry};
 
 use crate::commands::audit::bucket::{self, NodeChoice};
@@ -27,12 +28,15 @@ pub(super) struct Source {
     /// Read only this node of a fleet.
     #[arg(long, value_name = "NUMBER|DID")]
     pub(super) node: Option<NodeChoice>,
+    /// The fleet that the user trusts.
+    #[arg(skip)]
+    pub(super) fleet: Option<PublicKey>,
 }
 
 impl Source {
     /// Returns the nodes, if the source is in S3.
     pub(super) fn in_bucket(&self) -> Outcome<Option<Contents>> {
-        bucket::open(&self.path, self.keys.as_deref(), self.node)
+        bucket::open(&self.path, self.keys.as_deref(), self.node, self.fleet)
     }
 }
 

@@ -90,10 +90,11 @@ impl Search {
         self.filter.check()?;
         let journals = self.journals()?;
         let path = self.source.path.display();
-        let lacks_keys = journals.iter().any(|it| !it.journal.has_keys());
-        if let Some(option) = self.filter.needs_keys().filter(|_| lacks_keys) {
+        let without_keys = journals.iter().find(|it| !it.journal.has_keys());
+        if let Some((option, commits)) = self.filter.needs_keys().zip(without_keys) {
+            let keys = bucket::keys_option(commits.journal.archive());
             return Err(Failure::usage(anyhow!(
-                "{path}: {option} searches messages, which can't be read without their keys; pass --keys FILE"
+                "{path}: {option} searches messages, which can't be read without their keys; pass {keys}"
             )));
         }
         let layout = match (self.json, self.csv) {

@@ -16,7 +16,7 @@ use cmtp_view::Exchange;
 use crate::commands::audit::bucket::{self, NodeChoice};
 use crate::commands::audit::commits::Source;
 use crate::commands::audit::request::Content;
-use crate::commands::audit::show::find::{Found, WantedAt, find};
+use crate::commands::audit::show::find::{Found, Wanted, WantedAt, find, node_with};
 use crate::commands::audit::show::view::{Part, View};
 use crate::commands::verify;
 use crate::exit::{Exit, Failure, Outcome};
@@ -82,17 +82,9 @@ impl Show {
         if let Some(path) = &self.save {
             terminal::check_parent_dir("--save", path)?;
         }
-        let mut nodes = self.entries.iter().filter_map(|it| it.1);
-        if let Some(node) = nodes.next().filter(|_| bucket::is_url(&self.source.path)) {
-            if nodes.any(|other| other != node) {
-                return Err(anyhow!(
-                    "the entries are of several nodes; show those of each on their own"
-                )
-                .into());
-            }
-            self.source.node = Some(NodeChoice::Number(node));
-        }
-        let found = find(&self.source, &Vec::from_iter(self.entries.iter().map(|it| it.0)))?;
+        let wanted = Vec::from_iter(self.entries.iter().map(|it| it.0));
+        self.choose_node(&wanted)?;
+        let found = find(&self.source, &wanted)?;
         if found.len() > 1 && (self.save.is_some() || self.body.is_some()) {
             let entries: Vec<_> = found.iter().map(|it| it.request.index.to_string()).collect();
             return Err(anyhow!(
@@ -109,6 +101,31 @@ impl Show {
             self.show(found).map_err(|failure| failure.about(about))?;
         }
         Ok(Exit::Success)
+    }
+
+    /// Limits the source to the node of a fleet that has the entries.
+    fn choose_node(&mut self, wanted: &[Wanted]) -> Outcome<()> {
+        let is_in_bucket = bucket::is_url(&self.source.path);
+        let is_numbered = |it: &WantedAt| it.1.is_some() && matches!(it.0, Wanted::Entry(_));
+        if !is_in_bucket && self.entries.iter().any(is_numbered) {
+            return Err(
+                anyhow!("NODE/ENTRY is for the archive of a fleet; pass only the entry").into()
+            );
+        }
+        self.source.fleet = self.pin.and_then(Pin::fleet);
+        let named = self.entries.iter().filter_map(|it| it.1).filter(|_| is_in_bucket);
+        let mut nodes = self.source.node.into_iter().chain(named.map(NodeChoice::Number));
+        self.source.node = match nodes.next() {
+            Some(node) if nodes.any(|other| other != node) => {
+                return Err(anyhow!(
+                    "the arguments name several nodes; show the entries of each on their own"
+                )
+                .into());
+            }
+            None => node_with(&self.source, wanted)?,
+            node => node,
+        };
+        Ok(())
     }
 
     fn show(&self, found: &Found) -> Outcome<()> {

@@ -152,7 +152,8 @@ impl Verify {
         let mut options = self.options()?;
         let source = Path::new(&self.source);
         let pinned = options.pin.filter(|_| bucket::is_url(source)).map(NodeChoice::Did);
-        let contents = bucket::open(source, self.keys.as_deref(), self.node)?;
+        let fleet = self.pin.and_then(Pin::fleet);
+        let contents = bucket::open(source, self.keys.as_deref(), self.node, fleet)?;
         let archive = match contents {
             Some(fleet) if fleet.roster.is_some() && self.node.or(pinned).is_none() => {
                 return fleet::audit(&self, fleet, options, color);
@@ -170,7 +171,7 @@ impl Verify {
                 }
                 Some(bucket::only_node(source, contents)?)
             }
-            None if self.pin.and_then(Pin::fleet).is_some() => {
+            None if fleet.is_some() => {
                 return Err(anyhow!(
                     "the archive of a fleet is in S3; for this source, pin the node's DID"
                 )
@@ -192,7 +193,7 @@ impl Verify {
             written.with_context(|| path.display().to_string())?;
         }
         self.format.print(&result.text(terminal::style(&io::stdout(), color)), &result.json())?;
-        self.warn_of_unread(result.unread());
+        self.warn_of_unread(result.unread(), archive.as_ref());
         self.conclude(&result, &options)
     }
 
@@ -251,6 +252,8 @@ impl Verify {
             skipped,
             time: now,
             last_time,
+            state: archive.and_then(|it| it.listed.as_ref()).map(|it| it.state),
+            lacks_keys: archive.is_some_and(|it| !it.reads_keys()),
             has_keys,
             is_trusted,
             is_witnessed,
@@ -289,12 +292,10 @@ impl Verify {
         Ok(result.exit)
     }
 
-    fn warn_of_unread(&self, unread: u64) {
+    fn warn_of_unread(&self, unread: u64, archive: Option<&NodeArchive>) {
         if unread > 0 && self.keys.is_none() && !self.log_only && !self.is_url() {
             let messages = if unread == 1 { "message was" } else { "messages were" };
-            let keys =
-                if bucket::is_url(Path::new(&self.source)) { "s3://BUCKET/PREFIX" } else { "FILE" };
-            say!("{unread} {messages} not read; pass --keys {keys}");
+            say!("{unread} {messages} not read; pass {}", bucket::keys_option(archive));
         }
     }
 

@@ -2,6 +2,7 @@
 
 use anyhow::{Context, ensure};
 use bytes::{Buf, Bytes};
+use cmtp_codec::fleet::{Certificate, NodeState};
 use cmtp_codec::{
     Assembler, FrameReader, Message, Part, PublicKey, Source, StoredHeader, Verifier,
 };
@@ -77,7 +78,8 @@ fn verify(mut file: Bytes, expected: &Expectations<'_>) -> anyhow::Result<Option
                 if verifier.layers() == 0 {
                     let audience = link.layer().and_then(|origin| origin.key(FieldIndex::AUDIENCE));
                     let audience = audience.context("the file withholds the request")?;
-                    let is_known = expected.known_nodes.contains(&audience);
+                    let is_known = expected.known_nodes.contains(&audience)
+                        || is_in_fleet(&audience, expected);
                     node = Some(audience).filter(|it| is_known || expected.node == Some(*it));
                 }
                 links.push((*link).clone());
@@ -104,4 +106,12 @@ fn verify(mut file: Bytes, expected: &Expectations<'_>) -> anyhow::Result<Option
         .filter(|_| is_sealed && is_whole)
         .context("the file has data that no seal covers; is it still being written?")?;
     Ok(Some(Prefix { message: Message { links, interims: Vec::new(), seal }, node }))
+}
+
+/// [FLT-2] [FLT-6] Returns whether a key list ties `node` to the trusted fleet, and no roster revokes it.
+fn is_in_fleet(node: &PublicKey, expected: &Expectations<'_>) -> bool {
+    let lists = expected.key_lists.iter().filter(|list| list.root == *node);
+    let mut listed = expected.rosters.iter().filter_map(|roster| roster.find(node));
+    lists.filter_map(|list| Certificate::of(list)).any(|it| Some(it.fleet) == expected.fleet)
+        && listed.all(|it| it.state != NodeState::Revoked)
 }

@@ -1,10 +1,12 @@
 //! Reassembly of selected messages from a journal.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::str::FromStr;
 
 use anyhow::anyhow;
 use bytes::Bytes;
+use cmtp_client::program::Progress;
 use cmtp_client::text;
 use cmtp_codec::journal::{Commit, MessageReader, Sealers};
 use cmtp_codec::log::log_origin;
@@ -12,6 +14,7 @@ use cmtp_codec::{KeyList, Link};
 use cmtp_spec::EntryType;
 use uuid::Uuid;
 
+use crate::commands::audit::bucket::{self, NodeChoice};
 use crate::commands::audit::commits::{Commits, Source};
 use crate::commands::audit::request::{Names, Request};
 use crate::commands::proofs::PROOF_LINK;
@@ -110,6 +113,31 @@ pub(super) fn find(source: &Source, wanted: &[Wanted]) -> Outcome<Vec<Found>> {
     found.collect()
 }
 
+/// Returns the node of a fleet that has the first of `wanted`, if that is a message ID.
+pub(super) fn node_with(source: &Source, wanted: &[Wanted]) -> Outcome<Option<NodeChoice>> {
+    let Some(&Wanted::Id(id, _)) = wanted.first() else { return Ok(None) };
+    let Some(fleet) = source.in_bucket()?.filter(|it| it.nodes.len() > 1) else { return Ok(None) };
+    let mut found = Vec::new();
+    for node in fleet.nodes {
+        let did = node.did;
+        let mut commits = Commits::of_archive(node.without_keys(), Rc::new(Progress::new(None)));
+        while let Some(commit) = commits.read()? {
+            if commit.pieces.iter().any(|it| it.entry.message_id == id.into_bytes()) {
+                found.push(did);
+                break;
+            }
+        }
+    }
+    let path = source.path.display();
+    match found[..] {
+        [did] => Ok(Some(NodeChoice::Did(did))),
+        [] => Err(anyhow!("{path}: there is no message {id}").into()),
+        [did, ..] => {
+            Err(anyhow!("{path}: several nodes have {id}; choose one, as with --node {did}").into())
+        }
+    }
+}
+
 /// Returns an entry of each wanted message.
 fn entries_of(source: &Source, wanted: &[Wanted]) -> Outcome<Vec<u64>> {
     let mut entries = Vec::new();
@@ -147,8 +175,9 @@ fn entries_of(source: &Source, wanted: &[Wanted]) -> Outcome<Vec<u64>> {
 fn first_entries(source: &Source, entries: &[u64]) -> Outcome<Vec<u64>> {
     let (mut commits, path) = (Commits::open(source)?, source.path.display());
     if !commits.journal.has_keys() {
+        let keys = bucket::keys_option(commits.journal.archive());
         return Err(
-            anyhow!("{path}: messages can't be read without their keys; pass --keys FILE").into()
+            anyhow!("{path}: messages can't be read without their keys; pass {keys}").into()
         );
     }
     let (mut wanted, mut begins) = (entries.to_vec(), Vec::new());

@@ -7,12 +7,11 @@ use anyhow::anyhow;
 use clap::ColorChoice;
 use cmtp_base::clock;
 use cmtp_client::archive::{Contents, StoredRoster};
-use cmtp_client::audit::{AuditOptions, keep_roster, kept_roster};
+use cmtp_client::audit::{AuditOptions, keep_roster, kept_roster, roster_file};
 use cmtp_client::text::format_duration;
 use cmtp_client::{Paint, Style};
-use cmtp_codec::fleet::{NodeState, Pin, Roster, RosterNode};
+use cmtp_codec::fleet::{Pin, Roster, RosterNode};
 use cmtp_codec::{PublicKey, Replay};
-use cmtp_view::value;
 use serde_json::{Value, json};
 
 use crate::commands::audit::verify::report::{AuditReport, verdict};
@@ -60,7 +59,8 @@ pub(super) fn audit(
         report.nodes.push((listed, result));
     }
     verify.format.print(&report.text(terminal::style(&io::stdout(), color)), &report.json())?;
-    verify.warn_of_unread(report.nodes.iter().map(|(_, it)| it.unread()).sum());
+    let unread = report.nodes.iter().map(|(_, it)| it.unread()).sum();
+    verify.warn_of_unread(unread, contents.nodes.iter().find(|it| !it.reads_keys()));
     if let Some(finding) = report.findings.first() {
         return Err(Failure::invalid(anyhow!("{}: {finding}", verify.source)));
     }
@@ -107,7 +107,10 @@ fn change(roster: &Roster, options: &AuditOptions) -> Outcome<Option<String>> {
     let Some(home) = &options.home else { return Ok(None) };
     let kept = kept_roster(home, &roster.fleet).map_err(failure)?;
     let change = kept.and_then(|kept| roster.check_follows(&kept).err());
-    Ok(change.map(|change| format!("since your last audit, {change}")))
+    Ok(change.map(|change| {
+        let kept = roster_file(home, &roster.fleet);
+        format!("since your last audit, {change}; to accept that, move {} away", kept.display())
+    }))
 }
 
 impl FleetReport<'_> {
@@ -143,7 +146,7 @@ impl FleetReport<'_> {
             lines.extend(
                 findings.map(|it| format!("  {}", style.paint(Paint::Red, &it.to_string()))),
             );
-            let notes = notes(listed, report).into_iter().chain(report.skipped.lines());
+            let notes = notes(report).into_iter();
             lines.extend(notes.map(|it| format!("  {}", style.paint(Paint::Yellow, &it))));
         }
         if self.nodes.iter().any(|(_, it)| !it.is_witnessed) && self.exit() == Exit::Success {
@@ -174,18 +177,8 @@ impl FleetReport<'_> {
 }
 
 /// Returns the facts about a node that are no findings.
-fn notes(listed: &RosterNode, report: &AuditReport) -> Vec<String> {
-    let last = match report.summary.entries {
-        0 => "its start".to_owned(),
-        _ => value::time(report.last_time),
-    };
-    let mut notes = Vec::from_iter(match listed.state {
-        NodeState::Lost => Some(format!("its volume was lost, with every entry after {last}")),
-        NodeState::Revoked => {
-            Some(format!("its keys may be stolen, so no entry after {last} counts"))
-        }
-        NodeState::Active | NodeState::Retired => None,
-    });
+fn notes(report: &AuditReport) -> Vec<String> {
+    let mut notes = report.caveats();
     let restores = report.summary.restores.iter();
     notes.extend(restores.map(|it| format!("it was restored from a backup at entry {}", it.index)));
     if report.summary.receipts_pending > 0 {

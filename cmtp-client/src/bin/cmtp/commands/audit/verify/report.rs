@@ -3,6 +3,7 @@
 use cmtp_client::{Paint, Style};
 use cmtp_codec::PublicKey;
 use cmtp_codec::audit::{Finding, Restore, Summary};
+use cmtp_codec::fleet::NodeState;
 use cmtp_codec::log::{SignedCheckpoint, parse_log_origin};
 use cmtp_view::value;
 use serde_json::json;
@@ -42,6 +43,10 @@ pub(super) struct AuditReport {
     pub(super) time: u64,
     /// The time of the last entry, in microseconds since 1970.
     pub(super) last_time: u64,
+    /// The node's state in its fleet.
+    pub(super) state: Option<NodeState>,
+    /// Whether the source is in S3, and its keys were not read.
+    pub(super) lacks_keys: bool,
     /// Whether the audited directory contains the node's private keys.
     pub(super) has_keys: bool,
     /// Whether the user trusts the node or its log.
@@ -65,6 +70,25 @@ impl AuditReport {
         self.summary.restores.last().is_some_and(|last| Some(last.log) == number)
     }
 
+    /// [FLT-9] Returns the limits of the verdict that are no findings.
+    pub(super) fn caveats(&self) -> Vec<String> {
+        let last = match self.summary.entries {
+            0 => "its start".to_owned(),
+            _ => value::time(self.last_time),
+        };
+        let state = match self.state {
+            Some(NodeState::Lost) => {
+                Some(format!("its volume was lost, with every entry after {last}"))
+            }
+            Some(NodeState::Revoked) => {
+                Some(format!("its keys may be stolen, so no entry after {last} counts"))
+            }
+            _ => None,
+        };
+        let keys = self.lacks_keys.then(|| "only its log was checked, and no message".to_owned());
+        state.into_iter().chain(keys).chain(self.skipped.lines()).collect()
+    }
+
     pub(super) fn text(&self, style: Style) -> String {
         let (paint, word) = verdict(self.exit);
         let mut out = format!("{}: {}\n", style.paint(paint, word), self.node);
@@ -81,7 +105,7 @@ impl AuditReport {
         if more > 0 {
             out.push_str(&format!("  and {more} more\n"));
         }
-        for line in self.skipped.lines() {
+        for line in self.caveats() {
             out.push_str(&format!("  {}\n", style.paint(Paint::Yellow, &line)));
         }
         let Summary { entries, known, .. } = self.summary;
@@ -146,6 +170,7 @@ impl AuditReport {
         for Restore { index, log, lost, .. } in &self.summary.restores {
             text.push_str(&format!("restore {index} {log} {lost}\n"));
         }
+        text.extend(self.state.map(|state| format!("fleet {state}\n")));
         text.push_str(if self.is_witnessed {
             "witnesses required\n"
         } else {
@@ -172,7 +197,7 @@ impl AuditReport {
         let restore = |it: &Restore| json!({ "index": it.index, "log": it.log, "time": it.time, "lost": it.lost });
         let findings: Vec<_> = self.found.shown.iter().map(finding).collect();
         let counts = self.summary.all_counts().map(|(name, count)| (name.to_owned(), json!(count)));
-        json!({
+        let mut json = json!({
             "verdict": verdict(self.exit).1,
             "node": self.node.to_string(),
             "log": self.checkpoint.as_ref().map(|it| it.untrusted().origin.clone()),
@@ -188,7 +213,11 @@ impl AuditReport {
             "findings": findings,
             "findings_not_shown": self.found.more,
             "unchecked": self.skipped.json(),
-        })
+        });
+        if let Some(state) = self.state {
+            json["state"] = json!(state.as_str());
+        }
+        json
     }
 }
 

@@ -1,0 +1,54 @@
+//! [LOG-30] The API keys that a node had at some time, by which a restore knows the removed ones.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use cmtp_client::archive::{ArchiveError, NodeArchive};
+use serde::{Deserialize, Serialize};
+
+use crate::config::{ApiKey, ApiKeyFile};
+
+/// The keys of one API at some time, without their names.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeysAt {
+    api: String,
+    sha256: BTreeSet<String>,
+    /// Seconds since 1970. Keys that were created later are missing for another reason.
+    time: u64,
+}
+
+impl KeysAt {
+    pub(crate) fn new(api: String, keys: Vec<ApiKey>, time: u64) -> Self {
+        Self { api, sha256: keys.into_iter().map(|key| key.sha256).collect(), time }
+    }
+
+    /// Reads the files in the data directory `data`. An item is `None` if its file is damaged.
+    pub(crate) fn in_node(data: &Path) -> Vec<Option<Self>> {
+        let read = |api| {
+            let file = ApiKeyFile::in_node(data, &api);
+            let modified = fs::metadata(file.path()).and_then(|it| it.modified()).ok()?;
+            // A file's time comes from a coarser clock.
+            let time = modified.duration_since(UNIX_EPOCH).ok()?.as_secs() + 1;
+            Some(file.list().ok().map(|keys| Self::new(api.to_string(), keys, time)))
+        };
+        ApiKeyFile::apis_in_node(data).into_iter().filter_map(read).collect()
+    }
+
+    /// Reads those that the node has archived. Blocks. They are not signed, because they admit nobody.
+    pub(crate) fn in_archive(archive: &NodeArchive) -> Result<Option<Vec<Self>>, ArchiveError> {
+        Ok(archive.keys.get(OBJECT)?.and_then(|it| serde_json::from_slice(&it.bytes).ok()))
+    }
+
+    pub(super) fn upload(all: &[Self], archive: &NodeArchive) -> Result<(), ArchiveError> {
+        archive.keys.put(OBJECT, serde_json::to_vec(all).unwrap_or_default()).map(drop)
+    }
+
+    /// Returns whether this shows that `key` of `api` was removed.
+    pub(crate) fn lacks(&self, api: &str, key: &ApiKey) -> bool {
+        self.api == api && key.created <= self.time && !self.sha256.contains(&key.sha256)
+    }
+}
+
+const OBJECT: &str = "api-keys";
