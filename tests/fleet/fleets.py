@@ -58,6 +58,9 @@ class Fleet(Scene):
         key = [] if command == "status" else ["--key", self.key]
         return self.run_program("cmtpd", "fleet", command, *arguments, "--config", self.config, *key, **options)
 
+    def erase_ada(self, *arguments, **options):
+        return self.fleet("erase", "--user", "api_key/ada", "--yes", *arguments, **options)
+
     def maintain(self, **options):
         with self.job:
             return self.fleet("maintain", "--nodes", f"{{name}}.fleet:{self.http_port}", **options)

@@ -27,9 +27,9 @@ class Orders(http.server.BaseHTTPRequestHandler):
     go_on = threading.Event()
 
     def do_GET(self):
+        body = self.rfile.read(int(self.headers.get("content-length", 0))) or b"ok"
         if self.path == "/stream":
             return self.stream()
-        body = self.rfile.read(int(self.headers.get("content-length", 0))) or b"ok"
         self.wfile.write(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s" % (len(body), body))
 
     do_POST = do_GET
@@ -66,7 +66,7 @@ class Node:
         self.scene, self.name, self.process = scene, name, None
         self.data, self.config, self.log = (scene.folder / f"{name}{end}" for end in ("", ".toml", ".log"))
         self.port, self.http, self.line = free_port(), (host, http_port or free_port()), Line(scene.storage)
-        self.environment = scene.storage.environment(self.line.url)
+        self.environment = scene.storage.environment(None if scene.IS_DIRECT else self.line.url)
         self.configure(tables)
         scene.addCleanup(self.close)
 
@@ -150,12 +150,23 @@ class Node:
         assert response.status == 200, response
         return response.link
 
+    def open_stream(self, key):
+        """Returns the response to a call with the body `private`, which ends once the test sets `Orders.go_on`."""
+        connection = http.client.HTTPConnection("127.0.0.1", self.port)
+        self.scene.addCleanup(connection.close)
+        connection.request("POST", "/stream", b"private", {"authorization": f"Bearer {key}", "host": "api.test"})
+        stream = connection.getresponse()
+        assert b"first" in stream.readline()
+        return stream
+
     def get(self, link, key):
         return send(self.port, link, key)
 
 
 class Scene(unittest.TestCase):
     INTERVAL, SEGMENT, LOG_LINES = 250, 1 << 20, 25
+    # Whether the nodes bypass their `Line`.
+    IS_DIRECT = False
     storage, out = None, None
 
     @classmethod
@@ -196,6 +207,16 @@ class Scene(unittest.TestCase):
     def search(self, *arguments):
         found = self.cmtp("audit", "search", self.url, "--keys", self.keys_url, "--json", *arguments).stdout
         return [json.loads(line) for line in found.splitlines()]
+
+    def texts(self, text):
+        return len(self.search("--text", text))
+
+    def remove(self, *paths):
+        """Deletes objects, and returns a function that puts them back."""
+        intact = {path: self.storage.request("GET", path) for path in paths}
+        for path in paths:
+            self.storage.request("DELETE", path)
+        return lambda: [self.storage.request("PUT", *it) for it in intact.items()]
 
     def show(self, *arguments, **options):
         return self.cmtp("audit", "show", self.url, "--keys", self.keys_url, "--pin", self.pin, *arguments, **options)

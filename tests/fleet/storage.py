@@ -90,12 +90,13 @@ class Storage:
 
 
 class Line:
-    """A TCP proxy. `blocked` is a pattern of requests that it drops."""
+    """A TCP proxy. `blocked` is a pattern of requests that it drops, and `delayed` of one that it keeps."""
 
     def __init__(self, storage):
         self.listener = socket.create_server(("127.0.0.1", free_port()))
         self.url = f"http://127.0.0.1:{self.listener.getsockname()[1]}"
         self.target, self.blocked, self.dropped = ("127.0.0.1", storage.port), None, 0
+        self.delayed, self.kept = None, None
         threading.Thread(target=self.accept, daemon=True).start()
 
     def cut(self, pattern=b"^[A-Z]+ /"):
@@ -103,6 +104,12 @@ class Line:
 
     def mend(self):
         self.blocked = None
+
+    def deliver(self):
+        """Sends the request that was kept, and returns the status."""
+        with socket.create_connection(self.target) as server:
+            server.sendall(self.kept)
+            return int(server.recv(15).split()[1])
 
     def close(self):
         self.listener.shutdown(socket.SHUT_RDWR)
@@ -120,6 +127,12 @@ class Line:
     def copy(self, source, sink):
         with source, contextlib.suppress(OSError):
             while data := source.recv(1 << 16):
+                if self.delayed and re.match(self.delayed, data):
+                    self.delayed, self.kept = None, data
+                    source.settimeout(1)
+                    while data := source.recv(1 << 16):
+                        self.kept += data
+                    break
                 if (blocked := self.blocked) and blocked.search(data):
                     self.dropped += 1
                     break

@@ -22,8 +22,12 @@ class Single(Scene):
     def objects(self, bucket, directory):
         return self.storage.list(f"{bucket}/{self.node.directory}/{directory}/")
 
-    def texts(self, text):
-        return len(self.search("--text", text))
+    def erase_ada(self, **options):
+        return self.node.cmtpd("erase", "--forget", "--user", "api_key/ada", "--yes", **options)
+
+    def lose_disk(self):
+        self.node.kill()
+        shutil.rmtree(self.node.data)
 
     def fill(self, calls=5):
         """Makes enough calls for a part that is not recent."""
@@ -44,17 +48,16 @@ class Basics(Single):
         node.wait_for_archive()
         self.assertTrue(self.objects("records", "records") and self.objects("records", "recent/records"))
         self.assertIn("sound", self.audit().stdout)
-        self.assertIn("not read; pass --keys s3://", self.cmtp("audit", "verify", self.url, "--pin", self.pin).stderr)
+        self.assertIn(f"not read; pass --keys {self.keys_url}", self.cmtp("audit", "verify", self.url, "--pin", self.pin).stderr)
         self.assertEqual(self.texts("private"), 2)
         self.show(kept[0], "--save", self.folder / "saved.cmtp")
         self.assertIn("proved", self.cmtp("verify", self.folder / "saved.cmtp", "--pin", self.pin).stdout)
 
-        node.cmtpd("erase", "--forget", "--user", "api_key/ada", "--yes")
+        self.erase_ada()
         self.assertEqual(self.texts("private"), 0)
         self.audit()
 
-        node.kill()
-        shutil.rmtree(node.data)
+        self.lose_disk()
         self.assertIn("entries came from s3://", node.cmtpd("restore", backup).stdout)
         node.start()
         self.assertEqual([node.get(link, self.ada).status for link in erased], [410, 410])
@@ -80,10 +83,10 @@ class Failures(Single):
             until("the step has failed", lambda before=before: self.node.line.dropped > before)
             self.node.kill()
             # The erasure is recorded, but the command must not call it done.
-            self.assertIn("archive still has the keys", self.node.cmtpd("erase", "--forget", "--user", "api_key/ada", "--yes", code=1).stderr)
+            self.assertIn("archive still has the keys", self.erase_ada(code=1).stderr)
             self.node.line.mend()
             self.node.start().call(self.bob, b"kept")
-            self.assertIn("the archive has completed", self.node.cmtpd("erase", "--forget", "--user", "api_key/ada", "--yes").stderr)
+            self.assertIn("the archive has completed", self.erase_ada().stderr)
             self.node.wait_for_archive()
             self.assertEqual((self.texts("private"), self.texts("kept")), (0, number + 1))
             # No object has keys that an erasure would miss.
@@ -116,6 +119,9 @@ class Failures(Single):
         shutil.copytree(self.folder / "older", self.node.data)
         self.assertEqual(self.node.launch().process.wait(60), 1)
         self.assertIn("is an older copy", self.node.log.read_text())
+        self.node.line.cut()
+        self.assertEqual(self.node.launch().process.wait(60), 1)
+        self.node.line.mend()
         self.node.cmtpd("restore", self.folder / "older")
         self.node.start().wait_for_archive()
         self.assertEqual(len(self.search("--user", "api_key/ada")), 1)
@@ -182,6 +188,7 @@ class Failures(Single):
             (keys, lambda it: it[:-64] + b"\1" * 64, "does not decrypt"),
             (keys, lambda it: it[:-64] + bytes(64), "no erasure is recorded"),
             (last, None, "the journal ends before"),
+            (f"records/{self.node.directory}/key-list", None, "key-list is missing"),
             (checkpoint, None, "missing or older"),
             (checkpoint, lambda _: older, "missing or older"),
         ]:
@@ -189,7 +196,7 @@ class Failures(Single):
                 intact = self.storage.request("GET", path)
                 self.storage.request(*(("PUT", path, change(intact)) if change else ("DELETE", path)))
                 self.assertIn(cause, self.audit(code=4).both)
-                if path != checkpoint and "erasure" not in cause:
+                if "older" not in cause and "erasure" not in cause and "key-list" not in cause:
                     self.assertIn("can't restore from the archive", self.node.cmtpd("restore", self.folder / "backup", code=1).stderr)
                 self.storage.request("PUT", path, intact)
         self.audit()
@@ -242,9 +249,14 @@ class Failures(Single):
         until("the cluster has formed", lambda: all(it.health().startswith("ok") for it in members))
         until("all vote", lambda: members[0].cmtpd("cluster", "status", code=None).stdout.count("follower") == 2)
         self.pin, key = members[0].did, members[0].cmtpd("api-key", "add", "ada").stdout.strip()
+        bob, root = members[0].cmtpd("api-key", "add", "bob").stdout.strip(), members[0].data / "node.key"
         for count in 1, 2:
             leader = until("a member leads", lambda: next((it for it in members if it.get("/v1/orders", key).status == 200), None))
-            leader.wait_for_archive()
+            leader.call(bob, b"private")
+            follower = next(it for it in members if it is not leader)
+            # The killed member can't confirm the second erasure.
+            follower.cmtpd("erase", "--forget", "--user", "api_key/bob", "--yes", "--root", root, code=count - 1)
+            self.assertEqual(self.texts("private"), 0)
             leader.kill()
             members.remove(leader)
             self.assertEqual(len(self.search("--user", "api_key/ada")), count)
@@ -253,12 +265,14 @@ class Failures(Single):
     def test_a_mistake_names_its_cause(self):
         for variables, cause in [
             ({"AWS_ENDPOINT_URL": "http://storage.test"}, "AWS_ALLOW_HTTP"),
+            ({"AWS_REGION": "eu-west-1\r"}, "AWS_REGION ends in a carriage return"),
             ({"AWS_SECRET_ACCESS_KEY": "wrong"}, "check the credentials"),
         ]:
             self.assertIn(cause, self.cmtp("audit", "verify", self.url, code=None, environment=variables).stderr)
+        self.assertIn("needs a directory", self.cmtp("audit", "entries", self.url, code=2).stderr)
         self.assertIn("no archive found", self.cmtp("audit", "search", self.url, code=2).stderr)
         self.assertIn("expected s3://BUCKET", self.cmtp("audit", "search", "s3:///a", code=2).stderr)
-        self.assertIn("create the bucket", self.cmtp("audit", "search", "s3://missing", code=3).stderr)
+        self.assertIn("bucket's name", self.cmtp("audit", "search", "s3://missing", code=3).stderr)
 
 
 if __name__ == "__main__":

@@ -106,7 +106,7 @@ class Links(Fleet):
         self.assertEqual(other.get(f"{link[:-33]}{self.number(other)}{link[-32:]}", self.ada).status, 404)
         self.assertEqual([it.get(f"{link}?format=tlog-proof", self.ada).status for it in (one, other)], [200, 409])
         [found] = self.search("--text", "hello")
-        for name in link, f"{found['node']}/{found['index']}":
+        for name in link, link.rsplit("/")[-1][:32], f"{found['node']}/{found['index']}":
             self.assertEqual(self.show(name, "--body", "request").stdout, "hello")
         self.assertIn("--node", self.show(found["index"], code=2).stderr)
         # The certificate and the link outlast the node's keys.
@@ -116,12 +116,8 @@ class Links(Fleet):
 
     def test_a_stream_has_its_proof_at_another_node_once_it_ends(self):
         one, other = self.start(2)
-        connection = http.client.HTTPConnection("127.0.0.1", one.port)
-        self.addCleanup(connection.close)
-        connection.request("GET", "/stream", headers={"authorization": f"Bearer {self.ada}", "host": "api.test"})
-        stream = connection.getresponse()
+        stream = one.open_stream(self.ada)
         link = stream.getheader("cmtp-proof")
-        self.assertIn(b"first", stream.readline())
         self.assertIn(b"first", until("it is archived", lambda: (it := other.get(f"{link}?partial", self.ada)).status == 200 and it).body)
         for _ in range(5):
             one.call(self.bob, os.urandom(500_000))
@@ -217,33 +213,31 @@ class Identity(Fleet):
         other.stop()
         self.maintain()
         newest, objects = self.storage.request("GET", roster), self.storage.list(f"records/{other.directory}/")
-        intact = {path: self.storage.request("GET", path) for path in objects}
         last = [path for path in objects if "/recent/" in path][-1]
         for removed in objects, [last, f"records/{other.directory}/checkpoint"]:
-            for path in removed:
-                self.storage.request("DELETE", path)
+            put_back = self.remove(*removed)
             # A first audit finds it too.
             self.assertIn("node 2 (api-1): invalid", self.audit(code=4, environment={"CMTP_HOME": str(self.folder / "new")}).stdout)
             self.assertIn("api-1", self.maintain(code=1).stderr)
-            for path in removed:
-                self.storage.request("PUT", path, intact[path])
+            self.assertIn("api-1", self.fleet("status", code=1).stderr)
+            put_back()
         self.audit()
         self.storage.request("PUT", roster, older)
         self.assertIn("since your last audit", self.audit(code=4).stdout)
         fresh = {"CMTP_HOME": str(self.folder / "newer")}
         self.assertIn("is not in the roster", self.audit("--receipt", proof, code=4, environment=fresh).stdout)
-        until("the node warns", lambda: "can't follow the fleet's roster" in one.health())
+        until("the node warns", lambda: "fleet/roster: the roster is not newer" in one.health())
         self.storage.request("PUT", roster, newest.replace(b"active", b"retired"))
         self.assertIn("has not signed", self.audit(code=4).stderr)
         self.storage.request("DELETE", roster)
         self.assertIn("no roster", self.audit(code=4).stderr)
-        self.assertIn("roster of its nodes is missing", self.maintain(code=1).stderr)
+        self.assertIn("continued from its copy", self.maintain().stdout)
+        self.audit()
+        self.remove(roster, f"keys/{self.prefix}/fleet/roster-copy")
+        self.assertIn("its copy are missing", self.maintain(code=1).stderr)
 
 
 class Erasure(Fleet):
-    def erase_ada(self):
-        self.fleet("erase", "--user", "api_key/ada", "--yes")
-
     def test_status_names_a_node_that_misses_a_key_removal(self):
         # [FLT-11]
         one, other = self.start(2)
@@ -278,12 +272,12 @@ class Erasure(Fleet):
         late.line.mend()
         self.wait_for_problems("start it, or retire it")
         self.maintain()
-        self.assertEqual(len(self.search("--text", "private")), 3)
+        self.assertEqual(self.texts("private"), 3)
         stopped.start()
         self.wait_for_problems()
         self.assertIn("done on every node: 12 messages", self.maintain().stdout)
         self.assertEqual(self.storage.list(f"keys/{self.prefix}/fleet/orders/"), [])
-        self.assertEqual((self.search("--text", "private"), len(self.search("--text", "kept"))), ([], 4))
+        self.assertEqual((self.search("--text", "private"), self.texts("kept")), ([], 4))
         for node in running, stopped, late:
             self.assertEqual(self.cmtp("audit", "search", node.data, "--text", "private").stdout, "")
         self.assertEqual([running.get(link, self.bob).status for link in kept], [200] * 4)
@@ -311,8 +305,8 @@ class Erasure(Fleet):
         node.stop()
         self.fleet("retire", "1", "--yes")
         self.maintain()
-        self.assertEqual(len(self.search("--text", "private")), 1)
+        self.assertEqual(self.texts("private"), 1)
         self.config.write_text(f'{self.config.read_text()}retention.age = "2h"')
         self.maintain()
-        self.assertEqual([len(self.search("--text", text)) for text in ("private", "kept")], [0, 1])
+        self.assertEqual([self.texts(text) for text in ("private", "kept")], [0, 1])
         self.audit()
