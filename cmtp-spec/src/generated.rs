@@ -1031,6 +1031,38 @@ pub mod limits {
     ///
     /// Unit: exports.
     pub const EXPORTS_MAX: u64 = 120;
+    /// Maximum number of values and amounts that one route lists.
+    ///
+    /// Unit: pointers.
+    pub const POINTERS_MAX: u64 = 32;
+    /// Maximum length of the JSON Pointer of a value or an amount.
+    ///
+    /// Unit: bytes.
+    pub const POINTER_MAX: u64 = 256;
+    /// Maximum length of a JSON value that can be disclosed by itself.
+    ///
+    /// Unit: bytes.
+    pub const VALUE_MAX: u64 = 4_096;
+    /// Maximum number of digits after the point in an amount or a bound.
+    ///
+    /// Unit: digits.
+    pub const DECIMALS_MAX: u64 = 18;
+    /// Maximum number of digits in a claim's bound.
+    ///
+    /// Unit: digits.
+    pub const DECIMAL_DIGITS_MAX: u64 = 36;
+    /// Maximum length of the text that names a claim's reader.
+    ///
+    /// Unit: bytes.
+    pub const CLAIM_READER_MAX: u64 = 1_024;
+    /// Maximum number of responses in a claim.
+    ///
+    /// Unit: responses.
+    pub const CLAIM_RESPONSES_MAX: u64 = 1_000;
+    /// Maximum size of a claim.
+    ///
+    /// Unit: bytes.
+    pub const CLAIM_MAX: u64 = 16_777_216;
 }
 
 /// Fuel prices for contracts: `spec/30-contracts.md`.
@@ -1243,6 +1275,16 @@ pub mod binding {
     pub const WEBSOCKET_METHOD: &str = "WEBSOCKET";
     /// Start of a WebSocket subprotocol that carries a credential for a shared door.
     pub const BEARER_PROTOCOL: &str = "cmtp.bearer.";
+    /// Literal private field of a serve layer: one value of the JSON body.
+    pub const VALUE_FIELD: &str = "cmtp-value";
+    /// Literal private field of a serve layer: a commitment to one amount of the JSON body.
+    pub const COMMITMENT_FIELD: &str = "cmtp-commitment";
+    /// Literal private field of a serve layer: that amount, and the blinding of its commitment.
+    pub const OPENING_FIELD: &str = "cmtp-opening";
+    /// Label of the transcript of a claim's range proof.
+    pub const CLAIM_TRANSCRIPT: &str = "cmtp/0 claim";
+    /// First eight bytes of a claim.
+    pub const CLAIM_MAGIC: [u8; 8] = [0x89, 0x43, 0x4c, 0x41, 0x49, 0x4d, 0x0d, 0x0a];
 }
 
 /// First eight bytes of every hash pre-image: `spec/04-hashing.md`.
@@ -1313,6 +1355,8 @@ pub mod uses {
     pub const FLEET_ERASED: &str = "fleet-erased";
     /// Payload: the text of a node's report (chapter 37); signer: a layer key of the node.
     pub const FLEET_REPORT: &str = "fleet-report";
+    /// Payload: SHA-256 of a claim without its signatures (chapter 38); signer: the caller of one of its responses.
+    pub const CLAIM: &str = "claim";
 }
 
 /// NATS headers sent to a plain service: `spec/11-nats.md`.
