@@ -180,7 +180,13 @@ def timestamp() -> Iterator[Seed]:
             yield name, b"\4" + case["input"].encode()
 
 
-TARGETS = {target.__name__: target for target in (message, round_trip, chain, answer, fqmn, stored, audit, envelope, api, mesh, signature, timestamp)}
+def claim() -> Iterator[Seed]:
+    for name, group, case in cases("claim"):
+        if group["type"] == "claim":
+            yield name, bytes.fromhex(case["input"])
+
+
+TARGETS = {target.__name__: target for target in (message, round_trip, chain, answer, fqmn, stored, audit, envelope, api, mesh, signature, timestamp, claim)}
 TARGETS["input"] = pieces
 
 

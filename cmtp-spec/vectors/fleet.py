@@ -71,8 +71,8 @@ def read_roster(text: str) -> tuple[int, list[Listed], list[str]]:
     return number, nodes, erasures
 
 
-def run_fleet_certificate(group: Json, case: Json) -> Json:
-    keys = KeyList.decode(case["keyList"])
+def read_certificate(keys: KeyList) -> tuple[bytes, int]:
+    """The fleet's key and the node's number."""
     rows = [[row for row in keys.keys if row.use == KEY_USE[use]] for use in ("fleet", "fleet-r", "fleet-s")]
     require(all(len(of_use) == 1 for of_use in rows), "FLT-1", "not one row of each use")
     [fleet], [first], [second] = rows
@@ -81,7 +81,12 @@ def run_fleet_certificate(group: Json, case: Json) -> Json:
         verify_signature(fleet.key, "fleet-node", keys.root + u(fleet.not_before, 32), first.key + second.key)
     except Malformed as error:
         raise Malformed("FLT-1", str(error)) from None
-    return {"fleet": fleet.key.hex(), "number": fleet.not_before}
+    return fleet.key, fleet.not_before
+
+
+def run_fleet_certificate(group: Json, case: Json) -> Json:
+    fleet, number = read_certificate(KeyList.decode(case["keyList"]))
+    return {"fleet": fleet.hex(), "number": number}
 
 
 def run_fleet_roster(group: Json, case: Json) -> Json:

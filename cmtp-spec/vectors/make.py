@@ -16,6 +16,7 @@ import sys
 import api
 import api_cases
 import caller
+import claim_cases
 import contracts
 import duplex
 import duplex_cases
@@ -31,6 +32,7 @@ import stamp_cases
 import verdict as shown_verdict
 import tokens
 from bus import *
+from claim_cases import run_claim
 from duplex_cases import run_input
 from fleet import run_fleet_certificate, run_fleet_erased, run_fleet_follows, run_fleet_roster
 from identity import *
@@ -38,6 +40,7 @@ from logins import run_invitation, run_irma_text
 from mesh import run_forwarded, run_forwarded_target, run_link, run_link_request, run_link_sign, run_peers
 from session import *
 from stamps import run_stamp, run_stamp_file, run_stolen
+from value_cases import run_claim_amount, run_claim_commitment, run_claim_value
 
 HERE = Path(__file__).resolve().parent
 
@@ -2981,7 +2984,7 @@ FILES = [make_varint, make_frame, make_field, make_leaf, make_body, make_layer, 
          lambda: http_signature.make(File, seed, T0), lambda: contracts.make(File),
          lambda: api_cases.add_cases(File("api", **api_cases.NOTES)), lambda: api_cases.add_key_cases(File("idempotency-key", **api_cases.KEY_NOTES)),
          *(lambda make=make: make(File) for make in session.MAKERS), lambda: logins.make(File), lambda: mesh_cases.make(File), lambda: duplex_cases.make(File),
-         lambda: stamp_cases.make(File), lambda: fleet.make(File)]
+         lambda: stamp_cases.make(File), lambda: fleet.make(File), lambda: claim_cases.make(File)]
 
 
 def cases(data: dict) -> dict[int, tuple]:

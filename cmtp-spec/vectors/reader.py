@@ -3,6 +3,7 @@
 It is a reference for implementers: plain, short and strict rather than fast. Python 3.11, standard library only.
 
     python3 reader.py verify FILE [--pin DID]      prints the verdict of a stored message
+    python3 reader.py verify FILE [--pin DID]... [--for TEXT]      prints the verdict of a claim
 
 Reading has three outcomes: a value, `Incomplete` (the bytes so far are the beginning of something valid), or `Malformed`,
 which carries the id of the rule that was broken. Whatever can be read can be written again: every class has `encode`.
@@ -15,7 +16,7 @@ which carries the id of the rule that was broken. Whatever can be read can be wr
 
 The sections follow the chapters. Beside it: base.py (registry, varints), ed25519.py (chapter 5), fqmn.py (chapter 6), process.py
 (chapter 7), log.py (chapter 18, and trees); all their names are also names of this module. duplex.py has chapter 35,
-and stamps.py chapter 36.
+stamps.py chapter 36, and claims.py chapter 38.
 """
 from __future__ import annotations
 
@@ -1031,16 +1032,30 @@ def process_findings(message: Message) -> Malformed | None:
 
 
 def main(arguments: list[str]) -> int:
-    match arguments:
-        case ["verify", file]:
-            pin = None
-        case ["verify", file, "--pin", did] | ["verify", "--pin", did, file]:
-            pin = key_of_did(did)
-        case _:
-            print(__doc__)
-            return 2
+    files, options, words = [], {"--pin": [], "--for": []}, iter(arguments[1:])
+    for word in words:
+        if word in options:
+            options[word].append(next(words, None))
+        else:
+            files.append(word)
+    dids, readers = options.values()
+    if arguments[:1] != ["verify"] or len(files) != 1 or len(readers) > 1 or None in dids + readers:
+        print(__doc__)
+        return 2
+    pins, data = [key_of_did(did) for did in dids], Path(files[0]).read_bytes()
+    if data[:8].hex() == BINDING["claim-magic"].removeprefix("hex:"):
+        import claims                # It imports this module.
+        return claims.report(data, pins, readers[0] if readers else None)
+    if data[:8] == MAGIC and (len(pins) > 1 or readers):
+        print(__doc__)
+        return 2
+    return report(data, pins[0] if pins else None)
+
+
+def report(data: bytes, pin: bytes | None) -> int:
+    """Prints the verdict and the layers of a stored message, and returns the exit code."""
     try:
-        message = Message.decode(Path(file).read_bytes())
+        message = Message.decode(data)
     except Malformed as error:
         print(f"invalid: {error}")
         return 1
