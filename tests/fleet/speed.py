@@ -14,7 +14,7 @@ from fleets import Fleet
 from scene import BIN, Node
 from storage import free_port, until
 
-ROUNDS = int(os.environ.get("CMTP_ROUNDS", 5))
+ROUNDS = int(os.environ.get("CMTP_ROUNDS", "5"))
 SECONDS, RATE, BODY = 15, 200, 256
 
 
@@ -110,8 +110,9 @@ class Speed(Fleet):
         node.stop()
         for name, source in ("bucket", [self.url, "--keys", self.keys_url]), ("disk", [node.data]):
             started = time.monotonic()
-            audit = subprocess.Popen([BIN / "cmtp", "audit", "verify", *source, "--pin", node.did], stdout=subprocess.PIPE, text=True, env=self.environment)
-            output, (_, status, usage) = audit.stdout.read(), os.wait4(audit.pid, 0)
+            command = [BIN / "cmtp", "audit", "verify", *source, "--pin", node.did]
+            with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=self.environment) as audit:
+                output, (_, status, usage) = audit.stdout.read(), os.wait4(audit.pid, 0)
             self.assertEqual(status, 0, output)
             entries = re.search(r"entries (\d+)", output)[1]
             print(f"audit of {entries} entries from the {name}: {time.monotonic() - started:.0f} s, {usage.ru_maxrss // 1000} MB", flush=True)
