@@ -115,7 +115,7 @@ class Response:
     message: Message
     is_authentic: bool
     root: bytes | None
-    source: bytes | None  # CLM-10; None without a key list
+    source: bytes | None  # the fleet, or else the root; None without a key list
     subject: str
     terms: list[Term]
 
@@ -237,8 +237,8 @@ class Claim:
             return "other-reader"
         if not all(response.is_authentic for response in self.responses):
             return "consistent"
-        requests = {(response.source, response.resource) for response in self.responses}
-        return "repeated" if len(requests) < len(self.responses) else "authentic"
+        requests = [(key, response.resource) for response in self.responses for key in {response.root, response.source}]
+        return "repeated" if len(set(requests)) < len(requests) else "authentic"
 
     def describe(self) -> Iterator[str]:
         yield f"for {json.dumps(self.reader)}"
