@@ -40,6 +40,7 @@ pub mod audit;
 pub mod batch;
 mod body;
 mod chain;
+pub mod claim;
 mod core;
 mod crypto;
 mod cursor;
@@ -84,6 +85,7 @@ pub mod team;
 #[cfg(test)]
 mod tests;
 mod trust;
+pub mod values;
 pub mod varint;
 mod verify;
 

@@ -25,6 +25,7 @@ mod state;
 mod timestamp;
 mod upstream;
 mod upstream_tls;
+mod values;
 mod web_origin;
 
 use std::collections::BTreeMap;
@@ -78,6 +79,7 @@ pub use crate::config::timestamp::TimestampSettings;
 use crate::config::timestamp::TimestampTable;
 pub(crate) use crate::config::upstream::{HttpServer, UpstreamSettings};
 pub(crate) use crate::config::upstream_tls::{TlsFiles, TlsSettings};
+pub(crate) use crate::config::values::ListedValues;
 pub use crate::config::web_origin::{WebOrigin, WebOriginError};
 use crate::limits::Limits;
 

@@ -58,6 +58,18 @@ impl Headers {
         Ok(())
     }
 
+    /// Adds all of `fields`, which are no headers, if they fit in the layer. Returns whether they do.
+    pub fn push_all(&mut self, fields: &[Field]) -> bool {
+        let bytes = |it: &Field| FIELD_OVERHEAD + it.name.as_str().len() + it.value.len();
+        let size = self.size + fields.iter().map(bytes).sum::<usize>();
+        let fits = size <= BYTES_MAX && self.fields.len() + fields.len() <= COUNT_MAX;
+        if fits {
+            self.size = size;
+            self.fields.extend_from_slice(fields);
+        }
+        fits
+    }
+
     /// Adds a header that must not be stored.
     ///
     /// # Errors

@@ -10,6 +10,7 @@
 )]
 
 mod api;
+mod claims;
 mod envelopes;
 mod fleet;
 mod frames;
@@ -102,6 +103,7 @@ files! {
     mesh: "mesh";
     stamp: "stamp";
     fleets: "fleet";
+    claims: "claim";
 }
 
 #[test]
@@ -194,6 +196,8 @@ macro_rules! stops {
 }
 
 stops!(
+    crate::claim::ClaimError,
+    crate::values::BadPointer,
     CheckpointError,
     DidError,
     EnvelopeError,
@@ -407,6 +411,10 @@ fn check_of(group: &str) -> fn(&Case) -> Outcome {
         "fleet-roster" => fleet::roster,
         "fleet-erased" => fleet::erased,
         "fleet-follows" => fleet::follows,
+        "claim-value" => claims::value,
+        "claim-amount" => claims::amount,
+        "claim-commitment" => claims::commitment,
+        "claim" => claims::claim,
         "stamp-file" => stamps::file,
         "stamp" => stamps::stamp,
         "stolen" => stamps::stolen,

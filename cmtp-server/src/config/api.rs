@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::https::{EXPECTED_HOST, public_host};
 use super::route::{RouteEntry, is_passable};
 use super::upstream::{HttpServer, To};
+use super::values::ListedValues;
 use super::{Config, ConfigError, Destination, HttpRoute, HttpRouteError, RouteConfig};
 
 /// The settings that only an API route has.
@@ -34,6 +35,7 @@ pub(crate) struct ApiSettings {
     pub(crate) adds_idempotency_key: bool,
     /// Maximum bytes of the response to a read that the journal stores. It has hashes of the rest.
     pub(crate) journal_body_max: Option<u64>,
+    pub(crate) listed: ListedValues,
     duplex: Option<bool>,
     pub(crate) store_max: Option<StoreMax>,
     /// Maximum bytes of a request body.
@@ -129,6 +131,7 @@ impl ApiSettings {
             finishes_writes: entry.finish_writes.unwrap_or(false),
             adds_idempotency_key: entry.idempotency_key.unwrap_or(false),
             journal_body_max: entry.journal_body_max,
+            listed: ListedValues::from_entry(entry)?,
             duplex: entry.duplex,
             store_max: entry.store_max,
             upload_max: entry.upload_max,
@@ -153,6 +156,7 @@ impl ApiSettings {
         entry.finish_writes = self.finishes_writes.then_some(true);
         entry.idempotency_key = self.adds_idempotency_key.then_some(true);
         entry.journal_body_max = self.journal_body_max;
+        self.listed.fill(entry);
         entry.duplex = self.duplex;
         entry.store_max = self.store_max;
         entry.upload_max = self.upload_max;
@@ -172,6 +176,9 @@ pub(super) fn first_api_key(entry: &RouteEntry) -> Option<&'static str> {
         ("finish-writes", entry.finish_writes.is_some()),
         ("idempotency-key", entry.idempotency_key.is_some()),
         ("journal-body-max", entry.journal_body_max.is_some()),
+        ("values", entry.values.is_some()),
+        ("amounts", entry.amounts.is_some()),
+        ("decimals", entry.decimals.is_some()),
         ("duplex", entry.duplex.is_some()),
         ("store-max", entry.store_max.is_some()),
         ("upload-max", entry.upload_max.is_some()),
@@ -280,7 +287,7 @@ mod tests {
         let text = "[[route]]\napi = \"shop\"\nto = [\"http://127.0.0.1:1\", \"unix:/run/b\"]\n\
                     reads = [\"/search*\"]\nsecrets = [\"X-Pin\"]\nhosts = [\"localhost:9000\"]\n\
                     client-address = true\ncors = true\nfinish-writes = true\nidempotency-key = true\n\
-                    journal-body-max = 9\nduplex = false\nstore-max = \"all\"\nupload-max = 7\nidle-ms = 8\nhealth = \"/up\"\nhttp2 = true\nkeepalive = false\nsticky = true";
+                    journal-body-max = 9\nvalues = [\"/a\"]\namounts = [\"/b\"]\ndecimals = 2\nduplex = false\nstore-max = \"all\"\nupload-max = 7\nidle-ms = 8\nhealth = \"/up\"\nhttp2 = true\nkeepalive = false\nsticky = true";
         let config = Config::from_toml(text).unwrap();
         let again = Config::from_toml(&config.to_toml()).unwrap();
         assert_eq!(again.routes[0].to, config.routes[0].to);

@@ -9,6 +9,7 @@ use cmtp_base::entropy;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::input::SignedPiece;
 use cmtp_codec::journal::{Hidden, RecordError};
+use cmtp_codec::values;
 use cmtp_codec::{
     Chain, Digest, Field, Fqmn, Frame, Layer, Name, PublicKey, Receipt, Seal, SigningKey,
 };
@@ -334,10 +335,13 @@ impl<'a> ResponseBuilder<'a> {
 
     fn layer_of(&mut self, step: Step, reply: Reply) -> Result<Layer, Fault> {
         let mut layer = self.layer(step)?.with_status(reply.status);
+        let has_values = reply.fields.iter().any(values::is_value_field);
         for field in reply.fields {
             layer = match Name::default_class(&field.name) {
-                FieldClass::Public => layer.with_public(field),
-                FieldClass::Private => layer.with_private(entropy::salt()?, field),
+                FieldClass::Public if !(has_values && values::may_reveal_body(&field)) => {
+                    layer.with_public(field)
+                }
+                _ => layer.with_private(entropy::salt()?, field),
             };
         }
         if let Some(body) = reply.body {

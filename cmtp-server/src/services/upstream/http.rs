@@ -20,6 +20,7 @@ mod signature;
 mod socket;
 mod tls;
 mod upload;
+mod values;
 mod websocket;
 
 use std::sync::Arc;
@@ -61,6 +62,7 @@ use crate::services::upstream::http::request::{RequestLine, RequestMapper, bad, 
 use crate::services::upstream::http::response::{RequestInfo, ResponseReader};
 use crate::services::upstream::http::signature::Signer;
 use crate::services::upstream::http::upload::StreamedBody;
+use crate::services::upstream::http::values::ValueFields;
 use crate::services::upstream::http::websocket::Handshake;
 use crate::share::pool::Portion;
 
@@ -194,6 +196,10 @@ impl HttpService {
                 path: http.path.clone(),
                 body_max,
                 refusals_have_no_effect: http.refusals_have_no_effect,
+                values: http
+                    .api
+                    .as_ref()
+                    .and_then(|api| ValueFields::new(&api.listed, api.name.as_str(), metrics)),
             },
             bus_auth: http.bus_auth(),
             connections: Connections::open(http, &name, metrics)?,
@@ -312,6 +318,10 @@ impl HttpService {
         let body = call.origin.data().cloned().unwrap_or_default();
         if let Some(grpc) = grpc {
             grpc.update_timeout(&mut headers);
+        }
+        if self.responses.values.is_some() {
+            // [CLM-1] The node does not decompress a body.
+            headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         }
         self.add_own_headers(&mut headers, call, &line, &body);
         if !has_path {

@@ -18,6 +18,7 @@ pub(crate) struct UpstreamMetrics {
     requests: Family<Labels, Counter>,
     seconds: Family<Labels, Histogram, fn() -> Histogram>,
     up: Family<Labels, Gauge>,
+    skipped_values: Family<Labels, Counter>,
 }
 
 /// The metrics of one upstream.
@@ -33,7 +34,12 @@ impl Default for UpstreamMetrics {
         // From 1 ms to 33 s, just above the default timeout.
         let histogram: fn() -> Histogram = || Histogram::new(exponential_buckets(1e-3, 2.0, 16));
         let seconds = Family::new_with_constructor(histogram);
-        Self { requests: Family::default(), seconds, up: Family::default() }
+        Self {
+            requests: Family::default(),
+            seconds,
+            up: Family::default(),
+            skipped_values: Family::default(),
+        }
     }
 }
 
@@ -53,8 +59,15 @@ impl UpstreamMetrics {
         }
     }
 
+    pub(super) fn skipped_values(&self, api: &str, reason: &str) -> Counter {
+        self.skipped_values
+            .get_or_create_owned(&vec![("api", api.to_owned()), ("reason", reason.to_owned())])
+    }
+
     pub(crate) fn register(&self, registry: &mut Registry) {
-        let Self { requests, seconds, up } = self.clone();
+        let Self { requests, seconds, up, skipped_values } = self.clone();
+        let help = "Listed values and amounts that a successful response got no field for";
+        registry.register("values_skipped", help, skipped_values);
         registry.register("upstream_requests", "Attempts to call an HTTP upstream", requests);
         let help = "Time from sending a request to an HTTP upstream to the head of its response";
         registry.register_with_unit("upstream_response", help, Unit::Seconds, seconds);

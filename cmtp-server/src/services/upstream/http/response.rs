@@ -24,6 +24,7 @@ use crate::services::upstream::http::grpc;
 use crate::services::upstream::http::headers::HeaderFilter;
 use crate::services::upstream::http::location::{RouteBase, linked_base};
 use crate::services::upstream::http::request::RequestLine;
+use crate::services::upstream::http::values::ValueFields;
 use crate::share::pool::Portion;
 
 /// Reads the responses of one route.
@@ -33,6 +34,7 @@ pub(super) struct ResponseReader {
     pub(super) path: String,
     pub(super) body_max: u64,
     pub(super) refusals_have_no_effect: bool,
+    pub(super) values: Option<ValueFields>,
 }
 
 /// The parts of a request that affect how its response is read.
@@ -75,13 +77,17 @@ impl ResponseReader {
         // [HTP-22] A node MUST stream the response to a write only if the origin has `http-path`.
         let may_stream = error.is_none() && (!request.is_write || request.has_path);
         let has_length = body.size_hint().exact().is_some();
-        let stream_at = request.stream_at(has_length).filter(|_| may_stream);
+        // A stream has no values, so a slow JSON body gets as much time as one with a length.
+        let awaits_values = self.values.is_some()
+            && request.has_path
+            && has_type(&head.headers, "application/json");
+        let stream_at = request.stream_at(has_length || awaits_values).filter(|_| may_stream);
         // [DOR-14] A gateway forwards nothing before its seal, so a large body would hide all progress.
         let is_limited = may_stream && request.has_path;
         let max_len = if is_limited { self.body_max.min(STREAM_ABOVE) } else { self.body_max };
         let trailers = HeaderMap::new();
         let reader = BodyReader { body, lease, max_len, may_stream, stream_at, trailers };
-        let body = match may_stream && !has_length && is_event_stream(&head.headers) {
+        let body = match may_stream && !has_length && has_type(&head.headers, "text/event-stream") {
             true => Ok(reader.stream([])),
             false => reader.read(budget).await,
         };
@@ -101,6 +107,9 @@ impl ResponseReader {
             let is_trailers_only = data.is_empty() && trailers.is_empty();
             let last = if is_trailers_only { &head.headers } else { trailers };
             error = error.or_else(|| grpc::error_in(last));
+        }
+        if let (Some(values), Ok(body), false) = (&self.values, &body, request.is_grpc) {
+            values.add(&head, body, &mut headers);
         }
         let Headers { mut fields, secrets, .. } = headers;
         fields.extend((!secrets.is_empty()).then(|| secrets.field()));
@@ -239,10 +248,10 @@ const fn remedy(status: u16) -> Remedy {
     }
 }
 
-fn is_event_stream(headers: &HeaderMap) -> bool {
+fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     let kind = kind.and_then(|kind| kind.split(';').next()).unwrap_or_default();
-    kind.trim().eq_ignore_ascii_case("text/event-stream")
+    kind.trim().eq_ignore_ascii_case(wanted)
 }
 
 /// Time after which an incomplete response is treated as a stream.
