@@ -142,6 +142,11 @@ impl Identity {
         cmtp_codec::audit::sign_report(lines, &self.key)
     }
 
+    /// Signs a claim about responses that this identity has received.
+    pub fn sign_claim(&self, claim: &mut cmtp_codec::claim::Claim) {
+        claim.sign(&self.key);
+    }
+
     /// Returns the commitment to this identity's recovery key, if any.
     pub const fn recovery(&self) -> Option<RecoveryCommitment> {
         self.recovery

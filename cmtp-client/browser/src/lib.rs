@@ -52,9 +52,9 @@ pub extern "C" fn report(node: usize, peer: usize, options: usize) -> usize {
     let mut input = std::mem::take(&mut *lock(&INPUT));
     let mut take = |length: usize| input.drain(..length.min(input.len())).collect::<Vec<_>>();
     let (node, peer) = (take(node), take(peer));
-    let options = serde_json::from_slice(&take(options)).unwrap_or_default();
+    let options: Value = serde_json::from_slice(&take(options)).unwrap_or_default();
     let expected = expected::read(&node, &peer, &options, take);
-    let report = Report::of(expected, input);
+    let report = Report::of(expected, options["reader"].as_str(), input);
     let mut output = lock(&OUTPUT);
     *output = report.json.to_string().into_bytes();
     let length = output.len();

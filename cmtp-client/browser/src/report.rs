@@ -1,9 +1,11 @@
 //! The result that `verify.html` displays. `report.js` of that page documents the JSON.
 
+use cmtp_codec::claim::Claim;
 use cmtp_codec::{Body, Digest, Field, Layer, Link, LogInclusion, Private, Replay};
 use cmtp_view::{
-    Conversation, Cut, DuplexMessage, Exchange, Expectations, HttpRequest, Input, LayerGrades,
-    ProofVerdict, SecretNames, StatusText, TimestampCheck, evaluate, value,
+    ClaimOptions, Conversation, Cut, DuplexMessage, Exchange, Expectations, HttpRequest, Input,
+    LayerGrades, ProofVerdict, SecretNames, StatusText, TimestampCheck, evaluate, evaluate_claim,
+    value,
 };
 use serde_json::{Value, json};
 
@@ -15,10 +17,20 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Verifies `file` like `cmtp verify`. An error in `expected` is the result.
-    pub(crate) fn of(expected: Result<Expectations<'_>, Value>, file: Vec<u8>) -> Self {
+    /// Verifies `file` like `cmtp verify`. An error in `trusted` is the result. `reader` applies to a claim.
+    pub(crate) fn of(
+        trusted: Result<Vec<Expectations<'_>>, Value>,
+        reader: Option<&str>,
+        file: Vec<u8>,
+    ) -> Self {
         let (digest, mut bodies) = (Digest::of(&file), Vec::new());
-        let mut json = expected.map_or_else(|error| error, |it| check(&it, file, &mut bodies));
+        let mut json = match trusted {
+            Err(error) => error,
+            Ok(trusted) if Claim::is_in(&file) => check_claim(&trusted, reader, file),
+            Ok(trusted) => {
+                check(&trusted.into_iter().next().unwrap_or_default(), file, &mut bodies)
+            }
+        };
         json["sha256"] = json!(digest.to_string());
         Self { json, bodies }
     }
@@ -31,6 +43,17 @@ fn check(expected: &Expectations<'_>, file: Vec<u8>, bodies: &mut Vec<u8>) -> Va
     view["fault"] = json!(report.verdict.cause());
     if let ProofVerdict::Invalid { cause, .. } = report.verdict {
         view["cause"] = json!(cause.as_str());
+    }
+    view
+}
+
+fn check_claim(trusted: &[Expectations<'_>], reader: Option<&str>, file: Vec<u8>) -> Value {
+    let mut options = ClaimOptions::default();
+    options.reader = reader.map(str::to_owned);
+    let report = evaluate_claim(&file.into(), trusted, &options);
+    let mut view = report.json();
+    for (position, response) in report.content.iter().flat_map(|it| &it.responses).enumerate() {
+        view["responses"][position]["rows"] = json!(response.rows());
     }
     view
 }
@@ -76,6 +99,7 @@ fn content(exchange: &Exchange, bodies: &mut Vec<u8>) -> Value {
         "time_notes": exchange.time_notes(),
         "input": Input::of(&message.links).map(|input| input.to_string()),
         "conversation": Conversation::of(&message.links).as_ref().map(conversation),
+        "values": Vec::from_iter(exchange.values().iter().map(|it| json!({ "name": it.pointer.as_str(), "value": it.json }))),
         "layers": layers,
     })
 }

@@ -5,6 +5,7 @@
 //! [`page()`].
 
 mod attestation;
+mod claim;
 mod conversation;
 mod cut;
 mod expected;
@@ -27,6 +28,9 @@ mod walk;
 pub use cmtp_pki::{PkiError, Roots};
 
 pub use crate::attestation::{Attestation, PeerEvidence};
+pub use crate::claim::{
+    ClaimContent, ClaimOptions, ClaimReport, ClaimVerdict, ClaimedResponse, evaluate_claim,
+};
 pub use crate::conversation::{Conversation, DuplexMessage, MessageKind, Side, TextSearch};
 pub use crate::cut::Cut;
 pub use crate::expected::{

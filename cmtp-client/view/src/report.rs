@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use cmtp_codec::fleet::Certificate;
 use cmtp_codec::http::is_service_error;
+use cmtp_codec::values::{Carrier, Value};
 use cmtp_codec::{Body, KeyList, Link, LogInclusion, PublicKey, Replay, Verified};
 use cmtp_spec::{LayerFlags, Status, Step, limits};
 
@@ -243,6 +244,15 @@ impl Exchange {
     pub fn attestation(&self) -> Option<Attestation<'_>> {
         let attestation = Attestation::of(&self.replay)?;
         Some(self.peer_lists.iter().fold(attestation, |attestation, list| attestation.under(list)))
+    }
+
+    /// [CLM-3] Returns the single values that a copy without the response's body discloses.
+    pub fn values(&self) -> Vec<Value> {
+        let links = &self.replay.message.links;
+        // A body is the evidence, even if the node has signed another value beside it.
+        let lacks_body =
+            |it: &Carrier<'_>| links[it.number].layer().is_some_and(|it| it.data().is_none());
+        Carrier::of(links).filter(lacks_body).into_iter().flat_map(Carrier::values).collect()
     }
 
     /// Returns whether the response is a stream that ended early.

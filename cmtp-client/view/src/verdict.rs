@@ -71,6 +71,18 @@ impl Expectations<'_> {
         list.filter(is_expected).map(|list| self.key_lists.push(Arc::new(list))).is_some()
     }
 
+    /// Returns whether the stored message in `file` names the expected node, or a node of the expected
+    /// fleet. It selects among several expectations, and verifies nothing.
+    pub fn applies_to(&self, file: &Bytes) -> bool {
+        if self.node.is_none() && self.fleet.is_none() {
+            return true;
+        }
+        let message =
+            Unverified::from_stored(without_unknown_parts(file).unwrap_or_else(|| file.clone()));
+        let list = message.as_ref().ok().and_then(|it| it.untrusted().seal.keys.as_ref());
+        list.is_some_and(|list| self.node == Some(list.root) || self.certificate(list).is_some())
+    }
+
     fn disowns(&self, node: &PublicKey, replay: &Verified<Replay>) -> bool {
         self.rosters.iter().any(|roster| roster.disowns(node, replay))
     }
@@ -261,7 +273,8 @@ fn newer(part: &str) -> ProofVerdict {
 }
 
 /// The starts of the files that come with a proof, which a reader may take for one.
-const RELATED_FILES: [(&[u8], &str); 2] = [
+const RELATED_FILES: [(&[u8], &str); 3] = [
+    (&binding::CLAIM_MAGIC, "this is a claim; check it with `cmtp verify` or the offline page"),
     (
         b"PK\x03\x04",
         "this is a ZIP archive, such as an export; unpack it, and verify its proof.cmtp",

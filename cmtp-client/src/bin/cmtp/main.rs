@@ -35,8 +35,8 @@ use cmtp_client::manual::{parse_with, with_headings};
 use cmtp_client::text;
 
 use crate::commands::{
-    audit, bench, call, contract, disclose, door, export, group, id, inspect, jetstream, login, ls,
-    manual, name, proofs, prove, publish, services, stamp, state, subscribe, verify,
+    audit, bench, call, claim, contract, disclose, door, export, group, id, inspect, jetstream,
+    login, ls, manual, name, proofs, prove, publish, services, stamp, state, subscribe, verify,
 };
 use crate::exit::Failure;
 
@@ -93,6 +93,7 @@ enum Command {
     Prove(prove::Prove),
     Stamp(stamp::Stamp),
     Disclose(disclose::Disclose),
+    Claim(claim::MakeClaim),
     Export(export::Export),
     #[command(subcommand)]
     Audit(audit::Audit),
@@ -105,7 +106,7 @@ enum Command {
 const HEADINGS: &[(&str, &[&str])] = &[
     (
         "Proof commands",
-        &["verify", "inspect", "proofs", "disclose", "stamp", "prove", "export", "audit"],
+        &["verify", "inspect", "proofs", "disclose", "claim", "stamp", "prove", "export", "audit"],
     ),
     ("Call commands", &["door", "call", "id", "login", "logout", "sessions", "ls"]),
     ("Key-value commands", &["get", "put", "del", "batch", "list", "history", "watch"]),
@@ -189,6 +190,7 @@ fn main() -> ExitCode {
         Command::Group(group) => group.run(),
         Command::Contract(contract) => contract.run(),
         Command::Disclose(disclose) => disclose.run(),
+        Command::Claim(claim) => claim.run(),
         Command::Export(export) => export.run(),
         Command::Stamp(stamp) => stamp.run(),
         Command::Door(door) => door.run(),

@@ -8,12 +8,13 @@ use clap::Args;
 use cmtp_client::{Existing, write_whole};
 use cmtp_codec::fleet::Pin;
 use cmtp_codec::stamp::StampFile;
+use cmtp_codec::values::{Carrier, Pointer, ValueError};
 use cmtp_codec::{Body, Layer, Link, Name, Replay, Withheld};
 use cmtp_spec::{Step, limits};
 use cmtp_view::Input;
 use serde_json::json;
 
-use crate::commands::verify;
+use crate::commands::{claim, verify};
 use crate::did_web;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
@@ -29,6 +30,7 @@ use crate::terminal;
 ///
 ///   cmtp disclose response.cmtp --field args -o shown.cmtp
 ///   cmtp disclose response.cmtp --field x-age --field x-city --layer 0 -o shown.cmtp
+///   cmtp disclose order.cmtp --value /status -o shown.cmtp
 ///   cmtp disclose response.cmtp --body -o shown.cmtp
 ///   cmtp verify shown.cmtp
 ///
@@ -47,6 +49,9 @@ pub(crate) struct Disclose {
     /// Private field to reveal; may be repeated.
     #[arg(long, value_name = "NAME")]
     field: Vec<String>,
+    /// Value of a JSON response to reveal, such as /status; may be repeated. The route must list it under `values`.
+    #[arg(long, value_name = "POINTER")]
+    value: Vec<Pointer>,
     /// Apply --field and --body to this layer only; 0 is the request, with its input.
     #[arg(long, value_name = "N")]
     layer: Option<usize>,
@@ -70,7 +75,11 @@ impl Disclose {
         let bytes = terminal::read_file(&self.file, limits::STORED_MAX)?;
         // Never pass on an invalid exchange.
         let replay = verify::replay(bytes, self.pin).map_err(|it| it.about(self.file.clone()))?;
-        let withheld = self.withheld(&replay)?;
+        let mut withheld = self.withheld(&replay)?;
+        for pointer in &self.value {
+            let shown = value_field(&replay, pointer)?;
+            withheld.retain(|it| *it != shown);
+        }
         let copy = replay.withhold(&withheld).untrusted().to_stored();
         let again = verify::replay(copy.clone(), self.pin)?;
         // The copy must have the same verdict as the original.
@@ -154,6 +163,22 @@ impl Disclose {
             }
         }
         Ok(withheld)
+    }
+}
+
+fn value_field(replay: &Replay, pointer: &Pointer) -> Outcome<Withheld> {
+    let carrier = Carrier::of(&replay.message.links);
+    let carrier =
+        carrier.context("--value: the file is not a successful response of an HTTP API")?;
+    match carrier.value(pointer) {
+        Ok(field) => Ok(Withheld::Field { layer: carrier.number, field }),
+        Err(error @ ValueError::Missing(_)) => Err(anyhow!(
+            "--value {pointer}: {}; {}",
+            terminal::printable(&error.to_string()),
+            claim::NOT_LISTED
+        )
+        .into()),
+        Err(error) => Err(Failure::invalid(anyhow!("--value {pointer}: {error}"))),
     }
 }
 

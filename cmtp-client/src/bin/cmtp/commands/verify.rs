@@ -1,5 +1,6 @@
 //! `cmtp verify`.
 
+pub(crate) mod claim;
 pub(crate) mod display;
 mod expected_body;
 mod expected_peer;
@@ -17,21 +18,24 @@ use bytes::Bytes;
 use clap::{Args, ColorChoice};
 use cmtp_client::audit::{kept_roster, read_key_list};
 use cmtp_client::{Home, HomeError, KnownKeys, KnownNodes};
+use cmtp_codec::claim::Claim;
 use cmtp_codec::fleet::{Pin, Roster};
-use cmtp_codec::{PublicKey, Replay, Verified};
+use cmtp_codec::{KeyList, PublicKey, Replay, Verified};
 use cmtp_spec::limits;
-use cmtp_view::{Exchange, Expectations, ProofVerdict, Report, evaluate};
+use cmtp_view::{ClaimReport, Exchange, Expectations, ProofVerdict, Report, evaluate};
 use serde_json::json;
 
+use crate::commands::verify::claim::ExpectedClaim;
 use crate::commands::verify::expected_peer::ExpectedPeer;
 use crate::commands::verify::expected_request::{ExpectedRequest, RequestMatcher};
+pub(crate) use crate::commands::verify::page::is_proof;
 use crate::commands::verify::partial::Prefix;
 use crate::commands::verify::timestamps::TrustedAuthorities;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::{did_web, inclusion, terminal};
 
-/// Verify a saved exchange offline.
+/// Verify a saved exchange or a claim offline.
 ///
 /// Recomputes all hashes, and checks the signatures and the receipt. The verdict is one of:
 ///
@@ -56,6 +60,9 @@ use crate::{did_web, inclusion, terminal};
 /// For a forwarded request, two lines say which layers the node and its peer vouch for. Without a
 /// response from the peer, the file is only the node's claim; --peer rejects such a file.
 ///
+/// For a file from `cmtp claim`, the output says what it shows and what it does not, and lists its
+/// responses. It exits 5 unless all of them are authentic.
+///
 /// For a reader without cmtp, --page writes a web page that verifies files offline in a browser.
 ///
 ///   cmtp call cmtp://127.0.0.1:4433/0xS:echo --data hi --save response.cmtp
@@ -70,19 +77,20 @@ use crate::{did_web, inclusion, terminal};
 ///   cmtp verify response.cmtp --tsa-roots roots.pem
 ///   cmtp verify response.cmtp --json | jq .verdict,.standing
 ///   cmtp verify --pin did:key:z6Mk… *.cmtp
+///   cmtp verify funds.claim --pin did:key:z6MkA… --pin did:key:z6MkB… --for 'Oak Lettings, 81f3'
 ///   cmtp verify --page verify.html
 ///
 /// Exits 2 if a file is missing. The node is not contacted, and need not exist any more.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Verify {
-    /// Files from `cmtp call --save` or `cmtp proofs`. With several, the worst result sets the exit
+    /// Files from `cmtp call --save`, `cmtp proofs` or `cmtp claim`. With several, the worst result sets the exit
     /// code: 4, then 2, then 5.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
-    /// DID of the node to trust, did:web:DOMAIN, or the ID of a fleet [default: every node in CMTP_HOME/known_nodes]
+    /// DID of the node to trust, did:web:DOMAIN, or the ID of a fleet; may be repeated [default: every node in CMTP_HOME/known_nodes]
     #[arg(long, value_name = "DID", value_parser = did_web::parse_pin_or_fleet)]
-    pin: Option<Pin>,
+    pin: Vec<Pin>,
     /// Logs and witnesses to trust, as a C2SP tlog-policy file; exits 5 without their quorum.
     #[arg(long = "witnesses", alias = "policy", value_name = "FILE")]
     policy: Option<PathBuf>,
@@ -99,12 +107,14 @@ pub(crate) struct Verify {
     peer: ExpectedPeer,
     #[command(flatten)]
     expected: ExpectedRequest,
+    #[command(flatten)]
+    claim: ExpectedClaim,
     /// Write the browser verifier to this file instead, replacing any existing file, and print its
     /// SHA-256. The page has no proof and no DID: its reader provides both.
     #[arg(
         long,
         value_name = "FILE",
-        conflicts_with_all = ["files", "pin", "policy", "key_list", "TrustedAuthorities", "ExpectedPeer", "ExpectedRequest"]
+        conflicts_with_all = ["files", "pin", "policy", "key_list", "TrustedAuthorities", "ExpectedPeer", "ExpectedRequest", "ExpectedClaim"]
     )]
     page: Option<PathBuf>,
     #[command(flatten)]
@@ -116,7 +126,7 @@ impl Verify {
         if let Some(path) = &self.page {
             return page::write(path, self.format);
         }
-        check_known_nodes(self.pin.as_ref())?;
+        check_known_nodes(self.pin.first())?;
         self.authorities.check_files(&self.files)?;
         let matcher = self.expected.read(self.peer.peer).map_err(Failure::usage)?;
         if let [file] = self.files.as_slice() {
@@ -143,40 +153,40 @@ impl Verify {
         color: ColorChoice,
     ) -> Outcome {
         let bytes = Bytes::from(terminal::read_file(file, limits::STORED_MAX)?);
-        let check = |replay: &Replay| matcher.map_or(Ok(()), |it| it.check(&replay.message));
-        let mut expected = expectations(self.pin)?;
-        expected.witnesses = self.policy.as_deref().map(inclusion::read_policy).transpose()?;
-        expected.timestamps = self.authorities.options_for(file)?;
-        expected.peer = self.peer.peer;
-        expected.request = Some(&check);
-        if self
-            .key_list
-            .as_ref()
-            .is_some_and(|it| std::fs::read(it).is_ok_and(|it| Roster::is_in(&it)))
-        {
-            return Err(anyhow!("--key-list: this is a fleet's roster; pass it as --roster").into());
-        }
-        let given =
-            self.key_list.as_deref().map(read_key_list).transpose().map_err(Failure::usage)?;
+        let nodes = self.pin.iter().map(|pin| pin.node()).collect::<Option<Vec<_>>>();
+        let given = self.key_list()?;
         let owner = given.as_ref().map(|list| list.root);
-        self.check_key_list(owner, expected.node)?;
-        if let Some(path) = &self.roster {
-            let file = terminal::read_file(path, limits::STORED_MAX)?;
-            if !(Roster::is_in(&file) && expected.add_key_list(file.into())) {
-                return Err(anyhow!(
-                    "--roster: {path} is not a roster that the fleet of --pin has signed"
-                )
-                .into());
+        self.check_key_list(owner, &nodes.unwrap_or_default())?;
+        let trusted = self.trusted(file, given)?;
+        if Claim::is_in(&bytes) {
+            if matcher.is_some()
+                || trusted.iter().any(|it| it.peer.is_some() || it.timestamps.roots.is_some())
+            {
+                return Err(anyhow!("{file} is a claim, to which --asked, --body, --peer and --tsa-roots do not apply").into());
             }
+            return self.report_claim(file, &self.claim.evaluate(&bytes, &trusted), color);
         }
-        expected.key_lists.extend(given.into_iter().chain(self.peer.key_list()?).map(Arc::new));
+        self.claim.check_unused(file)?;
+        let chosen = match trusted.len() {
+            1 => 0,
+            _ => trusted.iter().position(|it| it.applies_to(&bytes)).unwrap_or(0),
+        };
+        let pin = self.pin.get(chosen).copied();
+        let check = |replay: &Replay| matcher.map_or(Ok(()), |it| it.check(&replay.message));
+        let mut expected = trusted[chosen].clone();
+        expected.request = Some(&check);
         if let Some(prefix) = Prefix::read(file, &bytes, &expected, self.format.json)? {
             return self.report_partial(file, &prefix, matcher);
         }
         let report = evaluate(bytes, &expected);
-        self.check_key_list(owner, report.valid().and_then(|exchange| exchange.node))?;
+        if self.pin.len() < 2 {
+            self.check_key_list(
+                owner,
+                report.valid().and_then(|exchange| exchange.node).as_slice(),
+            )?;
+        }
         if self.format.json {
-            let mut view = display::json(&report, self.pin);
+            let mut view = display::json(&report, pin);
             if let Some(exchange) = report.valid() {
                 if self.peer.peer.is_some() {
                     view["peer_missing"] = json!(exchange.peer_missing);
@@ -190,7 +200,7 @@ impl Verify {
             }
             terminal::write_json(&view)?;
         }
-        let exchange = valid(&report, self.pin).map_err(|it| it.about(file.to_owned()))?;
+        let exchange = valid(&report, pin).map_err(|it| it.about(file.to_owned()))?;
         if !self.format.json {
             let style = terminal::style(&io::stdout(), color);
             let matched = matcher.and_then(RequestMatcher::confirmation);
@@ -199,19 +209,71 @@ impl Verify {
         Ok(if report.verdict.is_success() { Exit::Success } else { Exit::NotAuthentic })
     }
 
-    /// Fails if `--key-list`, whose root key is `owner`, does not belong to `node`.
-    fn check_key_list(
+    /// Returns the expectations of `file` for each `--pin`, or else those for the known nodes.
+    fn trusted(
         &self,
-        owner: Option<PublicKey>,
-        node: Option<PublicKey>,
-    ) -> anyhow::Result<()> {
-        match (&self.key_list, owner.zip(node)) {
-            (Some(path), Some((owner, node))) if owner != node => Err(anyhow!(
+        file: &str,
+        given: Option<Verified<KeyList>>,
+    ) -> Outcome<Vec<Expectations<'static>>> {
+        let mut all = match self.pin.is_empty() {
+            true => vec![expectations(None::<Pin>)?],
+            false => self.pin.iter().map(|pin| expectations(Some(*pin))).collect::<Outcome<_>>()?,
+        };
+        let witnesses = self.policy.as_deref().map(inclusion::read_policy).transpose()?;
+        let timestamps = self.authorities.options_for(file)?;
+        if let Some(path) = &self.roster {
+            let roster = Bytes::from(terminal::read_file(path, limits::STORED_MAX)?);
+            if !(Roster::is_in(&roster) && all.iter_mut().any(|it| it.add_key_list(roster.clone())))
+            {
+                return Err(anyhow!(
+                    "--roster: {path} is not a roster that the fleet of --pin has signed"
+                )
+                .into());
+            }
+        }
+        let lists = Vec::from_iter(given.into_iter().chain(self.peer.key_list()?).map(Arc::new));
+        for expected in &mut all {
+            expected.witnesses.clone_from(&witnesses);
+            expected.timestamps = timestamps.clone();
+            expected.peer = self.peer.peer;
+            expected.key_lists.extend_from_slice(&lists);
+        }
+        Ok(all)
+    }
+
+    fn key_list(&self) -> Outcome<Option<Verified<KeyList>>> {
+        let Some(path) = &self.key_list else { return Ok(None) };
+        if std::fs::metadata(path).is_ok_and(|it| it.is_file())
+            && std::fs::read(path).is_ok_and(|it| Roster::is_in(&it))
+        {
+            return Err(anyhow!("--key-list: this is a fleet's roster; pass it as --roster").into());
+        }
+        read_key_list(path).map(Some).map_err(Failure::usage)
+    }
+
+    /// Fails if `--key-list`, whose root key is `owner`, belongs to none of `nodes`, if there are any.
+    fn check_key_list(&self, owner: Option<PublicKey>, nodes: &[PublicKey]) -> anyhow::Result<()> {
+        match (&self.key_list, owner.zip(nodes.first())) {
+            (Some(path), Some((owner, node))) if !nodes.contains(&owner) => Err(anyhow!(
                 "--key-list: {} is the key list of {owner}; pass that of {node}",
                 path.display()
             )),
             _ => Ok(()),
         }
+    }
+
+    fn report_claim(&self, file: &str, report: &ClaimReport, color: ColorChoice) -> Outcome {
+        let mut json = report.json();
+        if self.files.len() > 1 {
+            json["file"] = json!(file);
+        }
+        self.format.print_if_json(&json)?;
+        let text = claim::text(report, terminal::style(&io::stdout(), color));
+        let (text, exit) = text.map_err(|it| it.about(file.to_owned()))?;
+        if !self.format.json {
+            terminal::write_line(&text)?;
+        }
+        Ok(exit)
     }
 
     /// Prints the verdict on a door's proof of a stream that has no final seal.

@@ -91,6 +91,12 @@ pub(super) fn text(
     let target = message.origin().and_then(|origin| origin.text(FieldIndex::TARGET));
     lines.push(format!("target {}", target.map_or_else(|| "withheld".to_owned(), printable)));
     lines.extend(Input::of(&message.links).map(|input| format!("input of {input}")));
+    lines.extend(
+        exchange
+            .values()
+            .iter()
+            .map(|it| printable(&format!("value {} is {}", it.pointer, it.json))),
+    );
     lines.extend(matched);
     lines.extend(exchange.caveats().into_iter().map(|it| style.paint(Paint::Yellow, it)));
     let secrets = SecretNames::of(message).text();
@@ -172,6 +178,9 @@ pub(crate) fn json(report: &Report, pin: Option<Pin>) -> Value {
     let mut view = exchange_json(exchange);
     view["missing"] = json!(exchange.unproved.map(missing));
     view["caveats"] = json!(exchange.caveats());
+    if let values @ [_, ..] = &exchange.values()[..] {
+        view["values"] = values.iter().map(|it| (it.pointer.as_str(), it.json.as_str())).collect();
+    }
     view["timestamps"] = exchange.timestamps.iter().map(TimestampCheck::json).collect();
     view["declared_stolen"] = json!(exchange.declared_stolen.map(value::time));
     view["peer_declared_stolen"] = json!(exchange.peer_declared_stolen().map(value::time));

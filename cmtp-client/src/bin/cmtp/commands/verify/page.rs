@@ -33,7 +33,7 @@ pub(super) fn write(path: &Path, format: Format) -> Outcome {
     Ok(Exit::Success)
 }
 
-fn is_proof(path: &Path) -> bool {
+pub(crate) fn is_proof(path: &Path) -> bool {
     let mut start = [0; binding::STORED_MAGIC.len()];
     path.is_file()
         && File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok()
@@ -58,13 +58,14 @@ fn assemble() -> String {
 const PAGE: &str = include_str!("page/page.html");
 const STYLE: &str = include_str!("page/style.css");
 /// Each module follows those that it imports. They share one scope, and an import takes one line.
-const SCRIPTS: [&str; 8] = [
+const SCRIPTS: [&str; 9] = [
     include_str!("page/report.js"),
     include_str!("page/elements.js"),
     include_str!("page/body.js"),
     include_str!("page/exchange.js"),
     include_str!("page/times.js"),
     include_str!("page/verdict.js"),
+    include_str!("page/claim.js"),
     include_str!("page/extras.js"),
     include_str!("page/form.js"),
 ];

@@ -73,7 +73,7 @@ function logStatus({ standing, is_signed }) {
  */
 async function messageView(report, { side, described, carriers }) {
   const omitted = side === "Request" && report.http_request ? [...PROTOCOL_FIELDS, ...REQUEST_LINE_FIELDS] : PROTOCOL_FIELDS;
-  const fields = described.flatMap(it => it.fields).filter(it => !omitted.includes(it.name));
+  const fields = described.flatMap(it => it.fields).filter(it => !omitted.includes(it.name) && !VALUE_FIELDS.includes(it.name));
   const parts = carriers.flatMap(({ body }) => (body && body !== "withheld" ? [report.bodies.subarray(body.start, body.end)] : []));
   const isWithheld = carriers.some(it => it.withheld || it.body === "withheld");
   const isUnread = side === "Request" && report.is_body_unread;
@@ -81,10 +81,13 @@ async function messageView(report, { side, described, carriers }) {
   const hidden = described.reduce((sum, it) => sum + it.withheld_fields, 0);
   const hasMessages = report.conversation !== null && (side === "Request" || report.conversation.has_response);
   const input = side === "Request" ? report.input : null;
+  const values = side === "Response" ? report.values : [];
   const element = card(side,
     hasMessages && make("p", "absent", "The messages are under Conversation."),
     !hasMessages && parts.length > 0 && await bodyView(parts, options),
     input !== null && make("p", "quiet", `Input: ${input}`),
+    values.length > 0 && make("h3", "", "Disclosed values"),
+    values.length > 0 && pairs("fields", values),
     isWithheld && make("p", "absent open", icon("lock"), parts.length > 0 ? "Parts of this body are withheld" : "Body withheld"),
     !isWithheld && !hasMessages && input === null && parts.length === 0 && make("p", "absent", isUnread ? "The node did not read the body" : "No body"),
     fields.length + hidden > 0 && make("h3", "", "Headers", hidden > 0 && make("span", "pill open", `${hidden} withheld`)),
@@ -278,6 +281,7 @@ function utc(time) {
 
 /** Fields that the summary or the steps show, and that say nothing about the content. */
 const PROTOCOL_FIELDS = ["message-id", "audience", "target", "not-after", "http-secrets", "connection-kind", "exporter-digest", "token-digest", "policy-digest"];
+const VALUE_FIELDS = ["cmtp-value", "cmtp-commitment", "cmtp-opening"];
 const REQUEST_LINE_FIELDS = ["http-method", "http-path", "http-query"];
 /** @type {Record<string, string | undefined>} */
 const PEER_FAULTS = {

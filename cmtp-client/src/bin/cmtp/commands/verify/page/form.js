@@ -1,5 +1,6 @@
 // Reads the form, and verifies again after each change. The DIDs never come from the file.
 
+import { claimView, isClaim } from "./claim.js";
 import { byId, count, make } from "./elements.js";
 import { exchangeView } from "./exchange.js";
 import { EXTRA_KINDS, extraAt, extraError, extraFile, extrasView, readExtras, setExtra, showExtraError, watchExtras } from "./extras.js";
@@ -16,6 +17,7 @@ const FILE_MAX = 2 ** 30;
 const fileInput = /** @type {HTMLInputElement} */ (byId("file"));
 const nodeInput = /** @type {HTMLTextAreaElement} */ (byId("node"));
 const peerInput = /** @type {HTMLTextAreaElement} */ (byId("peer"));
+const readerInput = /** @type {HTMLTextAreaElement} */ (byId("reader"));
 /** @type {File[]} */
 let chosen = [];
 /** Counts the changes, so that a slow check can't show its verdict beside newer input. */
@@ -46,9 +48,13 @@ async function update() {
 
 /** @returns {Promise<View>} */
 async function evaluate() {
-  const trusted = { node: didIn(nodeInput), peer: didIn(peerInput) };
+  const nodes = didIn(nodeInput).split(/[,;]|(?=did:key:|fleet:)/).filter(it => it !== "");
+  const trusted = { node: nodes.join(" "), peer: didIn(peerInput), reader: readerInput.value.trim().normalize() || undefined };
   const files = chosen, [file] = files, isConfirmed = byId("from-link").hidden;
-  const errors = { nodeError: await didError(trusted.node), peerError: trusted.peer.startsWith("fleet:") ? "A peer is one node. Enter its did:key." : await didError(trusted.peer) };
+  const hasClaim = files.length === 1 && await isClaim(file);
+  if (files === chosen) byId("for-claim").hidden = !hasClaim;
+  const nodeError = (await Promise.all(nodes.map(didError))).find(it => it !== "") ?? "";
+  const errors = { nodeError, peerError: trusted.peer.startsWith("fleet:") ? "A peer is one node. Enter its did:key." : await didError(trusted.peer) };
   const waiting = (/** @type {string} */ title, /** @type {string} */ text) => ({ ...errors, verdict: banner({ tone: "plain", title }, text) });
   if (!file) return extraFile("stamps") ? waiting("Choose the proof", "A timestamp file is checked with its proof, whose name ends in .cmtp.") : errors;
   if (files.length > 1) return waiting("Choose one proof", "This page verifies one proof at a time, with at most one .stamp file. Add other files under More checks.");
@@ -58,10 +64,15 @@ async function evaluate() {
   if (file.size > FILE_MAX) return waiting("Not checked", "A proof has at most 1 GiB, and this file is larger.");
   if (!trusted.node) return waiting("Enter the node's DID", "Anyone can sign a file, so this page never takes the DID from it.");
   if (errors.nodeError || errors.peerError) return waiting("Correct the DID", "The file is checked once the DID is valid.");
+  if (!hasClaim && nodes.length > 1) return waiting("Enter one DID", "A proof has one node. Only a claim can have several.");
   if (!isConfirmed) return waiting("Compare the DID", "It came from a link. The file is checked once you confirm it.");
   const extras = await readExtras();
   if (!("files" in extras)) return unusableView(extras);
   const report = await verify(trusted, new Uint8Array(await file.arrayBuffer()), extras);
+  if ("kind" in report) {
+    const { verdict, details } = claimView(report);
+    return { verdict, details: [...details, extrasView({ name: file.name, sha256: report.sha256 }, extras)].filter(it => it !== null) };
+  }
   const unusable = report.verdict === "invalid" && extraError(report);
   if (unusable) return unusableView(unusable, report.fault);
   const content = "layers" in report ? [timesView(report, extras), ...await exchangeView(report, trusted, extras)] : [];
@@ -104,7 +115,7 @@ async function didError(did) {
   if (did.startsWith("did:web:")) return "This page can't look up a domain. Enter the did:key from the domain's did.json.";
   if (/…|\.\./.test(did)) return "This DID is shortened. Enter all 56 characters.";
   const report = await verify({ node: did, peer: "" }, new Uint8Array());
-  const isInvalid = report.verdict === "invalid" && report.cause === "node-did";
+  const isInvalid = !("kind" in report) && report.verdict === "invalid" && report.cause === "node-did";
   if (isInvalid && did.startsWith("fleet:")) return "Not a valid fleet ID. It starts with fleet:z6Mk and has 54 characters.";
   return isInvalid ? "Not a valid DID. It starts with did:key:z6Mk and has 56 characters." : "";
 }
@@ -156,7 +167,7 @@ fileInput.addEventListener("change", () => {
   // Otherwise the same name could not be chosen again.
   fileInput.value = "";
 });
-for (const input of [nodeInput, peerInput]) {
+for (const input of [nodeInput, peerInput, readerInput]) {
   input.addEventListener("input", update);
   input.addEventListener("keydown", event => event.key === "Enter" && event.preventDefault());
 }

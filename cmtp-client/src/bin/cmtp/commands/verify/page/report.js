@@ -59,6 +59,7 @@
  * @property {string[]} time_notes A clause for each timestamp, then clauses about the node's clock and a declared theft.
  * @property {string | null} input The length and SHA-256 of the input of a duplex call.
  * @property {Conversation | null} conversation
+ * @property {{ name: string, value: string }[]} values The JSON values that a copy without the body discloses.
  * @property {Layer[]} layers
  * @property {Uint8Array<ArrayBuffer>} bodies
  * @property {string} sha256
@@ -75,8 +76,22 @@
 /** @typedef {{ verdict: "needs a newer version", fault: string, sha256: string }} Newer */
 
 /**
- * The DIDs that the reader entered. `peer` may be empty.
- * @typedef {{ node: string, peer: string }} Trusted
+ * @typedef {object} Claim The members after `sha256` are missing if it is invalid or needs a newer version.
+ * @property {"claim"} kind
+ * @property {"authentic" | "made for another reader" | "consistent" | "repeated" | "needs a newer version" | "invalid"} verdict
+ * @property {string} fault
+ * @property {string} sha256
+ * @property {string} statement A clause with what it shows.
+ * @property {string} limits A clause with what it does not show.
+ * @property {string} for
+ * @property {string[]} caveats
+ * @property {{ request: string, rows: [string, string][] }[]} [responses]
+ */
+
+/**
+ * The DIDs that the reader entered, and the text that a claim must be for. `peer` may be empty. For a
+ * claim, `node` may have several DIDs with spaces between them.
+ * @typedef {{ node: string, peer: string, reader?: string }} Trusted
  */
 
 /** @typedef {typeof EXTRA_NAMES[number]} ExtraName */
@@ -108,13 +123,13 @@ let compiled;
  * @param {Trusted} trusted
  * @param {Uint8Array} file
  * @param {Extras} [extras]
- * @returns {Promise<Valid | Invalid | Newer>}
+ * @returns {Promise<Valid | Invalid | Newer | Claim>}
  */
 export async function verify(trusted, file, { files, acceptsEarlier, cutoff } = { files: {}, acceptsEarlier: false }) {
   compiled ??= WebAssembly.compile(Uint8Array.from(atob(MODULE), it => it.charCodeAt(0)));
   const exports = /** @type {Exports} */ ((await WebAssembly.instantiate(await compiled)).exports);
   const lengths = Object.fromEntries(EXTRA_NAMES.map(name => [name, files[name]?.bytes.length]));
-  const json = JSON.stringify({ ...lengths, acceptsEarlier, cutoff: cutoff ? Math.max(0, Date.parse(cutoff)) || 0 : null, now: Date.now() });
+  const json = JSON.stringify({ ...lengths, reader: trusted.reader, acceptsEarlier, cutoff: cutoff ? Math.max(0, Date.parse(cutoff)) || 0 : null, now: Date.now() });
   const [node, peer, options] = [trusted.node, trusted.peer, json].map(it => new TextEncoder().encode(it));
   const parts = [node, peer, options, ...EXTRA_NAMES.map(name => files[name]?.bytes ?? new Uint8Array()), file];
   // WebAssembly returns signed numbers. A call can grow the memory, which replaces its buffer.

@@ -85,7 +85,7 @@ export function banner({ tone, title, verdict }, text, ...more) {
 }
 
 /** @param {string} text */
-function caveat(text) {
+export function caveat(text) {
   return make("p", "caveat open", icon("open"), text);
 }
 

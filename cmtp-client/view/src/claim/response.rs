@@ -1,0 +1,120 @@
+//! [CLM-11] The facts that a claim shows about one response.
+
+use cmtp_codec::fleet::Pin;
+use cmtp_codec::http::{Door, header_name};
+use cmtp_codec::values::{Carrier, Pointer, Value};
+use cmtp_codec::{Body, Field, Layer, Link, Message, PublicKey};
+use cmtp_spec::{FieldIndex, Step, binding};
+use serde_json::json;
+
+use crate::expected::fields::is_automatic;
+use crate::http::HttpRequest;
+use crate::report::{Exchange, Unproved};
+use crate::value;
+
+/// One response of a claim. Text is not escaped.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ClaimedResponse {
+    /// The node that signed it, or its fleet. It is `None` unless the verifier trusts that one.
+    pub signer: Option<Pin>,
+    /// The key that sent the request.
+    pub caller: PublicKey,
+    /// The door that has this key, if it is one.
+    pub door: Option<Door>,
+    /// The method, the API, the path and the query.
+    pub request: String,
+    /// The request's headers as `name: value`, except those that HTTP clients add by themselves.
+    pub headers: Vec<String>,
+    /// The time of the response by the node's clock, in microseconds since 1970.
+    pub time: u64,
+    /// The amounts that count.
+    pub amounts: Vec<Pointer>,
+    /// The disclosed values.
+    pub values: Vec<Value>,
+    pub(super) withholds_field: bool,
+    pub(super) withholds_body: bool,
+}
+
+impl ClaimedResponse {
+    pub(super) fn of(exchange: &Exchange) -> Self {
+        let message = &exchange.replay.message;
+        let origin = message.origin();
+        let carrier = Carrier::of(&message.links);
+        let commitments = carrier.and_then(Carrier::commitments).unwrap_or_default();
+        let signer =
+            exchange.certificate.map(|it| Pin::Fleet(it.fleet)).or(exchange.node.map(Pin::Node));
+        let header = |field: &Field| {
+            let name = header_name(field).filter(|it| !is_automatic(it))?;
+            Some(format!("{name}: {}", String::from_utf8_lossy(&field.value)))
+        };
+        Self {
+            signer: signer.filter(|_| !matches!(exchange.unproved, Some(Unproved::UnknownNode(_)))),
+            caller: message.links.first().map_or(PublicKey([0; 32]), Link::actor),
+            door: exchange.replay.door(),
+            request: request(message),
+            headers: origin.into_iter().flat_map(Layer::fields).filter_map(header).collect(),
+            time: carrier.map_or(0, |it| message.links[it.number].time()),
+            amounts: commitments.into_iter().map(|it| it.pointer).collect(),
+            values: carrier.into_iter().flat_map(Carrier::values).collect(),
+            withholds_field: origin
+                .is_none_or(|it| it.private.iter().any(|it| it.field().is_none())),
+            withholds_body: origin.is_none_or(|it| it.body != Body::Absent)
+                || message.links.iter().any(|it| it.step() == Step::INPUT),
+        }
+    }
+
+    /// Returns the user that its door names.
+    pub fn user(&self) -> Option<&str> {
+        Some(&self.door.as_ref()?.user.as_ref()?.id)
+    }
+
+    /// Returns the facts besides the request, each with its label.
+    pub fn rows(&self) -> Vec<(&'static str, String)> {
+        let signer = self
+            .signer
+            .map_or_else(|| "a node whose DID you have not given".to_owned(), |it| it.to_string());
+        let amounts = Vec::from_iter(self.amounts.iter().map(Pointer::as_str)).join(", ");
+        let caller = self.door.as_ref().map_or_else(|| self.caller.to_string(), Door::to_string);
+        let mut rows = vec![
+            ("signed by", signer),
+            ("caller", caller),
+            ("time", value::time(self.time)),
+            ("counts", amounts),
+        ];
+        rows.extend(
+            self.values.iter().map(|it| ("value", format!("{} is {}", it.pointer, it.json))),
+        );
+        rows.extend(self.headers.iter().map(|it| ("header", it.clone())));
+        rows
+    }
+
+    pub(super) fn json(&self) -> serde_json::Value {
+        let values = self.values.iter().map(|it| (it.pointer.as_str(), it.json.as_str()));
+        json!({
+            "signer": self.signer.map(|it| it.to_string()),
+            "caller": self.caller.to_string(),
+            "user": self.user(),
+            "request": self.request,
+            "headers": self.headers,
+            "time": value::time(self.time),
+            "amounts": Vec::from_iter(self.amounts.iter().map(Pointer::as_str)),
+            "values": serde_json::Value::from_iter(values),
+        })
+    }
+}
+
+fn request(message: &Message) -> String {
+    if let Some(request) = HttpRequest::of(message) {
+        return format!("{} {}{}", request.method, request.api, request.path_and_query());
+    }
+    // The caller has sent a target, and the node has recorded its method and path.
+    let mut layers = message.links.iter().filter_map(Link::layer);
+    let subject =
+        layers.find_map(|it| it.text(FieldIndex::SUBJECT).filter(|_| it.step == Step::DISPATCH));
+    let (pattern, line) = subject.and_then(|it| it.split_once(' ')).unwrap_or_default();
+    let (method, path) = line.split_once(' ').unwrap_or_default();
+    let api = pattern.split(':').nth(1).unwrap_or(pattern);
+    let query = message.origin().and_then(|it| it.literal(binding::HTTP_QUERY));
+    format!("{method} {api}{path}{}", query.map(|it| format!("?{it}")).unwrap_or_default())
+}
