@@ -32,9 +32,9 @@ https() {
 
 long_suite https-released "the release before the HTTPS listener verifies its proofs and opens its data, and rejects duplex calls"
 https_released() {
-    tests/install released
+    tests/install released parity
     cargo build --profile test --workspace --locked --bins --test all
-    CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" cargo test --workspace --test all --locked -- api::https::start:: api::duplex::upgrade:: --ignored
+    CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" cargo test --workspace --test all --locked -- api::https::start:: api::duplex::upgrade:: claims:: --ignored
 }
 
 long_suite apps "git, boto3 with SeaweedFS, and Temporal, called directly and through both doors"

@@ -8,6 +8,7 @@ mod audit;
 mod audit_stream;
 mod bad_input;
 mod batch;
+mod claims;
 mod cli;
 mod cluster;
 mod compat;

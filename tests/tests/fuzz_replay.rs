@@ -72,6 +72,11 @@ fn timestamp() {
 }
 
 #[test]
+fn claim() {
+    replay("claim", cmtp_fuzz::claim, 70);
+}
+
+#[test]
 fn api_with_generated_paths() {
     // [HTP-15] [HTP-17] Servers disagree on these pieces, and most of all on their combinations.
     let pieces =
