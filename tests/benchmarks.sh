@@ -39,6 +39,13 @@ fleet_speed() {
     CMTP_BIN="$CARGO_TARGET_DIR/release" tests/fleet/run speed.py 9>&-
 }
 
+named_suite claims-speed "the time to make and verify a claim, and the cost of a value and an amount to a route"
+claims_speed() {
+    tests/install door-speed
+    cargo build --release --workspace --locked --bins
+    CMTP_BIN="$CARGO_TARGET_DIR/release" python3 -B tests/tests/claims/speed.py 9>&-
+}
+
 named_suite flood "the cost of bad tokens to a node on one core, and to another caller"
 flood() {
     build_tool flood

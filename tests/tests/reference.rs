@@ -123,13 +123,16 @@ async fn metrics() {
     // A node exports the metrics of the features that it has turned on.
     let (server, site) = (NatsServer::start_with(&["-js"]), Site::new());
     let witness = Witness::start(&site.logs());
-    let route = "[[route]]\napi = \"shop\"\nto = \"http://127.0.0.1:1\"";
+    let route = "[[route]]\napi = \"shop\"\nto = \"http://127.0.0.1:1\"\nvalues = [\"/a\"]";
     let config = site.config(&[&witness]);
     let config = format!("bus = \"{}\"\n{config}\n[audit]\nstream = true\n{route}\n", server.url);
     let config = format!("{config}[timestamp]\nurl = \"http://127.0.0.1:{}\"\n", reserve_port());
     let peer = format!("cmtp://{}@127.0.0.1:{}", Home::new().did, reserve_port());
     run("cmtpd", &["peer", "add", "bank", &peer, "--data", site.data().to_str().unwrap()]);
-    let node = Node::start_in(&site.data(), &config, &[]);
+    let config = format!("{config}[archive]\nurl = \"s3://evidence\"\n");
+    let storage = format!("AWS_ENDPOINT_URL=http://127.0.0.1:{}", reserve_port());
+    let variables = ["env", &storage, "AWS_ACCESS_KEY_ID=a", "AWS_SECRET_ACCESS_KEY=b"];
+    let node = Node::start_in(&site.data(), &config, &variables);
     // A metric with labels appears with its first sample.
     assert!(!Home::new().cmtp(["call", &node.url("0xS:echo")]).status.success());
     fs::write(site.data().join("policies/new.cedar"), "permit (principal, action, resource);")
@@ -152,8 +155,8 @@ async fn metrics() {
         [code(name), kind.to_owned(), Vec::from_iter(labels).join(", "), help.to_owned()]
     });
     let page = format!(
-        "# Metrics\n\nA node serves these at `/metrics`. Those for upstreams, NATS, the audit stream, \
-         witnesses and peers appear only\nif the feature is configured. See \
+        "# Metrics\n\nA node serves these at `/metrics`. Those for upstreams, values, the archive, NATS, the audit stream, \
+         witnesses and peers\nappear only if the feature is configured. See \
          [Monitoring](../operations/monitoring.md), which also lists the metrics of a cluster.\n\n{}",
         table(["Name", "Type", "Labels", "Meaning"], BTreeSet::from_iter(rows))
     );
