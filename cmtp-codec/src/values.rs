@@ -38,19 +38,26 @@ impl Value {
 pub struct Carrier<'a> {
     /// The layer's number.
     pub number: usize,
+    /// The route's pattern, the method and the path, as the node has recorded them.
+    pub subject: &'a str,
     layer: &'a Layer,
 }
 
 impl<'a> Carrier<'a> {
     /// [CLM-3] Returns `None` unless an HTTP service has responded with success. Other services can set any field.
     pub fn of(links: &'a [Link]) -> Option<Self> {
-        let is_http = |link: &Link| {
-            let dispatch = link.layer().filter(|it| it.step == Step::DISPATCH);
-            dispatch.and_then(|it| it.text(FieldIndex::SUBJECT)).is_some_and(|it| it.contains(' '))
-        };
-        let mut later = links.iter().enumerate().skip(links.iter().position(is_http)?);
-        let (number, serve) = later.find(|(_, link)| link.step() == Step::SERVE)?;
-        Some(Self { number, layer: serve.layer().filter(|it| may_have_values(it.status))? })
+        let (dispatch, subject) = links.iter().enumerate().find_map(|(number, link)| {
+            let subject =
+                link.layer().filter(|it| it.step == Step::DISPATCH)?.text(FieldIndex::SUBJECT)?;
+            subject.contains(' ').then_some((number, subject))
+        })?;
+        let (number, serve) =
+            links.iter().enumerate().skip(dispatch).find(|(_, link)| link.step() == Step::SERVE)?;
+        Some(Self {
+            number,
+            subject,
+            layer: serve.layer().filter(|it| may_have_values(it.status))?,
+        })
     }
 
     /// Returns the disclosed values.

@@ -154,6 +154,7 @@ def add_verdicts(cases: Cases) -> None:
     cases.add("one commitment under two pointers", "Repeat", "CLM-6", Draft(one(BALANCE, Amount(BALANCE.units, 1, "/b", BALANCE.blinding)), "1500"))
     cases.add("a target twice", "Repeat", "repeated", pair(again))
     cases.add("a target twice, in another case and as a write", "Repeat", "repeated", pair(replace(again, path="/Accounts/7", is_write=True)))
+    cases.add("a target twice, once with an empty segment", "Repeat", "repeated", pair(replace(again, path="/accounts//7")))
     cases.add("a target twice, once through a name", "Repeat", "repeated", pair(replace(again, is_named=True)))
     fleet = [ACCOUNT.response(keys=certified(BANK, 1)), replace(again, node=BROKER).response(keys=certified(BROKER, 2))]
     cases.add("a target at two nodes of one fleet", "Repeat", "repeated", Draft(fleet, lower="1500"), [BANK, BROKER])

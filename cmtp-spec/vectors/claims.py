@@ -5,10 +5,12 @@ import json
 import re
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
+from itertools import product
 
 import range_proof
 import ristretto
 import values
+from api import folded_readings, readings
 from base import (
     BINDING,
     LIMIT,
@@ -155,10 +157,11 @@ class Response:
         return None if admit.get("connection-kind") == DOOR else origin.actor
 
     @property
-    def resource(self) -> bytes:
-        """The target after resolution, without its opcode and in ASCII lower case."""
-        targets = [target for layer in self.message.layers if (target := layer.get("resolved") or layer.get("target"))]
-        return targets[-1].partition(b":")[2].lower()
+    def resources(self) -> set[str]:
+        """Each target that a server might take the request's path for."""
+        pattern, _, path = self.subject.split(" ", 2)
+        root = "0xS:" + pattern.split(":")[1]
+        return readings(root, path.encode()) | folded_readings(root, path.encode())
 
     def describe(self) -> Iterator[str]:
         """CLM-8 and CLM-11. Texts are quoted, because they may contain control characters."""
@@ -169,6 +172,8 @@ class Response:
         yield f"node {did_of(self.root) if self.root else 'unknown'}: {'authentic' if self.is_authentic else 'consistent'}"
         yield f"  request {json.dumps(request)} at {time} microseconds since 1970"
         yield f"  pointers {json.dumps([term.pointer for term in self.terms])}"
+        fields = (field for field in origin.fields if field.name not in ("message-id", "audience", "not-after"))
+        yield from (f"  field {field.name} {json.dumps(field.value.decode(errors='replace'))}" for field in fields)
         if origin.body_withheld or any(private.withheld for private in origin.private):
             yield "  a part of the request is withheld"
         if self.signer is None:
@@ -237,7 +242,7 @@ class Claim:
             return "other-reader"
         if not all(response.is_authentic for response in self.responses):
             return "consistent"
-        requests = [(key, response.resource) for response in self.responses for key in {response.root, response.source}]
+        requests = [pair for it in self.responses for pair in product({it.root, it.source}, it.resources)]
         return "repeated" if len(set(requests)) < len(requests) else "authentic"
 
     def describe(self) -> Iterator[str]:

@@ -101,13 +101,14 @@ fn only_the_true_claim_of_its_caller_passes() {
 
     scene.claim(&proofs, &format!("--at-least {SUM} --at-most {SUM}")).succeeded();
     assert_eq!(scene.verify(&["--json"]).succeeded().json()["at_least"], SUM);
-    assert_has(&scene.verify(&[]).succeeded().out(), &["you gave no text", "no currency"]);
+    let unnamed = Home::empty().command().arg("verify").arg(&scene.file).output().unwrap();
+    assert_has(&unnamed.exited(2).err(), &["is a claim", "--for"]);
     assert_has(&scene.verify(&["--for", "Elm Lettings"]).exited(4).err(), &["another reader"]);
     let partly = Home::empty()
         .command()
         .arg("verify")
         .arg(&scene.file)
-        .args(["--pin", &scene.nodes[0].did])
+        .args(["--for", READER, "--pin", &scene.nodes[0].did])
         .output()
         .unwrap();
     assert_has(&partly.exited(5).out(), &["claim not proved: response 2"]);
@@ -166,7 +167,30 @@ fn the_reader_sees_what_a_proof_cannot_rule_out() {
     assert_has(&scene.verify(&[]).exited(5).out(), &["responses 1 and 2", "savings?again"]);
     assert_has(&scene.verify(&["--allow-repeats"]).succeeded().out(), &["same path"]);
 
-    let headers = ["-H", "x-account: 9", "-H", "if-none-match: old"];
+    let spellings = ["raw/a", "raw/A;1"]
+        .map(|it| scene.call(0, &format!("{it}?body=%7B%22balance%22:1%7D"), &[]));
+    assert_has(&scene.claim(&spellings, "--at-least 2").exited(2).err(), &["same path"]);
+
+    let both =
+        [scene.raw(0, r#"{"balance":5,"loan":-1}"#, ""), scene.raw(1, r#"{"balance":5}"#, "")];
+    scene.claim(&both, "--at-least 9 --sum /loan").succeeded();
+    assert_has(
+        &scene.verify(&[]).out(),
+        &["/balance in 2 and /loan in 1 of 2 responses", "left one out"],
+    );
+
+    let headers = [
+        "-H",
+        "x-account: 9",
+        "-H",
+        "if-none-match: old",
+        "-H",
+        "accept-language: de",
+        "-H",
+        "x-account-key: 7",
+        "-H",
+        "remote-user: ceo",
+    ];
     let posted =
         scene.call(0, "raw/a?body=%7B%22balance%22:1%7D", &["-X", "POST", "--data", "pin=1234"]);
     let proofs = [twice[0].clone(), scene.call(1, "accounts/dollars", &headers), posted];
@@ -176,6 +200,9 @@ fn the_reader_sees_what_a_proof_cannot_rule_out() {
         r#""USD""#,
         "the same /currency",
         "x-account: 9",
+        "accept-language: de",
+        "x-account-key (sent, but",
+        "remote-user (may not have reached the API): ceo",
         "a field of a request is withheld",
         "body of a request is withheld",
     ];

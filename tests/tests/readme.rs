@@ -27,6 +27,7 @@ pages! {
     guides_api: "docs/guides/api.md",
     guides_auditing: "docs/guides/auditing.md",
     guides_consumer_groups: "docs/guides/consumer-groups.md",
+    guides_claims: "docs/guides/claims.md",
     guides_contracts: "docs/guides/contracts.md",
     guides_deployment: "docs/guides/deployment.md",
     guides_disputes: "docs/guides/disputes.md",

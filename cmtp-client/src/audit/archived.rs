@@ -64,7 +64,7 @@ impl ArchivedCommits {
     }
 
     /// Returns whether to stop before the end. A key that was read as destroyed may have its note in a
-    /// later part, so a reader follows the node, but not for ever.
+    /// later part, so a reader follows the node, for a limited time.
     fn is_overtaken(&mut self, next: u64) -> Result<bool, ArchiveError> {
         if next < self.known {
             return Ok(false);

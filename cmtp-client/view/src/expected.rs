@@ -2,7 +2,7 @@
 
 mod asked;
 mod body;
-pub(crate) mod fields;
+mod fields;
 
 use cmtp_codec::input::is_websocket;
 use cmtp_codec::{Body, Field, Link, Message, Private, PublicKey, Replay};

@@ -273,7 +273,11 @@ fn newer(part: &str) -> ProofVerdict {
 }
 
 /// The starts of the files that come with a proof, which a reader may take for one.
-const RELATED_FILES: [(&[u8], &str); 3] = [
+const RELATED_FILES: [(&[u8], &str); 6] = [
+    // A claim's magic bytes in base64, and after two kinds of conversion to UTF-8.
+    (b"iUNMQUlN", CLAIM_AS_TEXT),
+    ("\u{89}CLAIM".as_bytes(), CLAIM_AS_TEXT),
+    ("\u{fffd}CLAIM".as_bytes(), CLAIM_AS_TEXT),
     (&binding::CLAIM_MAGIC, "this is a claim; check it with `cmtp verify` or the offline page"),
     (
         b"PK\x03\x04",
@@ -281,3 +285,5 @@ const RELATED_FILES: [(&[u8], &str); 3] = [
     ),
     (b"{\"cmtp-stamp\"", "this is a timestamp file; verify the proof that it belongs to"),
 ];
+const CLAIM_AS_TEXT: &str =
+    "this is a claim that was converted to text; ask for it again, as an attachment";

@@ -2,15 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cmtp_spec::{FieldIndex, Step, uses};
+use cmtp_spec::{Step, uses};
 use curve25519_dalek_4::{RistrettoPoint, Scalar};
 
-use crate::chain::Link;
 use crate::claim::range::Range;
 use crate::claim::{Claim, Side};
 use crate::fleet::Certificate;
 use crate::hash::Digest;
-use crate::http::Door;
+use crate::http::{ApiPath, Door};
 use crate::key::PublicKey;
 use crate::message::Message;
 use crate::trust::Unverified;
@@ -106,9 +105,11 @@ impl Claim {
             let caller = message.origin().filter(|_| Door::of(&message.links).is_none());
             let signer = caller.map(|it| it.actor).filter(|it| !checked.signers.contains(it));
             checked.signers.extend(signer);
-            for source in sources_of(message) {
-                let earlier = requests.insert((source.0, target_of(message)), position);
-                let earlier = earlier.filter(|it| *it != position);
+            let paths = readings_of(message);
+            for key in sources_of(message)
+                .flat_map(|source| paths.iter().map(move |path| (source.0, path.0)))
+            {
+                let earlier = requests.insert(key, position).filter(|it| *it != position);
                 checked.repeat = checked.repeat.or(earlier.map(|earlier| (earlier, position)));
             }
         }
@@ -144,16 +145,17 @@ fn sources_of(message: &Message) -> impl Iterator<Item = PublicKey> {
     keys.map(|it| it.root).into_iter().chain(keys.and_then(Certificate::of).map(|it| it.fleet))
 }
 
-/// Returns the target after resolution, without its opcode.
-fn target_of(message: &Message) -> String {
-    let mut layers = message.links.iter().rev().filter_map(Link::layer);
-    let target = layers.find_map(|layer| match layer.step {
-        Step::RESOLVE => layer.text(FieldIndex::RESOLVED),
-        Step::ORIGIN => layer.text(FieldIndex::TARGET),
-        _ => None,
-    });
-    let (_, rest) = target.and_then(|it| it.split_once(':')).unwrap_or_default();
-    rest.to_ascii_lowercase()
+/// [CLM-10] Returns the hash of each target that a server might take the request's path for.
+fn readings_of(message: &Message) -> Vec<Digest> {
+    let subject = Carrier::of(&message.links).map_or("", |it| it.subject);
+    let readings = || {
+        let [pattern, _method, path] = Vec::from_iter(subject.splitn(3, ' ')).try_into().ok()?;
+        let api = pattern.split(':').nth(1)?.parse().ok()?;
+        let path = ApiPath::parse(path).ok()?;
+        let all = path.readings(&api, false).into_iter().chain(path.folded_readings(&api, false));
+        Some(all.map(|it| Digest::of(it.target().as_bytes())).collect())
+    };
+    readings().unwrap_or_else(|| vec![Digest::of(subject.as_bytes())])
 }
 
 /// Adds the terms with one multiplication for each number of decimals.

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use cmtp_codec::claim::Claim;
 use cmtp_tests::{Home, OutputExt, python, root, stdout_of};
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
@@ -28,7 +29,12 @@ fn the_command_and_the_page_agree_with_every_vector() {
         let reader = test["reader"].as_str();
         let mut verify = home.command();
         verify.args(["verify", "--json"]).arg(file).args(pins.iter().flat_map(|it| ["--pin", it]));
-        let output = verify.args(reader.iter().flat_map(|it| ["--for", it])).output().unwrap();
+        // The command always expects a reader.
+        let own = Claim::from_bytes(&fs::read(file).unwrap().into()).map(|it| it.reader).ok();
+        let output = verify
+            .args(reader.or(own.as_deref()).iter().flat_map(|it| ["--for", it]))
+            .output()
+            .unwrap();
         let verdict = output.json()["verdict"].clone();
         let expected = match test["verdict"].as_str() {
             Some("authentic") => ("authentic", 0),

@@ -29,7 +29,7 @@ impl Scene {
             format!("[[route]]\napi = \"{api}\"\nto = \"http://127.0.0.1:{}\"\n", bank.port())
         };
         let listed = route("bank")
-            + "values = [\"/currency\", \"/owner\", \"/balance\"]\namounts = [\"/balance\"]\ndecimals = 2\n";
+            + "values = [\"/currency\", \"/owner\", \"/balance\"]\namounts = [\"/balance\", \"/loan\"]\ndecimals = 2\n";
         let metrics = reserve_port();
         let first = format!("[http]\nlisten = \"127.0.0.1:{metrics}\"\n{listed}{}", route("plain"));
         let (nodes, home) = ([Node::start(&first), Node::start(&listed)], Home::new());
@@ -85,12 +85,15 @@ impl Scene {
 
     /// Verifies the claim as a stranger who trusts both nodes.
     pub(super) fn verify(&self, options: &[&str]) -> Output {
+        let is_claim = std::fs::read(&self.file).unwrap().starts_with(b"\x89CLAIM");
+        let reader =
+            ["--for", READER].into_iter().filter(|_| is_claim && !options.contains(&"--for"));
         let pins = self.nodes.iter().flat_map(|it| ["--pin", &it.did]);
         Home::empty()
             .command()
             .arg("verify")
             .arg(&self.file)
-            .args(pins)
+            .args(pins.chain(reader))
             .args(options)
             .output()
             .unwrap()

@@ -1,6 +1,6 @@
 //! A claim in plain sentences.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cmtp_codec::claim::Bounds;
 use serde_json::{Value, json};
@@ -24,18 +24,33 @@ pub struct ClaimContent {
 impl ClaimContent {
     /// Returns a clause such as `the sum of /balance in 2 responses is at least 10000`.
     pub fn statement(&self) -> String {
-        let terms =
-            Vec::from_iter(self.responses.iter().flat_map(|it| &it.amounts).map(|it| it.as_str()));
-        let pointers = Vec::from_iter(BTreeSet::from_iter(terms.iter().copied())).join(" and ");
-        let subject = match (terms.len(), self.responses.len()) {
-            (1, _) => format!("the amount {pointers}"),
+        let counts = self.counts();
+        let all = self.responses.len();
+        let pointers = Vec::from_iter(counts.keys().copied()).join(" and ");
+        let subject = match (counts.len(), all) {
+            (1, 1) => format!("the amount {pointers}"),
             (_, 1) => format!("the sum of {pointers}"),
-            (_, count) => format!("the sum of {pointers} in {count} responses"),
+            _ if counts.values().all(|it| *it == all) => {
+                format!("the sum of {pointers} in {all} responses")
+            }
+            _ => {
+                let parts = counts.iter().map(|(pointer, count)| format!("{pointer} in {count}"));
+                format!("the sum of {} of {all} responses", Vec::from_iter(parts).join(" and "))
+            }
         };
         let bounds = [("at least", self.bounds.lower), ("at most", self.bounds.upper)];
         let bounds =
             bounds.into_iter().filter_map(|(words, bound)| Some(format!("{words} {}", bound?)));
         format!("{subject} is {}", Vec::from_iter(bounds).join(" and "))
+    }
+
+    /// Returns the number of responses that each amount counts in.
+    fn counts(&self) -> BTreeMap<&str, usize> {
+        let mut counts = BTreeMap::new();
+        for pointer in self.responses.iter().flat_map(|it| &it.amounts) {
+            *counts.entry(pointer.as_str()).or_default() += 1;
+        }
+        counts
     }
 
     /// Returns a clause with the facts that no claim of this shape proves.
@@ -45,7 +60,7 @@ impl ClaimContent {
                 "it does not show who owns the amount, whether it has changed since, or whether there are others, such as debts"
             }
             _ => {
-                "it does not show who owns the amounts, whether they existed at the same time or have changed since, whether two responses describe one account, or whether there are others, such as debts"
+                "it does not show who owns the amounts, whether they have the same unit, whether they existed at the same time or have changed since, whether two responses describe one account, or whether there are others, such as debts"
             }
         }
     }
@@ -74,8 +89,8 @@ impl ClaimContent {
                 "the body of a request is withheld, so the claim does not show all that was asked",
             ),
             (
-                self.responses.len() > 1 && !any(|it| !it.values.is_empty()),
-                "it shows no currency or unit, so the amounts may differ in that",
+                self.counts().values().any(|it| *it < self.responses.len()),
+                "the responses do not all count the same amounts, so the holder may have left one out",
             ),
         ];
         let caveats =

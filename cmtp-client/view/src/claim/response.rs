@@ -1,14 +1,13 @@
 //! [CLM-11] The facts that a claim shows about one response.
 
 use cmtp_codec::fleet::Pin;
-use cmtp_codec::http::{Door, header_name};
+use cmtp_codec::http::{Door, DoorUser, header_name, is_dropped};
 use cmtp_codec::values::{Carrier, Pointer, Value};
 use cmtp_codec::{Body, Field, Layer, Link, Message, PublicKey};
-use cmtp_spec::{FieldIndex, Step, binding};
+use cmtp_spec::{Step, binding};
 use serde_json::json;
 
-use crate::expected::fields::is_automatic;
-use crate::http::HttpRequest;
+use crate::http::{HttpRequest, SecretNames};
 use crate::report::{Exchange, Unproved};
 use crate::value;
 
@@ -24,8 +23,10 @@ pub struct ClaimedResponse {
     pub door: Option<Door>,
     /// The method, the API, the path and the query.
     pub request: String,
-    /// The request's headers as `name: value`, except those that HTTP clients add by themselves.
+    /// The request's headers as `name: value`. Any of them may select the response.
     pub headers: Vec<String>,
+    /// The names of the request's secret headers, whose values no proof has.
+    pub secret_headers: Vec<String>,
     /// The time of the response by the node's clock, in microseconds since 1970.
     pub time: u64,
     /// The amounts that count.
@@ -45,8 +46,10 @@ impl ClaimedResponse {
         let signer =
             exchange.certificate.map(|it| Pin::Fleet(it.fleet)).or(exchange.node.map(Pin::Node));
         let header = |field: &Field| {
-            let name = header_name(field).filter(|it| !is_automatic(it))?;
-            Some(format!("{name}: {}", String::from_utf8_lossy(&field.value)))
+            let name = header_name(field)?;
+            // [HTP-34] A reader could take such a header for the word of a proxy.
+            let doubt = if is_dropped(name, &[]) { " (may not have reached the API)" } else { "" };
+            Some(format!("{name}{doubt}: {}", String::from_utf8_lossy(&field.value)))
         };
         Self {
             signer: signer.filter(|_| !matches!(exchange.unproved, Some(Unproved::UnknownNode(_)))),
@@ -54,6 +57,11 @@ impl ClaimedResponse {
             door: exchange.replay.door(),
             request: request(message),
             headers: origin.into_iter().flat_map(Layer::fields).filter_map(header).collect(),
+            secret_headers: SecretNames::of(message)
+                .request
+                .into_iter()
+                .map(str::to_owned)
+                .collect(),
             time: carrier.map_or(0, |it| message.links[it.number].time()),
             amounts: commitments.into_iter().map(|it| it.pointer).collect(),
             values: carrier.into_iter().flat_map(Carrier::values).collect(),
@@ -86,6 +94,21 @@ impl ClaimedResponse {
             self.values.iter().map(|it| ("value", format!("{} is {}", it.pointer, it.json))),
         );
         rows.extend(self.headers.iter().map(|it| ("header", it.clone())));
+        if !self.secret_headers.is_empty() {
+            rows.push((
+                "secret",
+                format!("{} (sent, but not part of the evidence)", self.secret_headers.join(", ")),
+            ));
+        }
+        if let Some(DoorUser { groups, attributes, .. }) =
+            self.door.as_ref().and_then(|it| it.user.as_ref())
+        {
+            let facts = groups
+                .iter()
+                .map(|it| format!("in {it}"))
+                .chain(attributes.iter().map(|(name, value)| format!("{name} is {value}")));
+            rows.extend(facts.map(|it| ("user", it)));
+        }
         rows
     }
 
@@ -97,6 +120,7 @@ impl ClaimedResponse {
             "user": self.user(),
             "request": self.request,
             "headers": self.headers,
+            "secret_headers": self.secret_headers,
             "time": value::time(self.time),
             "amounts": Vec::from_iter(self.amounts.iter().map(Pointer::as_str)),
             "values": serde_json::Value::from_iter(values),
@@ -109,9 +133,7 @@ fn request(message: &Message) -> String {
         return format!("{} {}{}", request.method, request.api, request.path_and_query());
     }
     // The caller has sent a target, and the node has recorded its method and path.
-    let mut layers = message.links.iter().filter_map(Link::layer);
-    let subject =
-        layers.find_map(|it| it.text(FieldIndex::SUBJECT).filter(|_| it.step == Step::DISPATCH));
+    let subject = Carrier::of(&message.links).map(|it| it.subject);
     let (pattern, line) = subject.and_then(|it| it.split_once(' ')).unwrap_or_default();
     let (method, path) = line.split_once(' ').unwrap_or_default();
     let api = pattern.split(':').nth(1).unwrap_or(pattern);

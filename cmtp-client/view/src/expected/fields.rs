@@ -78,6 +78,7 @@ impl ExpectedFields<'_> {
 
     /// Whether a request may have this field although the description lacks it.
     fn is_implied(&self, field: &Field) -> bool {
+        let is_automatic = |name: &str| AUTOMATIC.contains(&name) || name.starts_with("sec-fetch-");
         if self.http_name(field).is_some_and(is_automatic) {
             return true;
         }
@@ -122,11 +123,6 @@ impl ExpectedFields<'_> {
     const fn noun(&self) -> &'static str {
         if self.api.is_some() { "header" } else { "field" }
     }
-}
-
-/// Returns whether HTTP clients add this header by themselves.
-pub(crate) fn is_automatic(name: &str) -> bool {
-    AUTOMATIC.contains(&name) || name.starts_with("sec-fetch-")
 }
 
 /// Returns the path that a target of an API spells, unless that needs any escapes.

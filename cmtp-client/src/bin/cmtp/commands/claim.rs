@@ -184,5 +184,6 @@ fn sign(claim: &mut Claim, callers: &[PublicKey]) -> anyhow::Result<()> {
 }
 
 /// The advice for a pointer that a proof lacks.
-pub(crate) const NOT_LISTED: &str = "the route must list it, and the body must have it in a form that fits. If this proof is a \
-    redacted copy, use the original; if it is older than the route's setting, call again";
+pub(crate) const NOT_LISTED: &str = "the route must list it, under `amounts` for --sum and otherwise under `values`. The node \
+    skips a slow, large or compressed body, and an amount that is not a plain number within `decimals`. If the proof is older \
+    than that setting, call again";

@@ -157,14 +157,27 @@ impl Verify {
         let given = self.key_list()?;
         let owner = given.as_ref().map(|list| list.root);
         self.check_key_list(owner, &nodes.unwrap_or_default())?;
+        let list = given.as_ref().map(|list| list.to_bytes());
         let trusted = self.trusted(file, given)?;
+        // For one proof and one pin, its own node is compared below.
+        if let Some((list, owner)) =
+            list.zip(owner).filter(|_| Claim::is_in(&bytes) || trusted.len() > 1)
+            && !trusted.iter().any(|it| {
+                it.known_nodes.contains(&owner) || it.clone().add_key_list(list.clone().into())
+            })
+        {
+            return Err(anyhow!(
+                "--key-list: this is the key list of {owner}, which is not a node that you trust"
+            )
+            .into());
+        }
         if Claim::is_in(&bytes) {
             if matcher.is_some()
                 || trusted.iter().any(|it| it.peer.is_some() || it.timestamps.roots.is_some())
             {
                 return Err(anyhow!("{file} is a claim, to which --asked, --body, --peer and --tsa-roots do not apply").into());
             }
-            return self.report_claim(file, &self.claim.evaluate(&bytes, &trusted), color);
+            return self.report_claim(file, &self.claim.evaluate(file, &bytes, &trusted)?, color);
         }
         self.claim.check_unused(file)?;
         let chosen = match trusted.len() {

@@ -16,6 +16,7 @@ use crate::services::upstream::http::metrics::UpstreamMetrics;
 /// Copies the values of one route into its responses.
 pub(super) struct ValueFields {
     listed: ListedValues,
+    api: String,
     /// One for each [`Skip`].
     skipped: [Counter; 3],
 }
@@ -35,6 +36,7 @@ impl ValueFields {
     pub(super) fn new(listed: &ListedValues, api: &str, metrics: &UpstreamMetrics) -> Option<Self> {
         (!listed.is_empty()).then(|| Self {
             listed: listed.clone(),
+            api: api.to_owned(),
             skipped: ["body", "missing", "invalid"]
                 .map(|reason| metrics.skipped_values(api, reason)),
         })
@@ -69,9 +71,21 @@ impl ValueFields {
             if let Err(skip) =
                 fields.and_then(|it| headers.push_all(&it).then_some(()).ok_or(Skip::Invalid))
             {
-                self.skipped[skip as usize].inc();
+                self.count(pointer, skip);
             }
         }
+    }
+
+    /// Counts a skipped pointer, and logs the first one of each reason.
+    fn count(&self, pointer: &Pointer, skip: Skip) {
+        let cause = match (self.skipped[skip as usize].inc(), skip) {
+            (0, Skip::Body) => "the body is slow, large, compressed or not JSON",
+            (0, Skip::Invalid) => {
+                "its name is repeated, it is too large, or it is not a plain number within `decimals`"
+            }
+            _ => return,
+        };
+        tracing::warn!(api = self.api, %pointer, "a response gets no field for a listed value: {cause}; cmtpd_values_skipped_total counts further ones");
     }
 
     /// [CLM-2] Returns a new commitment, and its opening.

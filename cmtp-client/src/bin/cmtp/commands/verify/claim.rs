@@ -1,9 +1,10 @@
 //! `cmtp verify` for a claim.
 
-use anyhow::{anyhow, ensure};
+use anyhow::{anyhow, bail, ensure};
 use bytes::Bytes;
 use clap::Args;
 use cmtp_client::{Paint, Style, text};
+use cmtp_codec::claim::Claim;
 use cmtp_spec::limits;
 use cmtp_view::{
     ClaimContent, ClaimOptions, ClaimReport, ClaimVerdict, Expectations, evaluate_claim, printable,
@@ -14,7 +15,7 @@ use crate::exit::{Exit, Failure, Outcome};
 /// The options that apply only to a claim.
 #[derive(Args)]
 pub(super) struct ExpectedClaim {
-    /// For a claim: the text that you asked its maker to pass as --for. Another text exits 4.
+    /// Required for a claim: the text that you asked its maker to pass as --for. Another text exits 4.
     #[arg(long = "for", value_name = "TEXT", value_parser = parse_reader)]
     reader: Option<String>,
     /// Accept a claim that counts several responses for the same path.
@@ -33,11 +34,23 @@ impl ExpectedClaim {
         }
     }
 
-    pub(super) fn evaluate(&self, file: &Bytes, trusted: &[Expectations<'_>]) -> ClaimReport {
+    /// Fails without `--for`, so that a claim cannot pass for a proof, or for another reader's.
+    pub(super) fn evaluate(
+        &self,
+        name: &str,
+        file: &Bytes,
+        trusted: &[Expectations<'_>],
+    ) -> anyhow::Result<ClaimReport> {
+        if let (None, Ok(claim)) = (&self.reader, Claim::from_bytes(file)) {
+            bail!(
+                "{name} is a claim; pass the text that you asked for as --for. It says that it is for: {}",
+                printable(&claim.reader)
+            );
+        }
         let mut options = ClaimOptions::default();
         options.reader.clone_from(&self.reader);
         options.allows_repeats = self.allow_repeats;
-        evaluate_claim(file, trusted, &options)
+        Ok(evaluate_claim(file, trusted, &options))
     }
 }
 

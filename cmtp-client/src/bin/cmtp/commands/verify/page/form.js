@@ -52,7 +52,7 @@ async function evaluate() {
   const trusted = { node: nodes.join(" "), peer: didIn(peerInput), reader: readerInput.value.trim().normalize() || undefined };
   const files = chosen, [file] = files, isConfirmed = byId("from-link").hidden;
   const hasClaim = files.length === 1 && await isClaim(file);
-  if (files === chosen) byId("for-claim").hidden = !hasClaim;
+  if (files === chosen) byId("for-claim").hidden = !hasClaim && !trusted.reader;
   const nodeError = (await Promise.all(nodes.map(didError))).find(it => it !== "") ?? "";
   const errors = { nodeError, peerError: trusted.peer.startsWith("fleet:") ? "A peer is one node. Enter its did:key." : await didError(trusted.peer) };
   const waiting = (/** @type {string} */ title, /** @type {string} */ text) => ({ ...errors, verdict: banner({ tone: "plain", title }, text) });
@@ -64,6 +64,7 @@ async function evaluate() {
   if (file.size > FILE_MAX) return waiting("Not checked", "A proof has at most 1 GiB, and this file is larger.");
   if (!trusted.node) return waiting("Enter the node's DID", "Anyone can sign a file, so this page never takes the DID from it.");
   if (errors.nodeError || errors.peerError) return waiting("Correct the DID", "The file is checked once the DID is valid.");
+  if (!hasClaim && trusted.reader) return waiting("Not a claim", "Only a claim is made for a reader. To verify this file as a proof, clear the text under Made for.");
   if (!hasClaim && nodes.length > 1) return waiting("Enter one DID", "A proof has one node. Only a claim can have several.");
   if (!isConfirmed) return waiting("Compare the DID", "It came from a link. The file is checked once you confirm it.");
   const extras = await readExtras();

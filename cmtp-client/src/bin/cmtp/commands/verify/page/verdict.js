@@ -100,7 +100,7 @@ const STAMPED_BEFORE_THEFT = "it existed by ";
 const EARLIER_THIEF = "A thief may have had the key before the theft was declared.";
 /** @type {Partial<Record<Invalid["cause"], string>>} */
 const ADVICE = {
-  "not-a-proof": "This file is not a CMTP proof. Ask its sender for the file that ends in .cmtp.",
+  "not-a-proof": "This file is not a CMTP proof. Ask its sender for the file that ends in .cmtp or .claim, as an unchanged attachment.",
   "process": "The steps in this file break the protocol's rules. Do not rely on it.",
   "damaged": "A check failed, so the file may be changed or damaged. Do not rely on it, and ask its sender for the original.",
 };
