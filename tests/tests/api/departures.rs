@@ -131,7 +131,9 @@ async fn a_stopping_node_serves_reads_until_its_long_calls_end() {
     let is_stopping = async || cmtp_tests::http::get(port, "/healthz").unwrap().0.contains("503");
     until("the node is stopping", is_stopping).await;
     let late = Call::new("POST /late").send(&door.address).unwrap();
-    assert_eq!(Call::new("GET /a").to(&scene.door(&[])).status(), 200);
+    // If this door were killed before it acknowledges the response, the node would wait for it.
+    let second = scene.door(&[]);
+    assert_eq!(Call::new("GET /a").to(&second).status(), 200);
     held.respond(201, &[], b"done");
     assert_eq!(long.response().unwrap().head.status(), 201);
     thread::spawn(move || file.0.write_all(&vec![7; 1_000_000]).unwrap());

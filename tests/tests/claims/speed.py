@@ -11,7 +11,7 @@ import tempfile
 import time
 from pathlib import Path
 
-BIN, ROUNDS, SECONDS = Path(os.environ["CMTP_BIN"]), 9, 4
+BIN, ROUNDS, SECONDS = Path(os.environ["CMTP_BIN"]), 41, 2
 BODY = '{"currency":"EUR","balance":1234.56,"note":"%s"}' % ("x" * 210)
 LISTED = 'values = ["/currency"]\namounts = ["/balance"]\ndecimals = 2'
 
@@ -71,7 +71,7 @@ def claims(node):
     for count, bounds in (10, "--at-least=1"), (10, "--at-least=1 --at-most=1e6"), (100, "--at-least=1"):
         claim = ["claim", *proofs[:count], "--sum=/balance", *bounds.split(), "--show=/currency", "--for=me", "-o", "a.claim"]
         report(f"claim of {count} responses {bounds}, ms", [milliseconds(*claim) for _ in range(51)])
-        report(f"verify its {Path('a.claim').stat().st_size} bytes, ms", [milliseconds("verify", "a.claim", "--pin", did) for _ in range(51)])
+        report(f"verify its {Path('a.claim').stat().st_size} bytes, ms", [milliseconds("verify", "a.claim", "--for=me", "--pin", did) for _ in range(51)])
 
 
 def main(stack):
