@@ -53,6 +53,14 @@ impl Traffic {
         self.serves.load(Ordering::Acquire)
     }
 
+    /// Waits a moment for the services. A caller that retries across a restart may arrive just before them.
+    pub(crate) async fn await_services(&self) {
+        let deadline = Instant::now() + START_GRACE;
+        while !self.serves() && Instant::now() < deadline {
+            sleep(START_GRACE / 100).await;
+        }
+    }
+
     /// Stops accepting requests, and waits up to `timeout` for those in progress.
     ///
     /// Returns the number that did not finish.
@@ -114,6 +122,8 @@ impl Traffic {
     }
 }
 
+/// The services usually start some milliseconds after the listener.
+const START_GRACE: Duration = Duration::from_secs(1);
 const READ_GRACE: Duration = Duration::from_secs(3);
 /// Covers the usual stop, in which no long call is in flight.
 const WRITE_GRACE: Duration = Duration::from_secs(3);

@@ -142,6 +142,7 @@ async fn a_stopping_node_serves_reads_until_its_long_calls_end() {
     assert_eq!(scene.upstream.take_one().line, "GET /a HTTP/1.1");
 
     scene.node.restart();
-    assert_eq!(late.response().unwrap().head.status(), 200);
+    let late = late.response().unwrap().finish().unwrap();
+    assert_eq!(late.status(), 200, "{}", late.text());
     assert_eq!(scene.upstream.take_one().line, "POST /late HTTP/1.1");
 }

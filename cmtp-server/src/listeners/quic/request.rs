@@ -98,6 +98,11 @@ async fn respond<'n>(
         if verdict.has_token() {
             state.raise_limits(limits);
         }
+        // The node's own session, which the services wait for, needs no token.
+        let is_early = verdict.has_token() && !pipeline.traffic.serves();
+        if is_early {
+            Box::pin(pipeline.traffic.await_services()).await;
+        }
         // [QUI-31] A write that begins now might not finish in time.
         if verdict.is_write() && pipeline.traffic.is_draining() {
             return Err(Fault::Stopping);
@@ -111,7 +116,7 @@ async fn respond<'n>(
             verdict,
             rest,
             request.take_secrets(),
-            request.has_waited(),
+            request.has_waited() || is_early,
             request.is_first_attempt(),
             frames,
         )
