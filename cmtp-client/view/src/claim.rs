@@ -49,7 +49,7 @@ pub enum ClaimVerdict {
     Invalid(String),
 }
 
-/// Verifies a claim. Each response must meet the first of `trusted` that [applies](Expectations::applies_to) to it.
+/// Verifies a claim. Each response must meet the one of `trusted` that [`Expectations::select`] returns for it.
 pub fn evaluate_claim(
     file: &Bytes,
     trusted: &[Expectations<'_>],
@@ -64,12 +64,11 @@ fn verify(
     options: &ClaimOptions,
 ) -> Result<ClaimReport, ClaimVerdict> {
     let claim = Claim::from_bytes(file)?;
-    let nobody = Expectations::default();
     let mut responses = Vec::new();
     let mut objection = None;
     for (stored, number) in claim.responses.iter().zip(1..) {
-        let expected = trusted.iter().find(|it| it.applies_to(stored)).unwrap_or(&nobody);
-        let report = evaluate(stored.clone(), expected);
+        let (_, expected) = Expectations::select(trusted, stored).unwrap_or_default();
+        let report = evaluate(stored.clone(), &expected);
         let about = || format!("response {number}: {}", report.verdict.cause());
         let exchange = match (&report.verdict, report.valid()) {
             (ProofVerdict::NeedsNewerVersion(_), _) => {

@@ -25,7 +25,7 @@ pub struct Expectations<'a> {
     pub node: Option<PublicKey>,
     /// The fleet that must have certified the signing node, in place of `node`.
     pub fleet: Option<PublicKey>,
-    /// Rosters of `fleet`. They name its revoked nodes.
+    /// Rosters of trusted fleets. They name the revoked nodes.
     pub rosters: Vec<Arc<Verified<Roster>>>,
     /// The nodes to trust without `node`.
     pub known_nodes: Vec<PublicKey>,
@@ -71,16 +71,21 @@ impl Expectations<'_> {
         list.filter(is_expected).map(|list| self.key_lists.push(Arc::new(list))).is_some()
     }
 
-    /// Returns whether the stored message in `file` names the expected node, or a node of the expected
-    /// fleet. It selects among several expectations, and verifies nothing.
-    pub fn applies_to(&self, file: &Bytes) -> bool {
-        if self.node.is_none() && self.fleet.is_none() {
-            return true;
-        }
+    /// Returns the position of the first of `all` whose node or fleet the stored message in `file` names, and
+    /// those expectations with the rosters of all. It verifies nothing.
+    pub fn select(all: &[Self], file: &Bytes) -> Option<(usize, Self)> {
         let message =
             Unverified::from_stored(without_unknown_parts(file).unwrap_or_else(|| file.clone()));
         let list = message.as_ref().ok().and_then(|it| it.untrusted().seal.keys.as_ref());
-        list.is_some_and(|list| self.node == Some(list.root) || self.certificate(list).is_some())
+        let position = all.iter().position(|it| {
+            it.node.is_none() && it.fleet.is_none()
+                || list.is_some_and(|list| {
+                    it.node == Some(list.root) || it.certificate(list).is_some()
+                })
+        })?;
+        // [FLT-6] A revocation also counts if the node itself is pinned.
+        let rosters = all.iter().flat_map(|it| it.rosters.iter().cloned()).collect();
+        Some((position, Self { rosters, ..all[position].clone() }))
     }
 
     fn disowns(&self, node: &PublicKey, replay: &Verified<Replay>) -> bool {

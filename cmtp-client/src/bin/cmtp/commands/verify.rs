@@ -180,13 +180,10 @@ impl Verify {
             return self.report_claim(file, &self.claim.evaluate(file, &bytes, &trusted)?, color);
         }
         self.claim.check_unused(file)?;
-        let chosen = match trusted.len() {
-            1 => 0,
-            _ => trusted.iter().position(|it| it.applies_to(&bytes)).unwrap_or(0),
-        };
-        let pin = self.pin.get(chosen).copied();
+        let selected = (trusted.len() > 1).then(|| Expectations::select(&trusted, &bytes));
         let check = |replay: &Replay| matcher.map_or(Ok(()), |it| it.check(&replay.message));
-        let mut expected = trusted[chosen].clone();
+        let (chosen, mut expected) = selected.flatten().unwrap_or_else(|| (0, trusted[0].clone()));
+        let pin = self.pin.get(chosen).copied();
         expected.request = Some(&check);
         if let Some(prefix) = Prefix::read(file, &bytes, &expected, self.format.json)? {
             return self.report_partial(file, &prefix, matcher);
