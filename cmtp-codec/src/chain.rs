@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 
-use cmtp_spec::{FrameType, LayerFlags, Status, Step, uses};
+use cmtp_spec::{FieldIndex, FrameType, LayerFlags, Status, Step, uses};
 
 use crate::core::{Core, RedactedLayer};
 use crate::error::DecodeErrorKind;
@@ -28,6 +28,13 @@ impl Link {
             Self::Layer(layer) => Some(layer),
             Self::Core(_) => None,
         }
+    }
+
+    /// Returns the subject, if the layer shows that the request was passed to an HTTP service.
+    pub fn http_subject(&self) -> Option<&str> {
+        let dispatch = self.layer().filter(|layer| layer.step == Step::DISPATCH)?;
+        // The subject is the pattern, the method and the path. A NATS subject has no spaces.
+        dispatch.text(FieldIndex::SUBJECT).filter(|subject| subject.contains(' '))
     }
 
     /// Returns the step.

@@ -46,11 +46,10 @@ pub struct Carrier<'a> {
 impl<'a> Carrier<'a> {
     /// [CLM-3] Returns `None` unless an HTTP service has responded with success. Other services can set any field.
     pub fn of(links: &'a [Link]) -> Option<Self> {
-        let (dispatch, subject) = links.iter().enumerate().find_map(|(number, link)| {
-            let subject =
-                link.layer().filter(|it| it.step == Step::DISPATCH)?.text(FieldIndex::SUBJECT)?;
-            subject.contains(' ').then_some((number, subject))
-        })?;
+        let (dispatch, subject) = links
+            .iter()
+            .enumerate()
+            .find_map(|(number, link)| Some((number, link.http_subject()?)))?;
         let (number, serve) =
             links.iter().enumerate().skip(dispatch).find(|(_, link)| link.step() == Step::SERVE)?;
         Some(Self {

@@ -128,8 +128,7 @@ impl<'a> SecretNames<'a> {
 
 /// Returns whether a layer shows that the request was passed to an HTTP service.
 pub fn is_http_dispatch(link: &Link) -> bool {
-    // The subject is the pattern, the method and the path. A NATS subject has no spaces.
-    subject(link).is_some_and(|subject| subject.contains(' '))
+    link.http_subject().is_some()
 }
 
 fn subject(link: &Link) -> Option<&str> {
