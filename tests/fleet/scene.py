@@ -54,7 +54,8 @@ class Api(http.server.ThreadingHTTPServer):
 def send(port, path, key, body=None):
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
     try:
-        connection.request("POST" if body else "GET", path, body, {"authorization": f"Bearer {key}", "host": "api.test"})
+        credentials = {} if key is None else {"authorization": f"Bearer {key}"}
+        connection.request("POST" if body else "GET", path, body, {**credentials, "host": "api.test"})
         response = connection.getresponse()
         return Response(response.status, response.getheader("cmtp-proof"), response.read())
     finally:

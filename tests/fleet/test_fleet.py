@@ -3,6 +3,7 @@
 import collections
 import concurrent.futures
 import contextlib
+import hmac
 import http.client
 import json
 import os
@@ -114,6 +115,32 @@ class Links(Fleet):
         until("the node switches", lambda: one.log.read_text().count("switched to a new key") == 2)
         self.cmtp("verify", "--pin", self.pin, *(self.save(other.get(it, self.ada)) for it in (link, one.call(self.ada))))
 
+    def test_the_secret_of_a_stolen_node_opens_no_proof(self):
+        # [DOR-13] [FLT-10]
+        nodes = [self.add_node(), self.add_node()]
+        for node in nodes:
+            node.config.write_text(node.config.read_text().replace("plain = true,", "plain = true, anonymous = true,"))
+        self.certify(*(node.launch() for node in nodes))
+        nodes[0].cmtpd("policy", "allow", "orders", "--user", "anonymous", "--write")
+        named = nodes[0].call(self.ada, b"private")
+        anonymous = until("the policy applies", lambda: (it := send(nodes[0].port, "/", None, b"private")).status == 200 and it.link)
+        secret = self.storage.request("GET", f"keys/{self.prefix}/fleet/link-secret")
+
+        def forge(link, user, extra=b""):
+            """The log shows everyone a message's ID and entry."""
+            prefix, name = link.rsplit("/", 1)
+            parts = bytes.fromhex(name[:64]) + extra
+            return f"{prefix}/{parts.hex()}{hmac.digest(secret, parts + b'orders ' + user, 'sha256')[:16].hex()}"
+
+        self.assertEqual(forge(named, b"api_key/ada"), named)
+        for node in nodes:
+            self.assertIn(b"private", node.get(anonymous, None).body)
+            for link in named, anonymous:
+                for user, key in (b"api_key/bob", self.bob), (b"anonymous", None):
+                    for extra in b"", bytes(16):
+                        self.assertIn(node.get(forge(link, user, extra), key).status, (404, 410), (link, user, extra))
+        self.assertEqual(self.show(anonymous, "--body", "request").stdout, "private")
+
     def test_a_stream_has_its_proof_at_another_node_once_it_ends(self):
         one, other = self.start(2)
         stream = one.open_stream(self.ada)
@@ -197,6 +224,8 @@ class Identity(Fleet):
         roster = self.folder / "roster"
         roster.write_bytes(self.storage.request("GET", f"records/{self.prefix}/fleet/roster"))
         self.assertIn("has revoked the node", self.cmtp("verify", forged, "--pin", self.pin, "--roster", roster, code=5).stdout)
+        for pins in (node.did, self.pin), (self.pin, node.did):
+            self.cmtp("verify", forged, *(f"--pin={it}" for it in pins), "--roster", roster, code=5)
         self.assertIn("its keys may be stolen", self.audit().stdout)
         # The audit has stored the roster.
         self.assertEqual(json.loads(self.cmtp("verify", forged, "--pin", self.pin, "--json", code=5).stdout)["verdict"], "consistent")

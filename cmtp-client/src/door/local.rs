@@ -14,7 +14,7 @@ use bytes::Bytes;
 use cmtp_base::clock;
 use cmtp_codec::http::{ApiName, DoorUser, Secrets};
 use cmtp_codec::{
-    Assembler, Chain, Fqmn, FrameReader, Layer, Link, Message, Part, PublicKey, Seal, Source,
+    Assembler, Chain, Fqmn, FrameReader, Layer, Link, Message, Part, PublicKey, Salt, Seal, Source,
 };
 use cmtp_spec::{JournalMode, Step, limits};
 use futures::future::BoxFuture;
@@ -100,6 +100,10 @@ pub struct Sender {
 /// The index of the journal entry with a response's first seal, as an extension of the HTTP response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JournalIndex(pub u64);
+
+/// The public salt of the origin layer, as an extension beside [`JournalIndex`].
+#[derive(Clone, Copy, Debug)]
+pub struct OriginSalt(pub Salt);
 
 /// A streamed response. Dropping it ends the stream.
 pub(super) struct LocalStream {

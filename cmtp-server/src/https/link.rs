@@ -3,13 +3,14 @@
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac;
 use cmtp_codec::fleet::Certificate;
-use cmtp_codec::http::ApiName;
+use cmtp_codec::http::{ApiName, DoorUser};
+use cmtp_codec::{Layer, Salt};
 use data_encoding::HEXLOWER;
 
 use crate::node_keys::NodeKeys;
 
 /// The place of a message. Finding one by its id alone would read the whole journal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Link {
     pub(super) id: [u8; 16],
     /// The number of the transparency log.
@@ -18,7 +19,16 @@ pub(super) struct Link {
     pub(super) index: u64,
     /// The number of the node, if that is another node of this one's fleet.
     pub(super) other: Option<u32>,
+    /// The message's token, if the call was anonymous and the node is in a fleet.
+    pub(super) token: Option<Token>,
 }
+
+/// [FLT-10] A value that only the message itself yields.
+///
+/// Every node of a fleet has the key of the MACs, also a stolen one. The proof of a named user needs that user's
+/// credentials too, and that of an anonymous call needs this.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Token([u8; TOKEN_BYTES]);
 
 /// The user whom a link is for. Users of different APIs may have the same name.
 #[derive(Clone, Copy)]
@@ -35,6 +45,24 @@ pub(super) struct LinkKeys {
     fleet: Option<(hmac::Key, u32)>,
 }
 
+impl Token {
+    /// Returns the token of the message whose origin has this public salt.
+    fn of(salt: &Salt) -> Self {
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &salt.0), b"cmtpd/0 proof link");
+        Self(std::array::from_fn(|at| tag.as_ref()[at]))
+    }
+
+    pub(super) fn is_of(&self, origin: &Layer) -> bool {
+        verify_slices_are_equal(&self.0, &Self::of(&origin.public_salt).0).is_ok()
+    }
+}
+
+impl Holder<'_> {
+    fn is_anonymous(&self) -> bool {
+        self.user == DoorUser::ANONYMOUS
+    }
+}
+
 impl LinkKeys {
     pub(super) fn new(keys: &NodeKeys) -> Self {
         let key = |secret: [u8; 32]| hmac::Key::new(hmac::HMAC_SHA256, &secret);
@@ -45,10 +73,14 @@ impl LinkKeys {
         }
     }
 
-    /// Returns the name of a message of this node: the parts of `link` and their MAC, in hexadecimal.
-    pub(super) fn name(&self, link: Link, holder: Holder<'_>) -> Option<String> {
+    /// Returns the name of a message of this node: the parts of `link` and their MAC, in hexadecimal. `salt`
+    /// is the public salt of its origin.
+    pub(super) fn name(&self, link: Link, salt: &Salt, holder: Holder<'_>) -> Option<String> {
         let mut parts = [&link.id[..], &link.log.to_be_bytes(), &link.index.to_be_bytes()].concat();
-        parts.extend(self.fleet.iter().flat_map(|(_, number)| number.to_be_bytes()));
+        if let Some((_, number)) = self.fleet {
+            parts.extend(number.to_be_bytes());
+            parts.extend(holder.is_anonymous().then(|| Token::of(salt).0).into_iter().flatten());
+        }
         let key = self.fleet.as_ref().map(|it| &it.0).or(self.own.first().map(|it| &it.0))?;
         let tag = mac(key, &parts, holder);
         Some(HEXLOWER.encode(&[&parts, &tag.as_ref()[..MAC_BYTES]].concat()))
@@ -61,26 +93,32 @@ impl LinkKeys {
         let (parts, tag) = bytes.split_last_chunk::<MAC_BYTES>()?;
         let (id, rest) = parts.split_first_chunk()?;
         let (log, rest) = rest.split_first_chunk()?;
-        let (index, node) = rest.split_first_chunk()?;
+        let (index, rest) = rest.split_first_chunk()?;
         let link = Link {
             id: *id,
             log: u32::from_be_bytes(*log),
             index: u64::from_be_bytes(*index),
             other: None,
+            token: None,
         };
         let is_signer = |key| {
             verify_slices_are_equal(&mac(key, parts, holder).as_ref()[..MAC_BYTES], tag).is_ok()
         };
-        if node.is_empty() {
+        if rest.is_empty() {
             return self
                 .own
                 .iter()
                 .find(|(key, _)| is_signer(key))
                 .map(|(_, until)| (link, *until));
         }
-        let node = u32::from_be_bytes(node.try_into().ok()?);
+        let (node, rest) = rest.split_first_chunk()?;
+        let token = match holder.is_anonymous() {
+            true => Some(Token(rest.try_into().ok()?)),
+            false => rest.is_empty().then_some(None)?,
+        };
         let (_, own) = self.fleet.as_ref().filter(|(key, _)| is_signer(key))?;
-        Some((Link { other: Some(node).filter(|node| node != own), ..link }, u64::MAX))
+        let other = Some(u32::from_be_bytes(*node)).filter(|node| node != own);
+        Some((Link { other, token, ..link }, u64::MAX))
     }
 }
 
@@ -90,3 +128,4 @@ fn mac(key: &hmac::Key, parts: &[u8], Holder { api, user }: Holder<'_>) -> hmac:
 }
 
 const MAC_BYTES: usize = 16;
+const TOKEN_BYTES: usize = 16;

@@ -12,7 +12,7 @@ use cmtp_codec::{
 };
 use cmtp_spec::{EntryType, FieldIndex, KeyUse, limits};
 
-use crate::https::link::Link;
+use crate::https::link::{Link, Token};
 use crate::https::proofs::archived::ArchivedRecords;
 use crate::https::proofs::journalled::JournalRecords;
 use crate::storage::journal::has_damaged_key;
@@ -38,6 +38,7 @@ pub(super) struct Pieces {
     pub(super) is_open: bool,
     user: String,
     api: Option<ApiName>,
+    token: Option<Token>,
     chain: Chain,
     /// The layer hashes, or `None` once there are too many to store.
     heads: Option<Vec<Digest>>,
@@ -89,6 +90,7 @@ impl Pieces {
             is_open,
             user: query.user.clone(),
             api: query.api.clone(),
+            token: query.link.token,
             chain: Chain::EMPTY,
             heads: Some(Vec::new()),
         }
@@ -162,7 +164,10 @@ impl Pieces {
                 .ok_or(Missing::Lost)?;
             let origin = links.first().and_then(|link| link.layer()).ok_or(Missing::Lost)?;
             let api = origin.text(FieldIndex::TARGET).and_then(|target| target.split(':').nth(1));
-            if self.api.as_ref().is_some_and(|it| Some(it.as_str()) != api) {
+            // [FLT-10] A stolen node can make the MAC.
+            if self.api.as_ref().is_some_and(|it| Some(it.as_str()) != api)
+                || self.token.is_some_and(|it| !it.is_of(origin))
+            {
                 return Err(Missing::Forged);
             }
             StoredHeader::for_origin(origin).encode(frames);
