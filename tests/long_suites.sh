@@ -75,7 +75,7 @@ long_suite fleet "archives and fleets, with SeaweedFS and HAProxy, under kills, 
 fleet() {
     tests/install python fleet released
     cargo build --profile test --workspace --locked --bins --test all
-    tests/fleet/run -m unittest --verbose --buffer test_archive test_damage test_fleet 9>&-
+    tests/fleet/run -m unittest --verbose --buffer test_archive test_damage test_fleet test_retirement 9>&-
 }
 
 long_suite mirror "cmtp-mirror with a real node and Hypercore peers, under kills, forked logs and a restore"

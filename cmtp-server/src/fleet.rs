@@ -6,6 +6,7 @@
 mod checkpoint;
 mod key;
 mod maintain;
+mod retire;
 mod retired;
 mod roster;
 mod status;
@@ -16,7 +17,7 @@ use std::time::Duration;
 use cmtp_base::entropy::{self, NoEntropy};
 use cmtp_client::archive::{Archive, ArchiveError};
 use cmtp_client::audit::AuditError;
-use cmtp_codec::fleet::{NodeState, Pin, Roster, RosterNode};
+use cmtp_codec::fleet::{Pin, Roster, RosterNode};
 use cmtp_codec::http::{ApiName, DoorUser};
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_view::printable;
@@ -24,7 +25,6 @@ use data_encoding::HEXLOWER;
 
 use crate::clock;
 use crate::config::Config;
-use crate::fleet::checkpoint::{Step, advance};
 pub use crate::fleet::key::FleetKey;
 pub use crate::fleet::maintain::{Maintained, NodeAddress};
 pub use crate::fleet::status::{ErasureLine, FleetStatus, NodeLine};
@@ -98,55 +98,6 @@ impl Fleet {
         })
     }
 
-    /// [FLT-7] Retires or revokes the node with this number, or the active one with this name.
-    ///
-    /// # Errors
-    /// If the storage fails, there is no such node, or it is running and is not to be revoked.
-    pub fn retire(
-        &self,
-        key: &FleetKey,
-        node: &str,
-        revokes: bool,
-    ) -> Result<RosterNode, FleetError> {
-        self.check_key(key)?;
-        let mut current = self.roster()?.into_inner();
-        let listed = find(&mut current, node)?;
-        let archive = self.archive.node(listed.did);
-        // The checkpoint is final, so it must not stay behind for lack of a proof.
-        let checked = match advance(listed, &archive, None) {
-            Ok(Step::Unproved(it))
-                if listed.state == NodeState::Active && it.is_in(&archive)? =>
-            {
-                Some(it)
-            }
-            _ => None,
-        };
-        let now = self.storage_time()?;
-        self.change_roster(key, |roster| {
-            let applicants = if revokes { Vec::new() } else { self.applicants(roster, now)? };
-            let listed = find(roster, node)?;
-            if listed.state != NodeState::Active {
-                listed.state = if revokes { NodeState::Revoked } else { listed.state };
-                return Ok(listed.clone());
-            }
-            let is_replaced = applicants.iter().any(|it| it.report.name == listed.name);
-            listed.state = match self.report(&listed.did)? {
-                _ if revokes => NodeState::Revoked,
-                Some(stored) if stored.report.is_stopped => NodeState::Retired,
-                Some(stored) if stored.age(now) < NodeReport::SILENCE && !is_replaced => {
-                    let seconds = stored.age(now).as_secs();
-                    return Err(FleetError::Running { name: listed.name.clone(), seconds });
-                }
-                _ => NodeState::Lost,
-            };
-            // A node whose archive is damaged can still be retired.
-            match advance(listed, &self.archive.node(listed.did), checked.as_ref()) {
-                Ok(_) | Err(ArchiveError::Damaged { .. }) => Ok(listed.clone()),
-                Err(error) => Err(error.into()),
-            }
-        })
-    }
-
     fn check_key(&self, key: &FleetKey) -> Result<(), FleetError> {
         let (found, expected) = (key.id(), Pin::Fleet(self.id));
         if found == expected { Ok(()) } else { Err(FleetError::OtherKey { found, expected }) }
@@ -178,21 +129,14 @@ impl Fleet {
                 );
                 return Err(self.archive.records.damaged(Archive::ROSTER, what).into());
             }
-            let is_running = !stored.report.is_stopped && stored.age(now) < NodeReport::SILENCE;
+            let is_running =
+                stored.report.stopped_at.is_none() && stored.age(now) < NodeReport::SILENCE;
             if is_running && RosterNode::is_name(&stored.report.name) {
                 applicants.push(Applicant { did, report: stored.report });
             }
         }
         Ok(applicants)
     }
-}
-
-/// Returns the node with this number, or the active one with this name.
-fn find<'a>(roster: &'a mut Roster, node: &str) -> Result<&'a mut RosterNode, FleetError> {
-    let is_named = |it: &RosterNode| it.name == node && it.state == NodeState::Active;
-    let is_numbered = |it: &RosterNode| node.parse() == Ok(it.certificate.number);
-    let at = roster.nodes.iter().position(is_numbered).or(roster.nodes.iter().position(is_named));
-    Ok(&mut roster.nodes[at.ok_or_else(|| FleetError::NoNode(node.to_owned()))?])
 }
 
 /// An error from a command for a fleet.
@@ -231,6 +175,17 @@ pub enum FleetError {
         name: String,
         /// The age of its last report.
         seconds: u64,
+    },
+    /// The node to retire has stopped, and objects have disappeared from its archive.
+    #[error(
+        "the archive lacks entries of {name}; start the node, so that it uploads them again. If its data \
+         directory is gone, delete {report}, and repeat this command"
+    )]
+    Incomplete {
+        /// Its name.
+        name: String,
+        /// The URL of its report.
+        report: String,
     },
     /// An erasure needs the name of one of these APIs.
     #[error("choose the user's API with --for; the fleet has served: {0}")]

@@ -282,7 +282,7 @@ impl Pipeline {
                     );
                 }
                 admission.refine_denial(live, &self.iam, origin);
-                admission.acquire_slot(&self.traffic, exchange.share);
+                admission.acquire_slot(&self.traffic, &self.iam, exchange.share);
                 exchange.respond(&mut admission, unrecorded).await
             }
         }

@@ -1353,7 +1353,7 @@ pub mod uses {
     pub const FLEET_ROSTER: &str = "fleet-roster";
     /// Payload: an erasure statement without its last line; signer: the fleet's key.
     pub const FLEET_ERASED: &str = "fleet-erased";
-    /// Payload: the text of a node's report (chapter 37); signer: a layer key of the node.
+    /// Payload: the text of a node's report (chapter 37); signer: a layer key of the node, or the fleet's key.
     pub const FLEET_REPORT: &str = "fleet-report";
     /// Payload: SHA-256 of a claim without its signatures (chapter 38); signer: the caller of one of its responses.
     pub const CLAIM: &str = "claim";

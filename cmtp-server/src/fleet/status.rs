@@ -15,7 +15,7 @@ use crate::clock;
 use crate::fleet::retired::Progress;
 use crate::fleet::roster::Rosters;
 use crate::fleet::{Fleet, FleetError};
-use crate::node::fleet::NodeReport;
+use crate::node::fleet::{NodeReport, StoredReport};
 
 /// The state of a fleet. Its text is safe for a terminal.
 #[derive(Clone, Debug, Serialize)]
@@ -120,8 +120,17 @@ impl Fleet {
             let RosterNode { name, did, certificate, .. } = listed;
             let mut state = listed.state.as_str();
             if listed.state == NodeState::Active {
-                state = match self.report(did)? {
-                    Some(stored) if stored.report.is_stopped => "stopped",
+                // [FLT-15] A node with later entries has started again since it reported that stop.
+                let is_current =
+                    |it: &StoredReport| it.report.stopped_at.is_none_or(|it| it >= listed.size());
+                state = match self.report(did)?.filter(is_current) {
+                    Some(stored) if stored.is_countersigned => {
+                        problems.push(format!(
+                            "the retirement of {name} is unfinished; run: cmtpd fleet retire {name}"
+                        ));
+                        "stopped"
+                    }
+                    Some(stored) if stored.report.stopped_at.is_some() => "stopped",
                     Some(stored) if stored.age(now) < NodeReport::SILENCE => {
                         let report = stored.report;
                         problems.extend(

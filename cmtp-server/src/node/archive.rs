@@ -55,9 +55,9 @@ impl Archiving {
         let (own, journal) = (archive.node(keys.public()), pipeline.ledger.journal.follow());
         let fleet = config.fleet.as_ref().map(|it| Membership::new(it, archive, keys.public()));
         let is_stopped = ArchiveState::of(&config.data).is_reported_stopped();
-        monitor
-            .awaits_fleet
-            .send_replace(fleet.is_some() && (is_stopped || keys.fleet_link_secret().is_none()));
+        monitor.set_awaits_fleet(
+            fleet.is_some() && (is_stopped || keys.fleet_link_secret().is_none()),
+        );
         monitor.has_archive.store(true, Ordering::Relaxed);
         let uploader = Uploader::new(own.clone(), journal, Arc::clone(&pipeline.log), keys);
         Ok(Some(Self {

@@ -33,6 +33,8 @@ pub(crate) struct Membership {
     own: NodeArchive,
     roster: watch::Sender<Option<Arc<Verified<Roster>>>>,
     state: Mutex<State>,
+    /// The last report, and its time. The lock is held while the next is written.
+    reported: Mutex<Option<(NodeReport, Instant)>>,
 }
 
 #[derive(Default)]
@@ -41,8 +43,6 @@ struct State {
     erased: BTreeMap<String, Done>,
     erasure_trouble: Option<String>,
     upload_trouble: Option<String>,
-    /// The last report, and its time.
-    reported: Option<(NodeReport, Instant)>,
     roster_text: Option<Bytes>,
     /// Whether the report of the previous run has been read.
     is_resumed: bool,
@@ -74,8 +74,8 @@ impl Membership {
         if !RosterNode::is_name(&name) {
             return Err(ConfigError::FleetName { name });
         }
-        let (roster, state) = Default::default();
-        Ok(Self { id: settings.id, name, own: archive.node(did), archive, roster, state })
+        let (roster, state, reported) = Default::default();
+        Ok(Self { id: settings.id, name, own: archive.node(did), archive, roster, state, reported })
     }
 
     /// Fails if the node's proofs would name a fleet that it does not report to.
@@ -194,7 +194,7 @@ impl Node {
             // [FLT-14] The fleet would otherwise retire a node that serves.
             self.report_to_fleet(fleet, false).await?;
             ArchiveState::of(&self.data).set_reported_stopped(false)?;
-            self.monitor.awaits_fleet.send_replace(false);
+            self.monitor.set_awaits_fleet(false);
         }
         Ok(is_certified())
     }
@@ -223,21 +223,24 @@ impl Node {
                 )
             });
             let api_keys = api_keys.collect();
+            let mut reported = fleet.reported.lock();
             let state = fleet.state.lock();
             let erased = state.erased.iter().filter(|(_, done)| done.entries <= archived);
             let report = NodeReport {
                 name: fleet.name.clone(),
                 log,
-                is_stopped,
+                stopped_at: is_stopped.then_some(archived),
                 api_keys,
                 erased: erased.map(|(id, done)| (id.clone(), done.messages)).collect(),
                 trouble: state.upload_trouble.clone().or_else(|| state.erasure_trouble.clone()),
             };
+            // A thread from before the stop may come after the last report.
             let is_current = |(last, time): &(NodeReport, Instant)| {
-                *last == report && time.elapsed() < NodeReport::INTERVAL
+                last.stopped_at.is_some()
+                    || *last == report && time.elapsed() < NodeReport::INTERVAL
             };
             // The previous run's report has the erasures that it did.
-            if !state.is_resumed || state.reported.as_ref().is_some_and(is_current) {
+            if !state.is_resumed || reported.as_ref().is_some_and(is_current) {
                 return Ok(());
             }
             drop(state);
@@ -245,7 +248,7 @@ impl Node {
                 local.set_reported_stopped(true)?;
             }
             report.write(&fleet.own, &keys)?;
-            fleet.state.lock().reported = Some((report, Instant::now()));
+            *reported = Some((report, Instant::now()));
             Ok(())
         })
         .await

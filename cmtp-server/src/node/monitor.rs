@@ -132,6 +132,11 @@ impl Monitor {
         }
     }
 
+    pub(super) fn set_awaits_fleet(&self, awaits: bool) {
+        self.pipeline.traffic.awaits_fleet.store(awaits, Ordering::Release);
+        self.awaits_fleet.send_replace(awaits);
+    }
+
     /// Returns the reason why the node cannot serve requests, if any.
     pub(crate) fn trouble(&self) -> Option<String> {
         let is_draining = || self.pipeline.traffic.is_draining();

@@ -1,6 +1,7 @@
 //! The admit step, which authenticates and authorizes a request: `cmtp-spec/spec/10-admission.md`.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cmtp_codec::http::DoorUser;
@@ -184,10 +185,20 @@ impl Admission {
     }
 
     /// Acquires an in-flight slot for an admitted request, or rejects the request.
-    pub(crate) fn acquire_slot(&mut self, traffic: &Traffic, share: &mut RequestBudget<'_>) {
+    pub(crate) fn acquire_slot(
+        &mut self,
+        traffic: &Traffic,
+        iam: &Iam,
+        share: &mut RequestBudget<'_>,
+    ) {
         if self.outcome.is_ok() && !traffic.serves() {
             let detail = "this node is still starting its services";
             self.reject(Refusal::unavailable(detail).after(RETRY_AFTER));
+        }
+        if traffic.awaits_fleet.load(Ordering::Acquire)
+            && self.outcome.as_ref().is_ok_and(|it| !iam.keys.is_operator(&it.caller))
+        {
+            self.reject(Refusal::unavailable("this node waits for its fleet").after(RETRY_AFTER));
         }
         if self.outcome.is_ok()
             && let Err(refusal) = share.acquire_slot()

@@ -98,7 +98,7 @@ async fn serve_peer(
     if let Some(refusal) = is_erased.then(erased).or_else(|| exchange.response.over_quota()) {
         return exchange.respond(&mut admission, Some(refusal)).await;
     }
-    admission.acquire_slot(traffic, exchange.share);
+    admission.acquire_slot(traffic, iam, exchange.share);
     let Some(mut claimed) = claim else { return exchange.execute(&mut admission, None).await };
 
     // [MSH-23] A rejection claims the id too, so the id must be held until that is journalled.

@@ -25,6 +25,8 @@ pub(crate) struct Traffic {
     pub(crate) exchanges: TaskTracker,
     /// False while only IAM is available.
     serves: AtomicBool,
+    /// [FLT-14] True while only the operator is served, because the node's fleet could retire it.
+    pub(crate) awaits_fleet: AtomicBool,
 }
 
 impl Default for Traffic {
@@ -38,6 +40,7 @@ impl Default for Traffic {
             stop_began: OnceLock::new(),
             exchanges: TaskTracker::new(),
             serves,
+            awaits_fleet: AtomicBool::new(false),
         }
     }
 }
@@ -127,3 +130,27 @@ const START_GRACE: Duration = Duration::from_secs(1);
 const READ_GRACE: Duration = Duration::from_secs(3);
 /// Covers the usual stop, in which no long call is in flight.
 const WRITE_GRACE: Duration = Duration::from_secs(3);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_waits_for_the_services_but_only_briefly() {
+        let traffic = Traffic::default();
+        traffic.serve(false);
+        let begun = Instant::now();
+        traffic.await_services().await;
+        assert_eq!(begun.elapsed(), START_GRACE);
+        let start = async {
+            sleep(START_GRACE / 2).await;
+            traffic.serve(true);
+        };
+        let wait = async {
+            traffic.await_services().await;
+            assert!(traffic.serves());
+        };
+        tokio::join!(start, wait);
+        assert!(begun.elapsed() < START_GRACE * 2);
+    }
+}

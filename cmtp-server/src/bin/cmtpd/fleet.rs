@@ -195,6 +195,9 @@ impl Fleet {
                     NodeState::Revoked => {
                         "give the new roster to your verifiers, and replace the nodes' credentials for S3"
                     }
+                    NodeState::Lost => {
+                        "its data directory may have entries that the archive lacks, and erasure and retention no longer reach it"
+                    }
                     _ => "delete its data directory, which erasure and retention no longer reach",
                 };
                 let json =

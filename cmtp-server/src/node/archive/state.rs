@@ -81,7 +81,7 @@ impl ArchiveState {
         self.0.join(STOPPED).exists()
     }
 
-    pub(in crate::node) fn set_reported_stopped(&self, is_stopped: bool) -> io::Result<()> {
+    pub(crate) fn set_reported_stopped(&self, is_stopped: bool) -> io::Result<()> {
         self.write(STOPPED, is_stopped.then_some(""))
     }
 

@@ -1,0 +1,115 @@
+"""A node is listed as `retired` only if its archive has every call, and it can't serve another."""
+
+import shutil
+
+from fleets import Fleet
+from storage import until
+
+REPORT = rb"PUT \S*/report "
+
+
+class Retirement(Fleet):
+    def setUp(self):
+        super().setUp()
+        [self.node] = self.start(1)
+        self.node.call(self.ada)
+        self.report = f"keys/{self.node.directory}/report"
+
+    def retire(self, **options):
+        return self.fleet("retire", "1", "--yes", **options).both
+
+    def state(self):
+        return self.status()["nodes"][0]["state"]
+
+    def test_the_report_of_an_earlier_stop_retires_no_node(self):
+        # [FLT-14] [FLT-15]
+        self.node.stop()
+        older = self.storage.request("GET", self.report)
+        self.node.start().wait_for_archive()
+        self.node.line.cut()
+        self.node.call(self.ada)
+        self.storage.request("PUT", self.report, older)
+        self.assertIn("stop it first", self.retire(code=1))
+        self.maintain()
+        self.assertEqual(self.state(), "silent")
+        self.node.kill()
+        shutil.rmtree(self.node.data)
+        self.node.line.mend()
+        self.node.launch()
+        self.wait_for_problems("does not report", "has a new data directory")
+        self.assertIn("is lost", self.retire())
+
+    def test_a_late_report_of_a_stop_does_not_replace_a_newer_one(self):
+        # [FLT-14]
+        self.node.line.delayed = REPORT
+        self.node.line.cut(REPORT)
+        self.node.stop()
+        self.node.line.mend()
+        self.node.start().wait_for_archive()
+        self.assertEqual(self.node.line.deliver(), 412)
+
+    def test_a_retirement_that_is_first_keeps_the_node_from_starting(self):
+        # [FLT-15]
+        self.node.stop()
+        self.node.line.cut(rb"PUT \S*/fleet/roster ")
+        self.retire(code=1, environment=self.node.environment)
+        self.wait_for_problems("retirement of api-0 is unfinished")
+        self.assertEqual(self.node.launch().process.wait(20), 1)
+        self.assertIn("is retired", self.retire())
+        self.audit()
+
+    def test_a_start_that_is_first_makes_the_retirement_fail(self):
+        # [FLT-15]
+        self.node.stop()
+        self.node.line.delayed = REPORT
+        self.node.line.cut(REPORT)
+        self.retire(code=1, environment=self.node.environment)
+        self.node.line.mend()
+        self.node.start().call(self.ada)
+        self.assertEqual(self.node.line.deliver(), 412)
+        self.assertEqual(self.state(), "running")
+
+    def test_a_node_with_missing_objects_uploads_them_first(self):
+        # [ARC-11] [FLT-15]
+        def first_part(shelf):
+            return self.storage.list(f"{shelf}/{self.node.directory}/recent/")[0]
+
+        for missing in lambda: first_part("records"), lambda: first_part("keys"), lambda: f"records/{self.node.directory}/checkpoint":
+            self.node.call(self.ada)
+            self.node.stop()
+            self.remove(missing())
+            self.assertIn("lacks entries of api-0; start the node", self.retire(code=1))
+            self.node.start()
+            until("the archive is whole", lambda: self.audit(code=None).returncode == 0)
+        self.node.stop()
+        self.assertIn("is retired", self.retire())
+        self.audit()
+
+    def test_missing_objects_can_be_given_up(self):
+        self.node.stop()
+        self.remove(self.storage.list(f"records/{self.node.directory}/recent/")[0])
+        self.assertIn(f"delete s3://{self.report}", self.retire(code=1))
+        self.remove(self.report)
+        self.assertIn("is lost", self.retire())
+
+    def test_a_stopped_or_restored_node_takes_no_call_until_it_has_reported(self):
+        # [FLT-14]
+        def native_call(**options):
+            address = (self.node.data / "address").read_text().strip()
+            return self.cmtp("call", f"cmtp://{address}/0xS:echo", "--data", "hi", "--login", "--pin", self.node.did, **options)
+
+        self.node.cmtpd("backup", self.folder / "backup")
+        for is_restored in False, True:
+            self.node.stop()
+            if is_restored:
+                shutil.rmtree(self.node.data)
+                self.node.cmtpd("restore", self.folder / "backup")
+            self.node.line.cut()
+            self.node.launch()
+            until("it waits", lambda: "archive is unreachable" in self.node.health() and (self.node.data / "address").exists())
+            self.assertRaises(ConnectionRefusedError, self.node.call, self.ada)
+            self.assertIn("waits for its fleet", native_call(code=1).stderr)
+            self.assertIn("archive is unreachable", self.node.cmtpd("status", code=None).both)
+            self.node.line.mend()
+            self.node.wait_until_ready()
+            native_call()
