@@ -190,3 +190,16 @@ fn layers_bodies_and_wrong_names() {
     let (output, _) = scene.disclose(&[]);
     output.exited(4);
 }
+
+#[test]
+fn a_visible_etag_beside_a_withheld_body_causes_a_warning() {
+    let scene = Scene::new();
+    let warns = |arguments: &[&str]| scene.disclose(arguments).0.succeeded().err().contains("etag");
+    assert!(!warns(&[]));
+    let token = scene.node.grant(&scene.home.did, &["--scope", "0xS:**"]);
+    let (url, file) = (scene.node.url("0xS:echo"), scene.saved.to_str().unwrap());
+    let call =
+        ["call", &url, "--token", &token, "--data", BODY, "-H", "etag: 5d41", "--save", file];
+    scene.home.cmtp(call).succeeded();
+    assert_eq!([warns(&[]), warns(&["--body"])], [true, false]);
+}

@@ -10,7 +10,7 @@ use cmtp_codec::fleet::Pin;
 use cmtp_codec::stamp::StampFile;
 use cmtp_codec::values::{Carrier, Pointer, ValueError};
 use cmtp_codec::{Body, Layer, Link, Name, Replay, Withheld};
-use cmtp_spec::{Step, limits};
+use cmtp_spec::{FieldIndex, Step, limits};
 use cmtp_view::Input;
 use serde_json::json;
 
@@ -105,7 +105,17 @@ impl Disclose {
                 "cmtp: warning: part of the input is only hashed, so the copy fails `cmtp verify --body`; add --field input-total"
             );
         }
-        let shown = again.message.links.iter().filter_map(Link::layer).flat_map(fields).count();
+        let layers = || again.message.links.iter().filter_map(Link::layer);
+        let has_public_etag =
+            |layer: &Layer| layer.public.iter().any(|it| it.name.index() == Some(FieldIndex::ETAG));
+        if withheld.iter().any(|it| matches!(it, Withheld::Body(_)))
+            && layers().any(has_public_etag)
+        {
+            terminal::say!(
+                "cmtp: warning: the copy shows the public field etag; if that is a hash of the body, a reader can confirm a guess"
+            );
+        }
+        let shown = layers().flat_map(fields).count();
         let (file, hidden) = (self.output.display().to_string(), withheld.len());
         let text = format!(
             "{file}: {} disclosed, {} withheld",
