@@ -67,7 +67,8 @@ fn verify(
     let mut responses = Vec::new();
     let mut objection = None;
     for (stored, number) in claim.responses.iter().zip(1..) {
-        let (_, expected) = Expectations::select(trusted, stored).unwrap_or_default();
+        let selected = Expectations::select(trusted, stored);
+        let expected = selected.map(|at| trusted[at].with_rosters_of(trusted)).unwrap_or_default();
         let report = evaluate(stored.clone(), &expected);
         let about = || format!("response {number}: {}", report.verdict.cause());
         let exchange = match (&report.verdict, report.valid()) {

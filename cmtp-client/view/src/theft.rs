@@ -49,12 +49,13 @@ pub(crate) fn weigh_timestamps(exchange: &mut Exchange, theft: Theft, expected: 
     if cutoff > Some(expected.timestamps.now) {
         return;
     }
-    if matches!(
-        exchange.unproved,
-        Some(Unproved::CompromisedKey | Unproved::ExpiredKey | Unproved::RevokedNode)
-    ) {
-        exchange.unproved = theft.after(stamped, cutoff).or(exchange.unproved);
-    }
+    let weakened = match exchange.unproved {
+        Some(Unproved::CompromisedKey | Unproved::ExpiredKey) => theft.after(stamped, cutoff),
+        // [FLT-6] The thief of a revoked node can sign its key lists, and so choose their declaration.
+        Some(Unproved::RevokedNode) => Theft::default().after(stamped, cutoff),
+        _ => None,
+    };
+    exchange.unproved = weakened.or(exchange.unproved);
     // The stamped seal covers that of the peer.
     let is_only_disowned = exchange.peer_missing.is_some()
         && expected.peer.is_some_and(|peer| {

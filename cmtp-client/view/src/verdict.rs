@@ -71,21 +71,25 @@ impl Expectations<'_> {
         list.filter(is_expected).map(|list| self.key_lists.push(Arc::new(list))).is_some()
     }
 
-    /// Returns the position of the first of `all` whose node or fleet the stored message in `file` names, and
-    /// those expectations with the rosters of all. It verifies nothing.
-    pub fn select(all: &[Self], file: &Bytes) -> Option<(usize, Self)> {
+    /// Returns the position of the first of `all` whose node or fleet the stored message in `file` names. It
+    /// verifies nothing.
+    pub fn select(all: &[Self], file: &Bytes) -> Option<usize> {
         let message =
             Unverified::from_stored(without_unknown_parts(file).unwrap_or_else(|| file.clone()));
         let list = message.as_ref().ok().and_then(|it| it.untrusted().seal.keys.as_ref());
-        let position = all.iter().position(|it| {
+        all.iter().position(|it| {
             it.node.is_none() && it.fleet.is_none()
                 || list.is_some_and(|list| {
                     it.node == Some(list.root) || it.certificate(list).is_some()
                 })
-        })?;
-        // [FLT-6] A revocation also counts if the node itself is pinned.
+        })
+    }
+
+    /// [FLT-6] Returns a copy with the rosters of `all`. A revocation also counts if the node itself is pinned.
+    #[must_use]
+    pub fn with_rosters_of(&self, all: &[Self]) -> Self {
         let rosters = all.iter().flat_map(|it| it.rosters.iter().cloned()).collect();
-        Some((position, Self { rosters, ..all[position].clone() }))
+        Self { rosters, ..self.clone() }
     }
 
     fn disowns(&self, node: &PublicKey, replay: &Verified<Replay>) -> bool {

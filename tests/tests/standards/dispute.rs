@@ -5,6 +5,8 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use cmtp_codec::SigningKey;
+use cmtp_codec::fleet::{Certificate, NodeState, Pin, Roster, RosterNode};
 use cmtp_tests::authority::Authority;
 use cmtp_tests::clock::Clock;
 use cmtp_tests::mesh::Mesh;
@@ -161,4 +163,39 @@ async fn a_timestamp_also_counts_against_a_peer() {
         &["accepted: it existed by 20", "the peer's seal is disowned", "has revoked"],
     );
     verify(&["--accept-stamped=2020-01-01"]).exited(5);
+}
+
+#[test]
+fn a_revoked_node_cannot_choose_the_time_of_its_theft() {
+    // [FLT-6]
+    let shop = Shop::new(|_| String::new());
+    let proof = shop.order(&shop.door(&[]));
+    shop.stamp(&[&proof]).succeeded();
+    // A timestamp is accurate to a second.
+    sleep(Duration::from_secs(2));
+    shop.declare_stolen();
+    let (key, did) = (SigningKey::from_seed(&[7; 32]).unwrap(), shop.node.did.parse().unwrap());
+    let revoked = RosterNode {
+        name: "api-0".to_owned(),
+        did,
+        state: NodeState::Revoked,
+        since: 1,
+        certificate: Certificate::sign(&key, &did, 1),
+        checkpoint: None,
+    };
+    let roster = Roster {
+        fleet: key.public(),
+        number: 1,
+        time: 1,
+        nodes: vec![revoked],
+        erasures: Vec::new(),
+    };
+    let (file, fleet) = (shop.path("roster"), Pin::Fleet(key.public()).to_string());
+    fs::write(&file, roster.sign(&key)).unwrap();
+
+    let (list, roots) = (newer_key_list(&shop.node, &shop.home), shop.authority.file("root.pem"));
+    let accept = ["--key-list", &list, "--tsa-roots", &roots, "--accept-stamped"];
+    shop.verify(&proof, &accept).succeeded();
+    let with_roster = [&["--pin", &fleet, "--roster", &file], &accept[..]].concat();
+    assert_has(&shop.verify(&proof, &with_roster).exited(5).out(), &["has revoked the node"]);
 }

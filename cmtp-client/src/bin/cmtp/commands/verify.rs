@@ -180,10 +180,13 @@ impl Verify {
             return self.report_claim(file, &self.claim.evaluate(file, &bytes, &trusted)?, color);
         }
         self.claim.check_unused(file)?;
-        let selected = (trusted.len() > 1).then(|| Expectations::select(&trusted, &bytes));
-        let check = |replay: &Replay| matcher.map_or(Ok(()), |it| it.check(&replay.message));
-        let (chosen, mut expected) = selected.flatten().unwrap_or_else(|| (0, trusted[0].clone()));
+        let chosen = match trusted.len() {
+            1 => 0,
+            _ => Expectations::select(&trusted, &bytes).unwrap_or(0),
+        };
         let pin = self.pin.get(chosen).copied();
+        let check = |replay: &Replay| matcher.map_or(Ok(()), |it| it.check(&replay.message));
+        let mut expected = trusted[chosen].with_rosters_of(&trusted);
         expected.request = Some(&check);
         if let Some(prefix) = Prefix::read(file, &bytes, &expected, self.format.json)? {
             return self.report_partial(file, &prefix, matcher);
@@ -236,7 +239,7 @@ impl Verify {
             if !(Roster::is_in(&roster) && all.iter_mut().any(|it| it.add_key_list(roster.clone())))
             {
                 return Err(anyhow!(
-                    "--roster: {path} is not a roster that the fleet of --pin has signed"
+                    "--roster: {path} is not a roster that the fleet of --pin has signed; pin the fleet's ID"
                 )
                 .into());
             }

@@ -48,7 +48,7 @@ pub(crate) fn missing(unproved: Unproved) -> String {
     let advice = match unproved {
         Unproved::UnknownNode(_) => "; get the node's DID from its operator and pass it with --pin",
         Unproved::CompromisedKey => "; get a proof from the node: cmtp prove FILE URL",
-        Unproved::RevokedNode => "; ask its operator for the file of `cmtp audit show --save`",
+        Unproved::RevokedNode => "; ask its operator for a new copy from `cmtp audit show --save`",
         Unproved::StampedBeforeTheft { .. } => {
             "; --accept-stamped accepts that, if the file meets all other options"
         }

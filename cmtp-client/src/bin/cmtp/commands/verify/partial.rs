@@ -80,7 +80,9 @@ fn verify(mut file: Bytes, expected: &Expectations<'_>) -> anyhow::Result<Option
                     let audience = audience.context("the file withholds the request")?;
                     let is_known = expected.known_nodes.contains(&audience)
                         || is_in_fleet(&audience, expected);
-                    node = Some(audience).filter(|it| is_known || expected.node == Some(*it));
+                    node = Some(audience)
+                        .filter(|it| is_known || expected.node == Some(*it))
+                        .filter(|it| !is_revoked(it, expected));
                 }
                 links.push((*link).clone());
                 verifier.link(*link)?;
@@ -108,10 +110,14 @@ fn verify(mut file: Bytes, expected: &Expectations<'_>) -> anyhow::Result<Option
     Ok(Some(Prefix { message: Message { links, interims: Vec::new(), seal }, node }))
 }
 
-/// [FLT-2] [FLT-6] Returns whether a key list ties `node` to the trusted fleet, and no roster revokes it.
+/// [FLT-2] Returns whether a key list ties `node` to the trusted fleet.
 fn is_in_fleet(node: &PublicKey, expected: &Expectations<'_>) -> bool {
     let lists = expected.key_lists.iter().filter(|list| list.root == *node);
-    let mut listed = expected.rosters.iter().filter_map(|roster| roster.find(node));
     lists.filter_map(|list| Certificate::of(list)).any(|it| Some(it.fleet) == expected.fleet)
-        && listed.all(|it| it.state != NodeState::Revoked)
+}
+
+/// [FLT-6] A partial proof has no inclusion proof that could outlast a revocation.
+fn is_revoked(node: &PublicKey, expected: &Expectations<'_>) -> bool {
+    let mut listed = expected.rosters.iter().filter_map(|roster| roster.find(node));
+    listed.any(|it| it.state == NodeState::Revoked)
 }
