@@ -65,7 +65,7 @@ pub use self::user::{ClientAddress, Share, User};
 #[doc(hidden)]
 pub use self::{
     error_log::{ErrorLog, without_keys},
-    local::{CutCause, JournalIndex, LocalNode, LocalRequest, OriginSalt, Sender},
+    local::{CutCause, JournalIndex, LocalNode, LocalRequest, Origin, Sender},
     routes::Route,
     user::SentId,
     websocket::WebSocket,

@@ -19,7 +19,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::door::api::body::{BodyLimits, CallBody};
 use crate::door::api::request::ApiRequest;
 use crate::door::context::Context;
-use crate::door::local::{OriginSalt, Sender};
+use crate::door::local::{Origin, Sender};
 use crate::door::problem::{Problem, http_status};
 use crate::door::received::Received;
 use crate::door::recent::Exchange;
@@ -273,7 +273,7 @@ impl ApiProxy {
         backend.remote().map_or(Ok(()), |node| node.check_log_after(relay))?;
         if let Some(index) = index {
             response.extensions_mut().insert(index);
-            response.extensions_mut().insert(OriginSalt(relay.request.origin.public_salt));
+            response.extensions_mut().insert(Origin(Arc::clone(&relay.request.origin)));
         }
         if !has_proof {
             response.headers_mut().insert(PROOF, HeaderValue::from_static("lost"));

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use cmtp_base::clock;
 use cmtp_codec::http::{ApiName, DoorUser, Secrets};
 use cmtp_codec::{
-    Assembler, Chain, Fqmn, FrameReader, Layer, Link, Message, Part, PublicKey, Salt, Seal, Source,
+    Assembler, Chain, Fqmn, FrameReader, Layer, Link, Message, Part, PublicKey, Seal, Source,
 };
 use cmtp_spec::{JournalMode, Step, limits};
 use futures::future::BoxFuture;
@@ -101,9 +101,9 @@ pub struct Sender {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JournalIndex(pub u64);
 
-/// The public salt of the origin layer, as an extension beside [`JournalIndex`].
-#[derive(Clone, Copy, Debug)]
-pub struct OriginSalt(pub Salt);
+/// The request's layer, as an extension beside [`JournalIndex`].
+#[derive(Clone, Debug)]
+pub struct Origin(pub Arc<Layer>);
 
 /// A streamed response. Dropping it ends the stream.
 pub(super) struct LocalStream {

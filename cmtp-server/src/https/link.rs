@@ -4,7 +4,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac;
 use cmtp_codec::fleet::Certificate;
 use cmtp_codec::http::{ApiName, DoorUser};
-use cmtp_codec::{Layer, Salt};
+use cmtp_codec::{Layer, Private};
 use data_encoding::HEXLOWER;
 
 use crate::node_keys::NodeKeys;
@@ -46,14 +46,20 @@ pub(super) struct LinkKeys {
 }
 
 impl Token {
-    /// Returns the token of the message whose origin has this public salt.
-    fn of(salt: &Salt) -> Self {
-        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &salt.0), b"cmtpd/0 proof link");
+    /// Returns the token of the message with this origin. A copy that withholds any of its fields lacks a salt.
+    fn of(origin: &Layer) -> Self {
+        let mut salts = origin.public_salt.0.to_vec();
+        for private in &origin.private {
+            if let Private::Disclosed { salt, .. } = private {
+                salts.extend(salt.0);
+            }
+        }
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &salts), b"cmtpd/0 proof link");
         Self(std::array::from_fn(|at| tag.as_ref()[at]))
     }
 
     pub(super) fn is_of(&self, origin: &Layer) -> bool {
-        verify_slices_are_equal(&self.0, &Self::of(&origin.public_salt).0).is_ok()
+        verify_slices_are_equal(&self.0, &Self::of(origin).0).is_ok()
     }
 }
 
@@ -73,13 +79,12 @@ impl LinkKeys {
         }
     }
 
-    /// Returns the name of a message of this node: the parts of `link` and their MAC, in hexadecimal. `salt`
-    /// is the public salt of its origin.
-    pub(super) fn name(&self, link: Link, salt: &Salt, holder: Holder<'_>) -> Option<String> {
+    /// Returns the name of a message of this node: the parts of `link` and their MAC, in hexadecimal.
+    pub(super) fn name(&self, link: Link, origin: &Layer, holder: Holder<'_>) -> Option<String> {
         let mut parts = [&link.id[..], &link.log.to_be_bytes(), &link.index.to_be_bytes()].concat();
         if let Some((_, number)) = self.fleet {
             parts.extend(number.to_be_bytes());
-            parts.extend(holder.is_anonymous().then(|| Token::of(salt).0).into_iter().flatten());
+            parts.extend(holder.is_anonymous().then(|| Token::of(origin).0).into_iter().flatten());
         }
         let key = self.fleet.as_ref().map(|it| &it.0).or(self.own.first().map(|it| &it.0))?;
         let tag = mac(key, &parts, holder);
