@@ -9,6 +9,7 @@ mod maintain;
 mod retire;
 mod retired;
 mod roster;
+mod state;
 mod status;
 
 use std::collections::BTreeSet;
@@ -168,22 +169,32 @@ pub enum FleetError {
     /// The roster has no such node.
     #[error("no active node is named {0}, and none has that number; see `cmtpd fleet status`")]
     NoNode(String),
+    /// The node to revoke is named like an earlier one.
+    #[error("several nodes have had the name {name}; pass the number of one: {nodes}")]
+    WhichNode {
+        /// Their name.
+        name: String,
+        /// Their numbers and states.
+        nodes: String,
+    },
     /// The node to retire seems to be running.
-    #[error("{name} was running {seconds} s ago; stop it first, or wait until it has been silent for {} s", NodeReport::SILENCE.as_secs())]
+    #[error("{name} was running {seconds} s ago; stop it first. If it has already exited, start and stop it again, so that it archives its last entries. If its volume is lost, wait until it has been silent for {} s", NodeReport::SILENCE.as_secs())]
     Running {
         /// Its name.
         name: String,
         /// The age of its last report.
         seconds: u64,
     },
-    /// The node to retire has stopped, and objects have disappeared from its archive.
+    /// The node to retire has stopped, and its archive has been damaged.
     #[error(
-        "the archive lacks entries of {name}; start the node, so that it uploads them again. If its data \
-         directory is gone, delete {report}, and repeat this command"
+        "the archive of {name} is incomplete: {damage}. Delete any damaged object, and start the node, so that it \
+         uploads the missing ones. If its data directory is gone, delete {report}, and repeat this command"
     )]
     Incomplete {
         /// Its name.
         name: String,
+        /// The first fault.
+        damage: String,
         /// The URL of its report.
         report: String,
     },

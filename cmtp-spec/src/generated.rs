@@ -1355,6 +1355,8 @@ pub mod uses {
     pub const FLEET_ERASED: &str = "fleet-erased";
     /// Payload: the text of a node's report (chapter 37); signer: a layer key of the node, or the fleet's key.
     pub const FLEET_REPORT: &str = "fleet-report";
+    /// Payload: an object's name, a line feed and its text (chapter 37); signer: the fleet's key.
+    pub const FLEET_STATE: &str = "fleet-state";
     /// Payload: SHA-256 of a claim without its signatures (chapter 38); signer: the caller of one of its responses.
     pub const CLAIM: &str = "claim";
 }

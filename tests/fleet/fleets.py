@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 import threading
+import time
 from pathlib import Path
 
 from scene import Node, Scene
@@ -60,6 +61,13 @@ class Fleet(Scene):
 
     def erase_ada(self, *arguments, **options):
         return self.fleet("erase", "--user", "api_key/ada", "--yes", *arguments, **options)
+
+    def retire_once_silent(self, node):
+        def attempt():
+            done = self.fleet("retire", node, "--yes", code=None)
+            return done.stdout or time.sleep(2)
+
+        return until(f"{node} has been silent for 90 s", attempt, 150)
 
     def maintain(self, **options):
         with self.job:

@@ -96,7 +96,7 @@ class Line:
         self.listener = socket.create_server(("127.0.0.1", free_port()))
         self.url = f"http://127.0.0.1:{self.listener.getsockname()[1]}"
         self.target, self.blocked, self.dropped = ("127.0.0.1", storage.port), None, 0
-        self.delayed, self.kept = None, None
+        self.delayed, self.kept, self.requests = None, None, 0
         threading.Thread(target=self.accept, daemon=True).start()
 
     def cut(self, pattern=b"^[A-Z]+ /"):
@@ -127,6 +127,7 @@ class Line:
     def copy(self, source, sink):
         with source, contextlib.suppress(OSError):
             while data := source.recv(1 << 16):
+                self.requests += bool(re.match(b"[A-Z]+ /", data))
                 if self.delayed and re.match(self.delayed, data):
                     self.delayed, self.kept = None, data
                     source.settimeout(1)

@@ -243,6 +243,42 @@ class Shared(Fleet):
         self.maintain()
         self.wait_for_problems("does not report", "has not done erasure")
 
+    def test_forged_progress_closes_no_erasure(self):
+        # [FLT-16]
+        done, waiting = self.start(2)
+        for node in done, waiting:
+            node.call(self.ada, b"private")
+            node.stop()
+        self.fleet("retire", done.name, "--yes")
+        self.erase_ada()
+        self.maintain()
+        self.fleet("retire", waiting.name, "--yes")
+        path = f"keys/{self.prefix}/fleet/progress/%s"
+        progress = self.storage.request("GET", path % done.did.removeprefix("did:key:"))
+        for forged in progress, progress.split(b"\n")[1]:
+            self.storage.request("PUT", path % waiting.did.removeprefix("did:key:"), forged)
+            self.wait_for_problems("api-1 (node")
+        self.assertIn("done on every node: 2 messages", self.maintain().stdout)
+        self.assertEqual(self.texts("private"), 0)
+
+    def test_an_erasure_passes_a_gap_beyond_a_lost_nodes_checkpoint(self):
+        # [FLT-8] [FLT-11]
+        [node] = self.start(1)
+        node.wait_for_archive()
+        node.line.cut(rb"PUT \S*/checkpoint ")
+        earlier = self.storage.list(f"records/{node.directory}/recent/")
+        for count in range(3):
+            node.call(self.ada, b"private")
+            until("it is uploaded", lambda count=count: self.texts("private") > count)
+        node.kill()
+        put_back = self.remove(min(set(self.storage.list(f"records/{node.directory}/recent/")) - set(earlier)))
+        self.remove(f"keys/{node.directory}/report")
+        self.assertIn("is lost", self.fleet("retire", "1", "--yes").stdout)
+        self.erase_ada()
+        self.assertIn("done on every node", self.maintain().stdout)
+        put_back()
+        self.assertNotIn("api_key/ada", self.cmtp("audit", "search", self.url, "--keys", self.keys_url, code=None).stdout)
+
     def test_a_node_that_counts_as_stopped_or_retired_does_not_serve(self):
         # [FLT-7] [FLT-14]
         [node] = self.start(1)

@@ -9,6 +9,7 @@ import json
 import os
 import re
 import shutil
+import sys
 import threading
 import time
 from pathlib import Path
@@ -17,16 +18,21 @@ from fleets import Fleet
 from scene import Node, Orders, send
 from storage import until
 
+sys.path.append(str(Path(__file__).parents[2] / "cmtp-spec/vectors"))
+import reader
+
 
 class UnderLoad(Fleet):
     def test_kills_scaling_and_a_lost_volume(self):
         # [FLT-1] [FLT-2] [FLT-9] [FLT-10]
         nodes = self.start(3) + [self.add_node(), self.add_node()]
-        port, calls, done = self.balance(), [], threading.Event()
+        port, calls, done, paused = self.balance(), [], threading.Event(), threading.Event()
         until("HAProxy is up", lambda: send(port, "/", self.ada).status == 200)
 
         def load():
             while not done.wait(0.02):
+                if paused.is_set():
+                    continue
                 with contextlib.suppress(OSError, http.client.HTTPException):
                     body = os.urandom(8).hex().encode()
                     if (response := send(port, "/v1/orders", self.ada, body)).status == 200:
@@ -65,7 +71,9 @@ class UnderLoad(Fleet):
         victim.launch()
         self.wait_for_problems("api-1 has a new data directory")
         self.assertIn("has not certified", victim.health())
-        self.assertIn("is lost", self.fleet("retire", "api-1", "--yes").stdout)
+        paused.set()
+        self.assertIn("is lost", self.retire_once_silent("api-1"))
+        paused.clear()
         victim.wait_until_ready()
         let_calls_pass()
         done.set()
@@ -124,6 +132,7 @@ class Links(Fleet):
         nodes[0].cmtpd("policy", "allow", "orders", "--user", "anonymous", "--write")
         named = nodes[0].call(self.ada, b"private")
         anonymous = until("the policy applies", lambda: (it := send(nodes[0].port, "/", None, b"private")).status == 200 and it.link)
+        self.wait_for_problems("the policies differ")
         secret = self.storage.request("GET", f"keys/{self.prefix}/fleet/link-secret")
 
         def forge(link, user, extra=b""):
@@ -139,6 +148,13 @@ class Links(Fleet):
                 for user, key in (b"api_key/bob", self.bob), (b"anonymous", None):
                     for extra in b"", bytes(16):
                         self.assertIn(node.get(forge(link, user, extra), key).status, (404, 410), (link, user, extra))
+        proof, shown = self.save(nodes[1].get(anonymous, None)), self.folder / "shown.cmtp"
+        self.cmtp("disclose", proof, "--body", "--field", "http-path", "--pin", self.pin, "--output", shown)
+        for copy, status in (proof, 200), (shown, 404):
+            origin = reader.Message.decode(copy.read_bytes()).origin
+            salts = origin.public_salt + b"".join(it.salt for it in origin.private if it.field)
+            token = hmac.digest(salts, b"cmtpd/0 proof link", "sha256")[:16]
+            self.assertEqual(nodes[1].get(forge(anonymous, b"anonymous", token), None).status, status)
         self.assertEqual(self.show(anonymous, "--body", "request").stdout, "private")
 
     def test_a_stream_has_its_proof_at_another_node_once_it_ends(self):
@@ -160,8 +176,6 @@ class Links(Fleet):
         one.wait_for_archive()
         other.line.cut()
         self.assertEqual(other.get(link, self.ada).status, 503)
-        other.kill()
-        other.start()
         self.assertEqual(other.get(other.call(self.ada), self.ada).status, 200)
         until("health warns", lambda: "warning: the archive is not up to date" in other.health())
         other.line.mend()
@@ -216,6 +230,9 @@ class Identity(Fleet):
         node.line.cut()
         stolen = node.call(self.ada)
         forged = self.save(node.get(stolen, self.ada))
+        partial = self.save(node.get(node.open_stream(self.ada).getheader("cmtp-proof") + "?partial", self.ada))
+        partial = partial.rename(f"{partial}.part")
+        Orders.go_on.set()
         self.fleet("retire", "api-0", "--revoke", "--yes")
         node.line.mend()
         self.assertEqual(node.process.wait(60), 1)
@@ -224,8 +241,16 @@ class Identity(Fleet):
         roster = self.folder / "roster"
         roster.write_bytes(self.storage.request("GET", f"records/{self.prefix}/fleet/roster"))
         self.assertIn("has revoked the node", self.cmtp("verify", forged, "--pin", self.pin, "--roster", roster, code=5).stdout)
+        key_list, stripped = self.folder / "key-list", self.folder / "stripped.cmtp"
+        key_list.write_bytes(self.storage.request("GET", f"records/{node.directory}/key-list"))
+        message = reader.Message.decode(forged.read_bytes())
+        del message.seal.items[reader.ITEM["keys"]]
+        stripped.write_bytes(message.encode())
         for pins in (node.did, self.pin), (self.pin, node.did):
-            self.cmtp("verify", forged, *(f"--pin={it}" for it in pins), "--roster", roster, code=5)
+            trusted = [*(f"--pin={it}" for it in pins), "--roster", roster, "--key-list", key_list]
+            for file in forged, stripped:
+                self.cmtp("verify", file, *trusted, code=5)
+            self.assertIn("not tied to a node", self.cmtp("verify", partial, *trusted, code=5).stdout)
         self.assertIn("its keys may be stolen", self.audit().stdout)
         # The audit has stored the roster.
         self.assertEqual(json.loads(self.cmtp("verify", forged, "--pin", self.pin, "--json", code=5).stdout)["verdict"], "consistent")

@@ -3,6 +3,7 @@
 import shutil
 
 from fleets import Fleet
+from scene import Node
 from storage import until
 
 REPORT = rb"PUT \S*/report "
@@ -33,11 +34,21 @@ class Retirement(Fleet):
         self.maintain()
         self.assertEqual(self.state(), "silent")
         self.node.kill()
+        self.assertIn("is lost", self.retire_once_silent("1"))
+
+    def test_a_second_node_with_its_name_retires_no_running_node(self):
+        Node(self, "twin", f'{self.archive_table}fleet = {{ id = "{self.pin}", name = "api-0" }}').launch()
+        self.wait_for_problems("has a new data directory")
+        self.assertIn("stop it first", self.retire(code=1))
+
+    def test_a_revocation_needs_the_number_of_a_name_that_was_used_again(self):
+        self.node.stop()
+        self.retire()
         shutil.rmtree(self.node.data)
-        self.node.line.mend()
-        self.node.launch()
-        self.wait_for_problems("does not report", "has a new data directory")
-        self.assertIn("is lost", self.retire())
+        self.certify(self.node.launch())
+        self.assertIn("1 (retired), 2 (active)", self.fleet("retire", "api-0", "--revoke", "--yes", code=1).stderr)
+        self.assertIn("node 1 (api-0) is revoked", self.fleet("retire", "1", "--revoke", "--yes").stdout)
+        self.node.call(self.ada)
 
     def test_a_late_report_of_a_stop_does_not_replace_a_newer_one(self):
         # [FLT-14]
@@ -74,36 +85,74 @@ class Retirement(Fleet):
         def first_part(shelf):
             return self.storage.list(f"{shelf}/{self.node.directory}/recent/")[0]
 
-        for missing in lambda: first_part("records"), lambda: first_part("keys"), lambda: f"records/{self.node.directory}/checkpoint":
+        records = f"records/{self.node.directory}"
+        for missing in lambda: first_part("records"), lambda: first_part("keys"), lambda: f"{records}/checkpoint", lambda: f"{records}/key-list":
             self.node.call(self.ada)
             self.node.stop()
+            self.maintain()
             self.remove(missing())
-            self.assertIn("lacks entries of api-0; start the node", self.retire(code=1))
+            self.assertIn("the archive of api-0 is incomplete", self.retire(code=1))
             self.node.start()
             until("the archive is whole", lambda: self.audit(code=None).returncode == 0)
         self.node.stop()
         self.assertIn("is retired", self.retire())
         self.audit()
 
-    def test_missing_objects_can_be_given_up(self):
+    def test_a_changed_part_is_named_and_can_be_given_up(self):
+        # [FLT-15]
         self.node.stop()
-        self.remove(self.storage.list(f"records/{self.node.directory}/recent/")[0])
+        for shelf in "keys", "records":
+            part = self.storage.list(f"{shelf}/{self.node.directory}/recent/")[-1]
+            intact = self.storage.request("GET", part)
+            # Records end with padding, which may change.
+            at = intact.rindex(b"CMTPCT") + 40 if shelf == "records" else len(intact) - 1
+            for changed in intact[:at], intact[:at] + bytes([intact[at] ^ 1]) + intact[at + 1 :]:
+                self.storage.request("PUT", part, changed)
+                self.assertIn(part.rsplit("/")[-1], self.retire(code=1))
+            self.storage.request("PUT", part, intact if shelf == "keys" else b"")
         self.assertIn(f"delete s3://{self.report}", self.retire(code=1))
         self.remove(self.report)
         self.assertIn("is lost", self.retire())
 
-    def test_a_stopped_or_restored_node_takes_no_call_until_it_has_reported(self):
+    def test_a_rolled_back_volume_never_serves(self):
+        # [ARC-4] [FLT-14]
+        self.node.kill()
+        shutil.copytree(self.node.data, self.folder / "snapshot")
+        self.node.start().call(self.ada)
+        self.node.stop()
+        shutil.rmtree(self.node.data)
+        (self.folder / "snapshot").rename(self.node.data)
+        self.node.line.cut()
+        self.node.launch()
+        until("it waits", lambda: "archive is unreachable" in self.node.health())
+        self.assertRaises(ConnectionRefusedError, self.node.call, self.ada)
+        self.node.line.mend()
+        self.assertEqual(self.node.process.wait(60), 1)
+        self.assertIn("is retired", self.retire())
+
+    def test_an_uncertified_node_stops_without_waiting_for_its_archive(self):
+        waiting = self.add_node().launch()
+        self.wait_for_problems("api-1 waits")
+        requests = waiting.line.requests
+        self.assertEqual(waiting.stop(), 0)
+        self.assertLess(waiting.line.requests - requests, 30)
+
+    def test_a_starting_node_takes_no_call_until_it_has_reported(self):
         # [FLT-14]
         def native_call(**options):
             address = (self.node.data / "address").read_text().strip()
             return self.cmtp("call", f"cmtp://{address}/0xS:echo", "--data", "hi", "--login", "--pin", self.node.did, **options)
 
         self.node.cmtpd("backup", self.folder / "backup")
-        for is_restored in False, True:
+
+        def restore():
             self.node.stop()
-            if is_restored:
-                shutil.rmtree(self.node.data)
-                self.node.cmtpd("restore", self.folder / "backup")
+            shutil.rmtree(self.node.data)
+            self.node.cmtpd("restore", self.folder / "backup")
+
+        for end in self.node.stop, self.node.kill, restore:
+            end()
+            (self.node.data / "address").unlink(missing_ok=True)
             self.node.line.cut()
             self.node.launch()
             until("it waits", lambda: "archive is unreachable" in self.node.health() and (self.node.data / "address").exists())

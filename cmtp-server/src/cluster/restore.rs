@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 use cmtp_base::files::sync_directory;
 use cmtp_client::audit::AuditError;
 use cmtp_codec::PublicKey;
-use cmtp_codec::fleet::Certificate;
 use cmtp_spec::KeyUse;
 
 use crate::clock;
@@ -185,8 +184,6 @@ fn prepare(
     state
         .forget_progress()
         .and_then(|()| settings.map_or(Ok(()), |it| state.set(Some(it))))
-        // [FLT-14] The node may have stopped since the backup.
-        .and_then(|()| state.set_reported_stopped(Certificate::of(keys.list()).is_some()))
         .map_err(at(staging))?;
     erasures.save(staging).map_err(at(staging))?;
     mark_as_copy(staging, tree.size).map_err(at(staging))?;

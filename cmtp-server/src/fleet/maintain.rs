@@ -58,7 +58,7 @@ impl Fleet {
         let deadline = Instant::now() + WORK_TIME;
         self.check_key(key)?;
         let (was_replaced, storage_time) = (self.prepare(key)?, self.storage_time()?);
-        let mut outcome = Outcome { problems: Vec::new(), ..Outcome::read(&self.archive)? };
+        let mut outcome = Outcome { problems: Vec::new(), ..self.read_state(Outcome::OBJECT)? };
         let mut result =
             self.change_roster(key, |roster| {
                 let mut result = Maintained::default();
@@ -89,7 +89,7 @@ impl Fleet {
         let now = clock::now().min(storage_time);
         let expired = self.retention.map(|age| now.saturating_sub(micros(age)));
         for listed in roster.nodes.iter().filter(|it| it.state != NodeState::Active) {
-            let node = RetiredNode::open(&self.archive, listed, key);
+            let node = RetiredNode::open(self, listed, key);
             if let Err(error) = node.and_then(|it| it.maintain(&roster.erasures, expired, deadline))
             {
                 outcome.problems.push(format!("node {}: {error}", listed.certificate.number));
@@ -100,7 +100,7 @@ impl Fleet {
             outcome.erasures.push(closed);
         }
         outcome.erasures.drain(..outcome.erasures.len().saturating_sub(ERASURES_SHOWN));
-        outcome.write(&self.archive)?;
+        self.write_state(key, Outcome::OBJECT, &outcome)?;
         result.problems.extend(outcome.problems);
         Ok(result)
     }

@@ -2,23 +2,27 @@
 
 use cmtp_client::archive::{ArchiveError, NodeArchive, Shelf};
 use cmtp_codec::fleet::{NodeState, Roster, RosterNode};
+use cmtp_codec::journal::Record;
+use cmtp_codec::log::{Levels, SignedCheckpoint};
 
-use crate::fleet::checkpoint::{Step, advance};
+use crate::fleet::checkpoint::{Step, advance, read_tree};
 use crate::fleet::{Fleet, FleetError, FleetKey};
 use crate::node::fleet::{NodeReport, StoredReport};
+use crate::storage::journal::has_damaged_key;
 
 /// An active node's last report, and the facts to compare it with.
 struct LastReport {
     archive: NodeArchive,
     stored: StoredReport,
-    /// The number of entries from the first that have their records and keys, if the node has reported a stop.
-    uploaded: u64,
+    /// The tree of the archived entries, if the node has reported a stop, or else the damage in their parts.
+    archived: Result<Levels, String>,
     /// The storage's time, in microseconds since 1970.
     now: u64,
 }
 
 impl Fleet {
-    /// [FLT-7] Retires or revokes the node with this number, or the active one with this name.
+    /// [FLT-7] Retires or revokes the node with this number, or the active one with this name. To retire a
+    /// node that has stopped, it reads that node's whole archive.
     ///
     /// # Errors
     /// If the storage fails, or there is no such node. Unless the node is to be revoked, also if it is
@@ -32,6 +36,13 @@ impl Fleet {
         self.check_key(key)?;
         let mut current = self.roster()?.into_inner();
         let position = find(&current, node)?;
+        let namesakes = Vec::from_iter(current.nodes.iter().filter(|it| it.name == node));
+        // A revocation does not wait for the node to stop, and the stolen disk may be an earlier one's.
+        if revokes && namesakes.len() > 1 && node.parse::<u32>().is_err() {
+            let line = |it: &&RosterNode| format!("{} ({})", it.certificate.number, it.state);
+            let nodes = Vec::from_iter(namesakes.iter().map(line)).join(", ");
+            return Err(FleetError::WhichNode { name: node.to_owned(), nodes });
+        }
         let listed = &mut current.nodes[position];
         let archive = self.archive.node(listed.did);
         let is_active = listed.state == NodeState::Active;
@@ -43,19 +54,13 @@ impl Fleet {
         };
         let last = if is_active && !revokes { self.last_report(&archive)? } else { None };
         self.change_roster(key, |roster| {
-            let applicants = last.as_ref().map(|it| self.applicants(roster, it.now));
-            let applicants = applicants.transpose()?.unwrap_or_default();
             let listed = roster.nodes.get_mut(position).filter(|it| it.did == archive.did);
             let listed = listed.ok_or_else(|| FleetError::NoNode(node.to_owned()))?;
             if listed.state == NodeState::Active {
                 // A node whose archive is damaged can still be listed as lost.
-                match advance(listed, &archive, checked.as_ref()) {
-                    Ok(_) | Err(ArchiveError::Damaged { .. }) => {}
-                    Err(error) => return Err(error.into()),
-                }
-                let is_replaced = applicants.iter().any(|it| it.report.name == listed.name);
+                let damage = damage_of(advance(listed, &archive, checked.as_ref()))?.err();
                 listed.state = match &last {
-                    Some(last) => last.decide(listed, is_replaced, key)?,
+                    Some(last) => last.decide(listed, damage, key)?,
                     None => NodeState::Lost,
                 };
             }
@@ -69,43 +74,51 @@ impl Fleet {
     fn last_report(&self, archive: &NodeArchive) -> Result<Option<LastReport>, ArchiveError> {
         let now = self.storage_time()?;
         let Some(stored) = NodeReport::read(archive)? else { return Ok(None) };
-        let uploaded = match stored.report.stopped_at {
-            Some(_) => uploaded(archive, Shelf::Records)?.min(uploaded(archive, Shelf::Keys)?),
-            None => 0,
+        let archived = match stored.report.stopped_at {
+            Some(_) => damage_of(read_archive(archive))?,
+            None => Ok(Levels::default()),
         };
-        Ok(Some(LastReport { archive: archive.clone(), stored, uploaded, now }))
+        Ok(Some(LastReport { archive: archive.clone(), stored, archived, now }))
     }
 }
 
 impl LastReport {
-    /// Returns the last state of the node. It `is_replaced` if a new data directory runs under its name.
+    /// Returns the last state of the node. `damage` is that of its checkpoint.
     fn decide(
         &self,
         listed: &RosterNode,
-        is_replaced: bool,
+        damage: Option<String>,
         key: &FleetKey,
     ) -> Result<NodeState, FleetError> {
-        let Self { archive, stored, uploaded, now } = self;
+        let Self { archive, stored, archived, now } = self;
         let name = listed.name.clone();
-        let age = stored.age(*now);
+        let known = listed.size().max(archived.as_ref().map_or(0, Levels::size));
         // A node with later entries has started again since it reported that stop.
-        let stopped_at = stored.report.stopped_at.filter(|it| *it >= listed.size().max(*uploaded));
-        match stopped_at {
-            Some(size) if size == listed.size() && size == *uploaded => {
-                match stored.countersign(archive, key.signer())? {
-                    true => Ok(NodeState::Retired),
-                    false => Err(FleetError::Running { name, seconds: 0 }),
-                }
-            }
-            _ if is_replaced => Ok(NodeState::Lost),
-            Some(_) => {
+        let Some(size) = stored.report.stopped_at.filter(|it| *it >= known) else {
+            let age = stored.age(*now);
+            return match age < NodeReport::SILENCE {
+                true => Err(FleetError::Running { name, seconds: age.as_secs() }),
+                false => Ok(NodeState::Lost),
+            };
+        };
+        let is_listed = |levels: &Levels| {
+            let tree = listed.checkpoint.as_ref().map(SignedCheckpoint::untrusted);
+            tree.is_some_and(|it| it.size == size && it.root == levels.root())
+        };
+        let damage = damage.or_else(|| match archived {
+            Ok(levels) if is_listed(levels) => None,
+            Ok(_) => Some(format!("its parts or its checkpoint lack some of its {size} entries")),
+            Err(damage) => Some(damage.clone()),
+        });
+        match damage {
+            None if stored.countersign(archive, key.signer())? => Ok(NodeState::Retired),
+            None => Err(FleetError::Running { name, seconds: 0 }),
+            // It can't start to repair that.
+            Some(_) if stored.is_countersigned => Ok(NodeState::Lost),
+            Some(damage) => {
                 let report = archive.keys.below(NodeReport::OBJECT).url().to_string();
-                Err(FleetError::Incomplete { name, report })
+                Err(FleetError::Incomplete { name, damage, report })
             }
-            None if age < NodeReport::SILENCE => {
-                Err(FleetError::Running { name, seconds: age.as_secs() })
-            }
-            None => Ok(NodeState::Lost),
         }
     }
 }
@@ -118,19 +131,28 @@ fn find(roster: &Roster, node: &str) -> Result<usize, FleetError> {
     at.ok_or_else(|| FleetError::NoNode(node.to_owned()))
 }
 
-/// Returns the number of entries that the parts on `shelf` have without a gap. It reads only listings.
-fn uploaded(archive: &NodeArchive, shelf: Shelf) -> Result<u64, ArchiveError> {
-    let mut end = 0;
-    loop {
-        // [ARC-3] A merged part exists before the recent ones go, so this order misses neither.
-        let mut parts = archive.parts(shelf, true, end)?;
-        parts.extend(archive.parts(shelf, false, end)?);
-        parts.sort_unstable_by_key(|part| part.first);
-        let reached =
-            parts.iter().fold(end, |end, it| if it.first <= end { end.max(it.end) } else { end });
-        if reached == end {
-            return Ok(end);
+/// Reads the objects that a node's proofs are made from, and returns the tree of its entries.
+fn read_archive(archive: &NodeArchive) -> Result<Levels, ArchiveError> {
+    archive.key_list()?.ok_or_else(|| archive.records.damaged(NodeArchive::KEY_LIST, "missing"))?;
+    let mut damaged = None;
+    let tree = read_tree(archive.clone(), |record, levels| {
+        let Record { hidden, entry, .. } = record;
+        if has_damaged_key(record) || hidden.keys.has_cores() && hidden.cores(&entry.seal).is_none()
+        {
+            damaged.get_or_insert(levels.size() - 1);
         }
-        end = reached;
+    })?;
+    let Some(index) = damaged else { return Ok(tree) };
+    let parts = |is_recent| archive.parts(Shelf::Keys, is_recent, index);
+    let part = [parts(false)?, parts(true)?].concat().into_iter().find(|it| it.first <= index);
+    let name = part.map(|it| it.name(Shelf::Keys)).unwrap_or_default();
+    Err(archive.keys.damaged(&name, format_args!("a key does not decrypt entry {index}")))
+}
+
+/// Separates damage in the archive from a failure of the storage.
+fn damage_of<T>(read: Result<T, ArchiveError>) -> Result<Result<T, String>, ArchiveError> {
+    match read {
+        Err(error @ ArchiveError::Damaged { .. }) => Ok(Err(error.to_string())),
+        read => read.map(Ok),
     }
 }

@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use cmtp_client::archive::{Archive, ArchiveError, NodeArchive, Part, PartReader, Shelf};
+use cmtp_client::archive::{ArchiveError, NodeArchive, Part, PartReader, Shelf};
 use cmtp_codec::fleet::{ErasedEntries, RosterNode};
 use cmtp_codec::journal::{Commit, Hidden, Record};
 use cmtp_codec::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
 
-use crate::fleet::{FleetError, FleetKey};
+use crate::fleet::{Fleet, FleetError, FleetKey};
 use crate::node::fleet::Order;
 use crate::storage::archive::{Destruction, check_key_storage};
 
 /// The archive of a retired, lost or revoked node.
 pub(super) struct RetiredNode<'a> {
-    fleet: &'a Archive,
+    fleet: &'a Fleet,
     archive: NodeArchive,
     /// The number of entries under its checkpoint in the roster.
     size: u64,
@@ -59,23 +59,19 @@ enum Stop {
 }
 
 impl Progress {
-    pub(super) fn read(archive: &Archive, did: &PublicKey) -> Result<Self, ArchiveError> {
-        let object = archive.keys.get(&Self::name(did))?;
-        Ok(object.and_then(|it| serde_json::from_slice(&it.bytes).ok()).unwrap_or_default())
-    }
-
-    fn name(did: &PublicKey) -> String {
+    pub(super) fn name(did: &PublicKey) -> String {
         format!("fleet/progress/{}", did.multibase())
     }
 }
 
 impl<'a> RetiredNode<'a> {
     pub(super) fn open(
-        fleet: &'a Archive,
+        fleet: &'a Fleet,
         listed: &RosterNode,
         key: &'a FleetKey,
     ) -> Result<Self, FleetError> {
-        let (archive, progress) = (fleet.node(listed.did), Progress::read(fleet, &listed.did)?);
+        let archive = fleet.archive.node(listed.did);
+        let progress = fleet.read_state(&Progress::name(&listed.did))?;
         Ok(Self { fleet, archive, size: listed.size(), key, progress })
     }
 
@@ -89,7 +85,7 @@ impl<'a> RetiredNode<'a> {
         if !self.progress.has_last_notes {
             self.apply_last_notes()?;
         }
-        if let Some(interrupted) = self.fleet.keys.get(&self.statement_name())? {
+        if let Some(interrupted) = self.fleet.archive.keys.get(&self.statement_name())? {
             let statement = ErasedEntries::verify(&interrupted.bytes, &self.key.signer().public());
             if let Some(statement) = statement.ok().filter(|it| it.node == self.archive.did) {
                 self.execute(statement.into_inner())?;
@@ -143,8 +139,10 @@ impl<'a> RetiredNode<'a> {
         if erasing.is_empty() {
             return Ok(false);
         }
-        let orders =
-            erasing.iter().filter_map(|(id, _)| find(id)).map(|id| Order::read(self.fleet, id));
+        let orders = erasing
+            .iter()
+            .filter_map(|(id, _)| find(id))
+            .map(|id| Order::read(&self.fleet.archive, id));
         let orders = orders.collect::<Result<Vec<_>, _>>()?;
         let select = |index, record: &_| {
             Order::selecting(&orders, index, record).map(|it| erasing[it].1 += 1).is_some()
@@ -172,8 +170,11 @@ impl<'a> RetiredNode<'a> {
                 // Entries without keys need no erasure.
                 match self.next_keys(pass.next)? {
                     Some(part) if part.first > pass.next => pass.next = part.first,
-                    Some(part) if pass.next < self.size => break Stop::Unreadable(part),
-                    _ => {
+                    Some(part) if self.is_leftover(part, pass.next)? => {
+                        self.archive.keys.delete([part.name(Shelf::Keys)])?;
+                    }
+                    Some(part) => break Stop::Unreadable(part),
+                    None => {
                         pieces.extend(std::mem::take(&mut pass.open).into_values().flatten());
                         break Stop::End;
                     }
@@ -203,7 +204,7 @@ impl<'a> RetiredNode<'a> {
         let pieces = runs.filter_map(|run| Some(*run.first()?..=*run.last()?)).collect();
         let statement = ErasedEntries { node: self.archive.did, pieces };
         // Half-erased messages can't be selected again.
-        self.fleet.keys.put(&self.statement_name(), statement.sign(self.key.signer()))?;
+        self.fleet.archive.keys.put(&self.statement_name(), statement.sign(self.key.signer()))?;
         self.execute(statement)
     }
 
@@ -214,7 +215,7 @@ impl<'a> RetiredNode<'a> {
         let mut destruction = Destruction::default();
         destruction.add_expired(statement.pieces);
         destruction.apply(&self.archive)?;
-        Ok(self.fleet.keys.delete([self.statement_name()])?)
+        Ok(self.fleet.archive.keys.delete([self.statement_name()])?)
     }
 
     /// Returns the name of the object with the statement in progress.
@@ -228,10 +229,16 @@ impl<'a> RetiredNode<'a> {
         Ok([parts(true)?, parts(false)?].concat().into_iter().min_by_key(|part| part.first))
     }
 
+    /// [ARC-2] Returns whether `part` has no records, and no checkpoint covers its entries from `index`. Its
+    /// keys must not outlast an erasure, because the records could return.
+    fn is_leftover(&self, part: Part, index: u64) -> Result<bool, ArchiveError> {
+        let name = part.name(Shelf::Records);
+        Ok(index >= self.size && self.archive.records.get_part(&name)?.is_none())
+    }
+
     /// Stores the progress, and fails if the pass can't continue.
     fn save(&self, stop: &Stop) -> Result<(), FleetError> {
-        let json = serde_json::to_vec(&self.progress).unwrap_or_default();
-        self.fleet.keys.put(&Progress::name(&self.archive.did), json)?;
+        self.fleet.write_state(self.key, &Progress::name(&self.archive.did), &self.progress)?;
         let Stop::Unreadable(part) = stop else { return Ok(()) };
         let keys = self.archive.keys.below(&part.name(Shelf::Keys));
         let what = format!(

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use cmtp_base::text::format_duration;
-use cmtp_client::archive::{Archive, ArchiveError};
+use cmtp_client::archive::ArchiveError;
 use cmtp_codec::Digest;
 use cmtp_codec::fleet::{NodeState, RosterNode};
 use cmtp_view::printable;
@@ -70,16 +70,7 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    const OBJECT: &'static str = "fleet/outcome";
-
-    pub(super) fn read(archive: &Archive) -> Result<Self, ArchiveError> {
-        let object = archive.keys.get(Self::OBJECT)?;
-        Ok(object.and_then(|it| serde_json::from_slice(&it.bytes).ok()).unwrap_or_default())
-    }
-
-    pub(super) fn write(&self, archive: &Archive) -> Result<(), ArchiveError> {
-        archive.keys.put(Self::OBJECT, serde_json::to_vec(self).unwrap_or_default()).map(drop)
-    }
+    pub(super) const OBJECT: &'static str = "fleet/outcome";
 }
 
 impl fmt::Display for ErasureLine {
@@ -101,7 +92,7 @@ impl Fleet {
     pub fn status(&self, expected: &BTreeMap<String, String>) -> Result<FleetStatus, FleetError> {
         let Rosters { newest, is_replaced, .. } = self.rosters()?;
         let (roster, now) = (newest.ok_or_else(|| self.no_roster())?, clock::now());
-        let Outcome { problems, mut erasures } = Outcome::read(&self.archive)?;
+        let Outcome { problems, mut erasures } = self.read_state(Outcome::OBJECT)?;
         let mut problems = Vec::from_iter(problems.iter().map(|it| printable(it).to_string()));
         let (mut nodes, mut running) = (Vec::new(), Vec::new());
         let line = |id: &Digest| ErasureLine { id: id.to_string(), messages: 0, is_done: true };
@@ -136,11 +127,11 @@ impl Fleet {
                         problems.extend(
                             report.trouble.as_ref().map(|it| format!("{name}: {}", printable(it))),
                         );
-                        running.push((name, report.api_keys));
+                        running.push((name, report));
                         "running"
                     }
                     _ => {
-                        problems.push(format!("{name} does not report; if its volume is lost, run: cmtpd fleet retire {name}"));
+                        problems.push(format!("{name} does not report; start it, or if its volume is lost, run: cmtpd fleet retire {name}"));
                         "silent"
                     }
                 };
@@ -174,7 +165,12 @@ impl Fleet {
         }
         for applicant in self.applicants(&roster, now)? {
             let name = applicant.report.name;
-            problems.push(match roster.nodes.iter().any(|it| it.name == name && it.state == NodeState::Active) {
+            let is_taken =
+                roster.nodes.iter().any(|it| it.name == name && it.state == NodeState::Active);
+            problems.push(match is_taken {
+                true if running.iter().any(|it| *it.0 == name) => format!(
+                    "{name} has a new data directory, and the old one has reported lately; if both run, give each its own fleet.name"
+                ),
                 true => format!("{name} has a new data directory; if the old one is lost, run: cmtpd fleet retire {name}"),
                 false => format!("{name} waits for the maintenance job to certify it"),
             });
@@ -187,6 +183,7 @@ impl Fleet {
             });
         }
         problems.extend(key_problems(&running, expected));
+        problems.extend(policy_problem(&running));
         if nodes.is_empty() {
             problems.push(FleetError::NoNodes(self.archive.records.url().to_string()).to_string());
         }
@@ -203,23 +200,25 @@ impl Fleet {
             NodeState::Active => {
                 self.report(&listed.did)?.map(|it| it.report.erased).unwrap_or_default()
             }
-            _ => Progress::read(&self.archive, &listed.did)?.erased,
+            _ => self.read_state::<Progress>(&Progress::name(&listed.did))?.erased,
         })
     }
 }
 
 /// Compares the API keys of the `running` nodes with the `expected` ones, or else with each other.
 fn key_problems(
-    running: &[(&String, BTreeMap<String, String>)],
+    running: &[(&String, NodeReport)],
     expected: &BTreeMap<String, String>,
 ) -> Vec<String> {
     let apis = BTreeSet::from_iter(
-        running.iter().flat_map(|(_, keys)| keys.keys()).chain(expected.keys()),
+        running.iter().flat_map(|(_, it)| it.api_keys.keys()).chain(expected.keys()),
     );
     let mut problems = Vec::new();
     for api in apis {
         let mut groups: BTreeMap<Option<&String>, Vec<&str>> = BTreeMap::new();
-        running.iter().for_each(|(name, keys)| groups.entry(keys.get(api)).or_default().push(name));
+        running
+            .iter()
+            .for_each(|(name, it)| groups.entry(it.api_keys.get(api)).or_default().push(name));
         let shown = printable(api);
         let invalid =
             groups.iter().filter(|(it, _)| it.is_some_and(|it| it == NodeReport::INVALID_KEYS));
@@ -245,13 +244,27 @@ fn key_problems(
                 );
             }
             None if groups.len() > 1 => {
-                let groups = Vec::from_iter(groups.values().map(|names| names.join(" and ")));
-                problems.push(format!("the keys of {shown} differ: {}", groups.join(" versus ")));
+                problems.push(format!("the keys of {shown} differ: {}", versus(groups.values())));
             }
             None => {}
         }
     }
     problems
+}
+
+/// Compares the policies of the `running` nodes.
+fn policy_problem(running: &[(&String, NodeReport)]) -> Option<String> {
+    let mut groups: BTreeMap<&String, Vec<&str>> = BTreeMap::new();
+    for (name, report) in running {
+        if let Some(digest) = &report.policies {
+            groups.entry(digest).or_default().push(name);
+        }
+    }
+    (groups.len() > 1).then(|| format!("the policies differ: {}", versus(groups.values())))
+}
+
+fn versus<'a>(groups: impl Iterator<Item = &'a Vec<&'a str>>) -> String {
+    Vec::from_iter(groups.map(|names| names.join(" and "))).join(" versus ")
 }
 
 /// Five runs.

@@ -54,10 +54,8 @@ impl Archiving {
         let archive = settings.open().map_err(UploadError::from)?;
         let (own, journal) = (archive.node(keys.public()), pipeline.ledger.journal.follow());
         let fleet = config.fleet.as_ref().map(|it| Membership::new(it, archive, keys.public()));
-        let is_stopped = ArchiveState::of(&config.data).is_reported_stopped();
-        monitor.set_awaits_fleet(
-            fleet.is_some() && (is_stopped || keys.fleet_link_secret().is_none()),
-        );
+        // [FLT-14] Even after a crash, because an older copy of the directory looks the same.
+        monitor.set_awaits_fleet(fleet.is_some());
         monitor.has_archive.store(true, Ordering::Relaxed);
         let uploader = Uploader::new(own.clone(), journal, Arc::clone(&pipeline.log), keys);
         Ok(Some(Self {
@@ -84,14 +82,17 @@ impl Node {
             return Err(UploadError::Superseded(reason).into());
         }
         let check = async {
-            if let Some(fleet) = &archiving.fleet {
-                self.follow_roster(fleet).await?;
-            }
+            let listed = match &archiving.fleet {
+                Some(fleet) => self.follow_roster(fleet).await?.then_some(fleet),
+                None => None,
+            };
             while self.pipeline.log.checkpoint().size < self.report.entries {
                 sleep(POLL_INTERVAL).await;
             }
             let writer = Arc::clone(&archiving.writer);
-            on_own_thread(move || writer.lock().uploader.check()).await
+            on_own_thread(move || writer.lock().uploader.check()).await?;
+            let Some(fleet) = listed else { return Ok(()) };
+            self.end_wait(fleet).await
         };
         match timeout(START_WAIT, check).await {
             Ok(Err(error)) if error.is_fatal() => {
@@ -137,7 +138,9 @@ impl Node {
         };
         let finish = async {
             // An earlier checkpoint may still be in progress.
-            while self.upload_or_warn(archiving).await || self.lacks_only_a_newer_checkpoint() {}
+            while self.upload_or_warn(archiving).await || self.lacks_only_a_newer_checkpoint() {
+                sleep(POLL_INTERVAL).await;
+            }
             let fleet = archiving.fleet.as_ref().filter(|_| self.unarchived() == 0);
             if let Some(fleet) = fleet
                 && let Err(error) = self.report_to_fleet(fleet, true).await
@@ -164,6 +167,7 @@ impl Node {
 
     fn lacks_only_a_newer_checkpoint(&self) -> bool {
         !self.monitor.warnings.has(WarningSubject::Archive)
+            && !self.is_waiting_for_fleet()
             && self.monitor.archived.load(Ordering::Relaxed) < self.pipeline.log.checkpoint().size
     }
 
@@ -201,7 +205,9 @@ impl Node {
     async fn upload(&self, archiving: &Archiving) -> Result<bool, UploadError> {
         let Some(fleet) = &archiving.fleet else { return self.upload_entries(archiving, 0).await };
         // [FLT-7] Without the roster, the node can't know that it may still upload.
-        let uploaded = match self.follow_roster(fleet).await {
+        let followed = self.follow_roster(fleet).await;
+        let is_listed = matches!(followed, Ok(true));
+        let uploaded = match followed {
             Ok(true) => self.upload_entries(archiving, fleet.listed_size()).await,
             other => other,
         };
@@ -209,7 +215,10 @@ impl Node {
             return uploaded;
         }
         fleet.set_upload_trouble(uploaded.as_ref().err());
-        let reported = self.report_to_fleet(fleet, false).await;
+        let reported = match is_listed && self.is_waiting_for_fleet() {
+            true => self.end_wait(fleet).await,
+            false => self.report_to_fleet(fleet, false).await,
+        };
         uploaded.and_then(|has_more| reported.map(|()| has_more))
     }
 

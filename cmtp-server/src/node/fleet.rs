@@ -13,16 +13,17 @@ use std::time::Instant;
 use bytes::Bytes;
 use cmtp_client::archive::{Archive, ArchiveError, NodeArchive, StoredRoster};
 use cmtp_codec::fleet::{Certificate, NodeState, Pin, Roster, RosterNode};
-use cmtp_codec::{PublicKey, Verified};
+use cmtp_codec::{Digest, PolicyFiles, PublicKey, Verified};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::config::{ApiKey, Config, ConfigError, FleetSettings};
-use crate::node::archive::{ArchiveState, on_own_thread};
+use crate::node::archive::on_own_thread;
 pub(crate) use crate::node::fleet::order::Order;
 pub(crate) use crate::node::fleet::report::{NodeReport, StoredReport};
 use crate::node::{Node, NodeError};
 use crate::node_keys::{NodeKeys, RootKey};
+use crate::services::iam::listener_policy::ListenerPolicy;
 use crate::storage::archive::UploadError;
 
 /// What a node knows of its fleet.
@@ -154,7 +155,7 @@ impl Node {
         let _sender_lives = awaits.wait_for(|awaits| !awaits).await;
     }
 
-    /// Returns whether the node belongs to a fleet that has not certified it, or believes it stopped.
+    /// Returns whether the node belongs to a fleet that has not certified it, or has no report from this run.
     pub fn is_waiting_for_fleet(&self) -> bool {
         *self.monitor.awaits_fleet.borrow()
     }
@@ -190,13 +191,14 @@ impl Node {
         if on_own_thread(follow).await? {
             self.renew_keys().await.map_err(io::Error::other)?;
         }
-        if is_certified() && self.is_waiting_for_fleet() {
-            // [FLT-14] The fleet would otherwise retire a node that serves.
-            self.report_to_fleet(fleet, false).await?;
-            ArchiveState::of(&self.data).set_reported_stopped(false)?;
-            self.monitor.set_awaits_fleet(false);
-        }
         Ok(is_certified())
+    }
+
+    /// [FLT-14] Ends the wait of a node that the roster lists. The fleet could retire one that has not reported.
+    pub(super) async fn end_wait(&self, fleet: &Arc<Membership>) -> Result<(), UploadError> {
+        self.report_to_fleet(fleet, false).await?;
+        self.monitor.set_awaits_fleet(false);
+        Ok(())
     }
 
     /// Writes the node's report, if it has changed or is due.
@@ -210,7 +212,8 @@ impl Node {
             self.pipeline.ledger.journal.log_number(),
             self.monitor.archived.load(Ordering::Relaxed),
         );
-        let (keys, local) = (self.pipeline.iam.keys.get(), ArchiveState::of(&self.data));
+        let keys = self.pipeline.iam.keys.get();
+        let policies = policy_digest(self.pipeline.iam.policies.get().policies().note());
         on_own_thread(move || {
             let api_keys = live.config.public_apis().map(|api| {
                 let keys = live.config.api_key_file(&api.name).list();
@@ -231,6 +234,7 @@ impl Node {
                 log,
                 stopped_at: is_stopped.then_some(archived),
                 api_keys,
+                policies,
                 erased: erased.map(|(id, done)| (id.clone(), done.messages)).collect(),
                 trouble: state.upload_trouble.clone().or_else(|| state.erasure_trouble.clone()),
             };
@@ -244,15 +248,21 @@ impl Node {
                 return Ok(());
             }
             drop(state);
-            if is_stopped {
-                local.set_reported_stopped(true)?;
-            }
             report.write(&fleet.own, &keys)?;
             *reported = Some((report, Instant::now()));
             Ok(())
         })
         .await
     }
+}
+
+/// Returns the digest of the policy files in `listing`, without the one that names the node's own listener.
+fn policy_digest(listing: &[u8]) -> Option<String> {
+    let files = PolicyFiles::from_listing(listing).ok()?;
+    let shared = files.iter().filter(|(name, _)| *name != ListenerPolicy::FILE);
+    let lines =
+        String::from_iter(shared.map(|(name, text)| format!("{name} {}\n", Digest::of(text))));
+    Some(Digest::of(lines.as_bytes()).to_string())
 }
 
 const HOST_NAME: &str = "/proc/sys/kernel/hostname";

@@ -68,7 +68,9 @@ pub enum UploadError {
         size: u64,
     },
     /// The node's fleet no longer has it.
-    #[error("its fleet lists this node as {0}, so it must not run; delete its data directory")]
+    #[error(
+        "its fleet lists this node as {0}, so it must not run; start a new node with an empty data directory"
+    )]
     Retired(&'static str),
 }
 

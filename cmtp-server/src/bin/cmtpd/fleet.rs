@@ -52,8 +52,8 @@ enum Command {
     },
     /// List the nodes, and exit 1 if anything is pending or wrong.
     ///
-    /// That is a node that waits, is silent or has other API keys, an erasure that some node has not done,
-    /// or a maintenance job that has found damage, or has not run for five minutes.
+    /// That is a node that waits, is silent or has other API keys or policies, an erasure that some node has
+    /// not done, or a maintenance job that has found damage, or has not run for five minutes.
     ///
     ///   cmtpd fleet status --config cmtpd.toml --api-keys orders.json
     #[command(verbatim_doc_comment)]
@@ -92,8 +92,9 @@ enum Command {
     },
     /// Remove a node for good. Its proofs and links stay valid.
     ///
-    /// Stop the node first, and delete its data directory afterwards. A node that did not stop cleanly is
-    /// listed as lost. Its name is then free for a new node.
+    /// Stop the node first. The command reads its whole archive, and fails if an entry is missing or damaged.
+    /// A node that did not stop cleanly is listed as lost, once it has been silent for 90 seconds. Its name is
+    /// then free for a new node.
     ///
     ///   cmtpd fleet retire api-3 --config cmtpd.toml --key fleet.key
     #[command(verbatim_doc_comment)]
@@ -101,7 +102,7 @@ enum Command {
         /// The node's name or number.
         node: String,
         /// Its keys may be stolen. For verifiers who have the roster, its proofs then count only with an
-        /// inclusion proof from `cmtp audit show --save`.
+        /// inclusion proof from a later `cmtp audit show --save`.
         #[arg(long)]
         revoke: bool,
         /// Skip the confirmation prompt.

@@ -75,8 +75,8 @@ enum Command {
     /// token key stay valid until they expire, in at most 15 minutes.
     ///
     /// With --now, those tokens are rejected, and saved responses sealed with the old layer key
-    /// also need a proof from the node (`cmtp prove`). The command then waits a few seconds, and names
-    /// the peers that have not confirmed the new list.
+    /// also need a proof from the node (`cmtp prove`). HTTPS calls may get 503 for a moment. The command
+    /// then waits a few seconds, and names the peers that have not confirmed the new list.
     ///
     ///   cmtpd keys rotate
     ///   cmtpd keys rotate --use token --now

@@ -76,15 +76,6 @@ impl ArchiveState {
         self.write(SUPERSEDED, Some(reason))
     }
 
-    /// [FLT-14] Returns whether the node's fleet may believe that it has stopped.
-    pub(in crate::node) fn is_reported_stopped(&self) -> bool {
-        self.0.join(STOPPED).exists()
-    }
-
-    pub(crate) fn set_reported_stopped(&self, is_stopped: bool) -> io::Result<()> {
-        self.write(STOPPED, is_stopped.then_some(""))
-    }
-
     fn read(&self, name: &str) -> Option<String> {
         Some(fs::read_to_string(self.0.join(name)).ok()?.trim().to_owned())
     }
@@ -108,4 +99,3 @@ const URL: &str = "url";
 const ENTRIES: &str = "entries";
 const FORMER: &str = "former-urls";
 const SUPERSEDED: &str = "superseded";
-const STOPPED: &str = "stopped";

@@ -25,6 +25,8 @@ pub(crate) struct NodeReport {
     pub(crate) stopped_at: Option<u64>,
     /// The digest of the keys of each API.
     pub(crate) api_keys: BTreeMap<String, String>,
+    /// The digest of its policy files.
+    pub(crate) policies: Option<String>,
     /// The open erasure orders that its journal and archive have done, each with the number of messages.
     pub(crate) erased: BTreeMap<String, u64>,
     /// The reason why an upload or an erasure fails.

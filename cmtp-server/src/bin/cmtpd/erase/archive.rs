@@ -17,7 +17,7 @@ pub(super) fn wait_for_archive(data: &Path, entry: u64) -> anyhow::Result<()> {
     while archived_entries(data)? <= entry {
         ensure!(
             Instant::now() < deadline && is_in_use(&data.join(JOURNAL))?,
-            "the archive still has the keys; the node erases them once it runs and reaches the storage, so run this again then"
+            "the archive still has the keys; the node erases them once it runs and reaches the storage, so run this again then. In a fleet, use `cmtpd fleet erase`"
         );
         std::thread::sleep(POLL_INTERVAL);
     }
