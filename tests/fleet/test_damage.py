@@ -265,19 +265,23 @@ class Shared(Fleet):
         # [FLT-8] [FLT-11]
         [node] = self.start(1)
         node.wait_for_archive()
-        node.line.cut(rb"PUT \S*/checkpoint ")
+        path = f"records/{node.directory}/checkpoint"
+        checkpoint = self.storage.request("GET", path)
         earlier = self.storage.list(f"records/{node.directory}/recent/")
-        for count in range(3):
-            node.call(self.ada, b"private")
-            until("it is uploaded", lambda count=count: self.texts("private") > count)
-        node.kill()
-        put_back = self.remove(min(set(self.storage.list(f"records/{node.directory}/recent/")) - set(earlier)))
-        self.remove(f"keys/{node.directory}/report")
+        stream = node.open_stream(self.ada)
+        until("it is uploaded", lambda: self.texts("private"))
+        first = set(self.storage.list(f"records/{node.directory}/recent/")) - set(earlier)
+        Orders.go_on.set()
+        stream.read()
+        node.call(self.ada, b"later")
+        node.stop()
+        self.storage.request("PUT", path, checkpoint)
+        self.remove(min(first), f"keys/{node.directory}/report")
         self.assertIn("is lost", self.fleet("retire", "1", "--yes").stdout)
         self.erase_ada()
         self.assertIn("done on every node", self.maintain().stdout)
-        put_back()
-        self.assertNotIn("api_key/ada", self.cmtp("audit", "search", self.url, "--keys", self.keys_url, code=None).stdout)
+        keys = self.storage.list(f"keys/{node.directory}/recent/")[len(earlier) :]
+        self.assertEqual(set(b"".join(self.storage.request("GET", it) for it in keys)), {0})
 
     def test_a_node_that_counts_as_stopped_or_retired_does_not_serve(self):
         # [FLT-7] [FLT-14]

@@ -1,5 +1,6 @@
 """A node is listed as `retired` only if its archive has every call, and it can't serve another."""
 
+import os
 import shutil
 
 from fleets import Fleet
@@ -21,6 +22,36 @@ class Retirement(Fleet):
 
     def state(self):
         return self.status()["nodes"][0]["state"]
+
+    def launch_waiting(self, *blocked):
+        """Starts the node with these requests blocked, or all, and waits until an upload has failed."""
+        self.node.line.cut(*blocked)
+        self.node.log.write_text("")
+        self.node.launch()
+        until("an upload fails", lambda: "the archive is not up to date" in self.node.log.read_text())
+        self.assertRaises(ConnectionRefusedError, self.node.call, self.ada)
+
+    def test_a_start_that_never_serves_keeps_the_report_of_the_stop(self):
+        # [FLT-14]
+        self.node.stop()
+        self.launch_waiting(rb"GET \S*/fleet/roster ")
+        self.node.stop()
+        self.assertIn("is retired", self.retire())
+
+    def test_a_node_is_retired_after_an_erasure_and_a_restore(self):
+        # [FLT-15]
+        self.node.cmtpd("backup", self.folder / "backup")
+        self.node.open_stream(self.bob)
+        for _ in range(10):
+            self.node.call(self.bob, os.urandom(500_000))
+        self.node.cmtpd("erase", "--redact", "--user", "api_key/ada", "--yes")
+        self.node.cmtpd("keys", "rotate")
+        self.node.kill()
+        shutil.rmtree(self.node.data)
+        self.node.cmtpd("restore", self.folder / "backup")
+        self.node.start().stop()
+        self.assertIn("is retired", self.retire())
+        self.audit()
 
     def test_the_report_of_an_earlier_stop_retires_no_node(self):
         # [FLT-14] [FLT-15]
@@ -66,6 +97,10 @@ class Retirement(Fleet):
         self.retire(code=1, environment=self.node.environment)
         self.wait_for_problems("retirement of api-0 is unfinished")
         self.assertEqual(self.node.launch().process.wait(20), 1)
+        self.node.data.joinpath("s3/superseded").unlink()
+        self.launch_waiting()
+        self.node.line.mend()
+        self.assertEqual(self.node.process.wait(60), 1)
         self.assertIn("is retired", self.retire())
         self.audit()
 
@@ -101,12 +136,18 @@ class Retirement(Fleet):
     def test_a_changed_part_is_named_and_can_be_given_up(self):
         # [FLT-15]
         self.node.stop()
+        self.maintain()
+        path = f"records/{self.node.directory}/checkpoint"
+        checkpoint = self.storage.request("GET", path)
+        self.storage.request("PUT", path, checkpoint[:-20] + checkpoint[-20:-4].swapcase() + checkpoint[-4:])
+        self.assertIn("checkpoint", self.retire(code=1))
+        self.storage.request("PUT", path, checkpoint)
         for shelf in "keys", "records":
             part = self.storage.list(f"{shelf}/{self.node.directory}/recent/")[-1]
             intact = self.storage.request("GET", part)
             # Records end with padding, which may change.
             at = intact.rindex(b"CMTPCT") + 40 if shelf == "records" else len(intact) - 1
-            for changed in intact[:at], intact[:at] + bytes([intact[at] ^ 1]) + intact[at + 1 :]:
+            for changed in intact[:at], intact[:at] + bytes([intact[at] ^ 1]) + intact[at + 1 :], bytes(len(intact)):
                 self.storage.request("PUT", part, changed)
                 self.assertIn(part.rsplit("/")[-1], self.retire(code=1))
             self.storage.request("PUT", part, intact if shelf == "keys" else b"")
@@ -122,10 +163,7 @@ class Retirement(Fleet):
         self.node.stop()
         shutil.rmtree(self.node.data)
         (self.folder / "snapshot").rename(self.node.data)
-        self.node.line.cut()
-        self.node.launch()
-        until("it waits", lambda: "archive is unreachable" in self.node.health())
-        self.assertRaises(ConnectionRefusedError, self.node.call, self.ada)
+        self.launch_waiting(rb"GET \S*/claim ")
         self.node.line.mend()
         self.assertEqual(self.node.process.wait(60), 1)
         self.assertIn("is retired", self.retire())
@@ -152,11 +190,7 @@ class Retirement(Fleet):
 
         for end in self.node.stop, self.node.kill, restore:
             end()
-            (self.node.data / "address").unlink(missing_ok=True)
-            self.node.line.cut()
-            self.node.launch()
-            until("it waits", lambda: "archive is unreachable" in self.node.health() and (self.node.data / "address").exists())
-            self.assertRaises(ConnectionRefusedError, self.node.call, self.ada)
+            self.launch_waiting()
             self.assertIn("waits for its fleet", native_call(code=1).stderr)
             self.assertIn("archive is unreachable", self.node.cmtpd("status", code=None).both)
             self.node.line.mend()

@@ -4,7 +4,6 @@ use std::fmt::Display;
 
 use cmtp_client::archive::{ArchiveError, NodeArchive, PartReader};
 use cmtp_codec::fleet::RosterNode;
-use cmtp_codec::journal::Record;
 use cmtp_codec::log::{Checkpoint, Growth, Levels};
 
 /// The result of [`advance`].
@@ -60,30 +59,24 @@ pub(super) fn advance(
 impl Unproved {
     /// Returns whether the archived entries have both trees. It reads all parts.
     pub(super) fn is_in(&self, archive: &NodeArchive) -> Result<bool, ArchiveError> {
+        let (mut parts, mut levels) =
+            (PartReader::new(archive.clone().without_keys()), Levels::default());
         let mut matches = 0;
-        let count = |_: &Record, levels: &Levels| {
-            let is_reached = |it: &Checkpoint| it.size == levels.size() && it.root == levels.root();
-            matches += u8::from(is_reached(&self.old) || is_reached(&self.new));
-        };
-        match read_tree(archive.clone().without_keys(), count) {
-            Ok(_) | Err(ArchiveError::Damaged { .. }) => {}
-            Err(error) => return Err(error),
+        while levels.size() < self.new.size {
+            let commits = match parts.read_from(levels.size()) {
+                Err(ArchiveError::Damaged { .. }) => Vec::new(),
+                commits => commits?,
+            };
+            if commits.is_empty() {
+                break;
+            }
+            for record in commits.iter().flat_map(|commit| &commit.pieces) {
+                levels.push(record.entry.leaf(), |_, _| {});
+                let is_reached =
+                    |it: &Checkpoint| it.size == levels.size() && it.root == levels.root();
+                matches += u8::from(is_reached(&self.old) || is_reached(&self.new));
+            }
         }
         Ok(matches == 2)
     }
-}
-
-/// Reads all parts, and returns the tree of their entries. `visit` sees each record, and the tree with it.
-pub(super) fn read_tree(
-    archive: NodeArchive,
-    mut visit: impl FnMut(&Record, &Levels),
-) -> Result<Levels, ArchiveError> {
-    let (mut parts, mut levels) = (PartReader::new(archive), Levels::default());
-    while let commits @ [_, ..] = &parts.read_from(levels.size())?[..] {
-        for record in commits.iter().flat_map(|commit| &commit.pieces) {
-            levels.push(record.entry.leaf(), |_, _| {});
-            visit(record, &levels);
-        }
-    }
-    Ok(levels)
 }

@@ -1,28 +1,40 @@
 //! [FLT-15] The last state of a node.
 
 use cmtp_client::archive::{ArchiveError, NodeArchive, Shelf};
+use cmtp_client::audit::{Audit, AuditOptions};
+use cmtp_codec::Digest;
+use cmtp_codec::audit::Finding;
 use cmtp_codec::fleet::{NodeState, Roster, RosterNode};
-use cmtp_codec::journal::Record;
-use cmtp_codec::log::{Levels, SignedCheckpoint};
+use cmtp_codec::log::SignedCheckpoint;
 
-use crate::fleet::checkpoint::{Step, advance, read_tree};
+use crate::clock;
+use crate::fleet::checkpoint::{Step, advance};
 use crate::fleet::{Fleet, FleetError, FleetKey};
 use crate::node::fleet::{NodeReport, StoredReport};
-use crate::storage::journal::has_damaged_key;
+use crate::storage::archive::is_archive_damage;
 
 /// An active node's last report, and the facts to compare it with.
 struct LastReport {
     archive: NodeArchive,
     stored: StoredReport,
-    /// The tree of the archived entries, if the node has reported a stop, or else the damage in their parts.
-    archived: Result<Levels, String>,
+    /// The audit of its archive, if the node has reported a stop.
+    audited: Audited,
     /// The storage's time, in microseconds since 1970.
     now: u64,
 }
 
+/// The result of an audit.
+#[derive(Default)]
+struct Audited {
+    entries: u64,
+    root: Option<Digest>,
+    /// The first finding that concerns the archive.
+    damage: Option<String>,
+}
+
 impl Fleet {
     /// [FLT-7] Retires or revokes the node with this number, or the active one with this name. To retire a
-    /// node that has stopped, it reads that node's whole archive.
+    /// node that has stopped, it audits that node's archive.
     ///
     /// # Errors
     /// If the storage fails, or there is no such node. Unless the node is to be revoked, also if it is
@@ -57,8 +69,11 @@ impl Fleet {
             let listed = roster.nodes.get_mut(position).filter(|it| it.did == archive.did);
             let listed = listed.ok_or_else(|| FleetError::NoNode(node.to_owned()))?;
             if listed.state == NodeState::Active {
-                // A node whose archive is damaged can still be listed as lost.
-                let damage = damage_of(advance(listed, &archive, checked.as_ref()))?.err();
+                let damage = match advance(listed, &archive, checked.as_ref()) {
+                    // Such a node can still be listed as lost.
+                    Err(error @ ArchiveError::Damaged { .. }) => Some(error.to_string()),
+                    advanced => advanced.map(|_step| None)?,
+                };
                 listed.state = match &last {
                     Some(last) => last.decide(listed, damage, key)?,
                     None => NodeState::Lost,
@@ -71,14 +86,18 @@ impl Fleet {
         })
     }
 
-    fn last_report(&self, archive: &NodeArchive) -> Result<Option<LastReport>, ArchiveError> {
-        let now = self.storage_time()?;
-        let Some(stored) = NodeReport::read(archive)? else { return Ok(None) };
-        let archived = match stored.report.stopped_at {
-            Some(_) => damage_of(read_archive(archive))?,
-            None => Ok(Levels::default()),
-        };
-        Ok(Some(LastReport { archive: archive.clone(), stored, archived, now }))
+    fn last_report(&self, archive: &NodeArchive) -> Result<Option<LastReport>, FleetError> {
+        let (mut audited, mut audited_stop) = (Audited::default(), None);
+        // The node may start during a long audit.
+        loop {
+            let now = self.storage_time()?;
+            let Some(stored) = NodeReport::read(archive)? else { return Ok(None) };
+            if stored.report.stopped_at.is_none_or(|it| Some(it) == audited_stop) {
+                return Ok(Some(LastReport { archive: archive.clone(), stored, audited, now }));
+            }
+            audited_stop = stored.report.stopped_at;
+            audited = audit(archive)?;
+        }
     }
 }
 
@@ -90,9 +109,9 @@ impl LastReport {
         damage: Option<String>,
         key: &FleetKey,
     ) -> Result<NodeState, FleetError> {
-        let Self { archive, stored, archived, now } = self;
+        let Self { archive, stored, audited, now } = self;
         let name = listed.name.clone();
-        let known = listed.size().max(archived.as_ref().map_or(0, Levels::size));
+        let known = listed.size().max(audited.entries);
         // A node with later entries has started again since it reported that stop.
         let Some(size) = stored.report.stopped_at.filter(|it| *it >= known) else {
             let age = stored.age(*now);
@@ -101,14 +120,11 @@ impl LastReport {
                 false => Ok(NodeState::Lost),
             };
         };
-        let is_listed = |levels: &Levels| {
-            let tree = listed.checkpoint.as_ref().map(SignedCheckpoint::untrusted);
-            tree.is_some_and(|it| it.size == size && it.root == levels.root())
-        };
-        let damage = damage.or_else(|| match archived {
-            Ok(levels) if is_listed(levels) => None,
-            Ok(_) => Some(format!("its parts or its checkpoint lack some of its {size} entries")),
-            Err(damage) => Some(damage.clone()),
+        let tree = listed.checkpoint.as_ref().map(SignedCheckpoint::untrusted);
+        let is_whole = tree.is_some_and(|it| it.size == size && Some(it.root) == audited.root);
+        let damage = damage.or_else(|| audited.damage.clone()).or_else(|| {
+            (!is_whole)
+                .then(|| format!("its parts or its checkpoint lack some of its {size} entries"))
         });
         match damage {
             None if stored.countersign(archive, key.signer())? => Ok(NodeState::Retired),
@@ -131,28 +147,35 @@ fn find(roster: &Roster, node: &str) -> Result<usize, FleetError> {
     at.ok_or_else(|| FleetError::NoNode(node.to_owned()))
 }
 
-/// Reads the objects that a node's proofs are made from, and returns the tree of its entries.
-fn read_archive(archive: &NodeArchive) -> Result<Levels, ArchiveError> {
-    archive.key_list()?.ok_or_else(|| archive.records.damaged(NodeArchive::KEY_LIST, "missing"))?;
-    let mut damaged = None;
-    let tree = read_tree(archive.clone(), |record, levels| {
-        let Record { hidden, entry, .. } = record;
-        if has_damaged_key(record) || hidden.keys.has_cores() && hidden.cores(&entry.seal).is_none()
-        {
-            damaged.get_or_insert(levels.size() - 1);
-        }
-    })?;
-    let Some(index) = damaged else { return Ok(tree) };
-    let parts = |is_recent| archive.parts(Shelf::Keys, is_recent, index);
-    let part = [parts(false)?, parts(true)?].concat().into_iter().find(|it| it.first <= index);
-    let name = part.map(|it| it.name(Shelf::Keys)).unwrap_or_default();
-    Err(archive.keys.damaged(&name, format_args!("a key does not decrypt entry {index}")))
+/// Audits an archive, until the first finding of damage.
+fn audit(archive: &NodeArchive) -> Result<Audited, FleetError> {
+    if matches!(archive.checkpoint(), Ok(None)) {
+        return Ok(Audited {
+            damage: Some("its checkpoint is missing".to_owned()),
+            ..Audited::default()
+        });
+    }
+    let mut options = AuditOptions::default();
+    options.pin = Some(archive.did);
+    let mut audit = Audit::open_archive(archive, &options)?;
+    let first_damage = |findings: Vec<Finding>| findings.into_iter().find(is_archive_damage);
+    let mut finding = None;
+    while finding.is_none() && audit.step()? {
+        finding = first_damage(audit.findings());
+    }
+    let (summary, last) = audit.finish(clock::now())?;
+    let damage = finding.or_else(|| first_damage(last)).map(|it| describe(&it, archive));
+    Ok(Audited { entries: summary.entries, root: summary.root, damage: damage.transpose()? })
 }
 
-/// Separates damage in the archive from a failure of the storage.
-fn damage_of<T>(read: Result<T, ArchiveError>) -> Result<Result<T, String>, ArchiveError> {
-    match read {
-        Err(error @ ArchiveError::Damaged { .. }) => Ok(Err(error.to_string())),
-        read => read.map(Ok),
-    }
+/// Returns the text of `finding`, with the name of its part.
+fn describe(finding: &Finding, archive: &NodeArchive) -> Result<String, ArchiveError> {
+    let Some(index) = finding.index else { return Ok(finding.to_string()) };
+    let parts = |is_recent| archive.parts(Shelf::Records, is_recent, index);
+    let part = [parts(false)?, parts(true)?].concat().into_iter().find(|it| it.first <= index);
+    let objects = part.map(|part| {
+        let url = |shelf| archive.bucket(shelf).below(&part.name(shelf)).url().to_string();
+        format!(" (in {} and {})", url(Shelf::Records), url(Shelf::Keys))
+    });
+    Ok(format!("{finding}{}", objects.unwrap_or_default()))
 }

@@ -1,6 +1,7 @@
 //! [FLT-8] Erasure and retention in the archive of a node that no longer runs.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Instant;
 
 use cmtp_client::archive::{ArchiveError, NodeArchive, Part, PartReader, Shelf};
@@ -44,6 +45,8 @@ struct Pass {
     next: u64,
     /// The entries of the selected messages that have not ended, by their first.
     open: BTreeMap<u64, Vec<u64>>,
+    /// The entries that had no keys.
+    skipped: Vec<Range<u64>>,
 }
 
 /// The reason why a pass returned.
@@ -164,13 +167,18 @@ impl<'a> RetiredNode<'a> {
         mut select: impl FnMut(u64, &Record) -> bool,
     ) -> Result<Stop, FleetError> {
         let (mut parts, mut pieces) = (PartReader::new(self.archive.clone()), Vec::new());
+        let mut deleted = None;
         let stop = 'parts: loop {
             let commits = read_intact(&mut parts, pass.next)?;
             if commits.is_empty() {
                 // Entries without keys need no erasure.
                 match self.next_keys(pass.next)? {
-                    Some(part) if part.first > pass.next => pass.next = part.first,
-                    Some(part) if self.is_leftover(part, pass.next)? => {
+                    Some(part) if part.first > pass.next => {
+                        pass.skipped.push(pass.next..part.first);
+                        pass.next = part.first;
+                    }
+                    Some(part) if deleted != Some(part) && self.is_leftover(part, pass.next)? => {
+                        deleted = Some(part);
                         self.archive.keys.delete([part.name(Shelf::Keys)])?;
                     }
                     Some(part) => break Stop::Unreadable(part),
@@ -268,10 +276,12 @@ impl Pass {
         for (index, record) in
             (commit.first..).zip(&commit.pieces).filter(|(_, it)| it.entry.is_of_message())
         {
-            if record.begin == index
-                && record.hidden.keys != Hidden::EMPTIED.keys
-                && select(index, record)
-            {
+            let has_keys = record.hidden.keys != Hidden::EMPTIED.keys;
+            // Only its first entry says whose a message is.
+            if has_keys && self.skipped.iter().any(|it| it.contains(&record.begin)) {
+                pieces.push(index);
+            }
+            if record.begin == index && has_keys && select(index, record) {
                 self.open.insert(index, Vec::new());
             }
             let Some(own) = self.open.get_mut(&record.begin) else { continue };

@@ -89,10 +89,11 @@ impl Node {
             while self.pipeline.log.checkpoint().size < self.report.entries {
                 sleep(POLL_INTERVAL).await;
             }
+            if let Some(fleet) = listed {
+                self.end_wait(archiving, fleet).await?;
+            }
             let writer = Arc::clone(&archiving.writer);
-            on_own_thread(move || writer.lock().uploader.check()).await?;
-            let Some(fleet) = listed else { return Ok(()) };
-            self.end_wait(fleet).await
+            on_own_thread(move || writer.lock().uploader.check()).await
         };
         match timeout(START_WAIT, check).await {
             Ok(Err(error)) if error.is_fatal() => {
@@ -205,21 +206,37 @@ impl Node {
     async fn upload(&self, archiving: &Archiving) -> Result<bool, UploadError> {
         let Some(fleet) = &archiving.fleet else { return self.upload_entries(archiving, 0).await };
         // [FLT-7] Without the roster, the node can't know that it may still upload.
-        let followed = self.follow_roster(fleet).await;
-        let is_listed = matches!(followed, Ok(true));
-        let uploaded = match followed {
-            Ok(true) => self.upload_entries(archiving, fleet.listed_size()).await,
-            other => other,
+        let upload = async {
+            if !self.follow_roster(fleet).await? {
+                return Ok(false);
+            }
+            if self.is_waiting_for_fleet() {
+                self.end_wait(archiving, fleet).await?;
+            }
+            self.upload_entries(archiving, fleet.listed_size()).await
         };
-        if uploaded.as_ref().is_err_and(UploadError::is_fatal) {
+        let uploaded = upload.await;
+        // The report of its last stop stays true while the node waits.
+        let keeps_report = self.is_waiting_for_fleet() && self.is_certified();
+        if keeps_report || uploaded.as_ref().is_err_and(UploadError::is_fatal) {
             return uploaded;
         }
         fleet.set_upload_trouble(uploaded.as_ref().err());
-        let reported = match is_listed && self.is_waiting_for_fleet() {
-            true => self.end_wait(fleet).await,
-            false => self.report_to_fleet(fleet, false).await,
-        };
+        let reported = self.report_to_fleet(fleet, false).await;
         uploaded.and_then(|has_more| reported.map(|()| has_more))
+    }
+
+    /// [FLT-14] Lets a listed node serve, unless it is an older copy or its fleet has begun to retire it.
+    async fn end_wait(
+        &self,
+        archiving: &Archiving,
+        fleet: &Arc<Membership>,
+    ) -> Result<(), UploadError> {
+        let writer = Arc::clone(&archiving.writer);
+        on_own_thread(move || writer.lock().uploader.compare()).await?;
+        self.report_to_fleet(fleet, false).await?;
+        self.monitor.set_awaits_fleet(false);
+        Ok(())
     }
 
     async fn upload_entries(&self, archiving: &Archiving, known: u64) -> Result<bool, UploadError> {

@@ -160,14 +160,17 @@ impl Node {
         *self.monitor.awaits_fleet.borrow()
     }
 
+    pub(super) fn is_certified(&self) -> bool {
+        self.pipeline.iam.keys.get().fleet_link_secret().is_some()
+    }
+
     pub(crate) fn fleet(&self) -> Option<&Arc<Membership>> {
         self.archiving.as_ref()?.fleet.as_ref()
     }
 
     /// Reads the roster, and takes the node's certificate from it. Returns whether the node is listed.
     pub(super) async fn follow_roster(&self, fleet: &Arc<Membership>) -> Result<bool, UploadError> {
-        let is_certified = || self.pipeline.iam.keys.get().fleet_link_secret().is_some();
-        let (own, data, is_waiting) = (Arc::clone(fleet), self.data.clone(), !is_certified());
+        let (own, data, is_waiting) = (Arc::clone(fleet), self.data.clone(), !self.is_certified());
         let follow = move || match own.read_roster()? {
             None if is_waiting => Ok(false),
             None => {
@@ -191,14 +194,7 @@ impl Node {
         if on_own_thread(follow).await? {
             self.renew_keys().await.map_err(io::Error::other)?;
         }
-        Ok(is_certified())
-    }
-
-    /// [FLT-14] Ends the wait of a node that the roster lists. The fleet could retire one that has not reported.
-    pub(super) async fn end_wait(&self, fleet: &Arc<Membership>) -> Result<(), UploadError> {
-        self.report_to_fleet(fleet, false).await?;
-        self.monitor.set_awaits_fleet(false);
-        Ok(())
+        Ok(self.is_certified())
     }
 
     /// Writes the node's report, if it has changed or is due.

@@ -11,6 +11,7 @@ use std::io;
 use std::ops::Range;
 
 use cmtp_client::archive::{ArchiveError, Bucket, NodeArchive, Part, Shelf, Tag};
+use cmtp_codec::audit::{Finding, What};
 use cmtp_codec::journal::Commit;
 
 pub(crate) use crate::storage::archive::destroy::Destruction;
@@ -103,6 +104,14 @@ pub(crate) fn check_keys_place(archive: &NodeArchive) -> Result<bool, UploadErro
         }),
         recorded => Ok(recorded.is_some()),
     }
+}
+
+/// Returns `false` for the node's own faults, and for the erasures of its last seconds.
+pub(crate) const fn is_archive_damage(finding: &Finding) -> bool {
+    !matches!(
+        finding.what,
+        What::NotErased | What::Skew { .. } | What::Process(_) | What::Lost { .. }
+    )
 }
 
 fn check_unversioned(keys: &Bucket, written: &Tag) -> Result<(), UploadError> {

@@ -92,7 +92,7 @@ enum Command {
     },
     /// Remove a node for good. Its proofs and links stay valid.
     ///
-    /// Stop the node first. The command reads its whole archive, and fails if an entry is missing or damaged.
+    /// Stop the node first. The command audits its archive, and fails if an entry is missing or damaged.
     /// A node that did not stop cleanly is listed as lost, once it has been silent for 90 seconds. Its name is
     /// then free for a new node.
     ///

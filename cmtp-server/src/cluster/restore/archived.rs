@@ -16,7 +16,7 @@ use crate::clock;
 use crate::cluster::restore::{RestoreError, at};
 use crate::config::JOURNAL;
 use crate::node::repeat::Removals;
-use crate::storage::archive::{UploadError, check_keys_place};
+use crate::storage::archive::{UploadError, check_keys_place, is_archive_damage};
 use crate::storage::journal::extend::{append, finish_logs};
 
 /// A journal with all archived entries.
@@ -126,11 +126,7 @@ fn verify(
     let mut has_more = true;
     while has_more {
         has_more = audit.step_with(|commit, _| take(commit))?;
-        // These are the node's own faults, or the erasures of its last seconds.
-        let is_excused = |it: &What| {
-            matches!(it, What::NotErased | What::Skew { .. } | What::Process(_) | What::Lost { .. })
-        };
-        let is_serious = |it: &Finding| it.index >= Some(size) && !is_excused(&it.what);
+        let is_serious = |it: &Finding| it.index >= Some(size) && is_archive_damage(it);
         if let Some(finding) = audit.findings().into_iter().find(is_serious) {
             return Err(unusable(archive, finding));
         }

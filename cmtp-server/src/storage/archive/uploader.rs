@@ -189,9 +189,9 @@ impl Uploader {
         Ok(())
     }
 
-    /// Reads the state of the archive, checks that the journal continues it, and deletes leftovers.
-    fn resume(&self) -> Result<Progress, UploadError> {
-        check_keys_place(&self.archive)?;
+    /// [ARC-4] Fails unless the journal has the trees that this node has archived. Returns the tag of the claim,
+    /// and the size of the checkpoint. It writes nothing.
+    pub(crate) fn compare(&self) -> Result<(Option<Tag>, u64), UploadError> {
         let claim = self.archive.keys.get(NodeArchive::CLAIM)?;
         let claimed = claim.as_ref().and_then(|it| self.signed(str::from_utf8(&it.bytes).ok()?));
         // A restore from this archive has lost the entries that were claimed, but not uploaded.
@@ -203,7 +203,13 @@ impl Uploader {
             read => read?.and_then(|it| self.signed(it.checkpoint.note())),
         };
         let size = published.map(|(_, tree)| self.check_extends(&tree).map(|()| tree.size));
-        let size = size.transpose()?.unwrap_or(0);
+        Ok((claim.map(|it| it.tag), size.transpose()?.unwrap_or(0)))
+    }
+
+    /// Reads the state of the archive, checks that the journal continues it, and deletes leftovers.
+    fn resume(&self) -> Result<Progress, UploadError> {
+        check_keys_place(&self.archive)?;
+        let (claim, size) = self.compare()?;
         check_key_storage(&self.archive.keys)?;
         let tail = Tail::find(&self.archive, size)?;
         let recent_bytes = if tail.recent.is_empty() { 0 } else { PART_BYTES };
@@ -220,7 +226,6 @@ impl Uploader {
                 .for_each(|(index, it)| pending.add_note(index, it));
             next = commit.first + commit.pieces.len() as u64;
         }
-        let claim = claim.map(|it| it.tag);
         Ok(Progress {
             tail,
             recent_bytes,
