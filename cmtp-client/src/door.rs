@@ -24,6 +24,7 @@ mod headers;
 mod hop;
 mod http2;
 mod input;
+mod link_token;
 mod local;
 mod location;
 mod memory;
@@ -65,7 +66,8 @@ pub use self::user::{ClientAddress, Share, User};
 #[doc(hidden)]
 pub use self::{
     error_log::{ErrorLog, without_keys},
-    local::{CutCause, JournalIndex, LocalNode, LocalRequest, Origin, Sender},
+    link_token::LinkToken,
+    local::{CutCause, JournalIndex, LocalNode, LocalRequest, Sender},
     routes::Route,
     user::SentId,
     websocket::WebSocket,

@@ -3,6 +3,7 @@
 import collections
 import concurrent.futures
 import contextlib
+import hashlib
 import hmac
 import http.client
 import json
@@ -148,13 +149,12 @@ class Links(Fleet):
                 for user, key in (b"api_key/bob", self.bob), (b"anonymous", None):
                     for extra in b"", bytes(16):
                         self.assertIn(node.get(forge(link, user, extra), key).status, (404, 410), (link, user, extra))
-        proof, shown = self.save(nodes[1].get(anonymous, None)), self.folder / "shown.cmtp"
-        self.cmtp("disclose", proof, "--body", "--field", "http-path", "--pin", self.pin, "--output", shown)
-        for copy, status in (proof, 200), (shown, 404):
-            origin = reader.Message.decode(copy.read_bytes()).origin
-            salts = origin.public_salt + b"".join(it.salt for it in origin.private if it.field)
-            token = hmac.digest(salts, b"cmtpd/0 proof link", "sha256")[:16]
-            self.assertEqual(nodes[1].get(forge(anonymous, b"anonymous", token), None).status, status)
+        proof, token = nodes[1].get(anonymous, None).body, bytes.fromhex(anonymous[-64:-32])
+        self.assertEqual(forge(anonymous, b"anonymous", token), anonymous)
+        salt = reader.Message.decode(proof).origin.public_salt
+        self.assertEqual(salt, hashlib.sha256(b"cmtpd/0 proof link" + token).digest()[:16])
+        self.assertNotIn(token, proof)
+        self.assertEqual(nodes[1].get(forge(anonymous, b"anonymous", salt), None).status, 404)
         self.assertEqual(self.show(anonymous, "--body", "request").stdout, "private")
 
     def test_a_stream_has_its_proof_at_another_node_once_it_ends(self):

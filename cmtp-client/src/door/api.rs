@@ -19,7 +19,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::door::api::body::{BodyLimits, CallBody};
 use crate::door::api::request::ApiRequest;
 use crate::door::context::Context;
-use crate::door::local::{Origin, Sender};
+use crate::door::local::Sender;
 use crate::door::problem::{Problem, http_status};
 use crate::door::received::Received;
 use crate::door::recent::Exchange;
@@ -168,6 +168,10 @@ impl ApiProxy {
             request =
                 request.forwarded_to(peer).map_err(|it| Problem::bad_request(it.to_string()))?;
         }
+        let token = self.context.backend.link_token(user.as_ref())?;
+        if let Some(token) = token {
+            request = request.public_salt(token.salt());
+        }
         let (mut request, signer) = self.context.backend.prepare(request, body.len()).await?;
         if let Some(input) = input {
             input.start(&mut request, signer, self.context.stopping.clone());
@@ -206,6 +210,9 @@ impl ApiProxy {
         };
         // A stream learns from its body that the client has left.
         drop(client.map(DropGuard::disarm));
+        if let Some(token) = token {
+            response.extensions_mut().insert(token);
+        }
         headers::report_dropped(response.headers_mut(), &dropped);
         self.context.warnings.log_dropped(&dropped, "this name is reserved");
         Ok(response)
@@ -273,7 +280,6 @@ impl ApiProxy {
         backend.remote().map_or(Ok(()), |node| node.check_log_after(relay))?;
         if let Some(index) = index {
             response.extensions_mut().insert(index);
-            response.extensions_mut().insert(Origin(Arc::clone(&relay.request.origin)));
         }
         if !has_proof {
             response.headers_mut().insert(PROOF, HeaderValue::from_static("lost"));

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use cmtp_codec::Fqmn;
-use cmtp_codec::http::ApiName;
+use cmtp_codec::http::{ApiName, DoorUser};
 use uuid::Uuid;
 
+use crate::door::link_token::LinkToken;
 use crate::door::local;
 use crate::door::local::{LocalNode, Sender};
 use crate::door::problem::Problem;
@@ -69,6 +70,13 @@ impl Backend {
             Self::Remote(_) => Ok(()),
             Self::Local(node) => node.screen(&user.identity, target, bytes),
         }
+    }
+
+    /// Returns a new token for an anonymous call, if its proof will be in the journal.
+    pub(super) fn link_token(&self, user: Option<&User>) -> Result<Option<LinkToken>, Problem> {
+        let is_anonymous = user.is_some_and(|user| user.identity.id == DoorUser::ANONYMOUS);
+        let token = (is_anonymous && self.remote().is_none()).then(LinkToken::generate);
+        token.transpose().map_err(|error| Problem::unavailable(error.to_string()))
     }
 
     /// Signs a request whose body has `bytes`, and returns it with the identity that has signed it.

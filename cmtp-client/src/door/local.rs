@@ -101,10 +101,6 @@ pub struct Sender {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JournalIndex(pub u64);
 
-/// The request's layer, as an extension beside [`JournalIndex`].
-#[derive(Clone, Debug)]
-pub struct Origin(pub Arc<Layer>);
-
 /// A streamed response. Dropping it ends the stream.
 pub(super) struct LocalStream {
     reader: PartReader,

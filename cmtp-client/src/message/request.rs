@@ -37,6 +37,7 @@ pub struct Request {
     valid_for: Duration,
     journal: Option<JournalMode>,
     id: Option<Uuid>,
+    public_salt: Option<Salt>,
     names_events: bool,
     secrets: Option<Arc<Secrets>>,
 }
@@ -53,6 +54,7 @@ impl Request {
             valid_for: VALID_FOR,
             journal: None,
             id: None,
+            public_salt: None,
             names_events: false,
             secrets: None,
         }
@@ -146,6 +148,13 @@ impl Request {
         self
     }
 
+    /// Sets the origin's public salt, which must be new and unpredictable (`[HSH-6]`).
+    #[cfg(feature = "door")]
+    pub(crate) const fn public_salt(mut self, salt: Salt) -> Self {
+        self.public_salt = Some(salt);
+        self
+    }
+
     /// States whether the request refers to events by their numbers.
     pub(crate) const fn naming_events(mut self, names_events: bool) -> Self {
         self.names_events = names_events;
@@ -179,7 +188,8 @@ impl Request {
             Some(id) => (id_time(&id), id.into_bytes()),
             None => (now, message_id(node_now)?),
         };
-        let mut origin = Layer::new(Step::ORIGIN, identity.did(), now, salts.next()?);
+        let public_salt = self.public_salt.map_or_else(|| salts.next(), Ok)?;
+        let mut origin = Layer::new(Step::ORIGIN, identity.did(), now, public_salt);
         let not_after = now.saturating_add(clock::micros(self.valid_for));
         // [LAY-8] The origin MUST carry each of `message-id`, `audience`, `target` and `not-after`.
         origin.public = vec![

@@ -2,9 +2,9 @@
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac;
+use cmtp_client::door::LinkToken;
 use cmtp_codec::fleet::Certificate;
 use cmtp_codec::http::{ApiName, DoorUser};
-use cmtp_codec::{Layer, Private};
 use data_encoding::HEXLOWER;
 
 use crate::node_keys::NodeKeys;
@@ -19,16 +19,10 @@ pub(super) struct Link {
     pub(super) index: u64,
     /// The number of the node, if that is another node of this one's fleet.
     pub(super) other: Option<u32>,
-    /// The message's token, if the call was anonymous and the node is in a fleet.
-    pub(super) token: Option<Token>,
+    /// [FLT-10] The token of an anonymous call. Every node of a fleet has the key of the MACs, also a stolen
+    /// one, and no credentials protect such a call's proof.
+    pub(super) token: Option<LinkToken>,
 }
-
-/// [FLT-10] A value that only the message itself yields.
-///
-/// Every node of a fleet has the key of the MACs, also a stolen one. The proof of a named user needs that user's
-/// credentials too, and that of an anonymous call needs this.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Token([u8; TOKEN_BYTES]);
 
 /// The user whom a link is for. Users of different APIs may have the same name.
 #[derive(Clone, Copy)]
@@ -43,24 +37,6 @@ pub(super) struct LinkKeys {
     own: Vec<(hmac::Key, u64)>,
     /// [FLT-10] The key of the node's fleet, and the node's number.
     fleet: Option<(hmac::Key, u32)>,
-}
-
-impl Token {
-    /// Returns the token of the message with this origin. A copy that withholds any of its fields lacks a salt.
-    fn of(origin: &Layer) -> Self {
-        let mut salts = origin.public_salt.0.to_vec();
-        for private in &origin.private {
-            if let Private::Disclosed { salt, .. } = private {
-                salts.extend(salt.0);
-            }
-        }
-        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &salts), b"cmtpd/0 proof link");
-        Self(std::array::from_fn(|at| tag.as_ref()[at]))
-    }
-
-    pub(super) fn is_of(&self, origin: &Layer) -> bool {
-        verify_slices_are_equal(&self.0, &Self::of(origin).0).is_ok()
-    }
 }
 
 impl Holder<'_> {
@@ -80,11 +56,13 @@ impl LinkKeys {
     }
 
     /// Returns the name of a message of this node: the parts of `link` and their MAC, in hexadecimal.
-    pub(super) fn name(&self, link: Link, origin: &Layer, holder: Holder<'_>) -> Option<String> {
+    pub(super) fn name(&self, link: Link, holder: Holder<'_>) -> Option<String> {
         let mut parts = [&link.id[..], &link.log.to_be_bytes(), &link.index.to_be_bytes()].concat();
         if let Some((_, number)) = self.fleet {
             parts.extend(number.to_be_bytes());
-            parts.extend(holder.is_anonymous().then(|| Token::of(origin).0).into_iter().flatten());
+            if holder.is_anonymous() {
+                parts.extend(link.token?.0);
+            }
         }
         let key = self.fleet.as_ref().map(|it| &it.0).or(self.own.first().map(|it| &it.0))?;
         let tag = mac(key, &parts, holder);
@@ -118,7 +96,7 @@ impl LinkKeys {
         }
         let (node, rest) = rest.split_first_chunk()?;
         let token = match holder.is_anonymous() {
-            true => Some(Token(rest.try_into().ok()?)),
+            true => Some(LinkToken(rest.try_into().ok()?)),
             false => rest.is_empty().then_some(None)?,
         };
         let (_, own) = self.fleet.as_ref().filter(|(key, _)| is_signer(key))?;
@@ -133,4 +111,3 @@ fn mac(key: &hmac::Key, parts: &[u8], Holder { api, user }: Holder<'_>) -> hmac:
 }
 
 const MAC_BYTES: usize = 16;
-const TOKEN_BYTES: usize = 16;

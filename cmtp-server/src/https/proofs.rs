@@ -11,7 +11,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
-use cmtp_client::door::{JournalIndex, Origin, Problem, ProofFile};
+use cmtp_client::door::{JournalIndex, Problem, ProofFile};
 use cmtp_codec::http::{ApiName, DoorUser};
 use cmtp_codec::{Frame, KeyList, Receipt, Seal, Unverified, Verified};
 use futures::future::BoxFuture;
@@ -113,12 +113,12 @@ impl JournalProofs {
 impl ProofSource for JournalProofs {
     fn name(&self, response: &Response, user: &str) -> Option<String> {
         let JournalIndex(index) = *response.extensions().get()?;
-        let Origin(origin) = response.extensions().get()?;
         let id = Uuid::try_parse_ascii(response.headers().get("cmtp-message-id")?.as_bytes());
         let (id, current) = (id.ok()?.into_bytes(), self.node.latest().ok()?);
         let log = current.node.pipeline().ledger.journal.log_number();
-        let link = Link { id, log, index, other: None, token: None };
-        current.links.name(link, origin, Holder { api: &self.api, user })
+        let link =
+            Link { id, log, index, other: None, token: response.extensions().get().copied() };
+        current.links.name(link, Holder { api: &self.api, user })
     }
 
     fn open<'a>(

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use cmtp_client::door::LinkToken;
 use cmtp_codec::http::{ApiName, Door};
 use cmtp_codec::journal::{Record, read_links};
 use cmtp_codec::{
@@ -12,7 +13,7 @@ use cmtp_codec::{
 };
 use cmtp_spec::{EntryType, FieldIndex, KeyUse, limits};
 
-use crate::https::link::{Link, Token};
+use crate::https::link::Link;
 use crate::https::proofs::archived::ArchivedRecords;
 use crate::https::proofs::journalled::JournalRecords;
 use crate::storage::journal::has_damaged_key;
@@ -38,7 +39,7 @@ pub(super) struct Pieces {
     pub(super) is_open: bool,
     user: String,
     api: Option<ApiName>,
-    token: Option<Token>,
+    token: Option<LinkToken>,
     chain: Chain,
     /// The layer hashes, or `None` once there are too many to store.
     heads: Option<Vec<Digest>>,
@@ -166,7 +167,7 @@ impl Pieces {
             let api = origin.text(FieldIndex::TARGET).and_then(|target| target.split(':').nth(1));
             // [FLT-10] A stolen node can make the MAC.
             if self.api.as_ref().is_some_and(|it| Some(it.as_str()) != api)
-                || self.token.is_some_and(|it| !it.is_of(origin))
+                || self.token.is_some_and(|it| it.salt() != origin.public_salt)
             {
                 return Err(Missing::Forged);
             }
