@@ -132,6 +132,14 @@ impl Bucket {
         self.get_up_to(name, OBJECT_MAX)
     }
 
+    /// Like [`Bucket::get`], for a signed object that counts as absent if it is invalid, and so if it is too large.
+    pub fn get_signed(&self, name: &str) -> Result<Option<Object>, ArchiveError> {
+        match self.get(name) {
+            Err(ArchiveError::Damaged { .. }) => Ok(None),
+            read => read,
+        }
+    }
+
     /// Reads the records or the keys of a part, if they exist.
     pub fn get_part(&self, name: &str) -> Result<Option<Object>, ArchiveError> {
         self.get_up_to(name, PART_MAX)
@@ -172,6 +180,7 @@ impl Bucket {
     }
 
     /// Lists the names of up to `max` objects in `directory` that sort behind `after`, in ascending order.
+    /// The name of an object in a subdirectory starts with that.
     pub fn list(
         &self,
         directory: &str,
@@ -179,12 +188,17 @@ impl Bucket {
         max: usize,
     ) -> Result<Vec<String>, ArchiveError> {
         let path = self.path(directory);
-        let objects = match after {
-            "" => self.store.list(Some(&path)),
-            after => self.store.list_with_offset(Some(&path), &path.clone().join(after)),
+        let prefix = format!("{path}/");
+        // A name that was listed is not escaped again.
+        let offset = Path::parse(format!("{prefix}{after}")).ok().filter(|_| !after.is_empty());
+        let objects = match offset {
+            None => self.store.list(Some(&path)),
+            Some(offset) => self.store.list_with_offset(Some(&path), &offset),
         };
-        let name =
-            |it: object_store::ObjectMeta| it.location.filename().unwrap_or_default().to_owned();
+        let name = |it: object_store::ObjectMeta| {
+            let location = it.location.as_ref();
+            location.strip_prefix(&prefix).unwrap_or(location).to_owned()
+        };
         self.run(directory, objects.take(max).map_ok(name).try_collect())
     }
 

@@ -101,10 +101,7 @@ impl Fleet {
         bucket: &Bucket,
         name: &str,
     ) -> Result<Option<Verified<Roster>>, ArchiveError> {
-        let object = match bucket.get(name) {
-            Err(ArchiveError::Damaged { .. }) => None,
-            read => read?,
-        };
+        let object = bucket.get_signed(name)?;
         Ok(object.and_then(|it| Roster::verify(&it.bytes).ok()).filter(|it| it.fleet == self.id))
     }
 }

@@ -21,10 +21,7 @@ impl Fleet {
             self.id.verify(uses::FLEET_STATE, &payload(name, json), &signature).ok()?;
             serde_json::from_str(json).ok()
         };
-        match self.archive.keys.get(name) {
-            Err(ArchiveError::Damaged { .. }) => Ok(T::default()),
-            read => Ok(read?.and_then(|it| verify(&it.bytes)).unwrap_or_default()),
-        }
+        Ok(self.archive.keys.get_signed(name)?.and_then(|it| verify(&it.bytes)).unwrap_or_default())
     }
 
     pub(super) fn write_state(
