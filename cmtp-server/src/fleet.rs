@@ -28,6 +28,7 @@ use crate::clock;
 use crate::config::Config;
 pub use crate::fleet::key::FleetKey;
 pub use crate::fleet::maintain::{Maintained, NodeAddress};
+pub use crate::fleet::retire::Retirement;
 pub use crate::fleet::status::{ErasureLine, FleetStatus, NodeLine};
 use crate::node::fleet::{NodeReport, Order, StoredReport};
 use crate::storage::archive::UploadError;
@@ -178,11 +179,19 @@ pub enum FleetError {
         nodes: String,
     },
     /// The node to retire seems to be running.
-    #[error("{name} was running {seconds} s ago; stop it first. If it has already exited, start and stop it again, so that it archives its last entries. If its volume is lost, wait until it has been silent for {} s", NodeReport::SILENCE.as_secs())]
+    #[error("{name} was running {seconds} s ago; stop it first. If it was killed, start and stop it again. If its volume is lost, wait for {} s of silence", NodeReport::SILENCE.as_secs())]
     Running {
         /// Its name.
         name: String,
         /// The age of its last report.
+        seconds: u64,
+    },
+    /// The node to retire has no valid report, and has not had the time to write one.
+    #[error("{name} has no valid report, so it may be running; repeat this command in {seconds} s")]
+    NoReport {
+        /// Its name.
+        name: String,
+        /// The time until it counts as gone.
         seconds: u64,
     },
     /// The node to retire has stopped, and its archive has been damaged.

@@ -255,7 +255,7 @@ class Shared(Fleet):
         self.fleet("retire", waiting.name, "--yes")
         path = f"keys/{self.prefix}/fleet/progress/%s"
         progress = self.storage.request("GET", path % done.did.removeprefix("did:key:"))
-        for forged in progress, progress.split(b"\n")[1]:
+        for forged in progress, progress.split(b"\n")[1], bytes(17 << 20):
             self.storage.request("PUT", path % waiting.did.removeprefix("did:key:"), forged)
             self.wait_for_problems("api-1 (node")
         self.assertIn("done on every node: 2 messages", self.maintain().stdout)
@@ -277,7 +277,9 @@ class Shared(Fleet):
         node.stop()
         self.storage.request("PUT", path, checkpoint)
         self.remove(min(first), f"keys/{node.directory}/report")
-        self.assertIn("is lost", self.fleet("retire", "1", "--yes").stdout)
+        self.assertIn("is lost", self.retire_once_silent("1"))
+        # A copy in a subdirectory is not a part.
+        self.storage.request("PUT", f"keys/{node.directory}/recent/keys/copy/{999:020}-{998:020}", bytes(64))
         self.erase_ada()
         self.assertIn("done on every node", self.maintain().stdout)
         keys = self.storage.list(f"keys/{node.directory}/recent/")[len(earlier) :]

@@ -1,7 +1,9 @@
 """A node is listed as `retired` only if its archive has every call, and it can't serve another."""
 
+import json
 import os
 import shutil
+import time
 
 from fleets import Fleet
 from scene import Node
@@ -65,7 +67,42 @@ class Retirement(Fleet):
         self.maintain()
         self.assertEqual(self.state(), "silent")
         self.node.kill()
-        self.assertIn("is lost", self.retire_once_silent("1"))
+        self.node.line.mend()
+        self.node.line.cut(rb"PUT \S*/fleet/roster ")
+        until("the report is signed", lambda: "fleet/roster" in self.retire(code=1, environment=self.node.environment) or time.sleep(2), 150)
+        self.assertEqual(self.node.launch().process.wait(60), 1)
+        self.assertIn("is lost", self.retire())
+
+    def test_a_running_node_without_a_valid_report_is_not_lost(self):
+        # [FLT-15]
+        self.node.line.cut(REPORT)
+        for content in None, b"damaged", bytes(17 << 20):
+            self.storage.request("PUT" if content else "DELETE", self.report, content)
+            for _ in range(2):
+                self.assertIn("no valid report", self.retire(code=1))
+        self.node.line.mend()
+        until("it reports again", lambda: self.state() == "running")
+        self.assertIn("stop it first", self.retire(code=1))
+        self.node.call(self.ada)
+
+    def test_a_run_that_is_hidden_from_the_bucket_is_not_denied(self):
+        # [FLT-15]
+        def objects():
+            return [it for place in ("records", "keys") for it in self.storage.list(f"{place}/{self.node.directory}/")]
+
+        self.node.stop()
+        stop = json.loads(self.storage.request("GET", self.report).split(b"\n")[2])
+        put_back = self.remove(*objects())
+        put_back()
+        held = self.save(self.node.get(self.node.start().call(self.ada, b"hidden"), self.ada))
+        self.node.stop()
+        self.remove(*objects())
+        put_back()
+        stop_time = time.strftime(f"%FT%T.{stop['time'] % 1_000_000:06}Z", time.gmtime(stop["time"] // 1_000_000))
+        self.assertIn(f"the {stop['stopped_at']} entries up to its stop at {stop_time}. Unless it ran after that", self.retire())
+        until("the receipt is due", lambda: "proves the omission" in self.audit("--receipt", held, code=None).stdout)
+        found = self.cmtp("audit", "search", self.node.data, "--since", stop_time, "--user", "api_key/ada", "--json")
+        self.assertEqual([json.loads(it)["method"] for it in found.stdout.splitlines()], ["POST"])
 
     def test_a_second_node_with_its_name_retires_no_running_node(self):
         Node(self, "twin", f'{self.archive_table}fleet = {{ id = "{self.pin}", name = "api-0" }}').launch()
@@ -153,7 +190,7 @@ class Retirement(Fleet):
             self.storage.request("PUT", part, intact if shelf == "keys" else b"")
         self.assertIn(f"delete s3://{self.report}", self.retire(code=1))
         self.remove(self.report)
-        self.assertIn("is lost", self.retire())
+        self.assertIn("is lost", self.retire_once_silent("1"))
 
     def test_a_rolled_back_volume_never_serves(self):
         # [ARC-4] [FLT-14]

@@ -51,7 +51,7 @@ pub struct RosterNode {
 pub enum NodeState {
     /// It runs, or may run again.
     Active,
-    /// It has archived all its entries, and never runs again.
+    /// It has archived all its entries up to a stop, and never runs again.
     Retired,
     /// It never runs again, and its last entries may be missing.
     Lost,

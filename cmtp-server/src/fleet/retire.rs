@@ -13,6 +13,17 @@ use crate::fleet::{Fleet, FleetError, FleetKey};
 use crate::node::fleet::{NodeReport, StoredReport};
 use crate::storage::archive::is_archive_damage;
 
+/// The result of [`Fleet::retire`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Retirement {
+    /// The node's line in the new roster.
+    pub node: RosterNode,
+    /// The time of the stop up to which its archive is complete, by its own clock, in microseconds since 1970.
+    /// `None` unless this call has listed it as retired.
+    pub stop_time: Option<u64>,
+}
+
 /// An active node's last report, and the facts to compare it with.
 struct LastReport {
     archive: NodeArchive,
@@ -44,7 +55,7 @@ impl Fleet {
         key: &FleetKey,
         node: &str,
         revokes: bool,
-    ) -> Result<RosterNode, FleetError> {
+    ) -> Result<Retirement, FleetError> {
         self.check_key(key)?;
         let mut current = self.roster()?.into_inner();
         let position = find(&current, node)?;
@@ -64,8 +75,8 @@ impl Fleet {
             Ok(Step::Unproved(it)) if is_active && it.is_in(&archive)? => Some(it),
             _ => None,
         };
-        let last = if is_active && !revokes { self.last_report(&archive)? } else { None };
-        self.change_roster(key, |roster| {
+        let last = if is_active && !revokes { self.last_report(listed)? } else { None };
+        let node = self.change_roster(key, |roster| {
             let listed = roster.nodes.get_mut(position).filter(|it| it.did == archive.did);
             let listed = listed.ok_or_else(|| FleetError::NoNode(node.to_owned()))?;
             if listed.state == NodeState::Active {
@@ -83,20 +94,32 @@ impl Fleet {
                 listed.state = NodeState::Revoked;
             }
             Ok(listed.clone())
-        })
+        })?;
+        let stop_time = last.filter(|_| node.state == NodeState::Retired).map(|it| it.stored.time);
+        Ok(Retirement { node, stop_time })
     }
 
-    fn last_report(&self, archive: &NodeArchive) -> Result<Option<LastReport>, FleetError> {
+    /// Returns `None` only if the node has had no valid report for so long that it counts as gone.
+    fn last_report(&self, listed: &RosterNode) -> Result<Option<LastReport>, FleetError> {
+        let archive = self.archive.node(listed.did);
         let (mut audited, mut audited_stop) = (Audited::default(), None);
         // The node may start during a long audit.
         loop {
             let now = self.storage_time()?;
-            let Some(stored) = NodeReport::read(archive)? else { return Ok(None) };
+            let Some(stored) = NodeReport::read(&archive)? else {
+                let left = NodeReport::SILENCE.saturating_sub(NodeReport::silence(&archive, now)?);
+                let (name, seconds) = (listed.name.clone(), left.as_secs() + 1);
+                return if left.is_zero() {
+                    Ok(None)
+                } else {
+                    Err(FleetError::NoReport { name, seconds })
+                };
+            };
             if stored.report.stopped_at.is_none_or(|it| Some(it) == audited_stop) {
-                return Ok(Some(LastReport { archive: archive.clone(), stored, audited, now }));
+                return Ok(Some(LastReport { archive, stored, audited, now }));
             }
             audited_stop = stored.report.stopped_at;
-            audited = audit(archive)?;
+            audited = audit(&archive)?;
         }
     }
 }
@@ -111,14 +134,13 @@ impl LastReport {
     ) -> Result<NodeState, FleetError> {
         let Self { archive, stored, audited, now } = self;
         let name = listed.name.clone();
-        let known = listed.size().max(audited.entries);
-        // A node with later entries has started again since it reported that stop.
-        let Some(size) = stored.report.stopped_at.filter(|it| *it >= known) else {
+        let is_outdated = stored.is_outdated(listed.size().max(audited.entries));
+        let Some(size) = stored.report.stopped_at.filter(|_| !is_outdated) else {
             let age = stored.age(*now);
-            return match age < NodeReport::SILENCE {
-                true => Err(FleetError::Running { name, seconds: age.as_secs() }),
-                false => Ok(NodeState::Lost),
-            };
+            if age < NodeReport::SILENCE && !stored.is_countersigned {
+                return Err(FleetError::Running { name, seconds: age.as_secs() });
+            }
+            return self.close(name, key).map(|()| NodeState::Lost);
         };
         let tree = listed.checkpoint.as_ref().map(SignedCheckpoint::untrusted);
         let is_whole = tree.is_some_and(|it| it.size == size && Some(it.root) == audited.root);
@@ -127,8 +149,7 @@ impl LastReport {
                 .then(|| format!("its parts or its checkpoint lack some of its {size} entries"))
         });
         match damage {
-            None if stored.countersign(archive, key.signer())? => Ok(NodeState::Retired),
-            None => Err(FleetError::Running { name, seconds: 0 }),
+            None => self.close(name, key).map(|()| NodeState::Retired),
             // It can't start to repair that.
             Some(_) if stored.is_countersigned => Ok(NodeState::Lost),
             Some(damage) => {
@@ -136,6 +157,12 @@ impl LastReport {
                 Err(FleetError::Incomplete { name, damage, report })
             }
         }
+    }
+
+    /// [FLT-15] Keeps the node from starting again, or fails if it has just started.
+    fn close(&self, name: String, key: &FleetKey) -> Result<(), FleetError> {
+        let is_signed = self.stored.countersign(&self.archive, key.signer())?;
+        if is_signed { Ok(()) } else { Err(FleetError::Running { name, seconds: 0 }) }
     }
 }
 

@@ -15,7 +15,7 @@ use crate::clock;
 use crate::fleet::retired::Progress;
 use crate::fleet::roster::Rosters;
 use crate::fleet::{Fleet, FleetError};
-use crate::node::fleet::{NodeReport, StoredReport};
+use crate::node::fleet::NodeReport;
 
 /// The state of a fleet. Its text is safe for a terminal.
 #[derive(Clone, Debug, Serialize)]
@@ -111,10 +111,7 @@ impl Fleet {
             let RosterNode { name, did, certificate, .. } = listed;
             let mut state = listed.state.as_str();
             if listed.state == NodeState::Active {
-                // [FLT-15] A node with later entries has started again since it reported that stop.
-                let is_current =
-                    |it: &StoredReport| it.report.stopped_at.is_none_or(|it| it >= listed.size());
-                state = match self.report(did)?.filter(is_current) {
+                state = match self.report(did)?.filter(|it| !it.is_outdated(listed.size())) {
                     Some(stored) if stored.is_countersigned => {
                         problems.push(format!(
                             "the retirement of {name} is unfinished; run: cmtpd fleet retire {name}"

@@ -70,7 +70,8 @@ pub enum UploadError {
     },
     /// The node's fleet no longer has it.
     #[error(
-        "its fleet lists this node as {0}, so it must not run; start a new node with an empty data directory"
+        "its fleet lists this node as {0}, so it must not run; start a new node with an empty data directory. Keep \
+         the old one if it may have calls that the archive lacks"
     )]
     Retired(&'static str),
 }

@@ -9,7 +9,7 @@ use cmtp_client::program::table;
 use cmtp_client::text;
 use cmtp_codec::fleet::NodeState;
 use cmtp_codec::http::ApiName;
-use cmtp_server::fleet::{self, FleetKey, NodeAddress, NodeLine};
+use cmtp_server::fleet::{self, FleetKey, NodeAddress, NodeLine, Retirement};
 use cmtp_server::{ApiKey, ApiKeyFile, Config};
 use serde_json::json;
 
@@ -190,23 +190,7 @@ impl Fleet {
                     yes || confirm(&format!("permanently {verb} the node {node}"))?,
                     "nothing was changed"
                 );
-                let listed = fleet.retire(&key, &node, revoke)?;
-                let (number, state) = (listed.certificate.number, listed.state);
-                let next = match state {
-                    NodeState::Revoked => {
-                        "give the new roster to your verifiers, and replace the nodes' credentials for S3"
-                    }
-                    NodeState::Lost => {
-                        "its data directory may have entries that the archive lacks, and erasure and retention no longer reach it"
-                    }
-                    _ => "delete its data directory, which erasure and retention no longer reach",
-                };
-                let json =
-                    json!({ "number": number, "name": listed.name, "state": state.as_str() });
-                output.print(
-                    &json,
-                    format_args!("node {number} ({}) is {state}; {next}", listed.name),
-                )
+                print_retirement(&fleet.retire(&key, &node, revoke)?, output)
             }
             Command::Maintain { nodes, signing, output } => {
                 let (fleet, key) = signing.open()?;
@@ -252,6 +236,37 @@ fn status(fleet: &fleet::Fleet, files: &[PathBuf], output: Output) -> anyhow::Re
     lines.extend(status.erasures.iter().map(ToString::to_string));
     output.print(&status, lines.join("\n"))?;
     fail_with(&status.problems)
+}
+
+fn print_retirement(retirement: &Retirement, output: Output) -> anyhow::Result<()> {
+    let Retirement { node, stop_time, .. } = retirement;
+    let (number, state) = (node.certificate.number, node.state);
+    let next = match state {
+        NodeState::Revoked => {
+            "give the new roster to your verifiers, and replace the nodes' credentials for S3".to_owned()
+        }
+        NodeState::Lost => {
+            "its data directory may have entries that the archive lacks, and erasure and retention no longer reach it".to_owned()
+        }
+        // [FLT-15] The bucket cannot show that this stop was the last.
+        _ => {
+            let time = stop_time.map(|it| format!(" at {}", cmtp_view::value::time(it)));
+            format!(
+                "the archive has the {} entries up to its stop{}. Unless it ran after that, delete its data \
+                 directory, which erasure and retention no longer reach",
+                node.size(),
+                time.unwrap_or_default()
+            )
+        }
+    };
+    let json = json!({
+        "number": number,
+        "name": node.name,
+        "state": state.as_str(),
+        "entries": node.size(),
+        "stop_time": stop_time,
+    });
+    output.print(&json, format_args!("node {number} ({}) is {state}; {next}", node.name))
 }
 
 fn fail_with(problems: &[String]) -> anyhow::Result<()> {

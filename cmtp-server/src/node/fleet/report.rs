@@ -36,6 +36,8 @@ pub(crate) struct NodeReport {
 /// A report that its node has signed.
 pub(crate) struct StoredReport {
     pub(crate) report: NodeReport,
+    /// The node's time when it signed, in microseconds since 1970.
+    pub(crate) time: u64,
     pub(crate) certificate: Option<Certificate>,
     /// [FLT-15] Whether the node's fleet has signed it too, so that the node never starts again.
     pub(crate) is_countersigned: bool,
@@ -45,10 +47,10 @@ pub(crate) struct StoredReport {
 }
 
 /// [FLT-14] The text of a report. The time gives each one its own ETag.
-#[derive(Serialize)]
-struct Text<'a> {
+#[derive(Serialize, Deserialize)]
+struct Text<R> {
     #[serde(flatten)]
-    report: &'a NodeReport,
+    report: R,
     time: u64,
 }
 
@@ -66,9 +68,19 @@ impl NodeReport {
 
     /// Returns the node's last report, if it has signed that. Blocks.
     pub(crate) fn read(node: &NodeArchive) -> Result<Option<StoredReport>, ArchiveError> {
-        match node.keys.get(Self::OBJECT) {
-            Err(ArchiveError::Damaged { .. }) => Ok(None),
-            read => Ok(read?.and_then(|object| StoredReport::verify(object, &node.did))),
+        let object = node.keys.get_signed(Self::OBJECT)?;
+        Ok(object.and_then(|object| StoredReport::verify(object, &node.did)))
+    }
+
+    /// [FLT-15] Returns how long the object has been unchanged at the storage's time `now`, whatever it holds.
+    /// In place of a missing one it creates an empty one, which a running node replaces. Blocks.
+    pub(crate) fn silence(node: &NodeArchive, now: u64) -> Result<Duration, ArchiveError> {
+        if let Some(object) = Self::object_to_replace(node)? {
+            return Ok(age(&object, now));
+        }
+        match node.keys.replace(Self::OBJECT, "", None) {
+            Ok(_) | Err(ArchiveError::Conflict { .. }) => Ok(Duration::ZERO),
+            Err(error) => Err(error),
         }
     }
 
@@ -80,13 +92,7 @@ impl NodeReport {
             BASE64.encode(&keys.layer_key().sign(uses::FLEET_REPORT, text.as_bytes()).0);
         let list = BASE64.encode(&keys.list().to_bytes());
         let content = format!("{list}\n{signature}\n{text}");
-        let last = match node.keys.get(Self::OBJECT) {
-            // It is too large to be a report.
-            Err(ArchiveError::Damaged { .. }) => {
-                node.keys.delete([Self::OBJECT.to_owned()]).map(|()| None)?
-            }
-            read => read?,
-        };
+        let last = Self::object_to_replace(node)?;
         let tag = last.as_ref().map(|it| it.tag.clone());
         let last = last.and_then(|it| StoredReport::verify(it, &node.did));
         if last.is_some_and(|it| it.is_countersigned) {
@@ -95,12 +101,27 @@ impl NodeReport {
         // [FLT-14] With the condition, neither a retirement nor a late request overwrites the wrong report.
         Ok(node.keys.replace(Self::OBJECT, content, tag.as_ref()).map(drop)?)
     }
+
+    /// Reads the object. One that is too large has no tag for a condition, so it is deleted.
+    fn object_to_replace(node: &NodeArchive) -> Result<Option<Object>, ArchiveError> {
+        match node.keys.get(Self::OBJECT) {
+            Err(ArchiveError::Damaged { .. }) => {
+                node.keys.delete([Self::OBJECT.to_owned()]).map(|()| None)
+            }
+            read => read,
+        }
+    }
 }
 
 impl StoredReport {
     /// Returns its age at the time `now` of the storage's clock.
     pub(crate) const fn age(&self, now: u64) -> Duration {
-        Duration::from_micros(now.saturating_sub(self.object.modified))
+        age(&self.object, now)
+    }
+
+    /// [FLT-15] Returns whether it is of a stop, and the node is `known` to have later entries.
+    pub(crate) fn is_outdated(&self, known: u64) -> bool {
+        self.report.stopped_at.is_some_and(|size| size < known)
     }
 
     /// [FLT-15] Adds the signature of the `fleet`. Returns `false` if the node has replaced the report. Blocks.
@@ -138,7 +159,11 @@ impl StoredReport {
             .as_ref()
             .zip(countersignature.as_ref())
             .is_some_and(|(certificate, signature)| has_signed(&certificate.fleet, signature));
-        let report = serde_json::from_slice(&text).ok()?;
-        Some(Self { report, certificate, is_countersigned, text, object })
+        let Text { report, time } = serde_json::from_slice(&text).ok()?;
+        Some(Self { report, time, certificate, is_countersigned, text, object })
     }
+}
+
+const fn age(object: &Object, now: u64) -> Duration {
+    Duration::from_micros(now.saturating_sub(object.modified))
 }
