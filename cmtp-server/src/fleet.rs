@@ -30,7 +30,7 @@ pub use crate::fleet::key::FleetKey;
 pub use crate::fleet::maintain::{Maintained, NodeAddress};
 pub use crate::fleet::retire::Retirement;
 pub use crate::fleet::status::{ErasureLine, FleetStatus, NodeLine};
-use crate::node::fleet::{NodeReport, Order, StoredReport};
+use crate::node::fleet::{NodeReport, Order, ReportObject};
 use crate::storage::archive::UploadError;
 
 /// A fleet, as its configuration describes it.
@@ -76,7 +76,10 @@ impl Fleet {
         }
         for node in &roster.nodes {
             apis.extend(
-                self.report(&node.did)?.into_iter().flat_map(|it| it.report.api_keys.into_keys()),
+                self.report_object(&node.did)?
+                    .report()
+                    .into_iter()
+                    .flat_map(|it| it.report.api_keys.into_keys()),
             );
         }
         let is_key = user.split('/').next() == Some(DoorUser::API_KEY);
@@ -111,8 +114,8 @@ impl Fleet {
         Ok(self.archive.keys.get(CLOCK)?.map_or_else(clock::now, |it| it.modified))
     }
 
-    fn report(&self, did: &PublicKey) -> Result<Option<StoredReport>, ArchiveError> {
-        NodeReport::read(&self.archive.node(*did))
+    fn report_object(&self, did: &PublicKey) -> Result<ReportObject, ArchiveError> {
+        ReportObject::read(&self.archive.node(*did))
     }
 
     /// Returns the nodes that run at the time `now`, and that `roster` does not list.
@@ -121,7 +124,8 @@ impl Fleet {
         for did in
             Archive::dids_in(&self.archive.keys)?.into_iter().filter(|it| roster.find(it).is_none())
         {
-            let Some(stored) = self.report(&did)? else { continue };
+            let object = self.report_object(&did)?;
+            let Some(stored) = object.report() else { continue };
             // Another process may have certified it a moment ago.
             if stored.certificate.as_ref().is_some_and(|it| it.fleet == self.id)
                 && self.roster()?.find(&did).is_none()
@@ -132,7 +136,7 @@ impl Fleet {
                 return Err(self.archive.records.damaged(Archive::ROSTER, what).into());
             }
             let is_running =
-                stored.report.stopped_at.is_none() && stored.age(now) < NodeReport::SILENCE;
+                stored.report.stopped_at.is_none() && object.age(now) < NodeReport::SILENCE;
             if is_running && RosterNode::is_name(&stored.report.name) {
                 applicants.push(Applicant { did, report: stored.report });
             }

@@ -1353,7 +1353,7 @@ pub mod uses {
     pub const FLEET_ROSTER: &str = "fleet-roster";
     /// Payload: an erasure statement without its last line; signer: the fleet's key.
     pub const FLEET_ERASED: &str = "fleet-erased";
-    /// Payload: the text of a node's report (chapter 37); signer: a layer key of the node, or the fleet's key.
+    /// Payload: the text of a node's report, or for the fleet's key the node's root key (chapter 37); signer: a layer key of the node, or the fleet's key.
     pub const FLEET_REPORT: &str = "fleet-report";
     /// Payload: an object's name, a line feed and its text (chapter 37); signer: the fleet's key.
     pub const FLEET_STATE: &str = "fleet-state";

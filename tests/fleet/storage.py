@@ -90,13 +90,14 @@ class Storage:
 
 
 class Line:
-    """A TCP proxy. `blocked` is a pattern of requests that it drops, and `delayed` of one that it keeps."""
+    """A TCP proxy. `blocked` is a pattern of requests that it drops, `stalled` of those that get no response, and
+    `delayed` of one that it keeps."""
 
     def __init__(self, storage):
         self.listener = socket.create_server(("127.0.0.1", free_port()))
         self.url = f"http://127.0.0.1:{self.listener.getsockname()[1]}"
         self.target, self.blocked, self.dropped = ("127.0.0.1", storage.port), None, 0
-        self.delayed, self.kept, self.requests = None, None, 0
+        self.stalled, self.delayed, self.kept, self.requests = None, None, None, 0
         threading.Thread(target=self.accept, daemon=True).start()
 
     def cut(self, pattern=b"^[A-Z]+ /"):
@@ -133,6 +134,11 @@ class Line:
                     source.settimeout(1)
                     while data := source.recv(1 << 16):
                         self.kept += data
+                    break
+                if self.stalled and re.match(self.stalled, data):
+                    self.dropped += 1
+                    while source.recv(1 << 16):
+                        pass
                     break
                 if (blocked := self.blocked) and blocked.search(data):
                     self.dropped += 1

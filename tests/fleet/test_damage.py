@@ -36,6 +36,22 @@ class Objects(Single):
             until("the archive is whole", lambda: self.audit(code=None).returncode == 0)
             self.assertEqual((self.texts("private"), self.texts("kept")), (0, 1))
 
+    def test_other_objects_do_not_shorten_a_listing(self):
+        # [ARC-11]
+        self.start()
+        self.node.call(self.ada, b"kept")
+        self.fill()
+        self.fill()
+        self.node.stop()
+        first, *later = self.objects("records", "records")
+        self.assertTrue(later)
+        for number in range(1000):
+            self.storage.request("PUT", f"{first}.copy/{number}", b"")
+        self.node.start().call(self.ada)
+        self.node.stop()
+        self.assertNotIn("uploaded a part again", self.node.log.read_text())
+        self.audit()
+
     def test_a_late_request_brings_no_key_back(self):
         self.node.line.delayed = rb"PUT /keys/\S*/z\w+/keys/"
         self.start()
@@ -337,6 +353,24 @@ class Shared(Fleet):
         self.assertIn("done on every node: 3 messages", self.maintain().stdout)
         self.assertEqual(self.texts("private"), 0)
         self.audit()
+
+    def test_missing_keys_keep_an_erasure_open_until_their_part_is_given_up(self):
+        # [FLT-8]
+        [node] = self.start(1)
+        for _ in range(3):
+            node.wait_for_archive()
+            node.call(self.ada, b"private")
+        node.stop()
+        self.fleet("retire", "1", "--yes")
+        keys, records = (self.storage.list(f"{shelf}/{node.directory}/recent/") for shelf in ("keys", "records"))
+        self.erase_ada()
+        self.remove(keys[-1])
+        put_back = self.remove(keys[-2])
+        for blocking, repair in (records[-2], put_back), (records[-1], lambda: self.remove(records[-1])):
+            self.assertIn(f"s3://{blocking}: this object or its keys", self.maintain(code=1).stderr)
+            self.wait_for_problems("put it back", "has not done erasure")
+            repair()
+        self.assertIn("done on every node", self.maintain().stdout)
 
     def test_an_interrupted_erasure_continues(self):
         # [FLT-8]

@@ -1,4 +1,4 @@
-"""A node is listed as `retired` only if its archive has every call, and it can't serve another."""
+"""A node is listed as `retired` only if its archive has every call up to a stop, and it can't serve another."""
 
 import json
 import os
@@ -24,6 +24,11 @@ class Retirement(Fleet):
 
     def state(self):
         return self.status()["nodes"][0]["state"]
+
+    def sign_report(self):
+        """Waits for the node's silence, and retires it without the last step."""
+        self.node.line.cut(rb"PUT \S*/fleet/roster ")
+        until("the report is signed", lambda: "fleet/roster" in self.retire(code=1, environment=self.node.environment) or time.sleep(2), 150)
 
     def launch_waiting(self, *blocked):
         """Starts the node with these requests blocked, or all, and waits until an upload has failed."""
@@ -67,9 +72,7 @@ class Retirement(Fleet):
         self.maintain()
         self.assertEqual(self.state(), "silent")
         self.node.kill()
-        self.node.line.mend()
-        self.node.line.cut(rb"PUT \S*/fleet/roster ")
-        until("the report is signed", lambda: "fleet/roster" in self.retire(code=1, environment=self.node.environment) or time.sleep(2), 150)
+        self.sign_report()
         self.assertEqual(self.node.launch().process.wait(60), 1)
         self.assertIn("is lost", self.retire())
 
@@ -84,6 +87,34 @@ class Retirement(Fleet):
         until("it reports again", lambda: self.state() == "running")
         self.assertIn("stop it first", self.retire(code=1))
         self.node.call(self.ada)
+
+    def test_a_node_without_a_report_does_not_start_during_its_retirement(self):
+        # [FLT-15]
+        self.node.kill()
+        self.remove(self.report)
+        self.sign_report()
+        self.wait_for_problems("retirement of api-0 is unfinished")
+        self.assertEqual(self.node.launch().process.wait(60), 1)
+        self.assertIn("is lost", self.retire())
+
+    def test_a_node_reports_during_a_slow_upload(self):
+        # [FLT-14]
+        self.node.wait_for_archive()
+        self.node.line.stalled = rb"PUT \S*/claim "
+        self.node.call(self.ada)
+        until("the upload hangs", lambda: self.node.line.dropped)
+        self.remove(self.report)
+        until("it reports again", lambda: self.state() == "running", 40)
+        self.assertEqual(self.node.line.dropped, 1)
+
+    def test_a_killed_node_reports_why_it_waits(self):
+        # [FLT-14]
+        self.node.kill()
+        self.remove(f"records/{self.prefix}/fleet/roster")
+        self.launch_waiting(b"^$")
+        self.wait_for_problems("older than its copy", "api-0: s3://")
+        self.storage.request("PUT", f"keys/{self.node.directory}/claim", bytes(17 << 20))
+        self.certify(self.node)
 
     def test_a_run_that_is_hidden_from_the_bucket_is_not_denied(self):
         # [FLT-15]

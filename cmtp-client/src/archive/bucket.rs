@@ -140,6 +140,14 @@ impl Bucket {
         }
     }
 
+    /// Like [`Bucket::get_signed`], before [`Bucket::replace`]. An object that is too large has no tag, so it is deleted.
+    pub fn get_to_replace(&self, name: &str) -> Result<Option<Object>, ArchiveError> {
+        match self.get(name) {
+            Err(ArchiveError::Damaged { .. }) => self.delete([name.to_owned()]).map(|()| None),
+            read => read,
+        }
+    }
+
     /// Reads the records or the keys of a part, if they exist.
     pub fn get_part(&self, name: &str) -> Result<Option<Object>, ArchiveError> {
         self.get_up_to(name, PART_MAX)

@@ -112,15 +112,17 @@ impl NodeArchive {
     ) -> Result<Vec<Part>, ArchiveError> {
         let (bucket, directory) = (self.bucket(shelf), shelf.directory(is_recent));
         let mut after = Part::last_name_until(index);
-        loop {
+        let mut parts = Vec::new();
+        // Other objects must not hide the parts behind them, or make a full page look like the last.
+        while parts.len() < Self::PAGE {
             let mut names = bucket.list(directory, &after, Self::PAGE)?;
-            let parts = Vec::from_iter(names.iter().filter_map(|it| Part::parse(it, is_recent)));
-            match names.pop().filter(|last| parts.is_empty() && *last > after) {
-                // Other objects must not hide the parts behind them.
-                Some(last) => after = last,
-                None => return Ok(parts),
-            }
+            let is_full = names.len() == Self::PAGE;
+            parts.extend(names.iter().filter_map(|it| Part::parse(it, is_recent)));
+            let Some(last) = names.pop().filter(|last| is_full && *last > after) else { break };
+            after = last;
         }
+        parts.truncate(Self::PAGE);
+        Ok(parts)
     }
 
     /// Reads a part. Returns `None` if an object is missing.

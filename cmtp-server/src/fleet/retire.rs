@@ -10,7 +10,7 @@ use cmtp_codec::log::SignedCheckpoint;
 use crate::clock;
 use crate::fleet::checkpoint::{Step, advance};
 use crate::fleet::{Fleet, FleetError, FleetKey};
-use crate::node::fleet::{NodeReport, StoredReport};
+use crate::node::fleet::{NodeReport, ReportObject};
 use crate::storage::archive::is_archive_damage;
 
 /// The result of [`Fleet::retire`].
@@ -27,7 +27,7 @@ pub struct Retirement {
 /// An active node's last report, and the facts to compare it with.
 struct LastReport {
     archive: NodeArchive,
-    stored: StoredReport,
+    object: ReportObject,
     /// The audit of its archive, if the node has reported a stop.
     audited: Audited,
     /// The storage's time, in microseconds since 1970.
@@ -75,7 +75,7 @@ impl Fleet {
             Ok(Step::Unproved(it)) if is_active && it.is_in(&archive)? => Some(it),
             _ => None,
         };
-        let last = if is_active && !revokes { self.last_report(listed)? } else { None };
+        let last = if is_active && !revokes { Some(self.last_report(&archive)?) } else { None };
         let node = self.change_roster(key, |roster| {
             let listed = roster.nodes.get_mut(position).filter(|it| it.did == archive.did);
             let listed = listed.ok_or_else(|| FleetError::NoNode(node.to_owned()))?;
@@ -87,7 +87,8 @@ impl Fleet {
                 };
                 listed.state = match &last {
                     Some(last) => last.decide(listed, damage, key)?,
-                    None => NodeState::Lost,
+                    None if revokes => NodeState::Revoked,
+                    None => return Err(FleetError::NoNode(node.to_owned())),
                 };
             }
             if revokes {
@@ -95,31 +96,25 @@ impl Fleet {
             }
             Ok(listed.clone())
         })?;
-        let stop_time = last.filter(|_| node.state == NodeState::Retired).map(|it| it.stored.time);
+        let stop_time = last
+            .filter(|_| node.state == NodeState::Retired)
+            .and_then(|it| Some(it.object.report()?.time));
         Ok(Retirement { node, stop_time })
     }
 
-    /// Returns `None` only if the node has had no valid report for so long that it counts as gone.
-    fn last_report(&self, listed: &RosterNode) -> Result<Option<LastReport>, FleetError> {
-        let archive = self.archive.node(listed.did);
+    fn last_report(&self, archive: &NodeArchive) -> Result<LastReport, FleetError> {
         let (mut audited, mut audited_stop) = (Audited::default(), None);
         // The node may start during a long audit.
         loop {
             let now = self.storage_time()?;
-            let Some(stored) = NodeReport::read(&archive)? else {
-                let left = NodeReport::SILENCE.saturating_sub(NodeReport::silence(&archive, now)?);
-                let (name, seconds) = (listed.name.clone(), left.as_secs() + 1);
-                return if left.is_zero() {
-                    Ok(None)
-                } else {
-                    Err(FleetError::NoReport { name, seconds })
-                };
-            };
-            if stored.report.stopped_at.is_none_or(|it| Some(it) == audited_stop) {
-                return Ok(Some(LastReport { archive, stored, audited, now }));
+            let object = ReportObject::read_to_replace(archive)?;
+            object.create_if_missing()?;
+            let stop = object.report().and_then(|it| it.report.stopped_at);
+            if stop.is_none() || stop == audited_stop {
+                return Ok(LastReport { archive: archive.clone(), object, audited, now });
             }
-            audited_stop = stored.report.stopped_at;
-            audited = audit(&archive)?;
+            audited_stop = stop;
+            audited = audit(archive)?;
         }
     }
 }
@@ -132,15 +127,23 @@ impl LastReport {
         damage: Option<String>,
         key: &FleetKey,
     ) -> Result<NodeState, FleetError> {
-        let Self { archive, stored, audited, now } = self;
+        let Self { archive, object, audited, now } = self;
         let name = listed.name.clone();
-        let is_outdated = stored.is_outdated(listed.size().max(audited.entries));
-        let Some(size) = stored.report.stopped_at.filter(|_| !is_outdated) else {
-            let age = stored.age(*now);
-            if age < NodeReport::SILENCE && !stored.is_countersigned {
-                return Err(FleetError::Running { name, seconds: age.as_secs() });
-            }
-            return self.close(name, key).map(|()| NodeState::Lost);
+        let is_countersigned = object.is_countersigned(&key.signer().public());
+        let known = listed.size().max(audited.entries);
+        let report = object.report().map(|it| it.report);
+        let Some(size) =
+            report.as_ref().filter(|it| !it.is_outdated(known)).and_then(|it| it.stopped_at)
+        else {
+            let age = object.age(*now);
+            let left = NodeReport::SILENCE.saturating_sub(age);
+            return match report {
+                _ if left.is_zero() || is_countersigned => {
+                    self.close(name, key).map(|()| NodeState::Lost)
+                }
+                Some(_) => Err(FleetError::Running { name, seconds: age.as_secs() }),
+                None => Err(FleetError::NoReport { name, seconds: left.as_secs() + 1 }),
+            };
         };
         let tree = listed.checkpoint.as_ref().map(SignedCheckpoint::untrusted);
         let is_whole = tree.is_some_and(|it| it.size == size && Some(it.root) == audited.root);
@@ -151,9 +154,9 @@ impl LastReport {
         match damage {
             None => self.close(name, key).map(|()| NodeState::Retired),
             // It can't start to repair that.
-            Some(_) if stored.is_countersigned => Ok(NodeState::Lost),
+            Some(_) if is_countersigned => Ok(NodeState::Lost),
             Some(damage) => {
-                let report = archive.keys.below(NodeReport::OBJECT).url().to_string();
+                let report = archive.keys.below(ReportObject::NAME).url().to_string();
                 Err(FleetError::Incomplete { name, damage, report })
             }
         }
@@ -161,7 +164,7 @@ impl LastReport {
 
     /// [FLT-15] Keeps the node from starting again, or fails if it has just started.
     fn close(&self, name: String, key: &FleetKey) -> Result<(), FleetError> {
-        let is_signed = self.stored.countersign(&self.archive, key.signer())?;
+        let is_signed = self.object.countersign(key.signer())?;
         if is_signed { Ok(()) } else { Err(FleetError::Running { name, seconds: 0 }) }
     }
 }

@@ -57,7 +57,7 @@ enum Stop {
     TooNew(u64),
     /// It has collected enough, or its time is up.
     Paused,
-    /// The keys of this part exist, and its records do not.
+    /// An object of this part exists, and the part cannot be read.
     Unreadable(Part),
 }
 
@@ -171,8 +171,14 @@ impl<'a> RetiredNode<'a> {
         let stop = 'parts: loop {
             let commits = read_intact(&mut parts, pass.next)?;
             if commits.is_empty() {
-                // Entries without keys need no erasure.
-                match self.next_keys(pass.next)? {
+                let keys = self.next_part(Shelf::Keys, pass.next)?;
+                let end = keys.map_or(u64::MAX, |it| it.first);
+                // Missing keys may return, so only entries without any object need no erasure.
+                let records = self.next_part(Shelf::Records, pass.next)?;
+                if let Some(part) = records.filter(|it| it.first.max(pass.next) < end) {
+                    break Stop::Unreadable(part);
+                }
+                match keys {
                     Some(part) if part.first > pass.next => {
                         pass.skipped.push(pass.next..part.first);
                         pass.next = part.first;
@@ -231,9 +237,9 @@ impl<'a> RetiredNode<'a> {
         format!("{}.statement", Progress::name(&self.archive.did))
     }
 
-    /// Returns the first part with keys for entry `index` or a later one.
-    fn next_keys(&self, index: u64) -> Result<Option<Part>, ArchiveError> {
-        let parts = |is_recent| self.archive.parts(Shelf::Keys, is_recent, index);
+    /// Returns the first part on `shelf` with entry `index` or a later one.
+    fn next_part(&self, shelf: Shelf, index: u64) -> Result<Option<Part>, ArchiveError> {
+        let parts = |is_recent| self.archive.parts(shelf, is_recent, index);
         Ok([parts(true)?, parts(false)?].concat().into_iter().min_by_key(|part| part.first))
     }
 
@@ -250,7 +256,7 @@ impl<'a> RetiredNode<'a> {
         let Stop::Unreadable(part) = stop else { return Ok(()) };
         let keys = self.archive.keys.below(&part.name(Shelf::Keys));
         let what = format!(
-            "missing or damaged, so erasure and retention wait; put it back, or give its calls up by deleting {}",
+            "this object or its keys are missing or damaged, so erasure and retention wait; put it back, or give its calls up by deleting it and {}",
             keys.url()
         );
         Err(self.archive.records.damaged(&part.name(Shelf::Records), what).into())

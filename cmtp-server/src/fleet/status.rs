@@ -111,15 +111,16 @@ impl Fleet {
             let RosterNode { name, did, certificate, .. } = listed;
             let mut state = listed.state.as_str();
             if listed.state == NodeState::Active {
-                state = match self.report(did)?.filter(|it| !it.is_outdated(listed.size())) {
-                    Some(stored) if stored.is_countersigned => {
+                let object = self.report_object(did)?;
+                state = match object.report().filter(|it| !it.report.is_outdated(listed.size())) {
+                    _ if object.is_countersigned(&self.id) => {
                         problems.push(format!(
                             "the retirement of {name} is unfinished; run: cmtpd fleet retire {name}"
                         ));
                         "stopped"
                     }
                     Some(stored) if stored.report.stopped_at.is_some() => "stopped",
-                    Some(stored) if stored.age(now) < NodeReport::SILENCE => {
+                    Some(stored) if object.age(now) < NodeReport::SILENCE => {
                         let report = stored.report;
                         problems.extend(
                             report.trouble.as_ref().map(|it| format!("{name}: {}", printable(it))),
@@ -194,9 +195,11 @@ impl Fleet {
         listed: &RosterNode,
     ) -> Result<BTreeMap<String, u64>, ArchiveError> {
         Ok(match listed.state {
-            NodeState::Active => {
-                self.report(&listed.did)?.map(|it| it.report.erased).unwrap_or_default()
-            }
+            NodeState::Active => self
+                .report_object(&listed.did)?
+                .report()
+                .map(|it| it.report.erased)
+                .unwrap_or_default(),
             _ => self.read_state::<Progress>(&Progress::name(&listed.did))?.erased,
         })
     }

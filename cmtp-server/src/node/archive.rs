@@ -16,7 +16,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use crate::config::{ArchiveSettings, Config};
 pub(crate) use crate::node::archive::api_keys::KeysAt;
 pub use crate::node::archive::state::ArchiveState;
-use crate::node::fleet::Membership;
+use crate::node::fleet::{Membership, Occasion};
 use crate::node::monitor::Monitor;
 use crate::node::warnings::WarningSubject;
 use crate::node::{Node, NodeError};
@@ -144,7 +144,7 @@ impl Node {
             }
             let fleet = archiving.fleet.as_ref().filter(|_| self.unarchived() == 0);
             if let Some(fleet) = fleet
-                && let Err(error) = self.report_to_fleet(fleet, true).await
+                && let Err(error) = self.report_to_fleet(fleet, Occasion::Stop).await
             {
                 tracing::warn!(%error, "can't tell the fleet that this node has stopped");
             }
@@ -215,15 +215,31 @@ impl Node {
             }
             self.upload_entries(archiving, fleet.listed_size()).await
         };
-        let uploaded = upload.await;
-        // The report of its last stop stays true while the node waits.
-        let keeps_report = self.is_waiting_for_fleet() && self.is_certified();
-        if keeps_report || uploaded.as_ref().is_err_and(UploadError::is_fatal) {
+        let uploaded = tokio::select! {
+            uploaded = upload => uploaded,
+            fatal = self.keep_reporting(fleet, archiving.interval) => Err(fatal),
+        };
+        if uploaded.as_ref().is_err_and(UploadError::is_fatal) {
             return uploaded;
         }
         fleet.set_upload_trouble(uploaded.as_ref().err());
-        let reported = self.report_to_fleet(fleet, false).await;
-        uploaded.and_then(|has_more| reported.map(|()| has_more))
+        let reported = self.report_to_fleet(fleet, Occasion::Update).await;
+        match reported {
+            Err(error) if error.is_fatal() || uploaded.is_ok() => Err(error),
+            _ => uploaded,
+        }
+    }
+
+    /// [FLT-14] Reports during an upload, so that a slow one does not look like a lost node. Returns only if
+    /// the node must stop.
+    async fn keep_reporting(&self, fleet: &Arc<Membership>, interval: Duration) -> UploadError {
+        loop {
+            sleep(interval).await;
+            match self.report_to_fleet(fleet, Occasion::Update).await {
+                Err(error) if error.is_fatal() => return error,
+                _ => {}
+            }
+        }
     }
 
     /// [FLT-14] Lets a listed node serve, unless it is an older copy or its fleet has begun to retire it.
@@ -234,7 +250,7 @@ impl Node {
     ) -> Result<(), UploadError> {
         let writer = Arc::clone(&archiving.writer);
         on_own_thread(move || writer.lock().uploader.compare()).await?;
-        self.report_to_fleet(fleet, false).await?;
+        self.report_to_fleet(fleet, Occasion::Start).await?;
         self.monitor.set_awaits_fleet(false);
         Ok(())
     }

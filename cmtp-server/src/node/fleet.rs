@@ -3,6 +3,7 @@
 mod erasing;
 mod order;
 mod report;
+mod report_object;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,7 +21,8 @@ use tokio::sync::watch;
 use crate::config::{ApiKey, Config, ConfigError, FleetSettings};
 use crate::node::archive::on_own_thread;
 pub(crate) use crate::node::fleet::order::Order;
-pub(crate) use crate::node::fleet::report::{NodeReport, StoredReport};
+pub(crate) use crate::node::fleet::report::{NodeReport, Occasion, StoredReport};
+pub(crate) use crate::node::fleet::report_object::ReportObject;
 use crate::node::{Node, NodeError};
 use crate::node_keys::{NodeKeys, RootKey};
 use crate::services::iam::listener_policy::ListenerPolicy;
@@ -106,8 +108,10 @@ impl Membership {
     /// Reads the roster, and returns this node's line. Blocks.
     fn read_roster(&self) -> Result<Option<RosterNode>, UploadError> {
         if !self.state.lock().is_resumed {
-            let erased =
-                NodeReport::read(&self.own)?.map(|it| it.report.erased).unwrap_or_default();
+            let erased = ReportObject::read(&self.own)?
+                .report()
+                .map(|it| it.report.erased)
+                .unwrap_or_default();
             let mut state = self.state.lock();
             state.erased.extend(
                 erased.into_iter().map(|(id, messages)| (id, Done { messages, entries: 0 })),
@@ -201,7 +205,7 @@ impl Node {
     pub(super) async fn report_to_fleet(
         &self,
         fleet: &Arc<Membership>,
-        is_stopped: bool,
+        occasion: Occasion,
     ) -> Result<(), UploadError> {
         let (fleet, live) = (Arc::clone(fleet), self.pipeline.live());
         let (log, archived) = (
@@ -209,6 +213,7 @@ impl Node {
             self.monitor.archived.load(Ordering::Relaxed),
         );
         let keys = self.pipeline.iam.keys.get();
+        let keeps_stop = occasion == Occasion::Update && self.is_waiting_for_fleet();
         let policies = policy_digest(self.pipeline.iam.policies.get().policies().note());
         on_own_thread(move || {
             let api_keys = live.config.public_apis().map(|api| {
@@ -228,7 +233,7 @@ impl Node {
             let report = NodeReport {
                 name: fleet.name.clone(),
                 log,
-                stopped_at: is_stopped.then_some(archived),
+                stopped_at: (occasion == Occasion::Stop).then_some(archived),
                 api_keys,
                 policies,
                 erased: erased.map(|(id, done)| (id.clone(), done.messages)).collect(),
@@ -237,14 +242,24 @@ impl Node {
             // A thread from before the stop may come after the last report.
             let is_current = |(last, time): &(NodeReport, Instant)| {
                 last.stopped_at.is_some()
-                    || *last == report && time.elapsed() < NodeReport::INTERVAL
+                    || occasion == Occasion::Update
+                        && *last == report
+                        && time.elapsed() < NodeReport::INTERVAL
             };
             // The previous run's report has the erasures that it did.
             if !state.is_resumed || reported.as_ref().is_some_and(is_current) {
                 return Ok(());
             }
             drop(state);
-            report.write(&fleet.own, &keys)?;
+            let object = ReportObject::read_to_replace(&fleet.own)?;
+            if object.is_countersigned(&fleet.id) {
+                return Err(UploadError::Retired(NodeState::Retired.as_str()));
+            }
+            // [FLT-14] A node that waits serves no call, so the report of its last stop stays true.
+            if keeps_stop && object.report().is_some_and(|it| it.report.stopped_at.is_some()) {
+                return Ok(());
+            }
+            object.write(&report, &keys)?;
             *reported = Some((report, Instant::now()));
             Ok(())
         })

@@ -190,9 +190,9 @@ impl Uploader {
     }
 
     /// [ARC-4] Fails unless the journal has the trees that this node has archived. Returns the tag of the claim,
-    /// and the size of the checkpoint. It writes nothing.
+    /// and the size of the checkpoint. It uploads nothing.
     pub(crate) fn compare(&self) -> Result<(Option<Tag>, u64), UploadError> {
-        let claim = self.archive.keys.get(NodeArchive::CLAIM)?;
+        let claim = self.archive.keys.get_to_replace(NodeArchive::CLAIM)?;
         let claimed = claim.as_ref().and_then(|it| self.signed(str::from_utf8(&it.bytes).ok()?));
         // A restore from this archive has lost the entries that were claimed, but not uploaded.
         if let Some((_, tree)) = claimed.filter(|(log, _)| *log >= self.journal.log()) {

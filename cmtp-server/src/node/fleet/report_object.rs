@@ -1,0 +1,124 @@
+//! [FLT-15] The object with a node's report. A start and a retirement both replace it, so only one succeeds.
+//!
+//! Everything here blocks.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use cmtp_client::archive::{ArchiveError, NodeArchive, Object};
+use cmtp_codec::fleet::Certificate;
+use cmtp_codec::{KeyList, PublicKey, Signature, SigningKey};
+use cmtp_spec::{KeyUse, uses};
+use data_encoding::BASE64;
+use serde::{Deserialize, Serialize};
+
+use crate::clock;
+use crate::node::fleet::report::{NodeReport, StoredReport};
+use crate::node_keys::NodeKeys;
+
+/// The object as it was read, whatever it holds.
+pub(crate) struct ReportObject {
+    node: NodeArchive,
+    object: Option<Object>,
+}
+
+/// [FLT-14] The text of a report. The time gives each one its own ETag.
+#[derive(Serialize, Deserialize)]
+struct Text<R> {
+    #[serde(flatten)]
+    report: R,
+    time: u64,
+}
+
+impl ReportObject {
+    /// Its name among the node's keys.
+    pub(crate) const NAME: &'static str = "report";
+
+    pub(crate) fn read(node: &NodeArchive) -> Result<Self, ArchiveError> {
+        Ok(Self { node: node.clone(), object: node.keys.get_signed(Self::NAME)? })
+    }
+
+    /// Reads it in order to replace it.
+    pub(crate) fn read_to_replace(node: &NodeArchive) -> Result<Self, ArchiveError> {
+        Ok(Self { node: node.clone(), object: node.keys.get_to_replace(Self::NAME)? })
+    }
+
+    /// Creates an empty object if there was none, so that the node's silence has a start.
+    pub(crate) fn create_if_missing(&self) -> Result<(), ArchiveError> {
+        if self.object.is_some() {
+            return Ok(());
+        }
+        match self.replace(Bytes::new()) {
+            Err(ArchiveError::Conflict { .. }) => Ok(()),
+            written => written,
+        }
+    }
+
+    /// Returns how long it has been unchanged at the time `now` of the storage's clock, or zero if it is missing.
+    pub(crate) fn age(&self, now: u64) -> Duration {
+        Duration::from_micros(self.object.as_ref().map_or(0, |it| now.saturating_sub(it.modified)))
+    }
+
+    /// [FLT-14] Returns the report, if the node has signed it. Anyone who can write to the bucket could
+    /// otherwise close an erasure.
+    pub(crate) fn report(&self) -> Option<StoredReport> {
+        let [list, signature, text, _] = self.lines();
+        let list = KeyList::from_bytes(BASE64.decode(list).ok()?).ok()?.verify().ok();
+        let list = list.filter(|list| list.root == self.node.did)?;
+        let signature = read_signature(signature)?;
+        let mut keys =
+            list.keys.iter().filter(|it| it.key_use == KeyUse::LAYER && !list.is_marked(&it.key));
+        keys.find(|it| it.key.verify(uses::FLEET_REPORT, text, &signature).is_ok())?;
+        let Text { report, time } = serde_json::from_slice(text).ok()?;
+        Some(StoredReport { report, time, certificate: Certificate::of(&list) })
+    }
+
+    /// Replaces it with a report, or fails if it has changed.
+    pub(super) fn write(&self, report: &NodeReport, keys: &NodeKeys) -> Result<(), ArchiveError> {
+        let text = serde_json::to_string(&Text { report, time: clock::now() }).unwrap_or_default();
+        let signature =
+            BASE64.encode(&keys.layer_key().sign(uses::FLEET_REPORT, text.as_bytes()).0);
+        let list = BASE64.encode(&keys.list().to_bytes());
+        self.replace(format!("{list}\n{signature}\n{text}").into())
+    }
+
+    /// Returns whether `fleet` has signed it, so that the node never starts again.
+    pub(crate) fn is_countersigned(&self, fleet: &PublicKey) -> bool {
+        let [.., signature] = self.lines();
+        read_signature(signature)
+            .is_some_and(|it| fleet.verify(uses::FLEET_REPORT, &self.node.did.0, &it).is_ok())
+    }
+
+    /// Adds the signature of `fleet`. Returns `false` if the node has replaced the object.
+    pub(crate) fn countersign(&self, fleet: &SigningKey) -> Result<bool, ArchiveError> {
+        let signature = BASE64.encode(&fleet.sign(uses::FLEET_REPORT, &self.node.did.0).0);
+        let mut lines = self.report().map(|_| self.lines()).unwrap_or_default();
+        lines[3] = signature.as_bytes();
+        match self.replace(lines.join(&b'\n').into()) {
+            // An earlier attempt may have succeeded.
+            Err(ArchiveError::Conflict { .. }) => {
+                Ok(Self::read(&self.node)?.is_countersigned(&fleet.public()))
+            }
+            written => written.map(|()| true),
+        }
+    }
+
+    /// Returns its four lines. A missing one is empty.
+    fn lines(&self) -> [&[u8]; 4] {
+        let bytes = self.object.as_ref().map_or(&[][..], |it| &it.bytes);
+        let mut lines = bytes.splitn(4, |byte| *byte == b'\n');
+        std::array::from_fn(|_| lines.next().unwrap_or_default())
+    }
+
+    /// [FLT-14] With the condition, neither a retirement nor a late request overwrites the wrong report.
+    fn replace(&self, content: Bytes) -> Result<(), ArchiveError> {
+        self.node
+            .keys
+            .replace(Self::NAME, content, self.object.as_ref().map(|it| &it.tag))
+            .map(drop)
+    }
+}
+
+fn read_signature(line: &[u8]) -> Option<Signature> {
+    Some(Signature(BASE64.decode(line).ok()?.try_into().ok()?))
+}
