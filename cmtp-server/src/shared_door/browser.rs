@@ -5,7 +5,9 @@ use axum::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use cmtp_client::door::Problem;
+use jiff::fmt::rfc2822::DateTimeParser;
 
+use crate::clock;
 use crate::config::WebOrigin;
 
 /// The CORS headers that the response to one request needs.
@@ -132,10 +134,20 @@ pub(super) fn is_for_shared_caches(headers: &HeaderMap) -> bool {
     let has = |names: &[&str]| {
         directives.iter().any(|it| names.contains(&it.split('=').next().unwrap_or_default()))
     };
+    let is_fresh = match directives.iter().find_map(|it| it.strip_prefix("max-age=")) {
+        Some(seconds) => seconds.bytes().any(|digit| matches!(digit, b'1'..=b'9')),
+        None => headers.get(header::EXPIRES).is_some_and(is_in_future),
+    };
+    let may_be_reused = has(&["public", "s-maxage", "stale-while-revalidate", "stale-if-error"])
+        || is_fresh && !directives.iter().any(|it| it == "no-cache");
     let has_own_header = headers.keys().any(|name| is_for_cdn(name.as_str()));
-    has_own_header
-        || !has(&["private", "no-store"])
-            && (has(&["public", "max-age", "s-maxage"]) || headers.contains_key(header::EXPIRES))
+    has_own_header || may_be_reused && !has(&["private", "no-store"])
+}
+
+/// An invalid date counts as a past one (RFC 9111, section 5.3).
+fn is_in_future(date: &HeaderValue) -> bool {
+    let time = DateTimeParser::new().parse_timestamp(date.as_bytes());
+    time.is_ok_and(|it| i128::from(it.as_microsecond()) > i128::from(clock::now()))
 }
 
 /// Returns whether a header takes precedence over `Cache-Control` in a CDN or in nginx.
@@ -176,6 +188,34 @@ const FOREIGN_PAGE: &str = "pages of this origin may not call the API; the opera
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_response_without_a_lifetime_is_not_for_shared_caches() {
+        // [DOR-13]
+        let past = "Fri, 01 Jan 1980 00:00:00 GMT";
+        let future = "Fri, 01 Jan 2100 00:00:00 GMT";
+        for (control, expires, expected) in [
+            ("no-cache, max-age=0, must-revalidate", past, false),
+            ("No-Cache, max-age=60", future, false),
+            ("max-age=0", future, false),
+            ("", "Tue, 01 Jan 1980 00:00:00 GMT", false),
+            ("", "0", false),
+            ("public, no-store", future, false),
+            ("", future, true),
+            ("max-age=60", past, true),
+            ("public, max-age=0", past, true),
+            ("max-age=0, s-maxage=60", past, true),
+            ("max-age=0, stale-while-revalidate=60", past, true),
+        ] {
+            let lines = [(header::CACHE_CONTROL, control), (header::EXPIRES, expires)];
+            let headers = lines.map(|(name, value)| (name, HeaderValue::from_static(value)));
+            assert_eq!(
+                is_for_shared_caches(&HeaderMap::from_iter(headers)),
+                expected,
+                "{control}; {expires}"
+            );
+        }
+    }
 
     #[test]
     fn only_private_caches_may_store_a_response() {
