@@ -83,7 +83,9 @@ impl Fleet {
             );
         }
         let is_key = user.split('/').next() == Some(DoorUser::API_KEY);
-        if api.map_or(is_key && apis.len() > 1, |api| !apis.contains(api.as_str())) {
+        if api.map_or(is_key && apis.len() > 1, |api| {
+            !apis.is_empty() && !apis.contains(api.as_str())
+        }) {
             return Err(FleetError::WhichApi(
                 printable(&Vec::from_iter(apis).join(", ")).to_string(),
             ));

@@ -90,14 +90,17 @@ class Storage:
 
 
 class Line:
-    """A TCP proxy. `blocked` is a pattern of requests that it drops, `stalled` of those that get no response, and
-    `delayed` of one that it keeps."""
+    """A TCP proxy.
+
+    `blocked` is a pattern of requests that it drops, `stalled` of those that get no response, and `delayed` of one
+    that it keeps. `before` is a pattern, and a function to call before the next such request.
+    """
 
     def __init__(self, storage):
         self.listener = socket.create_server(("127.0.0.1", free_port()))
         self.url = f"http://127.0.0.1:{self.listener.getsockname()[1]}"
         self.target, self.blocked, self.dropped = ("127.0.0.1", storage.port), None, 0
-        self.stalled, self.delayed, self.kept, self.requests = None, None, None, 0
+        self.stalled, self.before, self.delayed, self.kept, self.requests = None, None, None, None, 0
         threading.Thread(target=self.accept, daemon=True).start()
 
     def cut(self, pattern=b"^[A-Z]+ /"):
@@ -135,6 +138,9 @@ class Line:
                     while data := source.recv(1 << 16):
                         self.kept += data
                     break
+                if (before := self.before) and re.match(before[0], data):
+                    self.before = None
+                    before[1]()
                 if self.stalled and re.match(self.stalled, data):
                     self.dropped += 1
                     while source.recv(1 << 16):

@@ -97,7 +97,7 @@ class UnderLoad(Fleet):
         print(f"{len(calls)} calls, {lost} lost, by node: {dict(signers)}")
         for node in nodes[:3]:
             node.wait_for_archive()
-        self.assertIn("its volume was lost, with every entry after", self.audit("--receipt", *files).stdout)
+        self.assertIn("it is listed as lost, so any entries after", self.audit("--receipt", *files).stdout)
         self.assertIn("proves the omission", self.audit("--receipt", held, code=4).stdout)
         found = self.search("--user", "api_key/ada", "--method", "POST")
         self.assertGreaterEqual(len(found), len(files))

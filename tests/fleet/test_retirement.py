@@ -3,6 +3,8 @@
 import json
 import os
 import shutil
+import signal
+import threading
 import time
 
 from fleets import Fleet
@@ -24,6 +26,9 @@ class Retirement(Fleet):
 
     def state(self):
         return self.status()["nodes"][0]["state"]
+
+    def stored_report(self):
+        return json.loads(self.storage.request("GET", self.report).split(b"\n")[2])
 
     def sign_report(self):
         """Waits for the node's silence, and retires it without the last step."""
@@ -107,6 +112,46 @@ class Retirement(Fleet):
         until("it reports again", lambda: self.state() == "running", 40)
         self.assertEqual(self.node.line.dropped, 1)
 
+    def test_a_frozen_node_brings_no_erased_call_back(self):
+        # [FLT-8] [FLT-14]
+        self.node.stop()
+        self.node.start(AWS_TIMEOUT="5m").wait_for_archive()
+        frozen = threading.Event()
+
+        def freeze():
+            self.node.process.send_signal(signal.SIGSTOP)
+            frozen.set()
+
+        self.node.line.cut(rb"GET \S*/fleet/roster ")
+        until("no upload is in progress", lambda: self.node.line.dropped)
+        path = f"/log/{self.stored_report()['log']}/checkpoint"
+        size = int(self.node.page(path).split()[1])
+        self.node.call(self.ada, b"private")
+        until("a checkpoint has it", lambda: int(self.node.page(path).split()[1]) >= size + 2)
+        self.node.line.before = rb"PUT \S*/claim ", freeze
+        self.node.line.mend()
+        self.assertTrue(frozen.wait(60))
+        self.assertIn("is lost", self.retire_once_silent("1"))
+        recent = self.storage.list(f"keys/{self.node.directory}/recent/")
+        keys = b"".join(self.storage.request("GET", it) for it in recent)
+        self.erase_ada()
+        self.assertIn("done on every node", self.maintain().stdout)
+        self.node.process.send_signal(signal.SIGCONT)
+        self.assertEqual(self.node.process.wait(60), 1)
+        self.assertEqual(self.storage.list(f"keys/{self.node.directory}/recent/"), recent)
+        self.assertEqual(self.texts("private"), 0)
+        # The keys of a merge, whose request was already on its way.
+        merge = f"keys/{self.node.directory}/keys/{self.status()['nodes'][0]['entries'] + 2:020}-{0:020}"
+        self.storage.request("PUT", merge, keys)
+        self.maintain()
+        self.assertEqual(self.storage.list(merge), [])
+        self.audit()
+
+    def test_a_stop_that_is_not_reported_warns(self):
+        self.node.line.stalled = REPORT
+        self.node.stop()
+        self.assertIn("can't tell the fleet", self.node.log.read_text())
+
     def test_a_killed_node_reports_why_it_waits(self):
         # [FLT-14]
         self.node.kill()
@@ -122,7 +167,7 @@ class Retirement(Fleet):
             return [it for place in ("records", "keys") for it in self.storage.list(f"{place}/{self.node.directory}/")]
 
         self.node.stop()
-        stop = json.loads(self.storage.request("GET", self.report).split(b"\n")[2])
+        stop = self.stored_report()
         put_back = self.remove(*objects())
         put_back()
         held = self.save(self.node.get(self.node.start().call(self.ada, b"hidden"), self.ada))

@@ -20,8 +20,10 @@ pub struct Retirement {
     /// The node's line in the new roster.
     pub node: RosterNode,
     /// The time of the stop up to which its archive is complete, by its own clock, in microseconds since 1970.
-    /// `None` unless this call has listed it as retired.
+    /// `None` unless it is retired, and its report still exists.
     pub stop_time: Option<u64>,
+    /// The first damage that the audit of its archive has found.
+    pub damage: Option<String>,
 }
 
 /// An active node's last report, and the facts to compare it with.
@@ -96,10 +98,13 @@ impl Fleet {
             }
             Ok(listed.clone())
         })?;
-        let stop_time = last
-            .filter(|_| node.state == NodeState::Retired)
-            .and_then(|it| Some(it.object.report()?.time));
-        Ok(Retirement { node, stop_time })
+        let report = match node.state {
+            NodeState::Retired => ReportObject::read(&archive)?.report(),
+            _ => None,
+        };
+        let stop_time =
+            report.filter(|it| it.report.stopped_at == Some(node.size())).map(|it| it.time);
+        Ok(Retirement { node, stop_time, damage: last.and_then(|it| it.audited.damage) })
     }
 
     fn last_report(&self, archive: &NodeArchive) -> Result<LastReport, FleetError> {

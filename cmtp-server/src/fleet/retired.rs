@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Instant;
 
 use cmtp_client::archive::{ArchiveError, NodeArchive, Part, PartReader, Shelf};
-use cmtp_codec::fleet::{ErasedEntries, RosterNode};
+use cmtp_codec::fleet::{ErasedEntries, NodeState, RosterNode};
 use cmtp_codec::journal::{Commit, Hidden, Record};
 use cmtp_codec::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,8 @@ pub(super) struct RetiredNode<'a> {
     archive: NodeArchive,
     /// The number of entries under its checkpoint in the roster.
     size: u64,
+    /// Whether it has stopped cleanly, so that none of its requests can arrive later.
+    is_retired: bool,
     key: &'a FleetKey,
     progress: Progress,
 }
@@ -75,7 +77,14 @@ impl<'a> RetiredNode<'a> {
     ) -> Result<Self, FleetError> {
         let archive = fleet.archive.node(listed.did);
         let progress = fleet.read_state(&Progress::name(&listed.did))?;
-        Ok(Self { fleet, archive, size: listed.size(), key, progress })
+        Ok(Self {
+            fleet,
+            archive,
+            size: listed.size(),
+            is_retired: listed.state == NodeState::Retired,
+            key,
+            progress,
+        })
     }
 
     /// Executes the open `orders`, and expires the messages that ended by the time `expired`.
@@ -87,6 +96,9 @@ impl<'a> RetiredNode<'a> {
     ) -> Result<(), FleetError> {
         if !self.progress.has_last_notes {
             self.apply_last_notes()?;
+        }
+        if !self.is_retired {
+            self.delete_late_keys()?;
         }
         if let Some(interrupted) = self.fleet.archive.keys.get(&self.statement_name())? {
             let statement = ErasedEntries::verify(&interrupted.bytes, &self.key.signer().public());
@@ -126,6 +138,21 @@ impl<'a> RetiredNode<'a> {
         pending.apply(&self.archive)?;
         self.progress.has_last_notes = true;
         self.save(&Stop::End)
+    }
+
+    /// [FLT-8] Deletes the keys of an unfinished merge. A frozen node's last request can bring them after an
+    /// erasure has destroyed them in the recent parts.
+    fn delete_late_keys(&self) -> Result<(), ArchiveError> {
+        let merged = self.archive.parts(Shelf::Keys, false, self.size.saturating_sub(1))?;
+        let Some(part) = merged.last() else { return Ok(()) };
+        let recent = self.archive.parts(Shelf::Records, true, part.first)?;
+        let follow = |end, next: &Part| if next.contains(end) { next.end } else { end };
+        let is_duplicate = recent.iter().fold(part.first, follow) >= self.size;
+        if is_duplicate && !self.archive.parts(Shelf::Records, false, part.end - 1)?.contains(part)
+        {
+            self.archive.keys.delete([part.name(Shelf::Keys)])?;
+        }
+        Ok(())
     }
 
     /// Continues the erasure in progress, or starts the next. Returns `false` if there is none.

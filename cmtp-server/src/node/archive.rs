@@ -54,14 +54,16 @@ impl Archiving {
         let archive = settings.open().map_err(UploadError::from)?;
         let (own, journal) = (archive.node(keys.public()), pipeline.ledger.journal.follow());
         let fleet = config.fleet.as_ref().map(|it| Membership::new(it, archive, keys.public()));
+        let fleet = fleet.transpose()?.map(Arc::new);
+        let lease = fleet.as_ref().map(|it| it.lease.clone()).unwrap_or_default();
         // [FLT-14] Even after a crash, because an older copy of the directory looks the same.
         monitor.set_awaits_fleet(fleet.is_some());
         monitor.has_archive.store(true, Ordering::Relaxed);
-        let uploader = Uploader::new(own.clone(), journal, Arc::clone(&pipeline.log), keys);
+        let uploader = Uploader::new(own.clone(), lease, journal, Arc::clone(&pipeline.log), keys);
         Ok(Some(Self {
             writer: Arc::new(Mutex::new(Writer { uploader, own, api_keys: None })),
             interval: *interval,
-            fleet: fleet.transpose()?.map(Arc::new),
+            fleet,
             fatal: watch::Sender::new(None),
         }))
     }
@@ -142,14 +144,17 @@ impl Node {
             while self.upload_or_warn(archiving).await || self.lacks_only_a_newer_checkpoint() {
                 sleep(POLL_INTERVAL).await;
             }
-            let fleet = archiving.fleet.as_ref().filter(|_| self.unarchived() == 0);
-            if let Some(fleet) = fleet
-                && let Err(error) = self.report_to_fleet(fleet, Occasion::Stop).await
-            {
-                tracing::warn!(%error, "can't tell the fleet that this node has stopped");
+            match archiving.fleet.as_ref().filter(|_| self.unarchived() == 0) {
+                Some(fleet) => self.report_to_fleet(fleet, Occasion::Stop).await,
+                None => Ok(()),
             }
         };
-        let _late = timeout(STOP_WAIT, finish).await;
+        let is_late = |_elapsed| Err(io::Error::from(io::ErrorKind::TimedOut));
+        let finished = timeout(STOP_WAIT, finish).await;
+        let reported = finished.map_or_else(is_late, |it| it.map_err(io::Error::other));
+        if let Some(error) = reported.err().filter(|_| archiving.fleet.is_some()) {
+            tracing::warn!(%error, "can't tell the fleet that this node has stopped; start and stop it again before you retire it");
+        }
         match self.unarchived() {
             0 => tracing::info!("the archive has every entry"),
             entries => {
@@ -212,6 +217,8 @@ impl Node {
             }
             if self.is_waiting_for_fleet() {
                 self.end_wait(archiving, fleet).await?;
+            } else if fleet.lease.is_over() {
+                self.report_to_fleet(fleet, Occasion::Update).await?;
             }
             self.upload_entries(archiving, fleet.listed_size()).await
         };

@@ -21,12 +21,12 @@ use tokio::sync::watch;
 use crate::config::{ApiKey, Config, ConfigError, FleetSettings};
 use crate::node::archive::on_own_thread;
 pub(crate) use crate::node::fleet::order::Order;
-pub(crate) use crate::node::fleet::report::{NodeReport, Occasion, StoredReport};
+pub(crate) use crate::node::fleet::report::{NodeReport, Occasion};
 pub(crate) use crate::node::fleet::report_object::ReportObject;
 use crate::node::{Node, NodeError};
 use crate::node_keys::{NodeKeys, RootKey};
 use crate::services::iam::listener_policy::ListenerPolicy;
-use crate::storage::archive::UploadError;
+use crate::storage::archive::{Lease, UploadError};
 
 /// What a node knows of its fleet.
 pub(crate) struct Membership {
@@ -34,6 +34,7 @@ pub(crate) struct Membership {
     name: String,
     pub(crate) archive: Archive,
     own: NodeArchive,
+    pub(super) lease: Lease,
     roster: watch::Sender<Option<Arc<Verified<Roster>>>>,
     state: Mutex<State>,
     /// The last report, and its time. The lock is held while the next is written.
@@ -77,8 +78,17 @@ impl Membership {
         if !RosterNode::is_name(&name) {
             return Err(ConfigError::FleetName { name });
         }
-        let (roster, state, reported) = Default::default();
-        Ok(Self { id: settings.id, name, own: archive.node(did), archive, roster, state, reported })
+        let (lease, roster, state, reported) = Default::default();
+        Ok(Self {
+            id: settings.id,
+            name,
+            own: archive.node(did),
+            archive,
+            lease,
+            roster,
+            state,
+            reported,
+        })
     }
 
     /// Fails if the node's proofs would name a fleet that it does not report to.
@@ -245,6 +255,7 @@ impl Node {
                     || occasion == Occasion::Update
                         && *last == report
                         && time.elapsed() < NodeReport::INTERVAL
+                        && !fleet.lease.is_over()
             };
             // The previous run's report has the erasures that it did.
             if !state.is_resumed || reported.as_ref().is_some_and(is_current) {
@@ -253,13 +264,13 @@ impl Node {
             drop(state);
             let object = ReportObject::read_to_replace(&fleet.own)?;
             if object.is_countersigned(&fleet.id) {
-                return Err(UploadError::Retired(NodeState::Retired.as_str()));
+                return Err(UploadError::Retired("retired or lost"));
             }
             // [FLT-14] A node that waits serves no call, so the report of its last stop stays true.
             if keeps_stop && object.report().is_some_and(|it| it.report.stopped_at.is_some()) {
                 return Ok(());
             }
-            object.write(&report, &keys)?;
+            fleet.lease.renew(NodeReport::LEASE, || object.write(&report, &keys))?;
             *reported = Some((report, Instant::now()));
             Ok(())
         })

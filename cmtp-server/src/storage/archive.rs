@@ -3,6 +3,7 @@
 //! An archive has one writer: its node, and after that node's retirement the fleet's maintenance job.
 
 mod destroy;
+mod lease;
 mod repair;
 mod tail;
 mod uploader;
@@ -15,6 +16,7 @@ use cmtp_codec::audit::{Finding, What};
 use cmtp_codec::journal::Commit;
 
 pub(crate) use crate::storage::archive::destroy::Destruction;
+pub(crate) use crate::storage::archive::lease::Lease;
 use crate::storage::archive::tail::Tail;
 pub(crate) use crate::storage::archive::uploader::{Uploaded, Uploader};
 use crate::storage::journal::Follower;
@@ -54,6 +56,9 @@ pub enum UploadError {
         /// The object that names it.
         object: String,
     },
+    /// The node's fleet may have given it up.
+    #[error("the node's last report to its fleet is too old; uploads continue after the next one")]
+    Unreported,
     /// An earlier run found this reason to stop.
     #[error("{0}")]
     Superseded(String),
@@ -120,18 +125,26 @@ fn check_unversioned(keys: &Bucket, written: &Tag) -> Result<(), UploadError> {
 }
 
 /// [ARC-2] Uploads the keys of `part`, and then its records.
-fn write_part(archive: &NodeArchive, part: Part, commits: Vec<Commit>) -> Result<(), UploadError> {
+fn write_part(
+    archive: &NodeArchive,
+    lease: &Lease,
+    part: Part,
+    commits: Vec<Commit>,
+) -> Result<(), UploadError> {
     let (records, keys) = part.encode(&archive.did, commits);
     let (name, keys) = (part.name(Shelf::Keys), bytes::Bytes::from(keys));
+    lease.check()?;
     // Without a condition, a request that arrives late could bring destroyed keys back.
     let written = match archive.keys.replace(&name, keys.clone(), None) {
         Err(ArchiveError::Conflict { .. }) => {
             let old = archive.keys.get_part(&name)?;
+            lease.check()?;
             archive.keys.replace(&name, keys, old.as_ref().map(|it| &it.tag))
         }
         written => written,
     };
     check_unversioned(&archive.keys, &written?)?;
+    lease.check()?;
     archive.records.put(&part.name(Shelf::Records), records)?;
     Ok(())
 }

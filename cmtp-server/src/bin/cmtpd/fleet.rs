@@ -239,14 +239,17 @@ fn status(fleet: &fleet::Fleet, files: &[PathBuf], output: Output) -> anyhow::Re
 }
 
 fn print_retirement(retirement: &Retirement, output: Output) -> anyhow::Result<()> {
-    let Retirement { node, stop_time, .. } = retirement;
+    let Retirement { node, stop_time, damage, .. } = retirement;
     let (number, state) = (node.certificate.number, node.state);
+    damage
+        .iter()
+        .for_each(|it| note(format_args!("the archive of {} is damaged: {it}", node.name)));
     let next = match state {
         NodeState::Revoked => {
             "give the new roster to your verifiers, and replace the nodes' credentials for S3".to_owned()
         }
         NodeState::Lost => {
-            "its data directory may have entries that the archive lacks, and erasure and retention no longer reach it".to_owned()
+            "make sure that it no longer runs. Its data directory may have entries that the archive lacks, and erasure and retention no longer reach it".to_owned()
         }
         // [FLT-15] The bucket cannot show that this stop was the last.
         _ => {

@@ -46,6 +46,9 @@ pub(crate) enum Occasion {
 impl NodeReport {
     /// The time after which a running node repeats its report.
     pub(super) const INTERVAL: Duration = Duration::from_secs(20);
+    /// The time after a report for which its node may start to upload an object. The rest of the silence is
+    /// for that request.
+    pub(super) const LEASE: Duration = Duration::from_secs(60);
     /// The age of a report from which its node counts as gone.
     pub(crate) const SILENCE: Duration = Duration::from_secs(90);
 

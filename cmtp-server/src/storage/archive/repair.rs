@@ -8,7 +8,8 @@ use cmtp_codec::journal::Degree;
 use cmtp_spec::EntryType;
 
 use crate::storage::archive::{
-    Destruction, PART_BYTES, PARTS_PER_CALL, Tail, UploadError, part_of, read_commits, write_part,
+    Destruction, Lease, PART_BYTES, PARTS_PER_CALL, Tail, UploadError, part_of, read_commits,
+    write_part,
 };
 use crate::storage::journal::Follower;
 
@@ -31,6 +32,7 @@ impl Repair {
     pub(super) fn step(
         &mut self,
         archive: &NodeArchive,
+        lease: &Lease,
         journal: &Follower,
         tail: &Tail,
     ) -> Result<bool, UploadError> {
@@ -53,7 +55,7 @@ impl Repair {
             let mut commits = read_commits(journal, entries.clone(), bytes)?;
             let Some(part) = part_of(&commits, is_recent) else { continue };
             destroyed.apply_to(part, &mut commits);
-            write_part(archive, part, commits)?;
+            write_part(archive, lease, part, commits)?;
             tracing::warn!(
                 first = part.first,
                 end = part.end,

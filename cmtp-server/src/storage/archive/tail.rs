@@ -3,7 +3,7 @@
 use cmtp_client::archive::{NodeArchive, Part, Shelf};
 use cmtp_codec::journal::Commit;
 
-use crate::storage::archive::{Destruction, UploadError, part_of, write_part};
+use crate::storage::archive::{Destruction, Lease, UploadError, part_of, write_part};
 
 /// The last parts of an archive.
 #[derive(Debug)]
@@ -60,12 +60,13 @@ impl Tail {
     pub(super) fn add(
         &mut self,
         archive: &NodeArchive,
+        lease: &Lease,
         mut commits: Vec<Commit>,
         is_recent: bool,
     ) -> Result<(), UploadError> {
         let Some(part) = part_of(&commits, is_recent) else { return Ok(()) };
         Destruction::apply_within(part, &mut commits);
-        write_part(archive, part, commits)?;
+        write_part(archive, lease, part, commits)?;
         if is_recent {
             self.recent.push(part);
             return Ok(());

@@ -10,7 +10,7 @@ use cmtp_spec::EntryType;
 use crate::node_keys::NodeKeys;
 use crate::storage::archive::repair::Repair;
 use crate::storage::archive::{
-    Destruction, PART_BYTES, PARTS_PER_CALL, Tail, UploadError, check_key_storage,
+    Destruction, Lease, PART_BYTES, PARTS_PER_CALL, Tail, UploadError, check_key_storage,
     check_keys_place, check_unversioned, read_commits,
 };
 use crate::storage::journal::Follower;
@@ -19,6 +19,7 @@ use crate::storage::log::{SignedTree, TransparencyLog, read};
 /// The writer of a running node's archive.
 pub(crate) struct Uploader {
     archive: NodeArchive,
+    lease: Lease,
     journal: Follower,
     log: Arc<TransparencyLog>,
     keys: Arc<NodeKeys>,
@@ -57,12 +58,14 @@ pub(crate) struct Uploaded {
 impl Uploader {
     pub(crate) fn new(
         archive: NodeArchive,
+        lease: Lease,
         journal: Follower,
         log: Arc<TransparencyLog>,
         keys: Arc<NodeKeys>,
     ) -> Self {
         Self {
             archive,
+            lease,
             journal,
             log,
             keys,
@@ -165,7 +168,7 @@ impl Uploader {
         if commits.iter().any(|commit| commit.pieces.iter().any(is_erased)) {
             *notes_end = self.journal.durable();
         }
-        tail.add(&self.archive, commits, is_recent)
+        tail.add(&self.archive, &self.lease, commits, is_recent)
     }
 
     /// [ARC-11] Replaces some of the objects that are missing. Returns whether there may be more.
@@ -178,7 +181,7 @@ impl Uploader {
             // No proof starts from there, so the checkpoint is published again.
             progress.published.1 = u64::MAX;
         }
-        self.repair.step(&self.archive, &self.journal, &progress.tail)
+        self.repair.step(&self.archive, &self.lease, &self.journal, &progress.tail)
     }
 
     fn record_keys_place(&self) -> Result<(), UploadError> {

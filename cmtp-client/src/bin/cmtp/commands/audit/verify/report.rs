@@ -78,7 +78,7 @@ impl AuditReport {
         };
         let state = match self.state {
             Some(NodeState::Lost) => {
-                Some(format!("its volume was lost, with every entry after {last}"))
+                Some(format!("it is listed as lost, so any entries after {last} are missing"))
             }
             Some(NodeState::Revoked) => {
                 Some(format!("its keys may be stolen, so no entry after {last} counts"))
