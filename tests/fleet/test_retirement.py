@@ -110,6 +110,7 @@ class Retirement(Fleet):
         until("the upload hangs", lambda: self.node.line.dropped)
         self.remove(self.report)
         until("it reports again", lambda: self.state() == "running", 40)
+        self.wait_for_problems("api-0: the storage is slow")
         self.assertEqual(self.node.line.dropped, 1)
 
     def test_a_frozen_node_brings_no_erased_call_back(self):
@@ -133,7 +134,7 @@ class Retirement(Fleet):
         self.assertTrue(frozen.wait(60))
         self.assertIn("is lost", self.retire_once_silent("1"))
         recent = self.storage.list(f"keys/{self.node.directory}/recent/")
-        keys = b"".join(self.storage.request("GET", it) for it in recent)
+        keys = b"".join(self.storage.request("GET", it) for it in self.storage.list(f"keys/{self.node.directory}/keys/") + recent)
         self.erase_ada()
         self.assertIn("done on every node", self.maintain().stdout)
         self.node.process.send_signal(signal.SIGCONT)
@@ -141,11 +142,51 @@ class Retirement(Fleet):
         self.assertEqual(self.storage.list(f"keys/{self.node.directory}/recent/"), recent)
         self.assertEqual(self.texts("private"), 0)
         # The keys of a merge, whose request was already on its way.
-        merge = f"keys/{self.node.directory}/keys/{self.status()['nodes'][0]['entries'] + 2:020}-{0:020}"
+        entries = self.status()["nodes"][0]["entries"]
+        merge = f"keys/{self.node.directory}/keys/{entries + 2:020}-{0:020}"
         self.storage.request("PUT", merge, keys)
         self.maintain()
-        self.assertEqual(self.storage.list(merge), [])
+        whole = self.storage.list(f"keys/{self.node.directory}/keys/")[:-1] + recent
+        self.assertEqual(self.storage.request("GET", merge), b"".join(self.storage.request("GET", it) for it in whole))
+        self.assertNotEqual(self.storage.request("GET", merge), keys)
         self.audit()
+
+    def test_a_merge_that_ends_after_a_revocation_loses_nothing(self):
+        # [FLT-8]
+        held, released = threading.Event(), threading.Event()
+        self.addCleanup(released.set)
+        self.node.call(self.bob, b"kept")
+        self.node.call(self.ada, b"private")
+        self.node.wait_for_archive()
+        self.node.line.before = rb"PUT /records/\S*/z\w+/records/", lambda: (held.set(), released.wait(60))
+        until("the node merges", lambda: self.node.call(self.bob, os.urandom(500_000)) and held.wait(0.5))
+        self.fleet("retire", "1", "--revoke", "--yes")
+        self.erase_ada()
+        self.assertIn("done on every node", self.maintain().stdout)
+        released.set()
+        self.assertEqual(self.node.process.wait(60), 1)
+        self.assertTrue(self.storage.list(f"records/{self.node.directory}/records/"))
+        self.audit()
+        self.assertEqual([self.texts(it) for it in ("kept", "private")], [1, 0])
+        self.fleet("erase", "--user", "api_key/bob", "--yes")
+        self.assertIn("done on every node", self.maintain().stdout)
+
+    def test_a_hung_report_does_not_delay_a_stop(self):
+        # [FLT-14]
+        self.node.line.stalled = rb"GET \S*/report "
+        until("a report hangs", lambda: self.node.line.dropped)
+        self.node.line.stalled = None
+        self.node.call(self.ada)
+        self.node.stop()
+        self.assertIn("is retired", self.retire())
+
+    def test_a_stop_after_a_long_outage_uploads_everything(self):
+        # [FLT-14]
+        self.node.line.cut(REPORT)
+        until("the lease has ended", lambda: self.node.call(self.ada) and (time.sleep(2) or self.node.metric("archive_lag") > 3), 90)
+        self.node.line.mend()
+        self.node.stop()
+        self.assertIn("is retired", self.retire())
 
     def test_a_stop_that_is_not_reported_warns(self):
         self.node.line.stalled = REPORT

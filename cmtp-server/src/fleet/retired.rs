@@ -18,10 +18,7 @@ use crate::storage::archive::{Destruction, check_key_storage};
 pub(super) struct RetiredNode<'a> {
     fleet: &'a Fleet,
     archive: NodeArchive,
-    /// The number of entries under its checkpoint in the roster.
-    size: u64,
-    /// Whether it has stopped cleanly, so that none of its requests can arrive later.
-    is_retired: bool,
+    listed: &'a RosterNode,
     key: &'a FleetKey,
     progress: Progress,
 }
@@ -31,6 +28,8 @@ pub(super) struct RetiredNode<'a> {
 pub(super) struct Progress {
     /// Whether the node's own last erasures are applied.
     has_last_notes: bool,
+    /// The entries of the last merged part that the statements were applied to.
+    last_merge: Option<Range<u64>>,
     /// The open orders that are done, each with the number of messages.
     pub(super) erased: BTreeMap<String, u64>,
     /// The orders that are in progress, each with the number of messages so far.
@@ -72,19 +71,12 @@ impl Progress {
 impl<'a> RetiredNode<'a> {
     pub(super) fn open(
         fleet: &'a Fleet,
-        listed: &RosterNode,
+        listed: &'a RosterNode,
         key: &'a FleetKey,
     ) -> Result<Self, FleetError> {
         let archive = fleet.archive.node(listed.did);
         let progress = fleet.read_state(&Progress::name(&listed.did))?;
-        Ok(Self {
-            fleet,
-            archive,
-            size: listed.size(),
-            is_retired: listed.state == NodeState::Retired,
-            key,
-            progress,
-        })
+        Ok(Self { fleet, archive, listed, key, progress })
     }
 
     /// Executes the open `orders`, and expires the messages that ended by the time `expired`.
@@ -97,8 +89,8 @@ impl<'a> RetiredNode<'a> {
         if !self.progress.has_last_notes {
             self.apply_last_notes()?;
         }
-        if !self.is_retired {
-            self.delete_late_keys()?;
+        if self.listed.state != NodeState::Retired {
+            self.erase_late_merge()?;
         }
         if let Some(interrupted) = self.fleet.archive.keys.get(&self.statement_name())? {
             let statement = ErasedEntries::verify(&interrupted.bytes, &self.key.signer().public());
@@ -128,7 +120,7 @@ impl<'a> RetiredNode<'a> {
 
     /// Finishes the erasures of the node's last upload, which may have been interrupted.
     fn apply_last_notes(&mut self) -> Result<(), FleetError> {
-        let (mut parts, mut next) = (PartReader::new(self.archive.clone()), self.size);
+        let (mut parts, mut next) = (PartReader::new(self.archive.clone()), self.listed.size());
         let mut pending = Destruction::default();
         while let commits @ [.., last] = &read_intact(&mut parts, next)?[..] {
             let records = commits.iter().flat_map(|it| (it.first..).zip(&it.pieces));
@@ -140,19 +132,23 @@ impl<'a> RetiredNode<'a> {
         self.save(&Stop::End)
     }
 
-    /// [FLT-8] Deletes the keys of an unfinished merge. A frozen node's last request can bring them after an
-    /// erasure has destroyed them in the recent parts.
-    fn delete_late_keys(&self) -> Result<(), ArchiveError> {
-        let merged = self.archive.parts(Shelf::Keys, false, self.size.saturating_sub(1))?;
-        let Some(part) = merged.last() else { return Ok(()) };
-        let recent = self.archive.parts(Shelf::Records, true, part.first)?;
-        let follow = |end, next: &Part| if next.contains(end) { next.end } else { end };
-        let is_duplicate = recent.iter().fold(part.first, follow) >= self.size;
-        if is_duplicate && !self.archive.parts(Shelf::Records, false, part.end - 1)?.contains(part)
-        {
-            self.archive.keys.delete([part.name(Shelf::Keys)])?;
-        }
-        Ok(())
+    /// [FLT-8] Applies the statements to a merged part that is new. A frozen node's last request can bring
+    /// one, with keys that are already destroyed in the recent parts.
+    fn erase_late_merge(&mut self) -> Result<(), FleetError> {
+        let merged =
+            self.archive.parts(Shelf::Keys, false, self.listed.size().saturating_sub(1))?;
+        let last = merged.last().map(|part| part.first..part.end);
+        let Some(last) = last.filter(|it| Some(it) != self.progress.last_merge.as_ref()) else {
+            return Ok(());
+        };
+        let mut destruction = Destruction::default();
+        self.archive.clone().listed_as(self.listed, true)?.each_statement(|statement| {
+            let pieces = statement.pieces.iter().filter(|it| *it.end() >= last.start);
+            destruction.add_expired(pieces.cloned());
+        })?;
+        destruction.apply(&self.archive)?;
+        self.progress.last_merge = Some(last);
+        self.save(&Stop::End)
     }
 
     /// Continues the erasure in progress, or starts the next. Returns `false` if there is none.
@@ -194,7 +190,6 @@ impl<'a> RetiredNode<'a> {
         mut select: impl FnMut(u64, &Record) -> bool,
     ) -> Result<Stop, FleetError> {
         let (mut parts, mut pieces) = (PartReader::new(self.archive.clone()), Vec::new());
-        let mut deleted = None;
         let stop = 'parts: loop {
             let commits = read_intact(&mut parts, pass.next)?;
             if commits.is_empty() {
@@ -210,9 +205,13 @@ impl<'a> RetiredNode<'a> {
                         pass.skipped.push(pass.next..part.first);
                         pass.next = part.first;
                     }
-                    Some(part) if deleted != Some(part) && self.is_leftover(part, pass.next)? => {
-                        deleted = Some(part);
-                        self.archive.keys.delete([part.name(Shelf::Keys)])?;
+                    Some(part) if self.is_leftover(part, pass.next)? => {
+                        // The object stays, because its records may still be on their way.
+                        let mut destruction = Destruction::default();
+                        destruction.add_expired([pass.next..=part.end - 1]);
+                        destruction.apply(&self.archive)?;
+                        pass.skipped.push(pass.next..part.end);
+                        pass.next = part.end;
                     }
                     Some(part) => break Stop::Unreadable(part),
                     None => {
@@ -274,7 +273,7 @@ impl<'a> RetiredNode<'a> {
     /// keys must not outlast an erasure, because the records could return.
     fn is_leftover(&self, part: Part, index: u64) -> Result<bool, ArchiveError> {
         let name = part.name(Shelf::Records);
-        Ok(index >= self.size && self.archive.records.get_part(&name)?.is_none())
+        Ok(index >= self.listed.size() && self.archive.records.get_part(&name)?.is_none())
     }
 
     /// Stores the progress, and fails if the pass can't continue.

@@ -189,7 +189,11 @@ impl Node {
         let uploaded = match timeout(SLOW, &mut upload).await {
             Ok(uploaded) => uploaded,
             Err(_elapsed) => {
-                warn(&"the storage is slow or does not respond");
+                warn(&IS_SLOW);
+                archiving
+                    .fleet
+                    .iter()
+                    .for_each(|it| it.set_upload_trouble(Some(IS_SLOW.to_owned())));
                 upload.await
             }
         };
@@ -217,8 +221,6 @@ impl Node {
             }
             if self.is_waiting_for_fleet() {
                 self.end_wait(archiving, fleet).await?;
-            } else if fleet.lease.is_over() {
-                self.report_to_fleet(fleet, Occasion::Update).await?;
             }
             self.upload_entries(archiving, fleet.listed_size()).await
         };
@@ -229,10 +231,13 @@ impl Node {
         if uploaded.as_ref().is_err_and(UploadError::is_fatal) {
             return uploaded;
         }
-        fleet.set_upload_trouble(uploaded.as_ref().err());
+        let needs_report = matches!(uploaded, Err(UploadError::Unreported));
+        let trouble = uploaded.as_ref().err().filter(|_| !needs_report);
+        fleet.set_upload_trouble(trouble.map(ToString::to_string));
         let reported = self.report_to_fleet(fleet, Occasion::Update).await;
         match reported {
-            Err(error) if error.is_fatal() || uploaded.is_ok() => Err(error),
+            Err(error) if error.is_fatal() || trouble.is_none() => Err(error),
+            Ok(()) if needs_report && !fleet.lease.is_over() => Ok(true),
             _ => uploaded,
         }
     }
@@ -307,4 +312,5 @@ const START_WAIT: Duration = Duration::from_secs(5);
 const STOP_WAIT: Duration = Duration::from_secs(20);
 /// The time after which an upload causes a warning.
 const SLOW: Duration = Duration::from_secs(15);
+const IS_SLOW: &str = "the storage is slow or does not respond";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -4,28 +4,28 @@ mod erasing;
 mod order;
 mod report;
 mod report_object;
+mod reporting;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use bytes::Bytes;
 use cmtp_client::archive::{Archive, ArchiveError, NodeArchive, StoredRoster};
 use cmtp_codec::fleet::{Certificate, NodeState, Pin, Roster, RosterNode};
-use cmtp_codec::{Digest, PolicyFiles, PublicKey, Verified};
+use cmtp_codec::{PublicKey, Verified};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::config::{ApiKey, Config, ConfigError, FleetSettings};
+use crate::config::{Config, ConfigError, FleetSettings};
 use crate::node::archive::on_own_thread;
 pub(crate) use crate::node::fleet::order::Order;
-pub(crate) use crate::node::fleet::report::{NodeReport, Occasion};
+pub(crate) use crate::node::fleet::report::NodeReport;
 pub(crate) use crate::node::fleet::report_object::ReportObject;
+pub(super) use crate::node::fleet::reporting::Occasion;
+use crate::node::fleet::reporting::Reported;
 use crate::node::{Node, NodeError};
 use crate::node_keys::{NodeKeys, RootKey};
-use crate::services::iam::listener_policy::ListenerPolicy;
 use crate::storage::archive::{Lease, UploadError};
 
 /// What a node knows of its fleet.
@@ -37,8 +37,7 @@ pub(crate) struct Membership {
     pub(super) lease: Lease,
     roster: watch::Sender<Option<Arc<Verified<Roster>>>>,
     state: Mutex<State>,
-    /// The last report, and its time. The lock is held while the next is written.
-    reported: Mutex<Option<(NodeReport, Instant)>>,
+    reported: Mutex<Reported>,
 }
 
 #[derive(Default)]
@@ -111,8 +110,8 @@ impl Membership {
         self.roster().and_then(|it| it.find(&self.own.did).map(RosterNode::size)).unwrap_or(0)
     }
 
-    pub(super) fn set_upload_trouble(&self, error: Option<&UploadError>) {
-        self.state.lock().upload_trouble = error.map(ToString::to_string);
+    pub(super) fn set_upload_trouble(&self, trouble: Option<String>) {
+        self.state.lock().upload_trouble = trouble;
     }
 
     /// Reads the roster, and returns this node's line. Blocks.
@@ -210,81 +209,6 @@ impl Node {
         }
         Ok(self.is_certified())
     }
-
-    /// Writes the node's report, if it has changed or is due.
-    pub(super) async fn report_to_fleet(
-        &self,
-        fleet: &Arc<Membership>,
-        occasion: Occasion,
-    ) -> Result<(), UploadError> {
-        let (fleet, live) = (Arc::clone(fleet), self.pipeline.live());
-        let (log, archived) = (
-            self.pipeline.ledger.journal.log_number(),
-            self.monitor.archived.load(Ordering::Relaxed),
-        );
-        let keys = self.pipeline.iam.keys.get();
-        let keeps_stop = occasion == Occasion::Update && self.is_waiting_for_fleet();
-        let policies = policy_digest(self.pipeline.iam.policies.get().policies().note());
-        on_own_thread(move || {
-            let api_keys = live.config.public_apis().map(|api| {
-                let keys = live.config.api_key_file(&api.name).list();
-                (
-                    api.name.to_string(),
-                    keys.map_or_else(
-                        |_| NodeReport::INVALID_KEYS.to_owned(),
-                        |it| ApiKey::digest_of(&it),
-                    ),
-                )
-            });
-            let api_keys = api_keys.collect();
-            let mut reported = fleet.reported.lock();
-            let state = fleet.state.lock();
-            let erased = state.erased.iter().filter(|(_, done)| done.entries <= archived);
-            let report = NodeReport {
-                name: fleet.name.clone(),
-                log,
-                stopped_at: (occasion == Occasion::Stop).then_some(archived),
-                api_keys,
-                policies,
-                erased: erased.map(|(id, done)| (id.clone(), done.messages)).collect(),
-                trouble: state.upload_trouble.clone().or_else(|| state.erasure_trouble.clone()),
-            };
-            // A thread from before the stop may come after the last report.
-            let is_current = |(last, time): &(NodeReport, Instant)| {
-                last.stopped_at.is_some()
-                    || occasion == Occasion::Update
-                        && *last == report
-                        && time.elapsed() < NodeReport::INTERVAL
-                        && !fleet.lease.is_over()
-            };
-            // The previous run's report has the erasures that it did.
-            if !state.is_resumed || reported.as_ref().is_some_and(is_current) {
-                return Ok(());
-            }
-            drop(state);
-            let object = ReportObject::read_to_replace(&fleet.own)?;
-            if object.is_countersigned(&fleet.id) {
-                return Err(UploadError::Retired("retired or lost"));
-            }
-            // [FLT-14] A node that waits serves no call, so the report of its last stop stays true.
-            if keeps_stop && object.report().is_some_and(|it| it.report.stopped_at.is_some()) {
-                return Ok(());
-            }
-            fleet.lease.renew(NodeReport::LEASE, || object.write(&report, &keys))?;
-            *reported = Some((report, Instant::now()));
-            Ok(())
-        })
-        .await
-    }
-}
-
-/// Returns the digest of the policy files in `listing`, without the one that names the node's own listener.
-fn policy_digest(listing: &[u8]) -> Option<String> {
-    let files = PolicyFiles::from_listing(listing).ok()?;
-    let shared = files.iter().filter(|(name, _)| *name != ListenerPolicy::FILE);
-    let lines =
-        String::from_iter(shared.map(|(name, text)| format!("{name} {}\n", Digest::of(text))));
-    Some(Digest::of(lines.as_bytes()).to_string())
 }
 
 const HOST_NAME: &str = "/proc/sys/kernel/hostname";

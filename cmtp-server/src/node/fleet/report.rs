@@ -32,17 +32,6 @@ pub(crate) struct StoredReport {
     pub(crate) certificate: Option<Certificate>,
 }
 
-/// The reason for writing a report.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Occasion {
-    /// The node is about to serve.
-    Start,
-    /// The last report may have changed, or be due.
-    Update,
-    /// The node has archived everything, and exits.
-    Stop,
-}
-
 impl NodeReport {
     /// The time after which a running node repeats its report.
     pub(super) const INTERVAL: Duration = Duration::from_secs(20);

@@ -1,0 +1,155 @@
+//! [FLT-14] When a node writes its report, and what that says.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use cmtp_client::archive::ArchiveError;
+use cmtp_codec::{Digest, PolicyFiles};
+
+use crate::config::{ApiKey, Config};
+use crate::node::Node;
+use crate::node::archive::on_own_thread;
+use crate::node::fleet::{Membership, NodeReport, ReportObject};
+use crate::node_keys::NodeKeys;
+use crate::services::iam::listener_policy::ListenerPolicy;
+use crate::storage::archive::UploadError;
+
+/// The reason for writing a report.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) enum Occasion {
+    /// The node is about to serve.
+    Start,
+    /// The last report may have changed, or be due.
+    Update,
+    /// The node has archived everything, and exits.
+    Stop,
+}
+
+/// The reports of this run. No lock is held during a request, so that a hung one delays no other.
+#[derive(Default)]
+pub(super) struct Reported {
+    /// The last one that was written, and its time.
+    last: Option<(NodeReport, Instant)>,
+    /// The number of those that were begun.
+    begun: u64,
+    /// Whether that of the stop is among them.
+    is_stopping: bool,
+}
+
+/// A report to write.
+struct Draft {
+    report: NodeReport,
+    occasion: Occasion,
+    /// Whether the node waited for its fleet when this was made.
+    is_waiting: bool,
+    keys: Arc<NodeKeys>,
+}
+
+impl Node {
+    /// Writes the node's report, if it has changed or is due.
+    pub(in crate::node) async fn report_to_fleet(
+        &self,
+        fleet: &Arc<Membership>,
+        occasion: Occasion,
+    ) -> Result<(), UploadError> {
+        let fleet = Arc::clone(fleet);
+        let live = self.pipeline.live();
+        let log = self.pipeline.ledger.journal.log_number();
+        let archived = self.monitor.archived.load(Ordering::Relaxed);
+        let keys = self.pipeline.iam.keys.get();
+        let is_waiting = self.is_waiting_for_fleet();
+        let policies = policy_digest(self.pipeline.iam.policies.get().policies().note());
+        on_own_thread(move || {
+            let api_keys = api_key_digests(&live.config).collect();
+            let state = fleet.state.lock();
+            // The previous run's report has the erasures that it did.
+            if !state.is_resumed {
+                return Ok(());
+            }
+            let erased = state.erased.iter().filter(|(_, done)| done.entries <= archived);
+            let report = NodeReport {
+                name: fleet.name.clone(),
+                log,
+                stopped_at: (occasion == Occasion::Stop).then_some(archived),
+                api_keys,
+                policies,
+                erased: erased.map(|(id, done)| (id.clone(), done.messages)).collect(),
+                trouble: state.upload_trouble.clone().or_else(|| state.erasure_trouble.clone()),
+            };
+            drop(state);
+            Draft { report, occasion, is_waiting, keys }.send(&fleet)
+        })
+        .await
+    }
+}
+
+impl Draft {
+    /// Writes it, unless it is an update that is not needed. Blocks.
+    fn send(&self, fleet: &Membership) -> Result<(), UploadError> {
+        let mut reported = fleet.reported.lock();
+        let is_current = |(last, time): &(NodeReport, Instant)| {
+            *last == self.report && time.elapsed() < NodeReport::INTERVAL && !fleet.lease.is_over()
+        };
+        if self.occasion == Occasion::Update && reported.last.as_ref().is_some_and(is_current) {
+            return Ok(());
+        }
+        reported.begun += 1;
+        reported.is_stopping |= self.occasion == Occasion::Stop;
+        let number = reported.begun;
+        drop(reported);
+        let mut attempts = 1;
+        loop {
+            match self.attempt(fleet, number) {
+                // An earlier report of this run may have arrived late.
+                Err(UploadError::Storage(ArchiveError::Conflict { .. })) if attempts < ATTEMPTS => {
+                    attempts += 1;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    fn attempt(&self, fleet: &Membership, number: u64) -> Result<(), UploadError> {
+        let object = ReportObject::read_to_replace(&fleet.own)?;
+        if object.is_countersigned(&fleet.id) {
+            return Err(UploadError::Retired("retired or lost"));
+        }
+        // A report that is begun after this check changes the object, and so fails the write's condition.
+        let Reported { begun, is_stopping, .. } = *fleet.reported.lock();
+        let is_unwanted = match self.occasion {
+            Occasion::Start => is_stopping,
+            Occasion::Update => {
+                let is_of_stop =
+                    || object.report().is_some_and(|it| it.report.stopped_at.is_some());
+                // A node that waits serves no call, so the report of its last stop stays true.
+                is_stopping || begun > number || self.is_waiting && is_of_stop()
+            }
+            Occasion::Stop => false,
+        };
+        if !is_unwanted {
+            fleet.lease.renew(NodeReport::LEASE, || object.write(&self.report, &self.keys))?;
+            fleet.reported.lock().last = Some((self.report.clone(), Instant::now()));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the name of each API, with the digest of its keys. Blocks.
+fn api_key_digests(config: &Config) -> impl Iterator<Item = (String, String)> {
+    config.public_apis().map(|api| {
+        let digest = config.api_key_file(&api.name).list().map(|it| ApiKey::digest_of(&it));
+        (api.name.to_string(), digest.unwrap_or_else(|_| NodeReport::INVALID_KEYS.to_owned()))
+    })
+}
+
+/// Returns the digest of the policy files in `listing`, without the one that names the node's own listener.
+fn policy_digest(listing: &[u8]) -> Option<String> {
+    let files = PolicyFiles::from_listing(listing).ok()?;
+    let shared = files.iter().filter(|(name, _)| *name != ListenerPolicy::FILE);
+    let lines =
+        String::from_iter(shared.map(|(name, text)| format!("{name} {}\n", Digest::of(text))));
+    Some(Digest::of(lines.as_bytes()).to_string())
+}
+
+const ATTEMPTS: usize = 3;
