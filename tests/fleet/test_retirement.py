@@ -151,21 +151,48 @@ class Retirement(Fleet):
         self.assertNotEqual(self.storage.request("GET", merge), keys)
         self.audit()
 
-    def test_a_merge_that_ends_after_a_revocation_loses_nothing(self):
-        # [FLT-8]
+    def hold(self, pattern):
+        """Holds the node's next such request. Returns two events: that it is held, and one that releases it."""
         held, released = threading.Event(), threading.Event()
         self.addCleanup(released.set)
+        self.node.line.before = pattern, lambda: (held.set(), released.wait(300))
+        return held, released
+
+    def test_an_erasure_waits_for_the_last_upload_of_a_revoked_node(self):
+        # [FLT-8]
         self.node.call(self.bob, b"kept")
+        self.node.wait_for_archive()
+        held, released = self.hold(rb"PUT \S*/recent/keys/")
+        self.node.call(self.ada, b"private")
+        self.assertTrue(held.wait(30))
+        self.fleet("retire", "1", "--revoke", "--yes")
+        self.erase_ada()
+        self.assertNotIn("erasure", self.maintain().stdout)
+        released.set()
+        self.assertEqual(self.node.process.wait(60), 1)
+        until("the erasure is done", lambda: "done on every node" in self.maintain().stdout or time.sleep(2), 150)
+        self.audit()
+        # Without the roster, a search also reads the entries after the revocation.
+        self.remove(f"records/{self.prefix}/fleet/roster")
+        found = self.cmtp("audit", "search", self.url, "--keys", self.keys_url, "--json", code=None).stdout
+        self.assertEqual([user in found for user in ("api_key/bob", "api_key/ada")], [True, False])
+
+    def test_a_merge_that_arrives_after_an_erasure_loses_nothing(self):
+        # [FLT-8] [FLT-14]
+        self.node.stop()
+        self.node.start(AWS_TIMEOUT="5m").call(self.bob, b"kept")
         self.node.call(self.ada, b"private")
         self.node.wait_for_archive()
-        self.node.line.before = rb"PUT /records/\S*/z\w+/records/", lambda: (held.set(), released.wait(60))
+        merged = self.storage.list(f"records/{self.node.directory}/records/")
+        held, released = self.hold(rb"PUT /records/\S*/z\w+/records/")
         until("the node merges", lambda: self.node.call(self.bob, os.urandom(500_000)) and held.wait(0.5))
-        self.fleet("retire", "1", "--revoke", "--yes")
+        self.node.line.cut(rb"[A-Z]+ \S*/report ")
+        self.assertIn("is lost", self.retire_once_silent("1"))
         self.erase_ada()
         self.assertIn("done on every node", self.maintain().stdout)
         released.set()
         self.assertEqual(self.node.process.wait(60), 1)
-        self.assertTrue(self.storage.list(f"records/{self.node.directory}/records/"))
+        self.assertEqual(len(self.storage.list(f"records/{self.node.directory}/records/")), len(merged) + 1)
         self.audit()
         self.assertEqual([self.texts(it) for it in ("kept", "private")], [1, 0])
         self.fleet("erase", "--user", "api_key/bob", "--yes")

@@ -89,9 +89,14 @@ impl Fleet {
         let now = clock::now().min(storage_time);
         let expired = self.retention.map(|age| now.saturating_sub(micros(age)));
         for listed in roster.nodes.iter().filter(|it| it.state != NodeState::Active) {
-            let node = RetiredNode::open(self, listed, key);
-            if let Err(error) = node.and_then(|it| it.maintain(&roster.erasures, expired, deadline))
-            {
+            let maintain = || {
+                let node = RetiredNode::open(self, listed, key)?;
+                match node.may_upload(storage_time)? {
+                    true => Ok(()),
+                    false => node.maintain(&roster.erasures, expired, deadline),
+                }
+            };
+            if let Err(error) = maintain() {
                 outcome.problems.push(format!("node {}: {error}", listed.certificate.number));
             }
         }

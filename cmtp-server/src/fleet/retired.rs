@@ -11,7 +11,7 @@ use cmtp_codec::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
 
 use crate::fleet::{Fleet, FleetError, FleetKey};
-use crate::node::fleet::Order;
+use crate::node::fleet::{NodeReport, Order, ReportObject};
 use crate::storage::archive::{Destruction, check_key_storage};
 
 /// The archive of a retired, lost or revoked node.
@@ -77,6 +77,22 @@ impl<'a> RetiredNode<'a> {
         let archive = fleet.archive.node(listed.did);
         let progress = fleet.read_state(&Progress::name(&listed.did))?;
         Ok(Self { fleet, archive, listed, key, progress })
+    }
+
+    /// [FLT-8] Returns whether the node may still start uploads at the storage's time `now`, and keeps it from
+    /// renewing its lease. Only a revocation does not wait for its silence.
+    pub(super) fn may_upload(&self, now: u64) -> Result<bool, ArchiveError> {
+        if self.listed.state != NodeState::Revoked || self.progress.has_last_notes {
+            return Ok(false);
+        }
+        let object = ReportObject::read_to_replace(&self.archive)?;
+        if object.report().is_some_and(|it| it.report.stopped_at.is_some()) {
+            return Ok(false);
+        }
+        match object.is_countersigned(&self.fleet.id) {
+            true => Ok(object.age(now) < NodeReport::SILENCE),
+            false => object.countersign(self.key.signer()).map(|_or_next_run| true),
+        }
     }
 
     /// Executes the open `orders`, and expires the messages that ended by the time `expired`.
@@ -194,10 +210,10 @@ impl<'a> RetiredNode<'a> {
             let commits = read_intact(&mut parts, pass.next)?;
             if commits.is_empty() {
                 let keys = self.next_part(Shelf::Keys, pass.next)?;
-                let end = keys.map_or(u64::MAX, |it| it.first);
+                let end = keys.map_or(u64::MAX, |it| it.first).max(pass.next + 1);
                 // Missing keys may return, so only entries without any object need no erasure.
                 let records = self.next_part(Shelf::Records, pass.next)?;
-                if let Some(part) = records.filter(|it| it.first.max(pass.next) < end) {
+                if let Some(part) = records.filter(|it| it.first < end) {
                     break Stop::Unreadable(part);
                 }
                 match keys {
@@ -205,13 +221,15 @@ impl<'a> RetiredNode<'a> {
                         pass.skipped.push(pass.next..part.first);
                         pass.next = part.first;
                     }
-                    Some(part) if self.is_leftover(part, pass.next)? => {
-                        // The object stays, because its records may still be on their way.
+                    // [ARC-2] These keys must not outlast an erasure. Their object stays, because its
+                    // records may still be on their way.
+                    Some(part) if pass.next >= self.listed.size() => {
+                        let end = records.map_or(part.end, |it| it.first.min(part.end));
                         let mut destruction = Destruction::default();
-                        destruction.add_expired([pass.next..=part.end - 1]);
+                        destruction.add_expired([pass.next..=end - 1]);
                         destruction.apply(&self.archive)?;
-                        pass.skipped.push(pass.next..part.end);
-                        pass.next = part.end;
+                        pass.skipped.push(pass.next..end);
+                        pass.next = end;
                     }
                     Some(part) => break Stop::Unreadable(part),
                     None => {
@@ -267,13 +285,6 @@ impl<'a> RetiredNode<'a> {
     fn next_part(&self, shelf: Shelf, index: u64) -> Result<Option<Part>, ArchiveError> {
         let parts = |is_recent| self.archive.parts(shelf, is_recent, index);
         Ok([parts(true)?, parts(false)?].concat().into_iter().min_by_key(|part| part.first))
-    }
-
-    /// [ARC-2] Returns whether `part` has no records, and no checkpoint covers its entries from `index`. Its
-    /// keys must not outlast an erasure, because the records could return.
-    fn is_leftover(&self, part: Part, index: u64) -> Result<bool, ArchiveError> {
-        let name = part.name(Shelf::Records);
-        Ok(index >= self.listed.size() && self.archive.records.get_part(&name)?.is_none())
     }
 
     /// Stores the progress, and fails if the pass can't continue.

@@ -113,7 +113,7 @@ impl Draft {
     fn attempt(&self, fleet: &Membership, number: u64) -> Result<(), UploadError> {
         let object = ReportObject::read_to_replace(&fleet.own)?;
         if object.is_countersigned(&fleet.id) {
-            return Err(UploadError::Retired("retired or lost"));
+            return Err(UploadError::Retired("no longer active"));
         }
         // A report that is begun after this check changes the object, and so fails the write's condition.
         let Reported { begun, is_stopping, .. } = *fleet.reported.lock();

@@ -108,6 +108,7 @@ impl Uploader {
         let sizes = (tree.size, known.min(tree.size));
         if is_whole && (!is_published || progress.published != sizes) {
             let growth = self.log.growth(&tree, sizes.1)?;
+            self.lease.check()?;
             self.archive.records.put(NodeArchive::CHECKPOINT, growth.to_string())?;
             (progress.published, is_published) = (sizes, true);
         }
