@@ -138,7 +138,10 @@ pub(super) fn is_for_shared_caches(headers: &HeaderMap) -> bool {
         Some(seconds) => seconds.bytes().any(|digit| matches!(digit, b'1'..=b'9')),
         None => headers.get(header::EXPIRES).is_some_and(is_in_future),
     };
-    let may_be_reused = has(&["public", "s-maxage", "stale-while-revalidate", "stale-if-error"])
+    let may_be_stale = (has(&["max-age"]) || headers.contains_key(header::EXPIRES))
+        && has(&["stale-while-revalidate", "stale-if-error"]);
+    let may_be_reused = has(&["public", "s-maxage"])
+        || may_be_stale
         || is_fresh && !directives.iter().any(|it| it == "no-cache");
     let has_own_header = headers.keys().any(|name| is_for_cdn(name.as_str()));
     has_own_header || may_be_reused && !has(&["private", "no-store"])
@@ -215,6 +218,8 @@ mod tests {
                 "{control}; {expires}"
             );
         }
+        let only_stale = [(header::CACHE_CONTROL, HeaderValue::from_static("stale-if-error=60"))];
+        assert!(!is_for_shared_caches(&HeaderMap::from_iter(only_stale)));
     }
 
     #[test]
