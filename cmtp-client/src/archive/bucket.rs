@@ -132,7 +132,7 @@ impl Bucket {
         self.get_up_to(name, OBJECT_MAX)
     }
 
-    /// Like [`Bucket::get`], for a signed object that counts as absent if it is invalid, and so if it is too large.
+    /// Reads an object whose signature the caller checks. One that is too large counts as absent, like an invalid one.
     pub fn get_signed(&self, name: &str) -> Result<Option<Object>, ArchiveError> {
         match self.get(name) {
             Err(ArchiveError::Damaged { .. }) => Ok(None),
@@ -140,7 +140,7 @@ impl Bucket {
         }
     }
 
-    /// Like [`Bucket::get_signed`], before [`Bucket::replace`]. An object that is too large has no tag, so it is deleted.
+    /// Reads an object for [`Bucket::replace`]. One that is too large is deleted, because its tag is not read.
     pub fn get_to_replace(&self, name: &str) -> Result<Option<Object>, ArchiveError> {
         match self.get(name) {
             Err(ArchiveError::Damaged { .. }) => self.delete([name.to_owned()]).map(|()| None),
@@ -188,7 +188,7 @@ impl Bucket {
     }
 
     /// Lists the names of up to `max` objects in `directory` that sort behind `after`, in ascending order.
-    /// The name of an object in a subdirectory starts with that.
+    /// An object in a subdirectory has a name such as `copy/NAME`.
     pub fn list(
         &self,
         directory: &str,
@@ -197,7 +197,7 @@ impl Bucket {
     ) -> Result<Vec<String>, ArchiveError> {
         let path = self.path(directory);
         let prefix = format!("{path}/");
-        // A name that was listed is not escaped again.
+        // `after` may come from a listing, so it must not be escaped a second time.
         let offset = Path::parse(format!("{prefix}{after}")).ok().filter(|_| !after.is_empty());
         let objects = match offset {
             None => self.store.list(Some(&path)),

@@ -56,7 +56,7 @@ pub enum UploadError {
         /// The object that names it.
         object: String,
     },
-    /// The node's fleet may have given it up.
+    /// The node's lease has ended, so its fleet may have listed it as lost.
     #[error("the node's last report to its fleet is too old; uploads continue after the next one")]
     Unreported,
     /// An earlier run found this reason to stop.

@@ -115,7 +115,7 @@ impl Draft {
         if object.is_countersigned(&fleet.id) {
             return Err(UploadError::Retired("no longer active"));
         }
-        // A report that is begun after this check changes the object, and so fails the write's condition.
+        // If a newer report is written after this check, the condition of this one's write fails.
         let Reported { begun, is_stopping, .. } = *fleet.reported.lock();
         let is_unwanted = match self.occasion {
             Occasion::Start => is_stopping,

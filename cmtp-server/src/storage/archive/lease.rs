@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::storage::archive::UploadError;
 
-/// A handle to that time. It has no limit until it is first renewed.
+/// A node's permission to upload, which each report renews. A single node never reports, and has no limit.
 ///
 /// The fleet can list a silent node as lost, and then erase in its archive. A node that was only frozen must
 /// not continue its upload afterwards.
