@@ -6,6 +6,7 @@
 
 mod attribution;
 mod body_format;
+mod case;
 pub mod grpc;
 mod headers;
 mod link;
@@ -25,6 +26,7 @@ use cmtp_spec::{FieldIndex, Step, binding};
 
 pub use self::attribution::Attribution;
 pub use self::body_format::BodyFormat;
+pub use self::case::fold_case;
 pub use self::headers::{
     Headers, HeadersTooLarge, RepeatedHeader, check_repeats, header_name, is_always_secret,
     is_dropped, is_listed_not_secret, is_reserved, is_secret, is_signature, with_hyphens,

@@ -47,8 +47,16 @@ def readings(root: str, path: bytes) -> set[str]:
     return {_target(root, segments) for segments in _variants(path)}
 
 
+def _fold_fully(text: str) -> str:
+    return text.lower().upper().replace("\u0307", "").lower()
+
+
+def _fold_each_letter(text: str) -> str:
+    return "".join(it.upper() if len(it.upper()) == 1 else it for it in text).replace("\u0130", "I").lower()
+
+
 def folded_readings(root: str, path: bytes) -> set[str]:
-    folds: list[Callable[[str], str]] = [str.lower, lambda text: text.upper().lower()]
+    folds: list[Callable[[str], str]] = [str.lower, _fold_fully, _fold_each_letter]
     return {
         _target(root, tuple(fold(part.decode()).encode() if _is_utf8(part) else part for part in segments))
         for segments in _variants(path)

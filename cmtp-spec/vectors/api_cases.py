@@ -35,7 +35,7 @@ ACCEPTED = {
         /a%3F/b /a%23b/c /a//\b%255Cc /a//b%252F%252Fc /get/https%3A%2F%2Fa%2Fb%252Fc%3Fq%3D1
         /db/.%2Fsrc%2Fa.js /a%2F. /a%2F%2F. /.;x/a /%252e/a /.\a /.%2F.%252Fa /.%2F /.%2F%2Fa""",
     "Folded": """/ADMIN/Users /%41 /%2541 /%C3%89 /u%C5%BFers /adm%C4%B1n /%E2%84%AAey /%C4%B0 /stra%C3%9Fe
-        /%CE%9F%CE%A3 /A%FF/B /A%2FB""",
+        /%CE%9F%CE%A3 /A%FF/B /A%2FB /adm%C4%B0n /admI%CC%87n /cla%E1%BA%9E /stra%C3%9Fe/adm%C4%B0n""",
 }
 MALFORMED = ["", "a", "*", "http://a/", "/a b", "/a?b", "/a#b", "/a\tb", "/a\x7f", "/é", "//", "//a", "/\\a"]
 CLIMBING = r"""/. /.. /a/./b /a/../b /a/.. /%2e /%2E%2e/a /.%2e /%252e%252e /a%2F..%2Fb /a\..\b /a%5C.. /a%255C..

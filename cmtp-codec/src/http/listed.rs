@@ -1,6 +1,6 @@
 //! Lists of paths that no spelling of a path escapes.
 
-use crate::http::ApiPath;
+use crate::http::{ApiPath, fold_case};
 
 /// Paths, and prefixes that end in `*`. An earlier segment `*` matches any one segment.
 ///
@@ -89,23 +89,12 @@ impl Listed {
 
 /// Returns the segments of each reading in lower case.
 fn folded(path: &ApiPath<'_>) -> impl Iterator<Item = Vec<String>> {
-    // Java and .NET take `ſ` for `s`, and a server that uses lower case takes `ẞ` for `ß`. A letter's place does
-    // not matter.
-    let fold = |segment: &[u8]| {
-        String::from_utf8_lossy(segment)
-            .chars()
-            .flat_map(char::to_lowercase)
-            .flat_map(char::to_uppercase)
-            .flat_map(char::to_lowercase)
-            .filter(|&it| it != COMBINING_DOT)
-            .collect()
-    };
+    // A prefix may end inside a word, where `ς` is `σ`.
+    let fold = |segment: &[u8]| fold_case(&String::from_utf8_lossy(segment)).replace('ς', "σ");
     path.segmented().map(move |segments| segments.map(fold).collect())
 }
 
 const ANY: &str = "*";
-/// The lower case of `İ` is `i` and this dot in Rust, but only `i` in Java's `equalsIgnoreCase`.
-const COMBINING_DOT: char = '\u{307}';
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]

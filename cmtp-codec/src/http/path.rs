@@ -6,6 +6,7 @@ use cmtp_spec::{Opcode, Status, limits};
 
 use crate::fqmn::{Fqmn, encode_segment, parse};
 use crate::http::ApiName;
+use crate::http::case::FOLDS;
 use crate::http::reading::{READINGS_MAX, Reading};
 
 /// A valid `http-path`.
@@ -132,11 +133,9 @@ impl<'a> ApiPath<'a> {
         if !self.text.contains(|it: char| it.is_ascii_uppercase() || it == '%') {
             return Vec::new();
         }
-        // The second also maps letters such as `ſ` and `ı` to ASCII, as Java and .NET do.
-        let folds: [fn(&str) -> String; 2] =
-            [str::to_lowercase, |text| text.to_uppercase().to_lowercase()];
         let folded = self.readings.iter().flat_map(|reading| {
-            folds.map(|fold| {
+            let folds = if reading.segments().all(<[u8]>::is_ascii) { &FOLDS[..1] } else { &FOLDS };
+            folds.iter().map(|fold| {
                 let segments =
                     reading.segments().map(|segment| match std::str::from_utf8(segment) {
                         Ok(text) => fold(text).into_bytes(),

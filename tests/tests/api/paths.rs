@@ -102,8 +102,10 @@ async fn no_spelling_avoids_a_forbid() {
             scene.passes(&door, &Call::new(&format!("{method} {twin}")));
         }
     }
-    // U+0131 is `I` in upper case.
-    scene.rejects(&door, &get("/adm%C4%B1n"), 403);
+    // Java takes `ı` and `İ` for `i`.
+    for path in ["/adm%C4%B1n", "/adm%C4%B0n", "/admI%CC%87n"] {
+        scene.rejects(&door, &get(path), 403);
+    }
     let response = scene.rejects(&door, &Call::new("POST /ADMIN"), 403);
     let layers = scene.proof(&door, response.id()).await;
     assert_eq!(layers.last().unwrap().step, Step::DISPATCH);

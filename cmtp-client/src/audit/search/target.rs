@@ -3,7 +3,7 @@
 use std::fmt;
 
 use cmtp_base::text;
-use cmtp_codec::http::{ApiName, ApiPath};
+use cmtp_codec::http::{ApiName, ApiPath, fold_case};
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Fqmn, Pattern, PublicKey};
 use cmtp_spec::{Opcode, binding};
@@ -151,10 +151,9 @@ fn derived_path(request: &Request) -> Option<String> {
     Some(segments.map(|it| format!("/{}", utf8_percent_encode(&it, NON_ALPHANUMERIC))).collect())
 }
 
-/// Compares as [`ApiPath::folded_readings`] does.
 fn is_same_but_for_case(left: &str, right: &str) -> bool {
     if left.is_ascii() && right.is_ascii() {
         return left.eq_ignore_ascii_case(right);
     }
-    left.to_lowercase() == right.to_lowercase() || left.to_uppercase() == right.to_uppercase()
+    fold_case(left) == fold_case(right)
 }
