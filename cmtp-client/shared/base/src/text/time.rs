@@ -72,7 +72,7 @@ pub fn seconds(text: &str, max: u64) -> Result<u64, BadDuration> {
 }
 
 /// Parses a point in time: `2026-12-24`, `2026-12-24 20:00`, `2026-12-24T20:00+01:00`, or how long
-/// ago, such as `2h`.
+/// ago as a [`period`], such as `2h` or `7y`.
 ///
 /// A month such as `2026-12` is its first day. A time without an offset is in UTC. A time before 1970 counts as the start of 1970.
 ///
@@ -94,7 +94,7 @@ pub fn time(text: &str) -> Result<SystemTime, BadTime> {
     let relative = || {
         // `10:30:00` is also a valid duration, but means a time of day.
         let span = typed.strip_suffix(" ago").or((!typed.contains(':')).then_some(typed))?;
-        let ago = duration(span).ok()?;
+        let ago = period(span).ok()?;
         Some(SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH))
     };
     let is_number = typed.parse::<u64>().is_ok();
@@ -193,8 +193,8 @@ mod tests {
         }
         assert_eq!(time("2026-03-01"), Ok(noon - Duration::from_secs(DAY / 2)));
         assert_eq!(time("1900-01-01"), Ok(UNIX_EPOCH));
-        for text in ["2d", "2 days ago"] {
-            let latest = |now: SystemTime| now - Duration::from_secs(2 * DAY);
+        for (text, days) in [("2d", 2), ("2 days ago", 2), ("7y", 2557), ("3 months ago", 93)] {
+            let latest = |now: SystemTime| now - Duration::from_secs(days * DAY);
             let before = latest(SystemTime::now());
             let parsed = time(text).unwrap();
             assert!((before..=latest(SystemTime::now())).contains(&parsed), "{text}");
