@@ -19,6 +19,9 @@ pub enum Hint {
         /// A member's name that differs only in case.
         similar: Option<String>,
     },
+    /// No request has the filter's user, but this user has the same name from another source, or in
+    /// another case.
+    SimilarUser(String),
     /// The filter asks for status 401, but a call without valid credentials is not journalled.
     NotJournalled,
     /// This many requests were left out because they are below a target of the filter.
@@ -42,14 +45,23 @@ pub(super) struct Hints<'a> {
     longer_target: Option<String>,
     /// Every name that a member has had. It is empty without `--member`.
     names: BTreeSet<String>,
+    /// The users whose names resemble that of `--user`, including that user.
+    similar_users: BTreeSet<String>,
 }
 
 impl<'a> Hints<'a> {
     pub(super) fn new(filter: &'a Filter) -> Self {
         let below = filter.below();
         let unseen_targets = (!filter.target.is_empty()).then(|| filter.only_targets());
-        let names = BTreeSet::new();
-        Self { filter, below, requests_below: 0, unseen_targets, longer_target: None, names }
+        Self {
+            filter,
+            below,
+            requests_below: 0,
+            unseen_targets,
+            longer_target: None,
+            names: BTreeSet::new(),
+            similar_users: BTreeSet::new(),
+        }
     }
 
     pub(super) fn learn(&mut self, index: u64, record: &Record) {
@@ -61,6 +73,12 @@ impl<'a> Hints<'a> {
     /// Takes each request in the period.
     pub(super) fn see(&mut self, request: &Request) {
         self.unseen_targets.take_if(|targets| targets.matches(request) == Some(true));
+        if let Some(typed) = &self.filter.user
+            && let Some(users) = request.user()
+        {
+            let is_similar = |user: &&str| name_of(user).eq_ignore_ascii_case(name_of(typed));
+            self.similar_users.extend(users.split(' ').filter(is_similar).map(str::to_owned));
+        }
     }
 
     /// Takes a request that does not match.
@@ -81,6 +99,10 @@ impl<'a> Hints<'a> {
             let similar = self.names.iter().find(|it| it.to_lowercase() == typed.to_lowercase());
             hints.push(Hint::UnknownMember { typed: typed.clone(), similar: similar.cloned() });
         }
+        if self.filter.user.as_ref().is_some_and(|user| !self.similar_users.contains(user)) {
+            let users = self.similar_users.into_iter().take(SIMILAR_USERS_MAX);
+            hints.extend(users.map(Hint::SimilarUser));
+        }
         let asks_for_401 = self.filter.status.is_some_and(|(low, high)| {
             (low..=high).contains(&401) && (low == high || !has_matches)
         });
@@ -99,3 +121,10 @@ impl<'a> Hints<'a> {
         hints
     }
 }
+
+/// Returns `ada` for `corp/ada`.
+fn name_of(user: &str) -> &str {
+    user.split_once('/').map_or(user, |(_source, name)| name)
+}
+
+const SIMILAR_USERS_MAX: usize = 5;

@@ -68,6 +68,11 @@ fn search_and_erasure_tell_customers_apart() {
     );
     assert!(notes.contains(&format!("--user {}\n", public.user_of("/acme/lost"))), "{notes}");
     assert_eq!(public.search(&["--user", "api/acme", "--text", "text", "--writes"]).0.len(), 2);
+    for typed in ["acme", "corp/acme", "api/Acme"] {
+        let (rows, notes) = public.search(&["--user", typed]);
+        assert!(rows.is_empty() && notes.contains("did you mean --user api/acme?"), "{notes}");
+    }
+    assert!(!notes.contains("did you mean"), "{notes}");
 
     public.erase(&["--user", "api/acme", "--for", "other"]);
     public

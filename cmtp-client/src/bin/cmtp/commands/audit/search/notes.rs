@@ -56,6 +56,9 @@ pub(super) fn hint(hint: &Hint) {
             };
             say!("cmtp: no member was named {}; {}", printable(typed), printable(&fix));
         }
+        Hint::SimilarUser(user) => {
+            say!("cmtp: did you mean --user {}?", printable(user));
+        }
         Hint::NotJournalled => {
             say!(
                 "cmtp: a call without valid credentials gets 401 and is not journalled; see the log of the node or door"
