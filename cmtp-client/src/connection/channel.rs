@@ -210,6 +210,16 @@ impl Channel {
         Ok(self.connect().await?.authenticator.check_log().await?)
     }
 
+    /// Stores the node's newest checkpoint, so that a later connection detects the loss of any entry
+    /// under it. [`Channel::broken_log`] reports a conflict. Other failures are ignored.
+    pub async fn store_checkpoint(&self) {
+        let connection = self.inner.state.lock().await.open();
+        if let Some(connection) = connection {
+            connection.authenticator.store_first_checkpoint().await;
+            connection.authenticator.store_newest_checkpoint().await;
+        }
+    }
+
     /// Like [`Channel::connect`], but retries for up to `timeout`.
     ///
     /// # Errors

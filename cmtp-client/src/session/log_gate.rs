@@ -122,6 +122,20 @@ impl Authenticator {
         }
     }
 
+    /// Requests the node's checkpoint, and stores it if the log only grew.
+    pub(crate) async fn store_newest_checkpoint(&self) -> Option<()> {
+        let wire = self.wire();
+        wire.log_seen().now_or_never()??;
+        let known = wire.logs.last(&wire.node).ok()??;
+        let answer = self.request_checkpoint(known.untrusted().size).await.ok()?;
+        let body = answer.body().filter(|_| answer.is_success())?;
+        let shown = Growth::parse(str::from_utf8(&body).ok()?).ok()?;
+        if let LogSeen::Broken(_) = take(&wire.logs, wire.keys(), Some(known), shown).await {
+            wire.distrust();
+        }
+        Some(())
+    }
+
     /// [LOG-27] Requests the node's checkpoint, without an entry in its journal.
     async fn request_checkpoint(&self, known: u64) -> Result<Answer, CallError> {
         let target = Fqmn::parse(&format!("{}:[{known}]", binding::LOG_CHECKPOINT));
@@ -137,16 +151,7 @@ async fn refresh(authenticator: Weak<Authenticator>) -> Option<()> {
     sleep(Duration::from_secs(limits::CHECKPOINT_REFRESH)).await;
     let authenticator = authenticator.upgrade()?;
     authenticator.log_gate.is_refresh_scheduled.store(false, Ordering::Relaxed);
-    let wire = authenticator.wire();
-    wire.log_seen().now_or_never()??;
-    let known = wire.logs.last(&wire.node).ok()??;
-    let answer = authenticator.request_checkpoint(known.untrusted().size).await.ok()?;
-    let body = answer.body().filter(|_| answer.is_success())?;
-    let shown = Growth::parse(str::from_utf8(&body).ok()?).ok()?;
-    if let LogSeen::Broken(_) = take(&wire.logs, wire.keys(), Some(known), shown).await {
-        wire.distrust();
-    }
-    Some(())
+    authenticator.store_newest_checkpoint().await
 }
 
 /// A node sends its checkpoint at once. The comparison includes a synced write to the home directory.

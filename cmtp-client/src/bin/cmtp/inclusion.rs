@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::ValueEnum;
+use cmtp_client::UntrustedLog;
 use cmtp_client::evidence::{EvidenceSource, ProofRequest, ProofRequestError};
 use cmtp_codec::log::Policy;
 use cmtp_codec::{LogInclusion, Replay, Seal, Unverified, Verified};
@@ -47,7 +48,7 @@ pub(crate) async fn with_receipt(
     }
     let mut message = replay.message.clone();
     let root = message.seal.keys.as_ref().map(|it| it.root);
-    loop {
+    let verified = loop {
         let result = timeout_at(until, request_proof(source, &message.seal)).await;
         let proof = result.map_err(|_elapsed| Failure::invalid(anyhow!(PROOF_TIMED_OUT)))??;
         message.seal.proof = Some(proof.into());
@@ -55,8 +56,8 @@ pub(crate) async fn with_receipt(
             Unverified::new(message.clone()).verify_under(root.as_ref(), policy.cloned());
         let verified = verified.map_err(Failure::invalid)?;
         match &verified.standing {
-            LogInclusion::Witnessed { .. } => return Ok(verified),
-            LogInclusion::Logged { .. } if wanted == ReceiptLevel::Proof => return Ok(verified),
+            LogInclusion::Witnessed { .. } => break verified,
+            LogInclusion::Logged { .. } if wanted == ReceiptLevel::Proof => break verified,
             // The node contacts its witnesses at every checkpoint.
             LogInclusion::Logged { .. } if Instant::now() + POLL_INTERVAL < until => {
                 sleep(POLL_INTERVAL).await
@@ -68,7 +69,15 @@ pub(crate) async fn with_receipt(
                 )));
             }
         }
+    };
+    // The checkpoint from the start of the connection does not cover the entry.
+    if let EvidenceSource::Quic(channel) = source {
+        let _elapsed = timeout_at(until, channel.store_checkpoint()).await;
+        if let Some((node, broken)) = root.zip(channel.broken_log()) {
+            return Err(Failure::invalid(UntrustedLog::Inconsistent { node, broken }));
+        }
     }
+    Ok(verified)
 }
 
 /// Requests an inclusion proof.
