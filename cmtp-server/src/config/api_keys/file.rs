@@ -21,6 +21,8 @@ pub struct ApiKeyFile {
 impl ApiKeyFile {
     /// The name of the file in the directory of its API.
     pub const NAME: &'static str = "api-keys.json";
+    /// The extension of the mark for [`Self::is_ignored`].
+    const IGNORED: &'static str = "ignored";
     /// The time for which a listener relies on one look at the file.
     pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -89,6 +91,24 @@ impl ApiKeyFile {
         {
             tracing::debug!(%error, file = %mark.display(), "can't mark the API keys as used");
         }
+    }
+
+    /// Records whether the API checks its own credentials, for the commands that have no configuration.
+    pub(crate) fn mark_as_ignored(&self, is_ignored: bool) {
+        let mark = self.path.with_extension(Self::IGNORED);
+        let marked = match (is_ignored, mark.exists()) {
+            (true, false) => write_whole(&mark, b"", Existing::Keep),
+            (false, true) => fs::remove_file(&mark),
+            _ => Ok(()),
+        };
+        if let Err(error) = marked {
+            tracing::debug!(%error, file = %mark.display(), "can't record who checks the credentials");
+        }
+    }
+
+    /// Returns whether the node last served the API with `auth = "api"`, and so rejects these keys.
+    pub fn is_ignored(&self) -> bool {
+        self.path.with_extension(Self::IGNORED).exists()
     }
 
     /// Returns whether a listener has used the file, and it no longer exists.

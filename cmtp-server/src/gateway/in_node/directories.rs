@@ -28,7 +28,9 @@ pub fn prepare_apis(
         let is_console = config.console.as_ref().is_some_and(|it| it.api == *api);
         let keys = ApiKeyFile::in_node(&config.data, api);
         let directory = directory_of(keys.path());
+        let is_ignored = config.apis_with_own_credentials().contains(&api);
         if directory.exists() {
+            keys.mark_as_ignored(is_ignored);
             continue;
         }
         let group = format!("{}/{api}", DoorUser::API_KEY);
@@ -59,6 +61,7 @@ pub fn prepare_apis(
         }
         create_private(directory)
             .map_err(|source| HttpsError::Write { path: directory.to_owned(), source })?;
+        keys.mark_as_ignored(is_ignored);
     }
     Ok(())
 }

@@ -141,6 +141,7 @@ impl Key {
                     key.user().id,
                     groups_text(&key)
                 ));
+                store.warn_if_ignored();
                 Ok(())
             }
             Command::List { store, output } => list(&store.open_all()?, output),

@@ -150,6 +150,18 @@ impl KeyStore {
         Self { api, place }
     }
 
+    /// Warns if a new key would not work, because the API checks its own credentials.
+    pub(super) fn warn_if_ignored(&self) {
+        if let Place::File(file) = &self.place
+            && file.is_ignored()
+        {
+            note(format_args!(
+                "warning: the node rejects this key while {} has auth = \"api\"; callers send the API's own credentials",
+                self.api
+            ));
+        }
+    }
+
     /// Returns all entries, and warns about the invalid ones.
     pub(crate) fn list(&self) -> anyhow::Result<Vec<ApiKey>> {
         match &self.place {

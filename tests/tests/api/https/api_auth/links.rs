@@ -148,6 +148,16 @@ fn earlier_links_work_after_a_route_moves_here_and_a_move_back_ends_streams() {
 }
 
 #[test]
+fn a_key_that_the_node_would_reject_gets_a_warning() {
+    let public = Public::open("");
+    let add = |name| public.scene.node.cmtpd(&["api-key", "add", name]).succeeded().err();
+    assert!(add("bob").contains("rejects this key while shop has auth = \"api\""));
+    public.reload(|config| config.replace(AUTH_API, "[https]"));
+    public.scene.node.cmtpd(&["reload"]).succeeded();
+    assert!(!add("cy").contains("warning"));
+}
+
+#[test]
 fn users_and_links_outlast_a_failover() {
     // [DOR-33]
     let upstream = Upstream::start();
