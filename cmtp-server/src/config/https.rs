@@ -137,7 +137,7 @@ impl HttpsSettings {
 
 impl Config {
     /// Serves an API over HTTPS under the name `host`, as `cmtpd serve --https` does. Without `api`,
-    /// there must be exactly one.
+    /// that is the only API, the API that has this name already, or the only API without a name.
     ///
     /// # Errors
     /// [`ConfigError`] if the host name is invalid, or there is no such API.
@@ -150,6 +150,11 @@ impl Config {
             public_host(host).ok_or_else(|| invalid(format!("{host:?}: {EXPECTED_HOST}")))?;
         let apis = self.routes.iter_mut().filter_map(|route| route.to.http_mut()?.api.as_mut());
         let mut apis: Vec<_> = apis.filter(|it| api.is_none_or(|api| it.name == *api)).collect();
+        if apis.iter().any(|it| it.public.contains(&host)) {
+            apis.retain(|it| it.public.contains(&host));
+        } else if apis.iter().any(|it| it.public.is_empty()) {
+            apis.retain(|it| it.public.is_empty());
+        }
         match (&mut apis[..], api) {
             ([only], _) if only.public.contains(&host) => {}
             ([only], _) => only.public.push(host),
@@ -159,7 +164,7 @@ impl Config {
             ([], None) => return Err(invalid("there is no API to serve; add --api NAME=URL")),
             _ => {
                 return Err(invalid(format!(
-                    "there are several APIs; name one, as in --https NAME={host}, and restart a running node"
+                    "several APIs could have the host name {host}; set `public` in the routes of the others, or pass --https NAME={host}"
                 )));
             }
         }
@@ -319,3 +324,33 @@ pub(crate) const ANY_HOST: &str = "*";
 pub(super) const EXPECTED_HOST: &str = "expected host names without a scheme or a port, such as \"api.example.com\"; \
      wildcards are not supported, but \"*\" alone matches all other names";
 const PORT: u16 = 443;
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_name_goes_to_the_one_api_that_it_can_mean() {
+        for (hosts, chosen) in [
+            (&[r#""a.localhost""#][..], Some(0)),
+            (&["", r#""b.localhost""#], Some(0)),
+            (&["", r#""localhost""#], Some(1)),
+            (&["", ""], None),
+            (&[r#""a.localhost""#, r#""b.localhost""#], None),
+        ] {
+            let route = |(number, hosts)| {
+                format!(
+                    "[[route]]\napi = \"a{number}\"\nto = \"http://[::1]:1\"\npublic = [{hosts}]\n"
+                )
+            };
+            let text: String = hosts.iter().enumerate().map(route).collect();
+            let mut config = Config::from_toml(&text).unwrap();
+            let added = config.add_public_host(None, "localhost");
+            let api =
+                config.public_apis().find(|api| api.public.iter().any(|it| it == "localhost"));
+            let name = added.ok().and(api).map(|api| api.name.to_string());
+            assert_eq!(name, chosen.map(|number| format!("a{number}")), "{hosts:?}");
+        }
+    }
+}

@@ -10,7 +10,7 @@ mod hosts;
 mod local_console;
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -157,6 +157,12 @@ impl Https {
     /// Returns the file that clients must trust, if the node has made its own certificate.
     pub fn self_signed(config: &Config) -> Option<PathBuf> {
         config.https.as_ref()?.is_self_signed().then(|| self_signed::path(&config.data))
+    }
+
+    /// Returns the place of [`Self::self_signed`] in a data directory. The file need not exist.
+    #[doc(hidden)]
+    pub fn self_signed_in(data: &Path) -> PathBuf {
+        self_signed::path(data)
     }
 
     /// Serves until [`Https::stop`], and then until the requests in flight have finished.

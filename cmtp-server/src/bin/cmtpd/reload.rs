@@ -3,9 +3,11 @@
 mod report;
 mod request;
 
+use std::fs;
 use std::process::ExitCode;
 
 use clap::Args;
+use cmtp_server::https::Https;
 
 pub(crate) use self::report::Report;
 pub(crate) use self::request::{Request, Requests};
@@ -43,7 +45,15 @@ impl Reload {
         if !operator::is_running(&directory)? {
             return Ok(ExitCode::from(operator::NO_NODE));
         }
-        let report = request::send(&directory)?;
+        let certificate = Https::self_signed_in(&directory);
+        let before = fs::read(&certificate).ok();
+        let mut report = request::send(&directory)?;
+        if fs::read(&certificate).is_ok_and(|now| Some(now) != before) {
+            report.warnings.push(format!(
+                "the node made a new certificate for its local host names; give {} to your callers",
+                certificate.display()
+            ));
+        }
         self.output.print(&report, report.summary())?;
         report.errors.iter().for_each(note);
         for key in &report.needs_restart {

@@ -23,9 +23,9 @@ use crate::terminal::note;
 pub(super) struct HttpsFlags {
     /// Serve the API over HTTPS under this host name, such as api.example.com or localhost:8443.
     ///
-    /// With several APIs, repeat the flag as in --https orders=orders.example.com. For localhost, the
-    /// node makes its own certificate and listens only on this machine. Create API keys with `cmtpd
-    /// api-key add`. The value `off` overrides the table `[https]` of the configuration file.
+    /// If several APIs have no host name, repeat the flag as in --https orders=orders.example.com. For
+    /// localhost, the node makes its own certificate and listens only on this machine. Create API keys with
+    /// `cmtpd api-key add`. The value `off` overrides the table `[https]` of the configuration file.
     #[arg(long, value_name = "[API=]HOST[:PORT]")]
     https: Vec<Public>,
     /// Get and renew the certificates from Let's Encrypt, or from this ACME directory.
