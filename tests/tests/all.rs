@@ -76,6 +76,7 @@ mod state;
 mod tamper;
 mod teams;
 mod terminal;
+mod terms;
 mod unlock;
 mod users;
 mod verdicts;

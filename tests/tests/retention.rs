@@ -357,7 +357,7 @@ async fn a_node_that_writes_for_ten_times_its_age_stays_within_its_bound() {
         if let Some(over) = hour.checked_sub(3) {
             scene.loses(&format!("hour-{over}-")).await;
         }
-        // The bound from docs/operations/retention.md: the messages of `age` plus one hour, those
+        // The bound from docs/operations/monitoring.md: the messages of `age` plus one hour, those
         // that never expire, a third more, and 380 bytes per entry.
         let pieces = scene.pieces();
         let stay =
