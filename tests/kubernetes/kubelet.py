@@ -29,7 +29,7 @@ ROOTS = "/etc/ssl/certs/ca-certificates.crt"
 
 def create_network():
     run("mount", "-t", "tmpfs", "none", "/run")
-    for line in ("link set lo up", "link add name pods type bridge", f"address add {GATEWAY}/24 dev pods", "link set pods up"):
+    for line in ("link set lo up", "link add name pods type bridge", f"address add {GATEWAY}/16 dev pods", "link set pods up"):
         run("ip", *line.split())
 
 
@@ -103,7 +103,7 @@ class Pod:
         self.key = (metadata["namespace"], metadata["name"])
         [self.container] = self.spec["containers"]
         self.user = self.spec["securityContext"]
-        self.address, self.network = f"10.88.0.{number}", f"pod{number}"
+        self.address, self.network = f"10.88.{number // 256}.{number % 256}", f"pod{number}"
         self.folder = kubelet.folder / f"{'.'.join(self.key)}.{number}"
         self.folder.mkdir()
         self.log = self.folder / "log"
@@ -127,7 +127,7 @@ class Pod:
         for line in (
             f"netns add {name}",
             f"link add name {name} master pods up type veth peer name eth0 netns {name}",
-            f"-n {name} address add {self.address}/24 dev eth0",
+            f"-n {name} address add {self.address}/16 dev eth0",
             f"-n {name} link set eth0 up",
             f"-n {name} link set lo up",
         ):
@@ -203,6 +203,9 @@ class Pod:
             self.process = subprocess.Popen([*sandbox, *self.as_user(command)], stdout=log, stderr=log, pass_fds=[writer])
             os.close(writer)
             self.pid = json.load(info)["child-pid"]
+        self.entrance = ["nsenter", f"--target={self.pid}", "--mount", "--net", "--pid", "--root", *self.as_user([])]
+        # For shims/kubectl.
+        (self.folder / "entrance.json").write_text(json.dumps(self.entrance))
 
     def as_user(self, command):
         ids = [f"--reuid={self.user['runAsUser']}", f"--regid={self.user['runAsGroup']}", f"--groups={self.user['fsGroup']}"]
@@ -211,7 +214,7 @@ class Pod:
 
     def exec(self, *command, **options):
         """Does what `kubectl exec` would."""
-        return run("nsenter", f"--target={self.pid}", "--mount", "--net", "--pid", "--root", *self.as_user(command), **options)
+        return run(*self.entrance, *command, **options)
 
     def port(self, name):
         return next(port["containerPort"] for port in self.container["ports"] if port["name"] == name)

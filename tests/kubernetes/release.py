@@ -46,7 +46,7 @@ class Orders(http.server.BaseHTTPRequestHandler):
 temporary = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
 atexit.register(temporary.cleanup)
 folder = Path(temporary.name)
-for name in [name for name in os.environ if re.search("_proxy$|^AWS_|^CMTPD?_(?!WEED)|^HELM_|^XDG_", name, re.IGNORECASE)]:
+for name in [name for name in os.environ if re.search("_proxy$|^AWS_|^CMTPD?_(?!WEED|BIN)|^HELM_|^XDG_", name, re.IGNORECASE)]:
     del os.environ[name]
 os.environ["HOME"] = str(folder)
 create_network()

@@ -48,14 +48,19 @@ inside() {
 
 try_archives() {
     new_system "the quick start, from the archives"
-    # shellcheck disable=SC2016 # The container's shell expands it.
-    inside sh -ec 'for file in /mnt/*.tar.gz; do tar -xf "$file" -C /usr/local --strip-components 1; done'
+    local guide
+    guide=$(tests/pages/blocks.py start/install.md 'sha256sum')
+    inside --chdir=/mnt sh -ec "$guide"
     quick_start
 }
 
 try_debian() {
     new_system "the quick start, from the Debian packages"
-    inside sh -c 'dpkg --install /mnt/*.deb'
+    local guide
+    guide=$(tests/pages/blocks.py guides/deployment.md 'apt install')
+    # Without its lists, apt does not try to download recommended packages.
+    rm -f "$root"/var/lib/apt/lists/*_*
+    inside --bind-ro="$out:/srv/target/package" --chdir=/srv sh -ec "$guide"
     quick_start
 }
 

@@ -22,6 +22,7 @@ use cmtp_tests::{Home, Node, OutputExt, python, root, stdout_of, witness};
 use serde_json::{Value, json};
 
 use self::server::{CARD, Server, program, qr_content, start_node};
+use crate::readme::run_other_blocks;
 
 const LEVEL: &str = "attributes = { level = \"irma-demo.RU.studentCard.level\" }\n";
 
@@ -134,6 +135,11 @@ async fn hellos_do_not_reach_the_server_and_version_0_still_logs_in() {
     let arguments = [host, port, "0xS:time", "--pin", &node.did, "--seed", &"07".repeat(32)];
     let said = stdout_of(python().arg(root().join("tests/peer/session.py")).args(arguments));
     assert_eq!(serde_json::from_str::<Value>(&said).unwrap()["called"], 200);
+}
+
+#[test]
+fn the_commands_of_the_guide_work() {
+    run_other_blocks("irma.md");
 }
 
 #[test]

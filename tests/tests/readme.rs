@@ -1,4 +1,4 @@
-//! Runs every console block of the manual, and checks its links.
+//! Runs every console block of the manual, and checks its links. `tests/pages` runs the other blocks.
 //!
 //! The pages use the default ports, so `.config/nextest.toml` runs one at a time.
 
@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use cmtp_tests::{CONTRACT_PRIORITY, OutputExt, binary, files, root};
+use cmtp_tests::{CONTRACT_PRIORITY, OutputExt, binary, files, root, stdout_of};
 
 /// Defines a test for each page with console blocks.
 macro_rules! pages {
@@ -84,6 +84,42 @@ fn every_console_block_is_tested() {
         let is_tested = PAGES.iter().any(|it| root().join(it) == page);
         assert_eq!(text.contains("```console\n"), is_tested, "{}", page.display());
     }
+}
+
+#[test]
+fn every_other_block_is_tested() {
+    stdout_of(Command::new(root().join("tests/pages/run")).arg("test_inventory"));
+}
+
+/// Defines a test for each page whose other blocks need only what this suite installs.
+macro_rules! other_blocks {
+    ($($name:ident: $page:literal,)+) => {
+        $(#[test]
+        fn $name() {
+            run_other_blocks($page);
+        })+
+    };
+}
+
+other_blocks! {
+    blocks_console: "console.md",
+    blocks_deployment: "deployment.md",
+    blocks_duplex: "duplex.md",
+    blocks_implementing: "implementing.md",
+    blocks_jetstream: "jetstream.md",
+    blocks_monitoring: "monitoring.md",
+    blocks_nats_callers: "nats-callers.md",
+    blocks_oidc: "oidc.md",
+    blocks_personas: "personas.md",
+    blocks_service_accounts: "service-accounts.md",
+}
+
+/// Runs the test in `tests/pages` that has the name of a page.
+pub(crate) fn run_other_blocks(page: &str) {
+    let name = page.trim_end_matches(".md").replace('-', "_");
+    let mut run = Command::new(root().join("tests/pages/run"));
+    let report = run.args(["-k", &format!("*.test_{name}")]).output().unwrap().succeeded().err();
+    assert!(report.contains("Ran 1 test"), "{report}");
 }
 
 #[test]

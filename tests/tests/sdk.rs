@@ -10,6 +10,8 @@ use cmtp_tests::cluster::{Cluster, succeeds, write_policies};
 use cmtp_tests::witness::until;
 use cmtp_tests::{Home, Node, Running, files, reserve_port, root, stdout_of};
 
+use crate::readme::run_other_blocks;
+
 #[test]
 fn python_client() {
     pytest("not test_middleware");
@@ -26,6 +28,13 @@ fn node_package() {
     tests.retain(|path| path.to_str().unwrap().ends_with(".test.js"));
     assert!(!tests.is_empty());
     stdout_of(Command::new("node").args(["--test", "--test-reporter", "spec"]).args(tests));
+}
+
+#[test]
+fn the_examples_for_https_work() {
+    for page in ["python.md", "nodejs.md", "external.md"] {
+        run_other_blocks(page);
+    }
 }
 
 #[test]

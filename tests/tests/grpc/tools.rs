@@ -8,12 +8,18 @@ use cmtp_tests::shared_door::DoorState;
 use cmtp_tests::{OutputExt, Running, reserve_port, stdout_of, until};
 
 use super::{Scene, script, serve};
+use crate::readme::run_other_blocks;
 
 fn tool(name: &str) -> Command {
     let directory = env::var_os("CMTP_GRPC_TOOLS").expect("run tests/run, which installs them");
     let mut command = Command::new(PathBuf::from(directory).join(name));
     command.env("no_proxy", "127.0.0.1,localhost");
     command
+}
+
+#[test]
+fn the_commands_of_the_guide_work() {
+    run_other_blocks("grpc.md");
 }
 
 #[test]

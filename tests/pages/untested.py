@@ -1,0 +1,23 @@
+"""The manual's commands and code that no test takes from their page."""
+
+SOCKET = "A socket unit needs systemd as the first process."
+# The page, a text of the command, and the reason. A test can still run the other commands of the block.
+UNTESTED = [
+    ("../README.md", "cargo install", "It is a release build of the last commit, from scratch."),
+    ("../README.md", "cargo demo", "The console block of start/install.md runs it."),
+    ("../README.md", "cargo test", "It is the tests."),
+    ("../README.md", "tests/run", "It is the tests."),
+    ("start/install.md", "cargo install", "It is a release build of the last commit, from scratch."),
+    ("guides/certificates.md", "--acme", "It needs Let's Encrypt."),
+    ("guides/console.md", "--acme", "It needs Let's Encrypt."),
+    ("guides/deployment.md", "tests/package", "tests/package --try builds the packages, and then runs the block."),
+    ("guides/deployment.md", "systemctl stop", SOCKET),
+    ("guides/deployment.md", "cmtpd.socket", SOCKET),
+    ("guides/deployment.md", "systemctl start", SOCKET),
+    ("guides/deployment.md", "podman", "It needs a container engine and Docker Hub."),
+    ("guides/irma.md", "go install", "It needs the internet. tests/install builds the same version."),
+    ("guides/irma.md", "scheme download", "It needs the scheme's server on the internet."),
+    ("guides/nodejs.md", "tests/package", "The suite packages builds the package, and then runs the block."),
+    ("guides/rust-client.md", "Client::from_home", "It has no main function. The page runs the example `call`, which is like it."),
+    ("operations/nats.md", "nats stream edit", "The tests do not install the NATS command line."),
+]
