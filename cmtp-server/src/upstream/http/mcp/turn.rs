@@ -8,9 +8,11 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use cmtp_codec::Digest;
-use cmtp_spec::limits;
+use cmtp_spec::{Status, limits};
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use tokio_util::sync::CancellationToken;
 
 use crate::refusal::Refusal;
@@ -19,6 +21,8 @@ use crate::service::Reply;
 /// The right to send a request with one `id`. If it is dropped early, the server may still respond to that.
 pub(super) struct Turn {
     key: Digest,
+    /// The result of [`normalized`].
+    id: String,
     is_answered: bool,
 }
 
@@ -32,7 +36,8 @@ enum Holder {
 impl Turn {
     /// [MCP-12] Waits until `session` has no other request with `id`, which is JSON text.
     pub(super) async fn wait(session: Digest, id: &str) -> Result<Self, Refusal> {
-        let key = Digest::of(&[&session.0, normalized(id).as_bytes()].concat());
+        let id = normalized(id);
+        let key = Digest::of(&[&session.0, id.as_bytes()].concat());
         loop {
             let running = {
                 let mut holders = HOLDERS.lock();
@@ -44,7 +49,7 @@ impl Turn {
                     _ => {
                         make_room(&mut holders);
                         holders.insert(key, Holder::Running(CancellationToken::new()));
-                        return Ok(Self { key, is_answered: false });
+                        return Ok(Self { key, id, is_answered: false });
                     }
                 }
             };
@@ -52,29 +57,74 @@ impl Turn {
         }
     }
 
-    /// Ends the turn with the whole of `reply`.
+    /// Ends the turn with the whole of `reply`. Only the JSON-RPC response frees the ID: a server may end
+    /// its stream earlier, and a proxy may give up.
     pub(super) fn end_with(mut self, reply: &mut Result<Reply, Refusal>) {
-        let segments = match reply {
-            Ok(reply) => &mut reply.segments,
+        let reply = match reply {
+            Ok(reply) if reply.status == ACCEPTED => return,
+            Ok(reply) => reply,
             Err(error) => {
-                self.is_answered = error.no_effect || error.service_response.is_some();
+                let is_rejected = error.status.0 < 500 && !GAVE_UP.contains(&error.status.0);
+                self.is_answered =
+                    error.no_effect || error.service_response.is_some() && is_rejected;
                 return;
             }
         };
-        let Some(rest) = segments.take() else { return self.answered() };
-        let watched = stream::unfold((rest, Some(self)), |(mut rest, turn)| async move {
+        let has_events = reply.fields.iter().any(|field| {
+            field.name.as_str() == "content-type"
+                && field.value.to_ascii_lowercase().starts_with(b"text/event-stream")
+        });
+        let mut events = has_events.then(EventTail::default);
+        if let Some((events, body)) = events.as_mut().zip(reply.body.as_ref()) {
+            events.push(body);
+        }
+        let Some(rest) = reply.segments.take() else { return self.finish(events.as_ref()) };
+        let start = (rest, Some(self), events);
+        let watched = stream::unfold(start, |(mut rest, turn, mut events)| async move {
             let Some(part) = rest.next().await else {
-                turn?.answered();
+                turn?.finish(events.as_ref());
                 return None;
             };
+            if let Some((events, bytes)) = events.as_mut().zip(part.as_ref().ok()) {
+                events.push(bytes);
+            }
             let turn = turn.filter(|_| part.is_ok());
-            Some((part, (rest, turn)))
+            Some((part, (rest, turn, events)))
         });
-        *segments = Some(watched.fuse().boxed());
+        reply.segments = Some(watched.fuse().boxed());
     }
 
-    fn answered(mut self) {
-        self.is_answered = true;
+    /// Ends the turn after a whole response, which has `events` if it is an event stream.
+    fn finish(mut self, events: Option<&EventTail>) {
+        self.is_answered =
+            events.is_none_or(|it| it.response_id().is_some_and(|id| normalized(&id) == self.id));
+    }
+}
+
+/// The last bytes of an event stream.
+#[derive(Default)]
+struct EventTail(Vec<u8>);
+
+impl EventTail {
+    fn push(&mut self, bytes: &[u8]) {
+        self.0.extend_from_slice(&bytes[bytes.len().saturating_sub(TAIL_BYTES)..]);
+        if self.0.len() > 2 * TAIL_BYTES {
+            self.0.drain(..self.0.len() - TAIL_BYTES);
+        }
+    }
+
+    /// Returns the JSON text of the ID, if the last message is a response that the tail has on one line.
+    fn response_id(&self) -> Option<String> {
+        #[derive(Deserialize)]
+        struct Message {
+            id: serde_json::Value,
+            method: Option<IgnoredAny>,
+        }
+        let lines = self.0.rsplit(|byte| b"\r\n".contains(byte));
+        let mut data = lines.filter_map(|line| line.strip_prefix(b"data:"));
+        let message: Message =
+            serde_json::from_slice(data.find(|it| !it.trim_ascii().is_empty())?).ok()?;
+        message.method.is_none().then(|| message.id.to_string())
     }
 }
 
@@ -95,7 +145,8 @@ impl Drop for Turn {
 fn normalized(id: &str) -> String {
     let text = serde_json::from_str(id).unwrap_or_else(|_number| id.to_owned());
     // Adding zero turns -0 into 0.
-    text.parse::<f64>().map_or(text, |number| (number + 0.0).to_string())
+    let number = text.parse::<f64>().ok().filter(|it| it.is_finite());
+    number.map_or(text, |number| (number + 0.0).to_string())
 }
 
 /// Frees old entries before the table would grow.
@@ -114,6 +165,11 @@ fn make_room(holders: &mut HashMap<Digest, Holder>) {
 static HOLDERS: LazyLock<Mutex<HashMap<Digest, Holder>>> = LazyLock::new(Mutex::default);
 /// At 48 bytes each, the table stays below 30 MB.
 const HOLDERS_MAX: usize = 200_000;
+const ACCEPTED: Status = Status(202);
+/// The statuses below 500 with which a proxy ends a request that the server may still process.
+const GAVE_UP: [u16; 2] = [408, 499];
+/// After a longer response, only a client that repeats an ID notices, which MCP forbids.
+const TAIL_BYTES: usize = 32 << 10;
 const ABANDONED_FOR: Duration = Duration::from_secs(limits::WRITE_STREAM_MAX);
 const UNANSWERED: &str = "the server may still respond to an earlier request with this id; use another id, or start a new session";
 
@@ -128,5 +184,6 @@ mod tests {
         }
         assert_eq!(normalized("\"\\u0061\""), normalized("\"a\""));
         assert_ne!(normalized("7"), normalized("8"));
+        assert_ne!(normalized("\"12e45678\""), normalized("\"98e76543\""));
     }
 }

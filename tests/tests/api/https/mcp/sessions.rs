@@ -66,6 +66,7 @@ fn a_session_never_has_two_requests_with_one_id_at_the_server() {
     });
     assert_eq!(search("8").to(way.door).status(), 200);
     assert_eq!(upstream.take().len(), 2);
+    held.chunk("data: {\"result\":{},\"id\":7}\n\n");
     held.chunk("");
     first.finish().unwrap();
     assert_eq!(second.response().unwrap().head.status(), 200);
@@ -80,4 +81,21 @@ fn a_session_never_has_two_requests_with_one_id_at_the_server() {
     let response = search("7.0").to(way.door);
     assert_eq!((response.status(), upstream.take().len()), (404, 0), "{response}");
     assert_eq!(search("9").to(way.door).status(), 200);
+    upstream.take();
+
+    for (id, status, events, is_free) in [
+        (10, 200, "data: {\"id\":10,\"error\":{}}\r\n\r\ndata:\n\n", true),
+        (11, 200, "id: 1\ndata: \n\n", false),
+        (12, 200, "data: {\"id\":12,\"method\":\"elicitation/create\"}\n\n", false),
+        (13, 200, "data: {\"id\":1,\"result\":{}}\n\n", false),
+        (14, 202, "", false),
+        (15, 504, "", false),
+        (16, 400, "", true),
+    ] {
+        let headers = [("content-type", "text/event-stream"), ("connection", "close")];
+        let call = || search(&id.to_string());
+        way.scene.exchange(way.door, call(), |it| it.respond(status, &headers, events.as_bytes()));
+        assert_eq!(call().to(way.door).status(), if is_free { 200 } else { 404 }, "{id}");
+        upstream.take();
+    }
 }
