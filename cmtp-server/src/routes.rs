@@ -20,7 +20,7 @@ use crate::builtin::looks::Looks;
 use crate::builtin::state::{State, is_below};
 use crate::config::{
     ApiSettings, Bus, Config, ConsoleSettings, Destination, HttpRouteError, RouteConfig, StoreMax,
-    WithheldPaths, read_spelling, spelled,
+    WithheldPaths, api_of, read_spelling, spelled,
 };
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
@@ -391,8 +391,7 @@ impl Route {
 
 /// Returns the name of an API route and its withheld paths, if it has any.
 fn api_withheld(route: &RouteConfig) -> Option<(ApiName, WithheldPaths)> {
-    let Destination::Http(http) = route.service() else { return None };
-    let api = http.api.as_ref().filter(|api| !api.withheld.is_empty())?;
+    let (_, api) = api_of(route).filter(|(_, api)| !api.withheld.is_empty())?;
     Some((api.name.clone(), api.withheld.clone()))
 }
 

@@ -126,6 +126,13 @@ class Links(Fleet):
         until("the node switches", lambda: one.log.read_text().count("switched to a new key") == 2)
         self.cmtp("verify", "--pin", self.pin, *(self.save(other.get(it, self.ada)) for it in (link, one.call(self.ada))))
 
+    def test_status_reports_a_node_that_lacks_a_withheld_path(self):
+        nodes = [self.add_node(), self.add_node()]
+        text = nodes[0].config.read_text()
+        nodes[0].config.write_text(text.replace('api = "orders"', 'api = "orders", withhold-request = ["/login"]'))
+        self.certify(*(node.launch() for node in nodes))
+        self.wait_for_problems("the withheld paths differ")
+
     def test_the_secret_of_a_stolen_node_opens_no_proof(self):
         # [DOR-13] [FLT-10]
         nodes = [self.add_node(), self.add_node()]

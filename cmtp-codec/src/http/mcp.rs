@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::error::McpError;
 pub use self::head::McpHead;
+use crate::http::{ApiPath, PathList};
 
 /// The path at which a server takes the messages of the Model Context Protocol, such as `/mcp`.
 ///
@@ -71,8 +72,23 @@ impl McpEndpoint {
     /// Returns whether a call with `path` may carry a part of another call, such as a tool's result or the
     /// answer to its question.
     pub fn may_continue_call(&self, path: &str) -> bool {
-        path == self.0
-            || [RESPONSE, TASKS, OTHER].iter().any(|it| is_within(path, &self.path_of(it)))
+        self.server_path(path) == self.0
+            && !SELF_CONTAINED.iter().any(|it| is_within(path, &self.path_of(it)))
+    }
+
+    /// Returns whether `item` of a [`PathList`] matches the path of any request.
+    pub fn is_matched_by(&self, item: &str) -> bool {
+        let Some(list) = PathList::new(&[item]) else { return false };
+        let example = item.replace('*', "x");
+        let last = example.rsplit('/').next().unwrap_or_default();
+        let named = [TOOL_CALL, OTHER]
+            .into_iter()
+            .flat_map(|it| [last, "x"].map(|name| format!("{it}/{name}")));
+        let fixed = reads().chain([RESPONSE, SESSION]).map(str::to_owned);
+        let is_free = is_within(&example, WELL_KNOWN)
+            || example.starts_with(&self.path_of(&format!("{OTHER}/")));
+        let mut paths = named.chain(fixed).map(|rest| self.path_of(&rest)).chain([self.0.clone()]);
+        is_free || paths.any(|path| ApiPath::parse(&path).is_ok_and(|it| list.may_have(&it)))
     }
 
     /// Returns whether a read can have `path`, or a path below it.
@@ -174,8 +190,21 @@ fn is_within(path: &str, parent: &str) -> bool {
 const TOOL_CALL: &str = "tools/call";
 const OTHER: &str = "other";
 const RESPONSE: &str = "response";
-const TASKS: &str = "tasks";
 const SESSION: &str = "session";
+/// [WHD-1] The paths at and below which a message belongs to no other call.
+const SELF_CONTAINED: [&str; 11] = [
+    "completion",
+    "initialize",
+    "logging",
+    "notifications/initialized",
+    "notifications/roots",
+    "ping",
+    "prompts",
+    "resources",
+    "server",
+    SESSION,
+    "tools",
+];
 const WELL_KNOWN: &str = "/.well-known/";
 /// MCP leaves -32000 to -32019 to implementations, and its SDKs use the first three.
 const DENIED: i32 = -32003;
@@ -186,7 +215,6 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::http::ApiPath;
 
     fn post(endpoint: &str, tool: Option<&str>, body: &str) -> Result<McpCall, McpError> {
         let headers = [("content-type", &b"application/json"[..])];
@@ -241,6 +269,29 @@ mod tests {
             let target = ApiPath::parse(call.path()).unwrap().target(&api, true);
             assert!(target.target().ends_with(end), "{target}");
         }
+    }
+
+    #[test]
+    fn only_a_message_of_a_known_kind_belongs_to_no_other_call() {
+        // [WHD-1]
+        let endpoint: McpEndpoint = "/mcp".parse().unwrap();
+        let continuing = "/mcp /mcp/response /mcp/tasks/result /mcp/other/a /mcp/subscriptions/listen \
+            /mcp/notifications/tasks/status /mcp/notifications/progress /mcp/new";
+        continuing.split(' ').for_each(|it| assert!(endpoint.may_continue_call(it), "{it}"));
+        let other =
+            "/mcp/tools/call/tasks /mcp/tools/list /mcp/initialize /mcp/session /.well-known/a";
+        other.split(' ').for_each(|it| assert!(!endpoint.may_continue_call(it), "{it}"));
+    }
+
+    #[test]
+    fn an_item_of_a_list_matches_some_call_or_none() {
+        let endpoint: McpEndpoint = "/mcp".parse().unwrap();
+        let matching = "/mcp /* /mcp* /mcp/* /mcp/tools/call/* /mcp/tools/call/pay /mcp/tools/call/pay_* \
+            /mcp/*/call/pay /MCP/resources/read /mcp/other/a/b /.well-known/a";
+        matching.split(' ').for_each(|it| assert!(endpoint.is_matched_by(it), "{it}"));
+        let other =
+            "/mcp/tools/call /mcp/pay /tools/call/pay /mcp/tools/pay /mcp/tools/call/a/b /pay*";
+        other.split(' ').for_each(|it| assert!(!endpoint.is_matched_by(it), "{it}"));
     }
 
     #[test]

@@ -5,15 +5,24 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cmtp_spec::EntryType;
 use tokio::time::sleep;
 
 use crate::cluster::member::MemberState;
-use crate::config::LOG;
+use crate::config::{Config, LOG};
 use crate::listeners::monitoring::Pages;
 use crate::node_keys::NodeKeys;
 use crate::storage::cluster::{ProblemKind, REMOVED, Role};
 
 impl MemberState {
+    /// Returns a warning if the cluster stores content that this member's own file would withhold.
+    fn withholding_warning(&self) -> Option<String> {
+        let own = Some(self.standby.local.withheld_items()).filter(|it| !it.is_empty())?;
+        let entry = self.standby.replica.note(EntryType::CONFIG).ok()??;
+        let shared = Config::from_toml(&String::from_utf8_lossy(&entry)).ok()?;
+        (!own.is_subset(&shared.withheld_items())).then(|| NOT_WITHHELD.to_owned())
+    }
+
     /// Returns the reason why a member that does not serve has no leader to relay to, if any.
     pub(super) fn leaderless_trouble(&self) -> Option<String> {
         let role = self.consensus.role().borrow().clone();
@@ -80,7 +89,7 @@ impl Pages for MemberState {
     }
 
     fn warnings(&self) -> Vec<String> {
-        match self.leading() {
+        let mut warnings = match self.leading() {
             Some(leading) => leading.node.warnings(),
             None => self
                 .standby
@@ -88,7 +97,9 @@ impl Pages for MemberState {
                 .into_iter()
                 .chain(self.archive_warning())
                 .collect(),
-        }
+        };
+        warnings.extend(self.withholding_warning());
+        warnings
     }
 
     fn metrics_text(&self) -> String {
@@ -107,6 +118,7 @@ impl Pages for MemberState {
     }
 }
 
+const NOT_WITHHELD: &str = "the cluster stores calls to paths that this member's file withheld at its start; run `cmtpd cluster apply`, or restart the member if you have removed them";
 const CATCHING_UP: &str = "this member has not caught up with a leader since its start";
 const NO_LEADER: &str = "this member knows no leader: a majority of the voters is down, or the others \
                          cannot reach its address";

@@ -375,6 +375,13 @@ impl Config {
         self.public_apis().filter(|api| api.checks_credentials).map(|api| &api.name).collect()
     }
 
+    /// Returns the key `headers` of an API's route.
+    pub(crate) fn trusted_headers(&self, name: &ApiName) -> &[String] {
+        let route =
+            self.routes.iter().find(|it| api_of(it).is_some_and(|(_, api)| api.name == *name));
+        route.map_or(&[], |it| &it.headers)
+    }
+
     /// Returns whether the API of `target` has a route that only other APIs precede, so that no part of
     /// it can have another route.
     pub(crate) fn serves_whole_api(&self, target: &Fqmn) -> bool {
@@ -430,7 +437,7 @@ impl Config {
     }
 }
 
-pub(super) fn api_of(route: &RouteConfig) -> Option<(&HttpRoute, &ApiSettings)> {
+pub(crate) fn api_of(route: &RouteConfig) -> Option<(&HttpRoute, &ApiSettings)> {
     let Destination::Http(http) = route.service() else { return None };
     Some((http, http.api.as_ref()?))
 }

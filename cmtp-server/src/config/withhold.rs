@@ -1,11 +1,12 @@
 //! The paths whose requests or responses the journal has only as hashes.
 
+use std::collections::BTreeSet;
 use std::ops::BitOr;
 
 use cmtp_codec::http::{ApiPath, McpEndpoint, PathList};
 
-use super::HttpRouteError;
 use super::route::RouteEntry;
+use super::{Config, HttpRouteError, api_of};
 
 /// The keys `withhold-request` and `withhold-response` of an API route.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,15 +25,25 @@ pub(crate) struct Withheld {
 
 impl WithheldPaths {
     pub(super) fn from_entry(entry: &RouteEntry) -> Result<Self, HttpRouteError> {
+        let mcp: Option<McpEndpoint> = entry.mcp.as_deref().and_then(|it| it.parse().ok());
         let list = |key, items: &Option<Vec<String>>| {
-            let expected = "expected paths such as \"/login\", \"/users/*/cards\" with * for any one segment, or prefixes such as \"/v1/cards*\"";
-            PathList::new(items.as_deref().unwrap_or_default())
-                .ok_or(HttpRouteError::ApiKey { key, expected })
+            let invalid = |expected| HttpRouteError::ApiKey { key, expected };
+            let items = items.as_deref().unwrap_or_default();
+            let list = PathList::new(items).ok_or(invalid(EXPECTED_PATHS))?;
+            match &mcp {
+                Some(mcp) if !items.iter().all(|it| mcp.is_matched_by(it)) => {
+                    Err(invalid(EXPECTED_CALLS))
+                }
+                None if items.iter().any(|it| it.contains("/mcp/tools/call")) => {
+                    Err(invalid(EXPECTED_MCP))
+                }
+                _ => Ok(list),
+            }
         };
         Ok(Self {
             request: list("withhold-request", &entry.withhold_request)?,
             response: list("withhold-response", &entry.withhold_response)?,
-            mcp: entry.mcp.as_deref().and_then(|it| it.parse().ok()),
+            mcp,
         })
     }
 
@@ -71,6 +82,21 @@ impl WithheldPaths {
     }
 }
 
+impl Config {
+    /// Returns a line for each item of each API's lists, to compare two configurations.
+    pub(crate) fn withheld_items(&self) -> BTreeSet<String> {
+        let mut lines = BTreeSet::new();
+        for (_, api) in self.routes.iter().filter_map(api_of) {
+            let WithheldPaths { request, response, mcp } = &api.withheld;
+            let mcp = mcp.as_ref().map_or("", McpEndpoint::as_str);
+            for (key, list) in [("request", request), ("response", response)] {
+                lines.extend(list.items().map(|item| format!("{} {key} {item} {mcp}", api.name)));
+            }
+        }
+        lines
+    }
+}
+
 impl Withheld {
     pub(crate) const fn is_any(self) -> bool {
         self.request || self.response
@@ -90,3 +116,8 @@ impl BitOr for Withheld {
         Self { request: self.request || other.request, response: self.response || other.response }
     }
 }
+
+const EXPECTED_PATHS: &str = "expected paths such as \"/login\", \"/users/*/cards\" with * for any one segment, or prefixes such as \"/v1/cards*\"";
+const EXPECTED_CALLS: &str = "an item matches no MCP call; with mcp = \"/mcp\", expected \"/mcp\", \"/mcp/tools/call/*\" or a tool such as \"/mcp/tools/call/pay\"";
+const EXPECTED_MCP: &str =
+    "tools have their own paths only if the route has the key mcp; add it, or list the endpoint";

@@ -258,7 +258,8 @@ impl Fleet {
             });
         }
         problems.extend(key_problems(&running, expected));
-        problems.extend(policy_problem(&running));
+        problems.extend(difference(&running, "policies", |it| it.policies.as_ref()));
+        problems.extend(difference(&running, "withheld paths", |it| it.withheld.as_ref()));
         if nodes.is_empty() {
             problems.push(FleetError::NoNodes(self.archive.records.url().to_string()).to_string());
         }
@@ -452,15 +453,19 @@ fn key_problems(
     problems
 }
 
-/// Compares the policies of the `running` nodes.
-fn policy_problem(running: &[(&String, NodeReport)]) -> Option<String> {
+/// Compares a digest in the reports of the `running` nodes. `subject` is a plural.
+fn difference(
+    running: &[(&String, NodeReport)],
+    subject: &str,
+    digest_of: fn(&NodeReport) -> Option<&String>,
+) -> Option<String> {
     let mut groups: BTreeMap<&String, Vec<&str>> = BTreeMap::new();
     for (name, report) in running {
-        if let Some(digest) = &report.policies {
+        if let Some(digest) = digest_of(report) {
             groups.entry(digest).or_default().push(name);
         }
     }
-    (groups.len() > 1).then(|| format!("the policies differ: {}", versus(groups.values())))
+    (groups.len() > 1).then(|| format!("the {subject} differ: {}", versus(groups.values())))
 }
 
 fn versus<'a>(groups: impl Iterator<Item = &'a Vec<&'a str>>) -> String {

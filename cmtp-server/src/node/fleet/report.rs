@@ -19,6 +19,8 @@ pub(crate) struct NodeReport {
     pub(crate) api_keys: BTreeMap<String, String>,
     /// The digest of its policy files.
     pub(crate) policies: Option<String>,
+    /// The digest of the paths that its routes withhold. An older release has none.
+    pub(crate) withheld: Option<String>,
     /// The open erasure orders that its journal and archive have done, each with the number of messages.
     pub(crate) erased: BTreeMap<String, u64>,
     /// The reason why an upload or an erasure fails, or erased keys may exist.

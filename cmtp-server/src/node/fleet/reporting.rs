@@ -85,6 +85,7 @@ impl Node {
                 stopped_at: (occasion == Occasion::Stop).then_some(archived),
                 api_keys,
                 policies,
+                withheld: Some(withheld_digest(&live.config)),
                 erased: erased.map(|(id, done)| (id.clone(), done.messages)).collect(),
                 trouble: troubles.into_iter().find_map(Clone::clone),
                 is_behind,
@@ -183,6 +184,10 @@ fn policy_digest(listing: &[u8]) -> Option<String> {
     let lines =
         String::from_iter(shared.map(|(name, text)| format!("{name} {}\n", Digest::of(text))));
     Some(Digest::of(lines.as_bytes()).to_string())
+}
+
+fn withheld_digest(config: &Config) -> String {
+    Digest::of(Vec::from_iter(config.withheld_items()).join("\n").as_bytes()).to_string()
 }
 
 const ATTEMPTS: usize = 3;

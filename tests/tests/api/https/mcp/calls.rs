@@ -132,6 +132,22 @@ fn a_withheld_endpoint_covers_its_tools_and_a_withheld_tool_only_itself() {
 }
 
 #[test]
+fn a_withheld_path_that_no_call_has_is_rejected() {
+    for keys in [
+        "mcp = \"/mcp\"\nwithhold-response = [\"/mcp/pay\"]",
+        "withhold-request = [\"/mcp/tools/call/pay\"]",
+    ] {
+        let config = format!("[[route]]\napi = \"a\"\nto = \"http://[::1]:1\"\n{keys}");
+        let home = cmtp_tests::Home::empty();
+        std::fs::write(home.file("cmtpd.toml"), config).unwrap();
+        let mut check = std::process::Command::new(cmtp_tests::binary("cmtpd"));
+        let output = check.arg("check-config").arg(home.file("cmtpd.toml")).output().unwrap();
+        let error = cmtp_tests::OutputExt::err(&output);
+        assert!(error.contains("withhold-") && error.contains("mcp"), "{error}");
+    }
+}
+
+#[test]
 fn only_a_denial_of_a_known_user_changes_its_form() {
     // [MCP-9] [DOR-31]
     let tools = Tools::with_config(&(config("") + "anonymous = true\n"));
