@@ -82,6 +82,7 @@ impl ApiMapper {
         let takes_opaque_paths = settings.checks_credentials
             && base_path.is_empty()
             && settings.listed.is_empty()
+            && settings.withheld.is_empty()
             && settings.mcp.is_none();
         let methods = http.methods.clone();
         Self { settings: settings.clone(), base_path, methods, is_local, takes_opaque_paths }

@@ -71,6 +71,7 @@ fn an_opaque_path_is_rejected_wherever_it_could_matter() {
     for config in [
         open.replace("UPSTREAM", "UPSTREAM/base"),
         open.replace("auth =", "amounts = [\"/balance\"]\nauth ="),
+        open.replace("auth =", "withhold-request = [\"/login\"]\nauth ="),
         format!("[[route]]\ntarget = \"0xS:shop:admin:**\"\nto = \"local:echo\"\n{open}"),
     ] {
         let public = Public::with_config(&config, None);
