@@ -77,6 +77,7 @@ pub use self::user::{ClientAddress, Share, User};
 pub use self::{
     error_log::{ErrorLog, without_keys},
     error_word::ErrorWord,
+    headers::end_to_end,
     hop::check_headers,
     inline::InlineProof,
     lapse::{CutCause, Lapse},

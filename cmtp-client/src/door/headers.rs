@@ -34,7 +34,7 @@ pub(super) fn normalize(request: &mut Request) {
 }
 
 /// Returns a request's headers, without those that `Connection` names as hop-by-hop.
-pub(super) fn end_to_end(headers: &HeaderMap) -> impl Iterator<Item = (&str, &[u8])> {
+pub fn end_to_end(headers: &HeaderMap) -> impl Iterator<Item = (&str, &[u8])> {
     let named = headers.get_all(header::CONNECTION).iter().filter_map(|it| it.to_str().ok());
     let named: Vec<_> = named.flat_map(|value| value.split(',')).map(str::trim).collect();
     let all = headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));

@@ -8,9 +8,9 @@ pub(crate) mod journal;
 
 use std::fmt::Debug;
 use std::future::ready;
-use std::hash::{BuildHasher, RandomState};
 use std::io;
-use std::sync::{Arc, LazyLock};
+use std::net::IpAddr;
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header, request};
@@ -18,6 +18,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::{Bytes, BytesMut};
 use cmtp_client::door::Problem;
 use cmtp_client::evidence::ExportFormat;
+use cmtp_codec::http::DoorUser;
 use cmtp_codec::stamp::StampFile;
 use cmtp_codec::{Frame, KeyList, PublicKey, StoredHeader};
 use cmtp_spec::limits;
@@ -78,6 +79,8 @@ pub(crate) struct Owner {
     pub(crate) user: String,
     /// [DOR-36] The credential of an anonymous caller, which only the API checks.
     pub(crate) credential: Option<ApiCredential>,
+    /// The client's address, unless the request is for the console.
+    pub(crate) address: Option<IpAddr>,
 }
 
 /// The value of `format` in the query of a link.
@@ -89,12 +92,11 @@ pub(crate) enum Format {
 }
 
 impl Owner {
-    /// Returns the name under which the owner's exports count.
+    /// Returns the name under which the owner's exports and inclusion proofs count.
     fn quota_name(&self) -> String {
-        // The log has this name, and a plain hash would confirm a guessed password.
-        static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-        match &self.credential {
-            Some(credential) => format!("{} {:x}", self.user, KEY.hash_one(credential.digest())),
+        match self.address.filter(|_| self.user == DoorUser::ANONYMOUS) {
+            // Nothing has checked this user's credential, so each new one would get its own quota.
+            Some(address) => address.to_string(),
             None => self.user.clone(),
         }
     }

@@ -18,7 +18,7 @@ use crate::access::issuers::Issuers;
 use crate::config::{WebOrigin, WithheldPaths};
 use crate::gateway::proofs::ProofSource;
 pub(crate) use crate::gateway::site::entry::Entry;
-use crate::gateway::users::api_credential::RecentUsers;
+use crate::gateway::users::api_credential::{HeaderLists, RecentUsers};
 use crate::gateway::users::cors::Cors;
 use crate::gateway::users::credentials::{
     Authenticator, Identity, KeySource, has_bearer, unauthorized,
@@ -48,6 +48,7 @@ pub(crate) struct Site {
     leaves_cors: AtomicBool,
     /// Only the access record needs them here. The node itself withholds the content.
     withheld: RwLock<WithheldPaths>,
+    header_lists: RwLock<HeaderLists>,
     recent_users: RecentUsers,
 }
 
@@ -99,6 +100,7 @@ impl Site {
             origins: RwLock::default(),
             leaves_cors: AtomicBool::new(false),
             withheld: RwLock::default(),
+            header_lists: RwLock::default(),
             recent_users: RecentUsers::default(),
             gateway,
         }
@@ -123,6 +125,10 @@ impl Site {
 
     pub(crate) fn set_withheld(&self, paths: WithheldPaths) {
         *self.withheld.write() = paths;
+    }
+
+    pub(crate) fn set_header_lists(&self, lists: HeaderLists) {
+        *self.header_lists.write() = lists;
     }
 
     /// Applies a change of the API keys to open streams, and frees idle accounts.

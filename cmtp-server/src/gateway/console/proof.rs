@@ -45,7 +45,7 @@ pub(super) async fn download(
     }
     let request = request.body(()).map_err(|error| Problem::unavailable(error.to_string()))?;
     let source: Arc<dyn ProofSource> = Arc::new(Proofs::default().of(look, &call));
-    let owner = Owner { user: look.viewer.id.clone(), credential: None };
+    let owner = Owner { user: look.viewer.id.clone(), credential: None, address: None };
     let head = request.into_parts().0;
     let response = proofs::serve(&source, String::new(), &head, &owner, look.entry.account()).await;
     look.charge_downloads().and(response)

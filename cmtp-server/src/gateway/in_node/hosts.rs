@@ -23,6 +23,7 @@ use crate::gateway::in_process::{Current, InProcess};
 use crate::gateway::listener::frontend::{Host, Sites};
 use crate::gateway::proofs::journal::JournalProofs;
 use crate::gateway::site::{Site, SiteSettings};
+use crate::gateway::users::api_credential::HeaderLists;
 use crate::gateway::users::credentials::KeySource;
 use crate::gateway::users::forwarded::Balancers;
 use crate::gateway::users::limits::{Plans, UserLimits};
@@ -143,6 +144,8 @@ impl Table {
             site.configure(SiteSettings { leaves_auth: api.checks_credentials, ..settings });
             site.leave_cors_to_api(api.handles_cors);
             site.set_withheld(api.withheld.clone());
+            let trusted = config.trusted_headers(&api.name).to_vec();
+            site.set_header_lists(HeaderLists { not_secret: api.not_secret.clone(), trusted });
             let hosts = api.public.iter().map(|host| (host.clone(), Host::Api(Arc::clone(&site))));
             self.by_host.extend(hosts);
             let host = api.public.iter().find(|host| *host != ANY_HOST);

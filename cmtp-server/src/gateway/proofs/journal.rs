@@ -59,7 +59,7 @@ impl JournalProofs {
     async fn read(
         &self,
         name: &str,
-        Owner { user, credential }: &Owner,
+        Owner { user, credential, .. }: &Owner,
         allows_partial: bool,
     ) -> Result<Proof, Problem> {
         let current = self.node.latest()?;
@@ -163,7 +163,7 @@ impl ProofSource for JournalProofs {
         Some(self)
     }
 
-    fn name(&self, response: &Response, Owner { user, credential }: &Owner) -> Option<String> {
+    fn name(&self, response: &Response, Owner { user, credential, .. }: &Owner) -> Option<String> {
         let JournalIndex(index) = *response.extensions().get()?;
         let id = Uuid::try_parse_ascii(response.headers().get("cmtp-message-id")?.as_bytes());
         let (id, current) = (id.ok()?.into_bytes(), self.node.latest().ok()?);

@@ -40,8 +40,9 @@ impl Site {
             visit.line.withhold(self.withheld.read().at(request.uri().path()));
         }
         let is_anonymous = identity.user.id == DoorUser::ANONYMOUS;
-        let presented =
-            identity.is_unchecked().then(|| Presented::of(request.headers(), client.address));
+        let presented = identity
+            .is_unchecked()
+            .then(|| Presented::of(request.headers(), client.address, &self.header_lists.read()));
         let last_user = match &presented {
             Some(presented) => self.add_caller(&mut request, presented, visit.line)?,
             None => None,
@@ -65,13 +66,13 @@ impl Site {
         let lapse = Lapse::new(self.authenticator.lapsed(identity), lapse_problem);
         let permit = self.wait_for_permit(party, &user, size, &lapse, visit).await?;
         let credential = presented.and_then(|it| it.credential);
-        let owner = Owner { user: user.id.clone(), credential };
+        let owner = Owner { user: user.id.clone(), credential, address: Some(client.address) };
         let may_log_in = is_anonymous && presented.is_none() && may_log_in(&request);
         let method = request.method().clone();
         let journal = self.proofs.as_journal();
         let result = match (requested_proof(&request).map(str::to_owned), journal) {
             (Some(_), Some(journal)) if request.uri().path() == inline::EVIDENCE_PATH => {
-                Box::pin(journal.evidence(request, &owner, client.address, &permit.account)).await
+                Box::pin(journal.evidence(request, &owner, &permit.account)).await
             }
             (Some(name), _) => {
                 let (head, _) = request.into_parts();

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use axum::http::{HeaderMap, Method, header};
 use axum::response::Response;
-use cmtp_client::door::IdentifiedUser;
+use cmtp_client::door::{IdentifiedUser, end_to_end};
 use cmtp_codec::Digest;
-use cmtp_codec::http::is_secret;
+use cmtp_codec::http::{is_dropped, is_listed_not_secret, is_reserved, is_secret, with_hyphens};
 use quick_cache::sync::Cache;
 
 use crate::gateway::users::caching::{might_be_shared, might_be_shared_if_authorized};
@@ -22,12 +22,21 @@ pub(crate) struct ApiCredential(Digest);
 pub(crate) struct Presented {
     pub(crate) credential: Option<ApiCredential>,
     has_authorization: bool,
-    has_cookies: bool,
-    /// Whether it has a secret header besides the credential.
+    /// Whether it has a cookie or another secret header by which the API may know the sender.
+    may_identify: bool,
+    /// Whether it has a cookie or another secret header besides the credential.
     has_other_secrets: bool,
     /// The hash of all secret headers, if there are any.
     secrets: Option<Digest>,
     address: IpAddr,
+}
+
+/// A route's exceptions to the usual handling of headers.
+#[derive(Debug, Default)]
+pub(crate) struct HeaderLists {
+    pub(crate) not_secret: Vec<String>,
+    /// The key `headers`.
+    pub(crate) trusted: Vec<String>,
 }
 
 /// [DOR-37] The users that an API has recently named, by their secret headers and their address.
@@ -43,18 +52,21 @@ impl ApiCredential {
 }
 
 impl Presented {
-    pub(crate) fn of(headers: &HeaderMap, address: IpAddr) -> Self {
-        let secret = headers.iter().filter(|(name, value)| {
-            !value.is_empty() && *name != header::SEC_WEBSOCKET_KEY && is_secret(name.as_str(), &[])
+    pub(crate) fn of(headers: &HeaderMap, address: IpAddr, lists: &HeaderLists) -> Self {
+        let secret = end_to_end(headers).filter(|(name, value)| {
+            !value.is_empty()
+                && *name != header::SEC_WEBSOCKET_KEY
+                && is_secret(name, &[])
+                && !is_listed_not_secret(name, &lists.not_secret)
         });
-        let mut names = Vec::from_iter(secret.map(|(name, _)| name.as_str()));
+        let mut names = Vec::from_iter(secret.map(|(name, _)| name));
         names.sort_unstable();
         names.dedup();
-        let credential = credential_among(&names);
+        let credential = credential_among(&names, lists);
         Self {
             credential: credential.map(|name| ApiCredential(digest_of(headers, &[name]))),
             has_authorization: credential == Some("authorization"),
-            has_cookies: names.contains(&"cookie"),
+            may_identify: names.iter().any(|name| !is_csrf(name)),
             has_other_secrets: names.iter().any(|name| Some(*name) != credential),
             secrets: (!names.is_empty()).then(|| digest_of(headers, &names)),
             address,
@@ -72,7 +84,7 @@ impl Presented {
             return !(self.has_other_secrets && is_shared());
         }
         // Anyone who sees this link gets the proof.
-        let is_personal = self.has_cookies
+        let is_personal = self.may_identify
             || response.headers().contains_key(header::SET_COOKIE)
             || response.extensions().get::<IdentifiedUser>().is_some();
         !is_personal && !is_shared()
@@ -99,16 +111,21 @@ impl RecentUsers {
 }
 
 /// [DOR-33] Returns the header with the credential, given the sorted names of the secret headers.
-fn credential_among<'a>(names: &[&'a str]) -> Option<&'a str> {
+fn credential_among<'a>(names: &[&'a str], lists: &HeaderLists) -> Option<&'a str> {
     let is_other = |name: &str| {
-        ["api-key", "apikey", "-token"].iter().any(|end| name.ends_with(end))
-            && !name.contains("csrf")
-            && !name.contains("xsrf")
+        ["api-key", "apikey", "-token"].iter().any(|end| with_hyphens(name).ends_with(end))
+            && !is_csrf(name)
+            && !is_reserved(name)
+            && !is_dropped(name, &lists.trusted)
     };
     let find = |is_it: &dyn Fn(&str) -> bool| names.iter().copied().find(|name| is_it(name));
     find(&|it| it == "authorization")
         .or_else(|| find(&|it| it == "x-api-key"))
         .or_else(|| find(&is_other))
+}
+
+fn is_csrf(name: &str) -> bool {
+    name.contains("csrf") || name.contains("xsrf")
 }
 
 fn digest_of(headers: &HeaderMap, names: &[&str]) -> Digest {

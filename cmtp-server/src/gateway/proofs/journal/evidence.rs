@@ -1,7 +1,6 @@
 //! The listener's DID document, and the evidence for proofs that callers hold. See
 //! `cmtp-spec/spec/40-inline-proofs.md`.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::extract::Request;
@@ -11,7 +10,6 @@ use cmtp_base::text::WebDid;
 use cmtp_client::door::Problem;
 use cmtp_client::https::document;
 use cmtp_codec::fleet::Pin;
-use cmtp_codec::http::DoorUser;
 
 use crate::access::rule::check_not_removed;
 use crate::gateway::in_process::problem;
@@ -44,7 +42,6 @@ impl JournalProofs {
         &self,
         request: Request,
         owner: &Owner,
-        address: IpAddr,
         account: &Account,
     ) -> Result<Response, Problem> {
         if request.method() != Method::POST {
@@ -69,11 +66,7 @@ impl JournalProofs {
         let body = match args.as_str() {
             r#"["keys"]"# => iam.keys.get().list().to_bytes(),
             _ => {
-                // Nothing has checked an anonymous user's credential, so each new one would get its own quota.
-                let caller = match owner.user.as_str() {
-                    DoorUser::ANONYMOUS => format!("{} {address}", self.api),
-                    user => format!("{} {user}", self.api),
-                };
+                let caller = format!("{} {}", self.api, owner.quota_name());
                 let proofs = &current.live.routes.proofs;
                 proofs
                     .for_listener(&args, stored, &caller, CHECKPOINT_WAIT)

@@ -24,6 +24,7 @@ fn a_download_needs_the_credential_of_its_call_and_never_asks_for_a_password() {
         ("x-api-key", "Bearer sk_1"),
         ("x-goog-api-key", "sk_1"),
         ("private-token", "sk_1"),
+        ("api_key", "sk_1"),
     ];
     let browser = [
         ("sec-fetch-dest", "document"),
@@ -40,6 +41,28 @@ fn a_download_needs_the_credential_of_its_call_and_never_asks_for_a_password() {
             assert!(download.header("cache-control").contains("no-store"), "{download}");
         }
         assert_eq!(public.get(&link).status(), 404);
+    }
+}
+
+#[test]
+fn only_a_header_that_reaches_the_api_as_a_secret_is_a_credential() {
+    // [DOR-33]
+    let config = CONFIG.replace("[https]", &format!("not-secret = [\"x-page-token\"]\n{AUTH_API}"));
+    let public = Public::with_config(&config, None);
+    let real = |path: &str| Call::new(&format!("POST {path}")).header("x-vault-token", "sk_1");
+    public.link(&real("/plain"));
+    for name in ["token", "x-auth-key", "ocp-apim-subscription-key"] {
+        let response = public.send(&Call::new("POST /").header(name, "sk_1"));
+        assert!(response.values("cmtp-proof").is_empty(), "{name}");
+    }
+    for (path, others) in [
+        ("/hop", &[("authorization", "Bearer sk_2"), ("connection", "authorization")][..]),
+        ("/reserved", &[("cmtp-token", "1")]),
+        ("/not-secret", &[("x-page-token", "1")]),
+        ("/of-proxy", &[("x-auth-request-access-token", "1")]),
+    ] {
+        public.link(&real(path).headers(others));
+        assert_eq!(public.user_of(path), public.user_of("/plain"), "{path}");
     }
 }
 
