@@ -1308,6 +1308,8 @@ pub mod binding {
     pub const BEARER_PROTOCOL: &str = "cmtp.bearer.";
     /// Literal private field of a serve layer: the origin of an external API.
     pub const UPSTREAM_FIELD: &str = "cmtp-upstream";
+    /// Literal private field of a serve layer: the request's headers that the service did not get.
+    pub const REPLACED_FIELD: &str = "cmtp-replaced";
     /// Literal private field of a serve layer: one value of the JSON body.
     pub const VALUE_FIELD: &str = "cmtp-value";
     /// Literal private field of a serve layer: a commitment to one amount of the JSON body.

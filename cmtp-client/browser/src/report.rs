@@ -104,6 +104,7 @@ fn content(exchange: &Exchange, bodies: &mut Vec<u8>) -> Value {
         "request": side(&call.request_headers(), &call.request_body(), bodies),
         "response": side(&call.response_headers(), &call.response_body(), bodies),
         "upstream_note": call.upstream_note(),
+        "replaced_note": call.replaced_note(),
         "node_error": call.node_error(),
         "deviation": match &replay.process {
             ProcessVerdict::Breaks(deviation) => Some(deviation.to_string()),

@@ -69,6 +69,9 @@ pub fn json(replay: &Replay) -> Value {
     if let Some(origin) = call.upstream() {
         view.insert("upstream".to_owned(), json!(origin));
     }
+    if let Some(names) = call.replaced_headers() {
+        view.insert("replaced_headers".to_owned(), json!(Vec::from_iter(names.split(','))));
+    }
     view.insert("withheld".to_owned(), json!(call.withheld()));
     let SecretNames { request, response, .. } = SecretNames::of(message);
     view.insert("secret_headers".to_owned(), json!({ "request": request, "response": response }));

@@ -122,6 +122,7 @@ fn stays_in_response(field: &Field) -> bool {
     [
         binding::USER_HEADER,
         binding::UPSTREAM_FIELD,
+        binding::REPLACED_FIELD,
         binding::HTTP_SECRETS,
         binding::VALUE_FIELD,
         binding::COMMITMENT_FIELD,

@@ -7,6 +7,7 @@ mod body;
 mod check;
 mod connections;
 mod duplex;
+mod echo;
 mod external;
 mod failure;
 mod grpc;
@@ -30,15 +31,16 @@ mod upload;
 mod values;
 mod websocket;
 
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use bytes::Bytes;
-use cmtp_codec::http::{DoorUser, with_hyphens};
+use cmtp_codec::http::{DoorUser, header_name, with_hyphens};
 use cmtp_codec::input::{InputLength, is_duplex};
-use cmtp_codec::{Digest, PublicKey};
+use cmtp_codec::{Digest, Field, Layer, PublicKey};
 use cmtp_policy::Readings;
 use cmtp_spec::{BusAuth, FieldIndex, binding, http_headers};
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
@@ -67,6 +69,7 @@ use crate::upstream::caller::{CallerHeaders, ascii};
 use crate::upstream::http::api::{ApiCall, ApiMapper, BodyRule, CallBody, Mapped};
 use crate::upstream::http::connections::{Connections, HttpExchange, SendOptions};
 use crate::upstream::http::duplex::{DuplexRoute, RequestBody};
+use crate::upstream::http::echo::SentSecrets;
 use crate::upstream::http::grpc::GrpcCall;
 use crate::upstream::http::headers::{HeaderFilter, ValueBuffer};
 use crate::upstream::http::identified::UserHeader;
@@ -205,6 +208,9 @@ impl HttpService {
             value.set_sensitive(true);
             Some((HeaderName::from_bytes(name.as_bytes()).ok()?, value))
         });
+        let credentials = Vec::from_iter(credentials);
+        let is_external = http.api.as_ref().is_some_and(|api| api.is_external);
+        let sent = if is_external { SentSecrets::of(&credentials) } else { SentSecrets::default() };
         let by_secret = |secret: String| {
             Signer::Secret(hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), node)
         };
@@ -232,7 +238,7 @@ impl HttpService {
                 .as_ref()
                 .filter(|api| api.mcp.is_some())
                 .map(|api| SessionKey::new(keys, &api.name)),
-            credentials: credentials.collect(),
+            credentials,
             duplex: DuplexRoute {
                 is_upgraded: keys.takes_duplex(),
                 is_signed: signer.is_some(),
@@ -246,7 +252,8 @@ impl HttpService {
                 path: http.path.clone(),
                 body_max,
                 refusals_have_no_effect: http.refusals_have_no_effect,
-                is_external: http.api.as_ref().is_some_and(|api| api.is_external),
+                is_external,
+                sent,
                 user: http
                     .api
                     .as_ref()
@@ -321,9 +328,11 @@ impl HttpService {
         if self.responses.is_external {
             external::remove_credentials(
                 &mut headers,
+                &line.query,
                 !self.credentials.is_empty(),
                 request.issuers,
-            );
+                |name| secrets.iter().any(|(secret, _)| secret == name),
+            )?;
         }
         let hides_secrets = self.api.is_some() || origin.literal(binding::HTTP_SECRETS).is_some();
         let api = self.api();
@@ -459,8 +468,10 @@ impl HttpService {
             affinity: affinity.as_deref(),
             owner: owner.unwrap_or_default(),
         };
+        let replaced = self.replaced_field(call.origin);
         let info = RequestInfo {
             line: &line,
+            replaced: replaced.as_ref(),
             host: host.as_ref().and_then(|host| host.to_str().ok()),
             is_write,
             is_grpc,
@@ -535,6 +546,26 @@ impl HttpService {
         }
     }
 
+    /// [HTP-51] Returns the field that names the headers of `origin` that [`Self::add_own_headers`] replaces
+    /// or removes. It does not compare values, because that would confirm a guessed credential.
+    fn replaced_field(&self, origin: &Layer) -> Option<Field> {
+        let is_external = self.responses.is_external;
+        if self.credentials.is_empty() && !is_external {
+            return None;
+        }
+        let is_replaced = |name: &&str| {
+            let is_alike = |own: &HeaderName| with_hyphens(own.as_str()) == with_hyphens(name);
+            self.credentials.iter().any(|(own, _)| is_alike(own))
+                || is_external && external::is_internal(name)
+        };
+        let names: BTreeSet<_> =
+            origin.fields().filter_map(header_name).filter(is_replaced).collect();
+        let mut list = Vec::from_iter(names).join(",");
+        // A caller must not lose the field by sending many names.
+        list.truncate(list.floor_char_boundary(REPLACED_MAX));
+        Field::new(binding::REPLACED_FIELD, Some(list).filter(|it| !it.is_empty())?).ok()
+    }
+
     /// Adds the caller's identity, the signature and the service's credentials.
     fn add_own_headers(
         &self,
@@ -603,3 +634,5 @@ fn announce_input(headers: &mut HeaderMap, length: Option<u64>, is_http2: bool) 
 
 /// The node's entry in the header `via`.
 const VIA_NODE: HeaderValue = HeaderValue::from_static("CMTP/0 cmtpd");
+/// The maximum length of the field `cmtp-replaced`.
+const REPLACED_MAX: usize = 1024;

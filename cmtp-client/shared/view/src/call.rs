@@ -111,6 +111,18 @@ impl<'a> Call<'a> {
         Some(format!("the {attester} says that {} answered", printable(self.upstream()?)))
     }
 
+    /// [HTP-51] Returns the names of the request's headers that the API did not get, separated by commas.
+    /// They are not escaped.
+    pub fn replaced_headers(&self) -> Option<&'a str> {
+        served_literal(self.links, binding::REPLACED_FIELD)
+    }
+
+    /// Returns a clause that names [`Call::replaced_headers`]. It is safe for a terminal.
+    pub fn replaced_note(&self) -> Option<String> {
+        let names = printable(self.replaced_headers()?).replace(',', ", ");
+        Some(format!("the node replaced or removed these headers of the request: {names}"))
+    }
+
     /// Returns the request's body, which is the input in a duplex call.
     pub fn request_body(&self) -> CallBody<'a> {
         CallBody::of_request(self.links)

@@ -20,6 +20,7 @@ use crate::service::plan::Extras;
 use crate::share::pool::Portion;
 use crate::upstream::http::body::{BodyReader, ResponseBody};
 use crate::upstream::http::connections::HttpExchange;
+use crate::upstream::http::echo::SentSecrets;
 use crate::upstream::http::failure::HttpFailure;
 use crate::upstream::http::headers::HeaderFilter;
 use crate::upstream::http::identified::UserHeader;
@@ -37,6 +38,8 @@ pub(super) struct ResponseReader {
     pub(super) refusals_have_no_effect: bool,
     /// Whether the service is another party's API.
     pub(super) is_external: bool,
+    /// The credentials that an external service gets.
+    pub(super) sent: SentSecrets,
     /// Set if the service checks its own credentials.
     pub(super) user: Option<UserHeader>,
     pub(super) values: Option<ValueFields>,
@@ -46,6 +49,8 @@ pub(super) struct ResponseReader {
 #[derive(Clone, Copy)]
 pub(super) struct RequestInfo<'a> {
     pub(super) line: &'a RequestLine,
+    /// The field that names the caller's headers that the service did not get.
+    pub(super) replaced: Option<&'a Field>,
     /// The caller's `host`, if the service got it.
     pub(super) host: Option<&'a str>,
     pub(super) is_write: bool,
@@ -169,6 +174,7 @@ impl ResponseReader {
         }
         if self.is_external {
             external::remove_site_rules(&mut head.headers);
+            self.sent.remove_from(&mut head.headers);
         }
         let mut headers = self.filter.response(&head.headers, request.hides_secrets)?;
         let has_urls =
@@ -191,7 +197,8 @@ impl ResponseReader {
     ) -> Vec<Field> {
         let upstream = self.is_external.then(|| external::upstream_field(origin)).flatten();
         let user = self.user.as_ref().filter(|_| request.is_of_listener);
-        upstream.into_iter().chain(user.and_then(|it| it.field(headers))).collect()
+        let user = user.and_then(|it| it.field(headers));
+        upstream.into_iter().chain(request.replaced.cloned()).chain(user).collect()
     }
 
     /// [HTP-10] Converts the service's error response. Its status passes even if its body cannot.
@@ -203,14 +210,18 @@ impl ResponseReader {
         body: Result<Bytes, HttpFailure>,
         request: RequestInfo<'_>,
     ) -> Result<Refusal, Refusal> {
-        error.text += &match body {
-            Ok(_) => String::new(),
-            Err(HttpFailure::TooLarge) => {
-                format!("; its body exceeds {} bytes and is omitted", self.body_max)
+        let body = match body {
+            Ok(body) if self.sent.is_in_body(&body, &head.headers) => {
+                Err("has the route's credential".to_owned())
             }
-            Err(_truncated) => "; its body was truncated and is omitted".to_owned(),
+            Ok(body) => Ok(body),
+            Err(HttpFailure::TooLarge) => Err(format!("exceeds {} bytes", self.body_max)),
+            Err(_truncated) => Err("was truncated".to_owned()),
         };
-        fields.retain(|field| body.is_ok() || !field.name.as_str().starts_with("content-"));
+        if let Err(cause) = &body {
+            error.text = format!("{}; its body {cause} and is omitted", error.text);
+            fields.retain(|field| !field.name.as_str().starts_with("content-"));
+        }
         let wait = head.headers.get(RETRY_AFTER).and_then(|wait| wait.to_str().ok()?.parse().ok());
         // [HTP-27] A call may be cancelled at any point.
         let is_cancelled = request.is_grpc && error.status.0 == 499;

@@ -74,6 +74,8 @@ fn the_provider_learns_nothing_about_the_caller() {
         ("x-goog-iap-jwt-assertion", "a"),
         ("x_envoy_external_address", "a"),
         ("cdn-loop", "a"),
+        ("x-userinfo", "a"),
+        ("teleport-jwt-assertion", "a"),
     ];
     for line in ["GET /a", "POST /a"] {
         let call = Call::new(line).headers(&kept).headers(&dropped);
@@ -137,6 +139,14 @@ fn the_provider_gets_no_credential_that_is_meant_for_the_node() {
             assert_eq!(arrived.values("authorization"), Vec::from_iter(expected), "{}", call.0);
             assert_eq!(arrived.values("x-api-key"), Vec::from_iter(sends.then_some("sk-node")));
         }
+        let bob = || with(&format!("Bearer {ours}"));
+        for name in ["api-key", "x-goog-api-key", "cf-access-jwt-assertion"] {
+            let arrived = public.scene.passes(&public.door, &bob().header(name, &ours));
+            assert!(!arrived.to_string().contains(&ours), "{arrived}");
+        }
+        public.scene.rejects(&public.door, &bob().header("x-user", &ours), 400);
+        let in_query = public.hosted_call(&format!("GET /?key={ours}"));
+        public.scene.rejects(&public.door, &in_query, 400);
         assert!(!public.scene.journal_has("sk-node") && !public.scene.journal_has("sk-own"));
     }
 }
@@ -179,6 +189,62 @@ fn every_response_of_the_provider_names_it_as_the_nodes_statement() {
     let (text, json) = verified(scene, &public.saved(&lost));
     assert!(!text.contains("answered") && json["upstream"].is_null(), "{text}");
     scene.audit();
+}
+
+#[test]
+fn a_proof_names_each_of_its_headers_that_the_api_did_not_get() {
+    // [HTP-51]
+    let files = Home::empty();
+    let account = files.file("account");
+    fs::write(&account, "real").unwrap();
+    let send = format!("send = {{ x-account = {{ file = {account:?} }} }}");
+    let sent = [("x_account", "forged"), ("x-original-amount", "5"), ("x-other", "1")];
+    for (keys, names) in [
+        (String::new(), json!(null)),
+        (send.clone(), json!(["x_account"])),
+        (format!("{send}\nexternal = true"), json!(["x-original-amount", "x_account"])),
+    ] {
+        let public = Public::hosted(&keys);
+        for status in [200, 402] {
+            let call = public.hosted_call("POST /").headers(&sent);
+            let forged = [("cmtp-replaced", "x-other"), ("connection", "close")];
+            let response =
+                public.scene.exchange(&public.door, call, |it| it.respond(status, &forged, b""));
+            let (text, json) = verified(&public.scene, &public.saved(&response));
+            assert_eq!(json["replaced_headers"], names);
+            assert_eq!(
+                text.contains("replaced or removed these headers"),
+                !names.is_null(),
+                "{text}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_providers_echo_of_its_key_reaches_neither_the_caller_nor_the_journal() {
+    // [HTP-50]
+    const KEY: &str = "sk-0123456789/a";
+    let files = Home::empty();
+    let file = files.file("key");
+    fs::write(&file, format!("Bearer {KEY}")).unwrap();
+    let send = format!("external = true\nsend = {{ authorization = {{ file = {file:?} }} }}");
+    let public = Public::hosted(&send);
+    let location = format!("https://files.example/?key={KEY}");
+    let headers = [("x-goog-api-key", KEY), ("location", &location), ("connection", "close")];
+    for (status, body, passes) in [
+        (302, "moved".to_owned(), true),
+        (403, "suspended".to_owned(), true),
+        (403, format!("{KEY} is suspended"), false),
+        (401, format!("\"{}\"", KEY.replace('/', "\\/")), false),
+    ] {
+        let response = public.scene.exchange(&public.door, public.hosted_call("POST /"), |held| {
+            held.respond(status, &headers, body.as_bytes());
+        });
+        assert_eq!((response.status(), response.text() == body), (status, passes), "{response}");
+        assert!(!response.to_string().contains("0123456789"), "{response}");
+    }
+    assert!(!public.scene.journal_has("sk-0123456789"));
 }
 
 #[test]

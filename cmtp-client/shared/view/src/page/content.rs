@@ -39,6 +39,7 @@ pub(super) fn response(replay: &Replay, conversation: Option<&Conversation>) -> 
             h2 { "Response" }
             @if let Some(cut) = Cut::of(links) { p.note.open { (sentence(&cut.to_string())) } }
             @if let Some(note) = call.upstream_note() { p.hint { (sentence(&note)) } }
+            @if let Some(note) = call.replaced_note() { p.note.open { (sentence(&note)) } }
             @if let Some(error) = call.node_error() { p.note.open { "The node's error: " (printable(error)) } }
             @if conversation.is_some_and(|it| it.has_response) {
                 p.absent { (IN_CONVERSATION) }

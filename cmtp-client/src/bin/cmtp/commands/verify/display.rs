@@ -136,6 +136,7 @@ impl Facts<'_> {
             user.map(|it| format!("the node says that the caller logged in as {}", printable(it))),
         );
         lines.extend(call.upstream_note());
+        lines.extend(call.replaced_note());
         lines.extend(message.entry().map(|entry| {
             // The time is only as good as the key that signed it.
             let claim = if *self.verdict == ProofVerdict::Authentic { "" } else { "claims to be " };

@@ -76,6 +76,7 @@ function messageView(report, side) {
   const values = isRequest ? [] : report.values;
   const element = card(side,
     !isRequest && typeof report.upstream_note === "string" && make("p", "quiet", sentence(report.upstream_note)),
+    isRequest && typeof report.replaced_note === "string" && make("p", "quiet", sentence(report.replaced_note)),
     !isRequest && report.node_error !== null && make("p", "notice open", "The node's error: ", make("bdi", "", report.node_error)),
     hasMessages && make("p", "absent", "The messages are under Conversation."),
     ...(hasMessages ? [] : runs).flatMap(run => [

@@ -85,6 +85,7 @@
  * @property {Side} request
  * @property {Side} response
  * @property {string | null} upstream_note A clause that names the origin of an external API, escaped.
+ * @property {string | null} replaced_note A clause that names the request's headers that the API did not get, escaped.
  * @property {string | null} node_error The node's explanation of its own error.
  * @property {string | null} deviation The way in which the steps break the protocol's rules.
  * @property {Layer[]} layers
