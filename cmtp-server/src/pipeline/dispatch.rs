@@ -202,9 +202,12 @@ impl<'a> Exchange<'a, '_> {
         let is_cancellable = !call.target.is_write() && !job.handling.outlives_caller;
         // [JRN-23] A read that a service has received gets an entry, however it ends.
         let is_sent_read = is_cancellable && job.handling.dispatch.is_some();
+        let is_sent_write = call.target.is_write() && job.handling.dispatch.is_some();
         let result = tokio::select! {
-            // An in-process service usually replies at once.
             biased;
+            // The next leader ends the write's entry, so a write that still waits must never be sent.
+            () = traffic.being_cut(), if is_sent_write => return Ok(Err(stopping()).into()),
+            // An in-process service usually replies at once.
             result = in_time(|| Instant::now() + call.time_left, running) => Some(result),
             // The caller has left. [JRN-2] That cancels a read, but a write keeps its outcome,
             // because the sender of a reset may ask for it again.

@@ -22,6 +22,8 @@ pub(crate) struct Traffic {
     drain: CancellationToken,
     /// Cancelled just before the node closes its connections.
     last_moment: CancellationToken,
+    /// Cancelled when the journal takes no more entries.
+    cut: CancellationToken,
     /// The calls to HTTP services that a stop waits for before it stops accepting reads.
     http_calls: TaskTracker,
     stop_began: OnceLock<Instant>,
@@ -41,6 +43,7 @@ impl Default for Traffic {
             stopping: CancellationToken::new(),
             drain: CancellationToken::new(),
             last_moment: CancellationToken::new(),
+            cut: CancellationToken::new(),
             http_calls: TaskTracker::new(),
             stop_began: OnceLock::new(),
             exchanges: TaskTracker::new(),
@@ -121,9 +124,16 @@ impl Traffic {
         self.exchanges.len()
     }
 
-    /// Ends the reads and streams in progress at once, because the journal takes no more entries.
+    /// Ends the calls and streams in progress at once, because the journal takes no more entries.
     pub(crate) fn cut(&self) {
-        [&self.stopping, &self.drain, &self.last_moment].into_iter().for_each(|it| it.cancel());
+        [&self.stopping, &self.drain, &self.last_moment, &self.cut]
+            .into_iter()
+            .for_each(|it| it.cancel());
+    }
+
+    /// Waits for [`Self::cut`].
+    pub(crate) async fn being_cut(&self) {
+        self.cut.cancelled().await;
     }
 
     /// Whether the node has begun to stop. It then accepts no writes.

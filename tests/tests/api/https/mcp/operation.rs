@@ -104,6 +104,14 @@ fn a_new_leader_checks_calls_and_does_not_repeat_a_tool_call() {
     let targets =
         Vec::from_iter(upstream.take().iter().map(|it| it.header("cmtp-target").to_owned()));
     assert_eq!(targets, ["0xSW:shop:mcp:tools:call:refund", "0xSW:shop:mcp:tools:call:search"]);
+
+    // A former leader ends its writes, so that none is sent after the next leader has closed its entry.
+    let sent = call("refund").header(HOLD, "1").send(&addresses[&second]).unwrap();
+    let held = upstream.held();
+    cluster[second].cmtpd(&["cluster", "transfer"]).succeeded();
+    held.assert_closed();
+    let response = sent.response().unwrap().finish().unwrap();
+    assert!(response.status() == 500 && response.text().contains("outcome-unknown"), "{response}");
 }
 
 #[test]
