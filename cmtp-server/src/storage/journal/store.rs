@@ -396,9 +396,11 @@ impl RecentEntries {
     }
 }
 
-/// Whether a piece has a content key that does not decrypt it.
+/// Whether a piece has a key that does not decrypt it. Only a destroyed key means an erasure.
 pub(crate) fn has_damaged_key(piece: &Record) -> bool {
-    piece.hidden.keys.has_content() && piece.hidden.content(&piece.entry.seal).is_none()
+    let Record { hidden, entry, .. } = piece;
+    hidden.keys.has_content() && hidden.content(&entry.seal).is_none()
+        || hidden.keys.has_cores() && hidden.cores(&entry.seal).is_none()
 }
 
 fn missing(index: u64) -> io::Error {
