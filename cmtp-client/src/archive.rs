@@ -76,6 +76,12 @@ impl Archive {
         Ok(Self { records, keys })
     }
 
+    /// Applies [`Bucket::patient`] to both buckets.
+    #[must_use]
+    pub fn patient(&self, patience: std::time::Duration) -> Self {
+        Self { records: self.records.patient(patience), keys: self.keys.patient(patience) }
+    }
+
     /// Returns the archive of one node, which need not exist yet.
     pub fn node(&self, did: PublicKey) -> NodeArchive {
         NodeArchive::new(self, did)

@@ -1,5 +1,6 @@
 """Restores from an archive alone, their rehearsal, and the checks at a single node's start."""
 
+import itertools
 import json
 import shutil
 import socket
@@ -7,6 +8,7 @@ import subprocess
 from pathlib import Path
 
 from fleets import Fleet
+from imitation import error
 from scene import BIN, Node
 from storage import free_port, until
 from test_archive import UNCHECKED, Single
@@ -221,6 +223,37 @@ class FromTheBucket(Restoring):
             until("nothing is frozen", lambda: not self.storage.frozen())
             self.wait_for_secrets("bob", True)
 
+    def test_a_restore_outlasts_an_outage(self):
+        with imitated(self):
+            self.start()
+            link = self.node.call(self.bob)
+            self.stop_and_lose_disk()
+            respond, reads = self.storage.respond, itertools.count()
+            self.storage.respond = lambda *request: error(503, "SlowDown") if 4 <= next(reads) < 16 else respond(*request)
+            self.restore()
+            self.assertGreater(next(reads), 16)
+            self.assertEqual(self.node.start().get(link, self.bob).status, 200)
+
+    def test_an_audit_reports_the_entries_that_never_reached_the_archive(self):
+        # [ARC-9]
+        with imitated(self):
+            self.start()
+            self.node.wait_for_archive()
+            path = f"keys/{self.node.directory}/claim"
+            claim, respond = self.storage.request("GET", path), self.storage.respond
+            self.storage.respond = lambda method, target, *rest: (
+                error(403, "AccessDenied") if method == "PUT" and not target.endswith("/claim") else respond(method, target, *rest)
+            )
+            self.node.call(self.bob)
+            until("the node announces the call", lambda: self.storage.request("GET", path) != claim)
+            self.node.kill()
+            shutil.rmtree(self.node.data)
+            self.storage.respond = respond
+            self.assertIn("but the archive has only", str(self.restore()["warnings"]))
+            self.node.start()
+            audit = self.cmtp("audit", "verify", self.node.data, "--pin", self.pin, code=4)
+            self.assertIn("some are missing here", audit.stdout + audit.stderr)
+
     def test_the_keys_of_a_lost_file_stay_in_the_archive(self):
         # [ARC-13]
         self.start()
@@ -324,11 +357,13 @@ class Rehearsals(Restoring):
             table = f'witness = [{{ key = "{key}", url = "http://127.0.0.1:{witness.getsockname()[1]}" }}]'
             copy.config.write_text(copy.config.read_text().replace("merge-delay = 2", f"merge-delay = 2, {table}"))
             self.assertIn("never uploads", copy.cmtpd("restore", source, "--root", self.root, "--test").stdout)
+            copy.config.write_text(copy.config.read_text().replace(f"127.0.0.1:{copy.port}", f"0.0.0.0:{copy.port}"))
             before = copy.line.requests
             for _ in range(2):
                 copy.start().call(self.bob, b"rehearsed")
                 self.assertEqual([*self.statuses(copy), copy.get(link, self.bob).status], [401, 200, 200])
                 self.assertIn("restore --test", copy.health())
+                self.assertRaises(ConnectionRefusedError, socket.create_connection, ("127.0.0.2", copy.port))
                 self.assertEqual(copy.stop(), 0)
             self.assertEqual(copy.line.requests, before)
             self.cmtp("audit", "verify", copy.data, "--pin", self.pin)

@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
@@ -23,7 +23,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::archive::bucket::conditions::TagForm;
 pub(super) use crate::archive::bucket::listing::Listed;
-use crate::archive::error::{ArchiveError, Request};
+use crate::archive::error::{ArchiveError, Request, is_outage};
 use crate::archive::variables;
 
 /// A location such as `s3://evidence/prod`.
@@ -40,6 +40,8 @@ pub struct Bucket {
     url: BucketUrl,
     /// The bytes of the objects that it has read.
     downloaded: Arc<AtomicU64>,
+    /// The time for which a read is repeated during an outage.
+    patience: Duration,
 }
 
 /// The connection to a bucket, and the facts that it has found out about the storage.
@@ -112,7 +114,12 @@ impl Bucket {
             tag_form: OnceLock::new(),
             unversioned_at: Mutex::new(None),
         };
-        Ok(Self { client: Arc::new(client), url: url.clone(), downloaded: Arc::default() })
+        Ok(Self {
+            client: Arc::new(client),
+            url: url.clone(),
+            downloaded: Arc::default(),
+            patience: Duration::ZERO,
+        })
     }
 
     /// Returns the objects below `directory`.
@@ -125,6 +132,13 @@ impl Bucket {
     #[must_use]
     pub fn metered(&self, downloaded: &Arc<AtomicU64>) -> Self {
         Self { downloaded: Arc::clone(downloaded), ..self.clone() }
+    }
+
+    /// Returns a bucket that repeats each read for up to `patience` if the storage fails, once it has read
+    /// something. A long job needs that, and a wrong endpoint still fails at once.
+    #[must_use]
+    pub fn patient(&self, patience: Duration) -> Self {
+        Self { patience, ..self.clone() }
     }
 
     /// Returns its location.
@@ -193,14 +207,43 @@ impl Bucket {
     }
 
     fn get_up_to(&self, name: &str, size_max: u64) -> Result<Option<Object>, ArchiveError> {
-        let Some(found) = self.start_reading(name)? else { return Ok(None) };
-        if found.meta.size > size_max {
-            return Err(self.damaged(name, "the object is larger than any that a node writes"));
-        }
-        self.downloaded.fetch_add(found.meta.size, Ordering::Relaxed);
-        let tag = Tag::new(found.meta.e_tag.clone(), found.meta.version.clone());
-        let modified = found.meta.last_modified.timestamp_micros().try_into().unwrap_or(0);
-        Ok(Some(Object { bytes: self.run(Request::Get, name, found.bytes())?, tag, modified }))
+        let path = self.path(name);
+        let found = self.read(Request::Get, name, async || {
+            let found = match self.client.store.get(&path).await {
+                Err(object_store::Error::NotFound { .. }) => return Ok(None),
+                found => found?,
+            };
+            let meta = found.meta.clone();
+            let bytes = if meta.size > size_max { None } else { Some(found.bytes().await?) };
+            Ok(Some((meta, bytes)))
+        })?;
+        let Some((meta, bytes)) = found else { return Ok(None) };
+        let too_large = || self.damaged(name, "the object is larger than any that a node writes");
+        let bytes = bytes.ok_or_else(too_large)?;
+        self.downloaded.fetch_add(meta.size, Ordering::Relaxed);
+        let modified = meta.last_modified.timestamp_micros().try_into().unwrap_or(0);
+        Ok(Some(Object { bytes, tag: Tag::new(meta.e_tag, meta.version), modified }))
+    }
+
+    /// Like [`Self::run`], for a request that may be repeated.
+    fn read<T>(
+        &self,
+        request: Request,
+        name: &str,
+        attempt: impl AsyncFn() -> object_store::Result<T>,
+    ) -> Result<T, ArchiveError> {
+        let has_read = self.downloaded.load(Ordering::Relaxed) > 0;
+        let deadline = Instant::now() + if has_read { self.patience } else { Duration::ZERO };
+        self.run(request, name, async {
+            loop {
+                match attempt().await {
+                    Err(error) if is_outage(&error) && Instant::now() < deadline => {
+                        tokio::time::sleep(RETRY_INTERVAL).await;
+                    }
+                    result => return result,
+                }
+            }
+        })
     }
 
     /// Requests an object, and returns the response with its body unread.
@@ -262,6 +305,8 @@ impl Bucket {
         BucketUrl { bucket: self.url.bucket.clone(), prefix: self.path(name) }
     }
 }
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl fmt::Debug for Bucket {
     /// The client would print its credentials.

@@ -150,6 +150,7 @@ pub(super) fn status(error: &object_store::Error) -> Option<u16> {
 /// Returns whether `error` is an outage, which says nothing about what the storage implements.
 pub(super) fn is_outage(error: &object_store::Error) -> bool {
     match status(error) {
+        Some(400) => innermost(error).contains("<Code>RequestTimeout</Code>"),
         Some(status) => matches!(status, 408 | 429 | 500 | 502..),
         None => sources(error).any(|it| it.is::<object_store::client::HttpError>()),
     }

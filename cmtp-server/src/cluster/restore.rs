@@ -42,7 +42,7 @@ use crate::node_keys::{
     NodeKeys, NodeKeysError, RootKey, RotateError, Rotation, RotationTime, Succession,
 };
 use crate::storage::journal::last_time;
-use crate::storage::log::{keep_lost_checkpoint, newest_checkpoint};
+use crate::storage::log::{keep_lost_checkpoint, keep_lost_claim, newest_checkpoint};
 
 /// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -206,7 +206,7 @@ impl Restore<'_> {
         let has_size = backup.is_none_or(|it| NodeKeys::load(it).is_ok());
         let archive = options.archive.as_ref().filter(|_| has_size).map(ArchiveSettings::open);
         let archive = archive.transpose().map_err(AuditError::from)?;
-        let own = archive.as_ref().map(|it| it.node(root.public()));
+        let own = archive.as_ref().map(|it| it.patient(OUTAGE_MAX).node(root.public()));
         let watched = own.as_ref().filter(|_| !options.is_test);
         let stopped = watched.map(|it| Stopped::watch(it, options.on_wait)).transpose()?;
         let (copied, signer) = self.copy(own.as_ref())?;
@@ -353,6 +353,10 @@ impl Restore<'_> {
         last_entry: u64,
     ) -> Result<bool, RestoreError> {
         let Self { staging, root, .. } = self;
+        // The node beside a rehearsal still has those entries.
+        if let Some(claim) = extended.claim.as_ref().filter(|_| !self.options.is_test) {
+            keep_lost_claim(claim, &staging.join(LOG), keys)?;
+        }
         for directory in earlier {
             keep_lost_checkpoint(&directory.join(LOG), &staging.join(LOG), keys)?;
         }
@@ -434,3 +438,6 @@ fn leave_cluster(staging: &Path, root: &RootKey) -> Result<u64, RestoreError> {
 
 const STOLEN_SIGNER: &str = "a key that you replaced as stolen has signed the archived secrets, so no API key or proof link works; add new API keys, or restore a later backup";
 const UNARCHIVED: &str = "the replaced data has later entries, which the restored node lacks; save their proofs before you delete it";
+
+/// A failed restore starts over, so it outlasts three requests that time out.
+const OUTAGE_MAX: std::time::Duration = std::time::Duration::from_secs(180);

@@ -40,7 +40,7 @@ use tokio::sync::{oneshot, watch};
 use crate::node_keys::NodeKeysError;
 use crate::storage::journal::Follower;
 pub(crate) use crate::storage::log::continuity::{
-    KnownCheckpoints, keep_lost_checkpoint, newest as newest_checkpoint,
+    KnownCheckpoints, keep_lost_checkpoint, keep_lost_claim, newest as newest_checkpoint,
 };
 use crate::storage::log::cosigned::RecentCheckpoints;
 pub(crate) use crate::storage::log::cosigners::{Cosigners, MemberCosigners};

@@ -115,8 +115,9 @@ impl Bucket {
     ) -> Result<(), ArchiveError> {
         let prefix = self.prefix_of(directory);
         loop {
-            let listing = self.client.store.list_paginated(Some(&prefix), options.clone());
-            let mut page = self.run(Request::List, directory, listing)?;
+            let listing =
+                async || self.client.store.list_paginated(Some(&prefix), options.clone()).await;
+            let mut page = self.read(Request::List, directory, listing)?;
             let facts: PageFacts = page.result.extensions.remove().unwrap_or_default();
             let token = page.page_token.filter(|it| !it.is_empty());
             if !wants_more(&page.result, &facts) || token.is_none() && !facts.is_truncated {

@@ -155,7 +155,7 @@ impl Restore {
         let flag =
             config.as_ref().map(|it| format!(" --config {}", it.display())).unwrap_or_default();
         lines.push(match (is_test, was_member) {
-            (true, _) => format!("  this is a test copy, which never uploads: start it with `cmtpd serve{flag}` on other ports, and then delete it"),
+            (true, _) => format!("  this is a test copy, which never uploads and listens only on this machine: start it with `cmtpd serve{flag}` on other ports, and then delete it and its proofs"),
             (false, true) => format!("  it is a single node now: start it with `cmtpd serve{flag}`, then run `cmtpd cluster init`"),
             (false, false) => format!("  start the node with `cmtpd serve{flag}`"),
         });
@@ -172,6 +172,9 @@ impl Restore {
             false if restored.has_archived_removals => "  the archive has the revocations, erasures and removals of members until then; repeat later ones, and each change of peers or policies",
             false => "  the replaced data is missing or damaged, so repeat each later revocation, erasure and change of members, peers, policies or API keys",
         }.to_owned());
+        if config.is_some() {
+            lines.push("  compare those settings with your own file before the start: they lack later changes, such as a withheld path".to_owned());
+        }
         if !restored.has_later_keys {
             lines.push("  if you replaced stolen keys since then, run `cmtpd keys rotate --now` before the start".to_owned());
         }

@@ -6,7 +6,7 @@ mod joining;
 mod member;
 mod reload;
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
@@ -225,12 +225,22 @@ impl Serve {
         if ArchiveState::of(&config.data).is_test() {
             config.log.witnesses.clear();
             config.audit.stream = false;
+            // [ARC-17] The copy signs with the real node's keys, so its proofs contradict that node's log.
+            config.listen = on_loopback(config.listen);
+            let address = config.https_address().map(on_loopback);
+            if let Some(https) = &mut config.https {
+                https.listen = address;
+            }
         }
         config.insecure_bus = self.insecure_bus;
         config.follow_log = self.follow_log;
         config.compiler = (!self.interpret).then_some(crate::compile::ARGUMENT);
         Ok(config)
     }
+}
+
+fn on_loopback(address: SocketAddr) -> SocketAddr {
+    if address.ip().is_loopback() { address } else { (Ipv4Addr::LOCALHOST, address.port()).into() }
 }
 
 /// The signals that the node handles.

@@ -34,6 +34,8 @@ pub(super) struct Extended {
     /// Facts that the operator should know.
     pub(super) warnings: Vec<String>,
     pub(super) notes: LastNotes,
+    /// The unverified checkpoint with which the node announced entries that the archive lacks.
+    pub(super) claim: Option<SignedCheckpoint>,
 }
 
 /// The settings that were in force at the end of a journal.
@@ -58,7 +60,7 @@ impl Extended {
     /// Returns a journal with the tree `tree`, to which nothing was added.
     pub(super) fn unchanged(tree: Mark) -> Self {
         let (lists, erasures, warnings, notes) = Default::default();
-        Self { tree, lists, erasures, warnings, notes }
+        Self { tree, lists, erasures, warnings, notes, claim: None }
     }
 }
 
@@ -149,8 +151,8 @@ pub(super) fn extend(
     let mut extended = verify(staging, size, archive, checkpoint.untrusted())?;
     let claim = archive.keys.get(NodeArchive::CLAIM).map_err(AuditError::from)?;
     let claim = claim.and_then(|it| SignedCheckpoint::parse(str::from_utf8(&it.bytes).ok()?).ok());
-    if let Some(claimed) = claim.map(|it| it.untrusted().size).filter(|it| *it > extended.tree.size)
-    {
+    extended.claim = claim.filter(|it| it.untrusted().size > extended.tree.size);
+    if let Some(claimed) = extended.claim.as_ref().map(|it| it.untrusted().size) {
         let found = extended.tree.size;
         extended
             .warnings
@@ -246,6 +248,7 @@ fn verify(
     );
     let tree = Mark { size: levels.size(), root: levels.root() };
     Ok(Extended {
+        claim: None,
         tree,
         lists,
         erasures,

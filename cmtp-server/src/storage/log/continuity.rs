@@ -190,9 +190,26 @@ pub(crate) fn keep_lost_checkpoint(
     Ok(())
 }
 
+/// [ARC-9] Like [`keep_lost_checkpoint`], for a checkpoint from the archive whose entries never arrived there.
+pub(crate) fn keep_lost_claim(
+    claim: &SignedCheckpoint,
+    root: &Path,
+    keys: &NodeKeys,
+) -> Result<(), LogError> {
+    let order = |known: KnownCheckpoint| (known.number, known.size);
+    if verified(claim, keys).map(order) > lost(root, keys).map(order) {
+        fs::create_dir_all(root)?;
+        write_whole(&root.join(LOST), claim.note().as_bytes(), Existing::Replace)?;
+    }
+    Ok(())
+}
+
 /// Reads the last checkpoint of the data that a restore replaced.
 fn lost(root: &Path, keys: &NodeKeys) -> Option<KnownCheckpoint> {
-    let note = SignedCheckpoint::parse(&fs::read_to_string(root.join(LOST)).ok()?).ok()?;
+    verified(&SignedCheckpoint::parse(&fs::read_to_string(root.join(LOST)).ok()?).ok()?, keys)
+}
+
+fn verified(note: &SignedCheckpoint, keys: &NodeKeys) -> Option<KnownCheckpoint> {
     let (_, number) = parse_log_origin(&note.untrusted().origin)?;
     let checkpoint = note.verify(&keys.log_key(number).ok()?).ok()?.into_inner();
     Some(KnownCheckpoint {
