@@ -6,11 +6,11 @@ use std::time::Duration;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, request};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header, request};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use cmtp_codec::Message;
-use cmtp_codec::http::{McpCall, McpEndpoint, is_reserved, is_signature};
+use cmtp_codec::http::{McpCall, McpEndpoint, is_reserved, is_signature, strip_origin};
 use tokio::time::timeout;
 
 use crate::door::api::PROOF;
@@ -126,6 +126,7 @@ impl HttpsProxy {
         self.proofs.check_space(body.len())?;
         let mut request = HttpsRequest::new(head.method.clone(), url);
         let dropped = copy_headers(&head.headers, &mut request.headers);
+        map_own_origin(&head.headers, &mut request.headers, &self.node.url().origin());
         request.body = body;
         let this = self.clone();
         let own = Arc::clone(context);
@@ -258,6 +259,19 @@ fn copy_headers(from: &HeaderMap, to: &mut HeaderMap) -> Vec<String> {
     }
     dropped.dedup();
     dropped
+}
+
+/// Replaces the door's own origin with the `node`'s, as `host` is replaced. An API would otherwise take a
+/// form of its own page for one of another site.
+fn map_own_origin(from: &HeaderMap, to: &mut HeaderMap, node: &str) {
+    let Some(host) = from.get(header::HOST).and_then(|it| it.to_str().ok()) else { return };
+    let own = format!("http://{host}");
+    for name in [header::ORIGIN, header::REFERER] {
+        let rest = to.get(&name).and_then(|it| strip_origin(it.to_str().ok()?, &own));
+        if let Some(Ok(value)) = rest.map(|rest| HeaderValue::try_from(format!("{node}{rest}"))) {
+            to.insert(name, value);
+        }
+    }
 }
 
 /// [INL-5] A client MUST NOT pass on the response to another request.

@@ -1,6 +1,7 @@
 //! One call, up to its first seal.
 
 use std::fmt;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_base::entropy;
@@ -28,6 +29,9 @@ pub struct HttpsRequest {
     pub headers: HeaderMap,
     /// The whole body.
     pub body: Bytes,
+    /// The longest wait for the response's head, and for each further byte up to its first seal. An upload gets
+    /// another second for each 8 KiB.
+    pub patience: Option<Duration>,
 }
 
 /// The response to a call. Exhaustive, because a response either has a proof or has none.
@@ -54,7 +58,7 @@ pub struct UnprovedResponse {
 impl HttpsRequest {
     /// Creates a request without headers or a body.
     pub fn new(method: Method, url: HttpsUrl) -> Self {
-        Self { method, url, headers: HeaderMap::new(), body: Bytes::new() }
+        Self { method, url, headers: HeaderMap::new(), body: Bytes::new(), patience: None }
     }
 }
 
@@ -88,15 +92,21 @@ impl HttpsNode {
                 .header(header::CONTENT_LENGTH, request.body.len())
                 .body(request.body.clone());
         }
-        let response =
-            self.0.client.execute(sending.build()?).await.map_err(HttpsError::of_sending)?;
+        let upload = Duration::from_secs(request.body.len() as u64 / UPLOAD_RATE_MIN);
+        let sent =
+            within(request.patience.map(|it| it + upload), self.0.client.execute(sending.build()?));
+        let response = sent.await?.map_err(HttpsError::of_sending)?;
         let has_frames =
             response.headers().get(header::CONTENT_TYPE).is_some_and(|it| it == inline::MEDIA_TYPE);
         let listener =
             response.headers().get(inline::NONCE_HEADER).and_then(|it| Nonce::parse(it.as_bytes()));
         let listener = match (has_frames, listener) {
             (true, Some(nonce)) => nonce,
-            (false, None) => return rejection(response).await.map(HttpsResponse::Unproved),
+            (false, None) => {
+                return within(request.patience, rejection(response))
+                    .await?
+                    .map(HttpsResponse::Unproved);
+            }
             // The API may have got a call whose nonce or body was replaced, whatever the status says.
             _ => return Err(HttpsError::NoProof(response.status().as_u16())),
         };
@@ -185,3 +195,17 @@ const BEFORE_DISPATCH: [u16; 2] = [503, 507];
 const AFTER_FORWARDING: [u16; 4] = [408, 409, 460, 499];
 const REJECTION_MAX: u64 = 1 << 20;
 const DETAIL_MAX: usize = 1024;
+
+/// Runs `future`, unless that takes longer than `limit`.
+pub(super) async fn within<T>(
+    limit: Option<Duration>,
+    future: impl Future<Output = T>,
+) -> Result<T, HttpsError> {
+    let Some(limit) = limit else { return Ok(future.await) };
+    let late =
+        |_elapsed| HttpsError::Lost(format!("it has not begun within {} s", limit.as_secs()));
+    tokio::time::timeout(limit, future).await.map_err(late)
+}
+
+/// Bytes a second.
+const UPLOAD_RATE_MIN: u64 = 8 << 10;

@@ -80,7 +80,19 @@ pub(super) fn compare(
         !own.contains_key(name) && is_compared(name) && !is_usual(name) && !is_credential
     };
     let added = recorded.keys().copied().chain(secrets.iter().copied()).filter(is_added);
-    Comparison { mismatch, added: added.map(printable).collect() }
+    // The host selects the API, whose name the client knows only from an unsigned document.
+    let host = recorded.get("host").map(|it| String::from_utf8_lossy(it));
+    let is_own = |host: &str| {
+        let own = own.get("host").map(|it| String::from_utf8_lossy(it));
+        let own = own.as_deref().or(sent.url.0.host_str()).unwrap_or_default();
+        without_port(host).eq_ignore_ascii_case(without_port(own))
+    };
+    let host = host.filter(|it| !is_own(it)).map(|it| printable(&format!("host: {it}")));
+    Comparison { mismatch, added: added.map(printable).chain(host).collect() }
+}
+
+fn without_port(host: &str) -> &str {
+    host.rsplit_once(':').filter(|_| !host.ends_with(']')).map_or(host, |(name, _port)| name)
 }
 
 /// Compares everything but the headers.

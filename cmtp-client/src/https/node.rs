@@ -350,6 +350,9 @@ fn new_client(url: &HttpsUrl) -> Result<Client, HttpsError> {
         .http1_only()
         .connect_timeout(OPEN_TIMEOUT)
         .pool_idle_timeout(IDLE_TIMEOUT);
+    // The listener leaves an upload unread while its call waits in the queue, for longer than the default.
+    #[cfg(target_os = "linux")]
+    let builder = builder.tcp_user_timeout(None);
     // A proxy's loopback is not ours, and it would get the token of an http:// URL.
     Ok(if url.is_loopback() { builder.no_proxy() } else { builder }.build()?)
 }

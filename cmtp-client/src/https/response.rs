@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::inline::{self, BadProof, InlineVerifier, SealedLayers};
@@ -9,7 +11,7 @@ use cmtp_codec::{KeyList, Layer, Link, Seal, Verified};
 use cmtp_spec::{FieldIndex, Status, Step};
 use uuid::Uuid;
 
-use crate::https::call::HttpsRequest;
+use crate::https::call::{HttpsRequest, within};
 use crate::https::compare::{Comparison, compare, expected_path};
 use crate::https::error::HttpsError;
 use crate::https::node::HttpsNode;
@@ -61,7 +63,7 @@ impl ProvedResponse {
         token: &[u8; 16],
     ) -> Result<Self, HttpsError> {
         let mut reader = PartReader { node, response, verifier, recorder: None };
-        let first = reader.next().await?.ok_or(BadProof::Process)?;
+        let first = reader.next(request.patience).await?.ok_or(BadProof::Process)?;
         let layers = || first.links.iter().filter_map(Link::layer);
         let origin = layers().next().ok_or(BadProof::Process)?.clone();
         let serve = layers().find(|it| it.step == Step::SERVE);
@@ -140,7 +142,7 @@ impl ProvedResponse {
     pub async fn next(&mut self) -> Result<Option<ProvedPart>, HttpsError> {
         match self.first.take() {
             Some(first) => Ok(Some(first)),
-            None => self.reader.next().await,
+            None => self.reader.next(None).await,
         }
     }
 }
@@ -155,12 +157,12 @@ impl ProvedPart {
 }
 
 impl PartReader {
-    async fn next(&mut self) -> Result<Option<ProvedPart>, HttpsError> {
+    async fn next(&mut self, patience: Option<Duration>) -> Result<Option<ProvedPart>, HttpsError> {
         while !self.verifier.is_over() {
             if let Some(sealed) = self.verifier.next(&self.node.0.key_lists)? {
                 return Ok(Some(self.record(sealed)));
             }
-            let chunk = self.response.chunk().await?;
+            let chunk = within(patience, self.response.chunk()).await??;
             self.verifier
                 .push(chunk.ok_or_else(|| HttpsError::Lost("it has no final seal".to_owned()))?);
         }

@@ -17,7 +17,6 @@ use cmtp_codec::http::{is_reserved, is_safe_method, is_signature, is_supported_m
 use cmtp_codec::log::Policy;
 use cmtp_codec::{Layer, Link, Unverified};
 use cmtp_spec::{FieldIndex, LayerFlags, Status};
-use tokio::time::timeout;
 
 use crate::commands::call::Call;
 use crate::connect::block_on;
@@ -28,9 +27,9 @@ use crate::terminal::{self, BodyOut, say};
 
 impl Call {
     pub(super) fn call_https(&self, url: &HttpsUrl, color: ColorChoice) -> Outcome {
-        let request = self.https_request(url)?;
+        let mut request = self.https_request(url)?;
+        request.patience = Some(Duration::from_secs(self.timeout));
         let is_write = !is_safe_method(request.method.as_str());
-        let limit = Duration::from_secs(self.timeout);
         let failure = |error: HttpsError| {
             let is_unknown = is_write && error.may_have_arrived();
             let failure = crate::https::failure(error);
@@ -43,11 +42,7 @@ impl Call {
         let policy = self.policy.as_deref().map(inclusion::read_policy).transpose()?;
         let starting = async {
             let node = self.caller.open_https(url).await?;
-            let late = |_elapsed| {
-                Err(HttpsError::Lost(format!("it has not begun within {} s", self.timeout)))
-            };
-            let response = timeout(limit, node.call(request)).await.unwrap_or_else(late);
-            Outcome::Ok((response.map_err(failure)?, node))
+            Outcome::Ok((node.call(request).await.map_err(failure)?, node))
         };
         block_on(async {
             let mut shutdown = catch_signals()?;
