@@ -18,6 +18,7 @@ mod live;
 mod login;
 mod look;
 mod missing;
+mod notes;
 mod owner;
 mod page;
 mod past;

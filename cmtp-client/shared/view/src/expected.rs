@@ -157,6 +157,11 @@ pub enum Mismatch {
 }
 
 impl Mismatch {
+    /// Returns whether the file lacks a part that the comparison needs, so the request may be the same.
+    pub const fn is_withheld(&self) -> bool {
+        matches!(self, Self::Other(cause) if matches!(cause.as_bytes().first_chunk(), Some(b"the file withholds")))
+    }
+
     fn other(cause: impl Into<String>) -> Self {
         Self::Other(cause.into())
     }

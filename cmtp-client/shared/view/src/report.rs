@@ -82,6 +82,7 @@ impl ProofVerdict {
             Self::Accepted(_) => "accepted",
             Self::PeerMissing(_) => "authentic, but not signed by the peer",
             Self::Consistent(_) => "consistent",
+            Self::Mismatch(it) if it.is_withheld() => "not compared with this request",
             Self::Mismatch(_) => "not the response to this request",
             Self::NeedsNewerVersion(_) => "needs a newer version",
             Self::Invalid { .. } => "invalid",

@@ -157,6 +157,11 @@ impl Filter {
         result
     }
 
+    /// Returns whether the period has any time from `from` to `to`, in microseconds since 1970.
+    pub fn overlaps(&self, from: u64, to: u64) -> bool {
+        self.since.is_none_or(|since| since <= to) && self.until.is_none_or(|until| from < until)
+    }
+
     /// Returns whether the request is from another caller, user or peer. A later record can't change that.
     pub(super) fn excludes_sender(&self, request: &Request) -> bool {
         // The API may still name the user. An erasure also selects calls without a name, and looks.

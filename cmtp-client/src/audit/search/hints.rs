@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use cmtp_codec::Entry;
 use cmtp_codec::journal::Record;
 use cmtp_codec::team::Naming;
+use cmtp_spec::EntryType;
 
 use crate::audit::search::filter::Filter;
 use crate::audit::search::request::Request;
@@ -22,6 +24,8 @@ pub enum Hint {
     /// No request has the filter's user, but this user has the same name from another source, or in
     /// another case.
     SimilarUser(String),
+    /// The node was restored in the period. Calls before this time, in microseconds since 1970, may be lost.
+    Restored(u64),
     /// The filter asks for status 401, but a call without valid credentials is not journalled.
     NotJournalled,
     /// This many requests were left out because they are below a target of the filter.
@@ -47,6 +51,9 @@ pub(super) struct Hints<'a> {
     names: BTreeSet<String>,
     /// The users whose names resemble that of `--user`, including that user.
     similar_users: BTreeSet<String>,
+    /// The time of the previous record.
+    last_time: u64,
+    restores: Vec<u64>,
 }
 
 impl<'a> Hints<'a> {
@@ -61,10 +68,20 @@ impl<'a> Hints<'a> {
             longer_target: None,
             names: BTreeSet::new(),
             similar_users: BTreeSet::new(),
+            last_time: 0,
+            restores: Vec::new(),
         }
     }
 
     pub(super) fn learn(&mut self, index: u64, record: &Record) {
+        let Entry { entry_type, time, .. } = record.entry;
+        let before = std::mem::replace(&mut self.last_time, time);
+        if entry_type == EntryType::OPENED
+            && index > 0
+            && self.filter.overlaps(before.min(time), time)
+        {
+            self.restores.push(time);
+        }
         if !self.filter.member.is_empty() {
             self.names.extend(Naming::read(index, record).map(|it| it.name));
         }
@@ -94,7 +111,7 @@ impl<'a> Hints<'a> {
 
     /// Returns the hints of a search that has read its whole period.
     pub(super) fn finish(self, has_matches: bool) -> Vec<Hint> {
-        let mut hints = Vec::new();
+        let mut hints = Vec::from_iter(self.restores.into_iter().map(Hint::Restored));
         for typed in self.filter.member.iter().filter(|it| !self.names.contains(*it)) {
             let similar = self.names.iter().find(|it| it.to_lowercase() == typed.to_lowercase());
             hints.push(Hint::UnknownMember { typed: typed.clone(), similar: similar.cloned() });

@@ -59,6 +59,9 @@ pub(super) fn add_gaps(result: &mut Value, look: &Look, search: &Search, skipped
     if let Some(time) = look.expired_before {
         result["expired_before"] = json!(value::time(time));
     }
+    if !look.notes.is_empty() {
+        result["notes"] = json!(*look.notes);
+    }
     if look.fleet.is_some() {
         result["missing_nodes"] = json!(search.missing);
     }

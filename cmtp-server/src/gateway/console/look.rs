@@ -22,6 +22,7 @@ use crate::gateway::console::Console;
 use crate::gateway::console::fleet::Fleet;
 use crate::gateway::console::login::Viewer;
 use crate::gateway::console::missing::MissingNode;
+use crate::gateway::console::notes;
 use crate::gateway::console::query::{Query, View};
 use crate::gateway::console::selection::{Own, Selection};
 use crate::gateway::console::source::Source;
@@ -43,6 +44,8 @@ pub(super) struct Look {
     needs_all_nodes: bool,
     /// Below `my`, which counts no expired calls: the time before which selected calls may have expired.
     pub(super) expired_before: Option<u64>,
+    /// The result of [`notes::of`].
+    pub(super) notes: Arc<[String]>,
 }
 
 impl Look {
@@ -112,6 +115,7 @@ impl Console {
         let since =
             selection.own.as_ref().map(|own| own.since.max(query.filter.since.unwrap_or(0)));
         Ok(Look {
+            notes: notes::of(&query.filter, &journal).await.into(),
             expired_before: horizon.filter(|horizon| since.is_some_and(|it| it < *horizon)),
             node: Arc::clone(&self.node),
             entry: entry.until(Lapse::new(ended, lapsed_credential)),

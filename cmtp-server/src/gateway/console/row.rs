@@ -44,7 +44,7 @@ pub(super) fn csv_notes(
     let record = |note: String| {
         csv::record(&[&[const { Value::Null }; COLUMNS.len()][..], &[note.into()]].concat())
     };
-    notes.into_iter().flatten().chain(nodes).map(record).collect()
+    notes.into_iter().flatten().chain(look.notes.iter().cloned()).chain(nodes).map(record).collect()
 }
 
 fn values(call: &Listed) -> [Value; COLUMNS.len()] {

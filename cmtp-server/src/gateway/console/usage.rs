@@ -65,7 +65,9 @@ impl Hour {
         self.start = start;
         let totals = self.by_user.entry(row.user().unwrap_or_default().to_owned()).or_default();
         totals.calls += 1;
-        totals.errors += u64::from(row.response_status() >= Status::BAD_REQUEST);
+        // As the filter `status` does, this counts a write whose stream was cut.
+        totals.errors +=
+            u64::from(row.response_status().max(row.entry_status()) >= Status::BAD_REQUEST);
         totals.request_bytes += row.progress.request.bytes;
         totals.response_bytes += row.progress.response.bytes;
         elements

@@ -3,6 +3,7 @@
 mod access;
 mod downloads;
 mod erasure;
+mod gaps;
 mod lists;
 mod live;
 mod operation;

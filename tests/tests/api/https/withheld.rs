@@ -212,3 +212,21 @@ fn another_route_for_a_listed_path_stores_nothing() {
         public.assert_lacks_card();
     }
 }
+
+#[test]
+fn no_view_takes_a_withheld_query_for_none() {
+    let config = CONFIG.replace("[https]", "withhold-request = [\"/pay\"]\n[https]");
+    let public = Public::with_config(&config, None);
+    let link = public.link(&public.call("GET /pay?card=4242"));
+    let crate::api::scene::Scene { home, node, .. } = &public.scene;
+    let data = node.data().display().to_string();
+    let file = home.file("a.cmtp").display().to_string();
+    for options in [&["--save", &file][..], &["--json"]] {
+        let shown =
+            home.cmtp([&["audit", "show", &data, &link, "--pin", &node.did], options].concat());
+        assert!(shown.succeeded().out().contains("a query may be withheld"), "{options:?}");
+    }
+    let compared =
+        home.cmtp(["verify", &file, "--pin", &node.did, "--asked", "shop/pay?card=4242"]);
+    assert!(compared.exited(4).both().contains("not compared with this request"));
+}

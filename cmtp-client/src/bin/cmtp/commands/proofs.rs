@@ -91,6 +91,9 @@ impl Proofs {
         if is_listing {
             self.format.print_if_json(&Value::from_iter(proofs.iter().map(Proof::json)))?;
         }
+        if is_listing && proofs.len() == self.limit && entries.len() > self.limit {
+            say!("cmtp: these are the newest {}; for more, raise --limit", self.limit);
+        }
         match proofs.as_slice() {
             [] => {
                 let root = printable(&root.to_string_lossy());

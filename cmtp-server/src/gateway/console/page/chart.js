@@ -36,7 +36,7 @@ export async function showChart(api, filters, signal, isPatient = false) {
         make("dl", {},
           figure("Calls", calls.toLocaleString("en"), "calls"),
           figure("Errors", errors.toLocaleString("en"), "errors", errors > 0 ? `${(100 * errors / calls).toFixed(1)}%` : ""),
-          figure("Bodies", size(total(it => it.request_bytes + it.response_bytes)), "bytes")),
+          figure("Stored bodies", size(total(it => it.request_bytes + it.response_bytes)), "bytes")),
         make("p", { className: "hint" }, `${(!filters.until && PERIODS.get(since)) || "Selected period"}${isPartial ? `, all calls${filters.user ? " of this user" : ""}, not only the matches` : ""}${complete ? "" : ". Some nodes may lack calls."}`)),
       plot(bars),
     );

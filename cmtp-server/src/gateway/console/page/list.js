@@ -21,6 +21,8 @@ export class List {
   erased = 0;
   damaged = 0;
   expiredBefore = "";
+  /** Clauses on calls that no search can find. @type {string[]} */
+  notes = [];
   /** The nodes of a fleet whose calls may be missing. @type {Map<number, MissingNode>} */
   missing = new Map();
   /** The number of new calls that the list lacks. */
@@ -66,6 +68,7 @@ export class List {
         this.erased = this.pages.count("erased");
         this.damaged = this.pages.count("damaged");
         this.expiredBefore = page.expired_before ?? "";
+        this.notes = page.notes ?? [];
         for (const node of page.missing_nodes ?? []) this.missing.set(node.number, node);
         this.add(page.calls, page.unsearched);
         reached = this.pages.reached ? `Searched back to ${moment(this.pages.reached)}` : "";
@@ -179,7 +182,7 @@ export class List {
 
   showNotes() {
     const note = (/** @type {(Node | string)[]} */ ...content) => make("p", { className: "note open" }, ...content);
-    const state = [this.unsearched.size, this.erased, this.damaged, this.omitted, this.expiredBefore, [...this.missing.keys()]].join();
+    const state = [this.unsearched.size, this.erased, this.damaged, this.omitted, this.expiredBefore, this.notes, [...this.missing.keys()]].join();
     if (state === this.noted) return;
     this.noted = state;
     const unsearched = [...this.unsearched.values()].map(call => make("li", {},
@@ -190,6 +193,7 @@ export class List {
       ...(this.damaged > 0 ? [note(`${count(this.damaged, "damaged call")} may match too. Tell the node's operator.`)] : []),
       ...(this.erased > 0 ? [make("p", { className: "note plain" }, `${count(this.erased, "erased or expired call")} may have matched too.`)] : []),
       ...(this.expiredBefore ? [make("p", { className: "note plain" }, `Calls before ${moment(this.expiredBefore)} may have expired.`)] : []),
+      ...this.notes.map(text => make("p", { className: "note plain" }, `${text[0].toUpperCase()}${text.slice(1)}.`)),
       ...(unsearched.length > 0 ? [make("details", { className: "note open" },
         make("summary", {}, `${count(unsearched.length, "call")} could not be fully searched, and may match too`), make("ul", {}, ...unsearched))] : []),
     );

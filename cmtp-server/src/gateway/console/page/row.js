@@ -56,9 +56,11 @@ function describeLook(url) {
 
 /** @param {Call} call */
 function status({ status, outcome }) {
-  const tone = outcome === "open" || status === null ? "plain" : status >= 500 ? "bad" : status >= 400 || outcome === "cut" ? "open" : "good";
+  // A write that began well has an unknown outcome only if its stream was cut.
+  const isCut = outcome === "cut" || (outcome === "outcome-unknown" && status !== null && status < 400);
+  const tone = outcome === "open" || status === null ? "plain" : status >= 500 ? "bad" : status >= 400 || isCut ? "open" : "good";
   if (outcome === "outcome-unknown" && tone === "bad") return make("span", { className: "result unknown", title: UNKNOWN }, make("span", { className: "status bad" }, `${status} unsure`));
-  const text = outcome === "open" ? "Open" : `${status ?? ""}${outcome === "cut" ? " cut" : ""}`;
+  const text = outcome === "open" ? "Open" : `${status ?? ""}${isCut ? " cut" : ""}`;
   return make("span", { className: "result" }, make("span", { className: `status ${tone}` }, text));
 }
 

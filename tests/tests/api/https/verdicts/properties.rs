@@ -302,7 +302,10 @@ fn exit_code_text_and_json_give_the_same_verdict() {
         let verdict = json.json()["verdict"].as_str().unwrap().to_owned();
         let exit = match verdict.as_str() {
             "authentic" => 0,
-            "invalid" | "not the response to this request" | "not a claim" => 4,
+            "invalid"
+            | "not the response to this request"
+            | "not compared with this request"
+            | "not a claim" => 4,
             _ => 5,
         };
         let said = text.exited(exit).both().replace(&format!("cmtp: {}: ", file[0]), "");

@@ -137,7 +137,7 @@ impl Window {
 }
 
 /// Returns the bytes with one case for each letter. The way through upper case joins `ß` with `ss`,
-/// and `ς` with `σ`.
+/// and `ς` with `σ`. Without a combining dot, `İ` equals `i`.
 fn folded(bytes: &[u8]) -> Vec<u8> {
     if bytes.is_ascii() {
         return bytes.to_ascii_lowercase();
@@ -150,7 +150,7 @@ fn folded(bytes: &[u8]) -> Vec<u8> {
                 continue;
             }
             let upper = character.to_lowercase().flat_map(char::to_uppercase);
-            for lower in upper.flat_map(char::to_lowercase) {
+            for lower in upper.flat_map(char::to_lowercase).filter(|it| *it != '\u{307}') {
                 folded.extend_from_slice(lower.encode_utf8(&mut [0; 4]).as_bytes());
             }
         }

@@ -59,6 +59,12 @@ pub(super) fn hint(hint: &Hint) {
         Hint::SimilarUser(user) => {
             say!("cmtp: did you mean --user {}?", printable(user));
         }
+        Hint::Restored(time) => {
+            let time = cmtp_view::value::time(*time);
+            say!(
+                "cmtp: the node was restored at {time}, so the last calls before that may be lost"
+            );
+        }
         Hint::NotJournalled => {
             say!(
                 "cmtp: a call without valid credentials gets 401 and is not journalled; see the log of the node or door"

@@ -54,6 +54,9 @@ impl View<'_> {
         }));
         view["api_status"] = json!(self.call().api_status.map(|status| status.0));
         view["upstream"] = json!(self.call().upstream());
+        view["replaced_headers"] =
+            json!(self.call().replaced_headers().map(|it| Vec::from_iter(it.split(','))));
+        view["withheld"] = json!(self.withheld());
         view["peer_evidence"] = json!(self.attestation().map(|it| it.evidence().as_str()));
         view["request"] = self.request_part().json();
         view["response"] = self.response_part().json();
@@ -112,6 +115,7 @@ impl View<'_> {
             ("resolved", request.resolved().last().map(str::to_owned)),
             ("path", request.path()),
             ("upstream", self.call().upstream().map(str::to_owned)),
+            ("replaced", self.call().replaced_headers().map(str::to_owned)),
             ("status", self.status()),
             (
                 "cut",
@@ -120,9 +124,15 @@ impl View<'_> {
             ),
             ("outcome", request.outcome().map(str::to_owned)),
             ("content", content.map(str::to_owned)),
+            ("withheld", Some(self.withheld().join("; ")).filter(|it| !it.is_empty())),
             ("verdict", Some(self.verdict())),
             ("peer", self.attestation().map(|it| it.peer_text())),
         ]
+    }
+
+    /// Returns the parts that the journal has only as hashes. After an erasure, `content` covers them.
+    fn withheld(&self) -> Vec<&'static str> {
+        if self.found.request.origin().is_some() { self.call().withheld() } else { Vec::new() }
     }
 
     fn status(&self) -> Option<String> {

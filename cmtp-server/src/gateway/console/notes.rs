@@ -1,0 +1,35 @@
+//! [LOK-8] The calls that no search can find, although they may match its filters.
+
+use cmtp_client::audit::search::Filter;
+use cmtp_codec::Entry;
+use cmtp_codec::http::Attribution;
+use cmtp_view::value;
+
+use crate::storage::journal::Follower;
+
+/// Returns a clause for each kind of such calls.
+pub(super) async fn of(filter: &Filter, journal: &Follower) -> Vec<String> {
+    let mut notes = Vec::new();
+    let time_of =
+        async |index| Some(Entry::from_bytes(journal.read(index, 1).await.ok()?.first()?)?.time);
+    let mut start = 0;
+    // Each restore opens a new log.
+    while let Some(end) = journal.log_end(start).filter(|end| *end > start) {
+        start = end;
+        if let Some((from, to)) = time_of(end - 1).await.zip(time_of(end).await)
+            && filter.overlaps(from, to)
+        {
+            notes.push(format!(
+                "the node was restored, so calls between {} and {} may be lost",
+                value::time(from),
+                value::time(to)
+            ));
+        }
+    }
+    if filter.user.as_deref().is_some_and(Attribution::is_identified) {
+        notes.push(UNNAMED.to_owned());
+    }
+    notes
+}
+
+const UNNAMED: &str = "calls that failed before the API named their user are listed under a credential, or under anonymous";
