@@ -173,7 +173,7 @@ fn random_filters_select_the_calls_of_audit_search_with_and_without_summaries() 
         usage.as_array().unwrap().iter().map(|it| it[name].as_u64().unwrap()).sum::<u64>()
     };
     let sum = |name: &str| all.iter().filter_map(|it| it[name].as_u64()).sum::<u64>();
-    let errors = all.iter().filter(|it| it["status"].as_u64() >= Some(400)).count();
+    let errors = console.calls("/shop/calls?status=400-599").len();
     assert_eq!(
         ["calls", "errors", "response_bytes"].map(total),
         [all.len() as u64, errors as u64, sum("response_bytes")]
