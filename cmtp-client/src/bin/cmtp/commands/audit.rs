@@ -74,6 +74,13 @@ fn omitted_data(first: &Path) -> Option<PathBuf> {
     env::var_os("CMTPD_DATA").filter(|data| !data.is_empty() && data != first).map(PathBuf::from)
 }
 
+/// Returns the data directory that `cmtpd` has without `CMTPD_DATA`.
+fn default_data() -> PathBuf {
+    let path = |name| env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
+    let shared = path("XDG_DATA_HOME").or_else(|| Some(path("HOME")?.join(".local/share")));
+    shared.map_or_else(|| "cmtpd-data".into(), |it| it.join("cmtpd"))
+}
+
 /// Parses the user to search for. A name alone is an API key, as in the lines of a search. An impossible
 /// user matches nothing, and gets a note.
 fn searched_user(typed: &str) -> Result<String, Infallible> {
