@@ -157,6 +157,7 @@ impl Restore {
         lines.push(match (is_test, was_member) {
             (true, _) => format!("  this is a test copy, which never uploads and listens only on this machine: start it with `cmtpd serve{flag}` on other ports, and then delete it and its proofs"),
             (false, true) => format!("  it is a single node now: start it with `cmtpd serve{flag}`, then run `cmtpd cluster init`"),
+            (false, false) if config.is_none() => "  start the node with `cmtpd serve` and your usual options".to_owned(),
             (false, false) => format!("  start the node with `cmtpd serve{flag}`"),
         });
         lines.extend(api_keys_line(restored));

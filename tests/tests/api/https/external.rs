@@ -186,6 +186,14 @@ fn every_response_of_the_provider_names_it_as_the_nodes_statement() {
 
     // The node's own error is no response of the provider.
     let lost = public.send(&public.hosted_call("POST /chat").header(DROP, "1"));
+    let body = scene.home.file("error.json");
+    fs::write(&body, &lost.body).unwrap();
+    let mut compare = scene.home.command();
+    compare
+        .args(["verify", "--pin", &scene.node.did, "--response"])
+        .arg(body)
+        .arg(public.saved(&lost));
+    assert_has(&compare.output().unwrap().exited(5).both(), &["the node's own error"]);
     let (text, json) = verified(scene, &public.saved(&lost));
     assert!(!text.contains("answered") && json["upstream"].is_null(), "{text}");
     scene.audit();

@@ -5,7 +5,7 @@ use cmtp_codec::Message;
 use cmtp_codec::input::Total;
 
 use crate::body_text::{BodyFormat, BodyText, TextGap};
-use crate::call::CallBody;
+use crate::call::{Call, CallBody};
 use crate::cut::Cut;
 use crate::expected::{ExpectedBody, Mismatch};
 
@@ -88,6 +88,9 @@ impl ExpectedBody {
             (_, Some(gap)) => Ok(ResponseMatch::NotCompared(format!(
                 "your file is not the compressed body, and that was not decompressed, because {gap}"
             ))),
+            (false, None) if Call::of(&message.links).node_error().is_some() => Ok(ResponseMatch::NotCompared(
+                "the response was the node's own error, of which it signs the status and the cause, but no body".to_owned(),
+            )),
             (false, None) => Err(Mismatch::other(format!(
                 "the response had a different body: {}; pass the bytes as you received them, without \
                  formatting them again",
