@@ -205,7 +205,7 @@ impl Shared {
 }
 
 /// The texts by which rejections name each cause.
-const CAUSES: [(Disturbance, &str); 8] = [
+const CAUSES: [(Disturbance, &str); 9] = [
     (Disturbance::BusGone, "the NATS connection was lost while the request was in flight"),
     // NATS is back, but the service is not yet.
     (Disturbance::BusGone, "no service is listening for this target"),
@@ -215,6 +215,7 @@ const CAUSES: [(Disturbance, &str); 8] = [
     (Disturbance::ClockAhead, "and this node's clock says "),
     (Disturbance::ClockBehind, "and this node's clock says "),
     (Disturbance::DiskFull, "journal is full"),
+    (Disturbance::DiskFull, "the journal's disk is full"),
 ];
 const CALLERS: usize = 9;
 const GRANT: [&str; 4] = ["--scope", "0xS:**", "--write", "0xS:**"];
