@@ -400,6 +400,7 @@ impl HttpService {
             mut mcp,
             ..
         } = request;
+        let replaced = self.replaced_field(call.origin)?;
         if let Some(mcp) = &mut mcp {
             Box::pin(mcp.wait_for_turn()).await?;
         }
@@ -468,7 +469,6 @@ impl HttpService {
             affinity: affinity.as_deref(),
             owner: owner.unwrap_or_default(),
         };
-        let replaced = self.replaced_field(call.origin);
         let info = RequestInfo {
             line: &line,
             replaced: replaced.as_ref(),
@@ -489,9 +489,10 @@ impl HttpService {
             self.connections.send(request, options, budget.account()).await.inspect(note),
             handshake,
         ) {
-            (Ok(exchange), Some((handshake, input)))
+            (Ok(mut exchange), Some((handshake, input)))
                 if exchange.response.status() == StatusCode::SWITCHING_PROTOCOLS =>
             {
+                self.responses.remove_unfit(exchange.response.headers_mut());
                 let own = self.responses.own_fields(
                     exchange.lease.origin(),
                     exchange.response.headers(),
@@ -548,10 +549,10 @@ impl HttpService {
 
     /// [HTP-51] Returns the field that names the headers of `origin` that [`Self::add_own_headers`] replaces
     /// or removes. It does not compare values, because that would confirm a guessed credential.
-    fn replaced_field(&self, origin: &Layer) -> Option<Field> {
+    fn replaced_field(&self, origin: &Layer) -> Result<Option<Field>, Refusal> {
         let is_external = self.responses.is_external;
         if self.credentials.is_empty() && !is_external {
-            return None;
+            return Ok(None);
         }
         let is_replaced = |name: &&str| {
             let is_alike = |own: &HeaderName| with_hyphens(own.as_str()) == with_hyphens(name);
@@ -560,10 +561,12 @@ impl HttpService {
         };
         let names: BTreeSet<_> =
             origin.fields().filter_map(header_name).filter(is_replaced).collect();
-        let mut list = Vec::from_iter(names).join(",");
-        // A caller must not lose the field by sending many names.
-        list.truncate(list.floor_char_boundary(REPLACED_MAX));
-        Field::new(binding::REPLACED_FIELD, Some(list).filter(|it| !it.is_empty())?).ok()
+        let list = Vec::from_iter(names).join(",");
+        if list.len() > REPLACED_MAX {
+            return Err(bad("the request has too many headers that this route would remove")
+                .without_effect());
+        }
+        Ok(Field::new(binding::REPLACED_FIELD, list).ok().filter(|it| !it.value.is_empty()))
     }
 
     /// Adds the caller's identity, the signature and the service's credentials.

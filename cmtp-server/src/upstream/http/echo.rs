@@ -1,12 +1,15 @@
 //! [HTP-50] A provider's echo of the credentials that the node has sent it.
 
+use std::borrow::Cow;
+
 use cmtp_codec::http::is_secret;
 use cmtp_view::{BodyFormat, BodyText};
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use memchr::memmem;
+use percent_encoding::percent_decode;
 
 /// The credentials of a route, without a scheme such as `Bearer`.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct SentSecrets(Vec<Vec<u8>>);
 
 impl SentSecrets {
@@ -22,7 +25,10 @@ impl SentSecrets {
         if self.0.is_empty() {
             return;
         }
-        let echoes = headers.iter().filter(|(_, value)| self.is_in(value.as_bytes()));
+        let echoes = headers.iter().filter(|(_, value)| {
+            let bytes = value.as_bytes();
+            self.is_in(bytes) || self.is_in(&Cow::from(percent_decode(bytes)))
+        });
         for name in echoes.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             headers.remove(name);
         }

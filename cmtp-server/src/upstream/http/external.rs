@@ -80,7 +80,7 @@ pub(super) fn upstream_field(origin: &str) -> Option<Field> {
 }
 
 /// The starts of the names under which the node, or a proxy before it, describes a caller.
-const INTERNAL: [&str; 35] = [
+const INTERNAL: [&str; 40] = [
     "akamai-",
     "cdn-loop",
     "cf-access-",
@@ -94,16 +94,21 @@ const INTERNAL: [&str; 35] = [
     "cloudfront-",
     "cmtp-",
     "fastly-",
+    "gap-auth",
+    "gap-signature",
     "tailscale-",
     "teleport-",
     "x-amzn-mtls-",
     "x-amzn-oidc-",
+    "x-apigateway-api-userinfo",
     "x-arr-",
     "x-authentik-",
     "x-azure-",
     "x-consumer-custom-id",
     "x-consumer-groups",
     "x-consumer-username",
+    "x-credential-identifier",
+    "x-endpoint-api-userinfo",
     "x-envoy-",
     "x-forwarded-",
     "x-goog-authenticated-user-",

@@ -99,10 +99,11 @@ impl ResponseReader {
         let max_len = if is_limited { self.body_max.min(STREAM_ABOVE) } else { self.body_max };
         let trailers = HeaderMap::new();
         let reader = BodyReader { body, lease, max_len, may_stream, stream_at, trailers };
-        let body = match may_stream && !has_length && has_type(&head.headers, "text/event-stream") {
-            true => Ok(reader.stream([])),
-            false => reader.read(budget).await,
-        };
+        let mut body =
+            match may_stream && !has_length && has_type(&head.headers, "text/event-stream") {
+                true => Ok(reader.stream([])),
+                false => reader.read(budget).await,
+            };
         let has_no_body =
             request.line.method == Method::HEAD || head.status == StatusCode::NOT_MODIFIED;
         if (has_no_body || has_length && matches!(body, Ok(ResponseBody::Stream(..))))
@@ -112,12 +113,13 @@ impl ResponseReader {
             pushed.map_err(|_too_large| failed(HttpFailure::HeadersTooLarge))?;
         }
         if request.is_grpc
-            && let Ok(ResponseBody::Complete { data, trailers }) = &body
+            && let Ok(ResponseBody::Complete { data, trailers }) = &mut body
         {
+            self.sent.remove_from(trailers);
             self.filter.trailers(trailers, &mut headers).map_err(failed)?;
             self.filter.secret_trailers(trailers, &mut headers).map_err(failed)?;
             let is_trailers_only = data.is_empty() && trailers.is_empty();
-            let last = if is_trailers_only { &head.headers } else { trailers };
+            let last = if is_trailers_only { &head.headers } else { &*trailers };
             error = error.or_else(|| grpc::error_in(last));
         }
         if let (Some(values), Ok(body), false) = (&self.values, &body, request.is_grpc) {
@@ -135,13 +137,20 @@ impl ResponseReader {
             }
             (Err(failure), None) => return Err(failed(failure)),
             (Ok(ResponseBody::Complete { data, .. }), None) => {
-                let has_body = !has_no_body && head.status != StatusCode::NO_CONTENT;
+                let is_echo =
+                    head.status.is_redirection() && self.sent.is_in_body(&data, &head.headers);
+                let has_body = !has_no_body && !is_echo && head.status != StatusCode::NO_CONTENT;
                 Ok(Reply { body: has_body.then_some(data), ..reply })
             }
             (Ok(ResponseBody::Stream(received, reader)), _) if request.is_grpc => {
                 let (filter, (sender, receiver)) = (self.filter.clone(), oneshot::channel());
                 extras.trailers = Some(receiver);
-                let end = move |trailers: &_| grpc::end_stream(&filter, trailers, sender);
+                let sent = self.sent.clone();
+                let end = move |trailers: &HeaderMap| {
+                    let mut trailers = trailers.clone();
+                    sent.remove_from(&mut trailers);
+                    grpc::end_stream(&filter, &trailers, sender)
+                };
                 Ok(Reply { segments: Some(reader.into_segments(received, end)), ..reply })
             }
             (Ok(ResponseBody::Stream(received, reader)), _) => {
@@ -172,10 +181,7 @@ impl ResponseReader {
         if !is_api && base.confine(&mut head.headers) && head.status.is_redirection() {
             return Err(HttpFailure::ForeignRedirect);
         }
-        if self.is_external {
-            external::remove_site_rules(&mut head.headers);
-            self.sent.remove_from(&mut head.headers);
-        }
+        self.remove_unfit(&mut head.headers);
         let mut headers = self.filter.response(&head.headers, request.hides_secrets)?;
         let has_urls =
             |field: &Field| ["location", "content-location", "link"].contains(&field.name.as_str());
@@ -186,6 +192,14 @@ impl ResponseReader {
         }
         headers.fields.extend(self.own_fields(origin, &head.headers, request));
         Ok(headers)
+    }
+
+    /// [HTP-47] [HTP-50] Removes the headers of a provider's response that no caller may get.
+    pub(super) fn remove_unfit(&self, headers: &mut HeaderMap) {
+        if self.is_external {
+            external::remove_site_rules(headers);
+            self.sent.remove_from(headers);
+        }
     }
 
     /// Returns the fields with which the node describes a response from `origin`.

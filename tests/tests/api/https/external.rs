@@ -213,6 +213,13 @@ fn a_proof_names_each_of_its_headers_that_the_api_did_not_get() {
         (format!("{send}\nexternal = true"), json!(["x-original-amount", "x_account"])),
     ] {
         let public = Public::hosted(&keys);
+        if keys.contains("external") {
+            let padded =
+                public.hosted_call("POST /").header(&format!("akamai-{}", "a".repeat(50)), "1");
+            let pad =
+                |call: Call, n: u8| call.header(&format!("akamai-{n}{}", "a".repeat(50)), "1");
+            public.scene.rejects(&public.door, &(0..20).fold(padded, pad), 400);
+        }
         for status in [200, 402] {
             let call = public.hosted_call("POST /").headers(&sent);
             let forged = [("cmtp-replaced", "x-other"), ("connection", "close")];
@@ -238,10 +245,11 @@ fn a_providers_echo_of_its_key_reaches_neither_the_caller_nor_the_journal() {
     fs::write(&file, format!("Bearer {KEY}")).unwrap();
     let send = format!("external = true\nsend = {{ authorization = {{ file = {file:?} }} }}");
     let public = Public::hosted(&send);
-    let location = format!("https://files.example/?key={KEY}");
+    let location = format!("https://files.example/?key={}", KEY.replace('/', "%2F"));
     let headers = [("x-goog-api-key", KEY), ("location", &location), ("connection", "close")];
     for (status, body, passes) in [
         (302, "moved".to_owned(), true),
+        (302, format!("moved to {location}"), false),
         (403, "suspended".to_owned(), true),
         (403, format!("{KEY} is suspended"), false),
         (401, format!("\"{}\"", KEY.replace('/', "\\/")), false),
