@@ -145,7 +145,11 @@ impl Table {
             site.leave_cors_to_api(api.handles_cors);
             site.set_withheld(api.withheld.clone());
             let trusted = config.trusted_headers(&api.name).to_vec();
-            site.set_header_lists(HeaderLists { not_secret: api.not_secret.clone(), trusted });
+            site.set_header_lists(HeaderLists {
+                secrets: api.secrets.clone(),
+                not_secret: api.not_secret.clone(),
+                trusted,
+            });
             let hosts = api.public.iter().map(|host| (host.clone(), Host::Api(Arc::clone(&site))));
             self.by_host.extend(hosts);
             let host = api.public.iter().find(|host| *host != ANY_HOST);

@@ -34,6 +34,7 @@ pub(crate) struct Presented {
 /// A route's exceptions to the usual handling of headers.
 #[derive(Debug, Default)]
 pub(crate) struct HeaderLists {
+    pub(crate) secrets: Vec<String>,
     pub(crate) not_secret: Vec<String>,
     /// The key `headers`.
     pub(crate) trusted: Vec<String>,
@@ -56,7 +57,7 @@ impl Presented {
         let secret = end_to_end(headers).filter(|(name, value)| {
             !value.is_empty()
                 && *name != header::SEC_WEBSOCKET_KEY
-                && is_secret(name, &[])
+                && is_secret(name, &lists.secrets)
                 && !is_listed_not_secret(name, &lists.not_secret)
         });
         let mut names = Vec::from_iter(secret.map(|(name, _)| name));

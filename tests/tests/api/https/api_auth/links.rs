@@ -47,11 +47,14 @@ fn a_download_needs_the_credential_of_its_call_and_never_asks_for_a_password() {
 #[test]
 fn only_a_header_that_reaches_the_api_as_a_secret_is_a_credential() {
     // [DOR-33]
-    let config = CONFIG.replace("[https]", &format!("not-secret = [\"x-page-token\"]\n{AUTH_API}"));
+    let config = CONFIG.replace(
+        "[https]",
+        &format!("secrets = [\"x-pin\"]\nnot-secret = [\"x-page-token\"]\n{AUTH_API}"),
+    );
     let public = Public::with_config(&config, None);
     let real = |path: &str| Call::new(&format!("POST {path}")).header("x-vault-token", "sk_1");
     public.link(&real("/plain"));
-    for name in ["token", "x-auth-key", "ocp-apim-subscription-key"] {
+    for name in ["token", "x-pin", "x-auth-key", "ocp-apim-subscription-key"] {
         let response = public.send(&Call::new("POST /").header(name, "sk_1"));
         assert!(response.values("cmtp-proof").is_empty(), "{name}");
     }
