@@ -5,11 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cmtp_spec::EntryType;
 use tokio::time::sleep;
 
 use crate::cluster::member::MemberState;
-use crate::config::{Config, LOG};
+use crate::config::LOG;
 use crate::listeners::monitoring::Pages;
 use crate::node_keys::NodeKeys;
 use crate::storage::cluster::{ProblemKind, REMOVED, Role};
@@ -18,8 +17,7 @@ impl MemberState {
     /// Returns a warning if the cluster stores content that this member's own file would withhold.
     fn withholding_warning(&self) -> Option<String> {
         let own = Some(self.standby.local.withheld_items()).filter(|it| !it.is_empty())?;
-        let entry = self.standby.replica.note(EntryType::CONFIG).ok()??;
-        let shared = Config::from_toml(&String::from_utf8_lossy(&entry)).ok()?;
+        let shared = self.shared_config().ok()?;
         (!own.is_subset(&shared.withheld_items())).then(|| NOT_WITHHELD.to_owned())
     }
 

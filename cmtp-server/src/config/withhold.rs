@@ -34,7 +34,7 @@ impl WithheldPaths {
                 Some(mcp) if !items.iter().all(|it| mcp.is_matched_by(it)) => {
                     Err(invalid(EXPECTED_CALLS))
                 }
-                None if items.iter().any(|it| it.contains("/mcp/tools/call")) => {
+                None if items.iter().any(|it| it.contains("/tools/call/")) => {
                     Err(invalid(EXPECTED_MCP))
                 }
                 _ => Ok(list),

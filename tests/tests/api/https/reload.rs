@@ -222,6 +222,22 @@ fn each_member_reports_what_its_own_file_cannot_change() {
 }
 
 #[test]
+fn a_member_warns_of_a_withheld_path_that_the_cluster_lacks() {
+    let route = "[[route]]\napi = \"a\"\nto = \"http://127.0.0.1:1\"\n";
+    let mut cluster = Cluster::single_node(route, None);
+    cluster.init();
+    let address = format!("127.0.0.1:{}", reserve_port());
+    let text = format!("{route}withhold-request = [\"/login\"]\n[http]\nlisten = \"{address}\"");
+    fs::write(cluster[1].data().join("cmtpd.toml"), text).unwrap();
+    cluster.stop(1);
+    cluster[1].restart();
+    until("the member warns", || {
+        let health = crate::api::client::Call::new("GET /healthz").try_to(&address).ok()?;
+        health.text().contains("this member's file withheld").then_some(())
+    });
+}
+
+#[test]
 fn the_systemd_unit_reloads_its_own_node() {
     let unit = fs::read_to_string(root().join("cmtp-server/systemd/cmtpd.service")).unwrap();
     let value = |key| unit.lines().find_map(|line| line.strip_prefix(key)).unwrap();
