@@ -170,6 +170,8 @@ async fn await_head(
     let is_cancellable = !is_write || job.handling.on_stop == OnStop::Cancel;
     tokio::select! {
         biased;
+        // The next leader ends the write's entry, so a write that still waits must never be sent.
+        () = exchange.pipeline.traffic.being_cut(), if is_write => Ok(Head::Cut(StreamEnd::Cut(STOPPING))),
         outcome = running => arrived(outcome?),
         () = timeout => late(),
         () = sleep_until(deadline.unwrap_or(started)), if deadline.is_some() => late(),
