@@ -227,6 +227,7 @@ impl Serve {
             config.audit.stream = false;
             // [ARC-17] The copy signs with the real node's keys, so its proofs contradict that node's log.
             config.listen = on_loopback(config.listen);
+            config.http = config.http.map(on_loopback);
             let address = config.https_address().map(on_loopback);
             if let Some(https) = &mut config.https {
                 https.listen = address;
