@@ -157,7 +157,13 @@ impl<S: CommitSource> Pass<'_, S> {
             {
                 self.listing.warn(&node.source, missing);
             }
-            node.next = next.filter(|commit| !node.scan.is_past(commit.time));
+            node.next = next;
+            if let Some(past) = node.next.take_if(|commit| node.scan.is_past(commit.time)) {
+                // It may end a restore that has lost calls of the period.
+                (past.first..)
+                    .zip(&past.pieces)
+                    .for_each(|(index, it)| self.hints.learn(index, it));
+            }
             if node.next.is_some() {
                 queue.insert((node.time(), node.number), node);
             } else {
