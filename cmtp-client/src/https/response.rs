@@ -1,7 +1,6 @@
 //! A response that is read from its proof.
 
 use std::sync::Arc;
-
 use std::time::Duration;
 
 use bytes::Bytes;

@@ -159,6 +159,7 @@ pub enum Mismatch {
 impl Mismatch {
     /// Returns whether the file lacks a part that the comparison needs, so the request may be the same.
     pub const fn is_withheld(&self) -> bool {
+        // A variant of its own would break the programs that match this enum.
         matches!(self, Self::Other(cause) if matches!(cause.as_bytes().first_chunk(), Some(b"the file withholds")))
     }
 
