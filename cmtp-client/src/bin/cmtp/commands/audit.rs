@@ -68,10 +68,11 @@ impl Audit {
     }
 }
 
-/// Returns `CMTPD_DATA`, unless it is the `first` argument already. The parser gives the first typed
-/// argument to the data directory, even if it is meant for the next one.
+/// Returns the data directory of `cmtpd`, unless it is the `first` argument already. The parser gives the
+/// first typed argument to the data directory, even if it is meant for the next one.
 fn omitted_data(first: &Path) -> Option<PathBuf> {
-    env::var_os("CMTPD_DATA").filter(|data| !data.is_empty() && data != first).map(PathBuf::from)
+    let named = env::var_os("CMTPD_DATA").filter(|data| !data.is_empty()).map(PathBuf::from);
+    named.or_else(|| Some(default_data()).filter(|it| it.is_dir())).filter(|data| data != first)
 }
 
 /// Returns the data directory that `cmtpd` has without `CMTPD_DATA`.

@@ -58,8 +58,8 @@ pub(crate) struct Entries {
 /// The journal to read, and the filters.
 #[derive(Args)]
 pub(crate) struct Selection {
-    /// A node's data directory, or an archive.
-    #[arg(value_name = "DATA-DIR|ARCHIVE", env = "CMTPD_DATA")]
+    /// A node's data directory, or an archive [default: that of cmtpd]
+    #[arg(value_name = "DATA-DIR|ARCHIVE", env = "CMTPD_DATA", default_value_os_t = super::default_data(), hide_default_value = true)]
     source: PathBuf,
     /// File with the keys of an archive's records.
     #[arg(long, value_name = "FILE")]

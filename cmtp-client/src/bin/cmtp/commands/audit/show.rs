@@ -119,10 +119,7 @@ impl Show {
         // An archive's directory may be named like an entry, such as 2026.
         let is_source = first.is_dir() && !self.entries.is_empty();
         let entry = first.to_str().and_then(|it| it.parse().ok()).filter(|_| !is_source);
-        if let Some((entry, data)) = entry.zip(
-            super::omitted_data(first)
-                .or_else(|| Some(super::default_data()).filter(|it| it.is_dir())),
-        ) {
+        if let Some((entry, data)) = entry.zip(super::omitted_data(first)) {
             self.entries.insert(0, entry);
             self.source.path = data;
         }
