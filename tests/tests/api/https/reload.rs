@@ -2,11 +2,11 @@
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown, symlink};
-use std::process::Output;
+use std::process::{Command, Output};
 
 use cmtp_tests::cluster::Cluster;
 use cmtp_tests::witness::until;
-use cmtp_tests::{Home, Node, OutputExt, Volume, reserve_port, root};
+use cmtp_tests::{Home, Node, OutputExt, Running, Volume, binary, reserve_port, root};
 use serde_json::{Value, json};
 
 use super::super::client::Call;
@@ -24,6 +24,21 @@ fn a_reload_is_in_force_when_the_command_returns() {
     public.link(&public.call("POST /"));
     second.take_one();
     assert!(!has_request(node));
+}
+
+#[test]
+fn a_reload_warns_if_the_node_has_no_configuration_file() {
+    let home = Home::empty();
+    let cmtpd = |arguments: &[&str]| {
+        let mut command = Command::new(binary("cmtpd"));
+        command.args(arguments).arg("--data").arg(home.file("data"));
+        command
+    };
+    let _node = Running::start(&mut cmtpd(&["serve", "--listen", "127.0.0.1:0"]));
+    let output = until("the node reloads", || {
+        Some(cmtpd(&["reload"]).output().unwrap()).filter(|it| it.status.success())
+    });
+    assert!(output.err().contains("has read no configuration file"), "{}", output.err());
 }
 
 #[test]

@@ -15,6 +15,9 @@ use crate::{error_chain, service_manager};
 pub(super) async fn apply(options: &Serve, started: &Config, node: &Node) -> Report {
     service_manager::reloading();
     let mut report = Report::default();
+    if options.config.is_none() {
+        report.warnings.push(NO_FILE.to_owned());
+    }
     if let Err(error) = node.renew_keys().await {
         tracing::error!(%error, "{KEYS_FAILED}");
         report.errors.push(format!("{KEYS_FAILED}: {error}"));
@@ -69,7 +72,7 @@ pub(super) async fn respond(
     // The warning about an invalid file has the same cause as the error, after another start.
     let cause = |text: &str| text.split_once(": ").map(|(_, cause)| cause.to_owned());
     let causes = Vec::from_iter(report.errors.iter().filter_map(|it| cause(it)));
-    report.warnings = node.warnings();
+    report.warnings.extend(node.warnings());
     report.warnings.retain(|warning| cause(warning).is_none_or(|it| !causes.contains(&it)));
     if let Some(listener) = listener {
         let joined = listener.as_warning();
@@ -87,6 +90,8 @@ async fn apply_config(options: &Serve, node: &Node) -> anyhow::Result<Config> {
     Ok(config)
 }
 
+const NO_FILE: &str =
+    "the node has read no configuration file; to use one, restart the node with --config FILE";
 const KEYS_FAILED: &str = "can't reload the keys; the previous keys stay in use";
 const CONFIG_FAILED: &str = "can't reload the configuration; the previous one is still active";
 const PREPARE_FAILED: &str =
