@@ -145,6 +145,9 @@ impl Restore {
                 format!("  {} came from {url}", count(*from_archive, "entry", "entries"))
             }),
         );
+        if !is_test {
+            lines.push("  the restored node has lost any call after that time".to_owned());
+        }
         lines.extend(restored.warnings.iter().map(|warning| format!("  warning: {warning}")));
         lines.extend(replaced.iter().map(|replaced| {
             format!(

@@ -341,7 +341,8 @@ impl Authenticator {
             if self.file.lock().as_ref().is_some_and(|file| file.error().is_some()) {
                 return Err(Problem::unavailable("the server can't read its API keys"));
             }
-            return Err(unknown_key(format!("{UNKNOWN_KEY} with the ID {}", ApiKey::id_of(&hash))));
+            let id = ApiKey::id_of(&hash);
+            return Err(unknown_key(format!("{UNKNOWN_KEY} with the ID {id} for this API")));
         };
         // [DOR-41] An expired key MUST be rejected.
         if expires.is_some_and(|expires| expires <= clock::now_seconds()) {
