@@ -1,6 +1,7 @@
 //! Restores from a backup, as the operator, callers, peers, witnesses and auditors see them.
 
 mod auditors;
+mod first_checkpoint;
 mod model;
 mod rollback;
 

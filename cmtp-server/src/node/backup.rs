@@ -2,9 +2,9 @@
 //!
 //! The order of copying makes the backup consistent:
 //!
-//! 1. The last checkpoint is read before the journal, so the copy's log is never ahead of its
-//!    journal. The tiles are rebuilt from the copied entries, which proves that these are the
-//!    signed ones.
+//! 1. Every log's checkpoint is read before the journal, so the copy's log is never ahead of its
+//!    journal. The newest log's tiles are rebuilt from the copied entries, which proves that these
+//!    are the signed ones.
 //! 2. The journal is read until no newer file remains. If something was erased in a file that was
 //!    already copied, a later file records the erasure.
 //! 3. The keys are copied last, because a journal may be older than its keys but never newer.
@@ -159,9 +159,9 @@ fn prepare_destination(data: &Path, to: &Path) -> Result<bool, BackupError> {
 fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, BackupError> {
     let (was_running, started) = (is_node_running(data)?, now());
     let node = keys.public();
-    let newest = newest_checkpoint(&data.join(LOG), keys)?.map(|(number, _)| number);
-    let mut tree = LogCopy::open(data, to, keys, newest)?;
     let mut left_out = Vec::new();
+    let newest = copy_other_logs(&data.join(LOG), &to.join(LOG), keys, &mut left_out)?;
+    let mut tree = LogCopy::open(data, to, keys, newest)?;
     if data.join(MINED).is_dir() {
         // Before the journal: a later position would skip lines whose writes the copy lacks.
         copy_dir(&data.join(MINED), &to.join(MINED), &is_transient, &mut left_out)?;
@@ -188,14 +188,6 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
                 &mut left_out,
             )?;
         }
-    }
-    let skips_log = |name: &str| {
-        let is_newest = newest.is_some_and(|number| name == number.to_string());
-        is_newest || is_transient(name)
-    };
-    if data.join(LOG).is_dir() {
-        // Earlier logs are no longer written to.
-        copy_dir(&data.join(LOG), &to.join(LOG), &skips_log, &mut left_out)?;
     }
     let by_name = Vec::from_iter([PEERS, DOORS].into_iter().filter(|it| data.join(it).is_dir()));
     for directory in &by_name {
@@ -234,6 +226,30 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
         may_be_behind: false,
         left_out,
     })
+}
+
+/// Returns the number of the newest log, if that has a checkpoint, and copies all other logs as they are.
+fn copy_other_logs(
+    from: &Path,
+    to: &Path,
+    keys: &NodeKeys,
+    left_out: &mut Vec<PathBuf>,
+) -> Result<Option<u32>, BackupError> {
+    let find_newest = || newest_checkpoint(from, keys).map(|it| it.map(|(number, _)| number));
+    loop {
+        let newest = find_newest()?;
+        if !from.is_dir() {
+            return Ok(newest);
+        }
+        let skip =
+            |name: &str| newest.is_some_and(|it| name == it.to_string()) || is_transient(name);
+        copy_dir(from, to, &skip, left_out)?;
+        if find_newest()? == newest {
+            return Ok(newest);
+        }
+        // A new log got its first checkpoint, so the copy may have that without its tiles.
+        fs::remove_dir_all(to).map_err(at(to))?;
+    }
 }
 
 /// Moves the finished copy into place. The keys go last, because no node starts without them.
