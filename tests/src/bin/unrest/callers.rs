@@ -205,7 +205,7 @@ impl Shared {
 }
 
 /// The texts by which rejections name each cause.
-const CAUSES: [(Disturbance, &str); 9] = [
+const CAUSES: [(Disturbance, &str); 10] = [
     (Disturbance::BusGone, "the NATS connection was lost while the request was in flight"),
     // NATS is back, but the service is not yet.
     (Disturbance::BusGone, "no service is listening for this target"),
@@ -216,6 +216,7 @@ const CAUSES: [(Disturbance, &str); 9] = [
     (Disturbance::ClockBehind, "and this node's clock says "),
     (Disturbance::DiskFull, "journal is full"),
     (Disturbance::DiskFull, "the journal's disk is full"),
+    (Disturbance::DiskFull, "than the journal's disk has left"),
 ];
 const CALLERS: usize = 9;
 const GRANT: [&str; 4] = ["--scope", "0xS:**", "--write", "0xS:**"];

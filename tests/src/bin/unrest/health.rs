@@ -165,7 +165,7 @@ fn look(port: u16, standings: &Mutex<BTreeMap<Subject, Standing>>) {
     assert_eq!(head.contains(" 503 "), refuses, "{head}: {text}");
     let is_known = |line: &str| {
         let mut words = Subject::ALL.iter().map(|subject| subject.words()).chain(["ok", SESSION]);
-        words.any(|words| line.starts_with(words))
+        words.any(|words| line.starts_with(words)) || line.ends_with(NO_SPACE)
     };
     assert!(text.lines().all(is_known), "{text}");
     for (subject, standing) in &mut *lock(standings) {
@@ -186,6 +186,8 @@ fn look(port: u16, standings: &Mutex<BTreeMap<Subject, Standing>>) {
 const SKEW: u64 = 300_000_000;
 /// Any other fault may close the node's own session, which the node then reopens.
 const SESSION: &str = "warning: the node cannot open its own session: ";
+/// [JRN-21] The warning lasts for a minute after the disk was nearly full.
+const NO_SPACE: &str = "than the journal's disk has left";
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
