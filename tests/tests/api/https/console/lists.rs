@@ -94,7 +94,8 @@ fn random_filters_select_the_calls_of_audit_search_with_and_without_summaries() 
     let times = column(&all, "time");
     let ids = column(&all, "id");
     let mut matches = 0;
-    for case in 0..size(40, 400) {
+    // Each look adds to the journal that the next search reads, so the time grows with the square.
+    for case in 0..size(40, 120) {
         let mut query = vec![format!("limit={}", [7, 1000][random.below(2)])];
         let mut options = Vec::new();
         let mut path = "shop".to_owned();

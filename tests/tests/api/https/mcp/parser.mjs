@@ -1,9 +1,9 @@
 // Prints the method and the tool of each body in a file, which has one body on each line, in hexadecimal.
-import { readFileSync } from "node:fs";
+import { open } from "node:fs/promises";
 
-const readings = readFileSync(process.argv[2], "utf8").split("\n").map(line => {
+// At full size, the file is longer than any string.
+for await (const line of (await open(process.argv[2])).readLines()) {
   // Unlike JSON.parse, a copy lets `__proto__` supply members.
   const { method, params } = Object.assign({}, JSON.parse(new TextDecoder().decode(Buffer.from(line, "hex"))));
-  return JSON.stringify([method ?? null, method === "tools/call" ? Object.assign({}, params).name : null]);
-});
-console.log(readings.join("\n"));
+  console.log(JSON.stringify([method ?? null, method === "tools/call" ? Object.assign({}, params).name : null]));
+}
