@@ -194,8 +194,10 @@ class Restores(Single):
         self.assertIn("but the archive has only", self.node.cmtpd("restore", self.folder / "backup").stdout)
         self.node.line.mend()
         self.node.start().stop()
-        self.audit()
-        self.cmtp("audit", "verify", self.node.data, "--pin", self.pin)
+        for audit in self.audit(code=4), self.cmtp("audit", "verify", self.node.data, "--pin", self.pin, code=4):
+            findings = [line for line in audit.stdout.splitlines() if line.startswith("  entry ")]
+            self.assertEqual(["lost entries" in line for line in findings], [True], audit.stdout)
+        self.assertEqual(self.texts("private"), 0)
 
     def test_an_archive_without_its_checkpoint_is_not_restored(self):
         # [ARC-9]

@@ -26,8 +26,8 @@ class PausedOriginal(Restoring):
         copy.wait_for_archive()
         return copy
 
-    def check_archive_of(self, copy):
-        self.audit()
+    def check_archive_of(self, copy, has_loss=False):
+        self.assertEqual("lost entries" in self.audit(code=4 if has_loss else 0).stdout, has_loss)
         self.assertEqual((self.texts("lost"), self.texts("restored")), (0, 1))
         self.assertEqual(copy.stop(), 0)
         copy.start()
@@ -47,7 +47,8 @@ class PausedOriginal(Restoring):
         self.node.process.send_signal(signal.SIGCONT)
         self.assertEqual(self.node.process.wait(60), 1)
         self.assertEqual(written, [])
-        self.check_archive_of(copy)
+        # [ARC-9] The original's claim has announced the call.
+        self.check_archive_of(copy, has_loss=True)
 
     def test_it_does_not_continue_after_its_claim(self):
         # [ARC-14]
