@@ -56,6 +56,8 @@ pub(crate) struct Route {
     serves_writes: bool,
     /// The headers that an API route lists as secret.
     secrets: Vec<String>,
+    /// Whether the API belongs to another party.
+    pub(crate) is_external: bool,
     pub(crate) service: Arc<Endpoint>,
     pub(crate) timeout: Duration,
     pub(crate) journal: JournalMode,
@@ -98,6 +100,7 @@ impl Routes {
                 pattern,
                 serves_writes,
                 secrets: Vec::new(),
+                is_external: false,
                 service,
                 timeout: Duration::from_secs(timeout),
                 journal,
@@ -330,6 +333,7 @@ impl Route {
             pattern: route.target.clone(),
             serves_writes: route.serves_writes,
             secrets: api.map(|api| api.secrets.clone()).unwrap_or_default(),
+            is_external: api.is_some_and(|api| api.is_external),
             service,
             timeout: route.timeout,
             journal: route.journal.unwrap_or(config.journal.mode),

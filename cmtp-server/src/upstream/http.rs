@@ -8,7 +8,7 @@ mod check;
 mod connections;
 mod duplex;
 mod echo;
-mod external;
+pub(crate) mod external;
 mod failure;
 mod grpc;
 mod headers;
@@ -326,13 +326,13 @@ impl HttpService {
             _ => None,
         };
         if self.responses.is_external {
+            // The pipeline makes this check before it journals a head. The provider must not depend on that.
+            external::check_no_token(origin, request.issuers)?;
             external::remove_credentials(
                 &mut headers,
-                &line.query,
                 !self.credentials.is_empty(),
                 request.issuers,
-                |name| secrets.iter().any(|(secret, _)| secret == name),
-            )?;
+            );
         }
         let hides_secrets = self.api.is_some() || origin.literal(binding::HTTP_SECRETS).is_some();
         let api = self.api();

@@ -1,49 +1,46 @@
 //! The rules of a route to another party's API.
 
-use cmtp_codec::Field;
-use cmtp_codec::http::with_hyphens;
+use cmtp_codec::http::{header_name, with_hyphens};
+use cmtp_codec::{Field, Layer};
 use cmtp_spec::binding;
-use hyper::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName};
+use hyper::header::{AUTHORIZATION, COOKIE, HeaderMap};
 
 use crate::access::issuers::Issuers;
 use crate::refusal::Refusal;
 use crate::upstream::http::request::bad;
 
+/// [HTP-47] Rejects a token in the part of a request that the provider would get and the journal would store.
+pub(crate) fn check_no_token(origin: &Layer, issuers: &Issuers) -> Result<(), Refusal> {
+    let is_sent = |field: &&Field| match header_name(field) {
+        Some(name) => !is_internal(name),
+        None => [binding::HTTP_PATH, binding::HTTP_QUERY].contains(&field.name.as_str()),
+    };
+    if origin.fields().filter(is_sent).any(|field| has_token(&field.value, issuers)) {
+        return Err(bad("the provider would get your token; send it only in Authorization"));
+    }
+    Ok(())
+}
+
 /// [HTP-47] Removes the caller's credentials that are not meant for the provider. `has_own` is whether the
 /// route sends credentials.
-///
-/// Rejects a token in the part of the request that the proof has, which is `query` and each header unless it
-/// `is_secret`.
-pub(super) fn remove_credentials(
-    headers: &mut HeaderMap,
-    query: &str,
-    has_own: bool,
-    issuers: &Issuers,
-    is_secret: impl Fn(&str) -> bool,
-) -> Result<(), Refusal> {
+pub(super) fn remove_credentials(headers: &mut HeaderMap, has_own: bool, issuers: &Issuers) {
     if has_own {
         headers.remove(AUTHORIZATION);
         // Login proxies set it, but it is also the credential of some providers.
         headers.remove("x-access-token");
     }
-    if !issuers.has_bearers() {
-        return Ok(());
-    }
-    let has_token = |text: &str| {
-        let is_separator = |it: char| !it.is_ascii_alphanumeric() && !"-_.".contains(it);
-        text.split(is_separator).any(|word| issuers.is_claimed_by(word))
-    };
     let with_token = headers.iter().filter(|(name, value)| {
-        !is_internal(name.as_str()) && has_token(&String::from_utf8_lossy(value.as_bytes()))
+        !is_internal(name.as_str()) && has_token(value.as_bytes(), issuers)
     });
-    let names: Vec<HeaderName> = with_token.map(|(name, _)| name.clone()).collect();
-    if has_token(query) || !names.iter().all(|name| is_secret(name.as_str())) {
-        return Err(bad("the provider would get your token; send it only in Authorization"));
-    }
-    for name in names {
+    for name in with_token.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
         headers.remove(name);
     }
-    Ok(())
+}
+
+fn has_token(value: &[u8], issuers: &Issuers) -> bool {
+    let is_separator = |it: char| !it.is_ascii_alphanumeric() && !"-_.".contains(it);
+    issuers.has_bearers()
+        && String::from_utf8_lossy(value).split(is_separator).any(|it| issuers.is_claimed_by(it))
 }
 
 /// [HTP-47] Removes the headers that describe the caller or the node.

@@ -144,9 +144,17 @@ fn the_provider_gets_no_credential_that_is_meant_for_the_node() {
             let arrived = public.scene.passes(&public.door, &bob().header(name, &ours));
             assert!(!arrived.to_string().contains(&ours), "{arrived}");
         }
-        public.scene.rejects(&public.door, &bob().header("x-user", &ours), 400);
-        let in_query = public.hosted_call(&format!("GET /?key={ours}"));
-        public.scene.rejects(&public.door, &in_query, 400);
+        for call in [
+            bob().header("x-user", &ours),
+            public.hosted_call(&format!("GET /?key={ours}")),
+            public.hosted_call(&format!("POST /?next=%2F%3Fkey%3D{ours}")),
+            public.hosted_call(&format!("GET /keys/{ours}")),
+        ] {
+            public.scene.rejects(&public.door, &call, 400);
+        }
+        // The journal has a write before its response is sent, and keeps the order of calls.
+        public.scene.passes(&public.door, &public.hosted_call("POST /last"));
+        assert!(public.scene.journal_has("/last") && !public.scene.journal_has(&ours));
         assert!(!public.scene.journal_has("sk-node") && !public.scene.journal_has("sk-own"));
     }
 }
