@@ -48,9 +48,11 @@ impl Reload {
         let certificate = Https::self_signed_in(&directory);
         let before = fs::read(&certificate).ok();
         let mut report = request::send(&directory)?;
-        if fs::read(&certificate).is_ok_and(|now| Some(now) != before) {
+        if let Some(now) = fs::read(&certificate).ok().filter(|it| Some(it) != before.as_ref()) {
+            let is_extended = before.is_some_and(|it| now.starts_with(&it));
+            let names = if is_extended { "the new host name" } else { "all local host names" };
             report.warnings.push(format!(
-                "the node made a new certificate for its local host names; give {} to your callers",
+                "the node made a certificate; callers of {names} need the current {}",
                 certificate.display()
             ));
         }

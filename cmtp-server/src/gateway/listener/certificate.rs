@@ -6,6 +6,8 @@ use std::sync::Arc;
 use cmtp_base::text::TextError;
 use cmtp_codec::Digest;
 use parking_lot::Mutex;
+use rustls::pki_types::CertificateDer;
+use rustls::sign::CertifiedKey;
 
 use crate::gateway::listener::chain::Chain;
 use crate::pem::{self, CertificateError, ReadFile, certified_key};
@@ -68,6 +70,17 @@ impl Certificate {
             trouble: Mutex::default(),
             loaded: Mutex::default(),
         }
+    }
+
+    /// Returns each certificate of a file whose certificates all have the same key.
+    pub(crate) fn split(&self) -> Vec<Self> {
+        let current = self.current();
+        let CertifiedKey { cert, key, .. } = &*current.certified;
+        let alone = |it: &CertificateDer<'static>| {
+            let chain = Chain::new(CertifiedKey::new(vec![it.clone()], Arc::clone(key)));
+            Self { current: Mutex::new(Arc::new(chain)), ..self.for_hosts(Vec::new()) }
+        };
+        cert.iter().map(alone).collect()
     }
 
     /// Loads the files again. Invalid ones change nothing, so a renewal may replace one file after the

@@ -61,6 +61,19 @@ impl Certificates {
         Ok(())
     }
 
+    /// Uses each certificate for its host names, and the first one for all other clients.
+    pub(crate) fn use_each(&self, all: &[Arc<Certificate>]) {
+        if let [only] = all {
+            return self.use_only(Some(Arc::clone(only)));
+        }
+        let named = all.iter().flat_map(|it| it.hosts().iter().map(move |host| (&**host, it)));
+        // The empty name sorts first, which makes it the default.
+        let entries = all.first().map(|it| ("", it)).into_iter().chain(named);
+        self.use_by_name(
+            entries.map(|(host, it)| (host.to_owned(), Some(Arc::clone(it)))).collect(),
+        );
+    }
+
     pub(crate) fn use_by_name(&self, certificates: BTreeMap<String, Option<Arc<Certificate>>>) {
         *self.choice.write() = Choice::ByName(certificates);
     }

@@ -31,7 +31,7 @@ pub(crate) struct Tls {
 #[derive(Default)]
 struct State {
     source: Option<Source>,
-    self_signed: Option<Arc<Certificate>>,
+    self_signed: Vec<Arc<Certificate>>,
     /// The host names that get their certificates by ACME.
     renewals: BTreeMap<String, Renewal>,
 }
@@ -78,7 +78,7 @@ impl Tls {
         };
         let mut state = self.state.lock();
         if state.source.as_ref() == Some(&source)
-            && !state.self_signed.as_ref().is_some_and(|it| self_signed::is_due(it))
+            && !state.self_signed.iter().any(|it| self_signed::is_due(it))
         {
             return Ok(());
         }
@@ -90,8 +90,9 @@ impl Tls {
                 self.certificates.replace_all(loaded.for_hosts(hosts.clone()))?;
             }
             Source::SelfSigned { hosts } => {
-                new.self_signed = Some(Arc::new(self_signed::load_or_create(&self.data, hosts)?));
-                self.certificates.use_only(new.self_signed.clone());
+                let all = self_signed::load_or_create(&self.data, hosts)?;
+                new.self_signed = all.into_iter().map(Arc::new).collect();
+                self.certificates.use_each(&new.self_signed);
             }
             Source::Acme { authority, hosts } => {
                 let is_same = state.authority() == Some(authority);

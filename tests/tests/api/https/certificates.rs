@@ -310,6 +310,35 @@ fn the_local_certificates_of_two_nodes_share_one_file_of_roots() {
     assert!(!is_accepted("localhost", port(&nodes[0]), &own(&nodes[1])));
 }
 
+#[test]
+fn a_copy_of_the_local_certificate_still_works_after_a_new_host_name() {
+    let hosts = ["localhost", "b.localhost", "a.localhost"];
+    let config = CONFIG.replace("plain = true\n", "").replace('*', hosts[0]);
+    let public = Public::with_config(&config, None);
+    let file = public.scene.node.data().join("certificates/localhost.pem");
+    let copies = hosts.map(|host| public.scene.home.file(host));
+    fs::copy(&file, &copies[0]).unwrap();
+    for (host, copy) in hosts.iter().zip(&copies).skip(1) {
+        public.reload(|it| it.replace("public = [", &format!("public = [{host:?}, ")));
+        fs::copy(&file, copy).unwrap();
+    }
+    for is_restarted in [false, true] {
+        if is_restarted {
+            public.scene.node.relaunch();
+        }
+        for (known, copy) in copies.iter().enumerate() {
+            for (number, host) in hosts.into_iter().enumerate() {
+                assert_eq!(
+                    is_accepted(host, port(&public), copy),
+                    number <= known,
+                    "{host} {known}"
+                );
+            }
+            assert!(is_accepted("127.0.0.1", port(&public), copy));
+        }
+    }
+}
+
 const NO_INTERMEDIATES: &str = "has no intermediates";
 const YEAR_2100: u64 = 4_102_444_800;
 const YEAR_2200: u64 = 7_258_118_400;
