@@ -140,14 +140,14 @@ impl Restore {
         let Restored { replaced, removed_api_keys, from_archive, config, .. } = restored;
         let since = time(last_entry);
         let mut lines = vec![format!("{}: restored {node} as of {since}", directory.display())];
+        if !is_test {
+            lines.push("  the restored node has lost any call after that time".to_owned());
+        }
         lines.extend(
             archive.map(|url| {
                 format!("  {} came from {url}", count(*from_archive, "entry", "entries"))
             }),
         );
-        if !is_test {
-            lines.push("  the restored node has lost any call after that time".to_owned());
-        }
         lines.extend(restored.warnings.iter().map(|warning| format!("  warning: {warning}")));
         lines.extend(replaced.iter().map(|replaced| {
             format!(
