@@ -37,6 +37,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use cmtp_base::files::default_node_data;
 use cmtp_base::text;
 use cmtp_codec::{Element, Fqmn};
 use cmtp_spec::{BusAuth, Opcode, binding, limits};
@@ -476,15 +477,9 @@ fn is_name(name: &str) -> bool {
 
 fn default_data() -> PathBuf {
     // Treat empty as unset, so that `CMTPD_DATA= cmtpd …` overrides an exported value.
-    let home =
-        |variable| std::env::var_os(variable).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let named = std::env::var_os("CMTPD_DATA").filter(|it| !it.is_empty()).map(PathBuf::from);
     // A path that only a shell could expand is used as typed, so that a later error names it.
-    let found = |typed: PathBuf| text::path(&typed).unwrap_or(typed);
-    home("CMTPD_DATA")
-        .map(found)
-        .or_else(|| Some(home("XDG_DATA_HOME")?.join("cmtpd")))
-        .or_else(|| Some(home("HOME")?.join(".local/share/cmtpd")))
-        .unwrap_or_else(|| PathBuf::from("cmtpd-data"))
+    named.map_or_else(default_node_data, |typed| text::path(&typed).unwrap_or(typed))
 }
 
 #[derive(Deserialize, Serialize)]

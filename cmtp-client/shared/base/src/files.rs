@@ -145,6 +145,13 @@ fn is_descriptor(path: &Path) -> bool {
     ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc"].iter().any(|it| path.starts_with(it))
 }
 
+/// Returns the data directory that a node has unless a flag, a file or `CMTPD_DATA` names another.
+pub fn default_node_data() -> PathBuf {
+    let path = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
+    let shared = path("XDG_DATA_HOME").or_else(|| Some(path("HOME")?.join(".local/share")));
+    shared.map_or_else(|| "cmtpd-data".into(), |it| it.join("cmtpd"))
+}
+
 /// Returns the directory that contains `path`.
 pub fn directory_of(path: &Path) -> &Path {
     match path.parent() {

@@ -23,6 +23,7 @@ use std::env;
 use std::path::{Path, PathBuf};
 
 use clap::{ColorChoice, Subcommand};
+use cmtp_base::files::default_node_data;
 use cmtp_client::text;
 use cmtp_codec::http::{DoorUser, UserIdError};
 
@@ -72,14 +73,9 @@ impl Audit {
 /// first typed argument to the data directory, even if it is meant for the next one.
 fn omitted_data(first: &Path) -> Option<PathBuf> {
     let named = env::var_os("CMTPD_DATA").filter(|data| !data.is_empty()).map(PathBuf::from);
-    named.or_else(|| Some(default_data()).filter(|it| it.is_dir())).filter(|data| data != first)
-}
-
-/// Returns the data directory that `cmtpd` has without `CMTPD_DATA`.
-fn default_data() -> PathBuf {
-    let path = |name| env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
-    let shared = path("XDG_DATA_HOME").or_else(|| Some(path("HOME")?.join(".local/share")));
-    shared.map_or_else(|| "cmtpd-data".into(), |it| it.join("cmtpd"))
+    named
+        .or_else(|| Some(default_node_data()).filter(|it| it.is_dir()))
+        .filter(|data| data != first)
 }
 
 /// Parses the user to search for. A name alone is an API key, as in the lines of a search. An impossible

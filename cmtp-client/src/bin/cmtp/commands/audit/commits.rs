@@ -22,7 +22,7 @@ use crate::exit::{Failure, Outcome};
 #[derive(Args)]
 pub(super) struct Source {
     /// A node's data directory, or an archive: a directory or s3://BUCKET/PREFIX [default: that of cmtpd]
-    #[arg(value_name = "DATA-DIR|ARCHIVE", env = "CMTPD_DATA", default_value_os_t = super::default_data(), hide_default_value = true)]
+    #[arg(value_name = "DATA-DIR|ARCHIVE", env = "CMTPD_DATA", default_value_os_t = super::default_node_data(), hide_default_value = true)]
     pub(super) path: PathBuf,
     /// File with the keys of an archive's records, or their own place in S3.
     #[arg(long, value_name = "FILE")]

@@ -59,7 +59,7 @@ pub(crate) struct Entries {
 #[derive(Args)]
 pub(crate) struct Selection {
     /// A node's data directory, or an archive [default: that of cmtpd]
-    #[arg(value_name = "DATA-DIR|ARCHIVE", env = "CMTPD_DATA", default_value_os_t = super::default_data(), hide_default_value = true)]
+    #[arg(value_name = "DATA-DIR|ARCHIVE", env = "CMTPD_DATA", default_value_os_t = super::default_node_data(), hide_default_value = true)]
     source: PathBuf,
     /// File with the keys of an archive's records.
     #[arg(long, value_name = "FILE")]

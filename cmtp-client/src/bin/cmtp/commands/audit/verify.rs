@@ -90,7 +90,7 @@ use crate::terminal::{self, say};
 #[command(verbatim_doc_comment)]
 pub(crate) struct Verify {
     /// A node's data directory, an archive (a directory or s3://BUCKET/PREFIX), or the URL of a log [default: that of cmtpd]
-    #[arg(value_name = "DATA-DIR|ARCHIVE|URL", env = "CMTPD_DATA", default_value_t = super::default_data().display().to_string(), hide_default_value = true)]
+    #[arg(value_name = "DATA-DIR|ARCHIVE|URL", env = "CMTPD_DATA", default_value_t = super::default_node_data().display().to_string(), hide_default_value = true)]
     source: String,
     /// DID of the node to trust, did:web:DOMAIN, or the ID of a fleet [default: every node in CMTP_HOME/known_nodes]
     #[arg(long, value_name = "DID", value_parser = did_web::parse_pin_or_fleet)]
