@@ -62,6 +62,9 @@ pub struct ActiveSettings {
     pub policy_files: BTreeMap<String, String>,
     /// The digest of the list of peers in hexadecimal.
     pub peers_digest: String,
+    /// The age in seconds at which calls expire, if it is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention_age: Option<u64>,
 }
 
 /// One page of a node's sessions.

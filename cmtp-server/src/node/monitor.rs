@@ -130,6 +130,7 @@ impl Monitor {
                 .map(|(name, text)| (name.to_owned(), digest(text)))
                 .collect(),
             peers_digest: digest(&iam.peers.list().to_note()),
+            retention_age: live.config.retention.age.map(|it| it.as_secs()),
         }
     }
 

@@ -29,6 +29,9 @@ pub(crate) fn text(snapshot: &Snapshot) -> String {
             bytes(journal.size)
         ),
     ));
+    rows.extend(
+        journal.retention.map(|it| ("retention", format!("calls expire after {}", span(it)))),
+    );
     rows.push(("disk", snapshot.disk.as_ref().map_or_else(|| "not responding".to_owned(), disk)));
     rows.extend(log(&snapshot.log));
     rows.push(("keys", keys(&snapshot.keys, *now)));

@@ -57,6 +57,9 @@ pub(crate) struct JournalStatus {
     pub(crate) entries: u64,
     /// Total size of its files, including preallocated space.
     pub(crate) size: u64,
+    /// The age at which calls expire.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) retention: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -115,6 +118,7 @@ impl Snapshot {
             journal: JournalStatus {
                 entries: count("cmtpd_journal_length"),
                 size: size(&data.join(JOURNAL)),
+                retention: status.settings.and_then(|it| it.retention_age),
             },
             disk: samples
                 .count("cmtpd_disk_free_bytes")
