@@ -15,6 +15,7 @@ use cmtp_codec::http::{
 use cmtp_codec::{Fqmn, Layer, Pattern, VARINT_MAX};
 use cmtp_spec::{JournalMode, Opcode, Status, binding, limits};
 
+use crate::access::issuers::Issuers;
 use crate::builtin::evidence::proofs::Proofs;
 use crate::builtin::looks::Looks;
 use crate::builtin::state::{State, is_below};
@@ -30,7 +31,7 @@ use crate::service::Services;
 use crate::service::adapter::Adapter;
 use crate::service::input::DuplexKind;
 use crate::service::plan::{Endpoint, Plan, Planner, Request, Role};
-use crate::upstream::http::{HttpService, UpstreamMetrics};
+use crate::upstream::http::{HttpService, UpstreamMetrics, external};
 use crate::upstream::nats;
 
 /// The route table. The first route that matches a target wins.
@@ -57,7 +58,7 @@ pub(crate) struct Route {
     /// The headers that an API route lists as secret.
     secrets: Vec<String>,
     /// Whether the API belongs to another party.
-    pub(crate) is_external: bool,
+    is_external: bool,
     pub(crate) service: Arc<Endpoint>,
     pub(crate) timeout: Duration,
     pub(crate) journal: JournalMode,
@@ -368,6 +369,11 @@ impl Route {
                 && is_secret(name, listed)
         };
         origin.fields().filter_map(header_name).find(is_listed)
+    }
+
+    /// [HTP-47] Rejects a request to another party's API that has a token outside its secret headers.
+    pub(crate) fn check_no_token(&self, origin: &Layer, issuers: &Issuers) -> Result<(), Refusal> {
+        if self.is_external { external::check_no_token(origin, issuers) } else { Ok(()) }
     }
 
     /// [MSH-14] Rejects a forwarded request that the route does not serve.

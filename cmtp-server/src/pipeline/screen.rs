@@ -22,7 +22,6 @@ use crate::pipeline::{forward, withhold};
 use crate::refusal::{Refusal, upload_too_large};
 use crate::routes::Route;
 use crate::storage::quota::Payer;
-use crate::upstream::http::external;
 
 /// The result of the checks.
 #[derive(Default)]
@@ -66,7 +65,7 @@ impl Denials {
         let outdated =
             route.and_then(|it| exposed_secret(it, origin).or_else(|| plain_mcp_call(it, origin)));
         let unrecorded = outdated.or_else(|| exposed_link(origin));
-        let unrecorded = unrecorded.or_else(|| exposed_token(live, route?, origin));
+        let unrecorded = unrecorded.or_else(|| route?.check_no_token(origin, &live.issuers).err());
         let is_remote = admission.token_accepted && !credentials.is_in_node;
         let unrecorded = unrecorded.or_else(|| is_remote.then(|| exposed_to_door(live, origin))?);
         let Some(user) = user else { return Screened { unrecorded, ..Screened::default() } };
@@ -170,11 +169,6 @@ fn exposed_secret(route: &Route, origin: &Layer) -> Option<Refusal> {
         "the header {name} is secret on this route; send it through a door, which does not store it"
     );
     Some(Refusal::bad_request(detail))
-}
-
-/// [HTP-47] Rejects a request to another party's API that has the caller's token outside its secret headers.
-fn exposed_token(live: &LiveConfig, route: &Route, origin: &Layer) -> Option<Refusal> {
-    route.is_external.then(|| external::check_no_token(origin, &live.issuers).err())?
 }
 
 /// [WHD-5] Rejects a call to a withheld path through a separate shared door, which would store all of it.
