@@ -69,8 +69,8 @@ impl ErrorLog {
     }
 }
 
-/// Removes the digits of each API key, and the secret of each proof link. The key may be that of
-/// another door, or be mistyped.
+/// Removes the digits of each API key, the secret of each proof link, and the claims and signature of
+/// each JWT. The key may be that of another door, or be mistyped.
 pub fn without_keys(text: &str) -> String {
     let mut kept = String::with_capacity(text.len());
     let mut start = 0;
@@ -78,7 +78,7 @@ pub fn without_keys(text: &str) -> String {
         kept.push_str(&text[start..secret.start]);
         start = secret.end;
     }
-    let text = kept + &text[start..];
+    let text = without_tokens(kept + &text[start..]);
     let mut parts = text.split(KEY_PREFIX);
     let start = parts.next().unwrap_or_default().to_owned();
     parts.fold(start, |text, part| {
@@ -88,6 +88,16 @@ pub fn without_keys(text: &str) -> String {
     })
 }
 
+fn without_tokens(text: String) -> String {
+    let Some((start, rest)) = text.split_once(CLAIMS_START) else { return text };
+    let is_in_token = |it: char| it.is_ascii_alphanumeric() || "-_.…".contains(it);
+    rest.split(CLAIMS_START).fold(start.to_owned(), |text, part| {
+        text + CLAIMS_START + "…" + part.trim_start_matches(is_in_token)
+    })
+}
+
+/// The end of a JWT's header, and `{"` in Base64.
+const CLAIMS_START: &str = ".eyJ";
 const KEY_PREFIX: &str = "cmtp_";
 const KEY_DIGITS_MIN: usize = 16;
 /// At most `LINES_MAX` lines are logged in each `WINDOW`.

@@ -31,6 +31,16 @@ pub(super) fn resolve(
     (targets, refusal)
 }
 
+/// Returns the target that a name leads to, without any authorization. Returns `None` for other targets.
+pub(super) fn final_target(live: &LiveConfig, target: &Fqmn) -> Option<Fqmn> {
+    let mut last = None;
+    let mut seen = Vec::new();
+    while let Ok(Some(resolved)) = live.names.resolve(last.as_ref().unwrap_or(target), &mut seen) {
+        last = Some(resolved);
+    }
+    last
+}
+
 /// Resolves `target` if it is a name, and authorizes the result.
 fn resolve_one(
     live: &LiveConfig,

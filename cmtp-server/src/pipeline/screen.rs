@@ -18,6 +18,7 @@ use crate::pipeline::credentials::Credentials;
 use crate::pipeline::derived::Derived;
 use crate::pipeline::judged::Judged;
 use crate::pipeline::live::LiveConfig;
+use crate::pipeline::resolve::final_target;
 use crate::pipeline::{forward, withhold};
 use crate::refusal::{Refusal, upload_too_large};
 use crate::routes::Route;
@@ -65,7 +66,7 @@ impl Denials {
         let outdated =
             route.and_then(|it| exposed_secret(it, origin).or_else(|| plain_mcp_call(it, origin)));
         let unrecorded = outdated.or_else(|| exposed_link(origin));
-        let unrecorded = unrecorded.or_else(|| route?.check_no_token(origin, &live.issuers).err());
+        let unrecorded = unrecorded.or_else(|| exposed_token(live, route, admission, origin));
         let is_remote = admission.token_accepted && !credentials.is_in_node;
         let unrecorded = unrecorded.or_else(|| is_remote.then(|| exposed_to_door(live, origin))?);
         let Some(user) = user else { return Screened { unrecorded, ..Screened::default() } };
@@ -169,6 +170,22 @@ fn exposed_secret(route: &Route, origin: &Layer) -> Option<Refusal> {
         "the header {name} is secret on this route; send it through a door, which does not store it"
     );
     Some(Refusal::bad_request(detail))
+}
+
+/// [HTP-47] Rejects a misplaced token on the way to another party's API. `route` is that of the target as the
+/// caller wrote it.
+fn exposed_token(
+    live: &LiveConfig,
+    route: Option<&Route>,
+    admission: &Admission,
+    origin: &Layer,
+) -> Option<Refusal> {
+    if !live.issuers.has_bearers() {
+        return None;
+    }
+    let named = admission.outcome.as_ref().ok().and_then(|it| final_target(live, &it.target));
+    let route = named.map_or(route, |target| live.routes.find(&target))?;
+    route.check_no_token(origin, &live.issuers).err()
 }
 
 /// [WHD-5] Rejects a call to a withheld path through a separate shared door, which would store all of it.

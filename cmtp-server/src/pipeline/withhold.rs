@@ -12,6 +12,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use crate::config::{Withheld, WithheldPaths};
 use crate::pipeline::fault::Fault;
 use crate::pipeline::live::LiveConfig;
+use crate::pipeline::resolve::final_target;
 
 /// [WHD-2] Returns what the journal must lack of a request, whether or not it is admitted. `is_served` is
 /// whether a peer has forwarded it.
@@ -24,15 +25,11 @@ pub(super) fn of_request(live: &LiveConfig, origin: &Layer, is_served: bool) -> 
         true => ForwardedTarget::of(origin).map(|it| it.inner),
         false => Fqmn::parse_target(text).ok(),
     };
-    let Some(mut target) = target else {
+    let Some(target) = target else {
         let paths = ApiName::in_target(text).and_then(|api| live.routes.withheld_by(api));
         return paths.map(WithheldPaths::at_any_path).unwrap_or_default();
     };
-    let mut seen = Vec::new();
-    while let Ok(Some(resolved)) = live.names.resolve(&target, &mut seen) {
-        target = resolved;
-    }
-    of_target(live, origin, &target)
+    of_target(live, origin, &final_target(live, &target).unwrap_or(target))
 }
 
 /// Like [`of_request`], for the target that the request resolves to.

@@ -326,7 +326,7 @@ impl HttpService {
             _ => None,
         };
         if self.responses.is_external {
-            // The pipeline makes this check before it journals a head. The provider must not depend on that.
+            // The pipeline has made this check already, unless a peer has forwarded the request.
             external::check_no_token(origin, request.issuers)?;
             external::remove_credentials(
                 &mut headers,

@@ -2,7 +2,7 @@
 
 use cmtp_codec::http::{header_name, with_hyphens};
 use cmtp_codec::{Field, Layer};
-use cmtp_spec::binding;
+use cmtp_spec::{FieldIndex, binding};
 use hyper::header::{AUTHORIZATION, COOKIE, HeaderMap};
 
 use crate::access::issuers::Issuers;
@@ -15,7 +15,10 @@ pub(crate) fn check_no_token(origin: &Layer, issuers: &Issuers) -> Result<(), Re
         Some(name) => !is_internal(name),
         None => [binding::HTTP_PATH, binding::HTTP_QUERY].contains(&field.name.as_str()),
     };
-    if origin.fields().filter(is_sent).any(|field| has_token(&field.value, issuers)) {
+    let target = origin.text(FieldIndex::TARGET).unwrap_or_default();
+    if has_token(target.as_bytes(), issuers)
+        || origin.fields().filter(is_sent).any(|field| has_token(&field.value, issuers))
+    {
         return Err(bad("the provider would get your token; send it only in Authorization"));
     }
     Ok(())
@@ -38,9 +41,11 @@ pub(super) fn remove_credentials(headers: &mut HeaderMap, has_own: bool, issuers
 }
 
 fn has_token(value: &[u8], issuers: &Issuers) -> bool {
-    let is_separator = |it: char| !it.is_ascii_alphanumeric() && !"-_.".contains(it);
-    issuers.has_bearers()
-        && String::from_utf8_lossy(value).split(is_separator).any(|it| issuers.is_claimed_by(it))
+    // A token's claims stand between two dots, whatever comes before and after the token.
+    issuers.has_bearers() && {
+        let text = String::from_utf8_lossy(value);
+        text.match_indices('.').any(|(at, _)| issuers.is_claimed_by(&text[at..]))
+    }
 }
 
 /// [HTP-47] Removes the headers that describe the caller or the node.

@@ -121,7 +121,8 @@ fn the_provider_gets_no_credential_that_is_meant_for_the_node() {
         };
         let config = hosted(&format!("external = true\n{send}"));
         let config = format!("{config}issuers = [\"corp\"]\n{}", issuer(jwks.to_str().unwrap()));
-        let public = Public::with_config(&config, None);
+        let public =
+            Public::with_config(&(config + "\n[names]\n\"shop.mcom\" = \"0xS:shop:a\"\n"), None);
         public.scene.node.cmtpd(&["policy", "allow", "shop", "--user", "corp/bob"]).succeeded();
         let with =
             |value: &str| Call::new("GET /").header("host", HOST).header("authorization", value);
@@ -149,9 +150,16 @@ fn the_provider_gets_no_credential_that_is_meant_for_the_node() {
             public.hosted_call(&format!("GET /?key={ours}")),
             public.hosted_call(&format!("POST /?next=%2F%3Fkey%3D{ours}")),
             public.hosted_call(&format!("GET /keys/{ours}")),
+            public.hosted_call(&format!("GET /?key=v1.{ours}.json")),
         ] {
             public.scene.rejects(&public.door, &call, 400);
         }
+        let home = &public.scene.home;
+        for target in [format!("0xR:shop.mcom?key={ours}"), format!("0xS:shop:keys:{ours}")] {
+            let url = public.scene.node.url(&target);
+            assert_has(&home.cmtp(["call", &url]).both(), &["the provider would get your token"]);
+        }
+        assert!(!public.log().contains(ours.rsplit('.').next().unwrap()), "{}", public.log());
         // The journal has a write before its response is sent, and keeps the order of calls.
         public.scene.passes(&public.door, &public.hosted_call("POST /last"));
         assert!(public.scene.journal_has("/last") && !public.scene.journal_has(&ours));
