@@ -6,7 +6,6 @@ use std::sync::Arc;
 use cmtp_base::text::TextError;
 use cmtp_codec::Digest;
 use parking_lot::Mutex;
-use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 
 use crate::gateway::listener::chain::Chain;
@@ -72,15 +71,16 @@ impl Certificate {
         }
     }
 
-    /// Returns each certificate of a file whose certificates all have the same key.
+    /// Returns each certificate in the file that belongs to the key, without a chain.
     pub(crate) fn split(&self) -> Vec<Self> {
         let current = self.current();
         let CertifiedKey { cert, key, .. } = &*current.certified;
-        let alone = |it: &CertificateDer<'static>| {
-            let chain = Chain::new(CertifiedKey::new(vec![it.clone()], Arc::clone(key)));
-            Self { current: Mutex::new(Arc::new(chain)), ..self.for_hosts(Vec::new()) }
+        let each = cert.iter().map(|it| CertifiedKey::new(vec![it.clone()], Arc::clone(key)));
+        let with = |own| Self {
+            current: Mutex::new(Arc::new(Chain::new(own))),
+            ..self.for_hosts(Vec::new())
         };
-        cert.iter().map(alone).collect()
+        each.filter(|it| it.keys_match().is_ok()).map(with).collect()
     }
 
     /// Loads the files again. Invalid ones change nothing, so a renewal may replace one file after the

@@ -60,8 +60,9 @@ fn extend(data: &Path, hosts: &[String]) -> Option<Vec<Certificate>> {
     if !missing.is_empty() && !missing.iter().any(|it| is_address(it)) {
         let read = |file: &Path| pem::read(file, pem::FILE_MAX).ok();
         let pair = KeyPair::from_pem(&read(&key_path(data))?).ok()?;
-        let all = read(&path(data))? + &create(&missing, &pair).ok()?;
+        let all = format!("{}\n{}", read(&path(data))?.trim_end(), create(&missing, &pair).ok()?);
         write_private(&path(data), all.as_bytes()).ok()?;
+        tracing::warn!(file = %path(data).display(), "added a local certificate; clients of {} must trust it", missing.join(", "));
         stored = load(data, hosts).ok()?;
     }
     Some(stored).filter(|all| !all.iter().any(is_due))

@@ -318,6 +318,9 @@ fn a_copy_of_the_local_certificate_still_works_after_a_new_host_name() {
     let file = public.scene.node.data().join("certificates/localhost.pem");
     let copies = hosts.map(|host| public.scene.home.file(host));
     fs::copy(&file, &copies[0]).unwrap();
+    // Somebody has appended a certificate with another key, and no final line break.
+    let foreign = rcgen::generate_simple_self_signed([hosts[1].to_owned()]).unwrap().cert.pem();
+    fs::write(&file, fs::read_to_string(&file).unwrap() + foreign.trim_end()).unwrap();
     for (host, copy) in hosts.iter().zip(&copies).skip(1) {
         public.reload(|it| it.replace("public = [", &format!("public = [{host:?}, ")));
         fs::copy(&file, copy).unwrap();
