@@ -381,7 +381,7 @@ async fn open_log(
     let (number, text) = past.next(number, &journal.follow(), keys)?;
     tracing::warn!(number, "{}", restore_notice(config.follow_log));
     tracing::warn!(
-        "values erased and sessions revoked after the backup are back, and so are removed members and used invitations, unless cmtpd restore could read the replaced data or an archive; otherwise repeat those runs of cmtpd erase, cmtpd revoke and cmtpd member"
+        "if cmtpd restore had neither the replaced data nor an archive, values erased and sessions revoked after the backup are back, and so are removed members and used invitations; in that case, repeat those runs of cmtpd erase, cmtpd revoke and cmtpd member"
     );
     for api in ApiKeyFile::apis_in_node(&config.data) {
         // The listener reports a lost or damaged file.

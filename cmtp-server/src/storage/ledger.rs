@@ -132,10 +132,13 @@ impl Ledger {
             ));
         }
         let remaining = more_minutes(writes::wait(self.no_writes_until?, now, now)?);
-        let which = if self.is_paused { "all" } else { "retried" };
-        Some(format!(
-            "the data was restored from a backup: {which} writes are rejected for {remaining}"
-        ))
+        let effect = match self.is_paused {
+            true => format!("all writes are rejected for {remaining}"),
+            false => {
+                format!("retried writes are rejected for {remaining}, except those of HTTP clients")
+            }
+        };
+        Some(format!("the data was restored from a backup: {effect}"))
     }
 
     /// [JRN-21] Returns the error for this payer if one of its networks has used up its journal
