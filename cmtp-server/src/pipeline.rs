@@ -207,6 +207,7 @@ impl Pipeline {
     ) -> Verdict {
         if let Some(target) = handshake::target_of(head.origin) {
             let checked = handshake::check(self, live, credentials, head, target);
+            let checked = checked.and_then(|()| Ok(live.check_gives_evidence()?));
             return Verdict::Handshake { target, checked };
         }
         let now = clock::now();
@@ -214,6 +215,13 @@ impl Pipeline {
             Admission::evaluate(&self.iam, &self.unauthenticated, credentials, head, now);
         let mut screened =
             self.denials.screen(live, &self.iam, credentials, &mut admission, head.origin);
+        // [ARC-17] Each response over QUIC is a proof. The operator has the keys anyway.
+        if let Err(refusal) = live.check_gives_evidence()
+            && !credentials.is_in_node
+            && !admission.outcome.as_ref().is_ok_and(|it| self.iam.keys.is_operator(&it.caller))
+        {
+            screened.unrecorded = Some(refusal);
+        }
         let payer = screened.payer.as_deref().unwrap_or(&credentials.payer);
         screened.unrecorded =
             screened.unrecorded.or_else(|| self.over_quota(live, payer, &admission, now));

@@ -361,7 +361,7 @@ class Rehearsals(Restoring):
             before = copy.line.requests
             for _ in range(2):
                 copy.start().call(self.bob, b"rehearsed")
-                self.assertEqual([*self.statuses(copy), copy.get(link, self.bob).status], [401, 200, 200])
+                self.assertEqual([*self.statuses(copy), copy.get(link, self.bob).status], [401, 200, 403])
                 self.assertIn("restore --test", copy.health())
                 self.assertRaises(ConnectionRefusedError, socket.create_connection, ("127.0.0.2", copy.port))
                 self.assertEqual(copy.stop(), 0)

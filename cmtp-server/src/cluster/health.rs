@@ -111,8 +111,8 @@ impl Pages for MemberState {
         self.standby.replica.journal().signing()
     }
 
-    fn log_root(&self) -> PathBuf {
-        self.standby.local.data.join(LOG)
+    fn log_root(&self) -> Option<PathBuf> {
+        Some(self.standby.local.data.join(LOG))
     }
 }
 

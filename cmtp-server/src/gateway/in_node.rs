@@ -281,7 +281,7 @@ impl Pages for WithListener {
         self.node.keys()
     }
 
-    fn log_root(&self) -> PathBuf {
+    fn log_root(&self) -> Option<PathBuf> {
         self.node.log_root()
     }
 }

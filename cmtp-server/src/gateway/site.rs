@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
-use cmtp_client::door::{Gateway, InlineProof, Problem, check_headers};
+use cmtp_client::door::{Gateway, Problem, check_headers};
 use cmtp_codec::inline;
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
@@ -161,7 +161,7 @@ impl Site {
             Some(journal) if request.uri().path() == inline::DOCUMENT_PATH => {
                 return journal.document(&request);
             }
-            Some(_) if !is_for_proof => InlineProof::take(&mut request)?,
+            Some(journal) if !is_for_proof => journal.take_inline_request(&mut request)?,
             _ => {}
         }
         check_headers(request.headers())?;

@@ -43,8 +43,8 @@ pub(crate) trait Pages: Send + Sync {
     /// Returns all metrics as OpenMetrics text.
     fn metrics_text(&self) -> String;
     fn keys(&self) -> Arc<NodeKeys>;
-    /// Returns the directory that has one subdirectory per log.
-    fn log_root(&self) -> PathBuf;
+    /// Returns the directory that has one subdirectory per log, if the logs are public.
+    fn log_root(&self) -> Option<PathBuf>;
 }
 
 impl Pages for Node {
@@ -64,8 +64,8 @@ impl Pages for Node {
         self.pipeline().iam.keys.get()
     }
 
-    fn log_root(&self) -> PathBuf {
-        Self::log_root(self)
+    fn log_root(&self) -> Option<PathBuf> {
+        self.pipeline().live().check_gives_evidence().ok().map(|()| Self::log_root(self))
     }
 }
 
@@ -119,8 +119,10 @@ impl Http {
         if self.address()?.ip().to_canonical().is_loopback() {
             own = own.route_layer(from_fn_with_state(self.hosts, reject_foreign_host));
         }
-        let pages = own.nest("/log", log(&self.node.log_root())).route(JWK_SET, get(jwk_set));
-        let pages = pages.with_state(self.node);
+        if let Some(root) = self.node.log_root() {
+            own = own.nest("/log", log(&root));
+        }
+        let pages = own.route(JWK_SET, get(jwk_set)).with_state(self.node);
         Ok(serve(self.listener, pages, Bounds::default()).await)
     }
 }

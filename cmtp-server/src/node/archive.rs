@@ -415,5 +415,5 @@ const STOP_WAIT: Duration = Duration::from_secs(20);
 /// The time after which an upload causes a warning.
 const SLOW: Duration = Duration::from_secs(15);
 const IS_SLOW: &str = "the storage is slow or does not respond";
-const IS_TEST: &str = "this data directory comes from `cmtpd restore --test`, so the node uploads nothing, and uses no witness, peer or audit stream";
+const IS_TEST: &str = "this data directory comes from `cmtpd restore --test`, so the node gives no proofs, uploads nothing, and uses no witness, peer or audit stream";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -12,6 +12,7 @@ use crate::builtin::names::Names;
 use crate::clock::now;
 use crate::config::{self, Config};
 use crate::node::Node;
+use crate::node::archive::ArchiveState;
 use crate::node::error::{NodeError, unless_full};
 use crate::node::warnings::{WarningSubject, clock_behind, warn_late_keys};
 use crate::node_keys::{KEYS_ANNOUNCEMENT_DELAY, NodeKeys, NodeKeysError};
@@ -237,6 +238,7 @@ pub(super) fn live(
         session: config.session.clone(),
         // An embedding program may have set these inconsistently.
         body_max: config.body_max.min(config.limits.body_max).min(config.limits.body_memory_max),
+        is_rehearsal: ArchiveState::of(&config.data).is_test(),
         config: config.clone(),
     })
 }

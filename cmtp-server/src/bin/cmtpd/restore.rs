@@ -158,29 +158,13 @@ impl Restore {
         let flag =
             config.as_ref().map(|it| format!(" --config {}", it.display())).unwrap_or_default();
         lines.push(match (is_test, was_member) {
-            (true, _) => format!("  this is a test copy, which never uploads and listens only on this machine: start it with `cmtpd serve{flag}` on other ports, and then delete it and its proofs"),
+            (true, _) => format!("  this is a test copy, which never uploads, gives no proofs and listens only on this machine: start it with `cmtpd serve{flag}` on other ports, and then delete it"),
             (false, true) => format!("  it is a single node now: start it with `cmtpd serve{flag}`, then run `cmtpd cluster init`"),
             (false, false) if config.is_none() => "  start the node with `cmtpd serve` and your usual options".to_owned(),
             (false, false) => format!("  start the node with `cmtpd serve{flag}`"),
         });
-        lines.extend(api_keys_line(restored));
-        if !removed_api_keys.is_empty() {
-            lines.push(format!("  these API keys stay removed: {}", removed_api_keys.join(", ")));
-        }
-        if !restored.regrouped_api_keys.is_empty() {
-            let names = restored.regrouped_api_keys.join(", ");
-            lines.push(format!("  these API keys keep their later groups: {names}"));
-        }
-        lines.push(match restored.knows_removals {
-            true => "  later revocations, erasures and removals of members still apply; repeat each change of peers or policies",
-            false if restored.has_archived_removals => "  the archive has the revocations, erasures and removals of members until then; repeat later ones, and each change of peers or policies",
-            false => "  the replaced data is missing or damaged, so repeat each later revocation, erasure and change of members, peers, policies or API keys",
-        }.to_owned());
-        if config.is_some() {
-            lines.push("  compare those settings with your own file before the start: they lack later changes, such as a withheld path".to_owned());
-        }
-        if !restored.has_later_keys {
-            lines.push("  if you replaced stolen keys since then, run `cmtpd keys rotate --now` before the start".to_owned());
+        if !is_test {
+            lines.extend(later_changes(restored));
         }
         let text = |path: &Option<PathBuf>| path.as_ref().map(|it| it.display().to_string());
         let json = json!({
@@ -193,7 +177,7 @@ impl Restore {
         });
         self.output.print(&json, owner::with_named_paths(lines.join("\n")))?;
         // It comes last, and also reaches the operator of a script that discards the result.
-        if !restored.unconfirmed_api_keys.is_empty() {
+        if !is_test && !restored.unconfirmed_api_keys.is_empty() {
             note(format_args!(
                 "warning: {} may have been removed, but will work. Before you start the node, check `cmtpd api-key list`, and repeat each later `cmtpd api-key remove` and `set`",
                 count(restored.unconfirmed_api_keys.len(), "API key", "API keys")
@@ -201,6 +185,33 @@ impl Restore {
         }
         Ok(())
     }
+}
+
+/// Returns the lines about the changes after the backup, which the operator may have to repeat.
+fn later_changes(restored: &Restored) -> Vec<String> {
+    let mut lines = Vec::from_iter(api_keys_line(restored));
+    if !restored.removed_api_keys.is_empty() {
+        lines.push(format!(
+            "  these API keys stay removed: {}",
+            restored.removed_api_keys.join(", ")
+        ));
+    }
+    if !restored.regrouped_api_keys.is_empty() {
+        let names = restored.regrouped_api_keys.join(", ");
+        lines.push(format!("  these API keys keep their later groups: {names}"));
+    }
+    lines.push(match restored.knows_removals {
+            true => "  later revocations, erasures and removals of members still apply once the node has started; repeat each change of peers or policies",
+            false if restored.has_archived_removals => "  the archive has the revocations, erasures and removals of members until then; repeat later ones, and each change of peers or policies",
+            false => "  the replaced data is missing or damaged, so repeat each later revocation, erasure and change of members, peers, policies or API keys",
+        }.to_owned());
+    if restored.config.is_some() {
+        lines.push("  compare those settings with your own file before the start: they lack later changes, such as a withheld path".to_owned());
+    }
+    if !restored.has_later_keys {
+        lines.push("  if you replaced stolen keys since then, run `cmtpd keys rotate --now` before the start".to_owned());
+    }
+    lines
 }
 
 /// [ARC-15] Names the API keys that work, and the time after which a removal may be missing.

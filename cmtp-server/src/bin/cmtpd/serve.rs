@@ -225,7 +225,7 @@ impl Serve {
         if ArchiveState::of(&config.data).is_test() {
             config.log.witnesses.clear();
             config.audit.stream = false;
-            // [ARC-17] The copy signs with the real node's keys, so its proofs contradict that node's log.
+            // [ARC-17] The copy admits callers whom the real node has removed since.
             config.listen = on_loopback(config.listen);
             config.http = config.http.map(on_loopback);
             let address = config.https_address().map(on_loopback);

@@ -95,6 +95,7 @@ impl JournalProofs {
     }
 
     async fn read_link(current: &Current, query: Query) -> Result<Proof, Problem> {
+        current.live.check_gives_evidence().map_err(problem)?;
         let node = Arc::clone(&current.node);
         let link = query.link;
         let pieces = match link.other {

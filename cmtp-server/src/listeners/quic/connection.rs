@@ -241,7 +241,7 @@ impl StreamIds {
 /// [QUI-27] Returns the checkpoint to send, once the client has reported its log size and a token
 /// is accepted.
 ///
-/// Returns `None` if the client reports no size.
+/// Returns `None` if the client reports no size, or the node is a rehearsal.
 async fn checkpoint(
     pipeline: &Pipeline,
     state: &ConnectionState,
@@ -249,6 +249,7 @@ async fn checkpoint(
 ) -> Option<Growth> {
     let known = log_size.await.ok()?;
     state.accepted().await;
+    pipeline.live().check_gives_evidence().ok()?;
     let log = Arc::clone(&pipeline.log);
     let tree = log.beyond(0).await?;
     log.report_seen_size(known);

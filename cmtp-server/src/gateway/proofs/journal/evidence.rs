@@ -7,7 +7,7 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use cmtp_base::text::WebDid;
-use cmtp_client::door::Problem;
+use cmtp_client::door::{InlineProof, Problem};
 use cmtp_client::https::document;
 use cmtp_codec::fleet::Pin;
 
@@ -37,6 +37,15 @@ impl JournalProofs {
         Ok(uncached("application/did+json", format!("{body:#}\n").into()))
     }
 
+    /// [INL-1] Notes a request's wish for a proof in its response.
+    pub(crate) fn take_inline_request(&self, request: &mut Request) -> Result<(), Problem> {
+        InlineProof::take(request)?;
+        match request.extensions().get::<InlineProof>() {
+            Some(_) => self.node.latest()?.live.check_gives_evidence().map_err(problem),
+            None => Ok(()),
+        }
+    }
+
     /// [INL-10] Responds to a request for a key list, an inclusion proof, a timestamp or an export.
     pub(crate) async fn evidence(
         &self,
@@ -48,6 +57,7 @@ impl JournalProofs {
             return Err(not_allowed("POST"));
         }
         let current = self.node.latest()?;
+        current.live.check_gives_evidence().map_err(problem)?;
         let iam = &current.node.pipeline().iam;
         check_not_removed(&iam.sessions, &owner.user).map_err(problem)?;
         let query = request.uri().query().unwrap_or_default().as_bytes();
