@@ -327,7 +327,9 @@ async fn serve(options: Serve, inherited: Inherited) -> anyhow::Result<()> {
         serve_http(Http::bind(Arc::clone(&node), listen).await, &config, https.as_deref())?;
     }
     let running = here.map(|listener| tokio::spawn(async move { listener.run().await }));
-    boot(&node, address, config.session.is_open).await?;
+    // [ARC-17] A rehearsal rejects every login.
+    let has_sessions = config.session.is_open && !ArchiveState::of(&config.data).is_test();
+    boot(&node, address, has_sessions).await?;
     let published = address_file::write(&config.data, address);
     let start = |port: Option<TcpListener>| {
         https

@@ -155,9 +155,14 @@ fn the_provider_gets_no_credential_that_is_meant_for_the_node() {
             public.scene.rejects(&public.door, &call, 400);
         }
         let home = &public.scene.home;
+        let rights = ["--read", "0xR:shop.mcom", "--read", "0xS:shop:**"];
+        let grant = public.scene.node.grant(&home.did, &rights);
         for target in [format!("0xR:shop.mcom?key={ours}"), format!("0xS:shop:keys:{ours}")] {
             let url = public.scene.node.url(&target);
-            assert_has(&home.cmtp(["call", &url]).both(), &["the provider would get your token"]);
+            assert_has(
+                &home.cmtp(["call", &url, "--token", &grant]).both(),
+                &["the provider would get your token"],
+            );
         }
         assert!(!public.log().contains(ours.rsplit('.').next().unwrap()), "{}", public.log());
         // The journal has a write before its response is sent, and keeps the order of calls.

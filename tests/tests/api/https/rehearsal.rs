@@ -1,19 +1,26 @@
 //! The copy that `cmtpd restore --test` makes.
 
+use std::fs;
+
 use cmtp_tests::witness::until;
 use cmtp_tests::{Node, OutputExt, reserve_port};
 
 use super::super::client::Call;
+use super::super::scene::Scene;
 use super::{CONFIG, Public, add_key, with};
 
 #[test]
 fn a_rehearsal_serves_calls_but_no_evidence() {
     // [ARC-17]
     let real = Public::new("");
-    let (node, home) = (&real.scene.node, &real.scene.home);
+    let Scene { node, home, .. } = &real.scene;
     let bob = add_key(node, &["bob"]);
     let old_link = real.link(&with(&bob, "POST /a"));
-    home.cmtp(["call", &node.url("0xSW:shop:a"), "--data", "x"]).succeeded();
+    let token = node.grant(&home.did, &["--write", "0xSW:shop:**"]);
+    let call_to = |node: &Node| {
+        home.cmtp(["call", &node.url("0xSW:shop:a"), "--token", &token, "--data", "x"])
+    };
+    call_to(node).succeeded();
     // The copy gets a key of this name when it starts.
     node.cmtpd(&["api-key", "remove", "ada"]).succeeded();
     let [backup, data] = ["backup", "copy"].map(|name| home.file(name));
@@ -37,19 +44,19 @@ fn a_rehearsal_serves_calls_but_no_evidence() {
         let response = copy.send(&call);
         assert!(response.status() == 403 && response.text().contains(NO_PROOFS), "{response}");
     }
-    until("the copy has a checkpoint", || data.join("log/1/checkpoint").exists().then_some(()));
+    let logs = fs::read_dir(data.join("log")).unwrap();
+    let number = logs.filter_map(|it| it.unwrap().file_name().to_str()?.parse::<u32>().ok()).max();
+    let checkpoint = format!("/log/{}/checkpoint", number.unwrap());
+    until("the copy has a checkpoint", || data.join(&checkpoint[1..]).exists().then_some(()));
     let status =
         |path: &str| Call::new(&format!("GET {path}")).try_to(&monitoring).unwrap().status();
-    assert_eq!(["/healthz", "/log/1/checkpoint"].map(status), [200, 404]);
-    // One caller has a session in the backup, and the other logs in.
-    for caller in [home, &copy.scene.home] {
-        let url = copy.scene.node.url("0xSW:shop:a");
-        let said = caller.cmtp(["call", &url, "--pin", &node.did, "--data", "x"]).both();
-        assert!(said.contains(NO_PROOFS), "{said}");
+    assert_eq!(["/healthz", &checkpoint].map(status), [200, 404]);
+    for output in [call_to(&copy.scene.node), home.cmtp(["login", &copy.scene.node.url("")])] {
+        assert!(output.both().contains(NO_PROOFS), "{}", output.both());
     }
     assert_eq!(copy.scene.upstream.take().len(), 1);
     copy.scene.node.cmtpd(&["status"]).succeeded();
-    home.cmtp(["call", &node.url("0xSW:shop:a"), "--data", "x"]).succeeded();
+    call_to(node).succeeded();
 }
 
 const NO_PROOFS: &str = "gives no proofs";
