@@ -243,9 +243,14 @@ impl Maker {
         message.layer(self, Step::ADMIT, Status::NONE);
         message.layer(self, Step::SERVE, status);
         for span in later {
+            let before = self.time;
             self.time += span;
             self.serial += 1;
             self.read(Status::OK);
+            // Without a span, the commit gets the time of the one before it.
+            if *span == 0 {
+                self.time = before - COMMIT_TIME;
+            }
             self.commit();
         }
         message.piece(self, EntryType::EXCHANGE);
@@ -447,7 +452,7 @@ impl Maker {
         if self.pieces.is_empty() {
             return;
         }
-        self.time += 1_000;
+        self.time += COMMIT_TIME;
         let is_note = self.pieces.iter().any(|piece| piece.entry.layers == 0);
         let is_async = self.serial % 5 == 4 && !is_note;
         let mut commit = Commit {
@@ -673,3 +678,6 @@ fn keys_path(folder: &Path) -> PathBuf {
 
 /// Header size of a key file, in bytes.
 pub const KEYS_HEADER: usize = HEADER;
+
+/// Microseconds that each commit adds to the time.
+const COMMIT_TIME: u64 = 1_000;

@@ -350,6 +350,10 @@ fn node_clock_is_checked_against_entry_times() {
     assert_eq!(late(&[1, 86_400]), []);
     assert_eq!(late(&[86_400, 299]), []);
     assert_eq!(late(&[86_400, 200, 200]), [(Some(6), Some(1), "skew")]);
+    // The clock lagged the journal when the read began, and was then corrected.
+    assert_eq!(late(&[200, 0, 200]), []);
+    assert_eq!(late(&[200, 0, 200, 299]), []);
+    assert_eq!(late(&[200, 0, 200, 200, 200]), [(Some(8), Some(1), "skew")]);
 }
 
 /// Zeroes an entry's content key and, with `cores`, the key of its cores.

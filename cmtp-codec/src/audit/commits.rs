@@ -87,19 +87,25 @@ impl Auditor {
     /// [RCP-15] Returns the time before which layers are exempt from the skew check in a commit
     /// made at `time`.
     ///
-    /// The exemption applies if the node's clock lagged the log or has recently jumped forward.
+    /// The exemption applies if the node's clock lagged the log, or has recently caught up or jumped forward.
     fn excused_before(&mut self, time: u64) -> u64 {
         if self.next == 0 {
             return 0;
         }
         if time == self.last_time {
+            self.is_clock_behind = true;
             return time;
+        }
+        if std::mem::take(&mut self.is_clock_behind) {
+            self.caught_up = time;
         }
         if time > self.last_time.saturating_add(CLOCK_SKEW_MAX) {
             self.time_jump = Some((self.last_time, time));
         }
         let recent = self.time_jump.filter(|(_, to)| time <= to.saturating_add(CLOCK_SKEW_MAX));
-        recent.map_or(0, |(from, _)| from.saturating_add(CLOCK_SKEW_MAX))
+        let before_jump = recent.map_or(0, |(from, _)| from.saturating_add(CLOCK_SKEW_MAX));
+        let has_just_caught_up = time <= self.caught_up.saturating_add(CLOCK_SKEW_MAX);
+        if has_just_caught_up { before_jump.max(self.caught_up) } else { before_jump }
     }
 
     /// [AUD-2] Checks that the commit is signed by a layer key that was valid at its time.
