@@ -201,10 +201,10 @@ fn later_changes(restored: &Restored) -> Vec<String> {
         lines.push(format!("  these API keys keep their later groups: {names}"));
     }
     lines.push(match restored.knows_removals {
-            true => "  later revocations, erasures and removals of members still apply once the node has started; repeat each change of peers or policies",
-            false if restored.has_archived_removals => "  the archive has the revocations, erasures and removals of members until then; repeat later ones, and each change of peers or policies",
-            false => "  the replaced data is missing or damaged, so repeat each later revocation, erasure and change of members, peers, policies or API keys",
-        }.to_owned());
+        true => "  later revocations, erasures and removals of members still apply once the node has started; repeat each change of peers or policies",
+        false if restored.has_archived_removals => "  the archive has the revocations, erasures and removals of members until then; repeat later ones, and each change of peers or policies",
+        false => "  the replaced data is missing or damaged, so repeat each later revocation, erasure and change of members, peers, policies or API keys",
+    }.to_owned());
     if restored.config.is_some() {
         lines.push("  compare those settings with your own file before the start: they lack later changes, such as a withheld path".to_owned());
     }
