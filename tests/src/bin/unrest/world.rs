@@ -1,7 +1,7 @@
 //! The node's environment and its failure modes.
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::time::Duration;
 
 use async_nats::Client;
@@ -240,9 +240,10 @@ impl Drop for LogReader {
     }
 }
 
+/// Prints the node's errors, because an internal error tells its caller no cause.
 fn read(pipe: &Path) -> Child {
-    let mut reader = Command::new("cat");
-    reader.arg(pipe).stdout(Stdio::null()).spawn().expect("cat starts")
+    let mut reader = Command::new("grep");
+    reader.args(["--text", "--line-buffered", " ERROR "]).arg(pipe).spawn().expect("grep starts")
 }
 
 const CONFIG: &str = r#"
