@@ -324,7 +324,7 @@ pub(super) fn open_index(config: &Config, found: &RecoveredJournal) -> Index {
     let path = config.data.join(INDEX);
     Index::open(&path, found.seals()).unwrap_or_else(|error| {
         tracing::warn!(%error, path = %path.display(), "cannot open the index file; keeping the index in memory until the next restart");
-        Index::default()
+        Index::in_place_of(path)
     })
 }
 

@@ -5,6 +5,7 @@
 //! batches. The file records how many journal entries it covers, so startup replays only the later
 //! ones.
 
+mod backlog;
 mod check;
 mod checksums;
 mod file;
@@ -84,8 +85,6 @@ struct IndexView {
     /// The changes that are being written to the file.
     frozen: Arc<Changes>,
     file: Option<Arc<Snapshot>>,
-    /// Whether rows may be missing. If so, no rewrite of the file may survive a restart.
-    is_distrusted: bool,
 }
 
 impl Index {
@@ -112,6 +111,11 @@ impl Index {
         Ok(Self { view, flusher: Some(flusher), path: Some(path.to_owned()), damage })
     }
 
+    /// Creates an index in memory, in place of the file at `path` that cannot be opened.
+    pub(crate) fn in_place_of(path: PathBuf) -> Self {
+        Self { path: Some(path), ..Self::default() }
+    }
+
     /// Returns a copy in memory that later changes do not affect. It shares the file's pages.
     pub(crate) fn snapshot(&self) -> Self {
         let view = Arc::new(RwLock::new(self.view.read().clone()));
@@ -135,11 +139,13 @@ impl Index {
         &self.damage
     }
 
-    /// Makes the next start rebuild the index. Call it after a read error, because an entry's
-    /// changes may have been missed.
+    /// Fails all further reads, and makes the next start rebuild the index. Call it after a read error,
+    /// because an entry's changes may have been missed.
     pub(crate) fn distrust(&self, error: &io::Error) {
         let Some(path) = &self.path else { return };
-        self.view.write().is_distrusted = true;
+        self.damage.report(format!(
+            "its index could not be read ({error}); check the disk, then start the node again to rebuild the index"
+        ));
         // Open handles keep working after the file is removed.
         if fs::remove_file(path).is_ok() {
             let path = path.display();
@@ -270,7 +276,10 @@ impl Index {
     /// # Errors
     /// If the file can be neither written nor unlinked: removed rows would come back after a crash.
     pub(crate) fn purge(&self) -> io::Result<()> {
-        let Some(flusher) = &self.flusher else { return Ok(()) };
+        // [ERA-9] A file that could not be opened still has the rows.
+        let Some(flusher) = &self.flusher else {
+            return self.path.as_deref().map_or(Ok(()), Self::remove);
+        };
         self.change([Row { key: scrub::REQUEST_KEY.to_vec(), value: Some(Vec::new()) }]);
         flusher.sync_or_unlink()
     }

@@ -6,26 +6,29 @@
 
 use std::io::{self, ErrorKind};
 use std::ops::Bound;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use redb::{BackendError, StorageBackend};
 use tokio::sync::watch;
 
+use crate::storage::index::backlog::BackloggedFile;
+
 /// A storage backend that fails a read if a page differs from what it last saw there.
 #[derive(Debug)]
-pub(super) struct Checksummed<B> {
-    inner: B,
+pub(super) struct Checksummed {
+    inner: Arc<BackloggedFile>,
     /// Checksums by page number. `None` for a page that was not seen yet.
     checksums: Mutex<Vec<Option<u32>>>,
     damage: Damage,
 }
 
-/// Records that the index file changed under the node. Clones share the record.
+/// Records that the index file changed under the node, or that rows may be missing. Clones share the record.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Damage(watch::Sender<Option<String>>);
 
-impl<B> Checksummed<B> {
-    pub(super) const fn new(inner: B, damage: Damage) -> Self {
+impl Checksummed {
+    pub(super) const fn new(inner: Arc<BackloggedFile>, damage: Damage) -> Self {
         Self { inner, checksums: Mutex::new(Vec::new()), damage }
     }
 
@@ -61,22 +64,22 @@ impl Damage {
         }
     }
 
-    fn report(&self, page: usize) {
-        let offset = page * PAGE;
-        let reason = format!(
-            "its index is damaged at byte {offset}; check the disk, then start the node again to rebuild the index"
-        );
-        self.0.send_replace(Some(reason));
+    /// Records damage. The first reason stays.
+    pub(super) fn report(&self, reason: String) {
+        self.0.send_modify(|first| _ = first.get_or_insert(reason));
     }
 }
 
-impl<B: StorageBackend> StorageBackend for Checksummed<B> {
+impl StorageBackend for Checksummed {
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.inner.read(offset, out)?;
         for (page, checksum) in whole_pages(offset, out) {
             // The first read of a page that is in use is part of redb's integrity check.
             if self.replace(page, Some(checksum)).is_some_and(|known| known != checksum) {
-                self.damage.report(page);
+                let offset = page * PAGE;
+                self.damage.report(format!(
+                    "its index is damaged at byte {offset}; check the disk, then start the node again to rebuild the index"
+                ));
             }
         }
         Ok(self.damage.check()?)
@@ -101,19 +104,19 @@ impl<B: StorageBackend> StorageBackend for Checksummed<B> {
     }
 
     fn len(&self) -> Result<u64, BackendError> {
-        self.inner.len()
+        Ok(self.inner.len()?)
     }
 
     fn sync_data(&self) -> Result<(), BackendError> {
-        self.inner.sync_data()
+        Ok(self.inner.sync_data()?)
     }
 
     fn close(&self) -> Result<(), BackendError> {
-        self.inner.close()
+        self.inner.file.close()
     }
 
     fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
-        self.inner.try_lock_range(start, end)
+        self.inner.file.try_lock_range(start, end)
     }
 
     fn try_lock_shared_range(
@@ -121,23 +124,23 @@ impl<B: StorageBackend> StorageBackend for Checksummed<B> {
         start: Bound<u64>,
         end: Bound<u64>,
     ) -> Result<bool, BackendError> {
-        self.inner.try_lock_shared_range(start, end)
+        self.inner.file.try_lock_shared_range(start, end)
     }
 
     fn lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
-        self.inner.lock_range(start, end)
+        self.inner.file.lock_range(start, end)
     }
 
     fn lock_shared_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
-        self.inner.lock_shared_range(start, end)
+        self.inner.file.lock_shared_range(start, end)
     }
 
     fn unlock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
-        self.inner.unlock_range(start, end)
+        self.inner.file.unlock_range(start, end)
     }
 
     fn query_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
-        self.inner.query_lock_range(start, end)
+        self.inner.file.query_lock_range(start, end)
     }
 }
 

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use cmtp_base::files::sync_parent;
@@ -19,6 +19,7 @@ use redb::{
 };
 use rustix::fs::{Advice, fadvise};
 
+use crate::storage::index::backlog::BackloggedFile;
 use crate::storage::index::checksums::{Checksummed, Damage, PAGE};
 use crate::storage::index::layered::Change;
 use crate::storage::index::{Changes, Seals, StoredRow};
@@ -27,10 +28,27 @@ use crate::storage::index::{Changes, Seals, StoredRow};
 pub(super) struct RowsFile {
     path: PathBuf,
     /// `None` if the database could not be reopened.
-    database: Option<Database>,
+    database: Option<OpenDatabase>,
     /// The file, after [`Self::unlink`] removed its name.
     unlinked: Option<File>,
     pub(super) damage: Damage,
+}
+
+/// A database and its file.
+pub(super) struct OpenDatabase {
+    database: Database,
+    file: Arc<BackloggedFile>,
+}
+
+/// An error writing changes to the file.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum WriteError {
+    /// The database is still usable.
+    #[error(transparent)]
+    Postponed(io::Error),
+    /// The database needs [`RowsFile::reopen`].
+    #[error(transparent)]
+    Failed(#[from] io::Error),
 }
 
 /// A consistent read-only view of the file's rows.
@@ -108,7 +126,12 @@ impl RowsFile {
     }
 
     /// Atomically writes changes and the journal position that they bring the file to.
-    pub(super) fn write(&self, changes: &Changes, position: IndexPosition) -> io::Result<()> {
+    pub(super) fn write(
+        &self,
+        changes: &Changes,
+        position: IndexPosition,
+    ) -> Result<(), WriteError> {
+        self.drain()?;
         self.check_space(changes)?;
         catch_panic(|| {
             let mut write = self.database()?.begin_write()?;
@@ -129,7 +152,14 @@ impl RowsFile {
                 write.open_table(POSITION)?.insert((), (position.next, position.seal.0))?;
             }
             Ok(write.commit()?)
-        })
+        })?;
+        self.drain()
+    }
+
+    /// Completes the writes that found the disk full.
+    fn drain(&self) -> Result<(), WriteError> {
+        let open = self.database.as_ref().ok_or_else(|| io::Error::other("it is closed"))?;
+        open.file.drain()?.map_or(Ok(()), |full| Err(WriteError::Postponed(full)))
     }
 
     /// Reopens the database, which rejects all reads and writes after an I/O error. It must still
@@ -187,7 +217,7 @@ impl RowsFile {
     }
 
     fn database(&self) -> Result<&Database, redb::Error> {
-        self.database.as_ref().ok_or(redb::Error::DatabaseClosed)
+        self.database.as_ref().map(|it| &it.database).ok_or(redb::Error::DatabaseClosed)
     }
 
     /// Returns whether the file was unlinked, so that a new one is needed.
@@ -196,11 +226,12 @@ impl RowsFile {
     }
 
     /// Checks that writing `changes` will not fill the disk.
-    fn check_space(&self, changes: &Changes) -> io::Result<()> {
+    fn check_space(&self, changes: &Changes) -> Result<(), WriteError> {
         let (disk, file) = match &self.unlinked {
-            Some(file) => (rustix::fs::fstatvfs(file)?, file.metadata()?),
-            None => (rustix::fs::statvfs(&self.path)?, fs::metadata(&self.path)?),
+            Some(file) => (rustix::fs::fstatvfs(file), file.metadata()?),
+            None => (rustix::fs::statvfs(&self.path), fs::metadata(&self.path)?),
         };
+        let disk = disk.map_err(io::Error::from)?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         // In the worst case, each row is on its own page, which has to be rewritten.
         let pages = file.len().min(changes.len() as u64 * PAGE as u64);
@@ -209,7 +240,7 @@ impl RowsFile {
         };
         let rows: usize = changes.iter().map(row).sum();
         if free < FREE_BYTES_MIN + pages + 2 * rows as u64 {
-            return Err(ErrorKind::StorageFull.into());
+            return Err(WriteError::Postponed(ErrorKind::StorageFull.into()));
         }
         Ok(())
     }
@@ -277,10 +308,16 @@ impl std::fmt::Debug for Snapshot {
 
 /// Opens a database after verifying every page in use. Later reads are compared with what was
 /// verified or written.
-pub(super) fn open_verified(backend: impl StorageBackend, damage: Damage) -> io::Result<Database> {
+pub(super) fn open_verified(
+    backend: impl StorageBackend,
+    damage: Damage,
+) -> io::Result<OpenDatabase> {
     let mut builder = redb::Builder::new();
     builder.set_cache_size(CACHE).set_check_integrity_on_open(true);
-    catch_panic(|| Ok(builder.create_with_backend(Checksummed::new(backend, damage))?))
+    let file = BackloggedFile::new(backend);
+    let backend = Checksummed::new(Arc::clone(&file), damage);
+    let database = catch_panic(|| Ok(builder.create_with_backend(backend)?))?;
+    Ok(OpenDatabase { database, file })
 }
 
 /// Starts loading the file in order. The integrity check visits its pages in no order, which is

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
 
-use crate::storage::index::file::{IndexPosition, RowsFile};
+use crate::storage::index::file::{IndexPosition, RowsFile, WriteError};
 use crate::storage::index::scrub::{REQUEST_KEY, Scrub};
 use crate::storage::index::{Changes, IndexView, Seals};
 
@@ -190,9 +190,8 @@ impl FlushWorker {
             self.scrub = Some(scrub);
             return Ok(());
         }
-        if self.view.read().is_distrusted {
-            return Err(io::Error::other("it may lack rows"));
-        }
+        // A copy that may lack rows must not survive a restart.
+        self.file.damage.check()?;
         let snapshot = Arc::new(scrub.file.snapshot()?);
         self.replaced = Some(self.file.replace(scrub.file)?);
         self.next_check = Instant::now() + thresholds.every;
@@ -219,9 +218,8 @@ impl FlushWorker {
         if self.failed.replace(Instant::now()).is_none() {
             tracing::warn!(%error, "cannot write the index; holding its changes in memory and retrying");
         }
-        // The space check failed, so the file is untouched. On a full disk it could not be
-        // reopened.
-        if error.kind() == ErrorKind::StorageFull && error.raw_os_error().is_none() {
+        // Reads fail while the file is reopened.
+        if matches!(error, WriteError::Postponed(_)) {
             return;
         }
         let reopened = self.file.reopen(self.written).and_then(|()| self.file.snapshot());
@@ -231,13 +229,14 @@ impl FlushWorker {
         }
     }
 
-    fn try_write(&mut self) -> io::Result<()> {
+    fn try_write(&mut self) -> Result<(), WriteError> {
         let (changes, next) = self.freeze();
         let is_behind = next != self.written || !changes.is_empty();
         if next == 0 || !is_behind {
             return Ok(());
         }
-        let (position, scrub) = (self.position(next)?, self.scrub.take());
+        let position = self.position(next).map_err(WriteError::Postponed)?;
+        let scrub = self.scrub.take();
         self.file.write(&changes, position)?;
         // A rewrite that misses a batch is restarted.
         self.scrub = scrub.filter(|scrub| scrub.file.write(&changes, position).is_ok());

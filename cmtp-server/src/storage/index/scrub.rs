@@ -46,7 +46,7 @@ impl Scrub {
             .range(&(&self.from[..]..REQUEST_KEY))?
             .take(rows)
             .collect::<io::Result<Changes>>()?;
-        self.file.write(&part, position)?;
+        self.file.write(&part, position).map_err(io::Error::other)?;
         if let Some((last, _)) = part.last_key_value() {
             self.from = [last, &[0][..]].concat();
         }

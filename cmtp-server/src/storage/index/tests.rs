@@ -261,6 +261,45 @@ fn a_bit_that_flips_while_the_file_is_open_fails_the_read() {
 }
 
 #[test]
+fn an_index_that_may_lack_rows_fails_every_read_until_it_is_rebuilt() {
+    let dir = TempDir::new().unwrap();
+    let path = dir.path().join("index");
+    let index = open(&path, seals(0, 200));
+    merge(&index, 0..100);
+    flush(&index);
+    index.distrust(&io::Error::other("a bad sector"));
+    merge(&index, 100..200);
+    assert!(index.damage().reason().unwrap().contains("a bad sector"));
+    assert!(index.get(b"any").is_err() && rows(&index).is_err());
+    drop(index);
+    assert_eq!(open(&path, seals(0, 200)).next(), 0);
+}
+
+#[test]
+fn an_erasure_removes_a_file_that_could_not_be_opened() {
+    // [ERA-9]
+    let dir = TempDir::new().unwrap();
+    let path = dir.path().join("index");
+    merge(&open(&path, seals(0, 100)), 0..100);
+    Index::in_place_of(path.clone()).purge().unwrap();
+    assert!(!path.exists());
+}
+
+#[test]
+fn an_unreadable_journal_leaves_the_file_open() {
+    let dir = TempDir::new().unwrap();
+    let index = open(&dir.path().join("index"), seals(0, 100));
+    merge(&index, 0..100);
+    flush(&index);
+    let earlier = index.snapshot();
+    // The seal of this entry is not found.
+    merge(&index, 100..101);
+    flush(&index);
+    assert_matches_model(&earlier, 100);
+    assert_matches_model(&index, 101);
+}
+
+#[test]
 fn the_check_reads_a_file_in_any_state_and_leaves_it_alone() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("index");
