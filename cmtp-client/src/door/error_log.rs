@@ -89,6 +89,7 @@ pub fn without_keys(text: &str) -> String {
 }
 
 fn without_tokens(text: String) -> String {
+    let text = with_decoded_token(&text).unwrap_or(text);
     let Some((start, rest)) = text.split_once(CLAIMS_START) else { return text };
     let is_in_token = |it: char| it.is_ascii_alphanumeric() || "-_.…".contains(it);
     rest.split(CLAIMS_START).fold(start.to_owned(), |text, part| {
@@ -96,8 +97,29 @@ fn without_tokens(text: String) -> String {
     })
 }
 
+/// Decodes the percent-encoded characters that a token can have, if the result has a token.
+fn with_decoded_token(text: &str) -> Option<String> {
+    let decoded = |part: &str| {
+        let character = char::from(u8::from_str_radix(part.get(..2)?, 16).ok()?);
+        (character.is_ascii_alphanumeric() || "-_.%".contains(character)).then_some(character)
+    };
+    let mut text = text.contains('%').then(|| text.to_owned())?;
+    for _ in 0..ENCODINGS_MAX {
+        let mut parts = text.split('%');
+        let start = parts.next().unwrap_or_default().to_owned();
+        text = parts.fold(start, |mut text, part| {
+            let character = decoded(part);
+            text.push(character.unwrap_or('%'));
+            text + if character.is_some() { &part[2..] } else { part }
+        });
+    }
+    text.contains(CLAIMS_START).then_some(text)
+}
+
 /// The end of a JWT's header, and `{"` in Base64.
 const CLAIMS_START: &str = ".eyJ";
+/// The layers of percent-encoding in which a token is found.
+const ENCODINGS_MAX: usize = 3;
 const KEY_PREFIX: &str = "cmtp_";
 const KEY_DIGITS_MIN: usize = 16;
 /// At most `LINES_MAX` lines are logged in each `WINDOW`.

@@ -174,7 +174,7 @@ fn exposed_secret(route: &Route, origin: &Layer) -> Option<Refusal> {
 
 /// [HTP-47] Rejects a misplaced token on the way to another party's API. `route` is that of the target as the
 /// caller wrote it.
-fn exposed_token(
+pub(super) fn exposed_token(
     live: &LiveConfig,
     route: Option<&Route>,
     admission: &Admission,

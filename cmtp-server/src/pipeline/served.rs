@@ -21,6 +21,7 @@ use crate::pipeline::live::LiveConfig;
 use crate::pipeline::outlet::Outlet;
 use crate::pipeline::record;
 use crate::pipeline::response::ResponseBuilder;
+use crate::pipeline::screen::exposed_token;
 use crate::pipeline::signatures::SignatureCheck;
 use crate::refusal::Refusal;
 use crate::telemetry::AccessRecord;
@@ -100,8 +101,13 @@ async fn serve_peer(
     // [MSH-13] The payer of a link is the peer.
     let peer = exchange.credentials.peer.and_then(|did| iam.peers.get(&did));
     exchange.credentials.payer.set_daily_max(peer.and_then(|peer| peer.settings.journal_max));
+    let route = exchange.live.routes.find(request.target);
+    // A request that is rejected anyway keeps its reason.
+    let exposed = exposed_token(exchange.live, route, &admission, request.origin)
+        .map(|refusal| admission.outcome.as_ref().err().cloned().unwrap_or(refusal));
     // [ERA-5] Erased content must not enter the journal again.
-    if let Some(refusal) = is_erased.then(erased).or_else(|| exchange.response.over_quota()) {
+    let unrecorded = is_erased.then(erased).or(exposed);
+    if let Some(refusal) = unrecorded.or_else(|| exchange.response.over_quota()) {
         return exchange.respond(&mut admission, Some(refusal)).await;
     }
     admission.acquire_slot(traffic, iam, exchange.share);

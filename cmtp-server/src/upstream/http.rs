@@ -326,7 +326,7 @@ impl HttpService {
             _ => None,
         };
         if self.responses.is_external {
-            // The pipeline has made this check already, unless a peer has forwarded the request.
+            // The pipeline has made this check already, but a name may have changed its target since.
             external::check_no_token(origin, request.issuers)?;
             external::remove_credentials(
                 &mut headers,

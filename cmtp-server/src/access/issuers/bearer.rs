@@ -1,11 +1,14 @@
 //! Bearer tokens of the users of a shared door: `cmtp-spec/spec/33-shared-door.md`.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use cmtp_codec::http::DoorUser;
 use cmtp_policy::User;
 use cmtp_spec::{binding, limits};
 use data_encoding::BASE64URL_NOPAD;
+use hyper::header::HeaderValue;
+use percent_encoding::percent_decode;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -13,6 +16,7 @@ use super::error::{IssuerError, IssuerRefusal};
 use super::purpose::SUBJECT;
 use super::token::OutsideToken;
 use super::{Issuer, Issuers, claims};
+use crate::access::basic::basic_credentials;
 use crate::config::IssuerSettings;
 use crate::refusal::Refusal;
 
@@ -78,7 +82,38 @@ impl Issuers {
 
     /// Returns whether a token claims to be from one of the providers.
     pub(crate) fn is_claimed_by(&self, token: &str) -> bool {
-        claimed_issuer(token).is_some_and(|iss| self.oidc.iter().any(|it| it.settings.iss == iss))
+        claimed_issuer(token).is_some_and(|iss| self.has_issuer(&iss))
+    }
+
+    /// [DOR-18] [HTP-47] Returns whether `text` contains a token that claims to be from one of the providers,
+    /// also if it is percent-encoded.
+    pub(crate) fn has_token_in(&self, text: &[u8]) -> bool {
+        if !self.has_bearers() {
+            return false;
+        }
+        let mut text = Cow::Borrowed(text);
+        for _ in 0..ENCODINGS_MAX {
+            let Cow::Owned(decoded) = Cow::from(percent_decode(&text)) else { break };
+            text = Cow::Owned(decoded);
+        }
+        // The claims follow a dot, whatever comes before and after the token.
+        let is_base64 = |it: &u8| it.is_ascii_alphanumeric() || matches!(it, b'-' | b'_');
+        let parts = text.split(|it| *it == b'.').skip(1);
+        let claims = parts.filter_map(|part| part.split(|it| !is_base64(it)).next());
+        claims
+            .filter(|it| it.len() >= CLAIMS_MIN)
+            .filter_map(issuer_in)
+            .any(|iss| self.has_issuer(&iss))
+    }
+
+    /// Like [`Self::has_token_in`], but also searches the credentials of `Basic` authentication.
+    pub(crate) fn has_token_in_header(&self, value: &HeaderValue) -> bool {
+        self.has_token_in(value.as_bytes())
+            || basic_credentials(value).is_some_and(|it| self.has_token_in(&it))
+    }
+
+    fn has_issuer(&self, iss: &str) -> bool {
+        self.oidc.iter().any(|it| it.settings.iss == iss)
     }
 
     /// Returns whether the provider `name` has the same settings in `other`.
@@ -152,7 +187,12 @@ impl Issuers {
 
 /// Returns `iss` even of a token that breaks other rules, which must not pass as anonymous.
 fn claimed_issuer(token: &str) -> Option<String> {
-    let claims = BASE64URL_NOPAD.decode(token.split('.').nth(1)?.as_bytes()).ok()?;
+    issuer_in(token.split('.').nth(1)?.as_bytes())
+}
+
+/// Returns `iss` of the encoded claims of a token.
+fn issuer_in(claims: &[u8]) -> Option<String> {
+    let claims = BASE64URL_NOPAD.decode(claims).ok()?;
     serde_json::Deserializer::from_slice(&claims).deserialize_map(IssuerFinder).ok()?
 }
 
@@ -185,3 +225,8 @@ impl<'de> Visitor<'de> for IssuerFinder {
         Ok(iss)
     }
 }
+
+/// The layers of percent-encoding that a search removes. A URL in a URL has two.
+const ENCODINGS_MAX: usize = 3;
+/// The length of `{"iss":"a"}` in Base64.
+const CLAIMS_MIN: usize = 15;

@@ -9,10 +9,10 @@ use cmtp_codec::http::is_secret;
 use memchr::memmem;
 use percent_encoding::percent_decode;
 
+use crate::access::basic::basic_credentials;
 use crate::access::issuers::Issuers;
 use crate::config::ApiKey;
 use crate::gateway::users::credentials::unauthorized;
-use crate::gateway::users::password::basic_credentials;
 
 /// [DOR-11] Rejects a request that still has an API key whose hash `is_known`.
 pub(super) fn check_no_key(
@@ -50,31 +50,10 @@ pub(super) fn check_no_key(
 ///
 /// Cookies are exempt, because an application that logs users in by itself keeps their tokens there.
 pub(super) fn check_no_token(headers: &HeaderMap, issuers: &Issuers) -> Result<(), Problem> {
-    let mut parsed = 0;
-    let mut has_token = |value: &[u8]| {
-        let value = String::from_utf8_lossy(value);
-        let words =
-            value.split(|it: char| !it.is_ascii_alphanumeric() && !matches!(it, '-' | '_' | '.'));
-        words.filter(|word| word.contains('.')).any(|mut word| {
-            while let Some((first, rest)) = word.split_once('.') {
-                // A JWT's first part begins with `{"`, and anything may be glued before it.
-                if first.contains("eyJ") {
-                    parsed += 1;
-                    if parsed > CANDIDATES_MAX || issuers.is_claimed_by(word) {
-                        return true;
-                    }
-                }
-                word = rest;
-            }
-            false
-        })
-    };
     let mut secrets =
         headers.iter().filter(|(name, _)| *name != header::COOKIE && is_secret(name.as_str(), &[]));
-    let is_found = issuers.has_bearers()
-        && secrets.any(|(_, value)| {
-            has_token(value.as_bytes()) || basic_credentials(value).is_some_and(|it| has_token(&it))
-        });
+    let is_found =
+        issuers.has_bearers() && secrets.any(|(_, value)| issuers.has_token_in_header(value));
     if is_found {
         Err(unauthorized("send the token only as `Authorization: Bearer …`"))
     } else {
@@ -82,6 +61,6 @@ pub(super) fn check_no_token(headers: &HeaderMap, issuers: &Issuers) -> Result<(
     }
 }
 
-/// Maximum number of strings in a request that look like API keys, and words that may be tokens.
+/// Maximum number of strings in a request that look like API keys.
 const CANDIDATES_MAX: usize = 16;
 const MISPLACED_KEY: &str = "send the API key only as `Authorization: Bearer …`, as `X-Api-Key: …` or as a password, and only to its own API";

@@ -1,16 +1,14 @@
 //! API keys as passwords of `Basic` authentication, which a browser remembers and adds by itself.
 
-use std::sync::LazyLock;
-
 use axum::extract::Request;
 use axum::http::header::{self, HeaderMap, HeaderValue};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use cmtp_client::door::{ErrorWord, Problem};
-use data_encoding::{BASE64_NOPAD, Encoding};
 use memchr::memmem;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
+use crate::access::basic::basic_credentials;
 use crate::config::ApiKey;
 use crate::gateway::users::cors::{Cors, is_cross_site};
 use crate::gateway::users::credentials::{X_API_KEY, has_bearer};
@@ -130,15 +128,6 @@ pub(crate) fn remove_proof_realm(headers: &mut HeaderMap) {
     remove_values(headers, &header::WWW_AUTHENTICATE, names_realm);
 }
 
-/// Returns the decoded name and password of `Basic` authentication.
-pub(crate) fn basic_credentials(value: &HeaderValue) -> Option<Vec<u8>> {
-    let (scheme, encoded) = value.as_bytes().split_at_checked("Basic".len())?;
-    if !scheme.eq_ignore_ascii_case(b"Basic") || !encoded.first()?.is_ascii_whitespace() {
-        return None;
-    }
-    LENIENT_BASE64.decode(encoded).ok()
-}
-
 /// [DOR-20] Returns the API key that is the password of `Basic` authentication, or the name of one
 /// without a password.
 pub(crate) fn basic_key(value: &HeaderValue) -> Option<Vec<u8>> {
@@ -147,18 +136,6 @@ pub(crate) fn basic_key(value: &HeaderValue) -> Option<Vec<u8>> {
     let key = if rest.len() > 1 { &rest[1..] } else { name };
     key.starts_with(ApiKey::PREFIX.as_bytes()).then(|| key.to_vec())
 }
-
-/// Like the decoders of many services, it ignores padding, unused bits and stray characters, and takes
-/// both alphabets.
-static LENIENT_BASE64: LazyLock<Encoding> = LazyLock::new(|| {
-    let mut lenient = BASE64_NOPAD.specification();
-    lenient.check_trailing_bits = false;
-    lenient.translate.from.push_str("-_");
-    lenient.translate.to.push_str("+/");
-    let is_stray = |it: &char| !it.is_ascii_alphanumeric() && !"+/-_".contains(*it);
-    lenient.ignore.extend(('\t'..='~').filter(is_stray));
-    lenient.encoding().unwrap_or(BASE64_NOPAD)
-});
 
 const UNSAFE_IN_PAGE: &AsciiSet = &CONTROLS.add(b'"').add(b'<').add(b'>').add(b'\\');
 const SEC_FETCH_MODE: &str = "sec-fetch-mode";

@@ -16,8 +16,8 @@ pub(crate) fn check_no_token(origin: &Layer, issuers: &Issuers) -> Result<(), Re
         None => [binding::HTTP_PATH, binding::HTTP_QUERY].contains(&field.name.as_str()),
     };
     let target = origin.text(FieldIndex::TARGET).unwrap_or_default();
-    if has_token(target.as_bytes(), issuers)
-        || origin.fields().filter(is_sent).any(|field| has_token(&field.value, issuers))
+    if issuers.has_token_in(target.as_bytes())
+        || origin.fields().filter(is_sent).any(|field| issuers.has_token_in(&field.value))
     {
         return Err(bad("the provider would get your token; send it only in Authorization"));
     }
@@ -32,19 +32,11 @@ pub(super) fn remove_credentials(headers: &mut HeaderMap, has_own: bool, issuers
         // Login proxies set it, but it is also the credential of some providers.
         headers.remove("x-access-token");
     }
-    let with_token = headers.iter().filter(|(name, value)| {
-        !is_internal(name.as_str()) && has_token(value.as_bytes(), issuers)
-    });
+    let with_token = headers
+        .iter()
+        .filter(|(name, value)| !is_internal(name.as_str()) && issuers.has_token_in_header(value));
     for name in with_token.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
         headers.remove(name);
-    }
-}
-
-fn has_token(value: &[u8], issuers: &Issuers) -> bool {
-    // A token's claims stand between two dots, whatever comes before and after the token.
-    issuers.has_bearers() && {
-        let text = String::from_utf8_lossy(value);
-        text.match_indices('.').any(|(at, _)| issuers.is_claimed_by(&text[at..]))
     }
 }
 

@@ -7,10 +7,13 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use cmtp_tests::door::ApiDoor;
 use cmtp_tests::issuer::{issuer, keys_of, sign};
+use cmtp_tests::mesh::Mesh;
 use cmtp_tests::wire::now;
 use cmtp_tests::witness::until;
 use cmtp_tests::{Home, OutputExt, assert_has};
+use data_encoding::BASE64;
 use serde_json::{Value, json};
 
 use super::{CONFIG, Public};
@@ -18,7 +21,7 @@ use crate::api::client::Call;
 use crate::api::duplex::scene::{ACCEPT, handshake};
 use crate::api::message::Message;
 use crate::api::scene::{SHOP, Scene};
-use crate::api::upstream::{DROP, HOLD};
+use crate::api::upstream::{DROP, HOLD, Upstream};
 
 impl Public {
     /// Serves the API as `shop.example`, with further `keys` in its route.
@@ -132,6 +135,10 @@ fn the_provider_gets_no_credential_that_is_meant_for_the_node() {
             (with(&format!("Bearer {}", public.key)), false),
             (with_key(&format!("bearer  {ours}")), false),
             (with_key(&format!("Token value=\"{ours}\"")), false),
+            (
+                with_key(&format!("Basic {}", BASE64.encode(format!("bob:{ours}").as_bytes()))),
+                false,
+            ),
             (with_key(&format!("Bearer {foreign}")), true),
             (with_key("Bearer sk-own"), true),
         ] {
@@ -151,6 +158,13 @@ fn the_provider_gets_no_credential_that_is_meant_for_the_node() {
             public.hosted_call(&format!("POST /?next=%2F%3Fkey%3D{ours}")),
             public.hosted_call(&format!("GET /keys/{ours}")),
             public.hosted_call(&format!("GET /?key=v1.{ours}.json")),
+            public.hosted_call(&format!("GET /keys/{}", ours.replace('.', "%2E"))),
+            public.hosted_call(&format!(
+                "GET /keys/{}",
+                ours.replace('e', "%65").replace('.', "%2e")
+            )),
+            public.hosted_call(&format!("GET /?next=%2F%3Fkey%3D{}", ours.replace('.', "%252E"))),
+            bob().header("x-user", &ours.replace('.', "%2E").replace('e', "%65")),
         ] {
             public.scene.rejects(&public.door, &call, 400);
         }
@@ -164,11 +178,42 @@ fn the_provider_gets_no_credential_that_is_meant_for_the_node() {
                 &["the provider would get your token"],
             );
         }
-        assert!(!public.log().contains(ours.rsplit('.').next().unwrap()), "{}", public.log());
+        let signature = ours.rsplit('.').next().unwrap();
+        assert!(!public.log().contains(signature), "{}", public.log());
         // The journal has a write before its response is sent, and keeps the order of calls.
         public.scene.passes(&public.door, &public.hosted_call("POST /last"));
-        assert!(public.scene.journal_has("/last") && !public.scene.journal_has(&ours));
+        assert!(public.scene.journal_has("/last") && !public.scene.journal_has(signature));
         assert!(!public.scene.journal_has("sk-node") && !public.scene.journal_has("sk-own"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_in_a_forwarded_call_is_neither_sent_nor_stored() {
+    // [HTP-47]
+    let (files, upstream) = (Home::empty(), Upstream::start());
+    let jwks = files.file("jwks");
+    fs::write(&jwks, keys_of(1)).unwrap();
+    let route = SHOP.replace("UPSTREAM", &upstream.url()) + "peers = true\nexternal = true\n";
+    let mesh = Mesh::with_bank(&(route + &issuer(jwks.to_str().unwrap()))).await;
+    let mut command = mesh.ada.command();
+    command.args(["door", &mesh.shop.url(""), "--token", &mesh.token, "--for", "@bank/shop"]);
+    command.args(["--write", "0xS:shop:**"]);
+    let door = ApiDoor::spawn(&mut command);
+    let token = sign(1, &json!({ "iss": "https://login.example", "sub": "bob" }));
+    for method in ["GET", "POST"] {
+        let response = Call::new(&format!("{method} /?key={token}")).to(&door);
+        assert_eq!(response.status(), 400, "{response}");
+        assert_has(&response.to_string(), &["the provider would get your token"]);
+    }
+    assert_eq!(Call::new("POST /last").to(&door).status(), 200);
+    upstream.take_one();
+    let data = mesh.bank.data().to_str().unwrap();
+    let is_stored =
+        |text| !mesh.ada.cmtp(["audit", "grep", data, "--text", text]).stdout.is_empty();
+    assert!(is_stored("/last") && !is_stored(&token));
+    for node in [&mesh.shop, &mesh.bank] {
+        let data = node.data().to_str().unwrap();
+        mesh.ada.cmtp(["audit", "verify", data, "--pin", &node.did]).succeeded();
     }
 }
 
