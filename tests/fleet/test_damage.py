@@ -36,6 +36,22 @@ class Objects(Single):
             until("the archive is whole", lambda: self.audit(code=None).returncode == 0)
             self.assertEqual((self.texts("private"), self.texts("kept")), (0, 1))
 
+    def test_a_merge_does_not_replace_a_key_by_a_damaged_one(self):
+        self.start()
+        self.node.call(self.ada, b"kept")
+        self.node.stop()
+        found = self.run_program("cmtp", "audit", "search", self.node.data, "--text", "kept", "--json")
+        index = json.loads(found.stdout)["index"]
+        file = max(it for it in (self.node.data / "journal").glob("*.keys") if int(it.stem) <= index)
+        keys = bytearray(file.read_bytes())
+        keys[64 * (index - int(file.stem))] ^= 1
+        file.write_bytes(keys)
+        self.node.start()
+        self.fill()
+        self.assertIn("the journal has damaged keys", self.node.log.read_text())
+        self.audit()
+        self.assertEqual(self.texts("kept"), 1)
+
     def test_other_objects_do_not_shorten_a_listing(self):
         # [ARC-11]
         self.start()

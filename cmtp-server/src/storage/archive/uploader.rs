@@ -244,7 +244,9 @@ impl Uploader {
         *recent_bytes += commits.iter().map(Commit::size).sum::<usize>();
         let is_recent = *recent_bytes < PART_BYTES && tail.recent.len() < RECENT_MAX;
         if !is_recent {
-            commits.splice(..0, read_commits(&self.journal, tail.merged..tail.end(), usize::MAX)?);
+            let mut archived = read_commits(&self.journal, tail.merged..tail.end(), usize::MAX)?;
+            tail.repair_keys(&self.archive, &mut archived)?;
+            commits.splice(..0, archived);
             *recent_bytes = 0;
         }
         let is_erased = |it: &Record| !it.hidden.keys.has_content();
