@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use cmtp_base::files::{Existing, write_whole};
-use cmtp_codec::{KeyList, ListedKey, PublicKey, SigningKey};
+use cmtp_codec::{Digest, KeyList, ListedKey, PublicKey, SigningKey};
 use cmtp_spec::{KeyUse, SECOND, limits};
 use data_encoding::HEXLOWER_PERMISSIVE;
 
@@ -156,7 +156,10 @@ impl OnlineKeys {
     }
 
     fn write(&self, data: &Path, has_peers: bool, existing: Existing) -> Result<(), NodeKeysError> {
-        let (path, text) = (data.join(FILE), self.text_under(&self.header(has_peers)));
+        // [CLU-39] Members compare their keys instead, also with older releases.
+        let checksum = (!self.is_member).then(|| checksum(&self.secret, &self.stored));
+        let path = data.join(FILE);
+        let text = self.text_under(&self.header(has_peers), checksum);
         // Never replace a readable file with one that could not be read back.
         if Self::parse(&text).is_none() {
             return Err(NodeKeysError::Unfit { path });
@@ -167,7 +170,7 @@ impl OnlineKeys {
 
     /// Returns the text for another member, which chooses the header by its own journal.
     pub(super) fn to_text(&self) -> String {
-        self.text_under(&self.header(false))
+        self.text_under(&self.header(false), None)
     }
 
     fn header(&self, has_peers: bool) -> String {
@@ -177,7 +180,7 @@ impl OnlineKeys {
         format!("cmtp-{}{HEADER_END}", words.concat())
     }
 
-    fn text_under(&self, header: &str) -> String {
+    fn text_under(&self, header: &str, checksum: Option<[u8; 32]>) -> String {
         let hex = |bytes: &[u8]| HEXLOWER_PERMISSIVE.encode(bytes);
         let Seeds { tls, token, layer, log } = &self.seeds;
         let mut text = format!("{header}\n");
@@ -188,6 +191,8 @@ impl OnlineKeys {
         for (purpose, secret) in &self.stored {
             text += &format!("{STORED} {} {purpose}\n", hex(secret));
         }
+        // Older releases take this line for a secret that they do not use.
+        text.extend(checksum.map(|it| format!("{STORED} {} {CHECKSUM}\n", hex(&it))));
         text + &format!("{LIST} {}\n", hex(&self.list.to_bytes()))
     }
 
@@ -202,10 +207,11 @@ impl OnlineKeys {
         loop {
             let (name, rest) = lines.next()?.split_once(' ')?;
             match name {
-                STORED => {
-                    let (secret, purpose) = rest.split_once(' ')?;
-                    stored.push((purpose.to_owned(), decode(secret)?));
-                }
+                STORED => match rest.split_once(' ')? {
+                    (sum, CHECKSUM) if decode(sum)? == checksum(&secret, &stored) => {}
+                    (_, CHECKSUM) => return None,
+                    (secret, purpose) => stored.push((purpose.to_owned(), decode(secret)?)),
+                },
                 LIST => {
                     let bytes = HEXLOWER_PERMISSIVE.decode(rest.as_bytes()).ok()?;
                     let list = KeyList::from_bytes(bytes).ok()?;
@@ -243,6 +249,15 @@ impl NodeKeys {
             OnlineKeys::load(data)?.ok_or_else(|| NodeKeysError::Lost { path: data.join(FILE) })?;
         OnlineKeys { takes_duplex: true, ..keys }.save(data, Existing::Replace)
     }
+}
+
+/// Returns a checksum of the secrets. The key list covers only the seeds.
+fn checksum(secret: &[u8; 32], stored: &[(String, [u8; 32])]) -> [u8; 32] {
+    let mut bytes = secret.to_vec();
+    for (purpose, secret) in stored {
+        bytes.extend([secret, purpose.as_bytes()].concat());
+    }
+    Digest::of(&bytes).0
 }
 
 /// Returns which of the words for duplex calls, peers and a member a header has.
@@ -359,6 +374,7 @@ const LAYER: &str = "layer";
 const LOG: &str = "log";
 const SECRET: &str = "secret";
 const STORED: &str = "derived";
+const CHECKSUM: &str = "checksum";
 const LIST: &str = "list";
 /// Number of the first list.
 const FIRST: u64 = 1;

@@ -82,6 +82,25 @@ fn a_file_that_holds_no_keys_is_not_overwritten() {
 }
 
 #[test]
+fn a_changed_digit_of_any_key_or_secret_is_noticed() {
+    let data = legacy_dir();
+    load(data.path());
+    let path = data.path().join(online::FILE);
+    let text = fs::read_to_string(&path).unwrap();
+    for line in text.lines().skip(1) {
+        let at = line.find(' ').unwrap() + 9;
+        let digit = if &line[at..=at] == "2" { "3" } else { "2" };
+        let changed = [&line[..at], digit, &line[at + 1..]].concat();
+        fs::write(&path, text.replace(line, &changed)).unwrap();
+        assert!(NodeKeys::load(data.path()).is_err(), "{changed}");
+    }
+    // Earlier releases wrote no checksum.
+    let earlier = Vec::from_iter(text.lines().filter(|it| !it.ends_with(" checksum")));
+    fs::write(&path, earlier.join("\n")).unwrap();
+    NodeKeys::load(data.path()).unwrap();
+}
+
+#[test]
 fn upgrading_a_legacy_directory_preserves_old_keys_and_secrets() {
     // [NKY-2] [LOG-21]
     let data = legacy_dir();
