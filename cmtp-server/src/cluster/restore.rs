@@ -20,7 +20,7 @@ use cmtp_client::archive::{Archive, BucketUrl, NodeArchive};
 use cmtp_client::audit::AuditError;
 use cmtp_codec::fleet::Certificate;
 use cmtp_codec::{Mark, PublicKey};
-use cmtp_spec::KeyUse;
+use cmtp_spec::{KeyUse, SECOND, limits};
 
 use crate::clock;
 use crate::cluster::recover::Survivor;
@@ -275,9 +275,9 @@ impl Restore<'_> {
             has_later_keys,
             knows_removals: removed.is_complete,
             has_archived_removals,
-            warnings: extended.warnings,
+            warnings: extended.warnings.into_iter().chain(clock_warning(last_entry)).collect(),
             api_keys: Certificate::of(keys.list()).is_none().then(|| working_api_keys(staging)),
-            api_keys_until: removed.keys_until,
+            api_keys_until: removed.keys_until.filter(|it| !is_in_future(*it)),
             unconfirmed_api_keys,
             removed_api_keys,
             dropped_api_keys,
@@ -413,6 +413,17 @@ fn unconfirmed_warning(keys: &[String], are_kept: bool) -> Option<String> {
             "these API keys may have been removed or changed, so they no longer work: {names}. To keep them, repeat the restore with --keep-api-keys before you start the node"
         ),
     })
+}
+
+/// Warns if the operator would repeat too few changes, because the node's clock has been ahead.
+fn clock_warning(last_entry: u64) -> Option<String> {
+    is_in_future(last_entry).then(|| {
+        "the last entry is dated in the future; repeat each change since the data was last saved, whatever time is shown here".to_owned()
+    })
+}
+
+fn is_in_future(time: u64) -> bool {
+    time > clock::now().saturating_add(limits::CLOCK_SKEW_MAX * SECOND)
 }
 
 /// Signs a list that replaces all lost ones, and returns its number.

@@ -210,6 +210,10 @@ fn discard_torn_tail(file: &File, scanned: &Scanned) -> io::Result<u64> {
         return Ok(scanned.end);
     }
     if scanned.torn {
+        // [JRN-7] Nothing tells this from damage to a commit whose callers have their responses.
+        tracing::warn!(
+            "discarded an incomplete last commit, as a crash can leave; a damaged disk has the same effect"
+        );
         file.set_len(scanned.end)?;
         allocate(file, scanned.end..size)?;
         file.sync_all()?;
