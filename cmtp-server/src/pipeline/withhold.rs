@@ -1,7 +1,7 @@
 //! Keeps the content of calls to listed paths out of the journal: `cmtp-spec/spec/42-withheld.md`.
 
 use bytes::{Bytes, BytesMut};
-use cmtp_codec::http::{ApiName, ApiPath, DoorUser};
+use cmtp_codec::http::{ApiName, ApiPath, DoorUser, header_name};
 use cmtp_codec::journal::read_links;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Body, Digest, Field, Fqmn, Layer, Link, Private};
@@ -75,6 +75,7 @@ pub(super) fn stored_frames(
                 Step::ORIGIN | Step::INPUT if withheld.request => {
                     withhold(layer, stays_in_request);
                 }
+                Step::ORIGIN if withheld.response => withhold_fields(layer, has_no_entity_tag),
                 Step::SERVE | Step::SEGMENT if withheld.has_response(status.0) => {
                     withhold(layer, stays_in_response);
                 }
@@ -88,12 +89,21 @@ pub(super) fn stored_frames(
 
 /// [WHD-3] Replaces the body and the private fields by their hashes, and so drops their salts.
 fn withhold(layer: &mut Layer, stays: fn(&Field) -> bool) {
-    for private in layer.private.iter_mut().filter(|it| !it.field().is_some_and(stays)) {
-        *private = Private::Withheld(private.leaf());
-    }
+    withhold_fields(layer, stays);
     if layer.data().is_some() {
         layer.body = Body::Withheld(layer.core(0, Digest::ZERO).body);
     }
+}
+
+fn withhold_fields(layer: &mut Layer, stays: fn(&Field) -> bool) {
+    for private in layer.private.iter_mut().filter(|it| !it.field().is_some_and(stays)) {
+        *private = Private::Withheld(private.leaf());
+    }
+}
+
+/// These headers repeat the `ETag` of an earlier response, which is often a hash of its body.
+fn has_no_entity_tag(field: &Field) -> bool {
+    !matches!(header_name(field), Some("if-match" | "if-none-match" | "if-range"))
 }
 
 /// Returns whether audits or erasures need the field.
