@@ -90,7 +90,11 @@ impl Call<'_> {
             (response.is_withheld() && !response.is_empty(), "parts of the response are withheld"),
             (
                 self.links.iter().filter(|link| is_of_response(link)).any(hides_field),
-                "a field of the response is withheld",
+                // [HTP-48] [HTP-51]
+                match self.request.is_some_and(|it| it.is_dispatched) {
+                    true => "a field of the response is withheld, such as a header, or the node's note on a provider or on replaced headers",
+                    false => "a field of the response is withheld",
+                },
             ),
             (hides_error, "a part of the response is withheld, so the error may be the node's own"),
             (others.any(hides_other), "a part of another step is withheld"),
