@@ -80,12 +80,6 @@ pub struct Auditor {
     sealer: PublicKey,
     next: u64,
     last_time: u64,
-    /// Start and end of the last gap between two commits that exceeded `clock-skew-max`.
-    time_jump: Option<(u64, u64)>,
-    /// Whether the last commit had the time of the one before it.
-    is_clock_behind: bool,
-    /// The time of the last commit that followed such a commit and was later.
-    caught_up: u64,
     tree: TreeCheck,
     messages: Messages,
     erased: Erased,
@@ -118,9 +112,6 @@ impl Auditor {
             sealer: node,
             next: 0,
             last_time: 0,
-            time_jump: None,
-            is_clock_behind: false,
-            caught_up: 0,
             tree: TreeCheck::default(),
             messages: Messages::default(),
             erased: Erased::default(),

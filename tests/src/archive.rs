@@ -256,6 +256,16 @@ impl Maker {
         message.piece(self, EntryType::EXCHANGE);
     }
 
+    /// Adds a read whose layers are dated `ahead` microseconds after its entry.
+    pub fn read_ahead(&mut self, ahead: u64) {
+        let mut message = Begun::new(self, "0xS:echo");
+        self.time += ahead;
+        message.layer(self, Step::ADMIT, Status::NONE);
+        message.layer(self, Step::SERVE, Status::OK);
+        self.time -= ahead;
+        message.piece(self, EntryType::EXCHANGE);
+    }
+
     /// Adds a read that was served without an admit layer.
     pub fn read_unadmitted(&mut self) {
         let mut message = Begun::new(self, "0xS:echo");

@@ -332,28 +332,47 @@ fn a_file_without_entries_is_read_once() {
 }
 
 #[test]
-fn node_clock_is_checked_against_entry_times() {
+fn a_layer_from_the_past_is_named_but_is_no_fault() {
     // [RCP-15]
-    let late = |later: &[u64]| {
-        let later: Vec<u64> = later.iter().map(|seconds| seconds * 1_000_000).collect();
+    // Seconds between the commits that precede a read's entry, and that entry if its time is doubtful.
+    let cases: [(&[u64], Option<u64>); 6] = [
+        (&[299], None),
+        (&[200, 200], Some(5)),
+        (&[86_400], Some(4)),
+        (&[86_400, 200, 200], Some(6)),
+        (&[200, 0, 200], Some(6)),
+        (&[200, 0, 200, 200, 200], Some(8)),
+    ];
+    for (later, entry) in cases {
+        let folder = tempfile::tempdir().unwrap();
+        let mut maker = Maker::new(folder.path(), DATA);
+        maker.commit();
+        maker.read_later(Status::OK, &Vec::from_iter(later.iter().map(|it| it * 1_000_000)));
+        let archive = maker.finish();
+        let arguments = [arg(&archive.folder), "--pin", &archive.node.to_string()];
+        let (exit, view) = verify(&Home::empty(), &arguments);
+        assert_eq!(exit, Some(0), "{view:#}");
+        assert_eq!(view["counts"]["clock-behind"], u64::from(entry.is_some()), "{later:?}");
+        let caveats = view["caveats"].to_string();
+        assert_eq!(caveats.contains("doubtful time: 1;"), entry.is_some(), "{caveats}");
+        if let Some(entry) = entry {
+            assert!(caveats.contains(&format!("the first is entry {entry}, layer 1")), "{caveats}");
+        }
+    }
+}
+
+#[test]
+fn a_layer_from_the_future_is_a_fault() {
+    // [RCP-15]
+    let ahead = |seconds: u64| {
         let make = |maker: &mut Maker| {
             maker.commit();
-            maker.read_later(Status::OK, &later);
+            maker.read_ahead(seconds * 1_000_000);
         };
         found(make, |_| ())
     };
-    assert_eq!(late(&[299]), []);
-    let held = (Some(5), Some(1), "skew");
-    assert_eq!(late(&[200, 200]), [held], "the node was busy with others meanwhile");
-    // The clock changed while the read was in flight, and long before it was journalled.
-    assert_eq!(late(&[86_400]), []);
-    assert_eq!(late(&[1, 86_400]), []);
-    assert_eq!(late(&[86_400, 299]), []);
-    assert_eq!(late(&[86_400, 200, 200]), [(Some(6), Some(1), "skew")]);
-    // The clock lagged the journal when the read began, and was then corrected.
-    assert_eq!(late(&[200, 0, 200]), []);
-    assert_eq!(late(&[200, 0, 200, 299]), []);
-    assert_eq!(late(&[200, 0, 200, 200, 200]), [(Some(8), Some(1), "skew")]);
+    assert_eq!(ahead(299), []);
+    assert_eq!(ahead(302), [(Some(3), Some(1), "skew")]);
 }
 
 /// Zeroes an entry's content key and, with `cores`, the key of its cores.
@@ -388,6 +407,17 @@ fn erasures_must_match_erasure_entries() {
         [(Some(3), None, "forgotten-silently")]
     );
     assert_eq!(found(says(redacted), |_| ()), [(Some(4), None, "not-erased")]);
+    // [AUD-5] A node does not start if either key of the note is damaged.
+    for offset in [0, 32] {
+        let damage = |archive: &Archive| {
+            erase(archive, 3, false);
+            let path = archive.folder.join("journal/00000000000000000000.keys");
+            let mut keys = fs::read(&path).expect("keys");
+            keys[4 * 64 + offset] ^= 1;
+            fs::write(path, keys).expect("written");
+        };
+        assert_eq!(found(says(redacted), damage), [(Some(4), None, "other-record")]);
+    }
     assert_eq!(
         found(says(forgotten), |it| erase(it, 3, false)),
         [(Some(4), None, "not-erased"), (Some(3), None, "erased-silently")]

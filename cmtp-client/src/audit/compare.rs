@@ -56,14 +56,14 @@ pub fn compare(
     };
     let (mut from_first, mut has_served) = (ForwardedCalls::new(a, b), false);
     let mut erased = [0; 2];
-    read(first.clone(), &mut advance, |index, record| {
+    let mut doubtful_times = read(first.clone(), &mut advance, |index, record| {
         erased[0] += u64::from(is_forgotten_write(index, record));
         from_first.add(index, record);
         has_served = has_served || Served::read(index, record).is_some_and(|it| it.is_from(&b));
     })?;
     let (mut at_second, mut from_second) =
         (ServerCheck::new(from_first), ForwardedCalls::new(b, a));
-    read(second.clone(), &mut advance, |index, record| {
+    doubtful_times += read(second.clone(), &mut advance, |index, record| {
         erased[1] += u64::from(is_forgotten_write(index, record));
         at_second.add(index, record);
         from_second.add(index, record);
@@ -76,17 +76,18 @@ pub fn compare(
     }
     let mut back = at_first.finish();
     [back.erased_at_server, forward.erased_at_server] = erased;
+    [back.doubtful_times, forward.doubtful_times] = [doubtful_times; 2];
     lost::describe(&mut forward, first, &mut advance)?;
     lost::describe(&mut back, second, &mut advance)?;
     Ok([forward, back])
 }
 
-/// Runs an audit to its end, and passes each record to `add`.
+/// Runs an audit to its end, and passes each record to `add`. Returns the number of messages with a doubtful time.
 fn read(
     mut audit: Audit,
     advance: &mut impl FnMut(u64),
     mut add: impl FnMut(u64, &Record),
-) -> Result<(), AuditError> {
+) -> Result<u64, AuditError> {
     let folder = folder(&audit);
     // The comparison names the calls that a restore has lost.
     audit.auditor.accept_losses(u32::MAX);
@@ -106,7 +107,8 @@ fn read(
         advance(audit.entries() - before);
         if !has_more {
             // Only callers' receipts depend on the auditor's clock.
-            return check(audit.finish(0)?.1);
+            let (summary, findings) = audit.finish(0)?;
+            return check(findings).map(|()| summary.clock_behind);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cmtp_spec::{EntryFlags, EntryType, JournalMode, KeyUse, SECOND, limits};
+use cmtp_spec::{EntryFlags, EntryType, JournalMode, KeyUse};
 
 use crate::audit::finding::{Finding, What};
 use crate::audit::messages::{LoggedRecord, SealContext};
@@ -23,7 +23,6 @@ impl Auditor {
             ));
         }
         let first = self.next;
-        let excused_before = self.excused_before(commit.time);
         for record in &commit.pieces {
             self.switch_log(&record.entry, Some(record));
         }
@@ -67,14 +66,7 @@ impl Auditor {
             if record.entry.is_of_message() {
                 let receipt = receipt(&statement, commit.signature, &tree, offset, &record.entry);
                 let changes = changes::preceding(commit, offset);
-                self.check_message(&LoggedRecord {
-                    index,
-                    record,
-                    receipt,
-                    is_mismatch,
-                    excused_before,
-                    changes,
-                });
+                self.check_message(&LoggedRecord { index, record, receipt, is_mismatch, changes });
             } else if !is_mismatch {
                 self.check_note(index, record);
                 if is_intact && changes::is_orphaned(commit, offset) {
@@ -82,30 +74,6 @@ impl Auditor {
                 }
             }
         }
-    }
-
-    /// [RCP-15] Returns the time before which layers are exempt from the skew check in a commit
-    /// made at `time`.
-    ///
-    /// The exemption applies if the node's clock lagged the log, or has recently caught up or jumped forward.
-    fn excused_before(&mut self, time: u64) -> u64 {
-        if self.next == 0 {
-            return 0;
-        }
-        if time == self.last_time {
-            self.is_clock_behind = true;
-            return time;
-        }
-        if std::mem::take(&mut self.is_clock_behind) {
-            self.caught_up = time;
-        }
-        if time > self.last_time.saturating_add(CLOCK_SKEW_MAX) {
-            self.time_jump = Some((self.last_time, time));
-        }
-        let recent = self.time_jump.filter(|(_, to)| time <= to.saturating_add(CLOCK_SKEW_MAX));
-        let before_jump = recent.map_or(0, |(from, _)| from.saturating_add(CLOCK_SKEW_MAX));
-        let has_just_caught_up = time <= self.caught_up.saturating_add(CLOCK_SKEW_MAX);
-        if has_just_caught_up { before_jump.max(self.caught_up) } else { before_jump }
     }
 
     /// [AUD-2] Checks that the commit is signed by a layer key that was valid at its time.
@@ -193,6 +161,13 @@ impl Auditor {
         } else if is_erased {
             self.findings.push(Finding::at(index, What::NoteGone));
         }
+        // [AUD-5]
+        let content = record.hidden.content(&entry.seal);
+        let has_bad_cores =
+            record.hidden.keys.has_cores() && record.hidden.cores(&entry.seal).is_none();
+        if !is_erased && (content.is_none() || has_bad_cores) {
+            self.findings.push(Finding::at(index, What::OtherRecord));
+        }
         if matches!(entry.entry_type, EntryType::REDACTED | EntryType::FORGOTTEN) {
             match self.erased.add_erasure_note(index, record) {
                 Some(it) if it.what == What::NotErased && entry.time >= self.erasing_since => {
@@ -202,13 +177,7 @@ impl Auditor {
             }
             return;
         }
-        if is_erased {
-            return;
-        }
-        let Some(content) = record.hidden.content(&entry.seal) else {
-            self.findings.push(Finding::at(index, What::OtherRecord));
-            return;
-        };
+        let Some(content) = content else { return };
         // [AUD-4] F of a note MUST be the digest of its content.
         if Digest::of(&content) != entry.seal {
             self.findings.push(Finding::at(index, What::OtherNote));
@@ -222,6 +191,3 @@ impl Auditor {
         }
     }
 }
-
-/// `clock-skew-max` in microseconds.
-const CLOCK_SKEW_MAX: u64 = limits::CLOCK_SKEW_MAX * SECOND;

@@ -51,7 +51,8 @@ struct MessageCheck {
     signer: Option<OtherSigner>,
     /// Whether the message has a signed forward layer.
     is_signed_by_forwarder: bool,
-    clock_was_behind: bool,
+    /// The first layer that is much older than its entry.
+    skew: Option<Finding>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -93,8 +94,6 @@ pub(crate) struct LoggedRecord<'a> {
     pub(crate) receipt: Receipt,
     /// Whether the entry differs from the log's leaf. If so, the record is not checked further.
     pub(crate) is_mismatch: bool,
-    /// Layers older than this time are exempt from the skew check.
-    pub(crate) excused_before: u64,
     /// F of the preceding `changes` entry, if any.
     pub(crate) changes: Option<Digest>,
 }
@@ -119,7 +118,12 @@ impl Messages {
         if logged.is_mismatch || !findings.is_empty() {
             open.check = None;
         } else if context.reads_records {
+            let was_counted = open.skew().is_some();
             findings.extend(open.read(logged, context));
+            if let Some(skew) = open.skew().filter(|_| !was_counted) {
+                summary.clock_behind += 1;
+                summary.first_skew.get_or_insert_with(|| skew.clone());
+            }
         }
         if !entry.ends_message() {
             self.open.insert(begin, open);
@@ -159,7 +163,7 @@ impl OpenMessage {
             grades: Grades::default(),
             signer: None,
             is_signed_by_forwarder: false,
-            clock_was_behind: false,
+            skew: None,
         };
         Self {
             entry_type: entry.entry_type,
@@ -170,6 +174,10 @@ impl OpenMessage {
             cores_erased: false,
             check: context.reads_records.then(check),
         }
+    }
+
+    fn skew(&self) -> Option<&Finding> {
+        self.check.as_ref()?.skew.as_ref()
     }
 
     /// Runs the checks that need only the entry, not the record's content.
@@ -224,10 +232,9 @@ impl OpenMessage {
             summary.not_checked += u64::from(is_unread);
             return None;
         };
-        let MessageCheck { clock_was_behind, signer, is_signed_by_forwarder, .. } = check;
+        let MessageCheck { signer, is_signed_by_forwarder, .. } = check;
         match check.seal(logged, context) {
             Ok(grades) => {
-                summary.clock_behind += u64::from(clock_was_behind);
                 summary.messages += 1;
                 match signer {
                     Some(OtherSigner::Door) => summary.signed_by_door += 1,
@@ -267,7 +274,8 @@ impl MessageCheck {
             let number = self.verifier.layers();
             // [AUD-18] The forwarder's layers are not the node's, whatever actor they name.
             if !is_served || offset >= FORWARDED_LAYERS {
-                self.clock_was_behind |= check_time(logged, context, number, &link)?;
+                let skew = check_time(logged, context, number, &link)?;
+                self.skew = self.skew.take().or(skew);
             }
             let grade = match (link.is_signed(), number) {
                 (true, 0) => Grade::SignedByCaller,
@@ -373,24 +381,22 @@ const fn other_core(index: u64, layer: u32) -> Finding {
     Finding { index: Some(index), layer: Some(layer), what: What::OtherCore }
 }
 
-/// [RCP-15] Checks that a node layer's time is within `clock-skew-max` of its first entry.
+/// [RCP-15] Fails if a node layer is more than `clock-skew-max` later than its first entry.
 ///
-/// Returns `true` if the skew is larger but exempt, because the node's clock lagged its journal or
-/// jumped.
+/// Describes a layer that is that much earlier. It is no fault, because a slow clock may have been corrected.
 fn check_time(
     logged: &LoggedRecord<'_>,
     context: SealContext<'_>,
     number: u32,
     link: &Link,
-) -> Result<bool, Finding> {
+) -> Result<Option<Finding>, Finding> {
     let seconds = link.time().abs_diff(logged.record.entry.time) / SECOND;
     if number == 0 || link.actor() != context.key || seconds <= limits::CLOCK_SKEW_MAX {
-        return Ok(false);
+        return Ok(None);
     }
-    if link.time() < logged.excused_before {
-        return Ok(true);
-    }
-    Err(Finding { index: Some(logged.index), layer: Some(number), what: What::Skew { seconds } })
+    let skew =
+        Finding { index: Some(logged.index), layer: Some(number), what: What::Skew { seconds } };
+    if link.time() < logged.record.entry.time { Ok(Some(skew)) } else { Err(skew) }
 }
 
 fn to_finding(index: u64, invalid: Invalid) -> Finding {

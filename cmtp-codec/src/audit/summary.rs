@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use crate::audit::finding::Finding;
 use crate::audit::unchecked::UncheckedReceipt;
 use crate::hash::Digest;
 use crate::message::Grade;
@@ -53,9 +54,11 @@ pub struct Summary {
     /// Messages whose records were not checked, because they are forgotten or their keys are
     /// unavailable.
     pub not_checked: u64,
-    /// Messages sealed while the node's clock lagged its journal or jumped. Only their layers show
-    /// when they were sealed.
+    /// Messages with a node layer that is much older than its entry. The node's clock lagged its
+    /// journal or jumped, or the time is false.
     pub clock_behind: u64,
+    /// The first such layer. It is not among the findings.
+    pub first_skew: Option<Finding>,
     /// Policy decisions and write results that were re-evaluated.
     pub decisions: u64,
     /// Messages whose decision could not be re-evaluated, because they are unreadable, their

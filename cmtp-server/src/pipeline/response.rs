@@ -627,6 +627,7 @@ impl<'a> ResponseBuilder<'a> {
             sealed_by,
             begin: self.pieces.first().copied(),
             hidden,
+            not_before: self.time,
             rows: Vec::new(),
         }
     }

@@ -276,6 +276,8 @@ pub(crate) struct Draft {
     pub(crate) sealed_by: Option<PublicKey>,
     pub(crate) begin: Option<u64>,
     pub(crate) hidden: Hidden,
+    /// The earliest time that the entry may get.
+    pub(crate) not_before: u64,
     /// Index changes to apply with the entry. Only in mode `wal`.
     pub(crate) rows: Vec<Row>,
 }
@@ -309,6 +311,7 @@ impl Draft {
             sealed_by: None,
             begin: None,
             hidden: hide(&[], content, &seal)?,
+            not_before: 0,
             rows: Vec::new(),
         })
     }
@@ -590,7 +593,7 @@ impl Drop for Journal {
 fn submission(draft: Draft, needs_index: bool) -> (Submission, oneshot::Receiver<SubmitResult>) {
     let (reply, recorded) = oneshot::channel();
     let entry = draft.entry();
-    let Draft { mode, is_urgent, sealed_by, begin, hidden, rows, .. } = draft;
+    let Draft { mode, is_urgent, sealed_by, begin, hidden, not_before, rows, .. } = draft;
     let submission = Submission {
         mode,
         is_urgent,
@@ -598,6 +601,7 @@ fn submission(draft: Draft, needs_index: bool) -> (Submission, oneshot::Receiver
         sealed_by,
         begin,
         hidden,
+        not_before,
         needs_index,
         is_atomic: false,
         rows,

@@ -383,6 +383,7 @@ fn closing(
         sealed_by: Some(key),
         begin: Some(begin),
         hidden: hide(&cores, &content, &seal)?,
+        not_before: 0,
         rows: Vec::new(),
     })
 }

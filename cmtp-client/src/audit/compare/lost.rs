@@ -34,5 +34,6 @@ pub(super) fn describe(
             difference.message_id = Some(entry.message_id);
             result.lost.insert(index, LostCall { time: entry.time, target });
         }
-    })
+    })?;
+    Ok(())
 }

@@ -29,6 +29,8 @@ pub struct Comparison {
     pub erased_at_server: u64,
     /// Reads that only the server recorded. The forwarder journals a read when it ends.
     pub reads_at_server_only: u64,
+    /// [RCP-15] Messages in either journal with a layer that is much older than its entry.
+    pub doubtful_times: u64,
     /// The number of findings.
     pub findings: u64,
     /// The first 1,000 findings.
@@ -57,6 +59,7 @@ impl Comparison {
             matched: 0,
             unknown: Vec::new(),
             unanswered: 0,
+            doubtful_times: 0,
             pending: 0,
             erased: 0,
             erased_at_server: 0,

@@ -213,7 +213,7 @@ impl ServerCheck {
     fn is_intent_due(&self, message: &OpenMessage) -> bool {
         // [MSH-21] The intent precedes the server's entry, and so every later receipt.
         let has_later_receipt = self.sent.newest_receipt.is_some_and(|it| it >= message.begin);
-        // [RCP-15] Otherwise only the forward layer's time bounds it.
+        // [AUD-21] Otherwise only the forward layer's time bounds it.
         let latest = message.served.forward.time.saturating_add(limits::CLOCK_SKEW_MAX * SECOND);
         has_later_receipt || self.sent.end > latest
     }

@@ -162,7 +162,9 @@ impl SubmissionQueue {
         if self.pending.is_empty() && command.is_none() {
             return true;
         }
-        self.time = self.time.max(now());
+        // [JRN-8] The clock may have been set back since a layer was made.
+        self.time =
+            self.pending.iter().map(|it| it.not_before).fold(self.time.max(now()), u64::max);
         let size: usize = self.pending.iter().map(Submission::size).sum();
         self.watermark.bytes += size as u64;
         let lease = self.lease.as_ref().filter(|lease| self.watermark.bytes <= lease.until);
@@ -305,6 +307,7 @@ mod tests {
             sealed_by: None,
             begin: None,
             hidden,
+            not_before: 0,
             needs_index: false,
             is_atomic: false,
             rows: Vec::new(),
@@ -313,6 +316,15 @@ mod tests {
         batcher.submit(submission(usual)).unwrap();
         batcher.queue.lock().flush(None);
         (results.now_or_never().map(Result::unwrap), batches.try_recv().unwrap())
+    }
+
+    #[test]
+    fn an_entry_is_not_dated_before_its_layers() {
+        // [JRN-8]
+        let fixture = fixture();
+        let not_before = FAR_FUTURE + 1;
+        let (_, batch) = submit_and_flush(&fixture, |usual| Submission { not_before, ..usual });
+        assert_eq!(batch.time, not_before);
     }
 
     #[test]

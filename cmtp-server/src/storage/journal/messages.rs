@@ -23,6 +23,8 @@ pub(crate) struct Submission {
     /// Index of the message's first entry, or `None` if this is the first.
     pub(crate) begin: Option<u64>,
     pub(crate) hidden: Hidden,
+    /// The earliest time that the entry may get.
+    pub(crate) not_before: u64,
     /// Whether the submitter needs the entry's index.
     pub(crate) needs_index: bool,
     /// Whether it is journalled all-or-nothing with the other atomic submissions of its batch. Each

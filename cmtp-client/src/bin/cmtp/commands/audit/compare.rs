@@ -210,7 +210,7 @@ fn direction_text(direction: &Comparison, style: Style) -> String {
     out
 }
 
-/// [AUD-24] Returns a line for each kind of call that was not compared.
+/// [AUD-24] Returns a line for each kind of call that was not compared, and one for doubtful times.
 fn caveats(direction: &Comparison) -> Vec<String> {
     let kinds = [
         (direction.pending, "call", "still open, or later than the end of the other journal"),
@@ -225,7 +225,10 @@ fn caveats(direction: &Comparison) -> Vec<String> {
     let line = |(count, noun, why): (u64, &str, &str)| {
         format!("not compared: {count} {noun}{}: {why}", if count == 1 { "" } else { "s" })
     };
-    kinds.map(line).collect()
+    let times = Some(direction.doubtful_times).filter(|it| *it > 0).map(|count| {
+        format!("messages with a doubtful time in either journal: {count}; `cmtp audit verify` names the first")
+    });
+    kinds.map(line).chain(times).collect()
 }
 
 fn lost_call<'a>(direction: &'a Comparison, difference: &Difference) -> Option<&'a LostCall> {

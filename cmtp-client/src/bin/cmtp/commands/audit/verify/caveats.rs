@@ -97,6 +97,13 @@ fn messages(summary: &Summary) -> Vec<String> {
             "the archive still has the keys of recently erased messages: {erasures_pending}"
         ));
     }
+    // [RCP-15]
+    if let Some(first) = &summary.first_skew {
+        lines.push(format!(
+            "messages with a doubtful time: {}; ask the operator whether the clock was wrong; the first is {first}",
+            summary.clock_behind
+        ));
+    }
     if summary.decisions_not_checked > 0 {
         lines.push(format!(
             "not checked: {} of {} decisions",
