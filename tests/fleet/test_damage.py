@@ -38,7 +38,10 @@ class Objects(Single):
 
     def test_a_merge_does_not_replace_a_key_by_a_damaged_one(self):
         self.start()
-        self.node.call(self.ada, b"kept")
+        self.node.call(self.ada, b"private")
+        self.node.call(self.bob, b"kept")
+        # This moves the entries to a segment, whose keys have no checksum.
+        self.erase_ada()
         self.node.stop()
         found = self.run_program("cmtp", "audit", "search", self.node.data, "--text", "kept", "--json")
         index = json.loads(found.stdout)["index"]
@@ -50,7 +53,7 @@ class Objects(Single):
         self.fill()
         self.assertIn("the journal has damaged keys", self.node.log.read_text())
         self.audit()
-        self.assertEqual(self.texts("kept"), 1)
+        self.assertEqual((self.texts("private"), self.texts("kept")), (0, 1))
 
     def test_other_objects_do_not_shorten_a_listing(self):
         # [ARC-11]
