@@ -47,12 +47,18 @@ class Objects(Single):
         index = json.loads(found.stdout)["index"]
         file = max(it for it in (self.node.data / "journal").glob("*.keys") if int(it.stem) <= index)
         keys = bytearray(file.read_bytes())
-        keys[64 * (index - int(file.stem))] ^= 1
+        start = 64 * (index - int(file.stem))
+        keys[start] ^= 1
+        keys[start + 32:start + 64] = bytes(32)
         file.write_bytes(keys)
         self.node.start()
         self.fill()
         self.assertIn("the journal has damaged keys", self.node.log.read_text())
         self.audit()
+        self.assertEqual((self.texts("private"), self.texts("kept")), (0, 1))
+        # Nor does the upload of a part whose records are missing.
+        self.remove(self.objects("records", "records")[0])
+        until("the archive is whole", lambda: self.audit(code=None).returncode == 0)
         self.assertEqual((self.texts("private"), self.texts("kept")), (0, 1))
 
     def test_other_objects_do_not_shorten_a_listing(self):

@@ -5,6 +5,7 @@
 mod destroy;
 mod erased_message;
 mod heads;
+mod key_repair;
 mod lease;
 mod notes;
 mod parallel;

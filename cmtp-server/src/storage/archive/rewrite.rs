@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use cmtp_client::archive::{NodeArchive, Part};
 use cmtp_codec::journal::Commit;
 
+use crate::storage::archive::key_repair::repair_keys;
 use crate::storage::archive::notes::Notes;
 use crate::storage::archive::{
     Lease, PART_BYTES, Tail, UploadError, delete_part, part_of, read_commits, write_part,
@@ -75,6 +76,7 @@ impl Rewriter {
         tail: &Tail,
     ) -> Result<(), UploadError> {
         while self.notes.scan(&self.journal, &(part.first..tail.end()))? {}
+        repair_keys(&self.archive, &[part], &mut commits)?;
         self.notes.destroyed.apply_to(part, &mut commits);
         write_part(&self.archive, &self.lease, part, commits)?;
         tracing::warn!(

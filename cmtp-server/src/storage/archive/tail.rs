@@ -1,14 +1,11 @@
 //! The end of an archive, to which parts are added.
 
-use std::collections::BTreeMap;
-
 use cmtp_client::archive::{NodeArchive, Part, Shelf};
-use cmtp_codec::journal::{Commit, EncryptionKeys};
+use cmtp_codec::journal::Commit;
 
 use crate::storage::archive::{
     Destruction, Lease, OwnEntries, UploadError, delete_if_stray, part_of, write_part,
 };
-use crate::storage::journal::has_damaged_key;
 
 /// The last parts of an archive.
 #[derive(Debug)]
@@ -86,44 +83,6 @@ impl Tail {
                 lease.reread_claim()?;
             }
             archive.bucket(shelf).delete(unused.iter().map(|part| part.name(shelf)))?;
-        }
-        Ok(())
-    }
-
-    /// Replaces the damaged keys in `commits` by those of the recent parts, which a merge deletes. No checksum covers
-    /// the journal's keys. A key that is destroyed in either copy stays destroyed.
-    pub(super) fn repair_keys(
-        &self,
-        archive: &NodeArchive,
-        commits: &mut [Commit],
-    ) -> Result<(), UploadError> {
-        let records = commits.iter_mut().flat_map(|it| (it.first..).zip(&mut it.pieces));
-        let mut damaged = BTreeMap::from_iter(records.filter(|(_, it)| has_damaged_key(it)));
-        for &part in &self.recent {
-            if damaged.range(part.first..part.end).next().is_none() {
-                continue;
-            }
-            let copies = match archive.read(part) {
-                Err(error) if error.is_unreadable() => None,
-                read => read?,
-            };
-            for (index, copy) in copies.iter().flatten().flat_map(|it| (it.first..).zip(&it.pieces))
-            {
-                let Some(record) = damaged.get_mut(&index) else { continue };
-                let size = EncryptionKeys::DESTROYED.len();
-                let keys =
-                    record.hidden.keys.0.chunks_mut(size).zip(copy.hidden.keys.0.chunks(size));
-                for (key, archived) in keys.filter(|(key, _)| **key != EncryptionKeys::DESTROYED) {
-                    key.copy_from_slice(archived);
-                }
-            }
-        }
-        if let Some(first) = damaged.keys().next() {
-            tracing::error!(
-                first,
-                count = damaged.len(),
-                "the journal has damaged keys; kept the archive's copies; check the disk"
-            );
         }
         Ok(())
     }

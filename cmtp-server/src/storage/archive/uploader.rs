@@ -13,6 +13,7 @@ use cmtp_spec::EntryType;
 
 use crate::node_keys::NodeKeys;
 use crate::storage::archive::heads::Heads;
+use crate::storage::archive::key_repair::repair_keys;
 use crate::storage::archive::lease::SeenClaim;
 use crate::storage::archive::repair::{Repair, Repaired};
 use crate::storage::archive::rewrite::Rewriter;
@@ -245,7 +246,7 @@ impl Uploader {
         let is_recent = *recent_bytes < PART_BYTES && tail.recent.len() < RECENT_MAX;
         if !is_recent {
             let mut archived = read_commits(&self.journal, tail.merged..tail.end(), usize::MAX)?;
-            tail.repair_keys(&self.archive, &mut archived)?;
+            repair_keys(&self.archive, &tail.recent, &mut archived)?;
             commits.splice(..0, archived);
             *recent_bytes = 0;
         }
