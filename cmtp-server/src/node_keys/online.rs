@@ -254,7 +254,8 @@ impl NodeKeys {
 /// Returns a checksum of the secrets. The key list covers only the seeds.
 fn checksum(secret: &[u8; 32], stored: &[(String, [u8; 32])]) -> [u8; 32] {
     let mut bytes = secret.to_vec();
-    for (purpose, secret) in stored {
+    // Older releases replace the fleet's secret without updating the checksum.
+    for (purpose, secret) in stored.iter().filter(|(purpose, _)| purpose != FLEET_LINKS) {
         bytes.extend([secret, purpose.as_bytes()].concat());
     }
     Digest::of(&bytes).0
