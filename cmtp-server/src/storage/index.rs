@@ -113,6 +113,7 @@ impl Index {
 
     /// Creates an index in memory, in place of the file at `path` that cannot be opened.
     pub(crate) fn in_place_of(path: PathBuf) -> Self {
+        scrub::Scrub::remove_leftover(&path);
         Self { path: Some(path), ..Self::default() }
     }
 

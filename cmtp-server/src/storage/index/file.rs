@@ -131,6 +131,8 @@ impl RowsFile {
         changes: &Changes,
         position: IndexPosition,
     ) -> Result<(), WriteError> {
+        // The position must not get ahead of rows that are missing.
+        self.damage.check().map_err(WriteError::Postponed)?;
         self.drain()?;
         self.check_space(changes)?;
         catch_panic(|| {
