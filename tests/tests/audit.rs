@@ -335,12 +335,15 @@ fn a_file_without_entries_is_read_once() {
 fn a_layer_from_the_past_is_named_but_is_no_fault() {
     // [RCP-15]
     // Seconds between the commits that precede a read's entry, and that entry if its time is doubtful.
-    let cases: [(&[u64], Option<u64>); 6] = [
+    let cases: [(&[u64], Option<u64>); 9] = [
         (&[299], None),
         (&[200, 200], Some(5)),
         (&[86_400], Some(4)),
+        (&[1, 86_400], Some(5)),
+        (&[86_400, 299], Some(5)),
         (&[86_400, 200, 200], Some(6)),
         (&[200, 0, 200], Some(6)),
+        (&[200, 0, 200, 299], Some(7)),
         (&[200, 0, 200, 200, 200], Some(8)),
     ];
     for (later, entry) in cases {
