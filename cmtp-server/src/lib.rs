@@ -25,6 +25,7 @@
 //! node on several machines.
 
 mod access;
+mod bit_flip;
 mod builtin;
 mod clock;
 pub mod cluster;

@@ -163,9 +163,7 @@ impl Auditor {
         }
         // [AUD-5]
         let content = record.hidden.content(&entry.seal);
-        let has_bad_cores =
-            record.hidden.keys.has_cores() && record.hidden.cores(&entry.seal).is_none();
-        if !is_erased && (content.is_none() || has_bad_cores) {
+        if !is_erased && record.has_damaged_key() {
             self.findings.push(Finding::at(index, What::OtherRecord));
         }
         if matches!(entry.entry_type, EntryType::REDACTED | EntryType::FORGOTTEN) {

@@ -70,6 +70,21 @@ impl std::fmt::Debug for EncryptionKeys {
     }
 }
 
+impl Record {
+    /// Returns whether both of its keys decrypt their ciphertexts.
+    pub fn is_readable(&self) -> bool {
+        let Self { hidden, entry, .. } = self;
+        hidden.content(&entry.seal).is_some() && hidden.cores(&entry.seal).is_some()
+    }
+
+    /// Returns whether it has a key that does not decrypt it. Only a destroyed key means an erasure.
+    pub fn has_damaged_key(&self) -> bool {
+        let Self { hidden, entry, .. } = self;
+        hidden.keys.has_content() && hidden.content(&entry.seal).is_none()
+            || hidden.keys.has_cores() && hidden.cores(&entry.seal).is_none()
+    }
+}
+
 impl Hidden {
     /// The state that retention leaves: no keys and no ciphertexts.
     pub const EMPTIED: Self = Self {

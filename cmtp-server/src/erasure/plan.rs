@@ -43,7 +43,7 @@ pub struct Plan<'a> {
     pub(super) last_erasure: Option<u64>,
     /// The first message that cannot be read, and may therefore be the subject's.
     pub(super) unreadable: Option<JournalFault>,
-    /// The number of messages without a final entry, which no plan can select.
+    /// The number of messages without a final entry and of incomplete commits, which no plan can select.
     pub(super) unfinished: u64,
     /// The calls that would be erased if they had ended.
     pub(super) open_calls: Vec<OpenCall>,
@@ -143,7 +143,8 @@ impl<'a> Plan<'a> {
                 list.push(Selected { entry: entry.index, seal: entry.entry.seal, target });
             }
         })?;
-        plan.unfinished = check.open;
+        // [JRN-7] The next start may repair an incomplete commit.
+        plan.unfinished = check.open + u64::from(check.report.torn);
         plan.open_senders = unfinished.iter().filter_map(|it| senders.get(it).cloned()).collect();
         if subject.filter().is_some() {
             unfinished.retain(|begin| senders.contains_key(begin));

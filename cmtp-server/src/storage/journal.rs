@@ -38,6 +38,7 @@ mod scan;
 mod segment;
 mod signer;
 mod store;
+mod tail_repair;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests;
@@ -85,9 +86,7 @@ use crate::storage::journal::reserve::Reserve;
 pub use crate::storage::journal::scan::JournalReport;
 pub(crate) use crate::storage::journal::scan::JournalWalk;
 use crate::storage::journal::store::JournalStore;
-pub(crate) use crate::storage::journal::store::{
-    EntryBytes, UnreadableEntry, has_damaged_key, last_time,
-};
+pub(crate) use crate::storage::journal::store::{EntryBytes, UnreadableEntry, last_time};
 
 /// A node's journal. Closing it makes every entry durable.
 pub(crate) struct Journal {

@@ -125,7 +125,7 @@ fn check(data: &Data, output: Output) -> anyhow::Result<()> {
         ));
     }
     if report.torn {
-        lines.push("the end of the log is torn; no write in the torn part was acknowledged".into());
+        lines.push("the end of the log is torn, as after a crash; the node repairs or discards that commit at its next start".into());
     }
     output.print(&json, [lines, faults].concat().join("\n"))?;
     ensure!(

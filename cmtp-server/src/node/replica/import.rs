@@ -5,7 +5,7 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use cmtp_base::files::{Existing, sync_directory, write_whole};
-use cmtp_codec::journal::Commit;
+use cmtp_codec::journal::{Commit, Record};
 
 use crate::clock;
 use crate::config::{CLUSTER, INDEX};
@@ -14,7 +14,7 @@ use crate::node::recovery::replay;
 use crate::node::replica::{Replica, cleanup};
 use crate::storage::cluster::Export;
 use crate::storage::index::Index;
-use crate::storage::journal::{has_damaged_key, take_commit};
+use crate::storage::journal::take_commit;
 
 impl Replica {
     pub(super) fn export_commits(&self, from: u64) -> io::Result<Export> {
@@ -40,7 +40,7 @@ impl Replica {
             while !commits.is_empty() {
                 let commit = take_commit(&mut commits)?;
                 // An earlier release does not check this before it sends them.
-                if commit.pieces.iter().any(has_damaged_key) {
+                if commit.pieces.iter().any(Record::has_damaged_key) {
                     return Err(io::Error::other(format!(
                         "the leader's commit at entry {} has a damaged key",
                         commit.first

@@ -4,7 +4,6 @@ use cmtp_client::archive::{NodeArchive, Part, Shelf};
 use cmtp_codec::journal::{Commit, EncryptionKeys, Hidden, Record};
 
 use crate::storage::archive::UploadError;
-use crate::storage::journal::has_damaged_key;
 
 /// Replaces each key in `commits` that does not decrypt its record by the copy in `parts`, if that one does.
 ///
@@ -16,7 +15,7 @@ pub(super) fn repair_keys(
 ) -> Result<(), UploadError> {
     let records = commits.iter_mut().flat_map(|it| (it.first..).zip(&mut it.pieces));
     let mut unreadable = Vec::from_iter(records.filter(|(_, it)| is_unreadable(it)));
-    let damaged = unreadable.iter().filter(|(_, it)| has_damaged_key(it)).count();
+    let damaged = unreadable.iter().filter(|(_, it)| it.has_damaged_key()).count();
     for &part in parts {
         let mut own = unreadable.iter_mut().filter(|(index, _)| part.contains(*index)).peekable();
         if own.peek().is_none() {
@@ -35,7 +34,7 @@ pub(super) fn repair_keys(
         }
     }
     if damaged > 0 {
-        let left = unreadable.iter().filter(|(_, it)| has_damaged_key(it)).count();
+        let left = unreadable.iter().filter(|(_, it)| it.has_damaged_key()).count();
         let repaired_in_archive = damaged - left;
         tracing::error!(
             damaged,
@@ -47,9 +46,8 @@ pub(super) fn repair_keys(
 }
 
 /// Returns whether a record has a ciphertext that its key does not decrypt.
-fn is_unreadable(Record { hidden, entry, .. }: &Record) -> bool {
-    !hidden.content.is_empty()
-        && (hidden.content(&entry.seal).is_none() || hidden.cores(&entry.seal).is_none())
+fn is_unreadable(record: &Record) -> bool {
+    !record.hidden.content.is_empty() && !record.is_readable()
 }
 
 fn repair(Record { hidden, entry, .. }: &mut Record, keys: EncryptionKeys) {

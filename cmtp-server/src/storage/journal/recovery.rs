@@ -22,7 +22,7 @@ use crate::storage::journal::scan::{FileKind, check_contiguous, files, read_wal}
 use crate::storage::journal::segment::{ENTRIES, Segment};
 use crate::storage::journal::store::JournalStore;
 use crate::storage::journal::wal::{self, UNFINISHED, WAL, Wal};
-use crate::storage::journal::{JournalOpenError, JournalReport};
+use crate::storage::journal::{JournalOpenError, JournalReport, tail_repair};
 
 /// A locked journal after crash recovery, before its writer has started.
 pub(crate) struct RecoveredJournal {
@@ -67,8 +67,12 @@ impl RecoveredJournal {
                 continue;
             }
             check_contiguous(dir, first, WAL, report.entries)?;
-            let scanned = read_wal(dir, node, first)?;
+            let mut scanned = read_wal(dir, node, first)?;
             let file = OpenOptions::new().read(true).write(true).open(&path).map_err(io)?;
+            while scanned.torn && tail_repair::repair(&file, scanned.end).map_err(io)? {
+                tracing::warn!(file = %path.display(), "repaired a flipped bit; check the disk and the memory");
+                scanned = read_wal(dir, node, first)?;
+            }
             let size = discard_torn_tail(&file, &scanned).map_err(io)?;
             for (commit, _) in &scanned.commits {
                 store.log_opened(commit);
@@ -210,9 +214,9 @@ fn discard_torn_tail(file: &File, scanned: &Scanned) -> io::Result<u64> {
         return Ok(scanned.end);
     }
     if scanned.torn {
-        // [JRN-7] Nothing tells this from damage to a commit whose callers have their responses.
+        // [JRN-7] This looks the same as larger damage to a commit whose callers have their responses.
         tracing::warn!(
-            "discarded an incomplete last commit, as a crash can leave; a damaged disk has the same effect"
+            "discarded the journal's incomplete last commit; this is normal after a crash, but a damaged disk can cause it too"
         );
         file.set_len(scanned.end)?;
         allocate(file, scanned.end..size)?;

@@ -20,8 +20,8 @@ pub struct JournalReport {
     pub entries: u64,
     /// Total number of commits.
     pub commits: u64,
-    /// Whether the WAL ended in a torn commit, which was discarded. Nothing in it had been
-    /// acknowledged.
+    /// Whether the WAL ended in an incomplete commit, which was left out. Unless the disk has damaged it,
+    /// nothing in it had been acknowledged.
     pub torn: bool,
 }
 

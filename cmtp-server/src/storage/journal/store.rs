@@ -302,7 +302,7 @@ impl JournalStore {
     /// Fails if the piece of entry `index` has a key that does not decrypt it. No checksum covers the
     /// keys of a segment, and such a piece would otherwise be taken for an erased one.
     pub(crate) fn check_key(&self, index: u64, piece: &Record) -> io::Result<()> {
-        if !has_damaged_key(piece) {
+        if !piece.has_damaged_key() {
             return Ok(());
         }
         let error = io::Error::new(io::ErrorKind::InvalidData, "the key of a record is damaged");
@@ -394,13 +394,6 @@ impl RecentEntries {
         let entries: Vec<_> = self.entries.iter().skip(skip).take(max).copied().collect();
         (!entries.is_empty()).then_some(entries)
     }
-}
-
-/// Whether a piece has a key that does not decrypt it. Only a destroyed key means an erasure.
-pub(crate) fn has_damaged_key(piece: &Record) -> bool {
-    let Record { hidden, entry, .. } = piece;
-    hidden.keys.has_content() && hidden.content(&entry.seal).is_none()
-        || hidden.keys.has_cores() && hidden.cores(&entry.seal).is_none()
 }
 
 fn missing(index: u64) -> io::Error {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use cmtp_client::audit::{self, Next, RecordKeys};
-use cmtp_codec::journal::{Broken, Commit, HEADER, PREFIX, header, scan};
+use cmtp_codec::journal::{Broken, Commit, HEADER, PREFIX, framed, header, scan};
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry};
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
@@ -17,11 +17,13 @@ use super::messages::PendingRecord;
 use super::recovery::RecoveredJournal;
 use super::segment::Segment;
 use super::signer::CommitSigner;
+use super::tail_repair::flip_back;
 use super::wal::{self, LogFile, Wal};
 use super::{
     Draft, EntryBytes, Journal, JournalConfig, JournalMetrics, JournalOpenError, JournalReport,
     check_journal, hide,
 };
+use crate::bit_flip::flip;
 use crate::node_keys::NodeKeys;
 
 /// A disk that buffers writes until they are synced. A power cut loses any amount of the buffered
@@ -247,6 +249,54 @@ async fn fill(journal: &Journal, count: u64) -> Vec<Digest> {
         assert!(index >= number);
     }
     recorded
+}
+
+#[test]
+fn every_flipped_bit_of_a_commit_is_repaired_and_no_torn_write() {
+    // [JRN-7]
+    let key = key();
+    let disk = SimulatedDisk::new(&key);
+    acknowledge(&mut committer(&disk, &key), JournalMode::WAL);
+    let (commit, _) = scan(&disk.after_power_cut(0), &key.public(), 0).unwrap().commits.remove(0);
+    let mut good = Vec::new();
+    commit.encode(&mut good);
+    let end = framed(&good, 0).unwrap().end;
+    for bit in 0..end * 8 {
+        let mut tail = good.clone();
+        flip(&mut tail, bit);
+        assert_eq!((flip_back(&mut tail), &tail), (Some(bit / 8), &good), "bit {bit}");
+    }
+    for cut in 0..end {
+        let mut tail = good.clone();
+        tail[cut..].fill(0);
+        assert!(flip_back(&mut tail).is_none() || tail == good, "zeros from {cut}");
+        assert_eq!(flip_back(&mut good[..cut].to_vec()), None, "cut at {cut}");
+    }
+    // The checksum matches after the flip, but the records do not decrypt.
+    let mut unreadable = commit;
+    unreadable.pieces[0].hidden.keys.0[0] ^= 1;
+    unreadable.encode(&mut good);
+    flip(&mut good, PREFIX * 8);
+    assert_eq!(flip_back(&mut good), None);
+}
+
+#[tokio::test]
+async fn a_last_commit_with_a_flipped_bit_survives_a_restart() {
+    // [JRN-7]
+    let dir = tempfile::tempdir().unwrap();
+    let (journal, ..) = open(dir.path());
+    let recorded = fill(&journal, 3).await;
+    drop(journal);
+    let path = wal::path(dir.path(), 0, "wal");
+    let good = std::fs::read(&path).unwrap();
+    let end = scan(&good.clone().into(), &key().public(), 0).unwrap().end as usize;
+    for (mask, kept) in [(0b01, 3), (0b11, 2)] {
+        let mut bad = good.clone();
+        bad[end - 200] ^= mask;
+        std::fs::write(&path, bad).unwrap();
+        let (_journal, report, seals) = open(dir.path());
+        assert_eq!((&seals[..], report.torn), (&recorded[..kept], kept == 2));
+    }
 }
 
 #[tokio::test]

@@ -3,11 +3,12 @@
 use std::sync::Mutex;
 use std::{fs, thread};
 
+use cmtp_codec::journal::scan;
 use cmtp_codec::{Digest, LogInclusion, Unverified, Verdict};
 use cmtp_spec::{FieldIndex, Step};
 use cmtp_tests::clock::Clock;
 use cmtp_tests::witness::until;
-use cmtp_tests::{OutputExt, reserve_port};
+use cmtp_tests::{OutputExt, assert_has, files, reserve_port};
 
 use super::super::client::Call;
 use super::super::scene::response_body;
@@ -292,6 +293,26 @@ fn an_erasure_fails_while_a_call_of_the_user_is_unfinished() {
     public.scene.node.restart();
     public.scene.node.cmtpd(&ERASE_ADA).succeeded();
     assert!(!public.scene.journal_has("private"));
+}
+
+#[test]
+fn an_erasure_fails_until_the_node_has_repaired_its_last_commit() {
+    // [JRN-7]
+    let mut public = Public::new("");
+    public.link(&public.call("GET /private"));
+    let node = &mut public.scene.node;
+    node.kill();
+    let wal = files(&node.data().join("journal"), &["wal"]).remove(0);
+    let mut bytes = fs::read(&wal).unwrap();
+    let end = scan(&bytes.clone().into(), &node.did.parse().unwrap(), 0).unwrap().end;
+    bytes[end as usize - 200] ^= 1;
+    fs::write(&wal, bytes).unwrap();
+    assert_has(&node.cmtpd(&ERASE_ADA).exited(1).err(), &["start it so that it closes them"]);
+    node.restart();
+    assert!(public.scene.journal_has("private"));
+    public.scene.node.cmtpd(&ERASE_ADA).succeeded();
+    assert!(!public.scene.journal_has("private"));
+    public.scene.audit();
 }
 
 #[test]

@@ -16,7 +16,6 @@ use cmtp_spec::{EntryType, KeyUse, limits};
 use crate::gateway::link::Link;
 use crate::gateway::proofs::journal::archived::{ArchiveReader, ArchivedRecords};
 use crate::gateway::proofs::journal::journalled::JournalRecords;
-use crate::storage::journal::has_damaged_key;
 
 /// A request for a proof, whose MAC is valid.
 pub(super) struct Query {
@@ -161,7 +160,7 @@ impl Pieces {
     fn append(&mut self, record: &Record, frames: &mut BytesMut) -> Result<(), Missing> {
         let (hidden, seal) = (&record.hidden, &record.entry.seal);
         let Some((content, cores)) = hidden.content(seal).zip(hidden.cores(seal)) else {
-            return Err(if has_damaged_key(record) {
+            return Err(if record.has_damaged_key() {
                 damaged("a key is damaged")
             } else {
                 Missing::Erased

@@ -1,0 +1,60 @@
+//! [JRN-7] The repair of a flipped bit at the end of a write-ahead log (WAL).
+//!
+//! After a crash, no later commit confirms the last one. Damage to it would pass for a torn write, and
+//! recovery would discard calls whose responses have been sent.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+
+use bytes::Bytes;
+use cmtp_codec::journal::{Commit, PREFIX, Record, body_length, framed, is_unwritten};
+
+use crate::bit_flip::{flip, locate};
+
+/// Repairs the incomplete commit at the offset `at`, if only one of its bits is wrong. Returns whether it has.
+pub(super) fn repair(file: &File, at: u64) -> io::Result<bool> {
+    let length = file.metadata()?.len().saturating_sub(at);
+    let mut tail = vec![0; usize::try_from(length).map_err(io::Error::other)?];
+    file.read_exact_at(&mut tail, at)?;
+    let Some(byte) = flip_back(&mut tail) else { return Ok(false) };
+    file.write_all_at(&tail[byte..=byte], at + byte as u64)?;
+    file.sync_data()?;
+    Ok(true)
+}
+
+/// Flips the one bit that makes the first commit of `tail` intact, and returns the offset of its byte.
+pub(super) fn flip_back(tail: &mut [u8]) -> Option<usize> {
+    let in_body = suspect_in_body(tail);
+    for bit in (0..PREFIX.min(tail.len()) * 8).chain(in_body) {
+        flip(tail, bit);
+        if is_intact(tail) {
+            return Some(bit / 8);
+        }
+        flip(tail, bit);
+    }
+    None
+}
+
+/// Returns the bit of the body that the checksum points to.
+fn suspect_in_body(tail: &[u8]) -> Option<usize> {
+    let end = PREFIX.checked_add(usize::try_from(body_length(tail)?).ok()?)?;
+    let (crc, covered) = tail.get(CRC_OFFSET..end)?.split_first_chunk()?;
+    // The search is slow, and a ciphertext has no such run of zeros.
+    if covered.as_chunks::<SECTOR>().0.iter().any(|it| is_unwritten(it)) {
+        return None;
+    }
+    let bit = locate(crc32fast::hash(covered) ^ u32::from_be_bytes(*crc), covered.len())?;
+    Some((CRC_OFFSET + crc.len()) * 8 + bit)
+}
+
+/// The checksum alone is too weak here, because the flip was chosen to satisfy it.
+fn is_intact(tail: &[u8]) -> bool {
+    let commit = framed(tail, 0).and_then(|it| Commit::decode(Bytes::copy_from_slice(&tail[it])));
+    commit.is_some_and(|it| it.pieces.iter().all(Record::is_readable))
+}
+
+/// The checksum follows the magic number, and covers the rest of the commit.
+const CRC_OFFSET: usize = 8;
+/// The smallest unit that a disk writes.
+const SECTOR: usize = 512;
