@@ -135,7 +135,7 @@ fn write_api_keys(entry: &str, data: &Path) -> io::Result<()> {
     for (api, keys) in api_keys_of(entry).map_err(io::Error::other)?.into_iter().flatten() {
         let file = ApiKeyFile::in_node(data, &api.parse().map_err(io::Error::other)?);
         fs::create_dir_all(directory_of(file.path()))?;
-        write_whole(file.path(), &serde_json::to_vec_pretty(&keys)?, Existing::Replace)?;
+        write_whole(file.path(), &ApiKeyFile::encode(&keys)?, Existing::Replace)?;
     }
     Ok(())
 }

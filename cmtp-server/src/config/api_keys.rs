@@ -1,5 +1,6 @@
 //! The API keys of one API, and their file. Only their hashes are stored.
 
+mod checksum;
 mod fault;
 mod file;
 
@@ -40,6 +41,9 @@ pub struct ApiKey {
     /// The time of the last change of the groups, in microseconds since 1970. A restore keeps the newest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) changed: Option<u64>,
+    /// A CRC-32 of `name`, `created` and `since`. Outside a file, only a damaged entry has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    checksum: Option<u32>,
 }
 
 impl ApiKey {
@@ -158,6 +162,8 @@ impl ApiKey {
     ) -> Result<(Self, String), ApiKeyError> {
         match Vec::from_iter(keys.iter().filter(|key| key.name == name))[..] {
             [] => Err(ApiKeyError::Unknown(name.to_owned())),
+            // The new key would have the damaged name and a good checksum.
+            [first] if first.is_damaged() => Err(ApiKeyError::Damaged(name.to_owned())),
             [first] => {
                 let groups = first.groups.clone();
                 let since = first.since();
@@ -220,6 +226,7 @@ impl ApiKey {
             sha256: format!("{}{suffix}", Self::hash(secret.as_bytes())),
             since: Some(since),
             changed: None,
+            checksum: None,
         };
         keys.push(key.clone());
         Ok((key, secret))
@@ -265,6 +272,9 @@ pub enum ApiKeyError {
     /// The user has no second key.
     #[error("{0} has only one key; add its replacement first: cmtpd api-key add {0} --next")]
     HasOne(String),
+    /// The user's entry is damaged.
+    #[error("the entry of {0} is damaged; see `cmtpd api-key list`")]
+    Damaged(String),
     /// The system provides no random numbers.
     #[error(transparent)]
     Randomness(#[from] entropy::NoEntropy),

@@ -30,6 +30,10 @@ enum Cause {
         "entry {number} ({user}) has the same sha256, but another name, other groups or another expiry"
     )]
     Ambiguous { number: usize, user: String },
+    #[error(
+        "one bit has changed since cmtpd wrote it (if that was your edit, delete the entry's checksum)"
+    )]
+    Damaged,
 }
 
 impl ApiKeyFault {
@@ -42,6 +46,8 @@ impl ApiKeyFault {
                 Cause::Names(error)
             } else if !is_hash(&key.sha256) {
                 Cause::Hash(key.sha256.clone())
+            } else if key.is_damaged() {
+                Cause::Damaged
             } else if let Some(&rival) = rivals.get(&index) {
                 Cause::Ambiguous { number: rival + 1, user: keys[rival].user().id }
             } else {
@@ -115,6 +121,7 @@ mod tests {
             created: 0,
             since: None,
             changed: None,
+            checksum: None,
             sha256: digit.repeat(64),
         }
     }

@@ -56,8 +56,10 @@ impl ApiKeyFile {
             Err(error) if error.is_missing() => return Ok(Vec::new()),
             text => text?,
         };
-        serde_json::from_str(&text)
-            .map_err(|source| ApiKeyError::Invalid { path: self.path.clone(), source })
+        let mut keys: Vec<ApiKey> = serde_json::from_str(&text)
+            .map_err(|source| ApiKeyError::Invalid { path: self.path.clone(), source })?;
+        keys.iter_mut().for_each(ApiKey::drop_checksum);
+        Ok(keys)
     }
 
     /// Returns the file of `api` in the data directory of a node.
@@ -159,26 +161,35 @@ impl ApiKeyFile {
         let directory = File::open(directory_of(&self.path)).map_err(|error| self.io(error))?;
         directory.lock().map_err(|error| self.io(error))?;
         let mut keys = read()?;
+        let count = keys.len();
         let result = change(&mut keys)?;
-        let json = serde_json::to_vec_pretty(&keys).map_err(|error| self.io(error.into()))?;
+        let json = Self::encode(&keys).map_err(|error| self.io(error))?;
         if json.len() as u64 > FILE_MAX {
             return Err(ApiKeyError::Full);
         }
-        let written = write_whole(&self.path, &json, Existing::Replace);
-        written.or_else(|error| self.shrink_in_place(json, error)).map_err(|it| self.io(it))?;
+        let written = write_whole(&self.path, &json, Existing::Replace).or_else(|error| {
+            if keys.len() <= count { self.shrink_in_place(&keys, error) } else { Err(error) }
+        });
+        written.map_err(|error| self.io(error))?;
         std::thread::sleep(Self::CHECK_INTERVAL);
         Ok(result)
     }
 
+    /// Returns the content of a file with `keys`.
+    pub(crate) fn encode(keys: &[ApiKey]) -> io::Result<Vec<u8>> {
+        encode_within(keys, FILE_MAX)
+    }
+
     /// Overwrites the file with shorter content, so that a full disk can't keep a leaked key in force.
     /// A crash meanwhile leaves an invalid file, which admits nobody.
-    fn shrink_in_place(&self, mut json: Vec<u8>, error: io::Error) -> io::Result<()> {
+    fn shrink_in_place(&self, keys: &[ApiKey], error: io::Error) -> io::Result<()> {
         let is_full = matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
-        let length = fs::metadata(&self.path).map_or(0, |it| it.len() as usize);
-        if !is_full || json.len() >= length {
+        let length = fs::metadata(&self.path).map_or(0, |it| it.len());
+        let mut json = encode_within(keys, length.saturating_sub(1))?;
+        if !is_full || json.len() as u64 >= length {
             return Err(error);
         }
-        json.resize(length, b' ');
+        json.resize(length as usize, b' ');
         let mut file = File::options().write(true).open(&self.path)?;
         file.write_all(&json)?;
         file.sync_all()
@@ -187,4 +198,10 @@ impl ApiKeyFile {
     fn io(&self, source: io::Error) -> ApiKeyError {
         ApiKeyError::Io { path: self.path.clone(), source }
     }
+}
+
+/// Omits the checksums if the JSON would exceed `max` bytes, so that a file without them can still be changed.
+fn encode_within(keys: &[ApiKey], max: u64) -> io::Result<Vec<u8>> {
+    let json = serde_json::to_vec_pretty(&Vec::from_iter(keys.iter().map(ApiKey::with_checksum)))?;
+    Ok(if json.len() as u64 <= max { json } else { serde_json::to_vec_pretty(keys)? })
 }

@@ -10,6 +10,7 @@ use cmtp_client::archive::{Archive, ArchiveError, NodeArchive, Object, Tag};
 use cmtp_codec::Digest;
 
 use crate::clock;
+use crate::config::ApiKeyFile;
 use crate::node::archive::secrets::{ApiSecrets, ArchivedSecrets, Secrets, SingleReport};
 use crate::node::archive::signed::Signed;
 use crate::node::archive::{ArchiveState, KeysAt};
@@ -199,7 +200,7 @@ impl Reporter {
         self.apis
             .retain(|old| !keys.is_member() && !files.iter().any(|it| it.0.is_of(old.keys.api())));
         for (keys, entries) in files {
-            let file = serde_json::to_vec_pretty(&entries).map_err(io::Error::other)?;
+            let file = ApiKeyFile::encode(&entries)?;
             self.apis.push(ApiSecrets { keys, file: Encrypted::to(&self.own.did, &file)? });
         }
         stored.number = clock::now().max(stored.number.saturating_add(1));

@@ -1,0 +1,95 @@
+//! The checksum of an entry in a file of API keys.
+//!
+//! It covers the fields that tell whose key it is. [DOR-43] The journal records each change of the others.
+//!
+//! Operators and their scripts may edit entries without updating it. So only a difference of one bit counts as
+//! damage. Larger damage hardly ever leaves valid JSON.
+
+use crate::bit_flip;
+use crate::config::api_keys::ApiKey;
+
+impl ApiKey {
+    /// Returns whether one bit of the entry has changed since its checksum was written.
+    pub(super) fn is_damaged(&self) -> bool {
+        self.checksum.is_some_and(|stored| {
+            let covered = self.covered();
+            bit_flip::locate(stored ^ crc32fast::hash(&covered), covered.len()).is_some()
+        })
+    }
+
+    /// Returns the entry as a file has it. A damaged entry stays damaged.
+    pub(super) fn with_checksum(&self) -> Self {
+        let stored = self.checksum.filter(|_| self.is_damaged());
+        let checksum = stored.unwrap_or_else(|| crc32fast::hash(&self.covered()));
+        Self { checksum: Some(checksum), ..self.clone() }
+    }
+
+    /// Drops the checksum of an entry that is not damaged, so that it cannot become outdated in memory.
+    pub(super) fn drop_checksum(&mut self) {
+        self.checksum = self.checksum.filter(|_| self.is_damaged());
+    }
+
+    fn covered(&self) -> Vec<u8> {
+        format!("{} {} {}", self.name, self.created, self.since.unwrap_or(0)).into_bytes()
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::fs;
+
+    use super::*;
+    use crate::config::api_keys::ApiKeyFile;
+
+    /// Returns a file with one key, that key and the file's text.
+    fn written(dir: &tempfile::TempDir) -> (ApiKeyFile, ApiKey, String) {
+        let file = ApiKeyFile::new(dir.path().join(ApiKeyFile::NAME));
+        let groups = BTreeSet::from(["tier2".to_owned()]);
+        let add = |keys: &mut _| ApiKey::add_until(keys, "ada", groups, Some(4_000_000_000));
+        let (key, _) = file.change(add).unwrap();
+        let text = fs::read_to_string(file.path()).unwrap();
+        (file, key, text)
+    }
+
+    #[test]
+    fn no_flipped_bit_admits_another_user() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, key, text) = written(&dir);
+        assert_eq!(file.list().unwrap(), std::slice::from_ref(&key));
+        for bit in 0..text.len() * 8 {
+            let mut bytes = text.clone().into_bytes();
+            bit_flip::flip(&mut bytes, bit);
+            fs::write(file.path(), &bytes).unwrap();
+            for admitted in file.list().unwrap_or_default() {
+                assert_eq!(admitted.name, key.name, "bit {bit}");
+                assert!(admitted.since() >= key.since(), "bit {bit}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_edit_counts_and_damage_outlasts_other_changes() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, _, text) = written(&dir);
+        let names = || Vec::from_iter(file.list().unwrap().into_iter().map(|it| it.name));
+        let add_bob = || file.change(|keys| ApiKey::add(keys, "bob", BTreeSet::new())).unwrap();
+
+        fs::write(file.path(), text.replace("\"ada\"", "\"eve\"")).unwrap();
+        add_bob();
+        assert_eq!(names(), ["eve", "bob"]);
+        let edited = fs::read_to_string(file.path()).unwrap();
+        fs::write(file.path(), edited.replace("\"eve\"", "\"eva\"")).unwrap();
+        assert_eq!(names(), ["bob"]);
+
+        fs::write(file.path(), text.replace("\"ada\"", "\"adA\"")).unwrap();
+        add_bob();
+        file.change(|keys| ApiKey::set_groups(keys, "adA", &BTreeSet::new())).unwrap();
+        file.change(|keys| ApiKey::add_next_until(keys, "adA", None)).unwrap_err();
+        assert_eq!(names(), ["bob"]);
+
+        fs::write(file.path(), text.replace("tier2", "tier3")).unwrap();
+        assert_eq!(names(), ["ada"]);
+    }
+}
