@@ -108,6 +108,9 @@ impl Node {
         let (index, recovered) = read(config, &found, &keys)?;
         let RecoveredState { notes, grants, erased, unfinished } = recovered;
         policies.check(notes.policy)?;
+        if let Err(error) = NodeKeys::add_checksum(&config.data) {
+            tracing::warn!(%error, "can't add a checksum to the node's keys");
+        }
         let journal = JournalConfig {
             folder,
             segment_bytes: config.journal.segment_bytes,

@@ -238,6 +238,18 @@ impl NodeKeys {
         OnlineKeys::load(data)?.ok_or_else(lost)?.write(data, true, Existing::Replace)
     }
 
+    /// Adds the checksum to the keys that an older release has left in the data directory `data` of a single node.
+    pub(crate) fn add_checksum(data: &Path) -> Result<(), NodeKeysError> {
+        let path = data.join(FILE);
+        let text = fs::read_to_string(&path)
+            .map_err(|source| NodeKeysError::Io { path: path.clone(), source })?;
+        if text.lines().any(|line| line.ends_with(CHECKSUM)) {
+            return Ok(());
+        }
+        let _lock = lock(data)?;
+        OnlineKeys::load(data)?.ok_or(NodeKeysError::Lost { path })?.save(data, Existing::Replace)
+    }
+
     /// Lets the single node in the data directory `data` take duplex calls. Older releases then do not
     /// start on it. A running node picks this up.
     ///

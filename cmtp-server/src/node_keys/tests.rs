@@ -12,6 +12,8 @@ use data_encoding::HEXLOWER;
 
 use super::*;
 use crate::clock;
+use crate::config::Config;
+use crate::node::Node;
 
 const SEED: [u8; 32] = [7; 32];
 
@@ -81,8 +83,8 @@ fn a_file_that_holds_no_keys_is_not_overwritten() {
     }
 }
 
-#[test]
-fn a_changed_digit_of_any_key_or_secret_is_noticed() {
+#[tokio::test]
+async fn a_changed_digit_of_any_key_or_secret_is_noticed() {
     let data = legacy_dir();
     load(data.path());
     let path = data.path().join(online::FILE);
@@ -98,6 +100,8 @@ fn a_changed_digit_of_any_key_or_secret_is_noticed() {
     let earlier = Vec::from_iter(text.lines().filter(|it| !it.ends_with(" checksum")));
     fs::write(&path, earlier.join("\n")).unwrap();
     NodeKeys::load(data.path()).unwrap();
+    Node::open(&Config::new(data.path())).await.unwrap();
+    assert_eq!(fs::read_to_string(&path).unwrap(), text);
 }
 
 #[test]
