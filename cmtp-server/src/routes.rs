@@ -31,7 +31,9 @@ use crate::service::Services;
 use crate::service::adapter::Adapter;
 use crate::service::input::DuplexKind;
 use crate::service::plan::{Endpoint, Plan, Planner, Request, Role};
-use crate::upstream::http::{HttpService, UpstreamMetrics, external};
+use crate::upstream::http::external::check_no_token;
+pub(crate) use crate::upstream::http::external::has_token;
+use crate::upstream::http::{HttpService, UpstreamMetrics};
 use crate::upstream::nats;
 
 /// The route table. The first route that matches a target wins.
@@ -373,7 +375,7 @@ impl Route {
 
     /// [HTP-47] Rejects a request to another party's API that has a token outside its secret headers.
     pub(crate) fn check_no_token(&self, origin: &Layer, issuers: &Issuers) -> Result<(), Refusal> {
-        if self.is_external { external::check_no_token(origin, issuers) } else { Ok(()) }
+        if self.is_external { check_no_token(origin, issuers) } else { Ok(()) }
     }
 
     /// [MSH-14] Rejects a forwarded request that the route does not serve.

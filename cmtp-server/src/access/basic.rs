@@ -3,11 +3,10 @@
 use std::sync::LazyLock;
 
 use data_encoding::{BASE64_NOPAD, Encoding};
-use hyper::header::HeaderValue;
 
 /// Returns the decoded name and password of `Basic` authentication.
-pub(crate) fn basic_credentials(value: &HeaderValue) -> Option<Vec<u8>> {
-    let (scheme, encoded) = value.as_bytes().split_at_checked("Basic".len())?;
+pub(crate) fn basic_credentials(value: impl AsRef<[u8]>) -> Option<Vec<u8>> {
+    let (scheme, encoded) = value.as_ref().split_at_checked("Basic".len())?;
     if !scheme.eq_ignore_ascii_case(b"Basic") || !encoded.first()?.is_ascii_whitespace() {
         return None;
     }

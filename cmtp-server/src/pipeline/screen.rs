@@ -21,7 +21,7 @@ use crate::pipeline::live::LiveConfig;
 use crate::pipeline::resolve::final_target;
 use crate::pipeline::{forward, withhold};
 use crate::refusal::{Refusal, upload_too_large};
-use crate::routes::Route;
+use crate::routes::{Route, has_token};
 use crate::storage::quota::Payer;
 
 /// The result of the checks.
@@ -67,6 +67,7 @@ impl Denials {
             route.and_then(|it| exposed_secret(it, origin).or_else(|| plain_mcp_call(it, origin)));
         let unrecorded = outdated.or_else(|| exposed_link(origin));
         let unrecorded = unrecorded.or_else(|| exposed_token(live, route, admission, origin));
+        let unrecorded = unrecorded.or_else(|| exposed_to_peer(live, admission, origin));
         let is_remote = admission.token_accepted && !credentials.is_in_node;
         let unrecorded = unrecorded.or_else(|| is_remote.then(|| exposed_to_door(live, origin))?);
         let Some(user) = user else { return Screened { unrecorded, ..Screened::default() } };
@@ -186,6 +187,16 @@ pub(super) fn exposed_token(
     let named = admission.outcome.as_ref().ok().and_then(|it| final_target(live, &it.target));
     let route = named.map_or(route, |target| live.routes.find(&target))?;
     route.check_no_token(origin, &live.issuers).err()
+}
+
+/// [MSH-6] Rejects a token on the way to a peer. Only the peer knows whether its route is external.
+fn exposed_to_peer(live: &LiveConfig, admission: &Admission, origin: &Layer) -> Option<Refusal> {
+    let is_exposed = live.issuers.has_bearers()
+        && admission.token_accepted
+        && ForwardedTarget::of(origin).is_some()
+        && has_token(origin, &live.issuers, |_| true);
+    let detail = "the peer would get your token; remove it from the URL and the headers";
+    is_exposed.then(|| Refusal::bad_request(detail))
 }
 
 /// [WHD-5] Rejects a call to a withheld path through a separate shared door, which would store all of it.

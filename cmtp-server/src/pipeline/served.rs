@@ -101,9 +101,10 @@ async fn serve_peer(
     // [MSH-13] The payer of a link is the peer.
     let peer = exchange.credentials.peer.and_then(|did| iam.peers.get(&did));
     exchange.credentials.payer.set_daily_max(peer.and_then(|peer| peer.settings.journal_max));
-    let route = exchange.live.routes.find(request.target);
+    let live = exchange.live;
+    let route = live.issuers.has_bearers().then(|| live.routes.find(request.target)).flatten();
     // A request that is rejected anyway keeps its reason.
-    let exposed = exposed_token(exchange.live, route, &admission, request.origin)
+    let exposed = exposed_token(live, route, &admission, request.origin)
         .map(|refusal| admission.outcome.as_ref().err().cloned().unwrap_or(refusal));
     // [ERA-5] Erased content must not enter the journal again.
     let unrecorded = is_erased.then(erased).or(exposed);

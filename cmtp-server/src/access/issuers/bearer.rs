@@ -7,7 +7,6 @@ use cmtp_codec::http::DoorUser;
 use cmtp_policy::User;
 use cmtp_spec::{binding, limits};
 use data_encoding::BASE64URL_NOPAD;
-use hyper::header::HeaderValue;
 use percent_encoding::percent_decode;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -107,8 +106,8 @@ impl Issuers {
     }
 
     /// Like [`Self::has_token_in`], but also searches the credentials of `Basic` authentication.
-    pub(crate) fn has_token_in_header(&self, value: &HeaderValue) -> bool {
-        self.has_token_in(value.as_bytes())
+    pub(crate) fn has_token_in_header(&self, value: &[u8]) -> bool {
+        self.has_token_in(value)
             || basic_credentials(value).is_some_and(|it| self.has_token_in(&it))
     }
 

@@ -52,8 +52,8 @@ pub(super) fn check_no_key(
 pub(super) fn check_no_token(headers: &HeaderMap, issuers: &Issuers) -> Result<(), Problem> {
     let mut secrets =
         headers.iter().filter(|(name, _)| *name != header::COOKIE && is_secret(name.as_str(), &[]));
-    let is_found =
-        issuers.has_bearers() && secrets.any(|(_, value)| issuers.has_token_in_header(value));
+    let is_found = issuers.has_bearers()
+        && secrets.any(|(_, value)| issuers.has_token_in_header(value.as_bytes()));
     if is_found {
         Err(unauthorized("send the token only as `Authorization: Bearer …`"))
     } else {

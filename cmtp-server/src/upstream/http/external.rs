@@ -11,17 +11,21 @@ use crate::upstream::http::request::bad;
 
 /// [HTP-47] Rejects a token in the part of a request that the provider would get and the journal would store.
 pub(crate) fn check_no_token(origin: &Layer, issuers: &Issuers) -> Result<(), Refusal> {
-    let is_sent = |field: &&Field| match header_name(field) {
-        Some(name) => !is_internal(name),
+    match has_token(origin, issuers, |name| !is_internal(name)) {
+        true => Err(bad("the provider would get your token; send it only in Authorization")),
+        false => Ok(()),
+    }
+}
+
+/// Returns whether a request has a token in its URL, or in a stored header whose name passes `is_searched`.
+pub(crate) fn has_token(origin: &Layer, issuers: &Issuers, is_searched: fn(&str) -> bool) -> bool {
+    let is_wanted = |field: &&Field| match header_name(field) {
+        Some(name) => is_searched(name),
         None => [binding::HTTP_PATH, binding::HTTP_QUERY].contains(&field.name.as_str()),
     };
     let target = origin.text(FieldIndex::TARGET).unwrap_or_default();
-    if issuers.has_token_in(target.as_bytes())
-        || origin.fields().filter(is_sent).any(|field| issuers.has_token_in(&field.value))
-    {
-        return Err(bad("the provider would get your token; send it only in Authorization"));
-    }
-    Ok(())
+    issuers.has_token_in(target.as_bytes())
+        || origin.fields().filter(is_wanted).any(|field| issuers.has_token_in_header(&field.value))
 }
 
 /// [HTP-47] Removes the caller's credentials that are not meant for the provider. `has_own` is whether the
@@ -32,9 +36,9 @@ pub(super) fn remove_credentials(headers: &mut HeaderMap, has_own: bool, issuers
         // Login proxies set it, but it is also the credential of some providers.
         headers.remove("x-access-token");
     }
-    let with_token = headers
-        .iter()
-        .filter(|(name, value)| !is_internal(name.as_str()) && issuers.has_token_in_header(value));
+    let with_token = headers.iter().filter(|(name, value)| {
+        !is_internal(name.as_str()) && issuers.has_token_in_header(value.as_bytes())
+    });
     for name in with_token.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
         headers.remove(name);
     }

@@ -12,7 +12,7 @@ use cmtp_tests::issuer::{issuer, keys_of, sign};
 use cmtp_tests::mesh::Mesh;
 use cmtp_tests::wire::now;
 use cmtp_tests::witness::until;
-use cmtp_tests::{Home, OutputExt, assert_has};
+use cmtp_tests::{Home, Node, OutputExt, assert_has};
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 
@@ -154,6 +154,7 @@ fn the_provider_gets_no_credential_that_is_meant_for_the_node() {
         }
         for call in [
             bob().header("x-user", &ours),
+            bob().header("x-user", &format!("Basic {}", BASE64.encode(ours.as_bytes()))),
             public.hosted_call(&format!("GET /?key={ours}")),
             public.hosted_call(&format!("POST /?next=%2F%3Fkey%3D{ours}")),
             public.hosted_call(&format!("GET /keys/{ours}")),
@@ -189,12 +190,19 @@ fn the_provider_gets_no_credential_that_is_meant_for_the_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_in_a_forwarded_call_is_neither_sent_nor_stored() {
-    // [HTP-47]
+    // [HTP-47] [MSH-6]
+    forward_token(false, "the provider would get your token").await;
+    forward_token(true, "the peer would get your token").await;
+}
+
+async fn forward_token(is_known_to_forwarder: bool, error: &str) {
     let (files, upstream) = (Home::empty(), Upstream::start());
     let jwks = files.file("jwks");
     fs::write(&jwks, keys_of(1)).unwrap();
+    let issuer = issuer(jwks.to_str().unwrap());
     let route = SHOP.replace("UPSTREAM", &upstream.url()) + "peers = true\nexternal = true\n";
-    let mesh = Mesh::with_bank(&(route + &issuer(jwks.to_str().unwrap()))).await;
+    let forwarder = Node::start(if is_known_to_forwarder { &issuer } else { "" });
+    let mesh = Mesh::of(forwarder, Node::start(&(route + &issuer))).await;
     let mut command = mesh.ada.command();
     command.args(["door", &mesh.shop.url(""), "--token", &mesh.token, "--for", "@bank/shop"]);
     command.args(["--write", "0xS:shop:**"]);
@@ -203,16 +211,15 @@ async fn a_token_in_a_forwarded_call_is_neither_sent_nor_stored() {
     for method in ["GET", "POST"] {
         let response = Call::new(&format!("{method} /?key={token}")).to(&door);
         assert_eq!(response.status(), 400, "{response}");
-        assert_has(&response.to_string(), &["the provider would get your token"]);
+        assert_has(&response.to_string(), &[error]);
     }
     assert_eq!(Call::new("POST /last").to(&door).status(), 200);
     upstream.take_one();
-    let data = mesh.bank.data().to_str().unwrap();
-    let is_stored =
-        |text| !mesh.ada.cmtp(["audit", "grep", data, "--text", text]).stdout.is_empty();
-    assert!(is_stored("/last") && !is_stored(&token));
-    for node in [&mesh.shop, &mesh.bank] {
+    for (node, is_known) in [(&mesh.shop, is_known_to_forwarder), (&mesh.bank, true)] {
         let data = node.data().to_str().unwrap();
+        let is_stored =
+            |text| !mesh.ada.cmtp(["audit", "grep", data, "--text", text]).stdout.is_empty();
+        assert!(is_stored("/last") && is_stored(&token) != is_known);
         mesh.ada.cmtp(["audit", "verify", data, "--pin", &node.did]).succeeded();
     }
 }
