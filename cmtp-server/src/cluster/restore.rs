@@ -20,7 +20,7 @@ use cmtp_client::archive::{Archive, BucketUrl, NodeArchive};
 use cmtp_client::audit::AuditError;
 use cmtp_codec::fleet::Certificate;
 use cmtp_codec::{Mark, PublicKey};
-use cmtp_spec::{KeyUse, SECOND, limits};
+use cmtp_spec::KeyUse;
 
 use crate::clock;
 use crate::cluster::recover::Survivor;
@@ -277,7 +277,7 @@ impl Restore<'_> {
             has_archived_removals,
             warnings: extended.warnings.into_iter().chain(clock_warning(last_entry)).collect(),
             api_keys: Certificate::of(keys.list()).is_none().then(|| working_api_keys(staging)),
-            api_keys_until: removed.keys_until.filter(|it| !is_in_future(*it)),
+            api_keys_until: removed.keys_until.filter(|it| !clock::is_in_future(*it)),
             unconfirmed_api_keys,
             removed_api_keys,
             dropped_api_keys,
@@ -417,13 +417,9 @@ fn unconfirmed_warning(keys: &[String], are_kept: bool) -> Option<String> {
 
 /// Warns if the operator would repeat too few changes, because the node's clock has been ahead.
 fn clock_warning(last_entry: u64) -> Option<String> {
-    is_in_future(last_entry).then(|| {
+    clock::is_in_future(last_entry).then(|| {
         "the last entry is dated in the future; repeat each change since the data was last saved, whatever time is shown here".to_owned()
     })
-}
-
-fn is_in_future(time: u64) -> bool {
-    time > clock::now().saturating_add(limits::CLOCK_SKEW_MAX * SECOND)
 }
 
 /// Signs a list that replaces all lost ones, and returns its number.

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_codec::{Digest, ListedKey};
-use cmtp_spec::{EntryType, SECOND, limits};
+use cmtp_spec::EntryType;
 
 use crate::access::issuers::Issuers;
 use crate::access::listener_policy::ListenerPolicy;
 use crate::builtin::names::Names;
-use crate::clock::now;
+use crate::clock::{is_in_future, now};
 use crate::config::{self, Config};
 use crate::node::Node;
 use crate::node::archive::ArchiveState;
@@ -215,9 +215,8 @@ pub(super) fn log_websocket_apis(config: &Config, keys: &NodeKeys) {
 
 /// Returns a warning if the clock is earlier than the last entry of `journal`.
 pub(super) fn clock_warning(journal: &Journal) -> Option<String> {
-    let (now, last) = (now(), journal.last_time());
-    let is_behind = last > now.saturating_add(limits::CLOCK_SKEW_MAX * SECOND);
-    is_behind.then(|| clock_behind(now, last))
+    let last = journal.last_time();
+    is_in_future(last).then(|| clock_behind(now(), last))
 }
 
 /// Builds the runtime state for `config`. Existing identity providers keep their cached keys.

@@ -33,6 +33,7 @@ mod slots;
 mod status;
 mod succession;
 
+pub(crate) use crate::storage::cluster::clocks::CLOCK_SKEW_MAX;
 pub(crate) use crate::storage::cluster::consensus::{Consensus, Origin, Settings, lost_files};
 pub(crate) use crate::storage::cluster::contacts::{NOT_A_MEMBER, REMOVED};
 pub(crate) use crate::storage::cluster::disk::Directory;

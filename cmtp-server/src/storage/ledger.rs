@@ -282,7 +282,8 @@ impl Ledger {
         let piece = self.journal.piece(*last).map_err(ReadError::from)?;
         let core = last_core(&piece, begin == *last).map_err(ReadError::from)?;
         let key = self.journal.signing().layer_key().public();
-        let time = core.time.max(clock::now());
+        // [PRC-7] [JRN-8] An entry is no earlier than the node's own layers. A later layer has a peer's time.
+        let time = core.time.min(piece.entry.time).max(clock::now());
         let layer = |step| Ok::<_, RebuildError>(Layer::new(step, key, time, entropy::salt()?));
         let detail = "the node was interrupted before it knew the outcome of this request";
         let is_stream = piece.entry.entry_type == EntryType::SEGMENT;
@@ -383,7 +384,7 @@ fn closing(
         sealed_by: Some(key),
         begin: Some(begin),
         hidden: hide(&cores, &content, &seal)?,
-        not_before: 0,
+        not_before: layers.iter().map(|it| it.time).max().unwrap_or(0),
         rows: Vec::new(),
     })
 }

@@ -18,6 +18,7 @@ mod http;
 mod input;
 mod layers;
 mod page;
+mod postdated;
 mod proof;
 mod render;
 mod report;
@@ -51,6 +52,7 @@ pub use crate::layers::{LayerGrades, Listed, listed_layers, omitted_text};
 pub use crate::page::{
     ARTICLE_STYLE, SavedFile, Summary, article, body_html, page, page_with_download, target_text,
 };
+pub use crate::postdated::Postdated;
 pub use crate::proof::{
     ProofError, ProofFault, ProofOptions, ProofSummary, response_body, verify_proof,
 };

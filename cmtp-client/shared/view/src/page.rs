@@ -18,6 +18,7 @@ use crate::attestation::Attestation;
 use crate::call::{BodyRun, Call};
 use crate::conversation::Conversation;
 pub use crate::page::summary::Summary;
+use crate::postdated::Postdated;
 use crate::value::{self, printable};
 
 /// The file that an exchange was read from.
@@ -59,9 +60,11 @@ pub fn article(replay: &Replay, file: Option<&SavedFile>) -> String {
     let conversation = Conversation::of(&replay.message.links);
     let conversation = conversation.as_ref();
     let is_peer_sealed = Attestation::of(replay).is_some_and(|it| it.is_sealed_by_peer());
+    let mut caveats = Call::of(&replay.message.links).caveats_with(is_peer_sealed);
+    caveats.extend(Postdated::caveat(&replay.message));
     let markup = html! {
         (header(replay))
-        @for caveat in Call::of(&replay.message.links).caveats_with(is_peer_sealed) {
+        @for caveat in caveats {
             p.note.open.caveat { (text::sentence(caveat)) }
         }
         div.columns { (content::request(replay, conversation)) (content::response(replay, conversation)) }

@@ -12,6 +12,7 @@ use crate::attestation::Attestation;
 use crate::call::Call;
 use crate::cut::Cut;
 use crate::expected::Mismatch;
+use crate::postdated::Postdated;
 use crate::theft::Theft;
 use crate::timestamps::{TimestampCheck, short_time};
 use crate::value::printable;
@@ -281,6 +282,7 @@ impl Exchange {
         caveats.extend(self.has_lost_key.then_some(
             "the node has signed another key list that lacks the sealing key, as after a restore from a backup",
         ));
+        caveats.extend(Postdated::caveat(&self.replay.message));
         caveats
     }
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use cmtp_base::clock;
 use cmtp_codec::Entry;
 use cmtp_codec::journal::Record;
 use cmtp_codec::team::Naming;
-use cmtp_spec::EntryType;
+use cmtp_spec::{EntryType, SECOND, limits};
 
 use crate::audit::search::filter::Filter;
 use crate::audit::search::request::Request;
@@ -26,6 +27,8 @@ pub enum Hint {
     SimilarUser(String),
     /// The node was restored in the period. Calls before this time, in microseconds since 1970, may be lost.
     Restored(u64),
+    /// [JRN-8] The journal has reached this time, which is in the future. Later requests are dated no earlier.
+    Postdated(u64),
     /// The filter asks for status 401, but a call without valid credentials is not journalled.
     NotJournalled,
     /// This many requests were left out because they are below a target of the filter.
@@ -112,6 +115,9 @@ impl<'a> Hints<'a> {
     /// Returns the hints of a search that has read its whole period.
     pub(super) fn finish(self, has_matches: bool) -> Vec<Hint> {
         let mut hints = Vec::from_iter(self.restores.into_iter().map(Hint::Restored));
+        if self.last_time > clock::now().saturating_add(limits::CLOCK_SKEW_MAX * SECOND) {
+            hints.push(Hint::Postdated(self.last_time));
+        }
         for typed in self.filter.member.iter().filter(|it| !self.names.contains(*it)) {
             let similar = self.names.iter().find(|it| it.to_lowercase() == typed.to_lowercase());
             hints.push(Hint::UnknownMember { typed: typed.clone(), similar: similar.cloned() });

@@ -5,6 +5,7 @@ use cmtp_codec::Entry;
 use cmtp_codec::http::Attribution;
 use cmtp_view::value;
 
+use crate::clock;
 use crate::storage::journal::Follower;
 
 /// Returns a clause for each kind of such calls.
@@ -25,6 +26,15 @@ pub(super) async fn of(filter: &Filter, journal: &Follower) -> Vec<String> {
                 value::time(to)
             ));
         }
+    }
+    // [JRN-8] New calls get the time of the last entry.
+    if let Some(last) = time_of(journal.durable().saturating_sub(1)).await
+        && clock::is_in_future(last)
+    {
+        notes.push(format!(
+            "the node's clock is behind its journal, so recent calls are listed at {}, whenever they were made",
+            value::time(last)
+        ));
     }
     if filter.user.as_deref().is_some_and(Attribution::is_identified) {
         notes.push(UNNAMED.to_owned());

@@ -81,4 +81,4 @@ fn is_close(one: u64, other: u64) -> bool {
 }
 
 /// Difference between two members' clocks above which one of them is considered wrong.
-pub(super) const CLOCK_SKEW_MAX: Duration = Duration::from_secs(5);
+pub(crate) const CLOCK_SKEW_MAX: Duration = Duration::from_secs(5);

@@ -218,7 +218,7 @@ impl FlushWorker {
         if self.failed.replace(Instant::now()).is_none() {
             tracing::warn!(%error, "cannot write the index; holding its changes in memory and retrying");
         }
-        // Reads fail while the file is reopened.
+        // A database that is still usable is not reopened, because reads would fail meanwhile.
         if matches!(error, WriteError::Postponed(_)) {
             return;
         }

@@ -14,9 +14,9 @@ use cmtp_codec::{ListedKey, Receipt};
 use cmtp_spec::JournalMode;
 use tokio::runtime::Handle;
 
-use crate::clock::now;
+use crate::clock::{micros, now};
 use crate::node_keys::{KEYS_ANNOUNCEMENT_DELAY, NodeKeys};
-use crate::storage::cluster::{Epoch, ProposeError};
+use crate::storage::cluster::{CLOCK_SKEW_MAX, Epoch, ProposeError};
 use crate::storage::journal::JournalError;
 use crate::storage::journal::condition::Condition;
 use crate::storage::journal::group::Group;
@@ -149,7 +149,7 @@ impl Proposer {
             merge_delay: self.merge_delay,
         };
         // [CLU-23] The clock was ahead when these layers were made, and would misdate all later entries.
-        if time > journal.last_time().max(now()).saturating_add(AHEAD_MAX) {
+        if time > journal.last_time().max(now()).saturating_add(micros(CLOCK_SKEW_MAX)) {
             self.epoch.end();
         }
         // [JRN-8] Entry times MUST NOT decrease, whatever the clock does.
@@ -189,5 +189,3 @@ pub(crate) fn take_commit(bytes: &mut Bytes) -> io::Result<Commit> {
 
 /// Interval between checks of the free disk space while no batches arrive.
 const ROOM_INTERVAL: Duration = Duration::from_secs(1);
-/// Microseconds by which a commit may be dated ahead of the clock.
-const AHEAD_MAX: u64 = 5_000_000;

@@ -1,8 +1,14 @@
 //! The calls that a result lacks, although it is complete.
 
-use cmtp_tests::{OutputExt, assert_has};
+use std::fs;
 
-use super::Console;
+use cmtp_tests::clock::Clock;
+use cmtp_tests::witness::until;
+use cmtp_tests::{Home, OutputExt, assert_has, reserve_port};
+
+use super::{CONFIG, Console, HOST, add_key, request, with};
+use crate::api::client::Call;
+use crate::api::upstream::Upstream;
 
 #[test]
 fn every_result_over_the_time_of_a_restore_says_that_calls_may_be_lost() {
@@ -28,4 +34,52 @@ fn every_result_over_the_time_of_a_restore_says_that_calls_may_be_lost() {
         &console.get("/shop/calls?user=api/zoe").text(),
         &["before the API named their user"],
     );
+}
+
+#[test]
+fn every_reader_is_told_of_calls_that_are_dated_in_the_future() {
+    // [JRN-8] [LOK-8] [RCP-15]
+    let clock = Clock::new();
+    let upstream = Upstream::start();
+    let home = Home::new();
+    let data = home.file("data");
+    let port = reserve_port();
+    fs::create_dir(&data).unwrap();
+    let config = CONFIG.replace("UPSTREAM", &upstream.url()).replace("PORT", &port.to_string());
+    let mut node = clock.start(&data, &format!("console = \"{HOST}\"\n{config}")).unwrap();
+    let key = add_key(&node, &["ada"]);
+    let admin = add_key(&node, &["admin", "--for", "console"]);
+    let send = |call: Call| call.try_to(&format!("127.0.0.1:{port}")).unwrap();
+    let file = home.file("call.cmtp").display().to_string();
+    let data = data.display().to_string();
+    for is_postdated in [false, true] {
+        if is_postdated {
+            clock.set("+400d");
+            send(with(&key, "POST /ahead"));
+            clock.set("+0");
+        }
+        let link = send(with(&key, "POST /now")).header("cmtp-proof").to_owned();
+        let download = || with(&key, &format!("GET {link}"));
+        let proof =
+            until("it has ended", || Some(send(download())).filter(|it| it.status() == 200));
+        fs::write(&file, proof.body).unwrap();
+        let verified = home.cmtp(["verify", &file, "--pin", &node.did]).succeeded().out();
+        let json = home.cmtp(["verify", &file, "--pin", &node.did, "--json"]).out();
+        let page = send(download().header("accept", "text/html")).text();
+        let list = send(request(&admin, "/shop/calls?until=1s")).text();
+        let search = home.cmtp(["audit", "search", &data, "--until", "0s"]).err();
+        for (text, note) in [
+            (&verified, "by its journal"),
+            (&json, "one of the two times is wrong"),
+            (&page, "one of the two times is wrong"),
+            (&list, "whenever they were made"),
+            (&search, "the journal is ahead"),
+        ] {
+            assert_eq!(text.contains(note), is_postdated, "{note}: {text}");
+        }
+    }
+    let backup = home.file("backup").display().to_string();
+    node.cmtpd(&["backup", &backup]).succeeded();
+    node.kill();
+    assert_has(&node.cmtpd(&["restore", &backup]).succeeded().both(), &["dated in the future"]);
 }

@@ -6,9 +6,9 @@ use cmtp_codec::input::Total;
 use cmtp_codec::{DecodeErrorKind, Grade, LogInclusion, ProcessVerdict};
 use cmtp_spec::{FieldIndex, binding};
 use cmtp_view::{
-    Cut, Exchange, Input, InvalidCause, LayerGrades, Listed, PeerEvidence, ProofVerdict, Report,
-    ResponseDigest, SecretNames, StatusText, TimestampCheck, Unproved, listed_layers, omitted_text,
-    printable, value,
+    Cut, Exchange, Input, InvalidCause, LayerGrades, Listed, PeerEvidence, Postdated, ProofVerdict,
+    Report, ResponseDigest, SecretNames, StatusText, TimestampCheck, Unproved, listed_layers,
+    omitted_text, printable, value,
 };
 use serde_json::{Value, json};
 
@@ -141,7 +141,16 @@ impl Facts<'_> {
             // The time is only as good as the key that signed it.
             let claim = if *self.verdict == ProofVerdict::Authentic { "" } else { "claims to be " };
             let signer = if attestation.is_some() { "forwarder" } else { "node" };
-            format!("{claim}sealed at {} by the {signer}'s clock", value::time(entry.time))
+            let sealed =
+                |time| format!("{claim}sealed at {} by the {signer}'s clock", value::time(time));
+            match Postdated::of(message) {
+                Some(it) => format!(
+                    "{}, but at {} by its journal",
+                    sealed(it.layer_time),
+                    value::time(entry.time)
+                ),
+                None => sealed(entry.time),
+            }
         }));
         lines
     }

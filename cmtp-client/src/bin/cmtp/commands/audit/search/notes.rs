@@ -65,6 +65,12 @@ pub(super) fn hint(hint: &Hint) {
                 "cmtp: the node was restored at {time}, so the last calls before that may be lost"
             );
         }
+        Hint::Postdated(time) => {
+            let time = cmtp_view::value::time(*time);
+            say!(
+                "cmtp: the journal is ahead of this machine's clock, so recent requests may be dated {time} or later"
+            );
+        }
         Hint::NotJournalled => {
             say!(
                 "cmtp: a call without valid credentials gets 401 and is not journalled; see the log of the node or door"
