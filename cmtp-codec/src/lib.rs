@@ -38,6 +38,7 @@ mod assemble;
 pub mod audit;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod batch;
+pub mod bit_flip;
 mod body;
 mod chain;
 pub mod claim;

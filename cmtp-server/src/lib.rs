@@ -25,7 +25,6 @@
 //! node on several machines.
 
 mod access;
-mod bit_flip;
 mod builtin;
 mod clock;
 pub mod cluster;

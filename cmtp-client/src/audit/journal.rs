@@ -9,7 +9,8 @@ use bytes::Bytes;
 use cmtp_base::hold_records;
 use cmtp_codec::audit::What;
 use cmtp_codec::journal::{
-    ALIGN, Commit, EncryptionKeys, HEADER, PREFIX, body_length, framed, header, is_unwritten, scan,
+    ALIGN, Commit, EncryptionKeys, HEADER, PREFIX, body_length, framed, header, is_unwritten,
+    repair_tail, scan,
 };
 use cmtp_codec::{Entry, PublicKey};
 use cmtp_spec::binding;
@@ -75,7 +76,7 @@ pub enum Next {
 
 #[derive(Debug)]
 enum OpenFile {
-    Wal { bytes: Bytes, at: usize },
+    Wal { bytes: Bytes, at: usize, may_repair: bool },
     MovedFiles(Box<MovedFiles>),
     Entries(BufReader<File>),
 }
@@ -217,12 +218,17 @@ impl Journal {
         let Some(current) = &mut self.current else { return self.open_next_file() };
         let path = self.folder.join(format!("{:020}", self.next));
         let next = match current {
-            OpenFile::Wal { bytes, at } => {
+            OpenFile::Wal { bytes, at, may_repair } => {
                 let log = self.folder.join(format!("{:020}.{WAL}", self.opened.unwrap_or(0)));
                 Ok(match next_of_live_wal(bytes, at, &log, self.next, &self.node) {
                     // The node moved the log before we reread it. It can't move a damaged log.
                     Next::Broken { .. } if self.is_last && log.with_extension(ENTRIES).exists() => {
                         Next::FileEnd
+                    }
+                    // [JRN-7] Only once per file, because a repair copies it.
+                    Next::FileEnd if *may_repair && repair_tail(bytes, *at as u64).is_some() => {
+                        *may_repair = false;
+                        next_of_wal(bytes, at, self.next, &self.node)
                     }
                     next => next,
                 })
@@ -287,7 +293,7 @@ impl Journal {
         // consistent.
         fs::metadata(path)?;
         let is_ours = bytes.get(..HEADER) == Some(&header(&self.node, self.next));
-        self.current = Some(OpenFile::Wal { bytes, at: HEADER });
+        self.current = Some(OpenFile::Wal { bytes, at: HEADER, may_repair: true });
         Ok(is_ours)
     }
 

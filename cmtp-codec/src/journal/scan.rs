@@ -14,8 +14,8 @@ pub struct Scanned {
     pub commits: Vec<(Commit, u64)>,
     /// Byte offset of the end of the last complete commit.
     pub end: u64,
-    /// Whether a torn write follows `end`. Those bytes were never durable, so no caller was told
-    /// that they are.
+    /// Whether a torn write follows `end`. Unless the disk has damaged them, those bytes were never
+    /// durable, so no caller was told that they are.
     pub torn: bool,
     /// The bytes before `end` that no commit confirms as durable.
     pub last: Bytes,

@@ -38,7 +38,6 @@ mod scan;
 mod segment;
 mod signer;
 mod store;
-mod tail_repair;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests;

@@ -1,11 +1,12 @@
 //! The checksum of an entry in a file of API keys.
 //!
-//! It covers the fields that tell whose key it is. [DOR-43] The journal records each change of the others.
+//! It covers the fields that tell whose key it is. [DOR-43] A node's journal records changes of the others.
 //!
 //! Operators and their scripts may edit entries without updating it. So only a difference of one bit counts as
 //! damage. Larger damage hardly ever leaves valid JSON.
 
-use crate::bit_flip;
+use cmtp_codec::bit_flip;
+
 use crate::config::api_keys::ApiKey;
 
 impl ApiKey {

@@ -9,7 +9,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cmtp_codec::journal::{Degree, Scanned, scan};
+use cmtp_codec::journal::{Degree, Scanned, scan_and_repair};
 use cmtp_codec::{Entry, PublicKey};
 
 use crate::node::backup::files::copy_file;
@@ -133,10 +133,10 @@ impl JournalCopy<'_> {
     fn read_log(&self, first: u64, path: &Path) -> Result<(Bytes, Scanned), BackupError> {
         let mut attempts = 0;
         loop {
-            let bytes = Bytes::from(fs::read(path).map_err(at(path))?);
+            let mut bytes = Bytes::from(fs::read(path).map_err(at(path))?);
             // A log is renamed before it is reused. If it still has its name, the read was intact.
             fs::metadata(path).map_err(at(path))?;
-            match scan(&bytes, &self.node, first) {
+            match scan_and_repair(&mut bytes, &self.node, first) {
                 Ok(scanned) => return Ok((bytes, scanned)),
                 // A read that overlaps two commits can look like damage, so retry.
                 Err(_) if attempts < ATTEMPTS => attempts += 1,

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use cmtp_codec::PublicKey;
-use cmtp_codec::journal::{Commit, scan};
+use cmtp_codec::journal::{Commit, scan_and_repair};
 
 use crate::storage::journal::{segment, wal};
 
@@ -13,7 +13,8 @@ pub(crate) fn finish_logs(dir: &Path, node: &PublicKey) -> io::Result<()> {
     for file in fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()? {
         let path = file.path();
         let Some(first) = wal::first_of(&path, wal::WAL) else { continue };
-        let scanned = scan(&fs::read(&path)?.into(), node, first).map_err(io::Error::other)?;
+        let mut bytes = fs::read(&path)?.into();
+        let scanned = scan_and_repair(&mut bytes, node, first).map_err(io::Error::other)?;
         append(dir, node, scanned.commits.into_iter().map(|(commit, _)| commit).collect())?;
         fs::remove_file(path)?;
     }

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use cmtp_client::audit::{self, Next, RecordKeys};
-use cmtp_codec::journal::{Broken, Commit, HEADER, PREFIX, framed, header, scan};
+use cmtp_codec::bit_flip::flip;
+use cmtp_codec::journal::{Broken, Commit, HEADER, PREFIX, framed, header, repair_tail, scan};
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry};
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
@@ -17,13 +18,11 @@ use super::messages::PendingRecord;
 use super::recovery::RecoveredJournal;
 use super::segment::Segment;
 use super::signer::CommitSigner;
-use super::tail_repair::flip_back;
 use super::wal::{self, LogFile, Wal};
 use super::{
     Draft, EntryBytes, Journal, JournalConfig, JournalMetrics, JournalOpenError, JournalReport,
     check_journal, hide,
 };
-use crate::bit_flip::flip;
 use crate::node_keys::NodeKeys;
 
 /// A disk that buffers writes until they are synced. A power cut loses any amount of the buffered
@@ -261,23 +260,27 @@ fn every_flipped_bit_of_a_commit_is_repaired_and_no_torn_write() {
     let mut good = Vec::new();
     commit.encode(&mut good);
     let end = framed(&good, 0).unwrap().end;
+    let repaired = |tail: &[u8]| {
+        let mut tail = Bytes::copy_from_slice(tail);
+        repair_tail(&mut tail, 0).map(|byte| (byte, tail.to_vec()))
+    };
     for bit in 0..end * 8 {
         let mut tail = good.clone();
         flip(&mut tail, bit);
-        assert_eq!((flip_back(&mut tail), &tail), (Some(bit / 8), &good), "bit {bit}");
+        assert_eq!(repaired(&tail), Some((bit / 8, good.clone())), "bit {bit}");
     }
     for cut in 0..end {
         let mut tail = good.clone();
         tail[cut..].fill(0);
-        assert!(flip_back(&mut tail).is_none() || tail == good, "zeros from {cut}");
-        assert_eq!(flip_back(&mut good[..cut].to_vec()), None, "cut at {cut}");
+        assert!(repaired(&tail).is_none_or(|it| it.1 == good), "zeros from {cut}");
+        assert_eq!(repaired(&good[..cut]), None, "cut at {cut}");
     }
     // The checksum matches after the flip, but the records do not decrypt.
     let mut unreadable = commit;
     unreadable.pieces[0].hidden.keys.0[0] ^= 1;
     unreadable.encode(&mut good);
     flip(&mut good, PREFIX * 8);
-    assert_eq!(flip_back(&mut good), None);
+    assert_eq!(repaired(&good), None);
 }
 
 #[tokio::test]

@@ -296,19 +296,25 @@ fn an_erasure_fails_while_a_call_of_the_user_is_unfinished() {
 }
 
 #[test]
-fn an_erasure_fails_until_the_node_has_repaired_its_last_commit() {
+fn no_reader_misses_a_last_commit_with_a_flipped_bit() {
     // [JRN-7]
     let mut public = Public::new("");
     public.link(&public.call("GET /private"));
     let node = &mut public.scene.node;
     node.kill();
     let wal = files(&node.data().join("journal"), &["wal"]).remove(0);
-    let mut bytes = fs::read(&wal).unwrap();
-    let end = scan(&bytes.clone().into(), &node.did.parse().unwrap(), 0).unwrap().end;
+    let good = fs::read(&wal).unwrap();
+    let end = scan(&good.clone().into(), &node.did.parse().unwrap(), 0).unwrap().end;
+    let mut bytes = good.clone();
     bytes[end as usize - 200] ^= 1;
     fs::write(&wal, bytes).unwrap();
     assert_has(&node.cmtpd(&ERASE_ADA).exited(1).err(), &["start it so that it closes them"]);
-    node.restart();
+    let backup = tempfile::tempdir().unwrap();
+    node.cmtpd(&["backup", backup.path().join("copy").to_str().unwrap()]).succeeded();
+    let copy = files(&backup.path().join("copy/journal"), &["wal"]).remove(0);
+    assert_eq!(fs::read(copy).unwrap()[..end as usize], good[..end as usize]);
+    assert!(public.scene.journal_has("private"));
+    public.scene.node.restart();
     assert!(public.scene.journal_has("private"));
     public.scene.node.cmtpd(&ERASE_ADA).succeeded();
     assert!(!public.scene.journal_has("private"));

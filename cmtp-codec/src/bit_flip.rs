@@ -6,7 +6,7 @@ use std::iter;
 /// Bit 0 is the lowest of the first byte.
 ///
 /// Any other change gives a result with a probability of `length` in 2^29.
-pub(crate) fn locate(difference: u32, length: usize) -> Option<usize> {
+pub fn locate(difference: u32, length: usize) -> Option<usize> {
     // A CRC is linear, so the difference depends only on the number of bits that follow the flip.
     let shifted = |it: &u32| Some((it >> 1) ^ ((it & 1) * POLYNOMIAL));
     let differences = iter::successors(Some(POLYNOMIAL), shifted);
@@ -15,11 +15,14 @@ pub(crate) fn locate(difference: u32, length: usize) -> Option<usize> {
 }
 
 /// Flips a bit, which is numbered as in [`locate`].
-pub(crate) const fn flip(bytes: &mut [u8], bit: usize) {
+///
+/// # Panics
+/// If `bytes` has no such bit.
+pub const fn flip(bytes: &mut [u8], bit: usize) {
     bytes[bit / 8] ^= 1 << (bit % 8);
 }
 
-/// That of `crc32fast`, with the lowest bit first.
+/// The polynomial of CRC-32 as in gzip, with the lowest bit first.
 const POLYNOMIAL: u32 = 0xedb8_8320;
 
 #[cfg(test)]

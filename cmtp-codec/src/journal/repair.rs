@@ -3,28 +3,38 @@
 //! After a crash, no later commit confirms the last one. Damage to it would pass for a torn write, and
 //! recovery would discard calls whose responses have been sent.
 
-use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt;
-
 use bytes::Bytes;
-use cmtp_codec::journal::{Commit, PREFIX, Record, body_length, framed, is_unwritten};
 
 use crate::bit_flip::{flip, locate};
+use crate::journal::{
+    Commit, Damage, PREFIX, Record, Scanned, body_length, framed, is_unwritten, scan,
+};
+use crate::key::PublicKey;
 
-/// Repairs the incomplete commit at the offset `at`, if only one of its bits is wrong. Returns whether it has.
-pub(super) fn repair(file: &File, at: u64) -> io::Result<bool> {
-    let length = file.metadata()?.len().saturating_sub(at);
-    let mut tail = vec![0; usize::try_from(length).map_err(io::Error::other)?];
-    file.read_exact_at(&mut tail, at)?;
-    let Some(byte) = flip_back(&mut tail) else { return Ok(false) };
-    file.write_all_at(&tail[byte..=byte], at + byte as u64)?;
-    file.sync_data()?;
-    Ok(true)
+/// Like [`scan`], but first applies [`repair_tail`] to a torn `file`.
+///
+/// # Errors
+/// Those of [`scan`].
+pub fn scan_and_repair(file: &mut Bytes, node: &PublicKey, first: u64) -> Result<Scanned, Damage> {
+    let scanned = scan(file, node, first)?;
+    if repair_tail(file, scanned.end).is_some() { scan(file, node, first) } else { Ok(scanned) }
+}
+
+/// Repairs the incomplete commit at the offset `at`, if only one of its bits is wrong. Returns the offset of the
+/// changed byte.
+pub fn repair_tail(file: &mut Bytes, at: u64) -> Option<usize> {
+    let at = usize::try_from(at).ok()?;
+    if is_unwritten(file.get(at..)?) {
+        return None;
+    }
+    let mut copy = file.to_vec();
+    let byte = flip_back(&mut copy[at..])?;
+    *file = copy.into();
+    Some(at + byte)
 }
 
 /// Flips the one bit that makes the first commit of `tail` intact, and returns the offset of its byte.
-pub(super) fn flip_back(tail: &mut [u8]) -> Option<usize> {
+fn flip_back(tail: &mut [u8]) -> Option<usize> {
     let in_body = suspect_in_body(tail);
     for bit in (0..PREFIX.min(tail.len()) * 8).chain(in_body) {
         flip(tail, bit);
