@@ -42,12 +42,12 @@ impl ApiKeyFault {
         let rivals = rivals(keys);
         let mut faults = BTreeMap::new();
         for (index, key) in keys.iter().enumerate() {
-            let cause = if let Err(error) = check_names(&key.name, &key.groups) {
+            let cause = if key.is_damaged() {
+                Cause::Damaged
+            } else if let Err(error) = check_names(&key.name, &key.groups) {
                 Cause::Names(error)
             } else if !is_hash(&key.sha256) {
                 Cause::Hash(key.sha256.clone())
-            } else if key.is_damaged() {
-                Cause::Damaged
             } else if let Some(&rival) = rivals.get(&index) {
                 Cause::Ambiguous { number: rival + 1, user: keys[rival].user().id }
             } else {
@@ -56,6 +56,11 @@ impl ApiKeyFault {
             faults.insert(index, Self { number: index + 1, user: key.user().id, cause });
         }
         faults
+    }
+
+    /// Returns whether the entry's checksum shows damage, which leaves its hash and its groups intact.
+    pub(crate) const fn is_damage(&self) -> bool {
+        matches!(self.cause, Cause::Damaged)
     }
 }
 

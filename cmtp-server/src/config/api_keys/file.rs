@@ -200,8 +200,15 @@ impl ApiKeyFile {
     }
 }
 
-/// Omits the checksums if the JSON would exceed `max` bytes, so that a file without them can still be changed.
+/// Omits the white space if the JSON would exceed `max` bytes, and then also the checksums. A file that has
+/// neither can thus still be changed.
 fn encode_within(keys: &[ApiKey], max: u64) -> io::Result<Vec<u8>> {
-    let json = serde_json::to_vec_pretty(&Vec::from_iter(keys.iter().map(ApiKey::with_checksum)))?;
-    Ok(if json.len() as u64 <= max { json } else { serde_json::to_vec_pretty(keys)? })
+    let checked = Vec::from_iter(keys.iter().map(ApiKey::with_checksum));
+    for encode in [serde_json::to_vec_pretty::<[ApiKey]>, serde_json::to_vec::<[ApiKey]>] {
+        let json = encode(&checked)?;
+        if json.len() as u64 <= max {
+            return Ok(json);
+        }
+    }
+    Ok(serde_json::to_vec(keys)?)
 }

@@ -49,7 +49,9 @@ pub(crate) struct DatedGroups {
 
 impl KeysAt {
     pub(crate) fn new(api: String, keys: Vec<ApiKey>, time: u64) -> Self {
-        let faults = ApiKeyFault::find(&keys);
+        let mut faults = ApiKeyFault::find(&keys);
+        // A restore repairs such an entry, and must not bring back its former groups.
+        faults.retain(|_, fault| !fault.is_damage());
         let sha256 = BTreeSet::from_iter(keys.iter().map(|key| key.sha256.clone()));
         let positions: HashMap<&String, usize> = sha256.iter().zip(0..).collect();
         let mut shared: BTreeMap<_, Vec<usize>> = BTreeMap::new();
@@ -215,7 +217,12 @@ mod tests {
     fn the_last_command_decides_and_then_the_newest_record() {
         // [LOG-30]
         let earlier_release = json!({ "api": "shop", "sha256": ["b".repeat(64)], "time": 99 });
+        let mut damaged = json!(key("b", "gold", 6));
+        damaged["checksum"] = json!(crc32fast::hash(b"c 1 0"));
+        let damaged = vec![serde_json::from_value(damaged).unwrap()];
+        assert!(ApiKeyFault::find(&damaged)[&0].is_damage());
         for (later, expected) in [
+            (KeysAt::new("shop".to_owned(), damaged, 1), "gold"),
             (record("gold", 6, 1), "gold"),
             (record("gold", 4, 99), "free"),
             (record("gold", 5, 10), "gold"),
