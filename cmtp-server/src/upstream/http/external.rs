@@ -11,10 +11,10 @@ use crate::upstream::http::request::bad;
 
 /// [HTP-47] Rejects a token in the part of a request that the provider would get and the journal would store.
 pub(crate) fn check_no_token(origin: &Layer, issuers: &Issuers) -> Result<(), Refusal> {
-    match has_token(origin, issuers, |name| !is_internal(name)) {
-        true => Err(bad("the provider would get your token; send it only in Authorization")),
-        false => Ok(()),
+    if has_token(origin, issuers, |name| !is_internal(name)) {
+        return Err(bad("the provider would get your token; send it only in Authorization"));
     }
+    Ok(())
 }
 
 /// Returns whether a request has a token in its URL, or in a stored header whose name passes `is_searched`.
