@@ -282,8 +282,9 @@ impl Ledger {
         let piece = self.journal.piece(*last).map_err(ReadError::from)?;
         let core = last_core(&piece, begin == *last).map_err(ReadError::from)?;
         let key = self.journal.signing().layer_key().public();
-        // [PRC-7] [JRN-8] An entry is no earlier than the node's own layers. A later layer has a peer's time.
-        let time = core.time.min(piece.entry.time).max(clock::now());
+        // [PRC-7] [JRN-8] An entry is no earlier than the node's own layers. Another's clock must not date it.
+        let earliest = if core.actor == key { core.time } else { core.time.min(piece.entry.time) };
+        let time = earliest.max(clock::now());
         let layer = |step| Ok::<_, RebuildError>(Layer::new(step, key, time, entropy::salt()?));
         let detail = "the node was interrupted before it knew the outcome of this request";
         let is_stream = piece.entry.entry_type == EntryType::SEGMENT;

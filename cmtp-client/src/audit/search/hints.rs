@@ -56,6 +56,8 @@ pub(super) struct Hints<'a> {
     similar_users: BTreeSet<String>,
     /// The time of the previous record.
     last_time: u64,
+    /// The greatest time of any record. In a fleet, another node may have written the last one.
+    latest_time: u64,
     restores: Vec<u64>,
 }
 
@@ -72,6 +74,7 @@ impl<'a> Hints<'a> {
             names: BTreeSet::new(),
             similar_users: BTreeSet::new(),
             last_time: 0,
+            latest_time: 0,
             restores: Vec::new(),
         }
     }
@@ -79,6 +82,7 @@ impl<'a> Hints<'a> {
     pub(super) fn learn(&mut self, index: u64, record: &Record) {
         let Entry { entry_type, time, .. } = record.entry;
         let before = std::mem::replace(&mut self.last_time, time);
+        self.latest_time = self.latest_time.max(time);
         if entry_type == EntryType::OPENED
             && index > 0
             && self.filter.overlaps(before.min(time), time)
@@ -115,8 +119,8 @@ impl<'a> Hints<'a> {
     /// Returns the hints of a search that has read its whole period.
     pub(super) fn finish(self, has_matches: bool) -> Vec<Hint> {
         let mut hints = Vec::from_iter(self.restores.into_iter().map(Hint::Restored));
-        if self.last_time > clock::now().saturating_add(limits::CLOCK_SKEW_MAX * SECOND) {
-            hints.push(Hint::Postdated(self.last_time));
+        if self.latest_time > clock::now().saturating_add(limits::CLOCK_SKEW_MAX * SECOND) {
+            hints.push(Hint::Postdated(self.latest_time));
         }
         for typed in self.filter.member.iter().filter(|it| !self.names.contains(*it)) {
             let similar = self.names.iter().find(|it| it.to_lowercase() == typed.to_lowercase());
