@@ -160,10 +160,9 @@ impl ApiKey {
         name: &str,
         expires: Option<u64>,
     ) -> Result<(Self, String), ApiKeyError> {
+        check_undamaged(keys, name)?;
         match Vec::from_iter(keys.iter().filter(|key| key.name == name))[..] {
             [] => Err(ApiKeyError::Unknown(name.to_owned())),
-            // The new key would have the damaged name and a good checksum.
-            [first] if first.is_damaged() => Err(ApiKeyError::Damaged(name.to_owned())),
             [first] => {
                 let groups = first.groups.clone();
                 let since = first.since();
@@ -177,13 +176,14 @@ impl ApiKey {
     /// Replaces the groups of all keys of the user `name`, and returns the first key.
     ///
     /// # Errors
-    /// If there is no such key, or a name is invalid.
+    /// If there is no such key, its entry is damaged, or a name is invalid.
     pub fn set_groups(
         keys: &mut [Self],
         name: &str,
         groups: &BTreeSet<String>,
     ) -> Result<Self, ApiKeyError> {
         check_names(name, groups)?;
+        check_undamaged(keys, name)?;
         for key in keys.iter_mut().filter(|key| key.name == name && key.groups != *groups) {
             key.groups.clone_from(groups);
             // The clock may have been set back.
@@ -272,8 +272,8 @@ pub enum ApiKeyError {
     /// The user has no second key.
     #[error("{0} has only one key; add its replacement first: cmtpd api-key add {0} --next")]
     HasOne(String),
-    /// The user's entry is damaged.
-    #[error("the entry of {0} is damaged; see `cmtpd api-key list`")]
+    /// An entry with the user's name is damaged.
+    #[error("an entry with the name {0} is damaged; see `cmtpd api-key list`")]
     Damaged(String),
     /// The system provides no random numbers.
     #[error(transparent)]
@@ -315,6 +315,14 @@ fn check_names(name: &str, groups: &BTreeSet<String>) -> Result<(), ApiKeyError>
     }
     if groups.len() > GROUPS_MAX {
         return Err(ApiKeyError::Groups);
+    }
+    Ok(())
+}
+
+/// A damaged entry with this name may be another user's, who must get no rights from a change.
+fn check_undamaged(keys: &[ApiKey], name: &str) -> Result<(), ApiKeyError> {
+    if keys.iter().any(|key| key.name == name && key.is_damaged()) {
+        return Err(ApiKeyError::Damaged(name.to_owned()));
     }
     Ok(())
 }

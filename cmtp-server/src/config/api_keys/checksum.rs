@@ -12,10 +12,19 @@ use crate::config::api_keys::ApiKey;
 impl ApiKey {
     /// Returns whether one bit of the entry has changed since its checksum was written.
     pub(super) fn is_damaged(&self) -> bool {
-        self.checksum.is_some_and(|stored| {
-            let covered = self.covered();
-            bit_flip::locate(stored ^ crc32fast::hash(&covered), covered.len()).is_some()
-        })
+        self.undamaged().is_some()
+    }
+
+    /// Describes the fields of a damaged entry as they were written.
+    pub(super) fn undamaged(&self) -> Option<String> {
+        let stored = self.checksum?;
+        let mut covered = self.covered();
+        let bit = bit_flip::locate(stored ^ crc32fast::hash(&covered), covered.len())?;
+        bit_flip::flip(&mut covered, bit);
+        let text = String::from_utf8_lossy(&covered);
+        let fields = ["name", "created", "since"].into_iter().zip(text.split(' '));
+        let fields = fields.map(|(field, value)| format!("{field} {}", value.escape_debug()));
+        Some(Vec::from_iter(fields).join(", "))
     }
 
     /// Returns the entry as a file has it. A damaged entry stays damaged.
@@ -86,7 +95,8 @@ mod tests {
 
         fs::write(file.path(), text.replace("\"ada\"", "\"adA\"")).unwrap();
         add_bob();
-        file.change(|keys| ApiKey::set_groups(keys, "adA", &BTreeSet::new())).unwrap();
+        assert!(file.entries().unwrap()[0].undamaged().unwrap().starts_with("name ada, created "));
+        file.change(|keys| ApiKey::set_groups(keys, "adA", &BTreeSet::new())).unwrap_err();
         file.change(|keys| ApiKey::add_next_until(keys, "adA", None)).unwrap_err();
         assert_eq!(names(), ["bob"]);
 

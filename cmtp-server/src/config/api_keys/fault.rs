@@ -31,9 +31,9 @@ enum Cause {
     )]
     Ambiguous { number: usize, user: String },
     #[error(
-        "one bit has changed since cmtpd wrote it (if that was your edit, delete the entry's checksum)"
+        "one bit has changed since cmtpd wrote it with {0} (if that was your edit, delete the entry's checksum)"
     )]
-    Damaged,
+    Damaged(String),
 }
 
 impl ApiKeyFault {
@@ -42,8 +42,8 @@ impl ApiKeyFault {
         let rivals = rivals(keys);
         let mut faults = BTreeMap::new();
         for (index, key) in keys.iter().enumerate() {
-            let cause = if key.is_damaged() {
-                Cause::Damaged
+            let cause = if let Some(fields) = key.undamaged() {
+                Cause::Damaged(fields)
             } else if let Err(error) = check_names(&key.name, &key.groups) {
                 Cause::Names(error)
             } else if !is_hash(&key.sha256) {
@@ -60,7 +60,7 @@ impl ApiKeyFault {
 
     /// Returns whether the entry's checksum shows damage, which leaves its hash and its groups intact.
     pub(crate) const fn is_damage(&self) -> bool {
-        matches!(self.cause, Cause::Damaged)
+        matches!(self.cause, Cause::Damaged(_))
     }
 }
 
