@@ -41,6 +41,8 @@ pub struct Plan<'a> {
     pub(super) asks_contracts: bool,
     /// The entry of the newest erasure of any message, to at least the plan's degree.
     pub(super) last_erasure: Option<u64>,
+    /// The time of the journal's last entry.
+    pub(super) last_time: u64,
     /// The first message that cannot be read, and may therefore be the subject's.
     pub(super) unreadable: Option<JournalFault>,
     /// The number of messages without a final entry and of incomplete commits, which no plan can select.
@@ -96,6 +98,7 @@ impl<'a> Plan<'a> {
             events,
             asks_contracts: false,
             last_erasure: None,
+            last_time: 0,
             unreadable: None,
             unfinished: 0,
             open_calls: Vec::new(),
@@ -105,6 +108,7 @@ impl<'a> Plan<'a> {
         let (mut contracts, mut names) = (Contracts::default(), Names::default());
         let mut unfinished = BTreeSet::new();
         let check = check_journal(journal, node, |entry| {
+            plan.last_time = entry.entry.time;
             if entry.entry.is_of_message() && entry.entry.ends_message() {
                 unfinished.remove(&entry.begin);
             } else if entry.entry.is_of_message() {

@@ -7,6 +7,7 @@ use std::path::Path;
 use cmtp_client::{Answer, Request};
 use futures::future::LocalBoxFuture;
 
+use crate::clock;
 use crate::erasure::error::{RequestError, WaitError};
 use crate::storage::journal::JournalFault;
 
@@ -47,6 +48,8 @@ pub enum Notice<'a> {
     FormerArchive(&'a str),
     /// A single node has a message that nobody can read.
     Damaged(&'a JournalFault),
+    /// [JRN-8] The journal has reached this time, which is in the future and outside the filters' period.
+    Postdated(u64),
     /// The filters do not cover reads that are in flight.
     ReadsInFlight,
     /// The API has not yet named the users of the calls that are in flight.
@@ -79,6 +82,11 @@ impl fmt::Display for Notice<'_> {
             Self::Damaged(fault) => write!(
                 f,
                 "warning: a damaged message may also match ({fault}); see `cmtpd journal check`"
+            ),
+            Self::Postdated(time) => write!(
+                f,
+                "warning: the journal is ahead of the clock, so recent calls may be dated {}, and are then not selected",
+                clock::text_of(*time).unwrap_or_default()
             ),
             Self::ReadsInFlight => f.write_str(
                 "a read that is still in flight has no entry yet, and is not covered; add --user to wait for \

@@ -2,6 +2,7 @@
 
 use cmtp_codec::http::DoorUser;
 
+use crate::clock;
 use crate::cluster;
 use crate::cluster::restore::replaced_data;
 use crate::erasure::Erasure;
@@ -71,6 +72,11 @@ impl Erasure<'_> {
             return Ok(Preview { plan: None, gap: None });
         };
         let mut plan = self.read_plan(subject)?;
+        let last = plan.last_time;
+        let is_outside = subject.filter().is_some_and(|(filter, _)| !filter.overlaps(last, last));
+        if is_outside && clock::is_in_future(last) {
+            self.program.notify(Notice::Postdated(last));
+        }
         let mut gap = self.damage(&mut plan);
         if self.options.with_mentions || subject.filter().is_some() {
             gap = gap.or(unsearched(&plan));

@@ -15,6 +15,7 @@ use crate::cut::Cut;
 use crate::http::{HttpRequest, SecretNames, is_http_dispatch};
 use crate::input::Input;
 use crate::layers::{LayerGrades, Listed, listed_layers, omitted_text};
+use crate::postdated::Postdated;
 use crate::report::Unproved;
 use crate::status::StatusText;
 use crate::value;
@@ -94,6 +95,9 @@ pub fn tree(replay: &Replay, style: Style) -> String {
     }
     tree.seal(&message.seal);
     tree.verdict(replay);
+    if let Some(caveat) = Postdated::caveat(message) {
+        tree.line(&format!("time     {}", tree.paint(Paint::Yellow, caveat)));
+    }
     if let Some(request) = HttpRequest::of(message) {
         tree.line(&format!("request  {request}"));
     }

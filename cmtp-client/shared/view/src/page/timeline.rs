@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use crate::attestation::{Attestation, PeerEvidence};
 use crate::layers::LayerGrades;
 use crate::page::text;
+use crate::postdated::Postdated;
 use crate::render::{Branch, Style};
 use crate::value;
 use crate::walk::branches;
@@ -36,6 +37,7 @@ struct Row<'a> {
 pub(super) fn spans(replay: &Replay) -> Vec<Span> {
     let message = &replay.message;
     let sealed = message.seal.receipt.as_ref().map(|receipt| receipt.statement.time);
+    let sealed = sealed.filter(|_| Postdated::of(message).is_none());
     let times = message.links.iter().map(|link| Some(link.time())).chain([sealed]);
     let (mut previous, mut start) = (None, 0_u64);
     let span = |time: Option<u64>| {

@@ -68,7 +68,16 @@ fn every_reader_is_told_of_calls_that_are_dated_in_the_future() {
         let page = send(download().header("accept", "text/html")).text();
         let list = send(request(&admin, "/shop/calls?until=1s")).text();
         let search = home.cmtp(["audit", "search", &data, "--until", "0s"]).err();
+        let tree = home.cmtp(["inspect", &file, "--pin", &node.did]).both();
+        let shown = home.cmtp(["audit", "show", &data, &link]).succeeded().out();
+        let erase = node
+            .cmtpd(&["erase", "--forget", "--user", "api_key/ada", "--until", "0s", "--dry-run"])
+            .both();
+        assert!(!page.contains("3455999") && !page.contains("3456000"), "a duration of 400 days");
         for (text, note) in [
+            (&tree, "one of the two times is wrong"),
+            (&shown, "by the node's clock"),
+            (&erase, "the journal is ahead"),
             (&verified, "by its journal"),
             (&json, "one of the two times is wrong"),
             (&page, "one of the two times is wrong"),

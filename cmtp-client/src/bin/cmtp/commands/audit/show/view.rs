@@ -3,7 +3,7 @@
 use cmtp_client::audit::search::Content;
 use cmtp_codec::{Layer, Link, PublicKey, Replay, Verdict};
 use cmtp_spec::{Status, Step};
-use cmtp_view::{Call, Conversation, Cut, Exchange, Input, value};
+use cmtp_view::{Call, Conversation, Cut, Exchange, Input, Postdated, value};
 use serde_json::{Value, json};
 
 use crate::commands::audit::show::find::Found;
@@ -97,9 +97,13 @@ impl View<'_> {
             Content::Expired => Some("expired: retention removed everything but the log entries"),
             _ => None,
         };
+        let postdated = self.replay().and_then(|it| Postdated::of(&it.message));
+        let by_clock = postdated.map_or(String::new(), |it| {
+            format!(", but {} by the node's clock", value::time(it.layer_time))
+        });
         vec![
             ("entry", Some(request.index.to_string())),
-            ("time", Some(value::time(request.time))),
+            ("time", Some(value::time(request.time) + &by_clock)),
             ("id", Some(value::message_id(request.entry.message_id))),
             ("caller", request.caller().map(|did| named(request.name.as_deref(), did))),
             (
