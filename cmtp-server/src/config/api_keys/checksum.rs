@@ -22,7 +22,7 @@ impl ApiKey {
         let bit = bit_flip::locate(stored ^ crc32fast::hash(&covered), covered.len())?;
         bit_flip::flip(&mut covered, bit);
         let text = String::from_utf8_lossy(&covered);
-        let fields = ["name", "created", "since"].into_iter().zip(text.split(' '));
+        let fields = ["name", "created", "since"].into_iter().zip(text.split_whitespace());
         let fields = fields.map(|(field, value)| format!("{field} {}", value.escape_debug()));
         Some(Vec::from_iter(fields).join(", "))
     }
@@ -39,8 +39,9 @@ impl ApiKey {
         self.checksum = self.checksum.filter(|_| self.is_damaged());
     }
 
+    /// The numbers are padded, because one flip turns a final 0 into a space, which is valid JSON.
     fn covered(&self) -> Vec<u8> {
-        format!("{} {} {}", self.name, self.created, self.since.unwrap_or(0)).into_bytes()
+        format!("{} {:<20} {:<20}", self.name, self.created, self.since.unwrap_or(0)).into_bytes()
     }
 }
 
@@ -57,8 +58,11 @@ mod tests {
     fn written(dir: &tempfile::TempDir) -> (ApiKeyFile, ApiKey, String) {
         let file = ApiKeyFile::new(dir.path().join(ApiKeyFile::NAME));
         let groups = BTreeSet::from(["tier2".to_owned()]);
-        let add = |keys: &mut _| ApiKey::add_until(keys, "ada", groups, Some(4_000_000_000));
-        let (key, _) = file.change(add).unwrap();
+        let (mut key, _) =
+            ApiKey::add_until(&mut Vec::new(), "ada", groups, Some(4_000_000_000)).unwrap();
+        key.created = 1_798_765_430;
+        key.since = Some(1_798_765_430_123_450);
+        fs::write(file.path(), ApiKeyFile::encode(std::slice::from_ref(&key)).unwrap()).unwrap();
         let text = fs::read_to_string(file.path()).unwrap();
         (file, key, text)
     }
