@@ -217,9 +217,9 @@ mod tests {
     fn the_last_command_decides_and_then_the_newest_record() {
         // [LOG-30]
         let earlier_release = json!({ "api": "shop", "sha256": ["b".repeat(64)], "time": 99 });
-        let mut damaged = json!(key("b", "gold", 6));
-        damaged["checksum"] = json!(crc32fast::hash(b"c 1 0"));
-        let damaged = vec![serde_json::from_value(damaged).unwrap()];
+        let file = ApiKeyFile::encode(&[key("b", "gold", 6)]).unwrap();
+        let mut damaged: Vec<ApiKey> = serde_json::from_slice(&file).unwrap();
+        damaged[0].name = "c".to_owned();
         assert!(ApiKeyFault::find(&damaged)[&0].is_damage());
         for (later, expected) in [
             (KeysAt::new("shop".to_owned(), damaged, 1), "gold"),
