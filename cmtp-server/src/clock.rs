@@ -8,8 +8,7 @@ use std::sync::LazyLock;
 use std::task::Poll;
 use std::time::Duration;
 
-pub(crate) use cmtp_base::clock::{Micros, micros, now, now_seconds};
-use cmtp_spec::{SECOND, limits};
+pub(crate) use cmtp_base::clock::{Micros, is_in_future, micros, now, now_seconds};
 use futures::poll;
 use jiff::Timestamp;
 use tokio::time::error::Elapsed;
@@ -19,11 +18,6 @@ use tokio::time::{Instant, timeout_at};
 pub(crate) fn monotonic() -> u64 {
     static START: LazyLock<std::time::Instant> = LazyLock::new(std::time::Instant::now);
     micros(START.elapsed())
-}
-
-/// [JRN-8] Returns whether a time of the journal is so far ahead of the clock that one of them is wrong.
-pub(crate) fn is_in_future(time: u64) -> bool {
-    time > now().saturating_add(limits::CLOCK_SKEW_MAX * SECOND)
 }
 
 /// Converts microseconds since 1970 to a timestamp, or `None` if out of range.

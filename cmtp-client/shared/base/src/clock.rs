@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use cmtp_spec::SECOND;
+use cmtp_spec::{SECOND, limits};
 
 /// Returns microseconds since 1970-01-01 00:00 UTC, the unit of `cmtp-spec/spec/01-conventions.md`.
 pub fn now() -> u64 {
@@ -12,6 +12,11 @@ pub fn now() -> u64 {
 /// Returns seconds since 1970.
 pub fn now_seconds() -> u64 {
     Micros(now()).seconds()
+}
+
+/// [JRN-8] Returns whether a time of the journal is so far ahead of the clock that one of them is wrong.
+pub fn is_in_future(time: u64) -> bool {
+    time > now().saturating_add(limits::CLOCK_SKEW_MAX * SECOND)
 }
 
 /// Converts `span` to microseconds, saturating at `u64::MAX`.

@@ -6,7 +6,7 @@ use cmtp_base::clock;
 use cmtp_codec::Entry;
 use cmtp_codec::journal::Record;
 use cmtp_codec::team::Naming;
-use cmtp_spec::{EntryType, SECOND, limits};
+use cmtp_spec::EntryType;
 
 use crate::audit::search::filter::Filter;
 use crate::audit::search::request::Request;
@@ -119,7 +119,7 @@ impl<'a> Hints<'a> {
     /// Returns the hints of a search that has read its whole period.
     pub(super) fn finish(self, has_matches: bool) -> Vec<Hint> {
         let mut hints = Vec::from_iter(self.restores.into_iter().map(Hint::Restored));
-        if self.latest_time > clock::now().saturating_add(limits::CLOCK_SKEW_MAX * SECOND) {
+        if clock::is_in_future(self.latest_time) {
             hints.push(Hint::Postdated(self.latest_time));
         }
         for typed in self.filter.member.iter().filter(|it| !self.names.contains(*it)) {
