@@ -17,7 +17,8 @@ use crate::key::PublicKey;
 /// Those of [`scan`].
 pub fn scan_and_repair(file: &mut Bytes, node: &PublicKey, first: u64) -> Result<Scanned, Damage> {
     let scanned = scan(file, node, first)?;
-    if repair_tail(file, scanned.end).is_some() { scan(file, node, first) } else { Ok(scanned) }
+    let is_repaired = scanned.torn && repair_tail(file, scanned.end).is_some();
+    if is_repaired { scan(file, node, first) } else { Ok(scanned) }
 }
 
 /// Repairs the incomplete commit at the offset `at`, if only one of its bits is wrong. Returns the offset of the
