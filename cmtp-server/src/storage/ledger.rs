@@ -282,7 +282,8 @@ impl Ledger {
         let piece = self.journal.piece(*last).map_err(ReadError::from)?;
         let core = last_core(&piece, begin == *last).map_err(ReadError::from)?;
         let key = self.journal.signing().layer_key().public();
-        // [PRC-7] [JRN-8] An entry is no earlier than the node's own layers. Another's clock must not date it.
+        // [PRC-7] [JRN-8] The new layers follow the node's own, which are no later than their entry.
+        // They ignore a later time from a peer's clock, because it would postdate the journal.
         let earliest = if core.actor == key { core.time } else { core.time.min(piece.entry.time) };
         let time = earliest.max(clock::now());
         let layer = |step| Ok::<_, RebuildError>(Layer::new(step, key, time, entropy::salt()?));

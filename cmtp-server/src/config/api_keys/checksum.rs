@@ -12,11 +12,11 @@ use crate::config::api_keys::ApiKey;
 impl ApiKey {
     /// Returns whether one bit of the entry has changed since its checksum was written.
     pub(super) fn is_damaged(&self) -> bool {
-        self.undamaged().is_some()
+        self.original_fields().is_some()
     }
 
     /// Describes the fields of a damaged entry as they were written.
-    pub(super) fn undamaged(&self) -> Option<String> {
+    pub(super) fn original_fields(&self) -> Option<String> {
         let stored = self.checksum?;
         let mut covered = self.covered();
         let bit = bit_flip::locate(stored ^ crc32fast::hash(&covered), covered.len())?;
@@ -99,7 +99,9 @@ mod tests {
 
         fs::write(file.path(), text.replace("\"ada\"", "\"adA\"")).unwrap();
         add_bob();
-        assert!(file.entries().unwrap()[0].undamaged().unwrap().starts_with("name ada, created "));
+        assert!(
+            file.entries().unwrap()[0].original_fields().unwrap().starts_with("name ada, created ")
+        );
         file.change(|keys| ApiKey::set_groups(keys, "adA", &BTreeSet::new())).unwrap_err();
         file.change(|keys| ApiKey::add_next_until(keys, "adA", None)).unwrap_err();
         assert_eq!(names(), ["bob"]);

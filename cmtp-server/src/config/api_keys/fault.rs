@@ -42,7 +42,7 @@ impl ApiKeyFault {
         let rivals = rivals(keys);
         let mut faults = BTreeMap::new();
         for (index, key) in keys.iter().enumerate() {
-            let cause = if let Some(fields) = key.undamaged() {
+            let cause = if let Some(fields) = key.original_fields() {
                 Cause::Damaged(fields)
             } else if let Err(error) = check_names(&key.name, &key.groups) {
                 Cause::Names(error)

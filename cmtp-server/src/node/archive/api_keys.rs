@@ -50,7 +50,7 @@ pub(crate) struct DatedGroups {
 impl KeysAt {
     pub(crate) fn new(api: String, keys: Vec<ApiKey>, time: u64) -> Self {
         let mut faults = ApiKeyFault::find(&keys);
-        // A restore repairs such an entry, and must not bring back its former groups.
+        // A restore replaces a damaged entry with the backup's, whose groups may be outdated.
         faults.retain(|_, fault| !fault.is_damage());
         let sha256 = BTreeSet::from_iter(keys.iter().map(|key| key.sha256.clone()));
         let positions: HashMap<&String, usize> = sha256.iter().zip(0..).collect();
