@@ -11,14 +11,22 @@ use crate::journal::{
 };
 use crate::key::PublicKey;
 
-/// Like [`scan`], but first applies [`repair_tail`] to a torn `file`.
+/// Like [`scan`], but first applies [`repair_tail`] to a torn `file`. Also returns the offset of a changed byte.
 ///
 /// # Errors
 /// Those of [`scan`].
-pub fn scan_and_repair(file: &mut Bytes, node: &PublicKey, first: u64) -> Result<Scanned, Damage> {
+pub fn scan_and_repair(
+    file: &mut Bytes,
+    node: &PublicKey,
+    first: u64,
+) -> Result<(Scanned, Option<usize>), Damage> {
     let scanned = scan(file, node, first)?;
-    let is_repaired = scanned.torn && repair_tail(file, scanned.end).is_some();
-    if is_repaired { scan(file, node, first) } else { Ok(scanned) }
+    if scanned.torn
+        && let Some(offset) = repair_tail(file, scanned.end)
+    {
+        return Ok((scan(file, node, first)?, Some(offset)));
+    }
+    Ok((scanned, None))
 }
 
 /// Repairs the incomplete commit at the offset `at`, if only one of its bits is wrong. Returns the offset of the

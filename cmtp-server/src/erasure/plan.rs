@@ -147,7 +147,7 @@ impl<'a> Plan<'a> {
                 list.push(Selected { entry: entry.index, seal: entry.entry.seal, target });
             }
         })?;
-        // [JRN-7] The next start may repair an incomplete commit.
+        // [JRN-7] An incomplete commit may be the subject's, and stays on disk until the next start.
         plan.unfinished = check.open + u64::from(check.report.torn);
         plan.open_senders = unfinished.iter().filter_map(|it| senders.get(it).cloned()).collect();
         if subject.filter().is_some() {

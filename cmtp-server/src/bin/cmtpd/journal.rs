@@ -107,8 +107,8 @@ fn check(data: &Data, output: Output) -> anyhow::Result<()> {
     let json = json!({
         "entries": report.entries, "commits": report.commits, "messages": check.messages,
         "writes": writes, "open": check.open, "erased": check.erased,
-        "pending": check.pending, "torn": report.torn, "faults": faults,
-        "index": index.json,
+        "pending": check.pending, "torn": report.torn, "flipped_bit": report.flipped_bit,
+        "faults": faults, "index": index.json,
     });
     let mut lines = vec![format!(
         "{} entries in {} commits; {} messages read back; {writes} executed writes; {} open\n{}",
@@ -124,8 +124,11 @@ fn check(data: &Data, output: Output) -> anyhow::Result<()> {
             count(check.pending, "message is", "messages are")
         ));
     }
+    if report.flipped_bit {
+        lines.push("the last commit has a flipped bit, which the node repairs at its next start; check the disk and the memory".into());
+    }
     if report.torn {
-        lines.push("the end of the log is torn, as after a crash; the node repairs or discards that commit at its next start".into());
+        lines.push("the end of the log is torn, as after a crash; the node discards that commit at its next start".into());
     }
     output.print(&json, [lines, faults].concat().join("\n"))?;
     ensure!(

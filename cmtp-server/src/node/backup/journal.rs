@@ -137,7 +137,7 @@ impl JournalCopy<'_> {
             // A log is renamed before it is reused. If it still has its name, the read was intact.
             fs::metadata(path).map_err(at(path))?;
             match scan_and_repair(&mut bytes, &self.node, first) {
-                Ok(scanned) => return Ok((bytes, scanned)),
+                Ok((scanned, _)) => return Ok((bytes, scanned)),
                 // A read that overlaps two commits can look like damage, so retry.
                 Err(_) if attempts < ATTEMPTS => attempts += 1,
                 Err(damage) => {

@@ -14,7 +14,7 @@ pub(crate) fn finish_logs(dir: &Path, node: &PublicKey) -> io::Result<()> {
         let path = file.path();
         let Some(first) = wal::first_of(&path, wal::WAL) else { continue };
         let mut bytes = fs::read(&path)?.into();
-        let scanned = scan_and_repair(&mut bytes, node, first).map_err(io::Error::other)?;
+        let (scanned, _) = scan_and_repair(&mut bytes, node, first).map_err(io::Error::other)?;
         append(dir, node, scanned.commits.into_iter().map(|(commit, _)| commit).collect())?;
         fs::remove_file(path)?;
     }

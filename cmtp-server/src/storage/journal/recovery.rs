@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cmtp_codec::journal::{Commit, HEADER, Record, Scanned, repair_tail};
+use cmtp_codec::journal::{Commit, HEADER, Record, Scanned};
 use cmtp_codec::{Entry, PublicKey};
 use rustix::fs::FallocateFlags;
 
@@ -18,7 +18,7 @@ use crate::storage::index::Seals;
 use crate::storage::journal::fence::is_fence;
 use crate::storage::journal::lock::lock;
 use crate::storage::journal::reserve::is_reserve;
-use crate::storage::journal::scan::{FileKind, check_contiguous, files, read_wal};
+use crate::storage::journal::scan::{FileKind, Repair, check_contiguous, files, read_wal};
 use crate::storage::journal::segment::{ENTRIES, Segment};
 use crate::storage::journal::store::JournalStore;
 use crate::storage::journal::wal::{self, UNFINISHED, WAL, Wal};
@@ -67,11 +67,12 @@ impl RecoveredJournal {
                 continue;
             }
             check_contiguous(dir, first, WAL, report.entries)?;
-            let mut scanned = read_wal(dir, node, first)?;
+            let (scanned, repair) = read_wal(dir, node, first)?;
             let file = OpenOptions::new().read(true).write(true).open(&path).map_err(io)?;
-            if scanned.torn && repair_in_place(&path, &file, scanned.end).map_err(io)? {
+            if let Some(Repair { offset, byte }) = repair {
+                file.write_all_at(&[byte], offset).and_then(|()| file.sync_data()).map_err(io)?;
                 tracing::warn!(file = %path.display(), "repaired a flipped bit; check the disk and the memory");
-                scanned = read_wal(dir, node, first)?;
+                report.flipped_bit = true;
             }
             let size = discard_torn_tail(&file, &scanned).map_err(io)?;
             for (commit, _) in &scanned.commits {
@@ -201,15 +202,6 @@ impl History {
         }
         Ok(())
     }
-}
-
-/// [JRN-7] Repairs the commit at the offset `at` if it has one flipped bit, and returns whether it had.
-fn repair_in_place(path: &Path, file: &File, at: u64) -> io::Result<bool> {
-    let mut bytes = fs::read(path)?.into();
-    let Some(byte) = repair_tail(&mut bytes, at) else { return Ok(false) };
-    file.write_all_at(&bytes[byte..=byte], byte as u64)?;
-    file.sync_data()?;
-    Ok(true)
 }
 
 /// Zeroes everything after the last complete commit, so that it is never mistaken for a commit.

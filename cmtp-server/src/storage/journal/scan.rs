@@ -5,7 +5,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use cmtp_codec::PublicKey;
-use cmtp_codec::journal::{Commit, Scanned, scan};
+use cmtp_codec::journal::{Commit, Scanned, scan_and_repair};
 
 use crate::storage::journal::JournalOpenError;
 use crate::storage::journal::mover::open_segment;
@@ -23,6 +23,9 @@ pub struct JournalReport {
     /// Whether the WAL ended in an incomplete commit, which was left out. Unless the disk has damaged it,
     /// nothing in it had been acknowledged.
     pub torn: bool,
+    /// Whether the last commit had a flipped bit. Every reader corrects the bit, and a node's start
+    /// also corrects the file.
+    pub flipped_bit: bool,
 }
 
 /// A read-only pass over a journal's commits, in order.
@@ -35,7 +38,7 @@ pub(crate) struct JournalWalk<'a> {
 
 impl<'a> JournalWalk<'a> {
     pub(crate) const fn new(dir: &'a Path, node: &'a PublicKey) -> Self {
-        let report = JournalReport { entries: 0, commits: 0, torn: false };
+        let report = JournalReport { entries: 0, commits: 0, torn: false, flipped_bit: false };
         Self { dir, node, next: 0, report }
     }
 
@@ -75,9 +78,10 @@ impl<'a> JournalWalk<'a> {
 
     fn log(&mut self, first: u64, visit: &mut impl FnMut(&Commit)) -> Result<(), JournalOpenError> {
         check_contiguous(self.dir, first, WAL, self.next)?;
-        let scanned = read_wal(self.dir, self.node, first)?;
+        let (scanned, repair) = read_wal(self.dir, self.node, first)?;
         scanned.commits.iter().for_each(|(commit, _)| self.take(commit, visit));
         self.report.torn |= scanned.torn;
+        self.report.flipped_bit |= repair.is_some();
         Ok(())
     }
 
@@ -127,20 +131,28 @@ pub(super) fn check_contiguous(
     Err(JournalOpenError::Missing { path: wal::path(dir, first, extension), next })
 }
 
+/// The correct value of a byte in a WAL file.
+pub(super) struct Repair {
+    pub(super) offset: u64,
+    pub(super) byte: u8,
+}
+
+/// [JRN-7] Reads a WAL file's commits, and corrects a flipped bit in the last one. Does not change the file.
 pub(super) fn read_wal(
     dir: &Path,
     node: &PublicKey,
     first: u64,
-) -> Result<Scanned, JournalOpenError> {
+) -> Result<(Scanned, Option<Repair>), JournalOpenError> {
     let path = wal::path(dir, first, WAL);
     let io = |source| JournalOpenError::Io { path: path.clone(), source };
     let read = || {
-        let bytes = fs::read(&path).map_err(io)?.into();
+        let mut bytes = fs::read(&path).map_err(io)?.into();
         // A moved WAL file is renamed before it is overwritten for reuse. If the name still exists,
         // the read was intact.
         fs::metadata(&path).map_err(io)?;
         let damaged = |damage| JournalOpenError::Damaged { path: path.clone(), damage };
-        scan(&bytes, node, first).map_err(damaged)
+        let (scanned, changed) = scan_and_repair(&mut bytes, node, first).map_err(damaged)?;
+        Ok((scanned, changed.map(|at| Repair { offset: at as u64, byte: bytes[at] })))
     };
     let mut scanned = read();
     // A read that races with a running node can see a partial commit followed by the next one. That

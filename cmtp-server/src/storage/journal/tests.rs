@@ -299,6 +299,8 @@ async fn a_last_commit_with_a_flipped_bit_survives_a_restart() {
         std::fs::write(&path, bad).unwrap();
         let (_journal, report, seals) = open(dir.path());
         assert_eq!((&seals[..], report.torn), (&recorded[..kept], kept == 2));
+        assert_eq!(report.flipped_bit, kept == 3);
+        assert_eq!(std::fs::read(&path).unwrap().starts_with(&good[..end]), kept == 3);
     }
 }
 

@@ -1,14 +1,16 @@
 //! The life of a link to a proof.
 
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::{fs, thread};
 
 use cmtp_codec::journal::scan;
 use cmtp_codec::{Digest, LogInclusion, Unverified, Verdict};
-use cmtp_spec::{FieldIndex, Step};
+use cmtp_spec::{EntryType, FieldIndex, Step};
 use cmtp_tests::clock::Clock;
+use cmtp_tests::load::entries;
 use cmtp_tests::witness::until;
-use cmtp_tests::{OutputExt, assert_has, files, reserve_port};
+use cmtp_tests::{OutputExt, assert_has, reserve_port};
 
 use super::super::client::Call;
 use super::super::scene::response_body;
@@ -295,30 +297,60 @@ fn an_erasure_fails_while_a_call_of_the_user_is_unfinished() {
     assert!(!public.scene.journal_has("private"));
 }
 
+/// Makes a call, kills the node, and flips the bits of `mask` in that call's commit, which is the last one.
+/// Returns the undamaged commits.
+fn damage_last_call(public: &mut Public, mask: u8) -> Vec<u8> {
+    // [DOR-43] Otherwise the entry for the key may follow the call.
+    let has_key = || entries(&public.scene.node).iter().any(|it| it["type"] == "api-keys");
+    until("the key is journalled", || has_key().then_some(()));
+    public.link(&public.call("GET /private"));
+    let node = &mut public.scene.node;
+    node.kill();
+    let mut bytes = fs::read(first_wal(node.data())).unwrap();
+    let scanned = scan(&bytes.clone().into(), &node.did.parse().unwrap(), 0).unwrap();
+    assert_eq!(scanned.commits.last().unwrap().0.pieces[0].entry.entry_type, EntryType::EXCHANGE);
+    let good = bytes[..scanned.end as usize].to_vec();
+    bytes[good.len() - 200] ^= mask;
+    fs::write(first_wal(node.data()), bytes).unwrap();
+    good
+}
+
+fn first_wal(data: &Path) -> PathBuf {
+    data.join(format!("journal/{:020}.wal", 0))
+}
+
 #[test]
 fn no_reader_misses_a_last_commit_with_a_flipped_bit() {
     // [JRN-7]
     let mut public = Public::new("");
-    public.link(&public.call("GET /private"));
-    let node = &mut public.scene.node;
-    node.kill();
-    let wal = files(&node.data().join("journal"), &["wal"]).remove(0);
-    let good = fs::read(&wal).unwrap();
-    let end = scan(&good.clone().into(), &node.did.parse().unwrap(), 0).unwrap().end;
-    let mut bytes = good.clone();
-    bytes[end as usize - 200] ^= 1;
-    fs::write(&wal, bytes).unwrap();
-    assert_has(&node.cmtpd(&ERASE_ADA).exited(1).err(), &["start it so that it closes them"]);
-    let backup = tempfile::tempdir().unwrap();
-    node.cmtpd(&["backup", backup.path().join("copy").to_str().unwrap()]).succeeded();
-    let copy = files(&backup.path().join("copy/journal"), &["wal"]).remove(0);
-    assert_eq!(fs::read(copy).unwrap()[..end as usize], good[..end as usize]);
+    let good = damage_last_call(&mut public, 0b01);
+    let node = &public.scene.node;
+    assert_has(&node.cmtpd(&["journal", "check"]).succeeded().out(), &["has a flipped bit"]);
+    assert_eq!(entries(node).last().unwrap()["type"], "exchange");
+    let backup = public.scene.home.file("backup");
+    node.cmtpd(&["backup", backup.to_str().unwrap()]).succeeded();
+    assert!(fs::read(first_wal(&backup)).unwrap().starts_with(&good));
     assert!(public.scene.journal_has("private"));
+    node.cmtpd(&ERASE_ADA).succeeded();
     public.scene.node.restart();
-    assert!(public.scene.journal_has("private"));
-    public.scene.node.cmtpd(&ERASE_ADA).succeeded();
     assert!(!public.scene.journal_has("private"));
     public.scene.audit();
+}
+
+#[test]
+fn an_erasure_is_incomplete_until_a_start_discards_a_damaged_last_commit() {
+    // [JRN-7]
+    let mut public = Public::new("");
+    let good = damage_last_call(&mut public, 0b11);
+    let node = &mut public.scene.node;
+    assert_has(&node.cmtpd(&ERASE_ADA).exited(1).err(), &["start it so that it closes them"]);
+    node.restart();
+    let ciphertext = &good[good.len() - 180..][..32];
+    assert!(
+        !fs::read(first_wal(node.data())).unwrap()[..good.len()]
+            .windows(32)
+            .any(|it| it == ciphertext)
+    );
 }
 
 #[test]
