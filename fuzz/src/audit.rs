@@ -1,9 +1,10 @@
 //! Journal audits.
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 use cmtp_codec::audit::{Auditor, read_report};
-use cmtp_codec::journal::{Commit, EncryptionKeys, Hidden, Record, redacted};
+use cmtp_codec::bit_flip::flip;
+use cmtp_codec::journal::{Commit, EncryptionKeys, Hidden, Record, framed, redacted, repair_tail};
 use cmtp_codec::log::{bundle, log_origin, read_bundle};
 use cmtp_codec::{Chain, Digest, Entry, Message, Signature, StepTaken, Unverified, message_status};
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
@@ -18,6 +19,7 @@ use crate::stored::reseal;
 /// - Auditing any commit terminates, and each finding refers to one of its entries.
 /// - `[AUD-2]` `[AUD-5]` A message that the node sealed and journalled is sound, apart from its
 ///   process and its clock. A flipped bit in its record or entry is reported at its own index.
+/// - `[JRN-7]` A flipped bit in the encoded commit is repaired. A repair of any other bytes gives a whole commit.
 pub fn audit(data: &[u8]) {
     if let Ok(note) = std::str::from_utf8(data)
         && let Some((_, lines)) = read_report(note)
@@ -34,10 +36,13 @@ pub fn audit(data: &[u8]) {
         assert_eq!(summary.entries, commit.pieces.len() as u64);
         assert!(findings.iter().all(|it| it.index.is_none_or(|index| index <= summary.entries)));
     }
+    let mut tail = Bytes::copy_from_slice(data);
+    assert!(repair_tail(&mut tail, 0).is_none() || framed(&tail, 0).is_some());
     let Some((change, file)) = data.split_first_chunk::<4>() else { return };
     let Ok(message) = Unverified::from_stored(file.to_vec()) else { return };
     let Some(message) = reseal(message.into_untrusted()) else { return };
     let Some(mut commit) = journalled(&message) else { return };
+    assert_repaired(&commit, u32::from_be_bytes(*change));
     let (all, _) = found(&commit);
     let last = commit.pieces.len() as u64;
     let is_known = |kind: &str| matches!(kind, "process" | "skew");
@@ -64,6 +69,18 @@ pub fn audit(data: &[u8]) {
     // A modified entry is reported at the start of its commit.
     let expected = if side % 3 == 2 { 0 } else { place as u64 };
     assert!(first == Some(expected) || all.iter().any(|(index, _)| *index <= first), "{changed:?}");
+}
+
+/// Flips a bit of the encoded commit, and asserts that the repair restores it.
+fn assert_repaired(commit: &Commit, bit: u32) {
+    let mut good = Vec::new();
+    commit.encode(&mut good);
+    let bit = bit as usize % (framed(&good, 0).expect("it is whole").end * 8);
+    let mut damaged = good.clone();
+    flip(&mut damaged, bit);
+    let mut tail = Bytes::from(damaged);
+    assert_eq!(repair_tail(&mut tail, 0), Some(bit / 8));
+    assert_eq!(tail, good);
 }
 
 fn auditor() -> Auditor {
