@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use cmtp_base::files::{Existing, write_whole};
+use cmtp_base::files::{Existing, replace_atomically, write_whole};
 use cmtp_codec::{Digest, KeyList, ListedKey, PublicKey, SigningKey};
 use cmtp_spec::{KeyUse, SECOND, limits};
 use data_encoding::HEXLOWER_PERMISSIVE;
@@ -156,16 +156,21 @@ impl OnlineKeys {
     }
 
     fn write(&self, data: &Path, has_peers: bool, existing: Existing) -> Result<(), NodeKeysError> {
+        let path = data.join(FILE);
+        write_whole(&path, self.file_text(data, has_peers)?.as_bytes(), existing)
+            .map_err(|source| NodeKeysError::Io { path, source })
+    }
+
+    /// Returns the content for the file in the data directory `data`.
+    fn file_text(&self, data: &Path, has_peers: bool) -> Result<String, NodeKeysError> {
         // [CLU-39] Members compare their keys instead, also with older releases.
         let checksum = (!self.is_member).then(|| checksum(&self.secret, &self.stored));
-        let path = data.join(FILE);
         let text = self.text_under(&self.header(has_peers), checksum);
         // Never replace a readable file with one that could not be read back.
         if Self::parse(&text).is_none() {
-            return Err(NodeKeysError::Unfit { path });
+            return Err(NodeKeysError::Unfit { path: data.join(FILE) });
         }
-        write_whole(&path, text.as_bytes(), existing)
-            .map_err(|source| NodeKeysError::Io { path, source })
+        Ok(text)
     }
 
     /// Returns the text for another member, which chooses the header by its own journal.
@@ -247,7 +252,11 @@ impl NodeKeys {
             return Ok(());
         }
         let _lock = lock(data)?;
-        OnlineKeys::load(data)?.ok_or(NodeKeysError::Lost { path })?.save(data, Existing::Replace)
+        let keys =
+            OnlineKeys::load(data)?.ok_or_else(|| NodeKeysError::Lost { path: path.clone() })?;
+        // The checksum is not worth the risk of a write in place.
+        replace_atomically(&path, keys.file_text(data, has_peers_header(data)?)?.as_bytes())
+            .map_err(|source| NodeKeysError::Io { path, source })
     }
 
     /// Lets the single node in the data directory `data` take duplex calls. Older releases then do not

@@ -570,3 +570,19 @@ fn witness_is_queried_for_its_size_whatever_it_serves() {
     witness.restart();
     assert!(witness.seen(key.name()).is_some(), "its policy names the first log only");
 }
+
+#[test]
+fn a_start_does_not_write_the_checksum_of_mounted_keys_in_place() {
+    let mut node = Node::start(CONFIG);
+    stop(&mut node);
+    let file = node.data().join("online.keys");
+    let text = fs::read_to_string(&file).unwrap();
+    let older =
+        String::from_iter(text.split_inclusive('\n').filter(|it| !it.contains(" checksum")));
+    assert_ne!(older, text);
+    fs::write(&file, &older).unwrap();
+    let mount = "mount --bind \"$0\" \"$0\" && exec \"$@\"";
+    let _node =
+        Node::start_in(node.data(), CONFIG, &["unshare", "-m", "sh", "-c", mount, arg(&file)]);
+    assert_eq!(fs::read_to_string(&file).unwrap(), older);
+}

@@ -62,6 +62,14 @@ pub fn write_whole(path: &Path, bytes: &[u8], existing: Existing) -> io::Result<
     }
 }
 
+/// Like [`write_whole`] for an existing regular file, but fails if a rename can't replace it.
+///
+/// # Errors
+/// Any I/O error. The file then has its old or its new content.
+pub fn replace_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    write_and_rename(&fs::canonicalize(path)?, bytes, Existing::Replace)
+}
+
 /// Creates a directory atomically and durably, with the files that `fill` writes to it.
 ///
 /// If another writer creates the directory first, its files are kept instead.
@@ -99,8 +107,10 @@ fn write_and_rename(path: &Path, bytes: &[u8], existing: Existing) -> io::Result
 }
 
 fn write_in_place(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = File::options().write(true).truncate(true).open(path)?;
+    // Truncating first would lose the old content if the write fails.
+    let mut file = File::options().write(true).open(path)?;
     file.write_all(bytes)?;
+    file.set_len(bytes.len() as u64)?;
     file.sync_all()
 }
 
