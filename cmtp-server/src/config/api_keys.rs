@@ -41,7 +41,7 @@ pub struct ApiKey {
     /// The time of the last change of the groups, in microseconds since 1970. A restore keeps the newest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) changed: Option<u64>,
-    /// A CRC-32 of `name`, `created` and `since`. Outside a file, only a damaged entry has it.
+    /// A CRC-32 of `name`, `created`, `since` and `sha256`. Outside a file, only a damaged entry has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     checksum: Option<u32>,
 }
@@ -133,6 +133,7 @@ impl ApiKey {
         expires: Option<u64>,
     ) -> Result<(Self, String), ApiKeyError> {
         check_names(name, &groups)?;
+        check_undamaged(keys, name)?;
         if keys.iter().any(|key| key.name == name) {
             return Err(ApiKeyError::Taken(name.to_owned()));
         }
@@ -196,15 +197,20 @@ impl ApiKey {
     /// Removes the keys of the user `name`, and returns the first. With `only_old`, the second stays.
     ///
     /// # Errors
-    /// If there is no such key, or with `only_old` no second one.
+    /// If there is no such key, or with `only_old` no second one or a damaged one.
     pub fn remove(keys: &mut Vec<Self>, name: &str, only_old: bool) -> Result<Self, ApiKeyError> {
+        if only_old {
+            check_undamaged(keys, name)?;
+        }
         let first = keys.iter().position(|key| key.name == name);
+        let first = first.or_else(|| keys.iter().position(|key| key.may_belong_to(name)));
         let first = first.ok_or_else(|| ApiKeyError::Unknown(name.to_owned()))?;
         if only_old && keys.iter().filter(|key| key.name == name).count() == 1 {
             return Err(ApiKeyError::HasOne(name.to_owned()));
         }
         let removed = keys.remove(first);
-        keys.retain(|key| only_old || key.name != name);
+        // A restore would repair a damaged entry that stays.
+        keys.retain(|key| only_old || !key.may_belong_to(name));
         Ok(removed)
     }
 
@@ -272,8 +278,8 @@ pub enum ApiKeyError {
     /// The user has no second key.
     #[error("{0} has only one key; add its replacement first: cmtpd api-key add {0} --next")]
     HasOne(String),
-    /// An entry with the user's name is damaged.
-    #[error("an entry with the name {0} is damaged; see `cmtpd api-key list`")]
+    /// An entry that may be the user's is damaged.
+    #[error("an entry that may belong to {0} is damaged; see `cmtpd api-key list`")]
     Damaged(String),
     /// The system provides no random numbers.
     #[error(transparent)]
@@ -319,9 +325,9 @@ fn check_names(name: &str, groups: &BTreeSet<String>) -> Result<(), ApiKeyError>
     Ok(())
 }
 
-/// A damaged entry with this name may be another user's, who must get no rights from a change.
+/// A damaged entry may belong to either of two users, so a change for one of them could hit the other.
 fn check_undamaged(keys: &[ApiKey], name: &str) -> Result<(), ApiKeyError> {
-    if keys.iter().any(|key| key.name == name && key.is_damaged()) {
+    if keys.iter().any(|key| key.is_damaged() && key.may_belong_to(name)) {
         return Err(ApiKeyError::Damaged(name.to_owned()));
     }
     Ok(())

@@ -15,7 +15,7 @@ use cmtp_spec::EntryType;
 use crate::clock::{self, Micros};
 use crate::cluster::identity::has_started;
 use crate::cluster::restore::archived::LastNotes;
-use crate::config::{ApiKey, ApiKeyFile, DOORS, JOURNAL, api_keys_of};
+use crate::config::{ApiKey, ApiKeyFault, ApiKeyFile, DOORS, JOURNAL, api_keys_of};
 use crate::node::archive::{ArchivedSecrets, DatedGroups, KeysAt, NewestGroups};
 use crate::node::repeat::Removals;
 
@@ -150,7 +150,8 @@ impl Removed {
             let mut dropped = BTreeSet::new();
             let mut known_until = None;
             let mut has_later_groups = false;
-            for key in keys {
+            let faults = ApiKeyFault::find(&keys);
+            for (index, key) in keys.into_iter().enumerate() {
                 let name = format!("{api}/{}", key.name);
                 if self.keys.iter().any(|it| it.lacks(api.as_str(), &key)) {
                     doubtful.removed.push(name);
@@ -158,7 +159,9 @@ impl Removed {
                     continue;
                 }
                 if !self.is_confirmed(api.as_str(), &key) {
-                    doubtful.unconfirmed.push(name.clone());
+                    // An invalid entry admits nobody, even if it is kept.
+                    let is_listed = !keeps_unconfirmed || !faults.contains_key(&index);
+                    doubtful.unconfirmed.extend(is_listed.then(|| name.clone()));
                     if !keeps_unconfirmed {
                         // The next restore must not take the key's absence for a removal.
                         known_until = Some(UNIX_EPOCH + Duration::from_secs(1));

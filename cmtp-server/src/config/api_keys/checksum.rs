@@ -1,6 +1,7 @@
 //! The checksum of an entry in a file of API keys.
 //!
-//! It covers the fields that tell whose key it is. [DOR-43] A node's journal records changes of the others.
+//! It covers the fields that tell whose key it is, and for how long. It omits the groups, because scripts change
+//! those by one bit, as from `tier2` to `tier3`. [DOR-43] A node's journal records such changes.
 //!
 //! Operators and their scripts may edit entries without updating it. So only a difference of one bit counts as
 //! damage. Larger damage hardly ever leaves valid JSON.
@@ -12,19 +13,33 @@ use crate::config::api_keys::ApiKey;
 impl ApiKey {
     /// Returns whether one bit of the entry has changed since its checksum was written.
     pub(super) fn is_damaged(&self) -> bool {
-        self.original_fields().is_some()
+        self.original().is_some()
+    }
+
+    /// Returns whether the entry has this name, or had it before it was damaged. Either may be the right one, because
+    /// an edit looks like damage.
+    pub(super) fn may_belong_to(&self, name: &str) -> bool {
+        self.name == name
+            || self.original().is_some_and(|it| it.get(..self.name.len()) == Some(name.as_bytes()))
     }
 
     /// Describes the fields of a damaged entry as they were written.
     pub(super) fn original_fields(&self) -> Option<String> {
+        let original = self.original()?;
+        let text = String::from_utf8_lossy(&original);
+        let fields =
+            ["name", "created", "since", "sha256"].into_iter().zip(text.split_whitespace());
+        let fields = fields.map(|(field, value)| format!("{field} {}", value.escape_debug()));
+        Some(Vec::from_iter(fields).join(", "))
+    }
+
+    /// Returns the covered bytes of a damaged entry as they were written.
+    fn original(&self) -> Option<Vec<u8>> {
         let stored = self.checksum?;
         let mut covered = self.covered();
         let bit = bit_flip::locate(stored ^ crc32fast::hash(&covered), covered.len())?;
         bit_flip::flip(&mut covered, bit);
-        let text = String::from_utf8_lossy(&covered);
-        let fields = ["name", "created", "since"].into_iter().zip(text.split_whitespace());
-        let fields = fields.map(|(field, value)| format!("{field} {}", value.escape_debug()));
-        Some(Vec::from_iter(fields).join(", "))
+        Some(covered)
     }
 
     /// Returns the entry as a file has it. A damaged entry stays damaged.
@@ -41,7 +56,8 @@ impl ApiKey {
 
     /// The numbers are padded, because one flip turns a final 0 into a space, which is valid JSON.
     fn covered(&self) -> Vec<u8> {
-        format!("{} {:<20} {:<20}", self.name, self.created, self.since.unwrap_or(0)).into_bytes()
+        let Self { name, created, since, sha256, .. } = self;
+        format!("{name} {created:<20} {:<20} {sha256}", since.unwrap_or(0)).into_bytes()
     }
 }
 
@@ -52,7 +68,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::config::api_keys::ApiKeyFile;
+    use crate::config::api_keys::{ApiKeyError, ApiKeyFile};
 
     /// Returns a file with one key, that key and the file's text.
     fn written(dir: &tempfile::TempDir) -> (ApiKeyFile, ApiKey, String) {
@@ -68,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn no_flipped_bit_admits_another_user() {
+    fn no_flipped_bit_admits_another_user_or_extends_a_key() {
         let dir = tempfile::tempdir().unwrap();
         let (file, key, text) = written(&dir);
         assert_eq!(file.list().unwrap(), std::slice::from_ref(&key));
@@ -78,8 +94,33 @@ mod tests {
             fs::write(file.path(), &bytes).unwrap();
             for admitted in file.list().unwrap_or_default() {
                 assert_eq!(admitted.name, key.name, "bit {bit}");
+                assert_eq!(admitted.sha256, key.sha256, "bit {bit}");
                 assert!(admitted.since() >= key.since(), "bit {bit}");
             }
+        }
+    }
+
+    #[test]
+    fn either_user_of_a_damaged_entry_can_only_be_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, _, text) = written(&dir);
+        for name in ["ada", "adc"] {
+            fs::write(file.path(), &text).unwrap();
+            file.change(|keys| ApiKey::add_next_until(keys, "ada", None)).unwrap();
+            file.change(|keys| ApiKey::add(keys, "adc", BTreeSet::new())).unwrap();
+            let good = fs::read_to_string(file.path()).unwrap();
+            fs::write(file.path(), good.replacen("\"ada\"", "\"adc\"", 1)).unwrap();
+            let keys = &mut file.entries().unwrap();
+            for error in [
+                ApiKey::add(keys, name, BTreeSet::new()).unwrap_err(),
+                ApiKey::add_next_until(keys, name, None).unwrap_err(),
+                ApiKey::set_groups(keys, name, &BTreeSet::new()).unwrap_err(),
+                ApiKey::remove(keys, name, true).unwrap_err(),
+            ] {
+                assert!(matches!(error, ApiKeyError::Damaged(_)), "{name}: {error}");
+            }
+            ApiKey::remove(keys, name, false).unwrap();
+            assert!(matches!(&keys[..], [other] if other.name != name && !other.is_damaged()));
         }
     }
 
@@ -102,8 +143,6 @@ mod tests {
         assert!(
             file.entries().unwrap()[0].original_fields().unwrap().starts_with("name ada, created ")
         );
-        file.change(|keys| ApiKey::set_groups(keys, "adA", &BTreeSet::new())).unwrap_err();
-        file.change(|keys| ApiKey::add_next_until(keys, "adA", None)).unwrap_err();
         assert_eq!(names(), ["bob"]);
 
         fs::write(file.path(), text.replace("tier2", "tier3")).unwrap();

@@ -58,7 +58,7 @@ impl ApiKeyFault {
         faults
     }
 
-    /// Returns whether the entry's checksum shows damage, which leaves its hash and its groups intact.
+    /// Returns whether the entry's checksum shows damage, which is never in its groups.
     pub(crate) const fn is_damage(&self) -> bool {
         matches!(self.cause, Cause::Damaged(_))
     }
