@@ -20,7 +20,7 @@ pub use crate::journal::erasure::{Degree, Erasure};
 pub use crate::journal::expiry::{Expired, Expiry};
 pub use crate::journal::message::{MessageReader, RecordError, read_links, redacted};
 pub use crate::journal::record::{EncryptionKeys, Hidden, Record};
-pub use crate::journal::repair::{repair_tail, scan_and_repair};
+pub use crate::journal::repair::{repair_commit, repair_from, scan_and_repair};
 pub use crate::journal::scan::{Broken, Damage, HEADER, Scanned, header, is_unwritten, scan};
 pub use crate::journal::sealers::Sealers;
 pub(crate) use crate::journal::sealers::noted_list;

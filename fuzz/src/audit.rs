@@ -4,7 +4,9 @@ use bytes::{Bytes, BytesMut};
 
 use cmtp_codec::audit::{Auditor, read_report};
 use cmtp_codec::bit_flip::flip;
-use cmtp_codec::journal::{Commit, EncryptionKeys, Hidden, Record, framed, redacted, repair_tail};
+use cmtp_codec::journal::{
+    Commit, EncryptionKeys, Hidden, Record, framed, redacted, repair_commit, repair_from,
+};
 use cmtp_codec::log::{bundle, log_origin, read_bundle};
 use cmtp_codec::{Chain, Digest, Entry, Message, Signature, StepTaken, Unverified, message_status};
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
@@ -36,8 +38,8 @@ pub fn audit(data: &[u8]) {
         assert_eq!(summary.entries, commit.pieces.len() as u64);
         assert!(findings.iter().all(|it| it.index.is_none_or(|index| index <= summary.entries)));
     }
-    let mut tail = Bytes::copy_from_slice(data);
-    assert!(repair_tail(&mut tail, 0).is_none() || framed(&tail, 0).is_some());
+    let mut tail = data.to_vec();
+    assert!(repair_commit(&mut tail).is_none() || framed(&tail, 0).is_some());
     let Some((change, file)) = data.split_first_chunk::<4>() else { return };
     let Ok(message) = Unverified::from_stored(file.to_vec()) else { return };
     let Some(message) = reseal(message.into_untrusted()) else { return };
@@ -79,7 +81,7 @@ fn assert_repaired(commit: &Commit, bit: u32) {
     let mut damaged = good.clone();
     flip(&mut damaged, bit);
     let mut tail = Bytes::from(damaged);
-    assert_eq!(repair_tail(&mut tail, 0), Some(bit / 8));
+    assert_eq!(repair_from(&mut tail, 0), [bit / 8]);
     assert_eq!(tail, good);
 }
 

@@ -10,7 +10,7 @@ use cmtp_base::hold_records;
 use cmtp_codec::audit::What;
 use cmtp_codec::journal::{
     ALIGN, Commit, EncryptionKeys, HEADER, PREFIX, body_length, framed, header, is_unwritten,
-    repair_tail, scan,
+    repair_from, scan,
 };
 use cmtp_codec::{Entry, PublicKey};
 use cmtp_spec::binding;
@@ -220,14 +220,18 @@ impl Journal {
         let next = match current {
             OpenFile::Wal { bytes, at, may_repair } => {
                 let log = self.folder.join(format!("{:020}.{WAL}", self.opened.unwrap_or(0)));
+                let start = *at;
                 Ok(match next_of_live_wal(bytes, at, &log, self.next, &self.node) {
                     // The node moved the log before we reread it. It can't move a damaged log.
                     Next::Broken { .. } if self.is_last && log.with_extension(ENTRIES).exists() => {
                         Next::FileEnd
                     }
                     // [JRN-7] Only once per file, because a repair copies it.
-                    Next::FileEnd if *may_repair && repair_tail(bytes, *at as u64).is_some() => {
+                    Next::FileEnd | Next::Broken { .. }
+                        if *may_repair && !repair_from(bytes, start as u64).is_empty() =>
+                    {
                         *may_repair = false;
+                        *at = start;
                         next_of_wal(bytes, at, self.next, &self.node)
                     }
                     next => next,

@@ -1,17 +1,18 @@
-//! [JRN-7] The repair of a flipped bit at the end of a write-ahead log (WAL).
+//! [JRN-7] The repair of flipped bits in a write-ahead log (WAL).
 //!
-//! After a crash, no later commit confirms the last one. Damage to it would pass for a torn write, and
-//! recovery would discard calls whose responses have been sent.
+//! Damage to the last commit would pass for a torn write, and recovery would discard calls whose responses have
+//! been sent. Damage to an earlier commit would keep the node from starting.
 
 use bytes::Bytes;
 
 use crate::bit_flip::{flip, locate};
 use crate::journal::{
-    Commit, Damage, PREFIX, Record, Scanned, body_length, framed, is_unwritten, scan,
+    ALIGN, Broken, Commit, Damage, PREFIX, Record, Scanned, body_length, framed, is_unwritten, scan,
 };
 use crate::key::PublicKey;
 
-/// Like [`scan`], but first applies [`repair_tail`] to a torn `file`. Also returns the offset of a changed byte.
+/// Like [`scan`], but first applies [`repair_from`] to a torn or damaged `file`. Also returns the offsets of the
+/// changed bytes.
 ///
 /// # Errors
 /// Those of [`scan`].
@@ -19,31 +20,40 @@ pub fn scan_and_repair(
     file: &mut Bytes,
     node: &PublicKey,
     first: u64,
-) -> Result<(Scanned, Option<usize>), Damage> {
-    let scanned = scan(file, node, first)?;
-    if scanned.torn
-        && let Some(offset) = repair_tail(file, scanned.end)
-    {
-        return Ok((scan(file, node, first)?, Some(offset)));
-    }
-    Ok((scanned, None))
+) -> Result<(Scanned, Vec<usize>), Damage> {
+    let scanned = scan(file, node, first);
+    let changed = match &scanned {
+        Ok(Scanned { torn: true, end: at, .. })
+        | Err(Damage { offset: at, what: Broken::Commit }) => repair_from(file, *at),
+        _ => Vec::new(),
+    };
+    let scanned = if changed.is_empty() { scanned } else { scan(file, node, first) };
+    Ok((scanned?, changed))
 }
 
-/// Repairs the incomplete commit at the offset `at`, if only one of its bits is wrong. Returns the offset of the
-/// changed byte.
-pub fn repair_tail(file: &mut Bytes, at: u64) -> Option<usize> {
-    let at = usize::try_from(at).ok()?;
-    if is_unwritten(file.get(at..)?) {
-        return None;
+/// Applies [`repair_commit`] to each incomplete commit from the offset `at` on, until that fails. Returns the
+/// offsets of the changed bytes.
+pub fn repair_from(file: &mut Bytes, at: u64) -> Vec<usize> {
+    let mut at = usize::try_from(at).unwrap_or(usize::MAX);
+    let mut changed = Vec::new();
+    if file.get(at..).is_none_or(is_unwritten) {
+        return changed;
     }
     let mut copy = file.to_vec();
-    let byte = flip_back(&mut copy[at..])?;
-    *file = copy.into();
-    Some(at + byte)
+    loop {
+        if let Some(body) = framed(&copy, at) {
+            at = body.end.next_multiple_of(ALIGN);
+        } else if let Some(byte) = copy.get_mut(at..).and_then(repair_commit) {
+            changed.push(at + byte);
+        } else {
+            *file = copy.into();
+            return changed;
+        }
+    }
 }
 
 /// Flips the one bit that makes the first commit of `tail` intact, and returns the offset of its byte.
-fn flip_back(tail: &mut [u8]) -> Option<usize> {
+pub fn repair_commit(tail: &mut [u8]) -> Option<usize> {
     let in_body = suspect_in_body(tail);
     for bit in (0..PREFIX.min(tail.len()) * 8).chain(in_body) {
         flip(tail, bit);

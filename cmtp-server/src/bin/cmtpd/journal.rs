@@ -107,7 +107,7 @@ fn check(data: &Data, output: Output) -> anyhow::Result<()> {
     let json = json!({
         "entries": report.entries, "commits": report.commits, "messages": check.messages,
         "writes": writes, "open": check.open, "erased": check.erased,
-        "pending": check.pending, "torn": report.torn, "flipped_bit": report.flipped_bit,
+        "pending": check.pending, "torn": report.torn, "flipped_bits": report.flipped_bits,
         "faults": faults, "index": index.json,
     });
     let mut lines = vec![format!(
@@ -124,8 +124,11 @@ fn check(data: &Data, output: Output) -> anyhow::Result<()> {
             count(check.pending, "message is", "messages are")
         ));
     }
-    if report.flipped_bit {
-        lines.push("the last commit has a flipped bit, which the node repairs at its next start; check the disk and the memory".into());
+    if report.flipped_bits > 0 {
+        lines.push(format!(
+            "{} a flipped bit, which the node repairs; check the disk and the memory",
+            count(report.flipped_bits, "commit has", "commits have")
+        ));
     }
     if report.torn {
         lines.push("the end of the log is torn, as after a crash; the node discards that commit at its next start".into());

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
-use cmtp_codec::journal::{ALIGN, PREFIX, body_length, framed};
+use cmtp_codec::journal::{ALIGN, PREFIX, body_length, framed, repair_commit};
 
 /// Reads the body of the commit at byte `at`. Also returns the offset of the next commit.
 pub(crate) fn read_body(file: &File, at: u64) -> io::Result<(Bytes, u64)> {
@@ -22,4 +22,16 @@ pub(crate) fn read_body(file: &File, at: u64) -> io::Result<(Bytes, u64)> {
     file.read_exact_at(&mut bytes, at)?;
     let body = framed(&bytes, 0).ok_or_else(damaged)?;
     Ok((Bytes::from(bytes).slice(body), at + size.next_multiple_of(ALIGN as u64)))
+}
+
+/// [JRN-7] Reads the body of the commit at byte `at` of a WAL file, if that commit has one flipped bit.
+///
+/// The file stays as it is, because it may be reused at any time. Its segment gets the correct bit.
+pub(crate) fn read_repaired_body(log: &File, at: u64) -> Option<Bytes> {
+    // The bit may be in the commit's length.
+    let mut tail = vec![0; usize::try_from(log.metadata().ok()?.len().checked_sub(at)?).ok()?];
+    log.read_exact_at(&mut tail, at).ok()?;
+    repair_commit(&mut tail)?;
+    tracing::warn!("corrected a flipped bit in the journal; check the disk and the memory");
+    Some(Bytes::copy_from_slice(&tail[framed(&tail, 0)?]))
 }

@@ -67,12 +67,12 @@ impl RecoveredJournal {
                 continue;
             }
             check_contiguous(dir, first, WAL, report.entries)?;
-            let (scanned, repair) = read_wal(dir, node, first)?;
+            let (scanned, repairs) = read_wal(dir, node, first)?;
             let file = OpenOptions::new().read(true).write(true).open(&path).map_err(io)?;
-            if let Some(Repair { offset, byte }) = repair {
+            for Repair { offset, byte } in repairs {
                 file.write_all_at(&[byte], offset).and_then(|()| file.sync_data()).map_err(io)?;
                 tracing::warn!(file = %path.display(), "repaired a flipped bit; check the disk and the memory");
-                report.flipped_bit = true;
+                report.flipped_bits += 1;
             }
             let size = discard_torn_tail(&file, &scanned).map_err(io)?;
             for (commit, _) in &scanned.commits {

@@ -23,9 +23,9 @@ pub struct JournalReport {
     /// Whether the WAL ended in an incomplete commit, which was left out. Unless the disk has damaged it,
     /// nothing in it had been acknowledged.
     pub torn: bool,
-    /// Whether the last commit had a flipped bit. Every reader corrects the bit, and a node's start
-    /// also corrects the file.
-    pub flipped_bit: bool,
+    /// The number of commits in the WAL that had one flipped bit. Every reader corrects these bits, and a
+    /// node's start also corrects the file.
+    pub flipped_bits: u64,
 }
 
 /// A read-only pass over a journal's commits, in order.
@@ -38,7 +38,7 @@ pub(crate) struct JournalWalk<'a> {
 
 impl<'a> JournalWalk<'a> {
     pub(crate) const fn new(dir: &'a Path, node: &'a PublicKey) -> Self {
-        let report = JournalReport { entries: 0, commits: 0, torn: false, flipped_bit: false };
+        let report = JournalReport { entries: 0, commits: 0, torn: false, flipped_bits: 0 };
         Self { dir, node, next: 0, report }
     }
 
@@ -78,10 +78,10 @@ impl<'a> JournalWalk<'a> {
 
     fn log(&mut self, first: u64, visit: &mut impl FnMut(&Commit)) -> Result<(), JournalOpenError> {
         check_contiguous(self.dir, first, WAL, self.next)?;
-        let (scanned, repair) = read_wal(self.dir, self.node, first)?;
+        let (scanned, repairs) = read_wal(self.dir, self.node, first)?;
         scanned.commits.iter().for_each(|(commit, _)| self.take(commit, visit));
         self.report.torn |= scanned.torn;
-        self.report.flipped_bit |= repair.is_some();
+        self.report.flipped_bits += repairs.len() as u64;
         Ok(())
     }
 
@@ -137,12 +137,12 @@ pub(super) struct Repair {
     pub(super) byte: u8,
 }
 
-/// [JRN-7] Reads a WAL file's commits, and corrects a flipped bit in the last one. Does not change the file.
+/// [JRN-7] Reads a WAL file's commits, and corrects one flipped bit in each. Does not change the file.
 pub(super) fn read_wal(
     dir: &Path,
     node: &PublicKey,
     first: u64,
-) -> Result<(Scanned, Option<Repair>), JournalOpenError> {
+) -> Result<(Scanned, Vec<Repair>), JournalOpenError> {
     let path = wal::path(dir, first, WAL);
     let io = |source| JournalOpenError::Io { path: path.clone(), source };
     let read = || {
@@ -152,7 +152,8 @@ pub(super) fn read_wal(
         fs::metadata(&path).map_err(io)?;
         let damaged = |damage| JournalOpenError::Damaged { path: path.clone(), damage };
         let (scanned, changed) = scan_and_repair(&mut bytes, node, first).map_err(damaged)?;
-        Ok((scanned, changed.map(|at| Repair { offset: at as u64, byte: bytes[at] })))
+        let repair = |at: usize| Repair { offset: at as u64, byte: bytes[at] };
+        Ok((scanned, changed.into_iter().map(repair).collect()))
     };
     let mut scanned = read();
     // A read that races with a running node can see a partial commit followed by the next one. That

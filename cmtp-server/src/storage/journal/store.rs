@@ -8,12 +8,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use cmtp_codec::journal::{Commit, Record, scan};
+use cmtp_codec::journal::{Commit, Record, scan_and_repair};
 use cmtp_codec::{Digest, Entry, PublicKey};
 use parking_lot::{Mutex, RwLock};
 
 use crate::descriptors;
-use crate::storage::journal::body::read_body;
+use crate::storage::journal::body::{read_body, read_repaired_body};
 use crate::storage::journal::offsets::SegmentSummary;
 use crate::storage::journal::segment::{ENTRIES, Segment};
 use crate::storage::journal::wal;
@@ -83,7 +83,10 @@ enum CommitLocation {
 
 /// Reads the commit at byte `at` of a WAL file.
 fn read_wal(log: &File, at: u64) -> io::Result<Commit> {
-    let (body, _) = read_body(log, at)?;
+    let body = match read_body(log, at) {
+        Ok((body, _)) => body,
+        Err(error) => read_repaired_body(log, at).ok_or(error)?,
+    };
     let damaged =
         || io::Error::new(io::ErrorKind::InvalidData, "the journal's write-ahead log is damaged");
     Commit::decode(body).ok_or_else(damaged)
@@ -417,10 +420,10 @@ pub(crate) fn last_time(dir: &Path, node: &PublicKey) -> io::Result<u64> {
         let log = match fs::read(wal::path(dir, first, wal::WAL)) {
             // The file was moved, possibly just now.
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            log => scan(&log?.into(), node, first).ok(),
+            log => scan_and_repair(&mut log?.into(), node, first).ok(),
         };
         let time = match log {
-            Some(scanned) => scanned.commits.last().map(|(commit, _)| commit.time),
+            Some((scanned, _)) => scanned.commits.last().map(|(commit, _)| commit.time),
             None => {
                 let entries = Segment::open(dir, node, first)?.entries()?;
                 entries.last().and_then(Entry::from_bytes).map(|entry| entry.time)

@@ -1,6 +1,7 @@
 //! Journal tests, including power loss on a simulated disk.
 
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -8,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use cmtp_client::audit::{self, Next, RecordKeys};
 use cmtp_codec::bit_flip::flip;
-use cmtp_codec::journal::{Broken, Commit, HEADER, PREFIX, framed, header, repair_tail, scan};
+use cmtp_codec::journal::{Broken, Commit, HEADER, PREFIX, framed, header, repair_commit, scan};
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry};
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
@@ -21,7 +22,7 @@ use super::signer::CommitSigner;
 use super::wal::{self, LogFile, Wal};
 use super::{
     Draft, EntryBytes, Journal, JournalConfig, JournalMetrics, JournalOpenError, JournalReport,
-    check_journal, hide,
+    check_journal, hide, store,
 };
 use crate::node_keys::NodeKeys;
 
@@ -261,8 +262,8 @@ fn every_flipped_bit_of_a_commit_is_repaired_and_no_torn_write() {
     commit.encode(&mut good);
     let end = framed(&good, 0).unwrap().end;
     let repaired = |tail: &[u8]| {
-        let mut tail = Bytes::copy_from_slice(tail);
-        repair_tail(&mut tail, 0).map(|byte| (byte, tail.to_vec()))
+        let mut tail = tail.to_vec();
+        repair_commit(&mut tail).map(|byte| (byte, tail))
     };
     for bit in 0..end * 8 {
         let mut tail = good.clone();
@@ -299,8 +300,35 @@ async fn a_last_commit_with_a_flipped_bit_survives_a_restart() {
         std::fs::write(&path, bad).unwrap();
         let (_journal, report, seals) = open(dir.path());
         assert_eq!((&seals[..], report.torn), (&recorded[..kept], kept == 2));
-        assert_eq!(report.flipped_bit, kept == 3);
+        assert_eq!(report.flipped_bits, u64::from(kept == 3));
         assert_eq!(std::fs::read(&path).unwrap().starts_with(&good[..end]), kept == 3);
+    }
+}
+
+#[tokio::test]
+async fn a_flipped_bit_in_every_commit_loses_nothing() {
+    // [JRN-7]
+    for is_moved in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let (journal, ..) = open(dir.path());
+        let mut recorded = fill(&journal, 4).await;
+        let path = wal::path(dir.path(), 0, "wal");
+        let good = Bytes::from(std::fs::read(&path).unwrap());
+        let commits = scan(&good, &key().public(), 0).unwrap().commits;
+        let file = std::fs::File::options().write(true).open(&path).unwrap();
+        // The magic number, the checksum, the length and the body.
+        for ((_, start), offset) in commits.iter().zip([0, 8, PREFIX as u64 - 2, 200]) {
+            let at = start + offset;
+            file.write_all_at(&[good[at as usize] ^ 4], at).unwrap();
+        }
+        assert_eq!(store::last_time(dir.path(), &key().public()).unwrap(), commits[3].0.time);
+        if is_moved {
+            recorded.extend(fill(&journal, 40).await);
+        }
+        drop(journal);
+        assert_eq!(path.exists(), !is_moved);
+        let (_journal, report, seals) = open(dir.path());
+        assert_eq!((seals, report.flipped_bits), (recorded, if is_moved { 0 } else { 4 }));
     }
 }
 
