@@ -22,6 +22,8 @@ pub struct Exported {
     pub entries: u64,
     /// Number of entries that the copied checkpoint covers, or 0 if there is no checkpoint.
     pub logged: u64,
+    /// Number of later entries in the journal, which were not copied.
+    pub omitted: u64,
 }
 
 /// Copies the journal and the log from the data directory `data` to the new directory `archive`.
@@ -68,6 +70,8 @@ pub fn export(data: &Path, archive: &Path, keys: Option<&Path>) -> Result<Export
     if checkpoint.is_some() && copy.keys.is_some() {
         copy.add_erasures(&mut journal)?;
     }
+    // Damage after the checkpoint only ends the count.
+    while let Ok(Next::Commit(_) | Next::FileEnd) = journal.read() {}
     let JournalCopy { keys, mut files, entries, list, .. } = copy;
     if let Some(files) = files.take() {
         files.finish()?;
@@ -84,7 +88,7 @@ pub fn export(data: &Path, archive: &Path, keys: Option<&Path>) -> Result<Export
     // Write this last, because its presence marks the directory as an archive.
     write(&archive.join(KEY_LIST), &list)?;
     sync(archive)?;
-    Ok(Exported { entries, logged })
+    Ok(Exported { entries, logged, omitted: journal.next_index().saturating_sub(entries) })
 }
 
 /// The part of the journal that has been copied.

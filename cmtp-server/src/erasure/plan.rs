@@ -43,6 +43,8 @@ pub struct Plan<'a> {
     pub(super) last_erasure: Option<u64>,
     /// The time of the journal's last entry.
     pub(super) last_time: u64,
+    /// [JRN-8] The latest time outside the filters' period at which the journal dates a call that was made within it.
+    pub(super) postdated: Option<u64>,
     /// The first message that cannot be read, and may therefore be the subject's.
     pub(super) unreadable: Option<JournalFault>,
     /// The number of messages without a final entry and of incomplete commits, which no plan can select.
@@ -99,6 +101,7 @@ impl<'a> Plan<'a> {
             asks_contracts: false,
             last_erasure: None,
             last_time: 0,
+            postdated: None,
             unreadable: None,
             unfinished: 0,
             open_calls: Vec::new(),
@@ -121,6 +124,9 @@ impl<'a> Plan<'a> {
             }
             let is_left = entry.erased.is_none_or(|erased| erased < degree);
             let Some(message) = entry.message.as_ref().filter(|_| is_left) else { return };
+            if subject.misses_by_date(message, entry.entry.time) {
+                plan.postdated = Some(entry.entry.time);
+            }
             let exchange = RecordedExchange::new(message);
             contracts.learn(&exchange);
             let sender = senders.get(&entry.begin);

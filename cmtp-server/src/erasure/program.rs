@@ -85,7 +85,7 @@ impl fmt::Display for Notice<'_> {
             ),
             Self::Postdated(time) => write!(
                 f,
-                "warning: the journal is ahead of the clock, so recent calls may be dated {}, and are then not selected",
+                "warning: the clock has been ahead, so calls of this period may be dated {}, and are then not selected",
                 clock::text_of(*time).unwrap_or_default()
             ),
             Self::ReadsInFlight => f.write_str(

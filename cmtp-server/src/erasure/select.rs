@@ -74,12 +74,16 @@ impl Erasure<'_> {
         let mut plan = self.read_plan(subject)?;
         let last = plan.last_time;
         let is_outside = subject.filter().is_some_and(|(filter, _)| !filter.overlaps(last, last));
-        if is_outside && clock::is_in_future(last) {
-            self.program.notify(Notice::Postdated(last));
+        let is_ahead = is_outside && clock::is_in_future(last);
+        if let Some(time) = is_ahead.then_some(last).or(plan.postdated) {
+            self.program.notify(Notice::Postdated(time));
         }
         let mut gap = self.damage(&mut plan);
         if self.options.with_mentions || subject.filter().is_some() {
             gap = gap.or(unsearched(&plan));
+        }
+        if plan.unfinished > 0 && !is_in_use(&self.journal)? {
+            gap = gap.or(Some(Gap::Unfinished));
         }
         Ok(Preview { plan: Some(plan), gap })
     }
@@ -137,9 +141,6 @@ impl<'a> Selection<'a> {
         };
         erasure.ensure_one_owner(&plan)?;
         ensure_all_named(&plan)?;
-        if plan.unfinished > 0 && !is_in_use(&erasure.journal)? {
-            gap = gap.or(Some(Gap::Unfinished));
-        }
         let is_running = is_in_use(&erasure.journal)?;
         let streams_of = erasure.options.user.as_deref().filter(|_| is_running);
         if is_running && streams_of.is_none() && subject.filter().is_some() {

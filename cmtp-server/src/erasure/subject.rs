@@ -6,9 +6,9 @@ use std::str::FromStr;
 use cmtp_client::audit::search::Filter;
 use cmtp_codec::http::{ApiName, ApiPath, Attribution, DoorUser, Look};
 use cmtp_codec::team::{Naming, user_key};
-use cmtp_codec::{Field, Fqmn, Layer, Link, PublicKey, encode_segment};
+use cmtp_codec::{Field, Fqmn, Layer, Link, Message, PublicKey, encode_segment};
 use cmtp_spec::{FieldIndex, Step, binding};
-use cmtp_view::{SearchGap, TextSearch};
+use cmtp_view::{Postdated, SearchGap, TextSearch};
 use serde_json::Value;
 
 use crate::erasure::targets::{Contracts, RecordedExchange, is_within, name_form, read_form};
@@ -96,6 +96,15 @@ impl Subject {
             Kind::Matches { filter, api } => Some((filter, api.as_ref())),
             _ => None,
         }
+    }
+
+    /// [JRN-8] Returns whether a message was made in the filters' period, but its entry's `time` is after it.
+    pub(super) fn misses_by_date(&self, message: &Message, time: u64) -> bool {
+        self.filter().is_some_and(|(filter, _)| {
+            let is_in_period = |time| filter.overlaps(time, time);
+            !is_in_period(time)
+                && Postdated::of(message).is_some_and(|it| is_in_period(it.layer_time))
+        })
     }
 
     /// Returns the filter and the API for a user whose calls to an API with its own credentials only a
@@ -218,7 +227,12 @@ impl FromStr for Subject {
             if text.matches('/').count() > 1 { cmtp_client::text::subtree(text) } else { Ok(None) };
         let target =
             path.map_err(|error| error.to_string())?.map_or_else(|| Fqmn::parse_target(text), Ok);
-        let target = target.map_err(|error| format!("{expected}: {error}"))?;
+        let target = target.map_err(|error| match text.contains(':') {
+            false if text.matches('/').count() == 1 => {
+                format!("{expected}; for a path, write {text}/, and for a user, use --user")
+            }
+            _ => format!("{expected}: {error}"),
+        })?;
         let path = http_path(&target);
         let (_, word) = target.target().split_once(':').ok_or(expected)?;
         let (target, first) = (read_form(target.target()), word.split(':').next().unwrap_or(word));

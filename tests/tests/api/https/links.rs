@@ -1,5 +1,6 @@
 //! The life of a link to a proof.
 
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::{fs, thread};
@@ -338,12 +339,38 @@ fn no_reader_misses_a_last_commit_with_a_flipped_bit() {
 }
 
 #[test]
+fn no_reader_misses_a_commit_whose_bit_flips_while_the_node_runs() {
+    // [JRN-7]
+    let mut public = Public::new("");
+    let link = public.link(&public.call("GET /private"));
+    let path = first_wal(public.scene.node.data());
+    let good = fs::read(&path).unwrap();
+    let scanned = scan(&good.clone().into(), &public.scene.node.did.parse().unwrap(), 0).unwrap();
+    let file = fs::File::options().write(true).open(&path).unwrap();
+    for (_, start) in scanned.commits {
+        file.write_all_at(&[good[start as usize + 100] ^ 1], start + 100).unwrap();
+    }
+    public.link(&public.call("GET /later"));
+    public.proof(&link);
+    assert!(public.scene.journal_has("private"));
+    let backup = public.scene.home.file("backup");
+    public.scene.node.cmtpd(&["backup", backup.to_str().unwrap()]).succeeded();
+    public.scene.node.kill();
+    public.scene.node.restart();
+    public.proof(&link);
+    public.scene.audit();
+}
+
+#[test]
 fn an_erasure_is_incomplete_until_a_start_discards_a_damaged_last_commit() {
     // [JRN-7]
     let mut public = Public::new("");
     let good = damage_last_call(&mut public, 0b11);
     let node = &mut public.scene.node;
-    assert_has(&node.cmtpd(&ERASE_ADA).exited(1).err(), &["start it so that it closes them"]);
+    for more in [&["--dry-run"][..], &[]] {
+        let output = node.cmtpd(&[&ERASE_ADA[..], more].concat());
+        assert_has(&output.exited(1).err(), &["start it so that it closes them"]);
+    }
     node.restart();
     let ciphertext = &good[good.len() - 180..][..32];
     assert!(

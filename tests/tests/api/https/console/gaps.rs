@@ -3,11 +3,14 @@
 use std::fs;
 
 use cmtp_tests::clock::Clock;
+use cmtp_tests::load::entries;
 use cmtp_tests::witness::until;
 use cmtp_tests::{Home, OutputExt, assert_has, reserve_port};
 
 use super::{CONFIG, Console, HOST, add_key, request, with};
 use crate::api::client::Call;
+use crate::api::https::Public;
+use crate::api::scene::Scene;
 use crate::api::upstream::Upstream;
 
 #[test]
@@ -77,7 +80,7 @@ fn every_reader_is_told_of_calls_that_are_dated_in_the_future() {
         for (text, note) in [
             (&tree, "one of the two times is wrong"),
             (&shown, "by the node's clock"),
-            (&erase, "the journal is ahead"),
+            (&erase, "the clock has been ahead"),
             (&verified, "by its journal"),
             (&json, "one of the two times is wrong"),
             (&page, "one of the two times is wrong"),
@@ -91,4 +94,43 @@ fn every_reader_is_told_of_calls_that_are_dated_in_the_future() {
     node.cmtpd(&["backup", &backup]).succeeded();
     node.kill();
     assert_has(&node.cmtpd(&["restore", &backup]).succeeded().both(), &["dated in the future"]);
+}
+
+#[test]
+fn an_erasure_names_postdated_calls_after_the_clock_has_passed_them() {
+    // [JRN-8]
+    let clock = Clock::new();
+    let upstream = Upstream::start();
+    let data = tempfile::tempdir().unwrap();
+    let port = reserve_port();
+    let config = CONFIG.replace("UPSTREAM", &upstream.url()).replace("PORT", &port.to_string());
+    clock.set("-3h");
+    let node = clock.start(data.path(), &config).unwrap();
+    let key = add_key(&node, &["ada"]);
+    for time in ["-1h", "-3h"] {
+        clock.set(time);
+        let response = with(&key, "GET /a").try_to(&format!("127.0.0.1:{port}")).unwrap();
+        assert_eq!(response.status(), 200);
+    }
+    for (until, is_missed) in [("4h", false), ("2h", true), ("0s", false)] {
+        let filters = ["--user", "api_key/ada", "--until", until];
+        let text = node.cmtpd(&[&["erase", "--forget", "--dry-run"][..], &filters].concat()).both();
+        assert_eq!(text.contains("the clock has been ahead"), is_missed, "{until}: {text}");
+    }
+}
+
+#[test]
+fn an_export_counts_the_entries_that_it_omits() {
+    let mut public = Public::new("[log]\ninterval-ms = 30000\n");
+    let checkpoint = public.scene.node.data().join("log/0/checkpoint");
+    until("the first checkpoint is signed", || checkpoint.exists().then_some(()));
+    public.link(&public.call("GET /a"));
+    public.scene.node.kill();
+    let Scene { node, home, .. } = &public.scene;
+    let mut export = home.command();
+    export.args(["audit", "export", "--json"]).arg(node.data()).arg(home.file("archive"));
+    let output = export.output().unwrap();
+    let count = |name: &str| output.succeeded().json()[name].as_u64().unwrap() as usize;
+    assert_eq!(count("entries") + count("omitted"), entries(node).len());
+    assert_has(&output.err(), &["omits the last"]);
 }

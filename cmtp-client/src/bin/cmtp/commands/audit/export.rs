@@ -4,12 +4,14 @@ use std::path::PathBuf;
 
 use anyhow::anyhow;
 use clap::Args;
+use cmtp_base::count;
 use cmtp_client::audit::export;
 use serde_json::json;
 
 use crate::commands::audit::progress::{bar, moved_entries, ticking};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
+use crate::terminal::say;
 
 /// Export a node's journal and log to an archive for offline audits.
 ///
@@ -64,8 +66,14 @@ impl Export {
             logged => format!("{logged} covered by the checkpoint"),
         };
         let (archive, entries) = (archive.display().to_string(), exported.entries);
-        let result = json!({ "archive": archive, "entries": entries, "logged": exported.logged });
+        let result = json!({ "archive": archive, "entries": entries, "logged": exported.logged, "omitted": exported.omitted });
         self.format.print(&format!("{entries} entries, {log}: {archive}"), &result)?;
+        if exported.omitted > 0 {
+            say!(
+                "cmtp: the archive omits the last {}, which no checkpoint covers yet; a running node signs one within seconds",
+                count(exported.omitted, "entry", "entries")
+            );
+        }
         Ok(Exit::Success)
     }
 }
