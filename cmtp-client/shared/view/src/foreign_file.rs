@@ -55,7 +55,7 @@ const BINARY: [(&[u8], &str); 3] = [
     (&binding::CLAIM_MAGIC, "this is a claim; check it with `cmtp verify` or the offline page"),
     (
         b"PK\x03\x04",
-        "this is a ZIP archive; check an export with `cmtp verify`, or unpack it and verify its proof.cmtp",
+        "this is a ZIP archive; check an export with `cmtp verify`, or unpack it and verify the .cmtp files in it",
     ),
     (b"\x1f\x8b", "this is compressed with gzip; decompress it, and verify the result"),
 ];
