@@ -19,8 +19,8 @@ impl ApiKey {
     /// Returns whether the entry has this name, or had it before it was damaged. Either may be the right one, because
     /// an edit looks like damage.
     pub(super) fn may_belong_to(&self, name: &str) -> bool {
-        self.name == name
-            || self.original().is_some_and(|it| it.get(..self.name.len()) == Some(name.as_bytes()))
+        let has_name = |original: Vec<u8>| original.starts_with(format!("{name} ").as_bytes());
+        self.name == name || self.original().is_some_and(has_name)
     }
 
     /// Describes the fields of a damaged entry as they were written.
@@ -54,9 +54,12 @@ impl ApiKey {
         self.checksum = self.checksum.filter(|_| self.is_damaged());
     }
 
-    /// The numbers are padded, because one flip turns a final 0 into a space, which is valid JSON.
+    /// No flip may change the length. So the numbers are padded, because a final 0 can become a space, and the name
+    /// is escaped as in the file, because a letter can become a backslash.
     fn covered(&self) -> Vec<u8> {
         let Self { name, created, since, sha256, .. } = self;
+        let quoted = serde_json::Value::from(name.as_str()).to_string();
+        let name = &quoted[1..quoted.len() - 1];
         format!("{name} {created:<20} {:<20} {sha256}", since.unwrap_or(0)).into_bytes()
     }
 }
@@ -96,6 +99,23 @@ mod tests {
                 assert_eq!(admitted.name, key.name, "bit {bit}");
                 assert_eq!(admitted.sha256, key.sha256, "bit {bit}");
                 assert!(admitted.since() >= key.since(), "bit {bit}");
+            }
+        }
+    }
+
+    #[test]
+    fn no_flipped_bit_in_a_name_hides_an_entry_from_its_removal() {
+        for name in ["Travis", "Ltd", "Xf.Xb.Xn", "a-1_@z"] {
+            let mut keys = Vec::new();
+            ApiKey::add(&mut keys, name, BTreeSet::new()).unwrap();
+            let good = ApiKeyFile::encode(&keys).unwrap();
+            let start = str::from_utf8(&good).unwrap().find(name).unwrap();
+            for bit in start * 8..(start + name.len()) * 8 {
+                let mut bytes = good.clone();
+                bit_flip::flip(&mut bytes, bit);
+                let Ok(mut keys) = serde_json::from_slice::<Vec<ApiKey>>(&bytes) else { continue };
+                ApiKey::remove(&mut keys, name, false).unwrap();
+                assert_eq!(keys, [], "{name}, bit {bit}");
             }
         }
     }
