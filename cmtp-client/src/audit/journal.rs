@@ -76,7 +76,7 @@ pub enum Next {
 
 #[derive(Debug)]
 enum OpenFile {
-    Wal { bytes: Bytes, at: usize, may_repair: bool },
+    Wal { bytes: Bytes, at: usize },
     MovedFiles(Box<MovedFiles>),
     Entries(BufReader<File>),
 }
@@ -218,21 +218,20 @@ impl Journal {
         let Some(current) = &mut self.current else { return self.open_next_file() };
         let path = self.folder.join(format!("{:020}", self.next));
         let next = match current {
-            OpenFile::Wal { bytes, at, may_repair } => {
+            OpenFile::Wal { bytes, at } => {
                 let log = self.folder.join(format!("{:020}.{WAL}", self.opened.unwrap_or(0)));
                 let start = *at;
                 Ok(match next_of_live_wal(bytes, at, &log, self.next, &self.node) {
-                    // The node moved the log before we reread it. It can't move a damaged log.
-                    Next::Broken { .. } if self.is_last && log.with_extension(ENTRIES).exists() => {
-                        Next::FileEnd
-                    }
-                    // [JRN-7] Only once per file, because a repair copies it.
+                    // [JRN-7]
                     Next::FileEnd | Next::Broken { .. }
-                        if *may_repair && !repair_from(bytes, start as u64).is_empty() =>
+                        if !repair_from(bytes, start as u64).is_empty() =>
                     {
-                        *may_repair = false;
                         *at = start;
                         next_of_wal(bytes, at, self.next, &self.node)
+                    }
+                    // The node moved the log before we reread it. It can't move a log that is beyond repair.
+                    Next::Broken { .. } if self.is_last && log.with_extension(ENTRIES).exists() => {
+                        Next::FileEnd
                     }
                     next => next,
                 })
@@ -297,7 +296,7 @@ impl Journal {
         // consistent.
         fs::metadata(path)?;
         let is_ours = bytes.get(..HEADER) == Some(&header(&self.node, self.next));
-        self.current = Some(OpenFile::Wal { bytes, at: HEADER, may_repair: true });
+        self.current = Some(OpenFile::Wal { bytes, at: HEADER });
         Ok(is_ours)
     }
 
@@ -349,10 +348,13 @@ fn next_of_live_wal(
         if !matches!(found, Next::Broken { .. }) {
             return found;
         }
-        match fs::read(log).map(Bytes::from) {
-            Ok(again) if again != *bytes && again.get(..*at) == bytes.get(..*at) => *bytes = again,
-            _ => return found,
+        let Ok(mut again) = fs::read(log).map(Bytes::from) else { return found };
+        // Otherwise an earlier repair would make the two differ.
+        repair_from(&mut again, HEADER as u64);
+        if again == *bytes || again.get(..*at) != bytes.get(..*at) {
+            return found;
         }
+        *bytes = again;
     }
     next_of_wal(bytes, at, next, node)
 }

@@ -31,8 +31,8 @@ pub fn scan_and_repair(
     Ok((scanned?, changed))
 }
 
-/// Applies [`repair_commit`] to each incomplete commit from the offset `at` on, until that fails. Returns the
-/// offsets of the changed bytes.
+/// Applies [`repair_commit`] to each incomplete commit from the offset `at` on. Returns the offsets of the changed
+/// bytes.
 pub fn repair_from(file: &mut Bytes, at: u64) -> Vec<usize> {
     let mut at = usize::try_from(at).unwrap_or(usize::MAX);
     let mut changed = Vec::new();
@@ -40,16 +40,19 @@ pub fn repair_from(file: &mut Bytes, at: u64) -> Vec<usize> {
         return changed;
     }
     let mut copy = file.to_vec();
-    loop {
-        if let Some(body) = framed(&copy, at) {
-            at = body.end.next_multiple_of(ALIGN);
-        } else if let Some(byte) = copy.get_mut(at..).and_then(repair_commit) {
-            changed.push(at + byte);
-        } else {
-            *file = copy.into();
-            return changed;
+    while let Some(tail) = copy.get_mut(at..) {
+        if framed(tail, 0).is_none() {
+            changed.extend(repair_commit(tail).map(|byte| at + byte));
         }
+        // Go on past a commit that stays incomplete, because a later one may show that it was durable.
+        let length = body_length(tail).map_or(0, |it| it as usize);
+        if length == 0 || length > tail.len() {
+            break;
+        }
+        at += (PREFIX + length).next_multiple_of(ALIGN);
     }
+    *file = copy.into();
+    changed
 }
 
 /// Flips the one bit that makes the first commit of `tail` intact, and returns the offset of its byte.

@@ -9,7 +9,9 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use cmtp_client::audit::{self, Next, RecordKeys};
 use cmtp_codec::bit_flip::flip;
-use cmtp_codec::journal::{Broken, Commit, HEADER, PREFIX, framed, header, repair_commit, scan};
+use cmtp_codec::journal::{
+    Broken, Commit, HEADER, PREFIX, framed, header, repair_commit, scan, scan_and_repair,
+};
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry};
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
@@ -305,27 +307,51 @@ async fn a_last_commit_with_a_flipped_bit_survives_a_restart() {
     }
 }
 
+#[test]
+fn repairable_commits_show_that_an_earlier_one_was_durable() {
+    // [JRN-7]
+    let key = key();
+    let disk = SimulatedDisk::new(&key);
+    acknowledge(&mut committer(&disk, &key), JournalMode::WAL);
+    let good = disk.after_power_cut(0);
+    let starts =
+        Vec::from_iter(scan(&good, &key.public(), 0).unwrap().commits.iter().map(|it| it.1));
+    for &worst in &starts[..starts.len() - 1] {
+        let mut bad = good.to_vec();
+        for &start in &starts {
+            bad[start as usize + PREFIX + 40] ^= if start == worst { 0b11 } else { 0b01 };
+        }
+        let damage = scan_and_repair(&mut bad.into(), &key.public(), 0).unwrap_err();
+        assert_eq!((damage.offset, damage.what), (worst, Broken::Commit));
+    }
+}
+
 #[tokio::test]
-async fn a_flipped_bit_in_every_commit_loses_nothing() {
+async fn a_flipped_bit_in_each_of_several_commits_loses_nothing() {
     // [JRN-7]
     for is_moved in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let (journal, ..) = open(dir.path());
-        let mut recorded = fill(&journal, 4).await;
+        let mut recorded = fill(&journal, 5).await;
         let path = wal::path(dir.path(), 0, "wal");
         let good = Bytes::from(std::fs::read(&path).unwrap());
         let commits = scan(&good, &key().public(), 0).unwrap().commits;
         let file = std::fs::File::options().write(true).open(&path).unwrap();
         // The magic number, the checksum, the length and the body.
-        for ((_, start), offset) in commits.iter().zip([0, 8, PREFIX as u64 - 2, 200]) {
+        for ((_, start), offset) in commits[1..].iter().zip([0, 8, PREFIX as u64 - 2, 200]) {
             let at = start + offset;
             file.write_all_at(&[good[at as usize] ^ 4], at).unwrap();
         }
-        assert_eq!(store::last_time(dir.path(), &key().public()).unwrap(), commits[3].0.time);
+        assert_eq!(store::last_time(dir.path(), &key().public()).unwrap(), commits[4].0.time);
+        // This audit has the damaged file in memory when the node moves it.
+        let mut auditor = audit::Journal::open(dir.path(), RecordKeys::Beside).unwrap();
+        assert!(matches!(auditor.read().unwrap(), Next::Commit(_)));
         if is_moved {
             recorded.extend(fill(&journal, 40).await);
         }
         drop(journal);
+        while let Next::Commit(_) = auditor.read().unwrap() {}
+        assert_eq!(auditor.next_index(), 5);
         assert_eq!(path.exists(), !is_moved);
         let (_journal, report, seals) = open(dir.path());
         assert_eq!((seals, report.flipped_bits), (recorded, if is_moved { 0 } else { 4 }));
