@@ -7,9 +7,6 @@ use std::iter;
 ///
 /// Any other change gives a result with a probability of `length` in 2^29.
 pub fn locate(difference: u32, length: usize) -> Option<usize> {
-    if difference == 0 {
-        return None;
-    }
     // A CRC is linear, so the difference depends only on the number of bits that follow the flip.
     let shifted = |it: &u32| Some((it >> 1) ^ ((it & 1) * POLYNOMIAL));
     let differences = iter::successors(Some(POLYNOMIAL), shifted);

@@ -6,6 +6,8 @@
 //! Operators and their scripts may edit entries without updating it. So only a difference of one bit counts as
 //! damage. Larger damage hardly ever leaves valid JSON.
 
+use std::collections::BTreeSet;
+
 use cmtp_codec::bit_flip;
 
 use crate::config::api_keys::ApiKey;
@@ -36,16 +38,24 @@ impl ApiKey {
     /// Returns the covered bytes of a damaged entry as they were written.
     fn original(&self) -> Option<Vec<u8>> {
         let stored = self.checksum?;
-        let mut covered = self.covered();
-        let bit = bit_flip::locate(stored ^ crc32fast::hash(&covered), covered.len())?;
-        bit_flip::flip(&mut covered, bit);
-        Some(covered)
+        let mut covered = self.covered(&self.name);
+        let difference = stored ^ crc32fast::hash(&covered);
+        if difference == 0 {
+            return None;
+        }
+        if let Some(bit) = bit_flip::locate(difference, covered.len()) {
+            bit_flip::flip(&mut covered, bit);
+            return Some(covered);
+        }
+        let mut candidates =
+            names_before_escape(&self.name).into_iter().map(|it| self.covered(&it));
+        candidates.find(|it| crc32fast::hash(it) == stored)
     }
 
     /// Returns the entry as a file has it. A damaged entry stays damaged.
     pub(super) fn with_checksum(&self) -> Self {
         let stored = self.checksum.filter(|_| self.is_damaged());
-        let checksum = stored.unwrap_or_else(|| crc32fast::hash(&self.covered()));
+        let checksum = stored.unwrap_or_else(|| crc32fast::hash(&self.covered(&self.name)));
         Self { checksum: Some(checksum), ..self.clone() }
     }
 
@@ -54,20 +64,47 @@ impl ApiKey {
         self.checksum = self.checksum.filter(|_| self.is_damaged());
     }
 
-    /// No flip may change the length. So the numbers are padded, because a final 0 can become a space, and the name
-    /// is escaped as in the file, because a letter can become a backslash.
-    fn covered(&self) -> Vec<u8> {
-        let Self { name, created, since, sha256, .. } = self;
-        let quoted = serde_json::Value::from(name.as_str()).to_string();
-        let name = &quoted[1..quoted.len() - 1];
+    /// The numbers are padded, because one flip turns a final 0 into a space, which is valid JSON.
+    fn covered(&self, name: &str) -> Vec<u8> {
+        let Self { created, since, sha256, .. } = self;
         format!("{name} {created:<20} {:<20} {sha256}", since.unwrap_or(0)).into_bytes()
     }
 }
 
+/// Returns the names that a JSON parser reads as `name` once a flip has turned one letter into a backslash.
+/// `Travis` becomes `\ravis`, for example, which is a character shorter.
+fn names_before_escape(name: &str) -> Vec<String> {
+    let mut names = Vec::new();
+    for (at, character) in name.char_indices() {
+        let before = &name[..at];
+        let after = &name[at + character.len_utf8()..];
+        for escape in escapes(character) {
+            names.extend(NEAR_BACKSLASH.map(|letter| format!("{before}{letter}{escape}{after}")));
+        }
+    }
+    names
+}
+
+/// Returns the JSON escapes of `character` that have only letters and digits after the backslash.
+fn escapes(character: char) -> BTreeSet<String> {
+    let mut escapes = BTreeSet::from(["u".to_owned()]);
+    for digit in format!("{:04x}", u32::from(character)).chars() {
+        let cases = [digit, digit.to_ascii_uppercase()];
+        escapes = escapes.iter().flat_map(|start| cases.map(|it| format!("{start}{it}"))).collect();
+    }
+    let short = SHORT_ESCAPES.iter().find(|(escaped, _)| *escaped == character);
+    escapes.extend(short.map(|(_, letter)| letter.to_string()));
+    escapes
+}
+
+/// The characters of a valid name that differ from a backslash by one bit.
+const NEAR_BACKSLASH: [char; 3] = ['L', 'T', 'X'];
+const SHORT_ESCAPES: [(char, char); 5] =
+    [('\x08', 'b'), ('\x0c', 'f'), ('\n', 'n'), ('\r', 'r'), ('\t', 't')];
+
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
-    use std::collections::BTreeSet;
     use std::fs;
 
     use super::*;
@@ -105,7 +142,7 @@ mod tests {
 
     #[test]
     fn no_flipped_bit_in_a_name_hides_an_entry_from_its_removal() {
-        for name in ["Travis", "Ltd", "Xf.Xb.Xn", "a-1_@z"] {
+        for name in ["Travis", "Ltd", "Xf.Xb.Xn", "Xu1990", "Xu0041", "my.LuCafe", "a-1_@z"] {
             let mut keys = Vec::new();
             ApiKey::add(&mut keys, name, BTreeSet::new()).unwrap();
             let good = ApiKeyFile::encode(&keys).unwrap();
@@ -163,6 +200,8 @@ mod tests {
         assert!(
             file.entries().unwrap()[0].original_fields().unwrap().starts_with("name ada, created ")
         );
+        file.change(|keys| ApiKey::set_groups(keys, "adA", &BTreeSet::new())).unwrap_err();
+        file.change(|keys| ApiKey::add_next_until(keys, "adA", None)).unwrap_err();
         assert_eq!(names(), ["bob"]);
 
         fs::write(file.path(), text.replace("tier2", "tier3")).unwrap();
