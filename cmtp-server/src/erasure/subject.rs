@@ -223,16 +223,16 @@ impl FromStr for Subject {
             return Err(format!("{expected}; for an email address or other text, use --text"));
         }
         // With one slash, it is more likely a user, for whom nothing would match.
-        let path =
-            if text.matches('/').count() > 1 { cmtp_client::text::subtree(text) } else { Ok(None) };
+        let slashes = text.matches('/').count();
+        if slashes == 1 && !text.contains(':') {
+            return Err(format!(
+                "{expected}; for a path, write {text}/, and for a user, use --user"
+            ));
+        }
+        let path = if slashes > 1 { cmtp_client::text::subtree(text) } else { Ok(None) };
         let target =
             path.map_err(|error| error.to_string())?.map_or_else(|| Fqmn::parse_target(text), Ok);
-        let target = target.map_err(|error| match text.contains(':') {
-            false if text.matches('/').count() == 1 => {
-                format!("{expected}; for a path, write {text}/, and for a user, use --user")
-            }
-            _ => format!("{expected}: {error}"),
-        })?;
+        let target = target.map_err(|error| format!("{expected}: {error}"))?;
         let path = http_path(&target);
         let (_, word) = target.target().split_once(':').ok_or(expected)?;
         let (target, first) = (read_form(target.target()), word.split(':').next().unwrap_or(word));
