@@ -222,7 +222,7 @@ impl Journal {
                 let log = self.folder.join(format!("{:020}.{WAL}", self.opened.unwrap_or(0)));
                 let start = *at;
                 Ok(match next_of_live_wal(bytes, at, &log, self.next, &self.node) {
-                    // [JRN-7]
+                    // [JRN-7] A flipped bit looks like a torn end or like damage, so try a repair first.
                     Next::FileEnd | Next::Broken { .. }
                         if !repair_from(bytes, start as u64).is_empty() =>
                     {
@@ -349,7 +349,7 @@ fn next_of_live_wal(
             return found;
         }
         let Ok(mut again) = fs::read(log).map(Bytes::from) else { return found };
-        // Otherwise an earlier repair would make the two differ.
+        // `bytes` may have been repaired, so compare it with a repaired copy.
         repair_from(&mut again, HEADER as u64);
         if again == *bytes || again.get(..*at) != bytes.get(..*at) {
             return found;
