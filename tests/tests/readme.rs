@@ -86,6 +86,18 @@ fn every_console_block_is_tested() {
     }
 }
 
+/// A call's number varies between runs, because it may precede the entry for its API key (DOR-43).
+#[test]
+fn no_console_block_has_a_fixed_entry_number() {
+    for (page, text) in manual() {
+        for Step { command, .. } in steps(&text) {
+            let has_number = command.split(' ').any(|word| word.parse::<u64>().is_ok());
+            let is_fixed = command.contains("cmtp audit show ") && has_number;
+            assert!(!is_fixed, "{}: take the number from a search: {command}", page.display());
+        }
+    }
+}
+
 #[test]
 fn every_other_block_is_tested() {
     stdout_of(Command::new(root().join("tests/pages/run")).arg("test_inventory"));
