@@ -1260,7 +1260,7 @@ pub mod binding {
     pub const USER_CLAIM: &str = "user-claim";
     /// Literal public field of a dispatch layer: the policies that decided on a door's user.
     pub const USER_POLICIES: &str = "user-policies";
-    /// Header with the id of a door's user in a request to an HTTP service; also the response header and the literal private field of a serve layer with which the service names its own user.
+    /// Header with the id of a door's user in a request to a service; also the response header and the literal private field of a serve layer with which the service names its own user.
     pub const USER_HEADER: &str = "cmtp-user";
     /// Start of `detail` if an error status is the HTTP service's own.
     pub const HTTP_SERVICE_ERROR: &str = "the service answers ";
@@ -1368,6 +1368,8 @@ pub mod uses {
     pub const BUS: &str = "bus";
     /// Payload: the description of a request to a plain service (chapter 11); signer: a layer key of the node.
     pub const CALLER: &str = "caller";
+    /// Payload: as for `caller`, in a request for a door's user; signer: a layer key of the node.
+    pub const USER: &str = "user";
     /// Payload: session exporter value, node root key, persona, transcript hash; signer: a token key of the node.
     pub const SESSION_CALL: &str = "session-call";
     /// Payload: as for `session-call`; signer: the persona.

@@ -8,7 +8,7 @@ from reader import *
 
 HEADERS = list(_table("service-headers", "name"))
 TOLD, KEYS, SIGNATURE = HEADERS[:6], "cmtp-keys", "cmtp-signature"
-PEER = "cmtp-peer"
+CALLER, USER, PEER = "cmtp-caller", "cmtp-user", "cmtp-peer"
 NOTES = {
     "Told": ("BASIC", "what a node tells, and what a service takes from it", "NAT-23"),
     "Text": ("AMBIGUITY", "targets, bodies and subjects that look like others", "NAT-23"),
@@ -16,6 +16,7 @@ NOTES = {
     "OtherNode": ("CONFUSION", "another node's request, or by a key that the node does not have for this", "NAT-23 NKY-10"),
     "Late": ("REPLAY", "a request after its time", "NAT-23"),
     "Forwarded": ("CONFUSION", "a request from a peer, which must not pass as a direct one or as another peer's", "NAT-23 MSH-14"),
+    "User": ("CONFUSION", "a request for a door's user, which must not pass as a caller's, or the reverse", "NAT-24"),
 }
 
 
@@ -24,8 +25,20 @@ def told(node: bytes, caller: bytes, message_id: bytes, target: str, write: bool
     return dict(zip(TOLD, (did_of(node), did_of(caller), message_id.hex(), shown, "write" if write else "read", str(deadline))))
 
 
+def for_user(headers: dict[str, str], user: str) -> dict[str, str]:
+    return dict((USER, user) if name == CALLER else (name, value) for name, value in headers.items())
+
+
+def signed_names(headers: dict[str, str]) -> list[str]:
+    return [USER if name == CALLER and USER in headers else name for name in TOLD] + [PEER] * (PEER in headers)
+
+
+def use_of(headers: dict[str, str]) -> str:
+    return "user" if USER in headers else "caller"
+
+
 def signed_text(subject: str, headers: dict[str, str], payload: bytes) -> bytes:
-    return "".join(f"{line}\n" for line in [subject] + [headers[name] for name in TOLD + [PEER] * (PEER in headers)]).encode() + H(payload).hex().encode()
+    return "".join(f"{line}\n" for line in [subject] + [headers[name] for name in signed_names(headers)]).encode() + H(payload).hex().encode()
 
 
 def base64_of(text: str) -> bytes:
@@ -35,9 +48,10 @@ def base64_of(text: str) -> bytes:
         raise Malformed("NAT-23", "no base64") from None
 
 
-def check(node: bytes, subject: str, headers: dict[str, str], payload: bytes, at: int) -> str:
-    """The caller's DID, by the checks of a service that pins `node`."""
-    require(all(name in headers for name in HEADERS), "NAT-23", "a header is missing")
+def check(node: bytes, subject: str, headers: dict[str, str], payload: bytes, at: int) -> dict[str, str]:
+    """The caller's DID or the user's id, by the checks of a service that pins `node`."""
+    require(CALLER not in headers or USER not in headers, "NAT-24", "both a caller and a user")
+    require(all(name in headers for name in [*signed_names(headers), KEYS, SIGNATURE]), "NAT-23", "a header is missing")
     require(headers["cmtp-node"] == did_of(node), "NAT-23", "another node")
     try:
         keys = KeyList.decode(base64_of(headers[KEYS]))
@@ -45,14 +59,14 @@ def check(node: bytes, subject: str, headers: dict[str, str], payload: bytes, at
     except Malformed as error:
         raise Malformed("NAT-23", str(error)) from None
     text, signature = signed_text(subject, headers, payload), base64_of(headers[SIGNATURE])
-    require(any(_holds(key, text, signature) for key in keys.valid("layer", at)), "NAT-23", "not signed by a layer key that is valid")
+    require(any(_holds(key, use_of(headers), text, signature) for key in keys.valid("layer", at)), "NAT-23", "not signed by a layer key that is valid")
     require(at < int(headers["cmtp-deadline"]), "NAT-23", "its time is over")
-    return headers["cmtp-caller"]
+    return {"user": headers[USER]} if USER in headers else {"caller": headers[CALLER]}
 
 
-def _holds(key: bytes, text: bytes, signature: bytes) -> bool:
+def _holds(key: bytes, use: str, text: bytes, signature: bytes) -> bool:
     try:
-        verify_signature(key, "caller", text, signature)
+        verify_signature(key, use, text, signature)
     except Malformed:
         return False
     return True
@@ -60,14 +74,16 @@ def _holds(key: bytes, text: bytes, signature: bytes) -> bool:
 
 def run_sign(case: dict) -> dict:
     headers = told(*(case[name] for name in ("node", "caller", "messageId", "target", "write", "deadline")))
+    if "user" in case:
+        headers = for_user(headers, case["user"])
     if "peer" in case:
         headers[PEER] = did_of(case["peer"])
     text = signed_text(case["subject"], headers, case["payload"])
-    return {"text": text.decode(), "headers": headers | {SIGNATURE: base64.b64encode(sign(case["seed"], "caller", text)).decode()}}
+    return {"text": text.decode(), "headers": headers | {SIGNATURE: base64.b64encode(sign(case["seed"], use_of(headers), text)).decode()}}
 
 
 def run_check(case: dict) -> dict:
-    return {"caller": check(case["node"], case["subject"], case["headers"], case["payload"], case["at"])}
+    return check(case["node"], case["subject"], case["headers"], case["payload"], case["at"])
 
 
 def make(File, key_list, seed, at: int):
@@ -77,8 +93,8 @@ def make(File, key_list, seed, at: int):
     deadline = at + 30_000_000
     f.group("caller-sign")
 
-    def case(comment, flag, subject="orders.create", payload=b'["Dexter"]', target="0xSW:orders:create", write=True, **peer):
-        f.case(comment, flag, seed=seed("node"), subject=subject, payload=payload, node=node, caller=caller, messageId=id, target=target, write=write, deadline=deadline, **peer)
+    def case(comment, flag, subject="orders.create", payload=b'["Dexter"]', target="0xSW:orders:create", write=True, **more):
+        f.case(comment, flag, seed=seed("node"), subject=subject, payload=payload, node=node, caller=caller, messageId=id, target=target, write=write, deadline=deadline, **more)
     case("a write", "Told")
     case("a read", "Told", target="0xS:orders:create", write=False)
     case("an empty payload", "Told", payload=b"")
@@ -87,12 +103,16 @@ def make(File, key_list, seed, at: int):
     case("a target with letters outside of ASCII", "Text", target="0xSW:b\u00fccher:\u732b")
     case("a target that ends with a space of Unicode", "Text", target="0xSW:orders:x\u2003")
     case("a forwarded write", "Forwarded", peer=public_key(seed("other")))
+    case("a write for a user", "User", user="corp/ada")
+    case("a read for the anonymous user", "User", target="0xS:orders:list", write=False, user="anonymous")
 
     f.group("caller")
     signed = key_list().encode()
 
-    def made(subject="orders.create", payload=b"{}", key="node", keys=signed, use="caller", node=node, until=deadline, peer=None, **change) -> dict[str, str]:
+    def made(subject="orders.create", payload=b"{}", key="node", keys=signed, use="caller", node=node, until=deadline, peer=None, user=None, **change) -> dict[str, str]:
         headers = told(node, caller, id, "0xSW:orders:create", True, until) | ({PEER: peer} if peer else {})
+        if user:
+            headers = for_user(headers, user)
         signature = sign(seed(key), use, signed_text(subject, headers, payload))
         return headers | {KEYS: base64.b64encode(keys).decode(), SIGNATURE: base64.b64encode(signature).decode()} | {
             name.replace("_", "-"): value for name, value in change.items()}
@@ -126,4 +146,14 @@ def make(File, key_list, seed, at: int):
     case("a forwarded write without its peer", "Forwarded", "NAT-23", {name: value for name, value in made(peer=peer).items() if name != PEER})
     case("a forwarded write with another peer", "Forwarded", "NAT-23", made(peer=peer, cmtp_peer=did_of(caller)))
     case("a direct write with a peer", "Forwarded", "NAT-23", made(cmtp_peer=peer))
+    ada = made(user="corp/ada", use="user")
+    case("a write for a user", "User", headers=ada)
+    case("in another user's name", "User", "NAT-23", ada | {USER: "corp/bob"})
+    case("a user's write after its deadline", "Late", "NAT-23", ada, at=deadline)
+    case("a user renamed to a caller", "User", "NAT-23", {CALLER if name == USER else name: value for name, value in ada.items()})
+    case("a caller renamed to a user", "User", "NAT-23", for_user(made(), did_of(caller)))
+    case("a user's write with a caller", "User", "NAT-24", ada | {CALLER: did_of(caller)})
+    case("a caller's write with a user", "User", "NAT-24", made(cmtp_user="corp/ada"))
+    case("a caller's write with an empty user", "User", "NAT-24", made(cmtp_user=""))
+    case("a direct write with an empty peer", "Forwarded", "NAT-23", made(cmtp_peer=""))
     return f

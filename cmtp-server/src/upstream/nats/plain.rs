@@ -85,6 +85,7 @@ impl Plain {
             headers,
             call.subject,
             payload,
+            None,
             self.signs.then_some(keys.as_ref()),
         );
     }

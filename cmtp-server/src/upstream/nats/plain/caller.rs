@@ -2,7 +2,7 @@
 
 use async_nats::header::{HeaderMap, HeaderName};
 use cmtp_codec::Digest;
-use cmtp_spec::{headers, uses};
+use cmtp_spec::{binding, headers, uses};
 use data_encoding::{BASE64, HEXLOWER};
 
 use crate::node_keys::NodeKeys;
@@ -10,19 +10,27 @@ use crate::upstream::caller::CallerHeaders;
 
 impl CallerHeaders<'_> {
     /// [NAT-23] Sets each header once, replacing any existing value. If `keys` is given, also signs
-    /// the headers together with `subject` and `payload`.
-    pub(super) fn insert_into(
+    /// the headers together with `subject` and `payload`. `user` is the id of a door's user.
+    pub(crate) fn insert_into(
         &self,
         headers: &mut HeaderMap,
         subject: &str,
         payload: &[u8],
+        user: Option<&str>,
         keys: Option<&NodeKeys>,
     ) {
         let mut caller_headers = Vec::new();
-        self.for_each(|name, value| caller_headers.push((name, value.to_owned())));
+        self.for_each(|name, value| match user {
+            // [NAT-24] It MUST have the header `cmtp-user` in place of `cmtp-caller`.
+            Some(user) if name == headers::CALLER => {
+                caller_headers.push((binding::USER_HEADER, user.to_owned()));
+            }
+            _ => caller_headers.push((name, value.to_owned())),
+        });
         if let Some(keys) = keys {
             let text = signed_text(subject, &caller_headers, payload);
-            let signature = keys.layer_key().sign(uses::CALLER, text.as_bytes());
+            let purpose = if user.is_some() { uses::USER } else { uses::CALLER };
+            let signature = keys.layer_key().sign(purpose, text.as_bytes());
             headers.insert(
                 HeaderName::from_static(headers::KEYS),
                 BASE64.encode(&keys.list().to_bytes()),
@@ -54,7 +62,7 @@ mod tests {
 
     #[test]
     fn caller_header_vectors() {
-        // [NAT-23] cmtp-spec/vectors/caller.json
+        // [NAT-23] [NAT-24] cmtp-spec/vectors/caller.json
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../cmtp-spec/vectors/caller.json");
         let file: Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
         let mut count = 0;
@@ -83,9 +91,12 @@ mod tests {
         let keys = NodeKeys::from_seed(&bytes("seed").try_into().unwrap()).unwrap();
         let mut headers = HeaderMap::new();
         // An existing header must be replaced, not duplicated.
-        headers.insert(headers::CALLER, "did:key:zSomebody");
+        headers.insert(headers::NODE, "did:key:zSomebody");
         let payload = bytes("payload");
-        caller_headers.insert_into(&mut headers, text("subject"), &payload, Some(&keys));
+        let user = test["user"].as_str();
+        caller_headers.insert_into(&mut headers, text("subject"), &payload, user, Some(&keys));
+        assert_eq!(headers.get(headers::CALLER).is_some(), user.is_none());
+        assert_eq!(headers.get(binding::USER_HEADER).is_some(), user.is_some());
         for (name, value) in test["headers"].as_object().unwrap() {
             let found: Vec<_> = headers.get_all(name.as_str()).map(HeaderValue::as_str).collect();
             assert_eq!(found, [value.as_str().unwrap()], "{}: {name}", test["comment"]);
