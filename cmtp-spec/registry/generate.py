@@ -148,7 +148,7 @@ def rust(registry):
             lines.append(f"pub const {name}: [u8; {len(data)}] = [{', '.join(f'{b:#04x}' for b in data)}];")
         else:
             lines.append(f"pub const {name}: &str = {rust_string(value)};")
-    out += module("binding", "Constants of the bindings: `spec/09-quic.md`, `spec/11-nats.md`, `spec/12-stored.md`.", lines)
+    out += module("binding", "Names, labels and other constants: the section \"Constants\" of each chapter.", lines)
 
     lines = []
     for e in registry["tags"]["entry"]:
@@ -219,8 +219,8 @@ def rust(registry):
     ).stdout
 
 
-def markdown(stem, table):
-    keys = [k for k in table["entry"][0] if k not in ("note", "wire")] + ["note"]
+def markdown(table):
+    keys = [k for k in table["entry"][0] if k not in ("note", "wire", "chapter")] + ["note"]
     repr_ = table.get("repr")
 
     def cell(key, value):
@@ -249,6 +249,23 @@ def markdown(stem, table):
     return "\n".join(out + rows([e for e in table["entry"] if not e.get("wire")], keys))
 
 
+def part(table, path):
+    """Returns the entries of a table that a chapter shows: all of them, unless each names its own chapter."""
+    if "chapter" in table:
+        return table
+    return table | {"entry": [e for e in table["entry"] if e.get("chapter") == int(path.name[:2])]}
+
+
+def unlisted(registry, texts):
+    """Yields an error for each entry that no chapter shows."""
+    for stem, table in registry.items():
+        mark = f"<!-- registry:{stem} -->"
+        shown = [e for path, text in texts.items() if mark in text for e in part(table, path)["entry"]]
+        for e in table["entry"]:
+            if e not in shown:
+                yield f"{e['name']} of registry/{stem}.toml is in no chapter: set `chapter`, and add {mark} to that chapter"
+
+
 def rule_index():
     """Maps each three-letter prefix of a rule id to its chapter."""
     places = {}
@@ -264,8 +281,8 @@ def chapters(registry):
     for path in sorted((ROOT / "spec").glob("*.md")):
         text = path.read_text()
 
-        def fill(match):
-            return f"<!-- registry:{match[1]} -->\n{markdown(match[1], registry[match[1]])}\n<!-- /registry -->"
+        def fill(match, path=path):
+            return f"<!-- registry:{match[1]} -->\n{markdown(part(registry[match[1]], path))}\n<!-- /registry -->"
 
         text = re.sub(r"<!-- registry:([a-z-]+) -->\n.*?<!-- /registry -->", fill, text, flags=re.S)
         yield path, re.sub(r"<!-- rules -->\n.*?<!-- /rules -->", f"<!-- rules -->\n{index}\n<!-- /rules -->", text, flags=re.S)
@@ -274,14 +291,13 @@ def chapters(registry):
 def main():
     registry = load()
     wanted = {RUST: rust(registry)} | dict(chapters(registry))
-    shown = {m for text in wanted.values() for m in re.findall(r"<!-- registry:([a-z-]+) -->", text)}
-    for stem in registry.keys() - shown:
-        print(f"registry/{stem}.toml is in no chapter: add <!-- registry:{stem} --> to spec/{registry[stem]['chapter']}")
+    if errors := list(unlisted(registry, wanted)):
+        raise SystemExit("\n".join(errors))
     stale = [path for path, text in wanted.items() if not path.exists() or path.read_text() != text]
     if "--check" in sys.argv[1:]:
         for path in stale:
             print(f"{path.relative_to(ROOT)} is stale: run cmtp-spec/registry/generate.py")
-        sys.exit(1 if stale or registry.keys() - shown else 0)
+        sys.exit(1 if stale else 0)
     for path in stale:
         path.write_text(wanted[path])
 

@@ -1106,7 +1106,7 @@ pub mod prices {
     pub const SIGNATURE: u64 = 200_000;
 }
 
-/// Constants of the bindings: `spec/09-quic.md`, `spec/11-nats.md`, `spec/12-stored.md`.
+/// Names, labels and other constants: the section "Constants" of each chapter.
 pub mod binding {
     /// Protocol version in every layer core, and in the stored form except under DUP-12.
     pub const VERSION: u16 = 0;
