@@ -128,7 +128,7 @@ pub struct Config {
     pub http_hosts: Vec<String>,
     /// The HTTPS listener for the APIs that have a public host name. `None` disables it.
     pub https: Option<HttpsSettings>,
-    /// The console, which needs the HTTPS listener. `None` disables it.
+    /// The console. With a host name, it needs the HTTPS listener. `None` disables it.
     pub console: Option<ConsoleSettings>,
     /// Whether `cmtpd serve` logs each response, as with `--access-log`.
     pub access_log: bool,

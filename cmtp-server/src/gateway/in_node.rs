@@ -9,6 +9,8 @@ mod directories;
 mod hosts;
 mod local_console;
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -140,7 +142,11 @@ impl Https {
         config: &Config,
     ) -> io::Result<BoxFuture<'static, io::Result<()>>> {
         let owner = Arc::new(OwnerLogin::open(&config.data, listener.local_addr()?)?);
-        let sites = LocalConsole { hosts: Arc::clone(&self.hosts), owner };
+        let sites = LocalConsole {
+            hosts: Arc::clone(&self.hosts),
+            owner,
+            is_alone: config.https.is_none(),
+        };
         let frontend = Frontend::new(Arc::new(sites), Arc::default()).beside_journal();
         let frontend = Arc::new(frontend.stopping_with(&self.frontend));
         Ok(Box::pin(async move { frontend.serve(listener).await.map(drop) }))
@@ -182,13 +188,29 @@ impl Https {
         // The others write files, and a slow disk must not delay new connections.
         let frontend = Arc::clone(&self.frontend);
         let serving = tokio::spawn(async move { frontend.serve(listener).await });
+        self.maintain_during(AbortOnDropHandle::new(serving)).await?.map(drop)
+    }
+
+    /// Follows reloads and writes the console's summaries until `serving` ends. [`Https::serve`] does that
+    /// itself, so only a node with a console and no HTTPS port needs this.
+    pub async fn maintain_during<T>(&self, serving: impl Future<Output = T>) -> T {
         tokio::select! {
-            served = AbortOnDropHandle::new(serving) => served?.map(drop),
-            () = self.follow_node() => Ok(()),
-            () = self.follow_cluster() => Ok(()),
-            () = self.tls.keep_issued() => Ok(()),
-            () = keep_summaries(&self.hosts.node) => Ok(()),
+            served = serving => served,
+            never = self.maintain() => match never {},
         }
+    }
+
+    #[inline(never)]
+    fn maintain(&self) -> BoxFuture<'_, Infallible> {
+        Box::pin(async {
+            tokio::join!(
+                self.follow_node(),
+                self.follow_cluster(),
+                self.tls.keep_issued(),
+                keep_summaries(&self.hosts.node),
+            );
+            pending().await
+        })
     }
 
     /// Stops accepting connections.
@@ -209,7 +231,7 @@ impl Https {
 
     /// Tells a follower the cluster's host names, which its certificate must keep. Never returns.
     async fn follow_cluster(&self) {
-        let Some(shared_config) = &self.shared_config else { return std::future::pending().await };
+        let Some(shared_config) = &self.shared_config else { return pending().await };
         loop {
             if self.hosts.node.keys().is_none()
                 && let Some(config) = shared_config()

@@ -172,15 +172,14 @@ impl Serve {
             tracing::debug!(%error, "can't disable transparent huge pages");
         }
         // HTTP connections use all cores. QUIC then gets threads of its own.
-        let runtime = match config.https {
-            Some(_) => {
-                Builder::new_multi_thread().thread_name("cmtpd-https").enable_all().build()?
-            }
-            None => runtime()?,
+        let has_gateway = self.https.has_gateway(&config);
+        let runtime = match has_gateway {
+            true => Builder::new_multi_thread().thread_name("cmtpd-https").enable_all().build()?,
+            false => runtime()?,
         };
         let served = runtime.block_on(serve(self, inherited));
         // A request to a certificate authority must not delay the exit.
-        if config.https.is_some() {
+        if has_gateway {
             runtime.shutdown_timeout(Duration::from_secs(1));
         }
         spans.stop();
@@ -298,10 +297,11 @@ async fn serve(options: Serve, inherited: Inherited) -> anyhow::Result<()> {
     let port = listen_later
         .take_if(|_| !node.is_waiting_for_fleet())
         .map_or(Ok(None), |listen| listen())?;
-    https::prepare(&node, &config).await?;
-    let https = config
-        .https_address()
-        .map(|_| Https::of_node(&node, &config, read_certificate))
+    options.https.prepare(&node, &config).await?;
+    let https = options
+        .https
+        .has_gateway(&config)
+        .then(|| Https::of_node(&node, &config, read_certificate))
         .transpose()?;
     // Until here a stop signal kills the process. That is safe, and reading a long journal can
     // take minutes.
@@ -332,13 +332,9 @@ async fn serve(options: Serve, inherited: Inherited) -> anyhow::Result<()> {
     boot(&node, address, has_sessions).await?;
     let published = address_file::write(&config.data, address);
     let start = |port: Option<TcpListener>| {
-        https
-            .clone()
-            .zip(port)
-            .map(|(https, port)| Serving::start(https, port, &config))
-            .transpose()
+        https.clone().map(|https| Serving::start(https, port, &config)).transpose()
     };
-    let mut serving = start(port)?;
+    let mut serving = if listen_later.is_none() { start(port)? } else { None };
     // Announce the node only when startup can no longer fail.
     announce(&options, address, did)?;
     if listen_later.is_some() {
@@ -417,7 +413,7 @@ fn serve_http(
     https: Option<&Https>,
 ) -> anyhow::Result<()> {
     let mut http = bound.with_context(|| http_error(config))?;
-    if let Some(https) = https {
+    if let Some(https) = https.filter(|_| config.https.is_some()) {
         http = https.report_to(http);
     }
     tracing::info!(address = %http.address()?, "/healthz and /metrics are served");

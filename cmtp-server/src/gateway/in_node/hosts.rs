@@ -82,6 +82,9 @@ impl Hosts {
 
     /// Returns the warnings about the APIs, one sentence each.
     pub(super) fn warnings(&self) -> Vec<String> {
+        if self.table.read().port.is_none() {
+            return Vec::new();
+        }
         let Ok(current) = self.refresh() else { return Vec::new() };
         let (config, policies) = (&current.live.config, current.node.pipeline().iam.policies.get());
         let mut all = Vec::new();

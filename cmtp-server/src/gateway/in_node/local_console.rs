@@ -1,4 +1,4 @@
-//! The console on its loopback port, which is a second listener with only that site.
+//! The console on its loopback port, which is a listener with only that site.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -18,6 +18,8 @@ use crate::gateway::users::limits::UserLimits;
 pub(super) struct LocalConsole {
     pub(super) hosts: Arc<Hosts>,
     pub(super) owner: Arc<OwnerLogin>,
+    /// Whether the node has no HTTPS listener.
+    pub(super) is_alone: bool,
 }
 
 impl Sites for LocalConsole {
@@ -42,9 +44,9 @@ impl Sites for LocalConsole {
         Ok(Host::Console(Arc::new(Console { owner, ..Console::clone(&console) })))
     }
 
-    /// The HTTPS listener maintains and closes the console's site.
+    /// If there is an HTTPS listener, it maintains and closes the sites.
     fn all(&self) -> Vec<Arc<Site>> {
-        Vec::new()
+        if self.is_alone { self.hosts.all() } else { Vec::new() }
     }
 
     fn has_key(&self, hash: &str) -> bool {

@@ -51,10 +51,15 @@ impl KeyStoreArgs {
         let mut stores = self.find(|| Ok(vec![open_door(&self.state)?]))?;
         // A key for the console shows every call, so it needs --for. So does a name that may mean such a key.
         let console = stores.iter().position(|it| it.api.as_str() == binding::CONSOLE_API);
-        if let Some(at) = console.filter(|_| stores.len() > 1)
+        let is_chosen = self.state.api.is_some() || self.file.is_some() || self.state.is_given();
+        if let Some(at) = console.filter(|_| stores.len() > 1 || !is_chosen)
             && !stores[at].list()?.iter().any(|key| key.name == name)
         {
             stores.remove(at);
+            ensure!(
+                !stores.is_empty(),
+                "the node serves no API over HTTPS; start it with --https first, or pass --for console"
+            );
         }
         let names = stores.iter().map(|it| it.api.as_str()).collect::<Vec<_>>().join(", ");
         let only = stores.pop().filter(|_| stores.is_empty());

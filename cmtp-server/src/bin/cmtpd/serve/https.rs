@@ -1,4 +1,4 @@
-//! The HTTPS listener of `cmtpd serve`: its flags, its start and its stop.
+//! The HTTPS listener and the console of `cmtpd serve`: their flags, their start and their stop.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -25,7 +25,7 @@ pub(super) struct HttpsFlags {
     ///
     /// If several APIs have no host name, repeat the flag as in --https orders=orders.example.com. For
     /// localhost, the node makes its own certificate and listens only on this machine. Create API keys with
-    /// `cmtpd api-key add`. The value `off` overrides the table `[https]` of the configuration file.
+    /// `cmtpd api-key add`. The value `off` overrides `[https]` and `console` in the configuration file.
     #[arg(long, value_name = "[API=]HOST[:PORT]")]
     https: Vec<Public>,
     /// Get and renew the certificates from Let's Encrypt, or from this ACME directory.
@@ -73,20 +73,33 @@ pub(super) struct Serving {
 }
 
 impl HttpsFlags {
+    /// Returns whether the node has an HTTPS listener, or a console on a loopback address.
+    pub(super) fn has_gateway(&self, config: &Config) -> bool {
+        let is_off = matches!(self.https[..], [Public::Off]) && self.console.is_none();
+        config.https.is_some() || config.console_address().is_some() && !is_off
+    }
+
+    /// Gives the console and each new public API their directories and their policies.
+    pub(super) async fn prepare(&self, node: &Node, config: &Config) -> anyhow::Result<()> {
+        if self.has_gateway(config) {
+            prepare_apis(node, config, |write| owner::in_policy_folder(config, write))?;
+            node.reload_policies().await;
+        }
+        Ok(())
+    }
+
     /// Overrides the settings of the configuration file.
     pub(super) fn apply(&self, config: &mut Config) -> anyhow::Result<()> {
         if self.auth == Some(Auth::Api) {
             config.leave_auth_to_added_apis();
         }
         config.console = self.console.clone().or(config.console.take());
+        let has_console_host = self.console.as_ref().is_some_and(|it| it.host().is_some());
         let mut ports = Vec::new();
         for public in &self.https {
             let Public::Host { api, host, port } = public else {
                 ensure!(self.https.len() == 1, "--https off can't be combined with a host name");
-                ensure!(
-                    self.console.is_none(),
-                    "--console needs the HTTPS listener; remove --https off"
-                );
+                ensure!(!has_console_host, "{CONSOLE_HOST}; remove --https off");
                 config.https = None;
                 return Ok(());
             };
@@ -102,10 +115,10 @@ impl HttpsFlags {
                 "name the host of the certificate with --https"
             );
             ensure!(
-                self.console.is_none(),
-                "--console needs the HTTPS listener; add --https, such as --https localhost:8443"
+                !has_console_host,
+                "{CONSOLE_HOST}; add --https, or pass --console without a value"
             );
-            if config.console.is_some() {
+            if config.console.as_ref().is_some_and(|it| it.host().is_some()) {
                 tracing::warn!("`console` is set, but nothing serves it; add the table [https]");
             }
             if config.has_public_api() {
@@ -149,22 +162,37 @@ impl FromStr for Public {
     }
 }
 
-/// Gives each new public API its directory and its policy.
-pub(super) async fn prepare(node: &Node, config: &Config) -> anyhow::Result<()> {
-    if config.https.is_some() {
-        prepare_apis(node, config, |write| owner::in_policy_folder(config, write))?;
-        node.reload_policies().await;
-    }
-    Ok(())
-}
-
 impl Serving {
-    /// Starts to serve on `port`, and tells the operator how to call.
+    /// Starts to serve HTTPS on `port`, and the console on its loopback address.
     pub(super) fn start(
         https: Arc<Https>,
-        port: TcpListener,
+        port: Option<TcpListener>,
         config: &Config,
     ) -> anyhow::Result<Self> {
+        if let Some(port) = &port {
+            Self::announce(&https, port, config)?;
+        }
+        let console = config.console_address().map(|address| {
+            let port =
+                bind(address).context("choose another port, as in --console 127.0.0.1:9436")?;
+            note(format_args!("serving the console on http://{}", port.local_addr()?));
+            note("  open it: cmtpd console");
+            anyhow::Ok(https.serve_console(port, config)?)
+        });
+        let console = OptionFuture::from(console.transpose()?);
+        let serving = Arc::clone(&https);
+        let task = tokio::spawn(async move {
+            let (served, console) = match port {
+                Some(port) => tokio::join!(serving.serve(port), console),
+                None => (Ok(()), serving.maintain_during(console).await),
+            };
+            served.and(console.unwrap_or(Ok(())))
+        });
+        Ok(Self { https, task })
+    }
+
+    /// Tells the operator how to call.
+    fn announce(https: &Https, port: &TcpListener, config: &Config) -> anyhow::Result<()> {
         let address = port.local_addr().context("the HTTPS port")?;
         tracing::info!(%address, "the HTTPS listener is up");
         for (api, url) in https.urls(config, address.port()) {
@@ -186,20 +214,7 @@ impl Serving {
             note(format_args!("serving the console on {url}"));
             note("  create a key for it: cmtpd api-key add NAME --for console");
         }
-        let console = config.console_address().map(|address| {
-            let port =
-                bind(address).context("choose another port, as in --console 127.0.0.1:9436")?;
-            note(format_args!("serving the console on http://{}", port.local_addr()?));
-            note("  open it: cmtpd console");
-            anyhow::Ok(https.serve_console(port, config)?)
-        });
-        let console = OptionFuture::from(console.transpose()?);
-        let serving = Arc::clone(&https);
-        let task = tokio::spawn(async move {
-            let (served, console) = tokio::join!(serving.serve(port), console);
-            served.and(console.unwrap_or(Ok(())))
-        });
-        Ok(Self { https, task })
+        Ok(())
     }
 
     /// Waits until the listener has stopped, and its requests have finished.
@@ -210,5 +225,6 @@ impl Serving {
     }
 }
 
+const CONSOLE_HOST: &str = "a console with a host name needs the HTTPS listener";
 const EXPECTED: &str =
     "expected a host name and an optional port, such as api.example.com or localhost:8443";

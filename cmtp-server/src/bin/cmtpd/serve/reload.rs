@@ -7,7 +7,7 @@ use cmtp_server::{Config, Node};
 use tokio::time::timeout;
 
 use crate::reload::{Report, Request};
-use crate::serve::{Serve, https};
+use crate::serve::Serve;
 use crate::{error_chain, service_manager};
 
 /// Reloads the keys, the configuration and the policies, and logs the result. `started` is the
@@ -27,7 +27,7 @@ pub(super) async fn apply(options: &Serve, started: &Config, node: &Node) -> Rep
             node.warn_of_configuration(None);
             tracing::info!("the configuration was reloaded");
             report.reloaded = true;
-            if let Err(error) = https::prepare(node, &config).await {
+            if let Err(error) = options.https.prepare(node, &config).await {
                 let error = error_chain(&error);
                 tracing::error!(error, "{PREPARE_FAILED}");
                 report.errors.push(format!("{PREPARE_FAILED}: {error}"));
