@@ -280,13 +280,14 @@ def summary() -> Iterator[Seed]:
         return number(1) + number(index) + sizes + last + (b"\1" + number(201) + b"\1" + string("api/acme") if has_ended else b"\0\0")
 
     def call(index: int, start: bytes) -> bytes:
-        return number(index) + number(now) + bytes(range(16)) + bytes([index % 2]) + start + b"\0" + progress(index, index % 3 > 0)
+        return number(index) + number(now) + bytes(range(16)) + bytes([index % 2, 1]) + start + b"\0" + progress(index, index % 3 > 0)
 
     now = 1_772_366_400_000_000
     calls = [call(7, b"\0")]
     for sender, user in enumerate(["api_key/ada", "anonymous", "corp/ada corp/bob", "did:key:z6Mk"]):
         for path in "/v1/orders/7?full=1", "/V1%2Forders;a//7", "/ö…":
             start = b"\1" + string("shop") + number(sender) + string(user) + string("GET") + string(path) + b"\1" + number(now)
+            start += b"\1" + string("0xS:shop") + b"\1" + bytes(range(16)) if sender else b"\0\0"
             calls.append(call(7 + len(calls), start))
     for at, rows in enumerate([[], calls, *([it] for it in calls)]):
         yield f"{len(rows)}-calls-{at}", number(len(rows)) + b"".join(rows) + number(1) + number(3) + progress(30, True)

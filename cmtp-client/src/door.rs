@@ -54,7 +54,6 @@ mod scope;
 mod stream;
 mod target;
 mod targets;
-mod trace_parent;
 mod upkeep;
 mod user;
 mod warnings;
@@ -90,9 +89,10 @@ pub use self::{
     origin::is_same_origin,
     page_access::PageAccess,
     routes::Route,
-    trace_parent::TraceParent,
     user::SentId,
     websocket::{WebSocket, spell_handshake},
 };
 #[doc(hidden)]
 pub use crate::message::input::{InputReceiver, InputSender, input_channel};
+#[doc(hidden)]
+pub use crate::message::trace_parent::TraceParent;

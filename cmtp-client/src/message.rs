@@ -10,4 +10,6 @@ pub(crate) mod recorder;
 pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod salvage;
+#[cfg(any(feature = "audit", feature = "door"))]
+pub(crate) mod trace_parent;
 pub(crate) mod verifier;

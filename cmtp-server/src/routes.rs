@@ -146,7 +146,8 @@ impl Routes {
         }
         let mut routes = own.into_iter().map(built_in).collect::<Result<Vec<_>, _>>()?;
         if let Some(ConsoleSettings { api, .. }) = &config.console {
-            let looks = Endpoint::of(Looks, Role::Api, "records the requests to the console");
+            let looks =
+                Endpoint::of(Looks::new(config), Role::Api, "records the requests to the console");
             let gateway = Arc::new(Looks::describe(api, limits::SERVICE_DEADLINE * 1000));
             for pattern in [api.root(), api.below()]
                 .into_iter()

@@ -1252,6 +1252,8 @@ pub mod binding {
     pub const AUTH_ATTRIBUTE: &str = "auth";
     /// The name of the API whose calls are looks, if the node has a console.
     pub const CONSOLE_API: &str = "console";
+    /// In the path of a look, the tab with the targets that no API has; no API can have this name.
+    pub const CONSOLE_OTHER: &str = "_other";
     /// Attribute of the user of a look, with the value `key:API` or `token`.
     pub const LOOK_ATTRIBUTE: &str = "look";
     /// Attribute of a grant, and literal private field of an admit layer: the account at an identity provider with which the caller logged in.

@@ -29,7 +29,7 @@ fn read(api: &ApiName, query: &str) -> Result<(Filter, String), BadQuery> {
     let mut parameters = Parameters::parse(query)?;
     let mut filter = Filter::default();
     parameters.read_user(&mut filter)?;
-    parameters.read_filters(api, &mut filter)?;
+    parameters.read_filters(Some(api), &mut filter)?;
     Ok((filter, parameters.finish()?))
 }
 
@@ -98,7 +98,10 @@ fn check_path(api: &ApiName, typed: &str) {
     let query = format!("path={}", utf8_percent_encode(typed, NON_ALPHANUMERIC));
     let Ok((filter, _)) = read(api, &query) else { return };
     let is_truncated = path.target(api, false).target().ends_with(TRUNCATED);
-    assert!(is_truncated || filter.after_row(api, &call_to(api, typed)).is_some(), "{filter:?}");
+    assert!(
+        is_truncated || filter.after_row(Some(api), &call_to(api, typed)).is_some(),
+        "{filter:?}"
+    );
 }
 
 /// Returns the row of a call. Only a journal or a file can make one.
@@ -113,7 +116,7 @@ fn call_to(api: &ApiName, path: &str) -> CallRow {
     let id = [0_u8; 16];
     let row = json!({
         "begin": 0, "time": 0, "id": id, "is_write": false, "start": start, "is_damaged": false,
-        "progress": progress,
+        "may_reach_api": true, "progress": progress,
     });
     serde_json::from_value(row).expect("the members of a row")
 }

@@ -86,12 +86,12 @@ fn check_row(call: &CallRow) {
     let mut filter = Filter::default();
     filter.status = Some((status, status));
     let is_of_api = call.start.as_ref().is_some_and(|start| start.api == api.as_str());
-    assert_eq!(filter.after_row(&api, call).is_some(), is_of_api);
+    assert_eq!(filter.after_row(Some(&api), call).is_some(), is_of_api);
     filter.target.push(TargetPattern::parse("shop/v1/**").expect("a valid pattern"));
-    assert!(filter.after_row(&api, call).is_none() || is_of_api);
+    assert!(filter.after_row(Some(&api), call).is_none() || is_of_api);
 }
 
-const MAGIC: &[u8] = b"cmtp summary 1\n";
+const MAGIC: &[u8] = b"cmtp summary 2\n";
 const FIRST: u64 = 7;
 const KEYS: &[u8] = b"the keys of the records";
 const JOURNAL: &[u8] = b"the journal";

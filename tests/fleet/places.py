@@ -18,7 +18,7 @@ from parts import Parts
 sys.path.append(str(Path(__file__).resolve().parents[1] / "peer"))
 import journal
 
-SUMMARY_MAGIC = b"cmtp summary 1\n"
+SUMMARY_MAGIC = b"cmtp summary 2\n"
 
 
 def forms(value):

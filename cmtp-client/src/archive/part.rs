@@ -38,8 +38,8 @@ impl Shelf {
 impl Part {
     /// The directory of the heads.
     pub const HEADS: &'static str = "heads";
-    /// The directory of the summaries.
-    pub const SUMMARIES: &'static str = "summaries";
+    /// The directory of the summaries. Each of their formats has its own, so that releases can share a fleet.
+    pub const SUMMARIES: &'static str = "summaries-2";
 
     /// Returns the name of its object. Names sort by `end`, so one listing finds the part of an entry.
     pub fn name(self, shelf: Shelf) -> String {

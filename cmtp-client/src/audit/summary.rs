@@ -12,9 +12,9 @@ mod key;
 use std::collections::BTreeMap;
 
 use cmtp_codec::journal::Record;
-use cmtp_spec::Opcode;
 use serde::{Deserialize, Serialize};
 
+use crate::audit::summary::call::is_listed;
 pub use crate::audit::summary::call::{BodySize, CallRow, Progress, Sender, Start};
 pub use crate::audit::summary::check::{SummaryCheck, file_name};
 pub use crate::audit::summary::key::SummaryKey;
@@ -45,9 +45,7 @@ impl SummaryBuilder {
 
     /// Reads the record at `index`.
     pub fn push(&mut self, index: u64, record: &Record) {
-        // A name may resolve to an API.
-        let opcodes = [Opcode::S, Opcode::SW, Opcode::R, Opcode::RW];
-        if !record.entry.is_of_message() || !opcodes.contains(&record.entry.opcode) {
+        if !record.entry.is_of_message() || !is_listed(record.entry.opcode) {
             return;
         }
         let Rows { calls, continued } = &mut self.rows;

@@ -27,10 +27,10 @@ use crate::door::lapse::CutCause;
 use crate::door::problem::Problem;
 use crate::door::relay::{Relay, unsent};
 use crate::door::routes::Route;
-use crate::door::trace_parent::TraceParent;
 use crate::identity::Identity;
 use crate::message::input::InputReceiver;
 use crate::message::request::{PreparedRequest, Request};
+use crate::message::trace_parent::TraceParent;
 
 /// The node that a [`Gateway`](super::Gateway) runs in. Only `cmtpd` implements it.
 pub trait LocalNode: Debug + Send + Sync {

@@ -13,7 +13,7 @@ pub struct Look {
     pub viewer: String,
     /// The API whose key they used, unless they used a token.
     pub key_api: Option<String>,
-    /// The API whose calls they asked for.
+    /// The API whose calls they asked for, or `_other` for the targets of no API.
     pub api: String,
     /// The user whose calls they asked for, if they named one.
     pub user: Option<String>,
@@ -54,17 +54,21 @@ impl Look {
     /// `is_erased` holds. The keys of two APIs may have the same name.
     pub fn is_call_of(&self, is_erased: impl Fn(&str) -> bool, api: Option<&str>) -> bool {
         let is_viewers = |api| self.key_api.as_ref().map_or(self.is_call_to(api), |it| it == api);
-        // The list of looks has the viewers of all APIs.
-        let is_named_users = |api| self.api == api || self.api == binding::CONSOLE_API;
+        let is_named_users = |api| self.api == api || self.has_users_of_all_apis();
         is_erased(&self.viewer) && api.is_none_or(is_viewers)
             || self.user.as_deref().is_some_and(is_erased) && api.is_none_or(is_named_users)
     }
 
     /// Returns the APIs that it shows to have a user with the id `user`.
     pub fn apis_of(&self, user: &str) -> impl Iterator<Item = &str> {
-        let is_named = self.user.as_deref() == Some(user) && self.api != binding::CONSOLE_API;
+        let is_named = self.user.as_deref() == Some(user) && !self.has_users_of_all_apis();
         let own = self.key_api.as_deref().filter(|_| self.viewer == user);
         own.into_iter().chain(is_named.then_some(self.api.as_str()))
+    }
+
+    /// The list of looks has the viewers of all APIs, and that of other targets has the calls to removed ones.
+    fn has_users_of_all_apis(&self) -> bool {
+        [binding::CONSOLE_API, binding::CONSOLE_OTHER].contains(&self.api.as_str())
     }
 }
 

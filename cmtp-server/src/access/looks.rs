@@ -4,22 +4,47 @@ use cmtp_codec::Fqmn;
 use cmtp_policy::{Decision, Policies};
 
 use crate::access::policies::denied_to_user;
+use crate::config::{Config, ConsoleSettings};
 use crate::refusal::Refusal;
 
-/// [LOK-3] Accepts the `decision` of `policies` on a look only if a permit names the console. A permit for
-/// all resources may be older than the console, and must not reveal every call.
-pub(crate) fn check_look(
-    policies: &Policies,
-    decision: &Decision,
-    target: &Fqmn,
-) -> Result<(), Refusal> {
-    if !decision.is_allowed {
-        return Err(denied_to_user(target, decision));
+/// The rule for one configuration.
+pub(crate) struct LookRule {
+    general_tabs: Vec<String>,
+}
+
+impl LookRule {
+    pub(crate) fn of(config: &Config) -> Self {
+        Self { general_tabs: config.general_tabs() }
     }
-    if policies.allows_by_name(decision, target) {
-        return Ok(());
+
+    /// Accepts the `decision` of `policies` on a look by `viewer` only if a permit is specific enough. A broad
+    /// one may be older than the console or the tab, and must not reveal calls that its author never meant.
+    pub(crate) fn check(
+        &self,
+        policies: &Policies,
+        decision: &Decision,
+        viewer: &str,
+        target: &Fqmn,
+    ) -> Result<(), Refusal> {
+        if !decision.is_allowed {
+            return Err(denied_to_user(target, decision));
+        }
+        let tab = target.target().split(':').nth(2).unwrap_or_default();
+        let unnamed = |place: &str| {
+            Refusal::forbidden(format!(
+                "no policy that permits you names {place}; its operator can add one with `cmtpd policy allow console/{tab}`"
+            ))
+        };
+        // [LOK-3] A permit must name the console.
+        if !policies.allows_by_name(decision, target) {
+            return Err(unnamed("the console"));
+        }
+        // [LOK-14] Any other tab needs the owner, or a permit that names it.
+        let is_covered =
+            viewer == ConsoleSettings::OWNER || self.general_tabs.iter().any(|it| it == tab);
+        if !is_covered && !policies.allows_by_path(decision, target) {
+            return Err(unnamed("this tab of the console"));
+        }
+        Ok(())
     }
-    Err(Refusal::forbidden(
-        "no policy that permits you names the console; its operator can add one with `cmtpd policy allow console/API`",
-    ))
 }

@@ -3,15 +3,23 @@
 use cmtp_codec::http::{ApiDescription, ApiName, Look, RouteDescription};
 use cmtp_spec::{BusAuth, Status, binding};
 
-use crate::access::looks::check_look;
+use crate::access::looks::LookRule;
+use crate::config::Config;
 use crate::refusal::Refusal;
 use crate::service::Reply;
 use crate::service::plan::{Context, Handling, Plan, Planner, Request, Running, Work};
 
 /// Responds with 204 to a look that the policies permit.
-pub(crate) struct Looks;
+pub(crate) struct Looks(LookRule);
+
+/// The work for a permitted look.
+struct NoContent;
 
 impl Looks {
+    pub(crate) fn new(config: &Config) -> Self {
+        Self(LookRule::of(config))
+    }
+
     /// Returns the route as the node's HTTPS listener needs it.
     pub(crate) fn describe(api: &ApiName, timeout_ms: u64) -> RouteDescription {
         RouteDescription {
@@ -29,20 +37,20 @@ impl Planner for Looks {
     fn plan(&self, request: &Request<'_>) -> Result<Plan<'_>, Refusal> {
         let origin = request.call.origin;
         // [LOK-2] A node MUST reject every other caller.
-        let is_look = request.is_in_node && Look::of(origin).is_some();
-        let decided = request.user_decision.filter(|_| is_look);
-        let Some((decision, path)) = decided.zip(origin.literal(binding::HTTP_PATH)) else {
+        let look = Look::of(origin).filter(|_| request.is_in_node);
+        let decided = request.user_decision.zip(look);
+        let Some(((decision, look), path)) = decided.zip(origin.literal(binding::HTTP_PATH)) else {
             return Err(Refusal::forbidden("only the node's console may call this target"));
         };
-        check_look(request.policies, decision, request.call.target)?;
+        self.0.check(request.policies, decision, &look.viewer, request.call.target)?;
         let subject = format!("0xS:{}:** GET {path}", binding::CONSOLE_API);
         let handling =
             Handling { dispatch: Some((subject, BusAuth::LOCAL)), ..Handling::default() };
-        Ok(Plan::new(Self, handling))
+        Ok(Plan::new(NoContent, handling))
     }
 }
 
-impl Work for Looks {
+impl Work for NoContent {
     fn run<'a>(self: Box<Self>, _context: Context<'a, '_>) -> Running<'a>
     where
         Self: 'a,

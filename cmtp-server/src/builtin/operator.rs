@@ -58,6 +58,9 @@ pub struct ActiveSettings {
     /// The place of its console, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub console: Option<crate::config::ConsoleSettings>,
+    /// The tabs that a permit for the whole console covers, if it has a console.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub general_tabs: Option<Vec<String>>,
     /// The digest of each policy file in hexadecimal, by the file's name.
     pub policy_files: BTreeMap<String, String>,
     /// The digest of the list of peers in hexadecimal.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::api::api_of;
 use crate::config::https::public_host;
-use crate::config::{ANY_HOST, Config, ConfigError};
+use crate::config::{ANY_HOST, Config, ConfigError, Destination};
 
 /// The place at which the node serves its console: a loopback address, or a host name of the HTTPS listener.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -98,6 +98,24 @@ impl Config {
     /// Returns the APIs that have API keys: those with a host name, and the console.
     pub(crate) fn listener_apis(&self) -> impl Iterator<Item = &ApiName> {
         self.public_apis().map(|api| &api.name).chain(self.console.as_ref().map(|it| &it.api))
+    }
+
+    /// Returns the names of all APIs, each with whether its service speaks HTTP.
+    pub(crate) fn console_apis(&self) -> impl Iterator<Item = (&ApiName, bool)> {
+        self.routes.iter().filter_map(|route| {
+            let (_, api) = api_of(route)?;
+            Some((&api.name, matches!(route.service(), Destination::Http(_))))
+        })
+    }
+
+    /// [LOK-14] Returns the tabs that a permit for the whole console covers.
+    pub(crate) fn general_tabs(&self) -> Vec<String> {
+        if self.https.is_none() {
+            return Vec::new();
+        }
+        let is_other =
+            |name: &ApiName| self.console_apis().any(|(it, is_http)| it == name && !is_http);
+        self.listener_apis().filter(|name| !is_other(name)).map(ApiName::to_string).collect()
     }
 
     /// Returns the loopback address of the console, if it has one.

@@ -31,6 +31,7 @@ mod selection;
 mod session;
 mod source;
 mod stream;
+mod tab;
 mod tail;
 mod tails;
 pub(crate) mod upkeep;
@@ -56,7 +57,7 @@ pub(crate) struct Console {
     pub(crate) node: Arc<InProcess>,
     /// The site of the API `console`, with its keys and the limits of all viewers.
     pub(crate) site: Arc<Site>,
-    /// The APIs whose calls it shows, besides its own.
+    /// The APIs whose keys can log in.
     pub(crate) apis: Vec<ShownApi>,
     /// Set on the loopback port.
     pub(crate) owner: Option<Arc<OwnerLogin>>,

@@ -125,6 +125,7 @@ impl Monitor {
         ActiveSettings {
             config: config.to_toml(),
             console: live.config.console.clone(),
+            general_tabs: live.config.console.as_ref().map(|_| live.config.general_tabs()),
             policy_files: files
                 .iter()
                 .map(|(name, text)| (name.to_owned(), digest(text)))

@@ -20,7 +20,7 @@ const routes = `[[route]]\napi = "llm"\nto = "UPSTREAM"\npublic = ["llm.localhos
 const scene = await startScene(programs, { port, consolePort, config: `[https]\nrate = 1000\n${{ provider: issuer, agent: routes }[scenario] ?? ""}` });
 const [acme, other] = ["acme", "other"].map(name => scene.cmtpd("api-key", "add", name, "--for", "orders"));
 const home = `http://127.0.0.1:${consolePort}/`;
-const user = await visit(["support", "agent"].includes(scenario) ? scene.cmtpd("console") : home);
+const user = await visit(["support", "agent", "trace"].includes(scenario) ? scene.cmtpd("console") : home);
 
 async function checkView(name) {
   await user.run(`typeof axe === "object" || (() => { ${axe} })()`);
@@ -159,6 +159,32 @@ const scenarios = {
     await filter({ text: "let me search" });
     await user.shows("3 calls.", "#end");
     await checkView("all");
+  },
+
+  async trace() {
+    const [did] = /did:key:\w+/.exec(scene.cmtp("id", "new"));
+    scene.cmtpd("policy", "allow", "orders", "--as", did);
+    const traced = ["-H", "traceparent: 00-0af7651916cd43dd8448eb211c80319c-00ad6b7169203331-01"];
+    await scene.callNatively("0xS:orders:v1:orders:7", ...traced);
+    await scene.callNatively("0xS:time");
+    await user.shows("Other targets", "#apis");
+    await user.go("_other");
+    await user.shows("0xS:time", "#calls ol");
+    await filter({ user: did });
+    await user.shows("1 call. There are no older ones that match.", "#end");
+    await scene.callNatively("0xS:echo", "--data", MARKUP, ...traced);
+    assert.ok((await user.shows("0xS:echo", "#calls li")).includes(did));
+    await user.click("#calls li a");
+    await user.shows("0 origin", "#call .card");
+    await checkView("layers");
+
+    await user.click("#call .trace");
+    await user.shows("Callers chose this link", "#notes");
+    await user.shows("2 calls.", "#end");
+    assert.deepEqual(await user.texts("#calls .line"), ["0xS:echo", "GET orders/v1/orders/7"]);
+    await user.click("#calls li:last-child a");
+    await user.shows("shipped", "#call .response");
+    await checkView("trace");
   },
 
   async provider() {

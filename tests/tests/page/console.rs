@@ -30,6 +30,11 @@ fn one_list_has_an_agents_model_calls_and_tool_calls_in_order() {
 }
 
 #[test]
+fn a_native_call_leads_with_its_layers_and_links_to_its_trace() {
+    browse("trace", reserve_port(), None);
+}
+
+#[test]
 fn staff_log_in_with_an_identity_provider() {
     let port = reserve_port();
     let mut provider = Command::new("node");

@@ -1,5 +1,5 @@
 // A node with its console in front of an API for orders, started as in the README.
-import { execFileSync, spawn } from "node:child_process";
+import { execFile, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -7,6 +7,7 @@ import { request } from "node:https";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
+import { promisify } from "node:util";
 import { gzipSync } from "node:zlib";
 
 // `programs` has cmtp and cmtpd. `environment` is for the node alone. In `config`, UPSTREAM is the API's URL.
@@ -25,13 +26,16 @@ export async function startScene(programs, { port, consolePort, config = "", env
     node.kill("SIGKILL");
     rmSync(folder, { recursive: true, force: true, maxRetries: 9 });
   });
-  await Promise.race([once(createInterface(node.stdout), "line"), once(node, "exit").then(() => Promise.reject(Error("the node has exited")))]);
+  const [line] = await Promise.race([once(createInterface(node.stdout), "line"), once(node, "exit").then(() => Promise.reject(Error("the node has exited")))]);
   const run = program => (...words) => execFileSync(join(programs, program), words, { env, encoding: "utf8", stdio: "pipe" }).trim();
   const ca = readFileSync(file("data/certificates/localhost.pem"));
+  const [address] = /127\.0\.0\.1:\d+/.exec(line);
   return {
     file,
     cmtp: run("cmtp"),
     cmtpd: run("cmtpd"),
+    // It must not block this process, which is also the API.
+    callNatively: (target, ...options) => promisify(execFile)(join(programs, "cmtp"), ["call", `cmtp://${address}/${target}`, "--login", ...options], { env }),
     // Returns the headers of the response.
     call: (key, method, path, body, host = "localhost") => new Promise((resolve, reject) => {
       const headers = { authorization: `Bearer ${key}`, "accept-encoding": "gzip", ...(body && { "content-type": "application/json" }) };

@@ -64,9 +64,19 @@ impl Policies {
     /// Returns whether `decision` allows `target` by a permit that names the target's API, or a path on the way
     /// to the target. A permit that names only other paths, as exceptions do, does not count.
     pub fn allows_by_name(&self, decision: &Decision, target: &Fqmn) -> bool {
+        self.allows_at_depth(decision, target, 1)
+    }
+
+    /// Like [`Self::allows_by_name`], but a permit for the whole API does not count.
+    pub fn allows_by_path(&self, decision: &Decision, target: &Fqmn) -> bool {
+        self.allows_at_depth(decision, target, 2)
+    }
+
+    /// `depth` is the number of elements after the opcode that a permit must name.
+    fn allows_at_depth(&self, decision: &Decision, target: &Fqmn, depth: usize) -> bool {
         let name = PolicyName::of(target);
         let names_target = |resource: &String| {
-            resource != name.opcode()
+            resource.matches(':').count() >= depth
                 && (resource == name.as_str() || name.beginnings().any(|it| it == resource))
         };
         decision.is_allowed

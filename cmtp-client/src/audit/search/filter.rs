@@ -173,10 +173,11 @@ impl Filter {
     }
 
     /// Applies the filters that a summary's row decides, except the period. Returns the filters that need
-    /// the records of this call to `api`, or `None` if it does not match.
+    /// the records of this call, or `None` if it does not match. With `api`, it must be a call to that.
     #[doc(hidden)]
-    pub fn after_row(&self, api: &ApiName, row: &CallRow) -> Option<Self> {
-        let start = row.start.as_ref().filter(|start| start.api == api.as_str())?;
+    pub fn after_row(&self, api: Option<&ApiName>, row: &CallRow) -> Option<Self> {
+        let start =
+            row.start.as_ref().filter(|start| api.is_none_or(|it| start.api == it.as_str()))?;
         if !self.matches_row_entry(row) || self.user.as_ref().is_some_and(|it| !row.has_user(it)) {
             return None;
         }
@@ -188,8 +189,8 @@ impl Filter {
             ignore_case: self.ignore_case,
             ..Self::default()
         };
-        match start.is_plain.then(|| self.matches_plain_access(api, start, row.is_write)).flatten()
-        {
+        let api = api.filter(|_| start.is_plain);
+        match api.and_then(|api| self.matches_plain_access(api, start, row.is_write)) {
             Some(false) => return None,
             Some(true) => {}
             None => (rest.target, rest.method) = (self.target.clone(), self.method.clone()),

@@ -54,14 +54,18 @@ impl Parameters {
         }
     }
 
-    /// Reads all filters for the calls to `api`, except `user`.
-    pub fn read_filters(&mut self, api: &ApiName, filter: &mut Filter) -> Result<(), BadQuery> {
+    /// Reads all filters except `user`. Without `api`, `path` is a pattern of targets.
+    pub fn read_filters(
+        &mut self,
+        api: Option<&ApiName>,
+        filter: &mut Filter,
+    ) -> Result<(), BadQuery> {
         self.read_period(filter)?;
         let methods = |text: &str| text.split(',').map(text::method).collect();
         filter.method = self.take("method", methods)?.unwrap_or_default();
-        let path = |text: &str| match text.trim().trim_matches('/') {
-            "" => TargetPattern::parse(&format!("{api}/")),
-            path => TargetPattern::parse(&format!("{api}/{path}")),
+        let path = |text: &str| match api {
+            Some(api) => TargetPattern::parse(&format!("{api}/{}", text.trim().trim_matches('/'))),
+            None => TargetPattern::parse(text),
         };
         filter.target.extend(self.take("path", path)?);
         // A path also stands for those below it, as in a policy.

@@ -3,14 +3,15 @@
 use cmtp_codec::http::{ApiName, Attribution, Door, DoorUser};
 use cmtp_codec::journal::Record;
 use cmtp_codec::{Body, Layer, Link};
-use cmtp_spec::{EntryFlags, Opcode, Status, Step, binding};
+use cmtp_spec::{EntryFlags, FieldIndex, Opcode, Status, Step, binding};
 use cmtp_view::HttpRequest;
 use serde::{Deserialize, Serialize};
 
 use crate::audit::search::{Content, Direction, Names, Request, outcome};
 use crate::audit::text::readable_links;
+use crate::message::trace_parent::TraceParent;
 
-/// A call to an API, or a message that may have been one.
+/// A call, or a message that may have been one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct CallRow {
@@ -22,6 +23,8 @@ pub struct CallRow {
     pub id: [u8; 16],
     /// Whether the opcode is that of a write.
     pub is_write: bool,
+    /// Whether the opcode can lead to an API.
+    pub may_reach_api: bool,
     /// The facts in the first record, unless that is erased or damaged.
     pub start: Option<Start>,
     /// Whether the first record has a key that does not decrypt it.
@@ -34,7 +37,7 @@ pub struct CallRow {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Start {
-    /// The name of the API.
+    /// The name of the API that would serve the target. It is empty if none could.
     pub api: String,
     /// The caller.
     pub sender: Sender,
@@ -46,6 +49,10 @@ pub struct Start {
     pub is_plain: bool,
     /// The time at which the node had the request, by its own clock, in microseconds since 1970.
     pub sent: u64,
+    /// The target that the caller named, unless the listener has derived it from `path`.
+    pub target: Option<String>,
+    /// The trace in the caller's `traceparent`.
+    pub trace: Option<[u8; 16]>,
 }
 
 /// The caller of a call. Exhaustive, because readers must treat each kind in its own way.
@@ -100,10 +107,11 @@ struct LastEntry {
 }
 
 impl CallRow {
-    /// Reads the first record of a message. Returns `None` if that is no call to an API.
+    /// Reads the first record of a message. Returns `None` if no list may show it.
     pub(super) fn new(begin: u64, record: &Record) -> Option<Self> {
         let links = readable_links(begin, record).filter(|links| !links.is_empty());
-        let is_write = matches!(record.entry.opcode, Opcode::SW | Opcode::RW);
+        let opcode = record.entry.opcode;
+        let is_write = opcode.name().is_some_and(|name| name.ends_with('W'));
         let of_any_caller =
             || Start::of(&Request::new(begin, record, &Names::default(), Content::Readable));
         let start = match &links {
@@ -115,6 +123,8 @@ impl CallRow {
             time: record.entry.time,
             id: record.entry.message_id,
             is_write,
+            // A name may resolve to an API.
+            may_reach_api: matches!(opcode, Opcode::S | Opcode::SW | Opcode::R | Opcode::RW),
             start,
             is_damaged: links.is_none() && record.hidden.keys.has_content(),
             progress: Progress::of(begin, record, links.as_deref()),
@@ -195,15 +205,23 @@ impl Start {
             is_plain: true,
             path,
             sent: origin.time,
+            target: None,
+            trace: trace_of(origin),
         };
         (is_usual && start.path.len() <= PATH_MAX).then_some(start)
     }
 
     fn of(request: &Request) -> Option<Self> {
-        let target = request.final_target().filter(|_| request.direction != Some(Direction::To))?;
-        let is_service = matches!(Opcode::of_target(target), Opcode::S | Opcode::SW);
+        // [LOK-15] A name or a peer's target may lead to a handshake too.
+        let target = request.final_target().filter(|it| is_listed(Opcode::of_target(it)))?;
+        let origin = request.origin()?;
+        let is_for_peer = request.direction == Some(Direction::To);
+        let named =
+            if is_for_peer { origin.text(FieldIndex::TARGET) } else { request.target.as_deref() };
+        let is_service =
+            !is_for_peer && matches!(Opcode::of_target(target), Opcode::S | Opcode::SW);
         // The addresses of the key-value store begin like this, and no API's name does.
-        let api = ApiName::in_target(target).filter(|it| is_service && !it.starts_with("0x"))?;
+        let api = ApiName::in_target(target).filter(|it| is_service && !it.starts_with("0x"));
         let method = request.method()?;
         let http = HttpRequest::with_path(&request.links);
         let is_plain = http.is_some_and(|it| it.path.len() < PATH_MAX)
@@ -211,16 +229,13 @@ impl Start {
             && request.resolved().next().is_none()
             && method != "BATCH";
         let path = http.map(|it| it.path_and_query()).or_else(|| request.path());
-        let mut path = path.unwrap_or_else(|| target.to_owned());
-        if path.len() > PATH_MAX {
-            path.truncate(path.floor_char_boundary(PATH_MAX));
-            path.push('…');
-        }
         Some(Self {
-            api: api.to_owned(),
+            api: api.unwrap_or_default().to_owned(),
             sender: Sender::of(request)?,
             method: method.to_owned(),
-            path,
+            path: shortened(path.as_deref().unwrap_or(target)),
+            target: named.map(shortened),
+            trace: trace_of(origin),
             is_plain,
             sent: request
                 .links
@@ -319,6 +334,26 @@ impl BodySize {
         self.bytes = self.bytes.saturating_add(other.bytes);
         self.has_more |= other.has_more;
     }
+}
+
+/// [LOK-15] Returns whether lists show the messages with `opcode`. Those of `0xI` and `0xC` have handshakes,
+/// tokens and the node's own settings.
+pub(super) fn is_listed(opcode: Opcode) -> bool {
+    let family = opcode.name().and_then(|name| Opcode::from_name(name.trim_end_matches('W')));
+    matches!(family, Some(Opcode::S | Opcode::R | Opcode::E | Opcode::A | Opcode::P))
+}
+
+fn trace_of(origin: &Layer) -> Option<[u8; 16]> {
+    let value =
+        origin.literal(TraceParent::HEADER).or_else(|| origin.text(FieldIndex::TRACE_PARENT))?;
+    Some(TraceParent::parse(value)?.trace_id.to_be_bytes())
+}
+
+fn shortened(text: &str) -> String {
+    if text.len() <= PATH_MAX {
+        return text.to_owned();
+    }
+    format!("{}…", &text[..text.floor_char_boundary(PATH_MAX)])
 }
 
 fn is_in_node(request: &Request) -> bool {

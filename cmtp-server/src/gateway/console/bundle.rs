@@ -67,7 +67,7 @@ pub(super) async fn download(look: &Look) -> Result<Response, Problem> {
         (header::CONTENT_TYPE, "application/zip".to_owned()),
         (
             header::CONTENT_DISPOSITION,
-            format!("attachment; filename=\"{}-proofs.zip\"", look.selection.api),
+            format!("attachment; filename=\"{}-proofs.zip\"", look.selection.tab),
         ),
     ];
     Ok((headers, body).into_response())

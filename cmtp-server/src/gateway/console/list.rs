@@ -84,7 +84,7 @@ pub(super) async fn csv(look: &Look) -> Result<Response, Problem> {
         (header::CONTENT_TYPE, "text/csv; charset=utf-8".to_owned()),
         (
             header::CONTENT_DISPOSITION,
-            format!("attachment; filename=\"{}-calls.csv\"", look.selection.api),
+            format!("attachment; filename=\"{}-calls.csv\"", look.selection.tab),
         ),
     ];
     Ok((headers, body).into_response())

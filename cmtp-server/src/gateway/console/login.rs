@@ -57,11 +57,15 @@ impl Viewer {
         Look::marked(&self.user, key_api)
     }
 
-    /// Returns the time from which the viewer's own calls to `api` are theirs, if they can have any.
-    pub(super) fn own_calls_since(&self, api: &ApiName) -> Option<u64> {
+    /// Returns the time from which the viewer's own calls in `tab` are theirs, if they can have any.
+    pub(super) fn own_calls_since(&self, tab: &str) -> Option<u64> {
+        // These tabs have the users of several APIs, so their names are ambiguous.
+        if [binding::CONSOLE_API, binding::CONSOLE_OTHER].contains(&tab) {
+            return None;
+        }
         match &self.reach {
             Reach::StaffKey | Reach::Owner => None,
-            Reach::OwnOfKey { api: own, since } => (own == api).then_some(*since),
+            Reach::OwnOfKey { api, since } => (api.as_str() == tab).then_some(*since),
             Reach::StaffToken | Reach::Own => Some(0),
         }
     }

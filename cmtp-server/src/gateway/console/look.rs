@@ -9,15 +9,16 @@ use axum::http::{StatusCode, header};
 use axum::response::Response;
 use cmtp_client::door::{ClientAddress, JournalIndex, Lapse, Problem};
 use cmtp_codec::Fqmn;
-use cmtp_codec::http::{ApiPath, DoorUser};
+use cmtp_codec::http::{ApiName, ApiPath, DoorUser};
 use cmtp_policy::User;
 use cmtp_spec::binding;
 use serde_json::Value;
 use tokio::time::sleep;
 
-use crate::access::looks::check_look;
+use crate::access::looks::LookRule;
 use crate::access::rule::check_not_removed;
 use crate::clock::{micros, now};
+use crate::config::Config;
 use crate::gateway::console::Console;
 use crate::gateway::console::fleet::Fleet;
 use crate::gateway::console::login::Viewer;
@@ -26,6 +27,7 @@ use crate::gateway::console::notes;
 use crate::gateway::console::query::{Query, View};
 use crate::gateway::console::selection::{Own, Selection};
 use crate::gateway::console::source::Source;
+use crate::gateway::console::tab::Tab;
 use crate::gateway::in_process::{Current, InProcess, problem};
 use crate::gateway::site::{Entry, Visit};
 use crate::gateway::users::credentials::{check_no_known_key, lapsed_credential};
@@ -37,6 +39,8 @@ pub(super) struct Look {
     pub(super) node: Arc<InProcess>,
     pub(super) entry: Entry,
     pub(super) viewer: Arc<DoorUser>,
+    /// The API under which its exports count.
+    pub(super) api: ApiName,
     pub(super) selection: Arc<Selection>,
     pub(super) summaries: Summaries,
     pub(super) fleet: Option<Fleet>,
@@ -84,8 +88,8 @@ impl Console {
         query: &Query,
         visit: &mut Visit<'_>,
     ) -> Result<Look, Problem> {
-        let selection = Arc::new(self.select(viewer, query)?);
         let current = self.node.latest()?;
+        let selection = Arc::new(Self::select(&current.live.config, viewer, query)?);
         let separator = if query.look_query.is_empty() { "" } else { "?" };
         let request = Request::get(format!("{}{separator}{}", query.look_path, query.look_query))
             .header(header::HOST, binding::CONSOLE_API)
@@ -105,7 +109,8 @@ impl Console {
             return Err(rejection(response).await);
         }
         let target = target_of(&current, &query.look_path)?;
-        let withdrawn = withdrawn(Arc::clone(&self.node), viewer.clone(), target);
+        let withdrawn =
+            withdrawn(Arc::clone(&self.node), viewer.clone(), selection.tab.clone(), target);
         let lapsed = viewer.lapsed.clone();
         let ended = async move {
             tokio::select! { reason = lapsed => reason, reason = withdrawn => reason }
@@ -115,11 +120,12 @@ impl Console {
         let since =
             selection.own.as_ref().map(|own| own.since.max(query.filter.since.unwrap_or(0)));
         Ok(Look {
-            notes: notes::of(&query.filter, &journal).await.into(),
+            notes: notes::of(query, &journal).await.into(),
             expired_before: horizon.filter(|horizon| since.is_some_and(|it| it < *horizon)),
             node: Arc::clone(&self.node),
             entry: entry.until(Lapse::new(ended, lapsed_credential)),
             viewer: Arc::clone(&viewer.user),
+            api: selection.tab.api().unwrap_or(own_api(&current)?).clone(),
             selection,
             summaries: Summaries::new(&current.live.config.data, journal),
             fleet: current
@@ -133,41 +139,46 @@ impl Console {
     }
 
     /// [LOK-5] Limits a query to the calls that the viewer's credential can show.
-    fn select(&self, viewer: &Viewer, query: &Query) -> Result<Selection, Problem> {
-        let Query { api, is_own, filter, .. } = query;
+    fn select(config: &Config, viewer: &Viewer, query: &Query) -> Result<Selection, Problem> {
+        let Query { tab: name, is_own, filter, trace, .. } = query;
         let forbidden = |detail: String| Problem::new(StatusCode::FORBIDDEN, detail);
         if !is_own && !viewer.is_staff() {
             return Err(forbidden(format!(
-                "an API could replay this credential, so it shows only your own calls; use /{api}/my/calls"
+                "an API could replay this credential, so it shows only your own calls; use /{name}/my/calls"
             )));
         }
-        // The viewers of looks come from the keys of all APIs, so their names are ambiguous.
-        let is_console = api.as_str() == binding::CONSOLE_API;
-        let since = viewer.own_calls_since(api).filter(|_| !is_console);
+        let since = viewer.own_calls_since(name);
         let own = match since {
             _ if !is_own => None,
             Some(since) => Some(Own { user: viewer.user.id.clone(), since }),
             None => {
-                return Err(forbidden(format!("this credential has no calls of its own at {api}")));
+                return Err(forbidden(format!(
+                    "this credential has no calls of its own at {name}"
+                )));
             }
         };
-        if !is_console && !self.apis.iter().any(|it| it.name == *api) {
-            let detail = format!("the HTTPS listener serves no API named {api}");
+        let Some(tab) = Tab::all(config).into_iter().find(|it| it.name() == name) else {
+            let other = binding::CONSOLE_OTHER;
+            let detail =
+                format!("the node has no API named {name}; /{other}/calls has all other targets");
             return Err(Problem::new(StatusCode::NOT_FOUND, detail));
-        }
+        };
         if *is_own && filter.user.as_ref().is_some_and(|user| *user != viewer.user.id) {
             return Err(forbidden("`my` has only your own calls; leave out user".to_owned()));
         }
-        Ok(Selection { api: api.clone(), filter: filter.clone(), own })
+        Ok(Selection { tab, filter: filter.clone(), trace: *trace, own })
     }
 }
 
 /// Returns the target of the look with this `path`.
 pub(super) fn target_of(current: &Current, path: &str) -> Result<Fqmn, Problem> {
-    let console = current.live.config.console.as_ref();
-    let target =
-        console.zip(ApiPath::parse(path).ok()).map(|(it, path)| path.target(&it.api, false));
-    target.ok_or_else(|| Problem::unavailable("the console is turned off"))
+    let path = ApiPath::parse(path).map_err(|error| Problem::unavailable(error.to_string()))?;
+    Ok(path.target(own_api(current)?, false))
+}
+
+fn own_api(current: &Current) -> Result<&ApiName, Problem> {
+    let api = current.live.config.console.as_ref().map(|it| &it.api);
+    api.ok_or_else(|| Problem::unavailable("the console is turned off"))
 }
 
 /// Evaluates a look as the pipeline would, without an entry.
@@ -181,14 +192,18 @@ pub(super) fn check_permit(
     let user = User::new(viewer.marked());
     let user = user.map_err(|error| Problem::new(StatusCode::BAD_REQUEST, error.to_string()))?;
     let decider = iam.policies.get();
-    check_look(decider.policies(), &decider.decide_user(&user, target), target).map_err(problem)
+    let decision = decider.decide_user(&user, target);
+    LookRule::of(&current.live.config)
+        .check(decider.policies(), &decision, &viewer.user.id, target)
+        .map_err(problem)
 }
 
-/// [LOK-7] Waits until `viewer` may no longer look at `target`.
-async fn withdrawn(node: Arc<InProcess>, viewer: Viewer, target: Fqmn) -> &'static str {
+/// [LOK-7] Waits until `viewer` may no longer look at `target`, or a reload has moved calls out of `tab`.
+async fn withdrawn(node: Arc<InProcess>, viewer: Viewer, tab: Tab, target: Fqmn) -> &'static str {
     let is_permitted = |it: Arc<Current>| {
         let config = &it.live.config;
         config.console.is_some()
+            && Tab::all(config).contains(&tab)
             && viewer.is_accepted_by(config)
             && check_permit(&it, &viewer, &target).is_ok()
     };

@@ -1,15 +1,15 @@
 //! [LOK-8] The calls that no search can find, although they may match its filters.
 
-use cmtp_client::audit::search::Filter;
 use cmtp_codec::Entry;
 use cmtp_codec::http::Attribution;
 use cmtp_view::value;
 
 use crate::clock;
+use crate::gateway::console::query::Query;
 use crate::storage::journal::Follower;
 
 /// Returns a clause for each kind of such calls.
-pub(super) async fn of(filter: &Filter, journal: &Follower) -> Vec<String> {
+pub(super) async fn of(Query { filter, trace, .. }: &Query, journal: &Follower) -> Vec<String> {
     let mut notes = Vec::new();
     let time_of =
         async |index| Some(Entry::from_bytes(journal.read(index, 1).await.ok()?.first()?)?.time);
@@ -39,7 +39,12 @@ pub(super) async fn of(filter: &Filter, journal: &Follower) -> Vec<String> {
     if filter.user.as_deref().is_some_and(Attribution::is_identified) {
         notes.push(UNNAMED.to_owned());
     }
+    // [LOK-16]
+    if trace.is_some() {
+        notes.push(TRACE.to_owned());
+    }
     notes
 }
 
+const TRACE: &str = "callers chose this link with their traceparent, so it proves nothing; a call is missing if that header was not sent, or is withheld";
 const UNNAMED: &str = "calls that failed before the API named their user are listed under a credential, or under anonymous";

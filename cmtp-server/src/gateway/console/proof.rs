@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::extract::Request;
-use axum::http::{StatusCode, header, request};
+use axum::http::{HeaderValue, StatusCode, header, request};
 use axum::response::Response;
 use cmtp_client::audit::summary::CallRow;
 use cmtp_client::door::Problem;
 use cmtp_codec::fleet::NodeState;
+use data_encoding::HEXLOWER;
 use tokio::time::sleep;
 
 use crate::gateway::console::cursor::CallName;
@@ -48,7 +49,12 @@ pub(super) async fn download(
     let owner = Owner { user: look.viewer.id.clone(), credential: None, address: None };
     let head = request.into_parts().0;
     let response = proofs::serve(&source, String::new(), &head, &owner, look.entry.account()).await;
-    look.charge_downloads().and(response)
+    let mut response = look.charge_downloads().and(response)?;
+    let trace = call.row.start.and_then(|it| it.trace);
+    if let Some(Ok(trace)) = trace.map(|it| HeaderValue::try_from(HEXLOWER.encode(&it))) {
+        response.headers_mut().insert("cmtp-trace", trace);
+    }
+    Ok(response)
 }
 
 impl Proofs {
@@ -62,7 +68,7 @@ impl Proofs {
             let new = || (Instant::now(), ArchiveReader::new(fleet.archive(node)));
             Some((number, Arc::clone(&self.readers.entry(number).or_insert_with(new).1)))
         });
-        let proofs = JournalProofs::new(Arc::clone(&look.node), look.selection.api.clone());
+        let proofs = JournalProofs::new(Arc::clone(&look.node), look.api.clone());
         proofs.of_call(call.row.id, call.row.begin, other)
     }
 }

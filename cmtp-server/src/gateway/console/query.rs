@@ -3,17 +3,22 @@
 use axum::http::{StatusCode, Uri};
 use cmtp_client::audit::search::{BadQuery, Filter, Parameters};
 use cmtp_client::door::Problem;
+use cmtp_codec::PublicKey;
 use cmtp_codec::http::ApiName;
+use cmtp_spec::binding;
+use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::gateway::console::cursor::{CallName, Cursor};
 
 /// A valid request.
 pub(super) struct Query {
-    pub(super) api: ApiName,
+    /// The name of a tab, which need not exist.
+    pub(super) tab: String,
     /// Whether it is for the viewer's own calls.
     pub(super) is_own: bool,
     pub(super) view: View,
     pub(super) filter: Filter,
+    pub(super) trace: Option<[u8; 16]>,
     /// Whether a download may lack the calls of some of a fleet's nodes.
     pub(super) allows_partial: bool,
     /// The path of the look, which the policies evaluate.
@@ -44,16 +49,21 @@ pub(super) enum View {
 impl Query {
     pub(super) fn parse(uri: &Uri) -> Result<Self, Problem> {
         let segments = Vec::from_iter(uri.path().split('/').skip(1));
-        let (api, is_own, resource) = match &segments[..] {
-            [api, "my", resource @ ..] => (api, true, resource),
-            [api, resource @ ..] => (api, false, resource),
+        let (tab, is_own, resource) = match &segments[..] {
+            [tab, "my", resource @ ..] => (*tab, true, resource),
+            [tab, resource @ ..] => (*tab, false, resource),
             [] => return Err(no_resource()),
         };
-        let api: ApiName = api.parse().map_err(|_no_name| no_resource())?;
+        let api = tab.parse::<ApiName>().ok();
+        if api.is_none() && tab != binding::CONSOLE_OTHER {
+            return Err(no_resource());
+        }
         let mut parameters =
             Parameters::parse(uri.query().unwrap_or_default()).map_err(bad_query)?;
         let mut filter = Filter::default();
         parameters.read_user(&mut filter).map_err(bad_query)?;
+        let caller = parameters.normalized("caller", str::parse::<PublicKey>).map_err(bad_query)?;
+        filter.caller = caller.map(|did| did.to_string());
         let (view, mut resource) = match resource {
             ["calls"] => (list_view(&mut parameters).map_err(bad_query)?, "calls".to_owned()),
             ["usage"] => (View::Usage, "usage".to_owned()),
@@ -65,20 +75,33 @@ impl Query {
             }
             _ => return Err(no_resource()),
         };
+        let mut trace = None;
         match view {
             View::Proof { .. } => {}
             View::Usage => parameters.read_period(&mut filter).map_err(bad_query)?,
-            _ => parameters.read_filters(&api, &mut filter).map_err(bad_query)?,
+            _ => {
+                parameters.read_filters(api.as_ref(), &mut filter).map_err(bad_query)?;
+                trace = parameters.take("trace", trace_id).map_err(bad_query)?;
+            }
         }
         let allows_partial = matches!(view, View::Csv | View::Bundle)
             && parameters.flag("partial").map_err(bad_query)?;
-        // [LOK-4] A search for text reveals bodies.
-        if filter.text.is_some() && resource == "calls" {
+        // [LOK-4] A search for text reveals bodies, and one for a trace reveals a header.
+        if (filter.text.is_some() || trace.is_some()) && resource == "calls" {
             "proofs/calls".clone_into(&mut resource);
         }
-        let look_path = format!("/{api}{}/{resource}", if is_own { "/my" } else { "" });
+        let look_path = format!("/{tab}{}/{resource}", if is_own { "/my" } else { "" });
         let look_query = parameters.finish().map_err(bad_query)?;
-        Ok(Self { api, is_own, view, filter, allows_partial, look_path, look_query })
+        Ok(Self {
+            tab: tab.to_owned(),
+            is_own,
+            view,
+            filter,
+            trace,
+            allows_partial,
+            look_path,
+            look_query,
+        })
     }
 }
 
@@ -100,6 +123,11 @@ fn list_view(parameters: &mut Parameters) -> Result<View, BadQuery> {
         limit.ok_or(format!("expected 1 to {LIMIT_MAX}"))
     };
     Ok(View::Page { limit: parameters.take("limit", limit)?.unwrap_or(LIMIT), cursor })
+}
+
+fn trace_id(text: &str) -> Result<[u8; 16], &'static str> {
+    let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes()).unwrap_or_default();
+    bytes.try_into().or(Err("expected the 32 hexadecimal digits of a trace ID"))
 }
 
 fn proof_options(parameters: &mut Parameters) -> Result<String, BadQuery> {

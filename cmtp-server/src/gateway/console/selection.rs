@@ -6,16 +6,17 @@ use std::sync::Arc;
 
 use cmtp_client::audit::search::{Content, Filter, Scan};
 use cmtp_client::audit::summary::{CallRow, Progress, Sender};
-use cmtp_codec::http::ApiName;
 use cmtp_codec::journal::{Commit, Record};
 
 use crate::gateway::console::cursor::CallName;
 use crate::gateway::console::source::{ReadError, Source};
+use crate::gateway::console::tab::Tab;
 
 /// The calls that a look is for.
 pub(super) struct Selection {
-    pub(super) api: ApiName,
+    pub(super) tab: Tab,
     pub(super) filter: Filter,
+    pub(super) trace: Option<[u8; 16]>,
     /// Set below `my`.
     pub(super) own: Option<Own>,
 }
@@ -67,6 +68,9 @@ impl Selection {
         if since.is_some_and(|it| row.time < it) || until.is_some_and(|it| row.time >= it) {
             return false;
         }
+        if !self.tab.has(row) {
+            return false;
+        }
         let Some(start) = &row.start else { return row.is_damaged || self.own.is_none() };
         let is_own = |own: &Own| {
             matches!(&start.sender, Sender::OfListener(id) if *id == own.user)
@@ -74,7 +78,7 @@ impl Selection {
         };
         let may_be_of =
             |user: &String| matches!(start.sender, Sender::Unnamed(_)) || row.has_user(user);
-        start.api == self.api.as_str()
+        self.trace.is_none_or(|it| start.trace == Some(it))
             && self.own.as_ref().is_none_or(is_own)
             && user.as_ref().is_none_or(may_be_of)
     }
@@ -107,7 +111,12 @@ impl Selection {
             *count += u64::from(self.filter.matches_row_entry(&row));
             return Ok(false);
         }
-        let Some(rest) = self.filter.after_row(&self.api, &row) else { return Ok(false) };
+        let Some(rest) = self.filter.after_row(self.tab.api(), &row) else { return Ok(false) };
+        // Outside an API, a path alone does not say what was called.
+        if let Some(start) = row.start.as_mut().filter(|_| self.tab.api().is_none()) {
+            start.path =
+                start.target.take().unwrap_or_else(|| format!("{}{}", start.api, start.path));
+        }
         if rest.needs_keys().is_none() {
             found.calls.push(Listed { row, node: source.node, unsearched: None });
             return Ok(false);

@@ -3,12 +3,13 @@
 use axum::http::request;
 use axum::response::Response;
 use cmtp_client::door::{Lapse, Problem};
-use cmtp_codec::http::{ApiName, Attribution, DoorUser};
+use cmtp_codec::http::{Attribution, DoorUser};
 use cmtp_view::value;
 use serde_json::{Value, json};
 
 use crate::gateway::console::login::Viewer;
 use crate::gateway::console::look::{check_permit, target_of};
+use crate::gateway::console::tab::Tab;
 use crate::gateway::console::{Console, json_response};
 use crate::gateway::in_process::Current;
 use crate::gateway::site::Visit;
@@ -24,11 +25,11 @@ impl Console {
         let lapse = Lapse::new(viewer.lapsed.clone(), lapsed_credential);
         let entry = self.site.enter(viewer.party(), &viewer.user, 0, lapse, visit).await?;
         let current = self.node.latest()?;
-        let own = current.live.config.console.iter().map(|it| (&it.api, None));
-        let apis = self.apis.iter().map(|api| (&api.name, api.url.as_deref())).chain(own);
-        let apis =
-            Vec::from_iter(apis.filter_map(|(api, url)| describe(&current, &viewer, api, url)));
         let config = &current.live.config;
+        let apis = Vec::from_iter(Tab::all(config).iter().filter_map(|tab| {
+            let public = self.apis.iter().find(|it| Some(&it.name) == tab.api());
+            describe(&current, &viewer, tab, public.and_then(|it| it.url.as_deref()))
+        }));
         let can_sign = config.export.is_some();
         let can_stamp = config.timestamp.is_some();
         let formats = [
@@ -46,8 +47,8 @@ impl Console {
     }
 }
 
-/// Returns the widest view of `api` that `viewer` has, if they have any.
-fn describe(current: &Current, viewer: &Viewer, api: &ApiName, url: Option<&str>) -> Option<Value> {
+/// Returns the widest view of `tab` that `viewer` has, if they have any.
+fn describe(current: &Current, viewer: &Viewer, tab: &Tab, url: Option<&str>) -> Option<Value> {
     let views_at = |base: &str| {
         let is_permitted = |view: &&str| {
             let target = target_of(current, &format!("{base}/{view}"));
@@ -56,19 +57,15 @@ fn describe(current: &Current, viewer: &Viewer, api: &ApiName, url: Option<&str>
         let views = Vec::from_iter(["calls", "usage", "proofs"].into_iter().filter(is_permitted));
         views.contains(&"calls").then_some(views)
     };
-    let all = viewer.is_staff().then(|| format!("/{api}")).map(|base| (base, None));
-    let is_console = current.live.config.console.as_ref().is_some_and(|it| it.api == *api);
-    let own = viewer.own_calls_since(api).filter(|_| !is_console);
-    let own = own.map(|since| (format!("/{api}/my"), Some(since)));
-    let names_users = current
-        .live
-        .config
-        .apis_with_own_credentials()
-        .iter()
-        .any(|it| it.as_str() == api.as_str());
+    let all = viewer.is_staff().then(|| format!("/{tab}")).map(|base| (base, None));
+    let own = viewer.own_calls_since(tab.name());
+    let own = own.map(|since| (format!("/{tab}/my"), Some(since)));
+    let names_users =
+        current.live.config.apis_with_own_credentials().iter().any(|it| it.as_str() == tab.name());
     all.into_iter().chain(own).find_map(|(base, since)| {
         Some(json!({
-            "name": api.as_str(),
+            "name": tab.name(),
+            "general": current.live.config.general_tabs().iter().any(|it| it == tab.name()),
             "url": url,
             "source": if names_users { Attribution::API } else { DoorUser::API_KEY },
             "views": views_at(&base)?,

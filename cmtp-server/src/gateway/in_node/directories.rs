@@ -45,8 +45,11 @@ pub fn prepare_apis(
                 "permit (principal in Group::\"{group}\", action, resource in Fqmn::\"{}\");",
                 api.root()
             );
-            let right =
-                if is_console { "see all calls to all APIs" } else { "call all of this API" };
+            let right = if is_console {
+                "see all calls to the HTTP APIs of the HTTPS listener"
+            } else {
+                "call all of this API"
+            };
             let text = format!("// The API keys in the default group may {right}.\n{permit}\n");
             match in_policy_folder(&|| write_whole(&path, text.as_bytes(), Existing::Keep)) {
                 Ok(()) => {

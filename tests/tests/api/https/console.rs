@@ -7,6 +7,7 @@ mod gaps;
 mod lists;
 mod live;
 mod operation;
+mod tabs;
 
 use std::fs;
 use std::ops::{Deref, DerefMut};

@@ -162,12 +162,19 @@ impl Explain {
             note(format_args!("the HTTPS listener's key {} is in {groups}", user.id));
         }
         let (has_groups, user) = (!user.groups.is_empty(), User::new(user)?);
+        let needs_tab = is_look && !self.is_general_tab(target);
         let decide = |it: &Fqmn| {
             let mut decision = policies.decide_user(&user, it);
             // [LOK-3]
             if is_look && decision.is_allowed && !policies.allows_by_name(&decision, it) {
                 note("a permit that does not name the console does not count for it");
                 (decision.is_allowed, decision.policies) = (false, Vec::new());
+            }
+            // [LOK-14]
+            if needs_tab && decision.is_allowed && !policies.allows_by_path(&decision, it) {
+                note("a permit for the whole console does not count for this tab");
+                decision.is_allowed = false;
+                decision.policies.clear();
             }
             decision.into()
         };
@@ -178,6 +185,16 @@ impl Explain {
             );
         }
         Ok(code)
+    }
+
+    /// Returns whether a permit for the whole console covers a look. Only a running node knows that of an API.
+    fn is_general_tab(&self, look: &Fqmn) -> bool {
+        let Some(tab) = look.target().split(':').nth(2) else { return true };
+        let node = LocalNode::open(&self.source.data).ok();
+        match node.and_then(|it| it.status?.settings?.general_tabs) {
+            Some(tabs) => tabs.iter().any(|it| it == tab),
+            None => tab != binding::CONSOLE_OTHER,
+        }
     }
 
     /// Returns the target as the node's policies see it. `peers` are those of a cluster.

@@ -17,7 +17,7 @@ import { make } from "./elements.js";
  * @property {string} [api] Set in a list of several APIs.
  */
 
-/** @typedef {{ name: string, url: string | null, source: string, base: string, views: string[], own: boolean, since: string | null }} Api */
+/** @typedef {{ name: string, general: boolean, url: string | null, source: string, base: string, views: string[], own: boolean, since: string | null }} Api */
 /** @typedef {{ name: string, number: number, reason: string }} MissingNode */
 /** @typedef {{ user: string, node: string, apis: Api[], exports: string[] }} Session */
 

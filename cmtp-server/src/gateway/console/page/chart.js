@@ -3,7 +3,7 @@
 import { request } from "./api.js";
 import { count, day, link, make, message, minute, one, size } from "./elements.js";
 import { suggestUsers } from "./filters.js";
-import { address } from "./view.js";
+import { address, senderOf } from "./view.js";
 
 /** @import { Api } from "./api.js" */
 /** @import { Filters } from "./view.js" */
@@ -23,7 +23,7 @@ export async function showChart(api, filters, signal, isPatient = false) {
   const limited = isPatient ? signal : AbortSignal.any([signal, AbortSignal.timeout(PATIENCE)]);
   const since = filters.since || (filters.until ? "" : "24h");
   try {
-    const response = await request(`${api.base}/usage`, { user: filters.user, since, until: filters.until }, { signal: limited });
+    const response = await request(`${api.base}/usage`, { ...senderOf(filters), since, until: filters.until }, { signal: limited });
     /** @type {{ usage: Usage[], complete: boolean }} */
     const { usage, complete } = await response.json();
     suggestUsers(usage.map(it => it.user));

@@ -2,7 +2,7 @@
 
 import { make, one } from "./elements.js";
 import { nameOf } from "./row.js";
-import { currentView, go, hasFilters, isLooks } from "./view.js";
+import { OTHER, currentTrace, currentView, go, hasFilters, isLooks } from "./view.js";
 
 /** @import { Api } from "./api.js" */
 /** @import { Filters } from "./view.js" */
@@ -37,7 +37,8 @@ export function showFilters(api, filters) {
   canSearchText = api.views.includes("proofs");
   source = api.source;
   field("text").placeholder = isLooks(api.name) ? "Customer, call ID or text" : canSearchText ? "Text, ID or proof link" : "ID or proof link";
-  for (const label of document.querySelectorAll(".who")) label.textContent = isLooks(api.name) ? "Viewer" : "User";
+  for (const label of document.querySelectorAll(".who")) label.textContent = isLooks(api.name) ? "Viewer" : api.general ? "User" : "Caller";
+  one("#where").textContent = api.name === OTHER ? "Target" : "Path";
   field("text").value = filters.id || filters.text;
   for (const name of /** @type {const} */ (["user", "status", "method", "path"])) set(name, filters[name]);
   const isCustom = Boolean(filters.until) || /^\d{4}-/.test(filters.since);
@@ -45,6 +46,9 @@ export function showFilters(api, filters) {
   for (const name of /** @type {const} */ (["since", "until"])) field(name).value = isCustom ? withTime(filters[name]) : "";
   showCustom(isCustom);
   /** @type {HTMLElement} */ (field("user").parentElement).hidden = api.own;
+  /** @type {HTMLElement} */ (field("method").parentElement).hidden = api.name === OTHER;
+  // A trace has both paths and targets.
+  /** @type {HTMLElement} */ (field("path").parentElement).hidden = Boolean(currentTrace());
   one("#clear").hidden = !hasFilters(filters);
   const active = [filters.since || filters.until, filters.user, filters.status, filters.method, filters.path].filter(Boolean).length;
   one("#toggle").textContent = active > 0 ? `Filters (${active})` : "Filters";
@@ -78,7 +82,7 @@ function search(typed) {
 
 /** Completes a name such as `acme` with its source. @param {string} typed */
 function fullUser(typed) {
-  if (!typed || typed === "anonymous" || typed.includes("/")) return typed;
+  if (!typed || typed === "anonymous" || typed.includes("/") || typed.startsWith("did:")) return typed;
   const named = users.filter(user => nameOf(user).toLowerCase().endsWith(`/${typed.toLowerCase()}`));
   return named.length === 1 ? named[0] : `${source}/${typed}`;
 }

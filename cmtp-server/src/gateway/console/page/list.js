@@ -5,7 +5,7 @@ import { count, day, isAbort, link, make, message, moment, one } from "./element
 import { suggestUsers } from "./filters.js";
 import { Pages } from "./pages.js";
 import { precedes, row } from "./row.js";
-import { currentView, go, hasFilters, queryOf } from "./view.js";
+import { OTHER, currentTrace, currentView, go, hasFilters, queryOf } from "./view.js";
 
 /** @import { Api, Call, MissingNode } from "./api.js" */
 /** @import { Filters } from "./view.js" */
@@ -159,7 +159,7 @@ export class List {
       else item.dataset.day = day(time);
       previous = time.slice(0, 10);
     }
-    suggestUsers(calls.map(call => call.user));
+    suggestUsers(calls.map(call => call.user ?? call.caller));
     markCurrent();
     this.showNotes();
   }
@@ -172,8 +172,12 @@ export class List {
     const { id } = this.filters;
     if (this.calls.size > 0) return showEnd(`${count(this.calls.size, "call")}. There are no older ones${hasFilters(this.filters) ? " that match" : ""}.`);
     if (id && this.missing.size === 0 && this.api.views.includes("proofs")) return showEnd(make("b", {}, "No call has this ID"), "A new call can take some seconds to appear.", link("Search for it as text", () => go({ id: "", text: id })));
-    if (hasFilters(this.filters) || this.missing.size > 0) return showEnd(make("b", {}, this.unsearched.size + this.erased + this.damaged + this.missing.size > 0 ? "No match in the calls that could be searched" : "No call matches"));
+    if (hasFilters(this.filters) || currentTrace() || this.missing.size > 0) return showEnd(make("b", {}, this.unsearched.size + this.erased + this.damaged + this.missing.size > 0 ? "No match in the calls that could be searched" : "No call matches"));
     if (this.pages.sources.length > 1) return showEnd(make("b", {}, "No calls yet"));
+    if (!this.api.general) {
+      const target = this.api.name === OTHER ? "0xS:echo" : `0xSW:${this.api.name}:NAME`;
+      return showEnd(make("b", {}, "No calls yet"), "Make one, and it appears here.", make("pre", { className: "command", tabIndex: 0 }, `cmtp call cmtp://HOST/${target} --login`));
+    }
     const command = `curl -H "Authorization: Bearer $KEY" ${this.api.url ?? "https://HOST"}/`;
     const local = this.api.url?.startsWith("https://localhost") ? " --insecure" : "";
     const key = this.api.own ? "" : `KEY=$(cmtpd api-key add trial --for ${this.api.name})\n`;

@@ -7,7 +7,7 @@ import { make, moment, one, showError, showNotice, whileBusy } from "./elements.
 import { showFilters } from "./filters.js";
 import { List, markCurrent } from "./list.js";
 import { finishLogin, showLogin } from "./login.js";
-import { ALL, currentView, go, isLooks, queryOf } from "./view.js";
+import { ALL, OTHER, currentTrace, currentView, go, isLooks, queryOf } from "./view.js";
 
 /** @import { Api, Session } from "./api.js" */
 /** @import { Filters } from "./view.js" */
@@ -73,14 +73,14 @@ function show() {
   if (!session?.apis.length) return;
   if (!currentView().api) history.replaceState(null, "", `#/${session.apis[0].name}`);
   const view = currentView();
-  const joined = session.apis.filter(it => !it.own && !isLooks(it.name));
-  const tabs = joined.length > 1 ? [join(joined), ...session.apis] : session.apis;
+  const joined = session.apis.filter(it => !it.own && !isLooks(it.name) && it.name !== OTHER);
+  const traced = currentTrace() ? session.apis.filter(it => !isLooks(it.name) && it.views.includes("proofs")) : [];
+  const tabs = [...(joined.length > 1 ? [join(joined, ALL)] : []), ...session.apis, ...(traced.length > 0 ? [join(traced, view.api)] : [])];
   const api = tabs.find(it => it.name === view.api);
-  const label = (/** @type {string} */ name) => (name === ALL ? "All APIs" : isLooks(name) ? "Who looked" : name);
   one("#apis").replaceChildren(...tabs.map(it => make("a", { href: `#/${it.name}`, ariaCurrent: it === api ? "page" : null }, label(it.name))));
   one("#console").hidden = !api;
-  if (!api) return showNotice(`You can't see the calls of an API named ${view.api}.`);
-  const listed = api.name === ALL ? joined : [api];
+  if (!api) return showNotice(`You can't see the calls in the tab ${label(view.api)}.`);
+  const listed = currentTrace() ? traced : api.name === ALL ? joined : [api];
   parts.list.update([api.name, view.filters], signal => showList(api, listed, view.filters, signal));
   one("#chart").hidden = !api.views.includes("usage");
   parts.chart.update([api.name, view.filters], signal => one("#chart").hidden || followChart(api, view.filters, signal));
@@ -96,13 +96,22 @@ function show() {
   if (view.call && !one("#calls").offsetParent) one("#call").focus();
 }
 
+/** @param {string} name */
+function label(name) {
+  if (name === ALL) return "All APIs";
+  if (name === OTHER) return "Other targets";
+  if (isLooks(name)) return "Who looked";
+  return name.startsWith("trace:") ? "Trace" : name;
+}
+
 /**
  * Returns the tab that lists the calls of all `apis`. It has no chart.
  * @param {Api[]} apis
+ * @param {string} name
  * @returns {Api}
  */
-function join(apis) {
-  return { ...apis[0], name: ALL, views: ["calls", "proofs"].filter(view => apis.every(it => it.views.includes(view))) };
+function join(apis, name) {
+  return { ...apis[0], name, views: ["calls", "proofs"].filter(view => apis.every(it => it.views.includes(view))) };
 }
 
 /**
@@ -112,16 +121,17 @@ function join(apis) {
  * @param {AbortSignal} signal
  */
 function showList(api, listed, filters, signal) {
-  const names = listed.map(it => it.name).join(", ");
-  const title = isLooks(api.name) ? "Requests to this console" : api.own ? `Your calls to ${names}` : `Calls to ${names}`;
+  const names = listed.map(it => (it.name === OTHER ? "other targets" : it.name)).join(", ");
+  const trace = currentTrace();
+  const title = trace ? "Calls of one trace" : isLooks(api.name) ? "Requests to this console" : api.own ? `Your calls to ${names}` : `Calls to ${names}`;
   one("#console h1").textContent = title;
   document.title = `${title} · CMTP console`;
-  const scope = api.since ? `Since your key was added on ${moment(api.since)}.` : "";
+  const scope = trace ? `Trace ${trace}, in the calls that you may read at ${names}.` : api.since ? `Since your key was added on ${moment(api.since)}.` : "";
   Object.assign(one("#scope"), { textContent: scope, hidden: !scope });
   one("#csv").onclick = () => whileBusy(one("#csv"), () => downloadAll(`${api.base}/calls`, { ...queryOf(filters), format: "csv" }));
   one("#zip").onclick = () => whileBusy(one("#zip"), () => downloadAll(`${api.base}/proofs`, queryOf(filters)));
-  one("#csv").hidden = api.name === ALL;
-  one("#zip").hidden = api.name === ALL || !api.views.includes("proofs");
+  one("#csv").hidden = api.name === ALL || Boolean(trace);
+  one("#zip").hidden = one("#csv").hidden || !api.views.includes("proofs");
   showFilters(api, filters);
   // Drawing the chart of looks is a look, which would draw it again.
   new List(listed, filters, signal, () => isLooks(api.name) || refreshChart()).loadMore();

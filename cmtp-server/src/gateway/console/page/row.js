@@ -1,7 +1,7 @@
 // One call in the list.
 
 import { duration, make } from "./elements.js";
-import { address, currentView, isLooks } from "./view.js";
+import { OTHER, address, currentView, isLooks } from "./view.js";
 
 /** @import { Call } from "./api.js" */
 
@@ -12,10 +12,10 @@ export function row(call) {
   // The journal records whose call was opened. A login may have several accounts.
   const href = address({ call: call.name, of: call.user?.split(" ")[0] ?? "", to: call.api });
   const user = nameOf(call.user ?? call.caller ?? "");
-  const [verb, path] = isLooks(currentView().api) ? describeLook(call.path) : [call.method, (call.api ?? "") + readable(call.path)];
+  const [verb, path] = isLooks(currentView().api) ? describeLook(call.path) : describeCall(call);
   const item = make("li", {}, make("a", { href },
     status(call),
-    make("span", { className: "line", title: path }, make("b", {}, verb), " ", make("bdi", {}, path)),
+    make("span", { className: "line", title: path }, ...(verb ? [make("b", {}, verb), " "] : []), make("bdi", {}, path)),
     make("bdi", { className: "user", title: user }, user),
     make("span", { className: "took" }, call.duration_ms === null ? "" : duration(call.duration_ms)),
     make("time", { dateTime: call.time }, call.time.slice(11, 19)),
@@ -41,6 +41,11 @@ export function precedes(left, right) {
 /** Returns a user's id as people would write it. @param {string} user */
 export function nameOf(user) {
   return readable(user).replaceAll("%20", " ");
+}
+
+/** Returns the method and the path, or only a target, whose opcode says enough. @param {Call} call */
+function describeCall({ method, path, api = "" }) {
+  return path.startsWith("0x") ? ["", path] : [method, (api === OTHER ? "" : api) + readable(path)];
 }
 
 /** Returns what a viewer did, and with which API and filters. @param {string} url */

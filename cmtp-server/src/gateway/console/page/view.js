@@ -1,10 +1,12 @@
 // The state of the page, which is in the address so that each view can be shared: #/API?FILTERS&call=NAME&of=USER
-// With `*` for all APIs, `to` has the API of the call.
+// With `*` for all APIs, or `trace:ID` for the calls of a trace, `to` has the API of the call.
 
 /** @typedef {Record<(typeof FILTERS)[number], string>} Filters */
 /** @typedef {{ api: string, filters: Filters, call: string, of: string, to: string }} View */
 
 export const ALL = "*";
+/** The tab with the targets that no API has. */
+export const OTHER = "_other";
 const FILTERS = /** @type {const} */ (["text", "id", "user", "since", "until", "status", "method", "path"]);
 
 /** @returns {View} */
@@ -33,7 +35,17 @@ export function go(changes) {
 
 /** Returns the parameters for the API. People rarely know the case of what they search for. @param {Filters} filters */
 export function queryOf(filters) {
-  return { ...filters, "ignore-case": filters.text ? "true" : "" };
+  return { ...filters, ...senderOf(filters), trace: currentTrace(), "ignore-case": filters.text ? "true" : "" };
+}
+
+/** Returns the parameters for a user, or for a caller's DID. @param {Filters} filters */
+export function senderOf({ user }) {
+  return user.startsWith("did:") ? { user: "", caller: user } : { user, caller: "" };
+}
+
+/** Returns the ID of the trace whose calls are listed, or an empty string. */
+export function currentTrace() {
+  return /^trace:([0-9a-f]{32})$/.exec(currentView().api)?.[1] ?? "";
 }
 
 /** @param {Filters} filters */

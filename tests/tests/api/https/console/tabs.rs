@@ -1,0 +1,202 @@
+//! The tabs besides those of the listener's HTTP APIs, and the traces that cross tabs.
+
+use std::fs;
+use std::process::Command;
+
+use cmtp_tests::mesh::Mesh;
+use cmtp_tests::witness::until;
+use cmtp_tests::{Node, OutputExt, binary, reserve_port, stdout_of};
+use serde_json::Value;
+
+use super::super::super::message::Message;
+use super::super::{CONFIG, Public, add_key, authentic, with};
+use super::{Console, SMALL_SEGMENTS, column, full_page};
+
+/// An API that only QUIC callers reach.
+const INNER: &str = "[[route]]\napi = \"inner\"\nto = \"UPSTREAM\"\n";
+const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
+
+/// A console on a loopback address.
+struct Local {
+    address: String,
+}
+
+impl Local {
+    fn new() -> Self {
+        Self { address: format!("127.0.0.1:{}", reserve_port()) }
+    }
+
+    fn setting(&self) -> String {
+        format!("console = \"{}\"\n", self.address)
+    }
+
+    fn send(&self, token: &str, line: &str) -> Message {
+        with(token, line).header("host", &self.address).try_to(&self.address).unwrap()
+    }
+
+    fn get(&self, token: &str, path: &str) -> Message {
+        self.send(token, &format!("GET {path}"))
+    }
+
+    fn list(&self, token: &str, path: &str, member: &str) -> Vec<Value> {
+        full_page(path, |path| self.get(token, path))[member].as_array().unwrap().clone()
+    }
+
+    /// Returns the owner's token.
+    fn log_in(&self, node: &Node) -> String {
+        let mut command = Command::new(binary("cmtpd"));
+        let link = stdout_of(command.args(["console", "--data"]).arg(node.data()).env("PATH", ""));
+        let login = self.send(link.trim().split_once("#code=").unwrap().1, "POST /login");
+        serde_json::from_slice::<Value>(&login.body).unwrap()["token"].as_str().unwrap().to_owned()
+    }
+}
+
+#[test]
+fn a_permit_for_the_whole_console_covers_only_the_listeners_http_apis() {
+    // [LOK-14]
+    let local = Local::new();
+    let public = Public::with_config(&format!("{}{INNER}{CONFIG}", local.setting()), None);
+    let node = &public.scene.node;
+    let tabs = ["inner", "shop", "_other", "console"];
+    let check = |token: &str, expected: &[&str]| {
+        assert_eq!(column(&local.list(token, "/session", "apis"), "name"), expected);
+        for tab in tabs {
+            for view in ["calls", "usage", "proofs"] {
+                let status = local.get(token, &format!("/{tab}/{view}")).status();
+                assert_eq!(status, if expected.contains(&tab) { 200 } else { 403 }, "{tab}/{view}");
+            }
+        }
+    };
+    check(&local.log_in(node), &tabs);
+    check(&add_key(node, &["admin", "--for", "console"]), &["shop", "console"]);
+
+    let clerk = add_key(node, &["clerk", "--for", "console", "--group", "desk"]);
+    for (resource, expected) in [
+        ("0xS", &[][..]),
+        ("0xS:console", &["shop", "console"]),
+        ("0xS:console:shop", &["shop"]),
+        ("0xS:console:inner", &["inner"]),
+        ("0xS:console:_other", &["_other"]),
+    ] {
+        let permit = format!("permit (principal, action, resource in Fqmn::\"{resource}\");");
+        fs::write(node.data().join("policies/desk.cedar"), permit).unwrap();
+        node.reload();
+        check(&clerk, expected);
+        for tab in tabs {
+            let target = format!("console/{tab}/calls");
+            let explained =
+                node.cmtpd(&["policy", "explain", "--user", "api_key/clerk", "--target", &target]);
+            assert_eq!(explained.status.success(), expected.contains(&tab), "{resource} {tab}");
+        }
+    }
+    // [LOK-5] The last permit is for customers too.
+    check(&public.key, &[]);
+    assert_eq!(local.get(&public.key, "/_other/my/calls").status(), 403);
+
+    public.send(&public.call("GET /private"));
+    let name = local.list(&local.log_in(node), "/shop/calls", "calls")[0]["name"].clone();
+    let proof = format!("/_other/proofs/{}?user=api_key/ada", name.as_str().unwrap());
+    assert_eq!(local.get(&clerk, &proof).status(), 404);
+    public.scene.audit();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_https_one_tab_has_every_target_but_no_handshake() {
+    // [LOK-15]
+    let local = Local::new();
+    let mesh = Mesh::of(Node::start(&local.setting()), Node::start("")).await;
+    let Mesh { shop: node, ada, .. } = &mesh;
+    ada.cmtp(["call", &node.url("0xS:echo"), "--login"]).succeeded();
+    let forwarded = mesh.target("0xS:echo");
+    let targets = ["0xSW:0x001:color", "0xEW:news", "0xR:list", "0xA:code:list", &forwarded];
+    for target in targets {
+        let body = if target.contains("W:") { &["--data", "blue"][..] } else { &[] };
+        ada.cmtp([&["call", &node.url(target), "--token", &mesh.token], body].concat()).succeeded();
+    }
+    let owner = local.log_in(node);
+    let calls = |query: &str| local.list(&owner, &format!("/_other/calls?{query}"), "calls");
+    let mut own = calls(&format!("caller={}", ada.did));
+    own.reverse();
+    assert_eq!(column(&own, "path"), [&["0xS:echo"][..], &targets].concat());
+    for call in &own {
+        assert_eq!(call["caller"], *ada.did);
+        let proof = format!("/_other/proofs/{}", call["name"].as_str().unwrap());
+        authentic(&node.did, local.get(&owner, &proof));
+    }
+    assert_eq!(column(&calls("text=blue"), "path"), ["0xEW:news", "0xSW:0x001:color"]);
+    assert_eq!(column(&calls("path=0xS:0x001"), "path"), ["0xSW:0x001:color"]);
+
+    assert!(calls("path=0xI:**").is_empty());
+    let mut search = ada.command();
+    search.args(["audit", "search", "--json", "--target", "0xI:session:*"]).arg(node.data());
+    let handshake = stdout_of(&mut search);
+    assert!(handshake.contains("consent"), "{handshake}");
+    for message in handshake.lines().map(|it| serde_json::from_str::<Value>(it).unwrap()) {
+        let proof = format!(
+            "/_other/proofs/{}.{}",
+            message["message_id"].as_str().unwrap(),
+            message["begin"]
+        );
+        assert!(local.get(&owner, &proof).text().contains("there is no such call"), "{proof}");
+    }
+
+    assert!(node.cmtpd(&["api-key", "add", "admin"]).exited(1).err().contains("--for console"));
+    let key = add_key(node, &["admin", "--for", "console"]);
+    assert!(local.list(&key, "/session", "apis").is_empty());
+    assert!(local.get(&key, "/_other/calls").text().contains("policy allow console/_other"));
+    node.cmtpd(&["policy", "allow", "console/_other", "--user", "api_key/admin"]).succeeded();
+    assert_eq!(local.get(&key, "/_other/calls").status(), 200);
+    node.cmtpd(&["api-key", "remove", "admin"]).succeeded();
+    until("the key ends", || (local.get(&key, "/_other/calls").status() == 401).then_some(()));
+    assert!(!node.cmtpd(&["reload"]).succeeded().both().contains("HTTPS"));
+}
+
+#[test]
+fn a_trace_is_found_in_each_tab_whose_headers_the_viewer_may_read() {
+    // [LOK-16]
+    let console = Console::new(SMALL_SEGMENTS);
+    let node = &console.scene.node;
+    let parent = |trace: &str| format!("00-{trace}-00ad6b7169203331-01");
+    let bob = console.customer("bob");
+    for (key, line, trace) in [
+        (&console.key, "GET /ada", TRACE),
+        (&bob, "GET /bob", TRACE),
+        (&bob, "GET /apart", &"1".repeat(32)),
+    ] {
+        console.send(&with(key, line).header("traceparent", &parent(trace)));
+    }
+    let header = format!("traceparent: {}", parent(TRACE));
+    console.scene.home.cmtp(["call", &node.url("0xS:echo"), "--login", "-H", &header]).succeeded();
+    console.summarize();
+    let traced = |base: &str| format!("{base}/calls?trace={TRACE}");
+    assert_eq!(column(&console.calls(&traced("/shop")), "path"), ["/bob", "/ada"]);
+    assert!(console.json(&traced("/shop"))["notes"][0].as_str().unwrap().contains("callers chose"));
+    assert_eq!(console.get("/shop/calls?trace=0af7").status(), 400);
+    console.allow("console/shop/my", "api_key/shop");
+    assert_eq!(column(&console.calls_as(&bob, &traced("/shop/my")), "path"), ["/bob"]);
+
+    console.allow("console/_other/calls", "api_key/console");
+    assert!(!console.json("/_other/calls").to_string().contains(TRACE));
+    assert_eq!(console.get(&traced("/_other")).status(), 403);
+    console.allow("console/_other", "api_key/console");
+    let calls = console.calls(&traced("/_other"));
+    assert_eq!(column(&calls, "path"), ["0xS:echo"]);
+    let proof = console.get(&format!("/_other/proofs/{}", calls[0]["name"].as_str().unwrap()));
+    assert_eq!(proof.header("cmtp-trace"), TRACE);
+}
+
+#[test]
+fn the_calls_of_a_removed_api_move_to_the_other_targets_until_they_are_erased() {
+    // [LOK-9] [LOK-15]
+    let console = Console::new("");
+    console.allow("console/_other", "api_key/console");
+    console.call_as(&console.key, "GET /orders/7");
+    let of_ada = "/_other/calls?user=api_key/ada";
+    assert!(console.calls(of_ada).is_empty());
+    console.reload(|config| config.replace("api = \"shop\"", "api = \"store\""));
+    assert_eq!(column(&console.calls(of_ada), "path"), ["shop/orders/7"]);
+
+    console.scene.node.cmtpd(&["erase", "--user", "api_key/ada", "--forget", "--yes"]).succeeded();
+    assert!(!console.json("/console/calls").to_string().contains("api_key/ada"));
+    assert!(console.calls(of_ada).is_empty());
+}
