@@ -117,8 +117,9 @@ limits! {
     body_max: u64 = u64::from, "body-max", 0..=limits::BODY_MAX => limits::BODY_CEILING;
     /// Maximum number of bad tokens or proofs on one connection.
     bad_tokens_max: u64 = u64::from, "bad-tokens-max", 0..=limits::BAD_TOKENS_MAX;
-    /// QUIC receive window of a stream, in bytes.
-    stream_window: u64 = u64::from, "stream-window", 16_384..=limits::STREAM_WINDOW;
+    /// QUIC receive window of a stream, in bytes. The connection's window bounds the memory of all
+    /// its streams.
+    stream_window: u64 = u64::from, "stream-window", 16_384..=limits::STREAM_WINDOW => limits::CONNECTION_WINDOW;
     /// QUIC receive and send window of a connection with an accepted token, in bytes.
     connection_window: u64 = u64::from, "connection-window", 16_384..=limits::CONNECTION_WINDOW;
     /// QUIC receive and send window of a connection before a token is accepted, in bytes.
@@ -178,6 +179,8 @@ mod tests {
             ("writes-max = 16777217", Some("choose 1 to 16777216")),
             ("body-max = 134217728", None),
             ("body-max = 134217729", Some("choose 0 to 134217728")),
+            ("stream-window = 1048576", None),
+            ("stream-window = 1048577", Some("choose 16384 to 1048576")),
             ("hopes-max = 1", Some("hopes-max")),
         ];
         for (text, culprit) in table {
