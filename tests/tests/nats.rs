@@ -2,6 +2,7 @@
 //! failures.
 
 mod broker;
+mod cluster;
 mod events;
 mod fake;
 mod forgery;

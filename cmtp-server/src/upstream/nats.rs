@@ -101,7 +101,7 @@ impl Bus {
         Self { route: link, ..self.clone() }
     }
 
-    /// Reconnects if the URL or its credentials have changed. Requests in flight fail.
+    /// Reconnects if the URL or its credentials have changed.
     pub(crate) fn reach(&self, url: &BusUrl) {
         self.endpoint.set_url(url);
     }
@@ -148,7 +148,7 @@ enum RequestFailure {
     NoResponders,
     /// This JetStream stream acknowledged the request. A service may or may not have received it.
     StreamAck(String),
-    /// The connection was lost after the request may have been sent.
+    /// The server denied the reply inbox after the request may have been sent.
     Lost,
 }
 
@@ -214,7 +214,7 @@ fn unavailable(detail: &str) -> Refusal {
 /// NATS micro headers for an error's status and message.
 const ERROR_CODE: &str = "Nats-Service-Error-Code";
 const ERROR_TEXT: &str = "Nats-Service-Error";
-const LOST: &str = "the NATS connection was lost while the request was in flight";
+const LOST: &str = "NATS denied the node's inbox while the request was in flight";
 /// A dead server is detected after three intervals, which is within `service-deadline`.
 const PING_INTERVAL: Duration = Duration::from_secs(8);
 /// Capacity of a subscription's queue, beyond which messages are dropped. At 16 per request in

@@ -11,9 +11,11 @@ const ROUTES: &str = "
     [[route]]
     target = \"0xS:held\"
     to = \"nats:held\"
+    timeout-ms = 3000
     [[route]]
     target = \"0xSW:held\"
     to = \"nats:held\"
+    timeout-ms = 3000
     [[route]]
     target = \"0xS:there\"
     to = \"nats:there\"
@@ -43,10 +45,9 @@ async fn every_request_gets_a_response_when_the_server_dies() {
             held.next().await.unwrap();
             server.kill();
         });
-    let read = read.unwrap();
-    assert_eq!((read.status(), read.retry_after()), (Status::UNAVAILABLE, Some(1)));
+    assert_eq!(read.unwrap().status(), Status::DEADLINE_EXCEEDED);
     let written = written.unwrap();
-    assert_eq!(written.status(), Status::BAD_SERVICE_ANSWER);
+    assert_eq!(written.status(), Status::DEADLINE_EXCEEDED);
     assert!(has(&written, FieldIndex::OUTCOME_UNKNOWN), "{written:?}");
     // During the outage, requests are rejected at once, and writes are known to have had no effect.
     for target in ["0xS:there", "0xSW:there"] {

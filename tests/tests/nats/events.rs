@@ -9,7 +9,6 @@ use super::site::{Site, outcome, plain};
 type Row = (&'static str, Act, Status, &'static str, &'static str);
 
 const UNSENT: (Status, &str) = (Status::UNAVAILABLE, "no effect");
-const LOST: (Status, &str) = (Status::BAD_SERVICE_ANSWER, "unknown");
 const LATE: (Status, &str) = (Status::DEADLINE_EXCEEDED, "unknown");
 
 fn row(
@@ -69,33 +68,33 @@ fn rows() -> Vec<Row> {
         row(
             "payload too large",
             End(b"-ERR 'Maximum Payload Violation'\r\n"),
-            LOST,
+            LATE,
             "Maximum Payload Violation",
         ),
-        row("stale", End(b"-ERR 'Stale Connection'\r\n"), LOST, "Stale Connection"),
+        row("stale", End(b"-ERR 'Stale Connection'\r\n"), LATE, "Stale Connection"),
         row(
             "expired",
             End(b"-ERR 'User Authentication Expired'\r\n"),
-            LOST,
+            LATE,
             "User Authentication Expired",
         ),
         row(
             "revoked",
             End(b"-ERR 'User Authentication Revoked'\r\n"),
-            LOST,
+            LATE,
             "User Authentication Revoked",
         ),
         row(
             "misunderstood",
             End(b"-ERR 'Unknown Protocol Operation'\r\n"),
-            LOST,
+            LATE,
             "Unknown Protocol Operation",
         ),
-        row("gone", End(b""), LOST, "the NATS connection for svc was lost"),
+        row("gone", End(b""), LATE, "the NATS connection for svc was lost"),
         row(
             "no NATS",
             Say(b"HTTP/1.1 400 Bad Request\r\n"),
-            LOST,
+            LATE,
             "the NATS connection for svc was lost",
         ),
         row(
@@ -107,19 +106,19 @@ fn rows() -> Vec<Row> {
         row(
             "header in Latin-1",
             Headers(b"X-Name: caf\xe9"),
-            LOST,
+            LATE,
             "the NATS connection for svc was lost",
         ),
         row(
             "header with a blank in its name",
             Headers(b"X Name: a"),
-            LOST,
+            LATE,
             "the NATS connection for svc was lost",
         ),
         row(
             "header without a colon",
             Headers(b"X-Name"),
-            LOST,
+            LATE,
             "the NATS connection for svc was lost",
         ),
         row(

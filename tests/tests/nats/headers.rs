@@ -4,7 +4,7 @@ use cmtp_spec::Status;
 use cmtp_tests::{Home, NatsServer, OutputExt, witness};
 
 use super::raw::Raw;
-use super::scene::listen;
+use super::scene::{listen, plain_route};
 use super::site::{Site, outcome, plain};
 
 /// Header lines that a service may send. All but the last are unreadable to the client library and
@@ -23,7 +23,8 @@ async fn malformed_headers_affect_only_that_services_callers() {
     })
     .await;
     let odd = Raw::start(&server.url, "odd", ODD);
-    let site = Site::new(&server.url, &(plain("odd") + &plain("slow"))).await;
+    let routes = plain_route("odd", "odd", "timeout-ms = 2000") + &plain("slow");
+    let site = Site::new(&server.url, &routes).await;
     assert_eq!(site.until("0xS:odd", Status::OK).await.body().unwrap(), "again");
     let readable = ODD.len() - 1;
     for number in 0..readable {
@@ -31,10 +32,7 @@ async fn malformed_headers_affect_only_that_services_callers() {
             let request = asked.recv().await.unwrap();
             // Another service sends a malformed reply while this one is busy.
             let answer = site.call("0xSW:odd", &format!("bad {number}")).await;
-            assert_eq!(
-                (answer.status(), outcome(&answer)),
-                (Status::BAD_SERVICE_ANSWER, "unknown")
-            );
+            assert_eq!((answer.status(), outcome(&answer)), (Status::DEADLINE_EXCEEDED, "unknown"));
             client.publish(request.reply.unwrap(), request.payload).await.unwrap();
         });
         assert_eq!((written.status(), written.body().unwrap()), (Status::OK, "order".into()));

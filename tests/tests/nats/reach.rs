@@ -15,7 +15,7 @@ use super::fake::{Act, Fake};
 use super::site::{Site, outcome, plain};
 
 /// Writes `ca.pem`, and a certificate and key each for a loopback server and a client.
-fn certificates(folder: &Path) {
+pub(crate) fn certificates(folder: &Path, name_or_address: &str) {
     let write = |name: &str, text: String| std::fs::write(folder.join(name), text).unwrap();
     let ca_key = KeyPair::generate().unwrap();
     let mut ca = CertificateParams::new(Vec::new()).unwrap();
@@ -24,7 +24,7 @@ fn certificates(folder: &Path) {
     let issuer = Issuer::new(ca, ca_key);
     for name in ["server", "client"] {
         let key = KeyPair::generate().unwrap();
-        let names = vec!["127.0.0.1".to_owned(), "localhost".to_owned()];
+        let names = vec![name_or_address.to_owned()];
         let certificate = CertificateParams::new(names).unwrap().signed_by(&key, &issuer).unwrap();
         write(&format!("{name}.pem"), pem("CERTIFICATE", certificate.der()));
         write(&format!("{name}.key"), pem("PRIVATE KEY", &key.serialize_der()));
@@ -39,7 +39,7 @@ fn pem(what: &str, der: &[u8]) -> String {
 
 /// Starts a TLS server with `more` added to its TLS block.
 fn with_tls(folder: &Path, more: &str) -> NatsServer {
-    certificates(folder);
+    certificates(folder, "127.0.0.1");
     let config = format!(
         "authorization {{ user: node, password: secret }}\n\
          tls {{ cert_file: \"{0}/server.pem\", key_file: \"{0}/server.key\", ca_file: \"{0}/ca.pem\"\n{more}\n}}\n",
@@ -61,7 +61,7 @@ async fn finds_nobody(site: &Site) -> bool {
     answer.detail().is_some_and(|detail| detail.starts_with(nobody))
 }
 
-async fn is_connected(site: &Site) {
+pub(crate) async fn is_connected(site: &Site) {
     until("the bus is connected", async || finds_nobody(site).await).await;
 }
 

@@ -3,6 +3,7 @@
 
 mod credentials;
 mod sealing;
+mod server;
 mod url;
 
 use std::future::ready;
@@ -15,6 +16,7 @@ use aws_lc_rs::rand;
 use data_encoding::HEXLOWER;
 
 pub use self::sealing::{OpenedKeys, SealError, SealingKey, seal_keys};
+pub use self::server::BusServer;
 pub use self::url::{BusUrl, BusUrlError, without_credentials};
 use self::url::{ParsedUrl, has_encoded_login};
 
@@ -40,12 +42,18 @@ pub async fn connect_with(
     url: &str,
     complete: impl Fn(ConnectOptions) -> ConnectOptions,
 ) -> Result<Client, ConnectError> {
-    let parsed = ParsedUrl::parse(url)
-        .map_err(|error| ConnectError::with_source(ConnectErrorKind::ServerParse, error))?;
-    parsed.check_files().map_err(|error| ConnectError::with_source(ConnectErrorKind::Io, error))?;
+    let parsed = parse_checked(url)?;
     let (servers, is_tls) = (parsed.servers.clone(), parsed.is_tls);
     let options = complete(parsed.into_options());
     connect_boxed(url, servers, is_tls, options).await
+}
+
+/// Parses a URL, and checks the files that it names.
+fn parse_checked(url: &str) -> Result<ParsedUrl, ConnectError> {
+    let parsed = ParsedUrl::parse(url)
+        .map_err(|error| ConnectError::with_source(ConnectErrorKind::ServerParse, error))?;
+    parsed.check_files().map_err(|error| ConnectError::with_source(ConnectErrorKind::Io, error))?;
+    Ok(parsed)
 }
 
 #[inline(never)]

@@ -1,36 +1,36 @@
 //! A NATS connection that always reconnects.
 //!
-//! async-nats restores a lost connection, and this module replaces a client that has closed
-//! permanently. A reply with a header that async-nats can't parse breaks the connection. Each route
-//! therefore has its own link, so that a faulty service affects only its own callers.
+//! A link outlives its connections. They all subscribe to the same inbox, so a reply may arrive on
+//! a later connection than its request took. A reply with a header that async-nats can't parse
+//! breaks the connection. Each route therefore has its own link, so that a faulty service affects
+//! only its own callers.
 
+mod connection;
 mod health;
 
 use std::collections::HashSet;
-use std::future::ready;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_nats::connection::State;
 use async_nats::header::HeaderMap;
-use async_nats::{
-    Client, ConnectError, ConnectErrorKind, Message, StatusCode, Subject, Subscriber,
-};
+use async_nats::{Client, Event, Message, StatusCode, Subject};
 use bytes::Bytes;
 use cmtp_bus::BusUrl;
-use futures::StreamExt;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::upstream::nats::endpoint::NatsEndpoint;
-use crate::upstream::nats::keys::{self, KeyIssuer};
-use crate::upstream::nats::replies::{Forbidden, Replies, acknowledging_stream};
+use crate::upstream::nats::keys::KeyIssuer;
+use crate::upstream::nats::link::connection::Connection;
+use crate::upstream::nats::replies::{ConnectionId, Forbidden, Replies, acknowledging_stream};
 use crate::upstream::nats::troubles::TroubleKind;
-use crate::upstream::nats::{BusMetrics, PING_INTERVAL, REPLIES_MAX, RequestFailure};
+use crate::upstream::nats::{BusMetrics, RequestFailure};
 
 /// A connection to NATS. Dropping it closes the connection.
 pub(crate) struct Link {
@@ -38,7 +38,7 @@ pub(crate) struct Link {
     _running: AbortOnDropHandle<()>,
 }
 
-/// State shared by a link, its background task and the client's event callback.
+/// State shared by a link and its background task.
 struct LinkState {
     endpoint: NatsEndpoint,
     /// The subject that this link carries, or empty for the main connection.
@@ -50,6 +50,8 @@ struct LinkState {
     prefix: String,
     replies: Arc<Replies>,
     client: watch::Sender<Attempt>,
+    /// Number of connections opened so far.
+    connections: AtomicU64,
     /// Notified when the connection is lost or established.
     changed: watch::Sender<()>,
     /// The server denied the inbox subscription, so no replies can arrive. Survives a reconnect.
@@ -75,7 +77,7 @@ enum Attempt {
     Pending,
     Failed,
     /// A client exists, although it may currently be reconnecting.
-    Ready(Arc<Client>),
+    Ready(Arc<Client>, ConnectionId),
 }
 
 impl Link {
@@ -96,12 +98,16 @@ impl Link {
     /// Returns the client, waiting for a connection attempt in progress. Returns `None` if it
     /// fails.
     pub(crate) async fn client(&self) -> Option<Arc<Client>> {
-        if let Attempt::Ready(client) = &*self.state.client.borrow() {
-            return Some(Arc::clone(client));
+        Some(self.connection().await?.0)
+    }
+
+    async fn connection(&self) -> Option<(Arc<Client>, ConnectionId)> {
+        if let Attempt::Ready(client, id) = &*self.state.client.borrow() {
+            return Some((Arc::clone(client), *id));
         }
         let mut attempts = self.state.client.subscribe();
         match &*attempts.wait_for(|attempt| !matches!(attempt, Attempt::Pending)).await.ok()? {
-            Attempt::Ready(client) => Some(Arc::clone(client)),
+            Attempt::Ready(client, id) => Some((Arc::clone(client), *id)),
             _ => None,
         }
     }
@@ -127,6 +133,7 @@ impl Link {
 
     /// Publishes a request and waits for its reply. The caller must apply a timeout.
     ///
+    /// [NAT-27] The request is published once, and keeps waiting if the connection is lost.
     /// Dropping the future frees the reply slot. A reply that arrives later is counted and dropped.
     pub(super) async fn request(
         &self,
@@ -134,7 +141,7 @@ impl Link {
         headers: HeaderMap,
         payload: Bytes,
     ) -> Result<Message, RequestFailure> {
-        let client = self.client().await.ok_or(RequestFailure::Down)?;
+        let (client, connection) = self.connection().await.ok_or(RequestFailure::Down)?;
         if client.connection_state() != State::Connected {
             return Err(RequestFailure::Down);
         }
@@ -142,7 +149,8 @@ impl Link {
         if state.is_inbox_denied.load(Ordering::Relaxed) {
             return Err(RequestFailure::InboxDenied);
         }
-        let mut pending = state.replies.register(subject).ok_or(RequestFailure::Full)?;
+        let mut pending =
+            state.replies.register(subject, connection).ok_or(RequestFailure::Full)?;
         {
             // The client batches concurrent publishes into one write.
             let (subject, reply) = (subject.to_owned(), pending.subject());
@@ -153,7 +161,7 @@ impl Link {
                     client.publish_with_reply_and_headers(subject, reply, headers, payload).await
                 }
             });
-            // If the connection is lost while the client's queue is full, the request was not sent.
+            // A request that fails while the client's queue is full was not sent.
             tokio::select! {
                 biased;
                 published = &mut publishing => published.map_err(RequestFailure::from)?,
@@ -192,44 +200,42 @@ impl Drop for Link {
     }
 }
 
-/// Connects, and replaces the client whenever it closes. Runs until the link is dropped.
-async fn run(state: Arc<LinkState>) {
-    let (mut delay, mut url) = (RETRY_DELAY_MIN, state.endpoint.url.subscribe());
-    loop {
-        let current_url = url.borrow_and_update().clone();
-        match state.connect(&current_url).await {
-            Ok((client, received, _key_server)) => {
-                delay = RETRY_DELAY_MIN;
-                state.client.send_replace(Attempt::Ready(Arc::new(client.clone())));
-                state.changed.send_replace(());
-                tokio::select! {
-                    () = receive(received, &state.replies) => state.on_closed(&client),
-                    () = state.monitor(&client) => {}
-                    _other_url = url.changed() => state.replies.fail_all(),
-                }
-                // New requests wait for the next attempt.
-                state.client.send_replace(Attempt::Pending);
-            }
-            Err(error) => {
-                state.on_connect_error(&error);
-                state.client.send_replace(Attempt::Failed);
-                let is_at_connection_limit = state.is_at_connection_limit.load(Ordering::Relaxed);
-                delay = if is_at_connection_limit {
-                    RETRY_DELAY_AT_LIMIT
-                } else {
-                    (delay * 2).min(RETRY_DELAY_MAX)
-                };
-            }
-        }
-        state.changed.send_replace(());
-        let _either = timeout(delay, url.changed()).await;
-    }
+/// The reason that a connection takes no more requests.
+enum Ending {
+    Closed,
+    UrlChanged,
+    /// Its server is shutting down, and this connection takes over.
+    Replaced(Box<Connection>),
 }
 
-/// Delivers replies until the client closes.
-async fn receive(mut received: Subscriber, replies: &Replies) {
-    while let Some(message) = received.next().await {
-        replies.deliver(message);
+/// Keeps the link connected until it is dropped.
+async fn run(state: Arc<LinkState>) {
+    let mut urls = state.endpoint.url.subscribe();
+    let mut draining = JoinSet::new();
+    loop {
+        let (mut connection, url) = state.connect(&mut urls).await;
+        loop {
+            let ending = tokio::select! {
+                ending = state.serve(&mut connection, &url) => ending,
+                _changed = urls.changed() => Ending::UrlChanged,
+            };
+            while draining.try_join_next().is_some() {}
+            let replies = Arc::clone(&state.replies);
+            match ending {
+                Ending::Closed => break,
+                Ending::UrlChanged => {
+                    draining.spawn(connection.drain(replies, Duration::ZERO));
+                    break;
+                }
+                Ending::Replaced(next) => {
+                    draining.spawn(connection.drain(replies, OVERLAP));
+                    connection = *next;
+                }
+            }
+        }
+        // New requests wait for the next attempt.
+        state.set_attempt(Attempt::Pending);
+        sleep(RETRY_DELAY_MIN).await;
     }
 }
 
@@ -250,6 +256,7 @@ impl LinkState {
             replies: Arc::new(Replies::new(&prefix, metrics.clone())),
             prefix,
             client: watch::Sender::new(Attempt::Pending),
+            connections: AtomicU64::new(0),
             changed: watch::Sender::new(()),
             is_inbox_denied: AtomicBool::new(false),
             is_subscription_denied: AtomicBool::new(false),
@@ -262,48 +269,74 @@ impl LinkState {
         }
     }
 
-    /// Connects and subscribes. Key requests are served until the returned handle is dropped.
-    async fn connect(
-        self: &Arc<Self>,
-        url: &BusUrl,
-    ) -> Result<(Client, Subscriber, Option<AbortOnDropHandle<()>>), ConnectError> {
-        let name = format!("cmtpd {}", self.subject);
-        let client = cmtp_bus::connect_with(url.reveal(), |options| {
-            let state = Arc::downgrade(self);
-            let is_tls = self.endpoint.is_tls.load(Ordering::Relaxed);
-            let options = if is_tls { options.require_tls(true) } else { options };
-            options
-                .name(name.trim_end())
-                .custom_inbox_prefix(&self.prefix)
-                .subscription_capacity(REPLIES_MAX)
-                .ping_interval(PING_INTERVAL)
-                // After that, `run` takes over. It reports the error and stops when the link is
-                // dropped.
-                .max_reconnects(RECONNECTS)
-                .event_callback(move |event| {
-                    if let Some(state) = state.upgrade() {
-                        state.on_event(event);
-                    }
-                    ready(())
-                })
-        });
-        let client = client.await?;
-        if client.server_info().tls_required {
-            self.endpoint.is_tls.store(true, Ordering::Relaxed);
+    /// Connects, and retries until that succeeds. Also returns the URL that it used.
+    async fn connect(&self, urls: &mut watch::Receiver<BusUrl>) -> (Connection, BusUrl) {
+        let mut delay = RETRY_DELAY_MIN;
+        loop {
+            let url = urls.borrow_and_update().clone();
+            match Connection::open(self, &url).await {
+                Ok(connection) => return (connection, url),
+                Err(error) => self.on_connect_error(&error),
+            }
+            self.set_attempt(Attempt::Failed);
+            delay = if self.is_at_connection_limit.load(Ordering::Relaxed) {
+                RETRY_DELAY_AT_LIMIT
+            } else {
+                (delay * 2).min(RETRY_DELAY_MAX)
+            };
+            let _either = timeout(delay, urls.changed()).await;
         }
-        let unsubscribed = |error| ConnectError::with_source(ConnectErrorKind::Io, error);
-        let received = client.subscribe(self.replies.subject()).await.map_err(unsubscribed)?;
-        let Some(keys) = &self.keys else { return Ok((client, received, None)) };
-        let key_requests = client.subscribe(keys.subject()).await.map_err(unsubscribed)?;
-        let rejected = self.metrics.rejected_key_requests.clone();
-        let key_server =
-            tokio::spawn(keys::serve(Arc::clone(keys), client.clone(), key_requests, rejected));
-        Ok((client, received, Some(AbortOnDropHandle::new(key_server))))
+    }
+
+    /// Uses `connection` for new requests until it closes or is replaced.
+    async fn serve(&self, connection: &mut Connection, url: &BusUrl) -> Ending {
+        let id = connection.id;
+        let client = Arc::clone(&connection.client);
+        let server = connection.server.clone();
+        let discover = || self.endpoint.discover(url, &server, &client.server_info());
+        discover();
+        self.set_attempt(Attempt::Ready(Arc::clone(&client), id));
+        let (is_shutting_down, mut notice) = watch::channel(false);
+        let on_event = |event: Event| {
+            if matches!(event, Event::LameDuckMode | Event::Connected) {
+                is_shutting_down.send_replace(event == Event::LameDuckMode);
+            }
+            self.on_event(event, id);
+        };
+        // [NAT-28] After a notice, the connection stays in use until the next one is open.
+        let replacement = async {
+            loop {
+                // The client reports no event when the announced servers change.
+                let has_notice =
+                    timeout(DISCOVERY_INTERVAL, notice.wait_for(|it| *it)).await.is_ok();
+                discover();
+                if has_notice {
+                    if let Ok(next) = Connection::open(self, url).await {
+                        return Box::new(next);
+                    }
+                    sleep(RETRY_DELAY_MAX).await;
+                }
+            }
+        };
+        tokio::select! {
+            next = replacement => return Ending::Replaced(next),
+            () = connection.receive(&self.replies, on_event) => self.on_closed(&client),
+            () = self.monitor(&client) => {}
+        }
+        discover();
+        Ending::Closed
+    }
+
+    fn set_attempt(&self, attempt: Attempt) {
+        self.client.send_replace(attempt);
+        self.changed.send_replace(());
     }
 }
 
-/// Number of immediate reconnect attempts that the client makes by itself.
-const RECONNECTS: usize = 2;
+/// Time for the subscriptions of a new connection to reach all servers, before the old one closes.
+const OVERLAP: Duration = Duration::from_secs(1);
+/// Interval at which a connected link passes the announced servers on to the other links.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 /// Delay before a closed client is replaced. Doubles after each failed attempt.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(20);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);

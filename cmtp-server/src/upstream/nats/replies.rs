@@ -12,7 +12,7 @@ use crate::upstream::nats::BusMetrics;
 
 /// The table of pending replies, with one slot per request.
 ///
-/// One subscription receives all replies. A slot is reused, with a new generation, only after all
+/// One inbox receives all replies. A slot is reused, with a new generation, only after all
 /// other free slots. Until then, a reply to it can be identified as late or duplicate. Such replies
 /// are never delivered.
 #[derive(Debug)]
@@ -38,24 +38,31 @@ struct Slots {
 struct Slot {
     generation: u32,
     state: SlotState,
+    /// The request, until it gets a reply or is denied. An abandoned one can still be denied.
+    unanswered: Option<Published>,
 }
 
 #[derive(Debug)]
 enum SlotState {
-    Pending(Waiter),
-    Replied,
+    Pending(oneshot::Sender<Result<Message, Forbidden>>),
+    /// The reply arrived on this connection.
+    Replied(ConnectionId),
     /// The request was dropped before a reply arrived.
     Abandoned,
 }
 
-/// A request that is waiting for its reply.
+/// The facts by which a server's error is matched to a request.
 #[derive(Debug)]
-struct Waiter {
+struct Published {
     subject: Subject,
     /// Sequence number; later requests have higher ones.
     number: u64,
-    sender: oneshot::Sender<Result<Message, Forbidden>>,
+    connection: ConnectionId,
 }
+
+/// The number of a connection among those of its link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ConnectionId(pub(super) u64);
 
 /// The server denied permission to publish, so the request reached no service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +78,7 @@ struct ReplyToken {
 impl Replies {
     /// Creates an empty table. `prefix` names the inbox, which no other client may use.
     pub(super) fn new(prefix: &str, metrics: BusMetrics) -> Self {
-        let slot = |_| Slot { generation: 0, state: SlotState::Abandoned };
+        let slot = |_| Slot { generation: 0, state: SlotState::Abandoned, unanswered: None };
         Self {
             prefix: format!("{prefix}."),
             slots: Mutex::new(Slots {
@@ -96,15 +103,20 @@ impl Replies {
 
     /// Reserves a slot for a request on `subject`. Returns `None` if `in-flight-max` replies are
     /// pending.
-    pub(super) fn register(self: &Arc<Self>, subject: &str) -> Option<PendingReply> {
+    pub(super) fn register(
+        self: &Arc<Self>,
+        subject: &str,
+        connection: ConnectionId,
+    ) -> Option<PendingReply> {
         let (sender, reply) = oneshot::channel();
         let mut slots = self.slots.lock();
         let slot = slots.free.pop_front()?;
         slots.started += 1;
-        let waiter = Waiter { subject: subject.into(), number: slots.started, sender };
+        let request = Published { subject: subject.into(), number: slots.started, connection };
         let free = slots.all.get_mut(slot as usize)?;
         free.generation = free.generation.wrapping_add(1);
-        free.state = SlotState::Pending(waiter);
+        free.state = SlotState::Pending(sender);
+        free.unanswered = Some(request);
         let token = ReplyToken { slot, generation: free.generation };
         drop(slots);
         Some(PendingReply { replies: Arc::clone(self), token, reply })
@@ -112,7 +124,7 @@ impl Replies {
 
     /// [NAT-17] Delivers a reply to its request. Late and duplicate replies are counted and
     /// dropped.
-    pub(super) fn deliver(&self, message: Message) {
+    pub(super) fn deliver(&self, message: Message, connection: ConnectionId) {
         let token = message.subject.strip_prefix(self.prefix.as_str()).and_then(ReplyToken::parse);
         let mut slots = self.slots.lock();
         if !slots.streams.is_empty()
@@ -129,15 +141,20 @@ impl Replies {
             self.metrics.late.inc();
             return;
         };
-        match std::mem::replace(&mut slot.state, SlotState::Replied) {
-            SlotState::Pending(waiter) => {
+        slot.unanswered = None;
+        match std::mem::replace(&mut slot.state, SlotState::Replied(connection)) {
+            SlotState::Pending(sender) => {
                 drop(slots);
-                if waiter.sender.send(Ok(message)).is_err() {
+                if sender.send(Ok(message)).is_err() {
                     self.metrics.late.inc();
                 }
             }
-            SlotState::Replied => {
-                self.metrics.duplicate.inc();
+            SlotState::Replied(first) => {
+                slot.state = SlotState::Replied(first);
+                // While two connections overlap, each gets a copy of every reply.
+                if first == connection {
+                    self.metrics.duplicate.inc();
+                }
             }
             SlotState::Abandoned => {
                 slot.state = SlotState::Abandoned;
@@ -149,20 +166,23 @@ impl Replies {
     /// Fails the request that the server denied.
     ///
     /// The server's error names only the subject. It arrives promptly, so it is attributed to the
-    /// newest request on that subject.
-    pub(super) fn deny(&self, subject: &str) {
+    /// newest request on that subject and connection. An older request may have reached a service.
+    pub(super) fn deny(&self, subject: &str, connection: ConnectionId) {
         let mut slots = self.slots.lock();
-        let waiters = slots.all.iter_mut().filter_map(|slot| match &slot.state {
-            SlotState::Pending(waiter) if waiter.subject.as_str() == subject => {
-                Some((waiter.number, slot))
+        let requests = slots.all.iter_mut().filter_map(|slot| match &slot.unanswered {
+            Some(request)
+                if request.subject.as_str() == subject && request.connection == connection =>
+            {
+                Some((request.number, slot))
             }
             _ => None,
         });
-        let Some((_, slot)) = waiters.max_by_key(|(number, _)| *number) else { return };
-        if let SlotState::Pending(waiter) = std::mem::replace(&mut slot.state, SlotState::Abandoned)
+        let Some((_, slot)) = requests.max_by_key(|(number, _)| *number) else { return };
+        slot.unanswered = None;
+        if let SlotState::Pending(sender) = std::mem::replace(&mut slot.state, SlotState::Abandoned)
         {
             // The request may already have been dropped.
-            let _gone = waiter.sender.send(Err(Forbidden));
+            let _gone = sender.send(Err(Forbidden));
         }
     }
 
@@ -176,7 +196,7 @@ impl Replies {
         self.slots.lock().streams.insert(stream);
     }
 
-    /// Fails all pending requests, because the connection was lost.
+    /// Fails all pending requests, because no reply can arrive.
     pub(super) fn fail_all(&self) {
         let mut slots = self.slots.lock();
         for slot in &mut slots.all {
@@ -202,7 +222,7 @@ impl Replies {
 pub(super) struct PendingReply {
     replies: Arc<Replies>,
     token: ReplyToken,
-    /// Closes without a value if the connection is lost.
+    /// Closes without a value if no reply can arrive.
     pub(super) reply: oneshot::Receiver<Result<Message, Forbidden>>,
 }
 
@@ -278,6 +298,8 @@ const SLOTS: u32 = limits::IN_FLIGHT_MAX as u32;
 mod tests {
     use super::*;
 
+    const FIRST: ConnectionId = ConnectionId(0);
+
     fn reply_to(subject: &Subject) -> Message {
         Message {
             subject: subject.clone(),
@@ -297,71 +319,81 @@ mod tests {
     #[test]
     fn delivers_a_reply_only_to_its_request() {
         let replies = Arc::new(Replies::new("_INBOX.x", BusMetrics::default()));
-        let mut first = replies.register("svc").unwrap();
-        let mut second = replies.register("svc").unwrap();
+        let mut first = replies.register("svc", FIRST).unwrap();
+        let mut second = replies.register("svc", FIRST).unwrap();
         assert!(first.subject().starts_with("_INBOX.x."));
         assert_ne!(first.subject(), second.subject());
-        replies.deliver(reply_to(&second.subject()));
+        replies.deliver(reply_to(&second.subject()), FIRST);
         assert!(first.reply.try_recv().is_err());
         assert_eq!(second.reply.try_recv().unwrap().unwrap().subject, second.subject());
         assert_eq!(counts(&replies), (0, 0));
         // [NAT-17] A duplicate is recognized both before and after the slot is freed.
         let subject = second.subject();
-        replies.deliver(reply_to(&subject));
+        replies.deliver(reply_to(&subject), FIRST);
         drop(second);
-        replies.deliver(reply_to(&subject));
+        replies.deliver(reply_to(&subject), FIRST);
         assert_eq!(counts(&replies), (0, 2));
         // Late.
         let subject = first.subject();
         drop(first);
-        replies.deliver(reply_to(&subject));
-        replies.deliver(reply_to(&"_INBOX.x.zz".into()));
+        replies.deliver(reply_to(&subject), FIRST);
+        replies.deliver(reply_to(&"_INBOX.x.zz".into()), FIRST);
         assert_eq!(counts(&replies), (2, 2));
     }
 
     #[test]
     fn reused_slot_has_a_new_subject() {
         let replies = Arc::new(Replies::new("_INBOX.x", BusMetrics::default()));
-        let old = replies.register("svc").unwrap().subject();
-        let mut all: Vec<_> = (0..SLOTS).map(|_| replies.register("svc").unwrap()).collect();
-        assert!(replies.register("svc").is_none(), "all slots are in use");
-        replies.deliver(reply_to(&old));
+        let old = replies.register("svc", FIRST).unwrap().subject();
+        let mut all: Vec<_> = (0..SLOTS).map(|_| replies.register("svc", FIRST).unwrap()).collect();
+        assert!(replies.register("svc", FIRST).is_none(), "all slots are in use");
+        replies.deliver(reply_to(&old), FIRST);
         assert_eq!(counts(&replies), (1, 0));
         assert!(all.iter_mut().all(|pending| pending.reply.try_recv().is_err()));
         all.pop();
-        assert!(replies.register("svc").is_some());
+        assert!(replies.register("svc", FIRST).is_some());
     }
 
     #[test]
-    fn connection_loss_fails_pending_requests() {
+    fn a_denied_inbox_fails_pending_requests() {
         let replies = Arc::new(Replies::new("_INBOX.x", BusMetrics::default()));
-        let mut pending = replies.register("svc").unwrap();
+        let mut pending = replies.register("svc", FIRST).unwrap();
         replies.fail_all();
         let ended = pending.reply.try_recv();
         assert_eq!(ended.unwrap_err(), oneshot::error::TryRecvError::Closed);
-        replies.deliver(reply_to(&pending.subject()));
+        replies.deliver(reply_to(&pending.subject()), FIRST);
         assert_eq!(counts(&replies), (1, 0));
     }
 
     #[test]
     fn permission_error_fails_only_the_newest_request() {
         let replies = Arc::new(Replies::new("_INBOX.x", BusMetrics::default()));
-        let [mut before, mut denied] = [(); 2].map(|()| replies.register("svc").unwrap());
-        let mut other = replies.register("other").unwrap();
-        replies.deny("svc");
+        let [mut before, mut denied] = [(); 2].map(|()| replies.register("svc", FIRST).unwrap());
+        let mut other = replies.register("other", FIRST).unwrap();
+        replies.deny("svc", FIRST);
         assert_eq!(denied.reply.try_recv().unwrap().unwrap_err(), Forbidden);
         for pending in [&mut before, &mut other] {
             assert_eq!(pending.reply.try_recv().unwrap_err(), oneshot::error::TryRecvError::Empty);
         }
-        replies.deny("svc");
-        replies.deny("svc");
+        replies.deny("svc", FIRST);
+        replies.deny("svc", FIRST);
         assert!(before.reply.try_recv().unwrap().is_err());
+    }
+
+    #[test]
+    fn permission_error_spares_a_request_that_may_have_run() {
+        let replies = Arc::new(Replies::new("_INBOX.x", BusMetrics::default()));
+        let mut running = replies.register("svc", FIRST).unwrap();
+        replies.deny("svc", ConnectionId(1));
+        drop(replies.register("svc", FIRST));
+        replies.deny("svc", FIRST);
+        assert_eq!(running.reply.try_recv().unwrap_err(), oneshot::error::TryRecvError::Empty);
     }
 
     #[test]
     fn ignores_stream_acknowledgements() {
         let replies = Arc::new(Replies::new("_INBOX.x", BusMetrics::default()));
-        let mut pending = replies.register("svc").unwrap();
+        let mut pending = replies.register("svc", FIRST).unwrap();
         let subject = pending.subject();
         let with =
             |payload: &'static str| Message { payload: payload.into(), ..reply_to(&subject) };
@@ -377,11 +409,11 @@ mod tests {
             assert_eq!(acknowledging_stream(&with(payload)), None, "{payload}");
         }
         replies.ignore_stream("REC".to_owned());
-        replies.deliver(with(acknowledgements[0]));
+        replies.deliver(with(acknowledgements[0]), FIRST);
         assert!(pending.reply.try_recv().is_err());
         // Another stream's acknowledgement is the service's response.
         let relayed = with(r#"{"stream":"ORDERS","seq":2}"#);
-        replies.deliver(relayed.clone());
+        replies.deliver(relayed.clone(), FIRST);
         assert_eq!(pending.reply.try_recv().unwrap().unwrap().payload, relayed.payload);
         assert_eq!((replies.metrics.acknowledgements.get(), counts(&replies)), (1, (0, 0)));
     }

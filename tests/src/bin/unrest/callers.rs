@@ -205,8 +205,7 @@ impl Shared {
 }
 
 /// The texts by which rejections name each cause.
-const CAUSES: [(Disturbance, &str); 10] = [
-    (Disturbance::BusGone, "the NATS connection was lost while the request was in flight"),
+const CAUSES: [(Disturbance, &str); 9] = [
     // NATS is back, but the service is not yet.
     (Disturbance::BusGone, "no service is listening for this target"),
     (Disturbance::BusGone, "the node is not connected to NATS"),

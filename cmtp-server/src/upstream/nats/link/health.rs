@@ -9,13 +9,14 @@ use cmtp_view::printable;
 use tokio::time::{sleep, timeout};
 
 use crate::upstream::nats::link::LinkState;
+use crate::upstream::nats::replies::ConnectionId;
 use crate::upstream::nats::server_fault::ServerFault;
 use crate::upstream::nats::streams;
 use crate::upstream::nats::troubles::TroubleKind;
 
 impl LinkState {
-    /// Handles a connection event from the client.
-    pub(super) fn on_event(&self, event: Event) {
+    /// Handles an event of the current connection.
+    pub(super) fn on_event(&self, event: Event, connection: ConnectionId) {
         match event {
             Event::Connected => self.on_connected(),
             Event::Disconnected => {
@@ -41,21 +42,19 @@ impl LinkState {
             }
             Event::ServerError(error) => {
                 let text = error.to_string();
-                self.on_server_error(text.strip_prefix("nats: ").unwrap_or(&text));
+                self.on_server_error(text.strip_prefix("nats: ").unwrap_or(&text), connection);
             }
             // The client either reconnects or closes.
             Event::ClientError(_) | Event::Draining | Event::Closed => {}
         }
     }
 
-    /// Handles a closed client by failing its pending requests.
+    /// Records the loss of a client that closed without reporting it.
     pub(super) fn on_closed(&self, client: &Client) {
         if client.connection_state() == State::Connected {
             self.metrics.losses.inc();
             self.is_loss_unlogged.store(true, Ordering::Relaxed);
             self.mark_down("the NATS client closed", self.subject.is_empty());
-        } else {
-            self.replies.fail_all();
         }
     }
 
@@ -91,7 +90,7 @@ impl LinkState {
         let is_first = self.subject.is_empty() && !troubles.has(TroubleKind::Connection);
         if self.is_loss_unlogged.swap(false, Ordering::Relaxed) {
             tracing::warn!(
-                "the NATS connection for {} was lost and restored; its pending requests failed. \
+                "the NATS connection for {} was lost and restored; replies in between were lost. \
                  Likely causes: a server restart, or a reply whose headers are not plain text",
                 self.subject
             );
@@ -103,8 +102,6 @@ impl LinkState {
 
     /// Records that the connection is down. Logs the cause immediately if `log_now` is set.
     fn mark_down(&self, cause: &str, log_now: bool) {
-        // Requests sent on a lost connection will get no reply.
-        self.replies.fail_all();
         let text = format!("bus {}: {}", *self.endpoint.url.borrow(), printable(cause));
         let is_new = self.metrics.troubles.insert(TroubleKind::Connection, &self.subject, &text);
         if log_now {
@@ -117,10 +114,10 @@ impl LinkState {
     }
 
     /// Handles an `-ERR` message from the server.
-    fn on_server_error(&self, text: &str) {
+    fn on_server_error(&self, text: &str, connection: ConnectionId) {
         match ServerFault::parse(text) {
             ServerFault::Publish(subject) => {
-                self.replies.deny(&subject);
+                self.replies.deny(&subject, connection);
                 // A denied JetStream query is reported where it matters.
                 if !subject.starts_with("$JS.API.STREAM.") {
                     self.metrics.forbidden.inc();
@@ -283,7 +280,7 @@ mod tests {
         let (endpoint, metrics) =
             (NatsEndpoint::new("nats://ann:secret@bus".into()), BusMetrics::default());
         let state = LinkState::new(endpoint, "svc", false, None, metrics);
-        events.iter().for_each(|event| state.on_event(event.clone()));
+        events.iter().for_each(|event| state.on_event(event.clone(), ConnectionId(0)));
         let is_inbox_denied = state.is_inbox_denied.load(Ordering::Relaxed);
         (state.metrics.troubles.lines().join("\n").replace(&state.prefix, "INBOX"), is_inbox_denied)
     }
@@ -333,14 +330,14 @@ mod tests {
         let state = LinkState::new(endpoint, "svc", false, None, BusMetrics::default());
         let text =
             format!("Permissions Violation for Subscription to \"{}\"", state.replies.subject());
-        state.on_event(Event::ServerError(ServerError::Other(text)));
+        state.on_event(Event::ServerError(ServerError::Other(text)), ConnectionId(0));
         assert!(state.is_inbox_denied.load(Ordering::Relaxed));
         let troubles = state.metrics.troubles.lines().join("\n");
         assert!(troubles.contains("subscribe to _INBOX.>"), "{troubles}");
         // The inbox name must not be disclosed.
         assert!(!troubles.contains(&state.prefix), "{troubles}");
         // The new connection may be denied too; the server reports that only after connecting.
-        state.on_event(Event::Connected);
+        state.on_event(Event::Connected, ConnectionId(0));
         assert!(
             state.is_inbox_denied.load(Ordering::Relaxed)
                 && !state.is_subscription_denied.load(Ordering::Relaxed)

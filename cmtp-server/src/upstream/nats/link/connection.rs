@@ -1,0 +1,140 @@
+//! A link's connection to one NATS server.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use async_nats::{Client, ConnectError, ConnectErrorKind, Event, Subscriber};
+use cmtp_bus::{BusServer, BusUrl};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::upstream::nats::link::LinkState;
+use crate::upstream::nats::replies::{ConnectionId, Replies};
+use crate::upstream::nats::server_fault::ServerFault;
+use crate::upstream::nats::{PING_INTERVAL, REPLIES_MAX, keys};
+
+/// A client of one server, subscribed to the link's inbox.
+pub(super) struct Connection {
+    pub(super) id: ConnectionId,
+    /// Each request holds a reference until it ends.
+    pub(super) client: Arc<Client>,
+    pub(super) server: BusServer,
+    received: Subscriber,
+    events: mpsc::UnboundedReceiver<Event>,
+    _key_server: Option<AbortOnDropHandle<()>>,
+}
+
+impl Connection {
+    /// Connects to the first of the known servers that accepts.
+    pub(super) async fn open(state: &LinkState, url: &BusUrl) -> Result<Self, ConnectError> {
+        let mut servers = state.endpoint.servers(url)?.into_iter();
+        let mut attempts = FuturesUnordered::new();
+        let mut cause = None;
+        loop {
+            if let Some(server) = servers.next() {
+                attempts.push(Self::open_to(state, url, server));
+            }
+            let attempt = tokio::select! {
+                attempt = attempts.next() => attempt,
+                () = sleep(ATTEMPT_DELAY) => continue,
+            };
+            match attempt {
+                Some(Ok(connection)) => return Ok(connection),
+                Some(Err(error)) if cause.is_none() || is_rejection(&error) => cause = Some(error),
+                Some(Err(_unreachable)) => {}
+                None => return Err(cause.unwrap_or_else(|| ConnectErrorKind::ServerParse.into())),
+            }
+        }
+    }
+
+    async fn open_to(
+        state: &LinkState,
+        url: &BusUrl,
+        server: BusServer,
+    ) -> Result<Self, ConnectError> {
+        let (sender, events) = mpsc::unbounded_channel();
+        let connecting = server.connect(url, |options| {
+            let is_tls = state.endpoint.is_tls.load(Ordering::Relaxed);
+            let options = if is_tls { options.require_tls(true) } else { options };
+            options
+                .name(format!("cmtpd {}", state.subject).trim_end())
+                .custom_inbox_prefix(&state.prefix)
+                .subscription_capacity(REPLIES_MAX)
+                .ping_interval(PING_INTERVAL)
+                .max_reconnects(RECONNECTS)
+                .event_callback(move |event| {
+                    let _dropped = sender.send(event);
+                    ready(())
+                })
+        });
+        let client = connecting.await?;
+        let info = client.server_info();
+        if info.tls_required {
+            state.endpoint.is_tls.store(true, Ordering::Relaxed);
+        }
+        // A notice during the handshake causes no event.
+        if info.lame_duck_mode {
+            let cause = "the server is shutting down";
+            return Err(ConnectError::with_source(ConnectErrorKind::Io, cause));
+        }
+        let unsubscribed = |error| ConnectError::with_source(ConnectErrorKind::Io, error);
+        let received = client.subscribe(state.replies.subject()).await.map_err(unsubscribed)?;
+        let mut key_server = None;
+        if let Some(keys) = &state.keys {
+            let requests = client.subscribe(keys.subject()).await.map_err(unsubscribed)?;
+            let rejected = state.metrics.rejected_key_requests.clone();
+            let serving = keys::serve(Arc::clone(keys), client.clone(), requests, rejected);
+            key_server = Some(AbortOnDropHandle::new(tokio::spawn(serving)));
+        }
+        let id = ConnectionId(state.connections.fetch_add(1, Ordering::Relaxed));
+        Ok(Self { id, client: Arc::new(client), server, received, events, _key_server: key_server })
+    }
+
+    /// Delivers replies and events until the client closes.
+    pub(super) async fn receive(&mut self, replies: &Replies, on_event: impl Fn(Event)) {
+        loop {
+            tokio::select! {
+                Some(message) = self.received.next() => replies.deliver(message, self.id),
+                Some(event) = self.events.recv() => on_event(event),
+                else => return,
+            }
+        }
+    }
+
+    /// Closes a replaced connection once `overlap` has passed and its requests have ended.
+    pub(super) async fn drain(mut self, replies: Arc<Replies>, overlap: Duration) {
+        let client = Arc::downgrade(&self.client);
+        let unused = async {
+            sleep(overlap).await;
+            while client.strong_count() > 1 {
+                sleep(DRAIN_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            // Its events no longer describe the link.
+            () = self.receive(&replies, drop) => {}
+            () = unused => {}
+        }
+    }
+}
+
+/// Returns whether a server rejected the node, which says more than that another is unreachable.
+fn is_rejection(error: &ConnectError) -> bool {
+    error.kind() == ConnectErrorKind::AuthorizationViolation
+        || ServerFault::parse(&error.to_string()) == ServerFault::ConnectionLimit
+}
+
+/// Reconnect attempts that the client makes by itself before it closes. Zero would mean no limit.
+///
+/// [NAT-27] It discards its write buffer then, so it sends nothing twice.
+const RECONNECTS: usize = 1;
+/// Time after which the next server is tried too. An address that drops packets would otherwise
+/// take 5 of the 10 seconds of a server's default notice.
+const ATTEMPT_DELAY: Duration = Duration::from_millis(500);
+/// Interval between checks whether a replaced connection is still in use.
+const DRAIN_INTERVAL: Duration = Duration::from_millis(100);
