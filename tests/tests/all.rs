@@ -55,6 +55,7 @@ mod parity;
 mod personas;
 mod pipeline;
 mod policy;
+mod policy_allow;
 mod proofs;
 mod providers;
 mod readme;

@@ -52,8 +52,8 @@ pub struct NodeStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ActiveSettings {
-    /// A configuration in TOML with the node's routes, session settings and policy directory. All
-    /// other keys have their defaults.
+    /// A configuration in TOML with the node's routes, session settings, policy directory and first
+    /// 1,000 names. All other keys have their defaults.
     pub config: String,
     /// The place of its console, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]

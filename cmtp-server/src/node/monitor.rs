@@ -112,6 +112,13 @@ impl Monitor {
     fn settings(&self) -> ActiveSettings {
         let (live, iam) = (self.pipeline.live(), &self.pipeline.iam);
         let config = Config {
+            names: live
+                .config
+                .names
+                .iter()
+                .take(NAMES_MAX)
+                .map(|(name, target)| (name.clone(), target.clone()))
+                .collect(),
             routes: live.config.routes.clone(),
             session: live.config.session.clone(),
             // The operator's commands have another working directory.
@@ -311,3 +318,6 @@ fn gauge(value: u64) -> Gauge {
 }
 
 const NOT_CERTIFIED: &str = "the fleet has not certified this node yet, or its archive is unreachable; see `cmtpd fleet status`";
+
+/// Maximum number of configured names in a status. Commands find the others in the configuration file.
+const NAMES_MAX: usize = 1_000;

@@ -5,7 +5,9 @@ mod doors;
 mod explain;
 mod mcp;
 mod peers;
+mod resource;
 mod source;
+mod target;
 
 use std::process::ExitCode;
 

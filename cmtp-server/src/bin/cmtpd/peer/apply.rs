@@ -20,7 +20,7 @@ use crate::{operator, status};
 /// The node on a data directory.
 pub(crate) struct LocalNode {
     pub(crate) data: PathBuf,
-    /// The configuration. Its routes, sessions, console and policy directory are those in force, if known.
+    /// The configuration. Its routes, names, sessions, console and policy directory are those in force, if known.
     pub(crate) config: Config,
     pub(crate) is_member: bool,
     /// The status at the start of the command, if the node runs and responded.
@@ -53,6 +53,7 @@ impl LocalNode {
             config.console.clone_from(&active.console);
             let active = Config::from_toml(&active.config).context("the node's configuration")?;
             (config.routes, config.session) = (active.routes, active.session);
+            config.names.extend(active.names);
             // A cluster's status comes from its leader, which may be another machine.
             if !is_member {
                 config.policy = active.policy;

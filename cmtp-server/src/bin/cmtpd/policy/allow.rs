@@ -8,10 +8,9 @@ use anyhow::{Context, ensure};
 use clap::{ArgGroup, Args};
 use cmtp_client::policy::{IS_BUILT_IN, Policies, read_policy_folder};
 use cmtp_client::text;
-use cmtp_codec::http::{ApiName, ApiPath};
+use cmtp_codec::http::ApiName;
 use cmtp_codec::{Fqmn, PolicyName};
-use cmtp_server::Destination;
-use cmtp_spec::{binding, limits};
+use cmtp_spec::limits;
 use serde_json::json;
 
 use crate::data::Data;
@@ -21,13 +20,15 @@ use crate::peer::apply::LocalNode;
 use crate::peer::policies::write_readable;
 use crate::policy::group_warning;
 use crate::policy::mcp::McpPath;
+use crate::policy::resource::{Resource, implied_by};
 use crate::team::{self, Who};
 use crate::terminal::note;
 
-/// Give a group, a user or a caller access to a path of an API, and all paths below it.
+/// Give a group, a user or a caller access to a target or an API's path, and all below it.
 ///
 /// The command adds an ordinary policy to allow.cedar in the node's policy directory, and waits until
-/// a running node has loaded it. Access is read-only (GET, HEAD, OPTIONS) unless you pass --write.
+/// a running node has loaded it. Access is read-only (GET, HEAD, OPTIONS) unless you pass --write,
+/// or a write form such as 0xSW:shop. A name from the configuration is permitted together with its target.
 ///
 /// An API key that was created without --group already has access to its whole API. The first policy for an
 /// API ends the access that `cmtpd serve --api` gives to all callers on its own machine.
@@ -37,15 +38,17 @@ use crate::terminal::note;
 ///   cmtpd policy allow orders/status --user anonymous
 ///   cmtpd policy allow tools/mcp/tools/call/search --group api_key/agents --write
 ///   cmtpd policy allow orders --as did:key:z6Mk… --write
+///   cmtpd policy allow 0xS:0x001:greet --as ada
+///   cmtpd policy allow greeter.mcom --group editors
 ///   cmtpd policy allow orders/status --user anonymous --remove
 ///
 /// Exit codes: 0 on success; 1 on failure; 2 for a usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment, group = ArgGroup::new("who").required(true))]
 pub(super) struct Allow {
-    /// The name of an API, with or without a path: orders, or orders/v1/orders.
-    #[arg(value_name = "API/PATH", value_parser = resource)]
-    resource: Fqmn,
+    /// An API, a path, an FQMN or a name: orders, orders/v1, @bank/pay/v1, 0xE:news or greeter.mcom.
+    #[arg(value_name = "TARGET", value_parser = Resource::parse)]
+    resource: Resource,
     /// A group: api_key/GROUP for API keys, ISSUER/GROUP for an identity provider's, or a team's.
     #[arg(long, group = "who", value_parser = group)]
     group: Option<String>,
@@ -58,7 +61,7 @@ pub(super) struct Allow {
     /// Also allow writes, such as POST and DELETE, WebSockets and MCP's tool calls.
     #[arg(long)]
     write: bool,
-    /// Remove what this command has allowed them for exactly this path. Other policies may still allow it.
+    /// Remove what this command has allowed them for exactly this target. Other policies may still allow it.
     #[arg(long, conflicts_with = "write")]
     remove: bool,
     #[command(flatten)]
@@ -86,24 +89,21 @@ impl Allow {
             ),
             _ => format!("principal == Persona::{:?}", self.user.as_deref().unwrap_or_default()),
         };
-        let resource = PolicyName::of(&self.resource);
-        let [read, write] = [r#"== Action::"read""#, r#"in [Action::"read", Action::"write"]"#]
-            .map(|action| {
-                format!(
-                    "permit ({principal}, action {action}, resource in Fqmn::{:?});",
-                    resource.as_str()
-                )
-            });
-        let policy = if self.write { &write } else { &read };
+        let (target, other_meaning) = self.resource.meanings(&node)?;
+        let allows_writes = self.write || target.is_write();
+        let permit = Permit { principal: &principal, target: &target };
+        // A word may have had its other meaning when it was allowed.
+        let earlier = other_meaning
+            .as_ref()
+            .filter(|_| self.remove)
+            .map(|target| Permit { target, ..permit });
+        let is_old =
+            |line: &str| permit.has_line(line) || earlier.is_some_and(|it| it.has_line(line));
+        let implied = if self.remove { Vec::new() } else { implied_by(&target, &node.config)? };
+        let added = (!self.remove).then(|| permit.lines(&implied, allows_writes));
         let directory = node.config.policy_folder();
-        let added = (!self.remove).then_some(policy.as_str());
-        let api = ApiName::in_target(self.resource.target()).unwrap_or_default();
-        // A node opens an API on its own machine to all callers while no policy names it.
-        let closed = format!(
-            "permit (principal == Persona::\"anonymous\", action, resource == Fqmn::\"0xS:{api}\") when {{ false }}; {CLOSED}"
-        );
         owner::in_policy_folder(&node.config, || {
-            replace_lines(&directory, [&read, &write], added, &closed)
+            replace_lines(&directory, is_old, added.as_deref())
         })?;
         let (effect, file) = (node.apply_policy(FILE)?, directory.join(FILE));
         let result = json!({ "file": file, "policy": added, "applied": effect.is_applied() });
@@ -115,18 +115,15 @@ impl Allow {
             .group
             .filter(|_| !self.remove)
             .and_then(|it| group_warning(&it, config, team.as_deref()));
-        let is_api = |route: &cmtp_server::RouteConfig| matches!(route.service(), Destination::Http(http) if http.api().is_some_and(|it| it.as_str() == api));
-        let is_console = api == binding::CONSOLE_API && node.config.console.is_some();
-        let is_unknown =
-            node.status.is_some() && !is_console && !node.config.routes.iter().any(is_api);
-        let unknown = is_unknown.then(|| format!("the node has no API named {api}"));
+        let last = implied.last().unwrap_or(&target);
+        let unknown = self.resource.warning(&node, last).filter(|_| !self.remove);
         if !self.remove && self.user.is_some_and(|it| it.starts_with("api_key/")) {
             note(
                 "this only adds access; to limit a key to it, create the key with a --group that has no other policy",
             );
         }
-        let mcp = McpPath::of(&node.config, &self.resource).filter(|_| !self.remove);
-        let useless = mcp.and_then(|it| it.permit_warning(self.write));
+        let mcp = McpPath::of(&node.config, last).filter(|_| !self.remove);
+        let useless = mcp.and_then(|it| it.permit_warning(allows_writes));
         warning
             .iter()
             .chain(&unknown)
@@ -136,12 +133,54 @@ impl Allow {
     }
 }
 
-/// Removes the lines `old` from the file. Appends `new`, or else `closed` unless the file has that.
+/// The access of one principal to one target, as lines of the file.
+#[derive(Clone, Copy)]
+struct Permit<'a> {
+    principal: &'a str,
+    target: &'a Fqmn,
+}
+
+impl Permit<'_> {
+    /// Returns the target's policy, and a policy for each target that it implies.
+    fn lines(self, implied: &[Fqmn], allows_writes: bool) -> String {
+        let mut lines = vec![self.policy(self.target, allows_writes)];
+        lines.extend(implied.iter().map(|it| self.policy(it, allows_writes) + &self.comment()));
+        lines.join("\n")
+    }
+
+    fn has_line(self, line: &str) -> bool {
+        let is_implied = line.starts_with(&format!("permit ({}, ", self.principal))
+            && line.ends_with(&self.comment());
+        is_implied
+            || line == self.policy(self.target, false)
+            || line == self.policy(self.target, true)
+    }
+
+    fn policy(self, resource: &Fqmn, allows_writes: bool) -> String {
+        let action = if allows_writes {
+            r#"in [Action::"read", Action::"write"]"#
+        } else {
+            r#"== Action::"read""#
+        };
+        let resource = PolicyName::of(resource);
+        format!(
+            "permit ({}, action {action}, resource in Fqmn::{:?});",
+            self.principal,
+            resource.as_str()
+        )
+    }
+
+    /// Returns the comment by which an implied policy is found, even after its name has changed.
+    fn comment(self) -> String {
+        format!(" // for {:?}", PolicyName::of(self.target).as_str())
+    }
+}
+
+/// Removes the old lines from the file, and appends `new`.
 fn replace_lines(
     directory: &Path,
-    old: [&str; 2],
+    is_old: impl Fn(&str) -> bool,
     new: Option<&str>,
-    closed: &str,
 ) -> anyhow::Result<()> {
     // A directory with only this file would keep the node from writing its default policies.
     let lock = File::open(directory)
@@ -154,33 +193,27 @@ fn replace_lines(
         Err(error) if error.kind() == ErrorKind::NotFound => HEADER.to_owned(),
         _ => text::read(&path, limits::POLICY_BYTES_MAX)?,
     };
-    let mut lines: Vec<_> = before.lines().filter(|line| !old.contains(&line.trim())).collect();
-    ensure!(
-        new.is_some() || lines.len() < before.lines().count(),
-        "{} has no such policy",
-        path.display()
-    );
-    lines.extend(new.or(Some(closed).filter(|it| !lines.contains(it))));
+    let (old, mut lines): (Vec<_>, Vec<_>) = before.lines().partition(|line| is_old(line.trim()));
+    ensure!(new.is_some() || !old.is_empty(), "{} has no such policy", path.display());
+    // A node opens an API on its own machine to all callers while no policy names it.
+    let still_named: Vec<_> = new.unwrap_or_default().lines().filter_map(closing_policy).collect();
+    let closing: Vec<_> = old.into_iter().filter_map(closing_policy).collect();
+    for policy in &closing {
+        if !still_named.contains(policy) && !lines.contains(&policy.as_str()) {
+            lines.push(policy);
+        }
+    }
+    lines.extend(new);
     write_readable(directory, FILE, &(lines.join("\n") + "\n"))
 }
 
-fn resource(typed: &str) -> anyhow::Result<Fqmn> {
-    let typed = text::value(typed);
-    let path = if typed.contains('/') { typed.to_owned() } else { format!("{typed}/") };
-    let target = text::subtree(&path)?
-        .context("expected an API's name and a path, such as orders/v1/orders")?;
-    // [HTP-17] A request needs a permit for each reading of its path.
-    let (api, rest) = path.split_once('/').unwrap_or_default();
-    let rest = format!("/{}", rest.trim_end_matches(['*', '/']));
-    let readings = ApiPath::parse(&rest)
-        .ok()
-        .zip(api.parse().ok())
-        .map(|(path, api)| path.readings(&api, false));
-    ensure!(
-        readings.is_none_or(|it| it.len() == 1),
-        "servers read this path in several ways, so one policy can't allow it; pass one of its parents"
-    );
-    Ok(target)
+/// Returns a policy that names the API of the policy `line`, and allows nothing.
+fn closing_policy(line: &str) -> Option<String> {
+    let (_, resource) = line.rsplit_once("resource in Fqmn::\"0xS:")?;
+    let api: ApiName = resource.split([':', '"']).next()?.parse().ok()?;
+    Some(format!(
+        "permit (principal == Persona::\"anonymous\", action, resource == Fqmn::\"0xS:{api}\") when {{ false }}; {CLOSED}"
+    ))
 }
 
 fn group(typed: &str) -> anyhow::Result<String> {

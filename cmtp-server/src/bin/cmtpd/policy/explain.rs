@@ -3,14 +3,13 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use clap::Args;
-use cmtp_client::PeerRef;
 use cmtp_client::policy::{
     Action, Decider, Decision, GrantedBy, Policies, Question, Readings, Subject, User, is_judged,
 };
-use cmtp_codec::http::{ApiName, ApiUrl, Attribution, DoorUser};
-use cmtp_codec::mesh::{ForwardedTarget, PeerList, PeerSettings};
+use cmtp_codec::http::{ApiName, Attribution, DoorUser};
+use cmtp_codec::mesh::{ForwardedTarget, PeerList};
 use cmtp_codec::team::{MemberState, user_key};
 use cmtp_codec::{Fqmn, PolicyName};
 use cmtp_server::https::Https;
@@ -23,6 +22,7 @@ use crate::output::Output;
 use crate::peer::apply::LocalNode;
 use crate::policy::mcp::McpPath;
 use crate::policy::source::{Loaded, PolicySource};
+use crate::policy::target::{TargetOption, peer_named};
 use crate::team::{self, Who};
 use crate::terminal::note;
 
@@ -211,12 +211,8 @@ impl Explain {
             let written = Fqmn::parse_target(&inner.target().replacen(':', "W:", 1));
             inner = written.with_context(|| format!("--write: {inner} has no write form"))?;
         }
-        let peer = match &self.typed.peer {
-            None => return Ok(inner),
-            Some(PeerRef::Key(key)) => *key,
-            Some(PeerRef::Name(name)) => peer_named(&self.source.peers(peers.cloned())?, name)?.did,
-        };
-        Ok(ForwardedTarget { peer, inner }.to_fqmn()?)
+        let typed = TargetOption { peer: self.typed.peer.clone(), target: inner };
+        typed.into_fqmn(|| self.source.peers(peers.cloned()))
     }
 
     /// Returns the configuration with the routes in force, if the target may be that of this node's API.
@@ -361,30 +357,6 @@ impl Explain {
         self.output.print(&result, lines.join("\n  "))?;
         Ok(if decision.is_allowed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
-}
-
-/// The value of `--target`.
-#[derive(Clone)]
-struct TargetOption {
-    peer: Option<PeerRef>,
-    target: Fqmn,
-}
-
-impl TargetOption {
-    fn parse(text: &str) -> anyhow::Result<Self> {
-        let (peer, text) = PeerRef::split(text)?;
-        let expected = "expected an API's name and a path, such as orders/v1/orders/7, or a target such as 0xS:echo";
-        let target = match ApiUrl::parse(text)? {
-            Some(url) => url.target(false).clone(),
-            None => Fqmn::parse_target(text).map_err(|error| anyhow!("{error}; {expected}"))?,
-        };
-        Ok(Self { peer, target })
-    }
-}
-
-fn peer_named<'a>(peers: &'a PeerList, name: &str) -> anyhow::Result<&'a PeerSettings> {
-    let peer = peers.peers().iter().find(|peer| peer.name == name);
-    peer.with_context(|| format!("there is no peer {name}; see `cmtpd peer list`"))
 }
 
 fn attribute(text: &str) -> Result<(String, String), String> {

@@ -1,0 +1,95 @@
+//! The targets and names that `cmtpd policy allow` takes.
+
+use std::fs;
+
+use cmtp_tests::{Home, Node, OutputExt};
+
+const CONFIG: &str = r#"
+[names]
+"greeter.mcom" = "0xS:0x001:greet"
+"alias.mcom" = "0xR:greeter.mcom"
+"loop.mcom" = "0xR:loop.mcom"
+shop = "0xS:0x001:greet"
+[[route]]
+target = "0xS:0x001:greet"
+to = "local:echo"
+[[route]]
+target = "0xS:shop:orders"
+to = "local:echo"
+"#;
+
+/// Returns the resources that allow.cedar permits, each with `+` if that includes writes.
+fn permitted(node: &Node) -> String {
+    let text = fs::read_to_string(node.data().join("policies/allow.cedar")).unwrap();
+    let resources = text.lines().filter_map(|line| {
+        let resource = line.split_once("resource in Fqmn::\"")?.1.split_once('"')?.0;
+        Some(format!("{resource}{}", if line.contains("\"write\"") { "+" } else { "" }))
+    });
+    Vec::from_iter(resources).join(" ")
+}
+
+#[test]
+fn each_spelling_permits_its_targets() {
+    let node = Node::start(CONFIG);
+    let home = Home::new();
+    let key = home.did.strip_prefix("did:key:").unwrap();
+    // The argument, the permitted resources, and the warning.
+    let table = [
+        ("0xS:0x001:greet", "0xS:0x001:greet", ""),
+        ("0xS:0x001:**", "0xS:0x001", ""),
+        ("0xSW:0x001:color", "0xS:0x001:color+", ""),
+        ("0xS:files:a/b", "0xS:files:a/b", ""),
+        ("0xE:news", "0xE:news", ""),
+        ("0xRW:register", "0xR:register+", ""),
+        ("0xR:whois", "0xR:whois", ""),
+        ("greeter.mcom", "0xR:greeter.mcom 0xS:0x001:greet", ""),
+        ("alias.mcom:de", "0xR:alias.mcom:de 0xR:greeter.mcom:de 0xS:0x001:greet:de", ""),
+        ("0xR:Other.mcom", "0xR:Other.mcom 0xR:other.mcom", "allow that too"),
+        ("0xR:shop", "0xR:shop 0xS:0x001:greet", ""),
+        ("shop", "0xS:shop", ""),
+        ("shop/orders", "0xS:shop:orders", ""),
+        ("whoami", "0xS:whoami", ""),
+        ("greeter.mcom/", "0xS:greeter.mcom", "no API named greeter.mcom\n"),
+        ("other.mcom", "0xS:other.mcom", "pass 0xR:other.mcom"),
+        ("@KEY/pay/v1", "0xP:KEY:0xS:pay:v1", ""),
+    ];
+    let allow = |typed: &str, more: &[&str]| {
+        let typed = typed.replace("KEY", key);
+        node.cmtpd(&[&["policy", "allow", &typed, "--as", &home.did], more].concat())
+    };
+    for (typed, resources, warning) in table {
+        let said = allow(typed, &[]).succeeded().err();
+        assert!(said.contains(warning) && said.is_empty() == warning.is_empty(), "{typed}: {said}");
+        assert_eq!(permitted(&node), resources.replace("KEY", key), "{typed}");
+        allow(typed, &["--remove"]).succeeded();
+        assert_eq!(permitted(&node), "", "{typed}");
+    }
+    let rejected = [
+        ("0xS:*:greet", 2, "wildcard"),
+        ("0xS:echo:[1]", 2, "a target such as"),
+        ("0x001/greet", 2, "a target such as"),
+        ("loop.mcom", 1, "loop"),
+        ("@bank/pay", 1, "no peer bank"),
+    ];
+    for (typed, code, cause) in rejected {
+        let said = allow(typed, &[]).exited(code).err();
+        assert!(said.contains(cause), "{typed}: {said}");
+    }
+    assert_eq!(permitted(&node), "");
+}
+
+#[test]
+fn a_name_and_its_target_are_removed_independently() {
+    let node = Node::start(CONFIG);
+    let home = Home::new();
+    let allow = |arguments: &[&str]| {
+        node.cmtpd(&[&["policy", "allow", "--as", &home.did], arguments].concat()).succeeded();
+    };
+    let call = |target: &str| home.cmtp(["call", &node.url(target), "--login"]);
+    allow(&["greeter.mcom"]);
+    call("greeter.mcom").succeeded();
+    allow(&["0xS:0x001:greet"]);
+    allow(&["greeter.mcom", "--remove"]);
+    assert!(call("greeter.mcom").exited(1).err().contains("403"));
+    call("0xS:0x001:greet").succeeded();
+}
