@@ -7,6 +7,8 @@ The files depend only on the vectors, samples/ and this script; `tests/tests/fuz
 from __future__ import annotations
 
 import argparse
+import base64
+import contextlib
 import gzip
 import hashlib
 import json
@@ -109,6 +111,20 @@ def fqmn() -> Iterator[Seed]:
         yield name, case["target"].encode()
     for name, _, case in cases("pattern"):
         yield name, f"{case['pattern']}\n{case['target']}".encode()
+
+
+def token() -> Iterator[Seed]:
+    for name, _, case in cases("token"):
+        yield name, case["token"].encode()
+        with contextlib.suppress(ValueError):
+            yield f"{name}-json", b"\n".join(base64.urlsafe_b64decode(part + "==") for part in case["token"].split(".")[:2])
+    # An identity provider's tokens: further members of the header, and of the claims.
+    headers = ['"typ":"JWT"', '"typ":"application/AT+jwt","kid":"a"', '"typ":1', '"kid":null', '"alg":"none"', '"jwk":{}', '"crit":[]', '"b64":false', f'"x5c":{[0] * 126}']
+    claims = ['"aud":["a",null,true],"exp":1.8e9,"nbf":-1', r'"\u0069ss":"b"', '"a":[{"b":1,"b":2}]', r'"a":{"iss":"\":\\"}']
+    for row, header in enumerate(headers):
+        for column, more in enumerate(claims):
+            yield f"outside-{row}-{column}", f'{{"alg":"RS256",{header}}}\n{{"iss":"https://id.example",{more}}}'.encode()
+    yield "outside-too-long", b'{"alg":"RS256"}\n{}' + b" " * 16_384
 
 
 def stored() -> Iterator[Seed]:
@@ -335,7 +351,7 @@ def key_of(pin: str) -> bytes:
     return number.to_bytes(34, "big")[2:]
 
 
-TARGETS = {target.__name__: target for target in (message, round_trip, chain, answer, fqmn, stored, audit, envelope, api, mesh, signature, timestamp, claim, inline, mcp, body, summary, listed)}
+TARGETS = {target.__name__: target for target in (message, round_trip, chain, answer, fqmn, stored, audit, envelope, api, mesh, signature, timestamp, claim, inline, mcp, body, summary, listed, token)}
 TARGETS["input"] = pieces
 TARGETS["filter"] = filters
 

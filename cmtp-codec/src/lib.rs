@@ -13,6 +13,7 @@
 //!   signs it, and computes the seal hash.
 //! - **Verification.** An [`Unverified`] [`Message`] becomes a [`Verified`] [`Replay`] with a
 //!   [`Verdict`]. A [`Verifier`] does the same incrementally, as the parts of a message arrive.
+//! - **Targets and tokens.** An [`Fqmn`] names a target, and [`token`] parses the caller's JWT.
 //! - **NATS.** An [`Envelope`] carries a [`BusRequest`] to a service and a [`BusAnswer`] back.
 //!
 //! # Notation
@@ -31,7 +32,8 @@
 //!
 //! # WebAssembly
 //!
-//! The `wasm32` build omits journals, audits, batches, teams, NATS envelopes and identity roots.
+//! The `wasm32` build omits journals, audits, batches, teams, tokens, NATS envelopes and identity
+//! roots.
 
 mod assemble;
 #[cfg(not(target_arch = "wasm32"))]
@@ -87,6 +89,8 @@ mod subject;
 pub mod team;
 #[cfg(test)]
 mod tests;
+#[cfg(not(target_arch = "wasm32"))]
+pub mod token;
 mod trust;
 pub mod values;
 pub mod varint;

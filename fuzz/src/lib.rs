@@ -31,6 +31,7 @@ mod signature;
 mod stored;
 mod summary;
 mod timestamp;
+mod token;
 
 pub use crate::answer::answer;
 pub use crate::api::api;
@@ -52,3 +53,4 @@ pub use crate::signature::signature;
 pub use crate::stored::stored;
 pub use crate::summary::{summary, summary_calls};
 pub use crate::timestamp::timestamp;
+pub use crate::token::token;

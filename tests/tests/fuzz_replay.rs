@@ -32,6 +32,11 @@ fn fqmn() {
 }
 
 #[test]
+fn token() {
+    replay("token", cmtp_fuzz::token, 300);
+}
+
+#[test]
 fn stored() {
     replay("stored", cmtp_fuzz::stored, 120);
 }

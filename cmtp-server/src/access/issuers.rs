@@ -9,17 +9,16 @@ mod bearer;
 mod claims;
 mod error;
 mod irma;
-mod json;
 mod keys;
 mod purpose;
 mod source;
-mod token;
 
 use std::sync::Arc;
 
 use cmtp_codec::PublicKey;
 use cmtp_codec::session::LoginText;
 use cmtp_codec::session::v1::{Ask, DeviceFlow};
+use cmtp_codec::token::OutsideToken;
 use cmtp_policy::Subject;
 use cmtp_spec::{binding, limits};
 
@@ -31,7 +30,6 @@ use crate::access::issuers::keys::KeySet;
 pub use crate::access::issuers::keys::{KeySetError, KeyTrouble, ListedJwk};
 use crate::access::issuers::purpose::Purpose;
 use crate::access::issuers::source::{FetchSchedule, Source};
-use crate::access::issuers::token::OutsideToken;
 use crate::clock::Micros;
 use crate::config::{Binding, Config, IssuerOptions, IssuerSettings};
 
@@ -229,7 +227,7 @@ impl Issuers {
                     irma::verify(self.irma.iter(), &token, login, Micros(now).seconds())?
                 }
                 // [ISS-4] A node MUST reject tokens from any other issuer.
-                (None, None) => return Err(token.wrong_issuer("a trusted issuer")),
+                (None, None) => return Err(claims::wrong_issuer(&token, "a trusted issuer")),
             };
             // [ISS-14] At most one token per issuer.
             if issuers.contains(&attested.providers) {
@@ -373,7 +371,7 @@ impl IssuerCheck {
     ) -> Result<Subject, IssuerRefusal> {
         let token = OutsideToken::read(token)?;
         if !token.is_issued_by(&self.settings.iss) {
-            return Err(token.wrong_issuer(&self.settings.iss));
+            return Err(claims::wrong_issuer(&token, &self.settings.iss));
         }
         let purpose = Purpose { settings: &self.settings, options: &self.options };
         let settings = if self.options.is_for_door { &purpose.at_door() } else { &self.settings };

@@ -4,14 +4,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cmtp_codec::object::{Object, object};
-use cmtp_codec::session::{GrantName, ScopeTexts};
+use cmtp_codec::session::GrantName;
+use cmtp_codec::token::{Claims, NodeToken, NodeTokenError};
 use cmtp_codec::{Fqmn, Pattern, PublicKey, Scope, SignatureError};
 use cmtp_policy::Subject;
 use cmtp_spec::{KeyUse, binding, limits};
 use data_encoding::BASE64URL_NOPAD;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header};
-use serde::{Deserialize, Serialize};
 
 use crate::access::peers::Peer;
 use crate::clock::Micros;
@@ -54,23 +53,19 @@ pub(crate) fn mint(
     validity: Range<u64>,
     id: String,
 ) -> Result<String, MintError> {
-    let node = keys.public().to_string();
     let claims = Claims {
-        iss: node.clone(),
-        aud: node,
-        sub: to.to_string(),
-        iat: validity.start,
-        nbf: validity.start,
-        exp: validity.end,
-        jti: id,
-        scope: ScopeTexts::from(scope),
-        cnf: Confirmation { jwk: Jwk::of(to) },
+        holder: *to,
+        id,
+        scope: scope.clone(),
+        issued: validity.start,
+        not_before: validity.start,
+        expires: validity.end,
     };
     let mut header = Header::new(Algorithm::EdDSA);
     header.typ = Some(binding::TOKEN_TYPE.to_owned());
     header.kid = Some(keys.token_key().public().multibase());
     let signer = EncodingKey::from_ed_der(&keys.token_key().to_pkcs8()?);
-    let token = jsonwebtoken::encode(&header, &claims, &signer)?;
+    let token = jsonwebtoken::encode(&header, &claims.payload(&keys.public()), &signer)?;
     // [ADM-5] The token is at most `token-max` bytes.
     if token.len() as u64 > limits::TOKEN_MAX { Err(MintError::TooLong) } else { Ok(token) }
 }
@@ -133,25 +128,13 @@ pub(crate) enum TokenKind {
 impl Token {
     /// Verifies a token that a peer presented. Proof of possession is checked separately.
     pub(crate) fn verify(token: &[u8], keys: &NodeKeys, now: u64) -> Result<Self, TokenError> {
-        // [ADM-5] The token is at most `token-max` bytes.
-        if token.len() as u64 > limits::TOKEN_MAX {
-            return Err(TokenError::TooLong);
-        }
-        let text = std::str::from_utf8(token).map_err(|_not_utf8| TokenError::Encoding)?;
-        let mut parts = text.split('.');
-        let (Some(header), Some(claims), Some(signature), None) =
-            (parts.next(), parts.next(), parts.next(), parts.next())
-        else {
-            return Err(TokenError::Encoding);
-        };
-        let header = decode_part(header)?;
-        let claims = decode_part(claims)?;
-        decode_part(signature)?;
-        let key = check_header(&header, keys, now)?;
-        check_signature(text, &key)?;
-        let Object(claims): Object<Claims> =
-            serde_json::from_slice(&claims).map_err(|_foreign_claims| TokenError::Claims)?;
-        claims.check(&keys.public())?.into_token(key)
+        let token = NodeToken::read(token)?;
+        let key = find_key(&token.kid, keys, now)?;
+        check_signature(&token, &key)?;
+        let Claims { holder, id, scope, issued, not_before, expires } =
+            token.claims(&keys.public())?;
+        let kind = GrantName::of_jti(&id).map_or(TokenKind::Operator, TokenKind::Session);
+        Ok(Self { holder, id, kind, key, scope, issued, not_before, expires, forwarded: None })
     }
 
     /// Returns the rights of `holder`, whose request `peer` has forwarded. They last until the
@@ -281,137 +264,49 @@ impl TokenError {
     }
 }
 
-/// [ADM-1] The JWT header, which has exactly these members.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct TokenHeader {
-    alg: String,
-    typ: String,
-    kid: String,
-}
-
-/// [ADM-1] The JWT payload, which has exactly these claims.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Claims {
-    iss: String,
-    aud: String,
-    sub: String,
-    iat: u64,
-    nbf: u64,
-    exp: u64,
-    jti: String,
-    #[serde(deserialize_with = "object")]
-    scope: ScopeTexts,
-    #[serde(deserialize_with = "object")]
-    cnf: Confirmation,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Confirmation {
-    #[serde(deserialize_with = "object")]
-    jwk: Jwk,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Jwk {
-    kty: String,
-    crv: String,
-    x: String,
-}
-
-impl Jwk {
-    fn of(key: &PublicKey) -> Self {
-        Self { kty: KEY_TYPE.into(), crv: CURVE.into(), x: BASE64URL_NOPAD.encode(&key.0) }
-    }
-
-    fn key(&self) -> Option<PublicKey> {
-        let bytes = BASE64URL_NOPAD.decode(self.x.as_bytes()).ok()?;
-        (self.kty == KEY_TYPE && self.crv == CURVE)
-            .then_some(PublicKey(bytes.try_into().ok()?))
-            .filter(|key| key.check().is_ok())
-    }
-}
-
-impl Claims {
-    fn check(self, node: &PublicKey) -> Result<Self, TokenError> {
-        let node = node.to_string();
-        // [ADM-2] `iss` and `aud` MUST both be the node's DID, and `aud` a single string.
-        if self.iss != node || self.aud != node {
-            return Err(TokenError::OtherNode);
+impl From<NodeTokenError> for TokenError {
+    fn from(error: NodeTokenError) -> Self {
+        match error {
+            NodeTokenError::TooLong => Self::TooLong,
+            NodeTokenError::Encoding => Self::Encoding,
+            NodeTokenError::Header => Self::Header,
+            NodeTokenError::Claims => Self::Claims,
+            NodeTokenError::OtherNode => Self::OtherNode,
+            NodeTokenError::Confirmation => Self::Confirmation,
+            NodeTokenError::Times => Self::Times,
+            NodeTokenError::Scope => Self::Scope,
         }
-        // [ADM-4] exp − iat MUST be at most `token-lifetime-max`, and iat ≤ nbf.
-        let lifetime = self.exp.checked_sub(self.iat).ok_or(TokenError::Times)?;
-        if lifetime > limits::TOKEN_LIFETIME_MAX || self.iat > self.nbf {
-            return Err(TokenError::Times);
-        }
-        if self.jti.is_empty() || self.jti.chars().count() > JTI_MAX {
-            return Err(TokenError::Claims);
-        }
-        Ok(self)
-    }
-
-    fn into_token(self, key: PublicKey) -> Result<Token, TokenError> {
-        let holder = self.cnf.jwk.key().ok_or(TokenError::Confirmation)?;
-        // [ADM-3] The key of `cnf` MUST be the key of `sub`.
-        if self.sub.parse() != Ok(holder) {
-            return Err(TokenError::Confirmation);
-        }
-        // [ADM-6] A token MUST NOT have more than `scope-patterns-max` patterns.
-        let scope = self.scope.parse().map_err(|_malformed| TokenError::Scope)?;
-        // Chapter 10: the `jti` identifies either a session token or an operator token.
-        let kind = match GrantName::of_jti(&self.jti) {
-            Some(grant) => TokenKind::Session(grant),
-            None if self.jti.starts_with(binding::OPERATOR_TOKEN) => TokenKind::Operator,
-            None => return Err(TokenError::Claims),
-        };
-        let (id, issued) = (self.jti, self.iat);
-        let (not_before, expires) = (self.nbf, self.exp);
-        Ok(Token { holder, id, kind, key, scope, issued, not_before, expires, forwarded: None })
     }
 }
 
-fn decode_part(part: &str) -> Result<Vec<u8>, TokenError> {
-    // [ADM-5] All three parts MUST be canonical base64url without padding. This decoder rejects
-    // stray bits.
-    BASE64URL_NOPAD.decode(part.as_bytes()).map_err(|_malformed| TokenError::Encoding)
-}
-
-/// Validates the header and returns the key that it names.
-fn check_header(header: &[u8], keys: &NodeKeys, now: u64) -> Result<PublicKey, TokenError> {
-    let Object(header): Object<TokenHeader> =
-        serde_json::from_slice(header).map_err(|_foreign_member| TokenError::Header)?;
-    // [ADM-1] Reject other members, other values, and a `kid` that is not a token key of this node.
-    if header.alg != binding::TOKEN_ALGORITHM || header.typ != binding::TOKEN_TYPE {
-        return Err(TokenError::Header);
-    }
+/// Returns the key that a token's header names.
+fn find_key(kid: &str, keys: &NodeKeys, now: u64) -> Result<PublicKey, TokenError> {
+    // [ADM-1] Reject a `kid` that is not a token key of this node.
     let listed = keys.list().keys.iter().filter(|listed| listed.key_use == KeyUse::TOKEN);
-    let mut named = listed.filter(|listed| listed.key.multibase() == header.kid);
+    let mut named = listed.filter(|listed| listed.key.multibase() == kid);
     let key = named.next().ok_or(TokenError::Header)?.key;
     // [NKY-8] A token MUST be rejected unless the key list has its key as currently valid.
     keys.list().allows(KeyUse::TOKEN, &key, now).then_some(key).ok_or(TokenError::Retired)
 }
 
-fn check_signature(token: &str, key: &PublicKey) -> Result<(), TokenError> {
-    let (signed, signature) = token.rsplit_once('.').ok_or(TokenError::Encoding)?;
+fn check_signature(token: &NodeToken<'_>, key: &PublicKey) -> Result<(), TokenError> {
     let verifier = DecodingKey::from_ed_der(&key.0);
-    // Verify only the signature. The library's claim checks allow leeway and lists, so this module
+    // Verify only the signature. The library's claim checks allow leeway and lists, so the node
     // does its own, exact checks.
     let algorithm = Algorithm::EdDSA;
-    match jsonwebtoken::crypto::verify(signature, signed.as_bytes(), &verifier, algorithm) {
+    match jsonwebtoken::crypto::verify(
+        token.signature,
+        token.signed.as_bytes(),
+        &verifier,
+        algorithm,
+    ) {
         Ok(true) => Ok(()),
         Ok(false) | Err(_) => Err(TokenError::Signature),
     }
 }
 
-const KEY_TYPE: &str = "OKP";
-const CURVE: &str = "Ed25519";
 /// The prefix of a forwarded request's token id. No token that the node issues has it.
 pub(crate) const PEER_TOKEN: &str = "peer.";
-/// Maximum length of a `jti` in characters (chapter 10).
-pub(crate) const JTI_MAX: usize = 64;
 
 #[cfg(test)]
 mod tests;

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use cmtp_codec::PublicKey;
 use cmtp_codec::session::GrantName;
+use cmtp_codec::token::Claims;
 use cmtp_spec::{SECOND, Status, binding, limits};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::json;
 
 use crate::access::sessions::{Revoked, Sessions};
-use crate::access::token::JTI_MAX;
 use crate::clock;
 use crate::refusal::Refusal;
 use crate::service::{Call, Reply, Service, arguments};
@@ -84,7 +84,7 @@ impl SessionService {
             return Some(Revoked::Grant(name));
         }
         let is_word = |byte: u8| byte.is_ascii_graphic();
-        let is_token = (1..=JTI_MAX).contains(&text.len()) && text.bytes().all(is_word);
+        let is_token = (1..=Claims::ID_MAX).contains(&text.len()) && text.bytes().all(is_word);
         // No token issued so far lives longer than this.
         let until = now.saturating_add(limits::TOKEN_LIFETIME_MAX * SECOND);
         is_token.then(|| Revoked::Token(text.to_owned(), until))

@@ -1,19 +1,16 @@
 //! Bearer tokens of the users of a shared door: `cmtp-spec/spec/33-shared-door.md`.
 
 use std::borrow::Cow;
-use std::fmt;
 
 use cmtp_codec::http::DoorUser;
+use cmtp_codec::token::{OutsideToken, issuer_in};
 use cmtp_policy::User;
 use cmtp_spec::{binding, limits};
-use data_encoding::BASE64URL_NOPAD;
 use percent_encoding::percent_decode;
-use serde::de::{IgnoredAny, MapAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::Serialize;
 
 use super::error::{IssuerError, IssuerRefusal};
 use super::purpose::SUBJECT;
-use super::token::OutsideToken;
 use super::{Issuer, Issuers, claims};
 use crate::access::basic::basic_credentials;
 use crate::config::IssuerSettings;
@@ -187,42 +184,6 @@ impl Issuers {
 /// Returns `iss` even of a token that breaks other rules, which must not pass as anonymous.
 fn claimed_issuer(token: &str) -> Option<String> {
     issuer_in(token.split('.').nth(1)?.as_bytes())
-}
-
-/// Returns `iss` of the encoded claims of a token.
-fn issuer_in(claims: &[u8]) -> Option<String> {
-    let claims = BASE64URL_NOPAD.decode(claims).ok()?;
-    serde_json::Deserializer::from_slice(&claims).deserialize_map(IssuerFinder).ok()?
-}
-
-/// Finds the last `iss`, and allocates nothing for the other claims.
-struct IssuerFinder;
-
-#[derive(Deserialize)]
-#[serde(field_identifier, rename_all = "lowercase")]
-enum ClaimName {
-    Iss,
-    #[serde(other)]
-    Other,
-}
-
-impl<'de> Visitor<'de> for IssuerFinder {
-    type Value = Option<String>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut claims: A) -> Result<Self::Value, A::Error> {
-        let mut iss = None;
-        while let Some(name) = claims.next_key()? {
-            match name {
-                ClaimName::Iss => iss = Some(claims.next_value()?),
-                ClaimName::Other => _ = claims.next_value::<IgnoredAny>()?,
-            }
-        }
-        Ok(iss)
-    }
 }
 
 /// The layers of percent-encoding that a search removes. A URL in a URL has two.

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use cmtp_base::outside_nonce;
 use cmtp_codec::PublicKey;
+use cmtp_codec::token::OutsideToken;
 use cmtp_policy::Subject;
 use cmtp_spec::limits;
 use serde_json::{Map, Value};
 
 use super::error::{IssuerError, IssuerRefusal};
 use super::keys::KeySet;
-use super::token::{OutsideToken, display_claim};
 use crate::config::{Binding, IssuerSettings};
 
 /// Verifies a token from this issuer at `now`, in seconds since 1970. The nonce is checked only if
@@ -56,6 +56,16 @@ pub(super) fn check(
         }
     }
     subject(claims, settings)
+}
+
+pub(super) fn wrong_issuer(token: &OutsideToken<'_>, wanted: &str) -> IssuerRefusal {
+    let iss = display_claim(token.claims.get("iss"));
+    IssuerError::Issuer.with_detail(format_args!("iss is {iss}, not {wanted}"))
+}
+
+/// Formats a claim for an error message.
+pub(super) fn display_claim(claim: Option<&Value>) -> String {
+    claim.map_or_else(|| "missing".to_owned(), Value::to_string)
 }
 
 fn check_audience(claims: &Map<String, Value>, audience: &str) -> Result<(), IssuerRefusal> {

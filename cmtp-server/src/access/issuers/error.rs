@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use cmtp_codec::token::OutsideTokenError;
+
 /// The reason that an identity provider's token was rejected. Not sent to the peer: `[ISS-15]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 #[non_exhaustive]
@@ -191,6 +193,18 @@ pub struct IssuerRefusal {
 impl From<IssuerError> for IssuerRefusal {
     fn from(error: IssuerError) -> Self {
         Self { error, detail: String::new() }
+    }
+}
+
+impl From<OutsideTokenError> for IssuerRefusal {
+    fn from(error: OutsideTokenError) -> Self {
+        match error {
+            OutsideTokenError::TooLong(detail) => IssuerError::TooLong.with_detail(detail),
+            OutsideTokenError::Encoding(detail) => IssuerError::Encoding.with_detail(detail),
+            OutsideTokenError::Json(detail) => IssuerError::Json.with_detail(detail),
+            OutsideTokenError::Header(detail) => IssuerError::Header.with_detail(detail),
+            OutsideTokenError::Type(detail) => IssuerError::Type.with_detail(detail),
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::{fmt, io};
 
 use aws_lc_rs::signature::{self, ParsedPublicKey, VerificationAlgorithm};
+use cmtp_codec::token::{OutsideToken, json_object};
 use cmtp_codec::{PublicKey, SignatureError};
 use cmtp_spec::limits;
 use data_encoding::BASE64URL_NOPAD;
@@ -12,8 +13,6 @@ use jsonwebtoken::{Algorithm, DecodingKey};
 use serde_json::{Map, Value};
 
 use super::error::{IssuerError, IssuerRefusal};
-use super::json;
-use super::token::OutsideToken;
 use crate::config::IssuerAlgorithm;
 
 /// Keys that tokens may be signed with.
@@ -80,7 +79,7 @@ impl KeySet {
         if bytes.len() as u64 > limits::JWKS_MAX {
             return Err(KeySetError::TooLong);
         }
-        let keys = key_list(json::object(json_text(bytes)?).map_err(KeySetError::Json)?)?;
+        let keys = key_list(json_object(json_text(bytes)?).map_err(KeySetError::Json)?)?;
         if keys.len() as u64 > limits::JWKS_KEYS_MAX {
             return Err(KeySetError::TooMany { count: keys.len() });
         }

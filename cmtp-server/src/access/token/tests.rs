@@ -8,7 +8,7 @@ use cmtp_codec::Pattern;
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
-use super::{Claims, Token, TokenError, TokenHeader};
+use super::{Token, TokenError};
 use crate::node_keys::NodeKeys;
 
 #[test]
@@ -80,21 +80,6 @@ fn compare(test: &Value, found: Result<Value, Option<TokenError>>) -> Result<(),
         None => true,
     };
     if matches_rule { Ok(()) } else { Err(format!("{reason:?} found, {} expected", test["rule"])) }
-}
-
-#[test]
-fn rejects_duplicate_members() {
-    // [ADM-1] Derived deserializers reject duplicates at every depth, whereas a map takes the last
-    // value.
-    let twice = r#"{"alg":"none","typ":"cmtp+jwt","kid":"k","alg":"EdDSA"}"#;
-    let message = |error: serde_json::Error| error.to_string();
-    let error = serde_json::from_str::<TokenHeader>(twice).map(|_header| ()).map_err(message);
-    assert!(error.unwrap_err().starts_with("duplicate field `alg`"));
-    let last: Value = serde_json::from_str(twice).unwrap();
-    assert_eq!(last["alg"], "EdDSA");
-    let claims = r#"{"cnf":{"jwk":{"kty":"OKP","crv":"Ed25519","x":"a","x":"b"}}}"#;
-    let error = serde_json::from_str::<Claims>(claims).map(|_claims| ()).map_err(message);
-    assert!(error.unwrap_err().starts_with("duplicate field `x`"));
 }
 
 fn hex(text: &Value) -> Vec<u8> {

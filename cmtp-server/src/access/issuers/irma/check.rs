@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cmtp_codec::PublicKey;
 use cmtp_codec::session::{LoginText, Parties};
+use cmtp_codec::token::OutsideToken;
 use cmtp_policy::Subject;
 use serde_json::Value;
 use ureq::http::Response;
@@ -13,7 +14,6 @@ use super::{ExpectedLogin, Irma, public_key, verify};
 use crate::access::issuers::error::{IssuerError, IssuerRefusal};
 use crate::access::issuers::keys::KeySetError;
 use crate::access::issuers::source::agent;
-use crate::access::issuers::token::OutsideToken;
 use crate::clock::Micros;
 use crate::config::IrmaSettings;
 

@@ -5,6 +5,7 @@
 
 use cmtp_codec::PublicKey;
 use cmtp_codec::session::LoginText;
+use cmtp_codec::token::OutsideToken;
 use cmtp_policy::Subject;
 use cmtp_spec::limits;
 use data_encoding::BASE64URL_NOPAD;
@@ -12,9 +13,10 @@ use serde_json::Value;
 
 use super::Irma;
 use crate::access::issuers::Attested;
-use crate::access::issuers::claims::{check_size, check_times, is_plain};
+use crate::access::issuers::claims::{
+    check_size, check_times, display_claim, is_plain, wrong_issuer,
+};
 use crate::access::issuers::error::{IssuerError, IssuerRefusal};
-use crate::access::issuers::token::{OutsideToken, display_claim};
 use crate::config::IrmaId;
 
 /// The parts of the login text that a result must have. A node checks all of them.
@@ -59,7 +61,7 @@ pub(in crate::access::issuers) fn verify<'a>(
             Err(rejection) => error = error.or(Some(rejection)),
         }
     }
-    attested.ok_or_else(|| error.unwrap_or_else(|| token.wrong_issuer("a trusted issuer")))
+    attested.ok_or_else(|| error.unwrap_or_else(|| wrong_issuer(token, "a trusted issuer")))
 }
 
 impl Irma {

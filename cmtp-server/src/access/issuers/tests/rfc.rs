@@ -4,6 +4,7 @@
 
 use aws_lc_rs::signature::{self, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use cmtp_codec::Digest;
+use cmtp_codec::token::OutsideToken;
 use data_encoding::BASE64URL_NOPAD;
 use jsonwebtoken::Algorithm;
 use serde_json::{Map, Value, json};
@@ -11,8 +12,7 @@ use serde_json::{Map, Value, json};
 use super::forge::hmac;
 use super::{NOW, persona};
 use crate::access::issuers::keys::{KeySet, KeyTrouble};
-use crate::access::issuers::token::OutsideToken;
-use crate::access::issuers::{IssuerError, claims};
+use crate::access::issuers::{IssuerError, IssuerRefusal, claims};
 use crate::access::token::{Token, TokenError};
 use crate::config::{Config, IssuerAlgorithm};
 use crate::node_keys::NodeKeys;
@@ -237,7 +237,7 @@ fn verify_as_issuer(token: &str, keys: &KeySet) -> Result<(), IssuerError> {
     let settings = Config::from_toml(&format!(
         "[[issuer]]\nname = \"rfc\"\niss = \"joe\"\naudience = \"x\"\nalgorithms = [{all}]\njwks = \"x\"\n"
     ));
-    let token = OutsideToken::read(token).map_err(|refusal| refusal.error)?;
+    let token = OutsideToken::read(token).map_err(|error| IssuerRefusal::from(error).error)?;
     let settings = &settings.unwrap().issuers[0];
     claims::verify(&token, settings, keys, Some(&persona()), NOW)
         .map(|_subject| ())

@@ -6,8 +6,11 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
 
-/// Parses an object. A duplicate member at any depth is an error.
-pub(super) fn object(bytes: &[u8]) -> Result<Map<String, Value>, serde_json::Error> {
+/// Parses the JSON of an identity provider's token or key set.
+///
+/// # Errors
+/// Fails if the value is not an object, or has a duplicate member at any depth.
+pub fn json_object(bytes: &[u8]) -> Result<Map<String, Value>, serde_json::Error> {
     match serde_json::from_slice(bytes)? {
         UniqueValue(Value::Object(members)) => Ok(members),
         UniqueValue(_) => Err(serde_json::Error::custom("expected an object")),
