@@ -39,6 +39,13 @@ fn format_4_opens() {
 }
 
 #[test]
+fn format_5_opens() {
+    // The archive's node, APIs, door and S3 server have fixed addresses.
+    let Some(_network) = Network::enter() else { return };
+    assert!(checks_passed(5) >= 93);
+}
+
+#[test]
 fn cluster_format_1_opens() {
     // The members' addresses are fixed, so they need a network of their own.
     let Some(_network) = Network::enter() else { return };
@@ -171,7 +178,7 @@ fn every_archive_has_a_test() {
     let is_archive = |name: &String| {
         ["format-", "cluster-", "team-", "mesh-", "duplex-"].iter().any(|it| name.starts_with(it))
     };
-    assert_eq!(names.filter(is_archive).count(), 8);
+    assert_eq!(names.filter(is_archive).count(), 9);
 }
 
 fn checks_passed(format: u32) -> u32 {
