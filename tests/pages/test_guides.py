@@ -153,20 +153,6 @@ class Guides(Page):
         shell.stop()
         self.assertIn("/v1/traces", [path for path, _ in spans])
 
-    def test_nats_callers(self):
-        shell = self.shell(path=[Path(os.environ["CMTP_VENV"], "bin")])
-        shell.start("nats-server", "Server is ready")
-        shell.write("node.toml", 'bus = "nats://127.0.0.1:4222"\n' + first("guides/nats-services.md", "toml"))
-        shell.write("relay.py", RELAY)
-        shell.start("python3 -u relay.py", "is ready")
-        shell.start("cmtpd serve --config node.toml")
-        shell.substitutions["did:key:z6Mk…"] = shell.value("cmtpd did")
-        shell.save("guides/nats-callers.md", "export class Node", "cmtp-caller.mjs")
-        shell.save("guides/nats-callers.md", "In the message handler", "handler.mjs", HANDLER)
-        shell.type("echo 'console.log(caller);' >>handler.mjs")
-        self.log_in(shell)
-        self.assertIn(shell.value("cmtp id show"), shell.type("cmtp call cmtp://127.0.0.1/0xS:0x001:greet"))
-
     def test_nodejs(self):
         shell = self.shell()
         library = Path(os.environ["CMTP_BIN"], "libcmtp_node.so")
@@ -250,25 +236,4 @@ async def main():
         print((await (await stream.subscribe("shop.orders")).next_msg(timeout=200)).data)
 
 asyncio.run(main())
-"""
-
-# The tests have no NATS client for Node.js, so Python passes each message to the handler.
-RELAY = """
-import asyncio, json, subprocess, nats
-
-async def main():
-    client = await nats.connect()
-    requests = await client.subscribe("greeter.hello")
-    await client.flush()
-    print("is ready")
-    async for it in requests.messages:
-        message = json.dumps([it.subject, it.headers, it.data.decode()])
-        await client.publish(it.reply, subprocess.check_output(["node", "handler.mjs", message]))
-
-asyncio.run(main())
-"""
-
-HANDLER = """import { Node } from "./cmtp-caller.mjs";
-const [subject, headers, data] = JSON.parse(process.argv[2]);
-const message = { subject, headers: new Headers(headers), data: Buffer.from(data) };
 """

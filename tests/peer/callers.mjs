@@ -1,22 +1,25 @@
-// What `cmtp-caller.mjs` of docs/guides/nats-callers.md says of requests; as callers.py.
+// Verifies NATS requests with the Node.js package, like callers.py.
 import { readFileSync } from "node:fs";
-import { pathToFileURL } from "node:url";
 
-const { Node } = await import(pathToFileURL(process.argv[2]));
+import { VerificationError } from "../../cmtp-client/sdk/node/lib/errors.js";
+import { requireCaller } from "../../cmtp-client/sdk/node/lib/nats.js";
+
 const clock = Date.now;
 
-function said(node, { subject, headers, payload, at }) {
+function result(signed, { subject, headers, payload, at }) {
   Date.now = at === undefined ? clock : () => at / 1000;
   try {
-    return node.caller(subject, new Map(Object.entries(headers)), Buffer.from(payload, "hex"));
+    const { messageId, deadline, ...rest } = signed.verify(subject, new Map(Object.entries(headers)), Buffer.from(payload, "hex"));
+    return { ...rest, "message-id": messageId, deadline: String(Math.round(deadline * 1000)) };
   } catch (error) {
-    return `refused: ${error.message}`;
+    if (!(error instanceof VerificationError)) throw error;
+    return { error: error.message };
   }
 }
 
-const { node: did, services } = JSON.parse(readFileSync(0));
-const answers = services.map((requests) => {
-  const node = new Node(did);
-  return requests.map((request) => said(node, request));
+const { node, services } = JSON.parse(readFileSync(0));
+const results = services.map((requests) => {
+  const signed = requireCaller({ node });
+  return requests.map((request) => result(signed, request));
 });
-console.log(JSON.stringify(answers));
+console.log(JSON.stringify(results));

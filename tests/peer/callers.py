@@ -1,28 +1,31 @@
-"""What `cmtp_caller.py` of docs/guides/nats-callers.md says of requests: JSON on standard input and output.
+"""Verifies NATS requests with the Python package. Standard input has this JSON:
 
     {"node": DID, "services": [[{"subject", "headers", "payload" (hex), "at" (microseconds since 1970; now without it)}]]}
 
-Each list of requests goes to a service that knows nothing but the DID.
+Each list of requests goes to a service that knows nothing but the DID. The output has a caller or an error for each.
 """
 
+import dataclasses
 import json
 import sys
 import time
 
-from cmtp_caller import Node
+import cmtp
 
 CLOCK = time.time_ns
 
 
-def said(node, request):
+def result(signed, request):
     at = request.get("at")
     time.time_ns = CLOCK if at is None else lambda: at * 1000
     try:
-        return node.caller(request["subject"], request["headers"], bytes.fromhex(request["payload"]))
-    except PermissionError as error:
-        return f"refused: {error}"
+        caller = signed.verify(request["subject"], request["headers"], bytes.fromhex(request["payload"]))
+    except cmtp.VerificationError as error:
+        return {"error": str(error)}
+    fields = {name.replace("_", "-"): value for name, value in dataclasses.asdict(caller).items() if value is not None}
+    return fields | {"deadline": str(round(caller.deadline * 1_000_000))}
 
 
-asked = json.load(sys.stdin)
-services = [(Node(asked["node"]), requests) for requests in asked["services"]]
-print(json.dumps([[said(node, request) for request in requests] for node, requests in services]))
+given = json.load(sys.stdin)
+services = [(cmtp.nats.RequireCaller(node=given["node"]), requests) for requests in given["services"]]
+print(json.dumps([[result(signed, request) for request in requests] for signed, requests in services]))

@@ -120,7 +120,6 @@ other_blocks! {
     blocks_implementing: "implementing.md",
     blocks_jetstream: "jetstream.md",
     blocks_monitoring: "monitoring.md",
-    blocks_nats_callers: "nats-callers.md",
     blocks_oidc: "oidc.md",
     blocks_personas: "personas.md",
     blocks_service_accounts: "service-accounts.md",

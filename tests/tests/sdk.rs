@@ -1,5 +1,7 @@
 //! The Python and Node.js packages: their own tests, and the manual's guides with installed packages.
 
+pub(crate) mod nats;
+
 use std::env;
 use std::fs;
 use std::net::{Ipv4Addr, TcpStream};

@@ -15,6 +15,8 @@ use cmtp_tests::{
 use futures::StreamExt;
 use serde_json::{Value, json};
 
+use crate::sdk::nats::Packages;
+
 /// Runs `cmtpd` for a node. No argument contains a space.
 fn cmtpd(node: &Node, line: &str) -> Output {
     node.cmtpd(&line.split(' ').collect::<Vec<_>>())
@@ -121,16 +123,8 @@ async fn services_learn_the_peer_and_other_routes_reject_it() {
         api.port()
     ));
     // The guide's service, which verifies the caller headers.
-    let samples = tempfile::tempdir().unwrap();
-    let page = fs::read_to_string(root().join("docs/guides/nats-callers.md")).unwrap();
-    for (name, rest) in
-        ["cmtp_caller.py", "greeter.py"].iter().zip(page.split("```python\n").skip(1))
-    {
-        fs::write(samples.path().join(name), rest.split("```").next().unwrap()).unwrap();
-    }
-    let _greeter = Service::start(
-        python().arg(samples.path().join("greeter.py")).args([&server.url, &bank.did]),
-    );
+    let packages = Packages::new();
+    let _greeter = packages.python_greeter(&server, &bank);
     let observer = async_nats::connect(&server.url).await.unwrap();
     let mut requests = observer.subscribe("greeter.hello").await.unwrap();
     round_trip(&observer).await;

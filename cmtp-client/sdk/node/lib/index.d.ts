@@ -395,7 +395,7 @@ export class Rejected extends CmtpError {
 export class OutcomeUnknown extends CmtpError {}
 /** The connection was closed with `close`. */
 export class Closed extends CmtpError {}
-/** A response or a proof failed verification. */
+/** A response, a proof or a NATS request failed verification. */
 export class VerificationError extends CmtpError {
   /**
    * - `invalid`: it is damaged, or from another node.

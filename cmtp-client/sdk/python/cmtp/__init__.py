@@ -1,6 +1,6 @@
 """A client for CMTP nodes, which sign every response.
 
-Start from `connect`, `cmtp.aio.connect` or `verify`. `cmtp.asgi` and `cmtp.wsgi` are for services.
+Start from `connect`, `cmtp.aio.connect` or `verify`. `cmtp.asgi`, `cmtp.wsgi` and `cmtp.nats` are for services.
 """
 
 import importlib
@@ -57,16 +57,17 @@ __all__ = [
     "aio",
     "asgi",
     "connect",
+    "nats",
     "proof_of",
     "verify",
     "wsgi",
 ]
 
 if TYPE_CHECKING:
-    from . import aio, asgi, wsgi
+    from . import aio, asgi, nats, wsgi
 else:
 
     def __getattr__(name: str) -> ModuleType:
-        if name in ("aio", "asgi", "wsgi"):
+        if name in ("aio", "asgi", "nats", "wsgi"):
             return importlib.import_module(f"{__name__}.{name}")
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -46,7 +46,7 @@ class OutcomeUnknown(CmtpError):
 
 
 class VerificationError(CmtpError):
-    """A proof or a response failed verification."""
+    """A proof, a response or a NATS request failed verification."""
 
     reason: str = "invalid"
     """`invalid`, `not-authentic`, or `mismatch` for the response to another request."""
