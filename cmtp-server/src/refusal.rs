@@ -119,6 +119,13 @@ pub(crate) fn deadline_exceeded() -> Refusal {
     Refusal::new(Status::DEADLINE_EXCEEDED, "the service did not respond in time")
 }
 
+/// Returns the error for a response whose headers do not fit in a layer.
+pub(crate) fn headers_too_large() -> Refusal {
+    Refusal::bad_response(
+        "the response's headers exceed the size of a layer: about 110 headers, or 60 KiB",
+    )
+}
+
 /// Returns the error for a request body above its route's limit of `max` bytes.
 pub(crate) fn upload_too_large(max: u64) -> Refusal {
     let detail =

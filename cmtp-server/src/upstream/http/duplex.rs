@@ -14,7 +14,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use crate::config::{ApiSettings, StoreMax};
 use crate::refusal::{Refusal, upload_too_large};
 use crate::service::input::{DuplexKind, DuplexSettings};
-use crate::upstream::http::request::bad;
+use crate::upstream::fields::bad;
 use crate::upstream::http::upload::StreamedBody;
 
 /// The duplex calls that a route takes.

@@ -7,7 +7,7 @@ use hyper::header::{AUTHORIZATION, COOKIE, HeaderMap};
 
 use crate::access::issuers::Issuers;
 use crate::refusal::Refusal;
-use crate::upstream::http::request::bad;
+use crate::upstream::fields::bad;
 
 /// [HTP-47] Rejects a token in the part of a request that the provider would get and the journal would store.
 pub(crate) fn check_no_token(origin: &Layer, issuers: &Issuers) -> Result<(), Refusal> {

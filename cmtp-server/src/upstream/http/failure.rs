@@ -3,10 +3,11 @@
 use std::error::Error;
 use std::io;
 
+use cmtp_codec::http::HeadersTooLarge;
 use h2::Reason;
 use hyper::StatusCode;
 
-use crate::refusal::{Refusal, deadline_exceeded};
+use crate::refusal::{Refusal, deadline_exceeded, headers_too_large};
 use crate::upstream::http::tls;
 
 /// The reason that there is no response to forward.
@@ -83,9 +84,7 @@ impl HttpFailure {
             Self::Lost if is_read => wait(LOST),
             Self::Truncated if is_read => wait(TRUNCATED),
             Self::Lost => unusable(LOST),
-            Self::HeadersTooLarge => unusable(
-                "the response's headers exceed the size of a layer: about 110 headers, or 60 KiB",
-            ),
+            Self::HeadersTooLarge => headers_too_large(),
             Self::TimedOut => deadline_exceeded(),
             Self::NotHttp => unusable(
                 "the upstream's response is not valid HTTP; if it speaks only HTTP/2, its route needs http2 = true",
@@ -107,6 +106,12 @@ impl HttpFailure {
             )),
             Self::InvalidStatus => unusable("the service's status is not a valid HTTP status"),
         }
+    }
+}
+
+impl From<HeadersTooLarge> for HttpFailure {
+    fn from(_: HeadersTooLarge) -> Self {
+        Self::HeadersTooLarge
     }
 }
 

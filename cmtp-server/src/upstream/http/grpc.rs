@@ -10,11 +10,10 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::refusal::{Refusal, deadline_exceeded};
-use crate::upstream::http::failure::HttpFailure;
-use crate::upstream::http::headers::HeaderFilter;
-use crate::upstream::http::request::bad;
-use crate::upstream::http::response::ServiceError;
+use crate::refusal::{Refusal, deadline_exceeded, headers_too_large};
+use crate::upstream::fields::bad;
+use crate::upstream::headers::HeaderFilter;
+use crate::upstream::service_error::ServiceError;
 
 /// The gRPC part of a request.
 #[derive(Clone, Copy)]
@@ -78,9 +77,7 @@ pub(super) fn end_stream(
     success: oneshot::Sender<Vec<Field>>,
 ) -> Result<(), Refusal> {
     let mut passed = Headers::default();
-    filter
-        .trailers(trailers, &mut passed)
-        .map_err(|failure: HttpFailure| failure.refusal(false))?;
+    filter.trailers(trailers, &mut passed).map_err(|_header| headers_too_large())?;
     match error_in(trailers) {
         Some(error) => Err(error.refusal(passed.fields, None)?),
         None => {

@@ -14,10 +14,11 @@ use hyper::header::HeaderMap;
 use crate::refusal::Refusal;
 use crate::service::Reply;
 use crate::service::plan::BodyCheck;
+use crate::upstream::fields::bad;
 pub(super) use crate::upstream::http::mcp::session::SessionKey;
 use crate::upstream::http::mcp::session::{Owner, SESSION};
 use crate::upstream::http::mcp::turn::Turn;
-use crate::upstream::http::request::{RequestLine, bad};
+use crate::upstream::http::request::RequestLine;
 
 /// [MCP-6] The comparison of a request with the path and the form that its caller has given it.
 pub(super) struct McpCheck {

@@ -80,7 +80,7 @@ impl UpstreamMetrics {
         }
     }
 
-    pub(super) fn skipped_values(&self, api: &str, reason: &str) -> Counter {
+    pub(crate) fn skipped_values(&self, api: &str, reason: &str) -> Counter {
         self.skipped_values
             .get_or_create_owned(&vec![("api", api.to_owned()), ("reason", reason.to_owned())])
     }

@@ -10,7 +10,7 @@ use hyper::header::{HeaderMap, HeaderName};
 pub(super) use self::body::BodySearch;
 use self::parameter::is_in_form;
 use crate::refusal::Refusal;
-use crate::upstream::http::request::bad;
+use crate::upstream::fields::bad;
 
 /// [HTP-19] Rejects a header by which a service might replace the path or, if `is_method_fixed`,
 /// the method.

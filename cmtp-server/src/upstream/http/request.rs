@@ -1,11 +1,12 @@
 //! Mapping of a CMTP request to an HTTP method, path and query, as a target route does it.
 
-use cmtp_codec::{Field, Fqmn, Layer, Pattern};
-use cmtp_spec::{FieldClass, FieldIndex, Status, binding, remedies};
+use cmtp_codec::{Fqmn, Layer, Pattern};
+use cmtp_spec::{FieldIndex, Status, binding, remedies};
 use hyper::{Method, Uri};
 
 use crate::config::{HttpRoute, is_read};
 use crate::refusal::Refusal;
+use crate::upstream::fields::{bad, literal};
 
 /// Maps the requests of one route to HTTP.
 pub(super) struct RequestMapper {
@@ -125,30 +126,10 @@ impl RequestMapper {
     }
 }
 
-/// [HTP-1] Returns the value of a literal field, which must appear at most once and in its default
-/// class (public or private).
-pub(super) fn literal<'a>(origin: &'a Layer, name: &str) -> Result<Option<&'a str>, Refusal> {
-    let has_name = |field: &&Field| field.name.is(name);
-    let mut fields = origin.fields().filter(has_name);
-    let Some(field) = fields.next() else { return Ok(None) };
-    let is_public = origin.public.iter().any(|field| has_name(&field));
-    if fields.next().is_some() || is_public != (field.name.default_class() == FieldClass::Public) {
-        return Err(bad(format!(
-            "{name} must appear only once, http-method among the public fields and the others \
-             among the private ones"
-        )));
-    }
-    std::str::from_utf8(&field.value).map(Some).map_err(|_bytes| bad(format!("{name} is not text")))
-}
-
-pub(super) fn bad(detail: impl Into<String>) -> Refusal {
-    Refusal::bad_request(detail).without_effect()
-}
-
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
-    use cmtp_codec::{PublicKey, Salt};
+    use cmtp_codec::{Field, PublicKey, Salt};
     use cmtp_spec::Step;
 
     use super::*;

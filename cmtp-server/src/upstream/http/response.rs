@@ -1,33 +1,33 @@
 //! Conversion of an HTTP response to a CMTP reply.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cmtp_base::entropy;
 use cmtp_codec::Field;
 use cmtp_codec::http::Headers;
-use cmtp_spec::{Remedy, Status, binding, remedies};
+use cmtp_spec::{Status, binding};
 use hyper::body::Body;
-use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, RETRY_AFTER, TRANSFER_ENCODING};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, TRANSFER_ENCODING};
 use hyper::http::response::Parts;
 use hyper::{Method, StatusCode};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::refusal::{Refusal, ServiceResponse};
+use crate::refusal::{Refusal, headers_too_large};
 use crate::service::Reply;
 use crate::service::plan::Extras;
 use crate::share::pool::Portion;
+use crate::upstream::api::Api;
+use crate::upstream::headers::HeaderFilter;
 use crate::upstream::http::body::{BodyReader, ResponseBody};
 use crate::upstream::http::connections::HttpExchange;
 use crate::upstream::http::echo::SentSecrets;
 use crate::upstream::http::failure::HttpFailure;
-use crate::upstream::http::headers::HeaderFilter;
-use crate::upstream::http::identified::UserHeader;
 use crate::upstream::http::location::{RouteBase, linked_bases};
 use crate::upstream::http::request::RequestLine;
-use crate::upstream::http::values::ValueFields;
 use crate::upstream::http::{external, grpc};
+use crate::upstream::service_error::{ErrorResponse, ServiceError};
 
 /// Reads the responses of one route.
 pub(super) struct ResponseReader {
@@ -40,9 +40,7 @@ pub(super) struct ResponseReader {
     pub(super) is_external: bool,
     /// The credentials that an external service gets.
     pub(super) sent: SentSecrets,
-    /// Set if the service checks its own credentials.
-    pub(super) user: Option<UserHeader>,
-    pub(super) values: Option<ValueFields>,
+    pub(super) api: Option<Arc<Api>>,
 }
 
 /// The parts of a request that affect how its response is read.
@@ -64,13 +62,6 @@ pub(super) struct RequestInfo<'a> {
     pub(super) deadline: Instant,
 }
 
-/// An error status of the service itself.
-pub(super) struct ServiceError {
-    pub(super) status: Status,
-    /// The status in the service's own terms.
-    pub(super) text: String,
-}
-
 impl ResponseReader {
     /// Reads a response to its end, or until it turns out to be a stream.
     pub(super) async fn read(
@@ -81,6 +72,7 @@ impl ResponseReader {
         extras: &mut Extras,
     ) -> Result<Reply, Refusal> {
         let failed = |failure: HttpFailure| failure.refusal(!request.is_write);
+        let too_large = |_header| headers_too_large();
         let (mut head, body) = response.into_parts();
         let mut headers = self.headers(&mut head, lease.origin(), request).map_err(failed)?;
         let status = Status(head.status.as_u16());
@@ -90,7 +82,7 @@ impl ResponseReader {
         let may_stream = error.is_none() && (!request.is_write || request.has_path);
         let has_length = body.size_hint().exact().is_some();
         // A stream has no values, so a slow JSON body gets as much time as one with a length.
-        let awaits_values = self.values.is_some()
+        let awaits_values = self.api.as_ref().is_some_and(|api| !api.settings.listed.is_empty())
             && request.has_path
             && has_type(&head.headers, "application/json");
         let stream_at = request.stream_at(has_length || awaits_values).filter(|_| may_stream);
@@ -110,20 +102,24 @@ impl ResponseReader {
             && let Some(length) = head.headers.get(CONTENT_LENGTH)
         {
             let pushed = headers.push(CONTENT_LENGTH.as_str(), length.as_bytes());
-            pushed.map_err(|_too_large| failed(HttpFailure::HeadersTooLarge))?;
+            pushed.map_err(too_large)?;
         }
         if request.is_grpc
             && let Ok(ResponseBody::Complete { data, trailers }) = &mut body
         {
             self.sent.remove_from(trailers);
-            self.filter.trailers(trailers, &mut headers).map_err(failed)?;
-            self.filter.secret_trailers(trailers, &mut headers).map_err(failed)?;
+            self.filter.trailers(trailers, &mut headers).map_err(too_large)?;
+            self.filter.secret_trailers(trailers, &mut headers).map_err(too_large)?;
             let is_trailers_only = data.is_empty() && trailers.is_empty();
             let last = if is_trailers_only { &head.headers } else { &*trailers };
             error = error.or_else(|| grpc::error_in(last));
         }
-        if let (Some(values), Ok(body), false) = (&self.values, &body, request.is_grpc) {
-            values.add(&head, body, &mut headers);
+        if let (Some(api), Ok(body), false) = (&self.api, &body, request.is_grpc) {
+            let whole = match body {
+                ResponseBody::Complete { data, .. } => Some(&data[..]),
+                ResponseBody::Stream(..) => None,
+            };
+            api.add_values(status, &head.headers, whole, &mut headers);
         }
         let Headers { mut fields, secrets, .. } = headers;
         fields.extend((!secrets.is_empty()).then(|| secrets.field()));
@@ -210,17 +206,16 @@ impl ResponseReader {
         request: RequestInfo<'_>,
     ) -> Vec<Field> {
         let upstream = self.is_external.then(|| external::upstream_field(origin)).flatten();
-        let user = self.user.as_ref().filter(|_| request.is_of_listener);
-        let user = user.and_then(|it| it.field(headers));
+        let user = self.api.as_ref().and_then(|it| it.named_user(headers, request.is_of_listener));
         upstream.into_iter().chain(request.replaced.cloned()).chain(user).collect()
     }
 
-    /// [HTP-10] Converts the service's error response. Its status passes even if its body cannot.
+    /// [HTP-10] Converts the service's error response.
     fn refusal(
         &self,
-        mut error: ServiceError,
+        error: ServiceError,
         head: &Parts,
-        mut fields: Vec<Field>,
+        fields: Vec<Field>,
         body: Result<Bytes, HttpFailure>,
         request: RequestInfo<'_>,
     ) -> Result<Refusal, Refusal> {
@@ -232,41 +227,10 @@ impl ResponseReader {
             Err(HttpFailure::TooLarge) => Err(format!("exceeds {} bytes", self.body_max)),
             Err(_truncated) => Err("was truncated".to_owned()),
         };
-        if let Err(cause) = &body {
-            error.text = format!("{}; its body {cause} and is omitted", error.text);
-            fields.retain(|field| !field.name.as_str().starts_with("content-"));
-        }
-        let wait = head.headers.get(RETRY_AFTER).and_then(|wait| wait.to_str().ok()?.parse().ok());
         // [HTP-27] A call may be cancelled at any point.
         let is_cancelled = request.is_grpc && error.status.0 == 499;
-        let no_effect = request.is_write
-            && error.status.0 < 500
-            && !is_cancelled
-            && self.refusals_have_no_effect;
-        let refusal = error.refusal(fields, body.ok().filter(|body| !body.is_empty()))?;
-        Ok(Refusal { retry_after: wait, no_effect, ..refusal })
-    }
-}
-
-impl ServiceError {
-    /// Returns the rejection that carries the service's fields and body.
-    pub(super) fn refusal(
-        self,
-        fields: Vec<Field>,
-        body: Option<Bytes>,
-    ) -> Result<Refusal, Refusal> {
-        let salt = || {
-            let none = |_no_entropy| Refusal::internal("cannot generate random numbers");
-            entropy::salt().map_err(none)
-        };
-        let fields = fields.into_iter().map(|field| Ok((salt()?, field)));
-        let fields = fields.collect::<Result<_, Refusal>>()?;
-        let body = body.map(|body| Ok::<_, Refusal>((salt()?, body))).transpose()?;
-        let detail = format!("{}{}", binding::HTTP_SERVICE_ERROR, self.text);
-        Ok(Refusal {
-            service_response: Some(Box::new(ServiceResponse { fields, body })),
-            ..Refusal::new(self.status, detail).with_remedy(remedy(self.status.0))
-        })
+        let is_harmless = request.is_write && !is_cancelled && self.refusals_have_no_effect;
+        error.with_response(ErrorResponse { headers: &head.headers, fields, body, is_harmless })
     }
 }
 
@@ -281,17 +245,6 @@ impl RequestInfo<'_> {
         // A response that has begun must not miss the deadline while it is buffered.
         let latest = self.deadline.checked_sub(STREAM_SOON).unwrap_or(self.deadline);
         Some(latest.min(Instant::now() + wait))
-    }
-}
-
-/// Returns the remedy for a service's status, which differs from that of the node's own status with
-/// the same code.
-const fn remedy(status: u16) -> Remedy {
-    match status {
-        401 | 403 | 407 => remedies::ASK_ACCESS,
-        408 | 425 | 429 | 503 => remedies::WAIT,
-        400..500 => remedies::FIX_REQUEST,
-        _ => remedies::ASK_OPERATOR,
     }
 }
 

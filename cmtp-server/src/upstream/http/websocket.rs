@@ -16,14 +16,14 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::refusal::Refusal;
+use crate::refusal::{Refusal, headers_too_large};
 use crate::service::Reply;
 use crate::service::input::Input;
 use crate::service::plan::Extras;
+use crate::upstream::fields::bad;
+use crate::upstream::headers::HeaderFilter;
 use crate::upstream::http::connections::HttpExchange;
 use crate::upstream::http::failure::HttpFailure;
-use crate::upstream::http::headers::HeaderFilter;
-use crate::upstream::http::request::bad;
 
 /// A handshake that has not been answered.
 pub(super) struct Handshake {
@@ -51,7 +51,7 @@ impl Handshake {
 
     /// Checks a response with status 101, and connects `input` and the reply's stream to the service.
     pub(super) async fn open(
-        self,
+        &self,
         HttpExchange { mut response, lease }: HttpExchange,
         input: Input,
         filter: &HeaderFilter,
@@ -67,7 +67,7 @@ impl Handshake {
                 "the service's 101 lacks `Upgrade: websocket` or the right Sec-WebSocket-Accept";
             return Err(Refusal::bad_response(detail));
         }
-        let passed = filter.response(headers, true).map_err(|failure| failure.refusal(false))?;
+        let passed = filter.response(headers, true).map_err(|_header| headers_too_large())?;
         let upgraded = hyper::upgrade::on(&mut response).await;
         let upgraded = upgraded.map_err(|_closed| HttpFailure::Lost.refusal(false))?;
         let (reader, writer) = tokio::io::split(TokioIo::new(upgraded));

@@ -11,7 +11,7 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
-use crate::upstream::http::request::bad;
+use crate::upstream::fields::bad;
 
 /// The key that binds the sessions of one route to their owners.
 pub(in crate::upstream::http) struct SessionKey(hmac::Key);

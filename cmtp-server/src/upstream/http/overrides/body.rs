@@ -13,7 +13,7 @@ use super::multipart::Delimiter;
 use super::parameter::{is_in_form, is_in_json};
 use crate::refusal::Refusal;
 use crate::service::plan::BodyCheck;
-use crate::upstream::http::request::bad;
+use crate::upstream::fields::bad;
 
 /// [HTP-19] The search of one request's body for the parameter `_method`.
 pub(in crate::upstream::http) struct BodySearch {

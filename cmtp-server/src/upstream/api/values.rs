@@ -5,13 +5,11 @@ use cmtp_codec::Field;
 use cmtp_codec::http::Headers;
 use cmtp_codec::values::{Found, Opening, Pointer, Value, amount_units, find, may_have_values};
 use cmtp_spec::{Status, limits};
-use hyper::header::CONTENT_ENCODING;
-use hyper::http::response::Parts;
+use hyper::header::{CONTENT_ENCODING, HeaderMap};
 use prometheus_client::metrics::counter::Counter;
 
 use crate::config::ListedValues;
-use crate::upstream::http::body::ResponseBody;
-use crate::upstream::http::metrics::UpstreamMetrics;
+use crate::upstream::http::UpstreamMetrics;
 
 /// Copies the values of one route into its responses.
 pub(super) struct ValueFields {
@@ -43,14 +41,20 @@ impl ValueFields {
     }
 
     /// [CLM-1] Adds the fields of a response to `headers`. The response passes without those that it can't have.
-    pub(super) fn add(&self, head: &Parts, body: &ResponseBody, headers: &mut Headers) {
+    pub(super) fn add(
+        &self,
+        status: Status,
+        head: &HeaderMap,
+        body: Option<&[u8]>,
+        headers: &mut Headers,
+    ) {
         let ListedValues { values, amounts, .. } = &self.listed;
         let pointers = Vec::from_iter(amounts.iter().chain(values));
-        let is_plain = head.headers.get_all(CONTENT_ENCODING).iter().all(|it| it == "identity");
+        let is_plain = head.get_all(CONTENT_ENCODING).iter().all(|it| it == "identity");
         let found = match body {
-            _ if !may_have_values(Status(head.status.as_u16())) => return,
-            ResponseBody::Complete { data, .. } if data.is_empty() => return,
-            ResponseBody::Complete { data, .. } if is_plain => find(data, &pointers),
+            _ if !may_have_values(status) => return,
+            Some([]) => return,
+            Some(data) if is_plain => find(data, &pointers),
             _ => None,
         };
         for (position, pointer) in pointers.into_iter().enumerate() {

@@ -1,4 +1,4 @@
-//! The header `traceparent` of a request to an HTTP service.
+//! The header `traceparent` of a request to a service.
 
 use cmtp_client::door::TraceParent;
 use hyper::header::{HeaderMap, HeaderValue};

@@ -1,17 +1,19 @@
 //! Filtering of headers between caller and service.
 
+use std::collections::BTreeSet;
+
 use bytes::BytesMut;
 use cmtp_codec::http::{
-    Headers, Secrets, header_name, is_dropped, is_listed_not_secret, is_reserved, is_secret,
-    is_signature,
+    Headers, HeadersTooLarge, Secrets, header_name, is_dropped, is_listed_not_secret, is_reserved,
+    is_secret, is_signature,
 };
 use cmtp_codec::{Field, Layer};
 use cmtp_spec::{FieldIndex, binding};
 use hyper::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue};
 
+use crate::config::ApiSettings;
 use crate::refusal::Refusal;
-use crate::upstream::http::failure::HttpFailure;
-use crate::upstream::http::request::{bad, literal};
+use crate::upstream::fields::{bad, literal};
 
 /// The headers that a route forwards.
 #[derive(Clone)]
@@ -49,6 +51,22 @@ impl ValueBuffer {
 }
 
 impl HeaderFilter {
+    /// Returns the filter of an API whose route lists `trusted` under `headers`.
+    pub(super) fn of_api(api: &ApiSettings, trusted: Vec<String>, is_signed: bool) -> Self {
+        Self::Api {
+            secrets: api.secrets.clone(),
+            not_secret: api.not_secret.clone(),
+            trusted,
+            is_signed,
+            passes_key: api.idempotency_key.passes(true),
+        }
+    }
+
+    /// [HTP-13] Returns whether the secret headers of the response to `origin` travel outside its layer.
+    pub(super) fn hides_secrets(&self, origin: &Layer) -> bool {
+        matches!(self, Self::Api { .. }) || origin.literal(binding::HTTP_SECRETS).is_some()
+    }
+
     /// Converts a request's fields and secrets to headers.
     pub(super) fn request(&self, origin: &Layer, secrets: &Secrets) -> Result<HeaderMap, Refusal> {
         self.check_secrets(origin, secrets)?;
@@ -97,7 +115,7 @@ impl HeaderFilter {
         &self,
         headers: &HeaderMap,
         hides_secrets: bool,
-    ) -> Result<Headers, HttpFailure> {
+    ) -> Result<Headers, HeadersTooLarge> {
         let named = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
         let named = named.flat_map(|value| value.split(',')).map(str::trim);
         // That header is reserved, and most servers name nothing else.
@@ -122,7 +140,7 @@ impl HeaderFilter {
                 true => passed.push_secret(name, value),
                 false => passed.push(name, value),
             };
-            pushed.map_err(|_too_large| HttpFailure::HeadersTooLarge)?;
+            pushed?;
         }
         Ok(passed)
     }
@@ -133,14 +151,13 @@ impl HeaderFilter {
         &self,
         trailers: &HeaderMap,
         passed: &mut Headers,
-    ) -> Result<(), HttpFailure> {
+    ) -> Result<(), HeadersTooLarge> {
         let secret = trailers.keys().map(HeaderName::as_str).filter(|name| self.is_secret(name));
         let dropped = secret.collect::<Vec<_>>().join(", ");
         let all = trailers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
         all.filter(|(name, _)| !is_reserved(name) && !self.is_secret(name))
             .chain((!dropped.is_empty()).then_some(("cmtp-dropped", dropped.as_bytes())))
             .try_for_each(|(name, value)| passed.push_trailer(name, value))
-            .map_err(|_too_large| HttpFailure::HeadersTooLarge)
     }
 
     /// [HTP-26] Adds the secret trailers of a complete response to its secrets.
@@ -148,13 +165,13 @@ impl HeaderFilter {
         &self,
         trailers: &HeaderMap,
         passed: &mut Headers,
-    ) -> Result<(), HttpFailure> {
+    ) -> Result<(), HeadersTooLarge> {
         let all = trailers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
-        all.filter(|(name, _)| !is_reserved(name) && self.is_secret(name))
-            .try_for_each(|(name, value)| {
+        all.filter(|(name, _)| !is_reserved(name) && self.is_secret(name)).try_for_each(
+            |(name, value)| {
                 passed.push_secret(&format!("{}{name}", binding::SECRET_TRAILER_PREFIX), value)
-            })
-            .map_err(|_too_large| HttpFailure::HeadersTooLarge)
+            },
+        )
     }
 
     /// Returns the header that a field of an origin becomes, if any.
@@ -217,6 +234,19 @@ impl HeaderFilter {
     }
 }
 
+/// [HTP-51] Returns the field that names the caller's headers that the service does not get, if there are any.
+pub(super) fn replaced_field<'a>(
+    names: impl Iterator<Item = &'a str>,
+) -> Result<Option<Field>, Refusal> {
+    let list = Vec::from_iter(BTreeSet::from_iter(names)).join(",");
+    if list.len() > REPLACED_MAX {
+        return Err(bad("the request has too many headers that this route would remove"));
+    }
+    Ok(Field::new(binding::REPLACED_FIELD, list).ok().filter(|it| !it.value.is_empty()))
+}
+
+/// The maximum length of the field `cmtp-replaced`.
+const REPLACED_MAX: usize = 1024;
 /// Enough for the node's own headers.
 const VALUES_CAPACITY: usize = 512;
 /// The fields of an origin that chapters 26, 33 and 35 define.

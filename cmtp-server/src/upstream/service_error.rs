@@ -1,0 +1,75 @@
+//! [HTP-10] [NAT-4] A service's own error, which is recorded in the same way for every transport.
+
+use bytes::Bytes;
+use cmtp_base::entropy;
+use cmtp_codec::Field;
+use cmtp_spec::{Remedy, Status, binding, remedies};
+use hyper::header::{HeaderMap, RETRY_AFTER};
+
+use crate::refusal::{Refusal, ServiceResponse};
+
+/// An error status of the service itself.
+pub(super) struct ServiceError {
+    pub(super) status: Status,
+    /// The status in the service's own terms.
+    pub(super) text: String,
+}
+
+/// The complete response that has an error status.
+pub(super) struct ErrorResponse<'a> {
+    pub(super) headers: &'a HeaderMap,
+    /// The headers that pass.
+    pub(super) fields: Vec<Field>,
+    /// The body, or the reason that it is omitted, such as "was truncated".
+    pub(super) body: Result<Bytes, String>,
+    /// Whether a status below 500 means that a write had no effect.
+    pub(super) is_harmless: bool,
+}
+
+impl ServiceError {
+    /// Returns the rejection for a complete response. Its status passes even if its body cannot.
+    pub(super) fn with_response(
+        mut self,
+        ErrorResponse { headers, mut fields, body, is_harmless }: ErrorResponse<'_>,
+    ) -> Result<Refusal, Refusal> {
+        if let Err(cause) = &body {
+            self.text = format!("{}; its body {cause} and is omitted", self.text);
+            fields.retain(|field| !field.name.as_str().starts_with("content-"));
+        }
+        let retry_after = headers.get(RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());
+        let no_effect = is_harmless && self.status.0 < 500;
+        let refusal = self.refusal(fields, body.ok().filter(|body| !body.is_empty()))?;
+        Ok(Refusal { retry_after, no_effect, ..refusal })
+    }
+
+    /// Returns the rejection that carries the service's fields and body.
+    pub(super) fn refusal(
+        self,
+        fields: Vec<Field>,
+        body: Option<Bytes>,
+    ) -> Result<Refusal, Refusal> {
+        let salt = || {
+            let none = |_no_entropy| Refusal::internal("cannot generate random numbers");
+            entropy::salt().map_err(none)
+        };
+        let fields = fields.into_iter().map(|field| Ok((salt()?, field)));
+        let fields = fields.collect::<Result<_, Refusal>>()?;
+        let body = body.map(|body| Ok::<_, Refusal>((salt()?, body))).transpose()?;
+        let detail = format!("{}{}", binding::HTTP_SERVICE_ERROR, self.text);
+        Ok(Refusal {
+            service_response: Some(Box::new(ServiceResponse { fields, body })),
+            ..Refusal::new(self.status, detail).with_remedy(remedy(self.status.0))
+        })
+    }
+}
+
+/// Returns the remedy for a service's status, which differs from that of the node's own status with
+/// the same code.
+const fn remedy(status: u16) -> Remedy {
+    match status {
+        401 | 403 | 407 => remedies::ASK_ACCESS,
+        408 | 425 | 429 | 503 => remedies::WAIT,
+        400..500 => remedies::FIX_REQUEST,
+        _ => remedies::ASK_OPERATOR,
+    }
+}
