@@ -37,6 +37,13 @@ https_released() {
     CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" cargo test --workspace --test all --locked -- api::https::start:: api::https::console:: api::https::api_auth:: api::https::external:: api::duplex::upgrade:: claims:: --ignored
 }
 
+long_suite nats-released "the cmtp of the last release without NATS APIs calls one, and verifies and audits its proofs"
+nats_released() {
+    tests/install python released-console
+    cargo build --profile test --workspace --locked --bins --test all
+    CMTP_RELEASED="$CARGO_TARGET_DIR/released-console/debug" cargo test --workspace --test all --locked -- api::https::transports:: --ignored
+}
+
 long_suite https-proxies "HTTP clients get proofs with Squid as the only way out, and through nginx, HAProxy and Varnish; as root"
 https_proxies() {
     tests/install parity javascript https-proxies released

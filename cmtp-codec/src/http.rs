@@ -61,8 +61,8 @@ pub fn is_supported_method(method: &str) -> bool {
     is_word && (1..=20).contains(&method.len()) && !["CONNECT", "TRACE"].contains(&method)
 }
 
-/// Returns whether the error in `layer` is an HTTP service's own, and not the node's report of a
-/// failure (`[HTP-10]`).
+/// Returns whether the error in `layer` is that of an HTTP or plain NATS service, and not the node's
+/// report of a failure (`[HTP-10]`, `[NAT-4]`).
 pub fn is_service_error(layer: &Layer) -> bool {
     let detail = layer.text(FieldIndex::DETAIL).unwrap_or_default();
     matches!(layer.step, Step::SERVE | Step::SEGMENT)

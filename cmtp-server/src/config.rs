@@ -18,6 +18,7 @@ mod journal;
 mod limit_rule;
 mod log;
 mod mcp;
+mod nats_route;
 mod paths;
 mod peers;
 mod retention;
@@ -68,6 +69,7 @@ use crate::config::journal::{JournalSettings, JournalTable};
 pub(crate) use crate::config::limit_rule::LimitRule;
 use crate::config::log::LogTable;
 pub use crate::config::log::{LogSettings, WitnessSettings};
+pub use crate::config::nats_route::NatsRoute;
 pub(crate) use crate::config::paths::DOORS;
 use crate::config::paths::POLICIES;
 pub(crate) use crate::config::paths::{CERTIFICATES, CLUSTER, INDEX, SUMMARIES};
@@ -402,6 +404,7 @@ impl Config {
         self.check_console()?;
         self.check_https()?;
         self.check_limit_rules()?;
+        self.check_nats_prefixes()?;
         if self.fleet.is_some() && self.archive.is_none() {
             return Err(ConfigError::FleetArchive);
         }

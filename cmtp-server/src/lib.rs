@@ -78,8 +78,8 @@ pub use crate::config::{
     ArchiveSettings, AuditSettings, Binding, Bus, Config, ConfigError, ConsoleSettings,
     Destination, ExportSettings, FleetSettings, HttpRoute, HttpRouteError, HttpsSettings, IrmaId,
     IrmaSettings, IssuerAlgorithm, IssuerOptions, IssuerSettings, IssuerSettingsError, KeySource,
-    LogSettings, PeersError, ProxyNetwork, RetentionSettings, RouteConfig, SessionSettings,
-    StateSettings, TimestampSettings, WebOrigin, WebOriginError, WitnessSettings,
+    LogSettings, NatsRoute, PeersError, ProxyNetwork, RetentionSettings, RouteConfig,
+    SessionSettings, StateSettings, TimestampSettings, WebOrigin, WebOriginError, WitnessSettings,
 };
 pub use crate::limits::{LimitError, Limits};
 pub use crate::listeners::monitoring::Http;

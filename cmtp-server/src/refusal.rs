@@ -153,7 +153,7 @@ pub(crate) fn mark_cut_write(segment: Layer, cause: &str) -> (Layer, EntryFlags)
 /// [ADM-11] Removes the middle of a detail that is too long for its field.
 ///
 /// A detail may quote the caller, and its last words give the cause.
-fn shortened(detail: &str) -> String {
+pub(crate) fn shortened(detail: &str) -> String {
     if detail.len() as u64 <= limits::FIELD_VALUE_MAX {
         return detail.to_owned();
     }

@@ -20,13 +20,12 @@ use crate::builtin::evidence::proofs::Proofs;
 use crate::builtin::looks::Looks;
 use crate::builtin::state::{State, is_below};
 use crate::config::{
-    ApiSettings, Bus, Config, ConsoleSettings, Destination, HttpRouteError, RouteConfig, StoreMax,
+    Bus, Config, ConsoleSettings, Destination, HttpRouteError, RouteConfig, StoreMax,
     WithheldPaths, api_of, read_spelling, spelled,
 };
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::routes::local::{BuiltIns, Local};
-use crate::service::Service;
 use crate::service::Services;
 use crate::service::adapter::Adapter;
 use crate::service::input::DuplexKind;
@@ -42,13 +41,14 @@ pub(crate) struct Routes {
     /// Differs from that of every other table in this process.
     version: u64,
     upstreams: Vec<Arc<HttpService>>,
+    plain_services: Vec<Arc<nats::Plain>>,
     /// The APIs that have withheld paths.
     withheld: Vec<(ApiName, WithheldPaths)>,
     state: State,
     pub(crate) proofs: Arc<Proofs>,
     pub(crate) metrics: UpstreamMetrics,
     /// One for each route that a cluster member cannot open.
-    pub(crate) warnings: Vec<String>,
+    warnings: Vec<String>,
 }
 
 /// A target pattern and the service that handles it.
@@ -163,6 +163,7 @@ impl Routes {
             table,
             version,
             upstreams,
+            plain_services: Vec::new(),
             withheld: Vec::new(),
             state: local.shared.state.clone(),
             proofs,
@@ -170,7 +171,6 @@ impl Routes {
             warnings,
         };
         for route in &config.routes {
-            let api = if let Destination::Http(http) = route.service() { http.api() } else { None };
             let opened = match all.open_route(route, bus, config, local, keys) {
                 // [CLU-25] The route comes from the journal, and must not keep a member from leading.
                 Err(error) if local.shared.consensus.is_some() => {
@@ -181,12 +181,11 @@ impl Routes {
                     );
                     tracing::error!("{warning}");
                     all.warnings.push(warning);
-                    let role = if api.is_some() { Role::Api } else { Role::Plain };
-                    Route::new(route, config, keys, Endpoint::of(Unopened, role, ""))
+                    Route::new(route, config, keys, Endpoint::of(Unopened, role_of(route), ""))
                 }
                 opened => opened?,
             };
-            let Some(api) = api else {
+            let Some(api) = route.api() else {
                 routes.push(opened);
                 continue;
             };
@@ -215,7 +214,7 @@ impl Routes {
                 Destination::Local(name) if !own.has(name) => {
                     return Err(RouteError::no_service(name, own));
                 }
-                Destination::Nats(_) if config.bus == Bus::Local => {
+                Destination::Nats(_) | Destination::PlainNats(_) if config.bus == Bus::Local => {
                     return Err(RouteError::NoBus { target });
                 }
                 Destination::Http(http) => {
@@ -246,9 +245,22 @@ impl Routes {
         self.upstreams.iter().any(|it| it.is_unusable())
     }
 
-    /// Returns the APIs whose upstreams have all failed, until one responds.
-    pub(crate) fn failing_apis(&self) -> impl Iterator<Item = &ApiSettings> {
-        self.upstreams.iter().filter(|it| it.is_failing()).filter_map(|it| it.api())
+    /// Returns a warning for each route that could not be opened, and for each API whose service is down.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let on_http = self.upstreams.iter().filter(|it| it.is_failing()).filter_map(|it| it.api());
+        let on_nats = self.plain_services.iter().filter_map(|it| it.failing_api());
+        let failing = on_http
+            .chain(on_nats)
+            .map(|api| format!("no upstream of the API {} responds", api.name));
+        self.warnings.iter().cloned().chain(failing).collect()
+    }
+
+    /// Takes the addresses and failures of the same upstreams in the table that a reload replaces.
+    pub(crate) fn inherit(&self, old: &Self) {
+        self.metrics.inherit(&old.metrics);
+        for service in &self.plain_services {
+            old.plain_services.iter().for_each(|it| service.inherit(it));
+        }
     }
 
     pub(crate) const fn withholds(&self) -> bool {
@@ -303,16 +315,20 @@ impl Routes {
             Destination::Local(name) => {
                 local.find(name).ok_or_else(|| RouteError::no_service(name, &local.own))?
             }
-            Destination::Nats(subject) => {
+            Destination::Nats(_) | Destination::PlainNats(_) => {
                 let bus =
                     bus.ok_or_else(|| RouteError::NoBus { target: route.target.to_string() })?;
-                let (bus, body_max) = (bus.for_route(route), config.body_max);
-                let (service, role): (Arc<dyn Service>, _) = if route.actors.is_empty() {
-                    (Arc::new(nats::Plain::new(bus, route, body_max)), Role::Plain)
+                let bus = bus.for_route(route);
+                if route.actors.is_empty() {
+                    let service =
+                        Arc::new(nats::Plain::new(bus, route, config.body_max, &self.metrics));
+                    self.plain_services.push(Arc::clone(&service));
+                    Endpoint::of(service, role_of(route), "")
                 } else {
-                    (Arc::new(nats::Layered::new(bus, route, body_max, keys)), Role::Layered)
-                };
-                Endpoint::of(Adapter { service, subject: subject.clone() }, role, "")
+                    let service = Arc::new(nats::Layered::new(bus, route, config.body_max, keys));
+                    let subject = route.subject().map(str::to_owned);
+                    Endpoint::of(Adapter { service, subject }, Role::Layered, "")
+                }
             }
             Destination::Http(http) => {
                 let invalid = |error| RouteError::Http { target: route.target.to_string(), error };
@@ -320,7 +336,7 @@ impl Routes {
                 let service = Arc::new(service.map_err(invalid)?);
                 service.start_checks();
                 self.upstreams.push(Arc::clone(&service));
-                Endpoint::of(service, if http.api.is_some() { Role::Api } else { Role::Plain }, "")
+                Endpoint::of(service, role_of(route), "")
             }
             // `service` never returns this.
             Destination::ForPeers(_) => Endpoint::of(Unopened, Role::Plain, ""),
@@ -331,8 +347,7 @@ impl Routes {
 
 impl Route {
     fn new(route: &RouteConfig, config: &Config, keys: &NodeKeys, service: Arc<Endpoint>) -> Self {
-        let api =
-            if let Destination::Http(http) = route.service() { http.api.as_ref() } else { None };
+        let api = api_of(route);
         Self {
             pattern: route.target.clone(),
             serves_writes: route.serves_writes,
@@ -402,21 +417,25 @@ impl Route {
     }
 }
 
+fn role_of(route: &RouteConfig) -> Role {
+    if route.api().is_some() { Role::Api } else { Role::Plain }
+}
+
 /// Returns the name of an API route and its withheld paths, if it has any.
 fn api_withheld(route: &RouteConfig) -> Option<(ApiName, WithheldPaths)> {
-    let (_, api) = api_of(route).filter(|(_, api)| !api.withheld.is_empty())?;
+    let api = api_of(route).filter(|api| !api.withheld.is_empty())?;
     Some((api.name.clone(), api.withheld.clone()))
 }
 
 /// [SES-22] Returns the settings that an HTTP gateway needs, if the service is outside the node.
 fn describe(route: &RouteConfig, config: &Config, keys: &NodeKeys) -> Option<RouteDescription> {
-    let (http, api) = match route.service() {
-        Destination::Nats(_) => (false, None),
-        Destination::Http(http) => (true, http.api.as_ref().map(|api| (http, api))),
+    let http = match route.service() {
+        Destination::Nats(_) | Destination::PlainNats(_) => None,
+        Destination::Http(http) => Some(http),
         _ => return None,
     };
-    let api = api.map(|(http, api)| {
-        let is_signed = route.signs || http.secret.is_some();
+    let api = api_of(route).map(|api| {
+        let is_signed = http.is_some_and(|it| route.signs || it.secret.is_some());
         let duplex = api.takes_duplex() && keys.takes_duplex();
         ApiDescription {
             name: api.name.as_str().to_owned(),
@@ -424,22 +443,24 @@ fn describe(route: &RouteConfig, config: &Config, keys: &NodeKeys) -> Option<Rou
             mcp: api.mcp.clone(),
             secrets: api.secrets.clone(),
             not_secret: api.not_secret.clone(),
-            grpc: true,
-            address: api.passes_address || http.upstreams.is_sticky,
+            grpc: http.is_some(),
+            address: api.passes_address || http.is_some_and(|it| it.upstreams.is_sticky),
             cancel: Some(!api.finishes_writes),
             cors: api.handles_cors,
             signatures: !is_signed,
             duplex,
-            uploads: duplex && !is_signed && http.takes_uploads(),
-            searches: !http.methods.is_empty(),
+            uploads: duplex && !is_signed && http.is_some_and(|it| it.takes_uploads()),
+            searches: http.is_some_and(|it| !it.methods.is_empty()),
             store_max: StoreMax::bytes(api.store_max, config.body_max).min(VARINT_MAX),
             needs_upgrade: api.takes_duplex() && !keys.takes_duplex(),
         }
     });
     Some(RouteDescription {
         target: spelled(&route.target, route.serves_writes),
-        http,
-        headers: route.headers.clone(),
+        // [NAT-34] Gateways call every API in the same way.
+        http: http.is_some() || api.is_some(),
+        plain_nats: http.is_none() && route.actors.is_empty(),
+        headers: route.lower_case_headers(),
         timeout_ms: u64::try_from(route.timeout.as_millis()).unwrap_or(u64::MAX),
         api,
         door: false,

@@ -1264,8 +1264,14 @@ pub mod binding {
     pub const USER_POLICIES: &str = "user-policies";
     /// Header with the id of a door's user in a request to a service; also the response header and the literal private field of a serve layer with which the service names its own user.
     pub const USER_HEADER: &str = "cmtp-user";
-    /// Start of `detail` if an error status is the HTTP service's own.
+    /// Start of `detail` if an error status is that of an HTTP or plain NATS service.
     pub const HTTP_SERVICE_ERROR: &str = "the service answers ";
+    /// Literal private field of a serve layer: the code of a NATS micro error.
+    pub const SERVICE_ERROR_CODE: &str = "service-error-code";
+    /// Literal private field of a serve layer: the text of a NATS micro error.
+    pub const SERVICE_ERROR_TEXT: &str = "service-error";
+    /// Literal public field of a dispatch layer: the subject of a call to an API on NATS.
+    pub const NATS_SUBJECT: &str = "nats-subject";
     /// Part of `detail` if the node suggests another target.
     pub const DETAIL_SUGGESTION: &str = "did you mean";
     /// End of `detail` if a session does not cover a forwarded target.

@@ -54,7 +54,9 @@ fn cluster_format_1_opens() {
     stdout_of(Command::new("tar").arg("xzf").arg(archive).current_dir(folder.path()));
     let folder = folder.path().join("cluster-1");
     let config = fs::read_to_string(folder.join("cmtpd.toml")).unwrap();
-    let start = |id: &str| Node::start_in(&folder.join(id), &config, &[]);
+    let nats = cmtp_tests::NatsServer::start();
+    let bus = format!("CMTPD_BUS={}", nats.url);
+    let start = |id: &str| Node::start_in(&folder.join(id), &config, &["env", &bus]);
     // All three were killed: member 3 before the last write, and the leader, member 1, after it.
     let (members, home) = ([start("3"), start("2")], Home::new());
     let token = members[0].grant(&home.did, &["--scope", "0xS:**"]);
@@ -80,6 +82,11 @@ fn cluster_format_1_opens() {
     // [TEM-8] A team needs format level 2.
     let add = ["member", "add", "ada", &home.did];
     needs_upgrade(&add);
+    // [NAT-35] An API on NATS needs level 5.
+    let file = folder.join("nats.toml");
+    fs::write(&file, format!("{config}\n[[route]]\napi = 'tea'\nto = 'nats:tea'\n")).unwrap();
+    let apply_route = ["cluster", "apply", "--yes", "--config", file.to_str().unwrap()];
+    needs_upgrade(&apply_route);
     // [CLU-31] Peers need level 3.
     write_peer(first.data(), "bank", &home.did, "", "");
     let apply = ["cluster", "apply", "--yes"];
@@ -87,6 +94,7 @@ fn cluster_format_1_opens() {
     passes(&["cluster", "upgrade"]);
     passes(&add);
     passes(&apply);
+    passes(&apply_route);
 }
 
 #[test]

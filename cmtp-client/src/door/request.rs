@@ -139,6 +139,7 @@ fn passes(name: &str, route: Option<&Route>) -> bool {
         return name == "accept-language";
     };
     let is_listed = route.headers.iter().any(|listed| listed == name);
+    let is_default = name.starts_with("content-") || HTTP_DEFAULTS.contains(&name);
     // Without a prefix, such a name would be taken for one of CMTP's own fields.
     let is_own =
         FieldIndex::from_name(name).and_then(FieldIndex::field).is_some_and(|it| it.is_own());
@@ -146,9 +147,9 @@ fn passes(name: &str, route: Option<&Route>) -> bool {
         _ if is_reserved(name) => false,
         (Some(_), _) => true,
         _ if is_own || name.starts_with("http-") => false,
-        (None, true) => is_listed || name.starts_with("content-") || HTTP_DEFAULTS.contains(&name),
-        // A NATS service has no SECRETS, so the credential would be journalled.
-        (None, false) => is_listed && !is_secret(name, &[]),
+        (None, true) => is_listed || is_default,
+        // A door's client may not know that every subscriber would get its credential.
+        (None, false) => (is_listed || route.plain_nats && is_default) && !is_secret(name, &[]),
     }
 }
 

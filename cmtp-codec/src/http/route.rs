@@ -14,8 +14,11 @@ use crate::pattern::Pattern;
 pub struct RouteDescription {
     /// A pattern, with the opcode to call it with.
     pub target: String,
-    /// Whether the service speaks HTTP.
+    /// Whether the service speaks HTTP, or the route is an API.
     pub http: bool,
+    /// Whether the service is a plain NATS service that takes secret headers. Older nodes do not say.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub plain_nats: bool,
     /// The headers that pass in addition to the default ones.
     pub headers: Vec<String>,
     /// The time that the service has to begin its response.

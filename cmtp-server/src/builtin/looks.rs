@@ -25,6 +25,7 @@ impl Looks {
         RouteDescription {
             target: api.below().to_string(),
             http: true,
+            plain_nats: false,
             headers: Vec::new(),
             timeout_ms,
             api: Some(ApiDescription { name: api.to_string(), ..ApiDescription::default() }),

@@ -27,7 +27,7 @@ use crate::node::keys::CHECKPOINT_WAIT;
 use crate::node::replica::Replica;
 use crate::node_keys::NodeKeys;
 use crate::storage::cluster::message::{decode, decode_response, encode, encode_response};
-use crate::storage::cluster::{DUPLEX_LEVEL, MemberId, Peer};
+use crate::storage::cluster::{DUPLEX_LEVEL, MemberId, NATS_LEVEL, Peer};
 
 /// A control request. Each variant names the type of its response.
 #[derive(Serialize, Deserialize)]
@@ -206,6 +206,12 @@ impl MemberState {
                 if settings.peers.is_some() && !self.consensus.status().allows_peers() {
                     return Err(io::Error::other(ClusterError::PeersNeedUpgrade));
                 }
+                // [NAT-35] An older member could not lead, and one that is down has not been asked.
+                let config =
+                    self.standby.local.with_shared(&settings.config).map_err(io::Error::other)?;
+                if config.needs_nats_level() && !self.consensus.status().allows(NATS_LEVEL) {
+                    return Err(io::Error::other(NATS_NEEDS_UPGRADE));
+                }
                 let before = node.pipeline().live();
                 let is_applied = node
                     .apply(&self.standby, &settings, &replaces)
@@ -264,3 +270,4 @@ const NOT_INVITED: &str = "the invitation is no longer valid: it was used or is 
                            leader or the members have changed; run `cmtpd cluster invite` again";
 const NO_SUCCESSOR: &str = "no such voter is reachable and fit to lead; see `cmtpd cluster status`";
 const APPLY_WAIT: Duration = Duration::from_secs(5);
+const NATS_NEEDS_UPGRADE: &str = "a NATS route with `api`, `refusals` or capitals in `headers` needs a newer format of the cluster; install this release on every member, and run `cmtpd cluster upgrade` first";

@@ -1,11 +1,9 @@
-//! API routes, which act as a reverse proxy for a whole HTTP service.
+//! API routes, which serve a whole HTTP or NATS service under one name.
 
 use std::time::Duration;
 
 use cmtp_codec::Fqmn;
-use cmtp_codec::http::{
-    ApiName, ApiPath, McpEndpoint, is_always_secret, is_dropped, is_secret, with_hyphens,
-};
+use cmtp_codec::http::{ApiName, ApiPath, McpEndpoint, is_always_secret, is_secret, with_hyphens};
 use cmtp_spec::{binding, limits};
 use hyper::http::uri::Authority;
 use serde::{Deserialize, Serialize};
@@ -17,7 +15,7 @@ use super::upstream::{HttpServer, To};
 use super::upstream_tls::TlsSettings;
 use super::values::ListedValues;
 use super::withhold::WithheldPaths;
-use super::{Config, ConfigError, Destination, HttpRoute, HttpRouteError, RouteConfig, mcp};
+use super::{Bus, Config, ConfigError, Destination, HttpRoute, HttpRouteError, RouteConfig, mcp};
 
 /// The settings that only an API route has.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -154,12 +152,6 @@ impl ApiSettings {
         };
         let [reads, secrets, hosts] = [&entry.reads, &entry.secrets, &entry.hosts]
             .map(|list| list.clone().unwrap_or_default());
-        if !entry.headers.iter().all(|name| is_dropped(name, &[])) {
-            return invalid(
-                "headers",
-                "an API route passes all headers, except for those such as x-real-ip; list only those",
-            );
-        }
         if !reads.iter().all(|path| is_read_path(path)) {
             let expected =
                 "expected paths such as \"/v1/search\", or prefixes such as \"/v1/search/*\"";
@@ -214,6 +206,16 @@ impl ApiSettings {
             idle_ms: entry.idle_ms,
             is_added: false,
         }))
+    }
+
+    /// Applies the limits of NATS, which has no streams and cannot cancel a request.
+    pub(super) fn on_nats(self) -> Self {
+        Self {
+            duplex: Some(false),
+            finishes_writes: true,
+            withheld: self.withheld.on_nats(),
+            ..self
+        }
     }
 
     /// Returns whether the route takes duplex calls, if the node does.
@@ -330,7 +332,7 @@ impl Config {
     /// [`ConfigError`] if the URL is invalid, or another route serves a part of the API.
     pub fn add_api(&mut self, name: &ApiName, url: &str) -> Result<(), ConfigError> {
         let is_same = |route: &RouteConfig| {
-            api_of(route).is_some_and(|(_, api)| api.is_added && api.name == *name)
+            api_of(route).is_some_and(|api| api.is_added && api.name == *name)
         };
         let earlier = self.routes.iter().position(is_same);
         let mut entry = RouteEntry::new(To::from(url.to_owned()));
@@ -340,8 +342,8 @@ impl Config {
             entry.to.others.push(url.to_owned());
         }
         let mut route = RouteConfig::from_entry(entry)?;
-        if let Some(http) = route.to.http_mut() {
-            http.api.iter_mut().for_each(|api| api.is_added = true);
+        if let Some(api) = route.to.api_mut() {
+            api.is_added = true;
         }
         // The permit goes by name, so no other service may be reachable under that name.
         let is_inside = |other: &&RouteConfig| {
@@ -363,7 +365,7 @@ impl Config {
     /// Lets the APIs from [`Config::add_api`] check their own credentials, as `cmtpd serve --auth api`
     /// does.
     pub fn leave_auth_to_added_apis(&mut self) {
-        let apis = self.routes.iter_mut().filter_map(|route| route.to.http_mut()?.api.as_mut());
+        let apis = self.routes.iter_mut().filter_map(|route| route.to.api_mut());
         for api in apis.filter(|api| api.is_added) {
             api.checks_credentials = true;
             api.idempotency_key = IdempotencyKey::PassForListener;
@@ -376,29 +378,28 @@ impl Config {
     }
 
     /// Returns the key `headers` of an API's route.
-    pub(crate) fn trusted_headers(&self, name: &ApiName) -> &[String] {
-        let route =
-            self.routes.iter().find(|it| api_of(it).is_some_and(|(_, api)| api.name == *name));
-        route.map_or(&[], |it| &it.headers)
+    pub(crate) fn trusted_headers(&self, name: &ApiName) -> Vec<String> {
+        let route = self.routes.iter().find(|it| it.api() == Some(name));
+        route.map(RouteConfig::lower_case_headers).unwrap_or_default()
     }
 
     /// Returns whether the API of `target` has a route that only other APIs precede, so that no part of
     /// it can have another route.
     pub(crate) fn serves_whole_api(&self, target: &Fqmn) -> bool {
         let name = ApiName::in_target(target.target());
-        self.routes.iter().map_while(api_of).any(|(_, api)| Some(api.name.as_str()) == name)
+        self.routes.iter().map_while(api_of).any(|api| Some(api.name.as_str()) == name)
     }
 
     /// Returns the APIs whose writers may open WebSockets, if the node takes duplex calls.
     pub fn websocket_apis(&self) -> Vec<ApiName> {
-        let apis = self.routes.iter().filter_map(api_of);
+        let apis = self.routes.iter().filter_map(http_api_of);
         apis.filter(|(http, _)| http.takes_websockets()).map(|(_, api)| api.name.clone()).collect()
     }
 
     /// Rejects a `[[route.limit]]` table that no user can match.
     pub(super) fn check_limit_rules(&self) -> Result<(), ConfigError> {
         let is_issuer = |name: &str| self.issuers.iter().any(|it| it.name == name);
-        for (_, api) in self.routes.iter().filter_map(api_of) {
+        for api in self.routes.iter().filter_map(api_of) {
             if let Some(cause) =
                 LimitRule::find_unused(&api.limits, api.checks_credentials, is_issuer)
             {
@@ -412,8 +413,8 @@ impl Config {
 
     /// Appends a route, unless it repeats the name of an API and so could never be used.
     pub(super) fn push_route(&mut self, route: RouteConfig) -> Result<(), ConfigError> {
-        if let Some((_, api)) = api_of(&route)
-            && self.routes.iter().filter_map(api_of).any(|(_, other)| other.name == api.name)
+        if let Some(api) = api_of(&route)
+            && self.routes.iter().filter_map(api_of).any(|other| other.name == api.name)
         {
             let expected = "another route has this name; list all upstreams in its `to`";
             let error = HttpRouteError::ApiKey { key: "api", expected };
@@ -430,14 +431,25 @@ impl Config {
         let is_open = |it: &HttpServer| matches!(it, HttpServer::Tcp { .. }) && it.is_local();
         // The permit would cover every user of the HTTPS listener too.
         let is_local = self.listen.ip().to_canonical().is_loopback() && self.https.is_none();
-        let apis = self.routes.iter().filter_map(api_of);
-        apis.filter(|(http, api)| is_local && api.is_added && http.servers.iter().all(is_open))
-            .map(|(_, api)| api.name.clone())
-            .collect()
+        let is_reachable = |route: &&RouteConfig| match route.service() {
+            Destination::Http(http) => http.servers.iter().all(is_open),
+            _ => matches!(&self.bus, Bus::Nats(url) if url.is_open_to_local_users()),
+        };
+        let apis = self.routes.iter().filter(is_reachable).filter_map(api_of);
+        apis.filter(|api| is_local && api.is_added).map(|api| api.name.clone()).collect()
     }
 }
 
-pub(crate) fn api_of(route: &RouteConfig) -> Option<(&HttpRoute, &ApiSettings)> {
+pub(crate) fn api_of(route: &RouteConfig) -> Option<&ApiSettings> {
+    match route.service() {
+        Destination::Http(http) => http.api.as_ref(),
+        Destination::PlainNats(nats) => nats.api.as_ref(),
+        _ => None,
+    }
+}
+
+/// Like [`api_of`], for an API whose service speaks HTTP.
+pub(super) fn http_api_of(route: &RouteConfig) -> Option<(&HttpRoute, &ApiSettings)> {
     let Destination::Http(http) = route.service() else { return None };
     Some((http, http.api.as_ref()?))
 }
@@ -468,7 +480,7 @@ mod tests {
         let config = Config::from_toml(text).unwrap();
         let again = Config::from_toml(&config.to_toml()).unwrap();
         assert_eq!(again.routes[0].to, config.routes[0].to);
-        let (http, api) = api_of(&again.routes[0]).unwrap();
+        let (http, api) = http_api_of(&again.routes[0]).unwrap();
         assert_eq!((http.servers.len(), &api.secrets[..]), (2, &["x-pin".to_owned()][..]));
     }
 
@@ -486,7 +498,7 @@ mod tests {
             (with("api = \"", "cors = true\ntarget = \"0xS:"), "only a route with `api`"),
             (with("shop", "0xS:shop"), "expected the name of an API"),
             (with("api = \"shop\"", ""), "needs either `target` or `api`"),
-            (with("http://127.0.0.1:8080", "nats"), "api is for an HTTP service"),
+            (with("http://127.0.0.1:8080", "local:echo"), "api is for an HTTP service"),
             (with("\"http://127.0.0.1:8080\"", "[]"), "at least one URL"),
             (with("\"http://127.0.0.1:8080\"", "[\"http://[::1]\", \"https://a\"]"), "all https"),
             (with("api = \"", "reads = []\ntarget = \"0xS:"), "only a route with `api`"),

@@ -355,7 +355,7 @@ pub enum ConfigError {
     },
     /// A header that may not be forwarded.
     #[error(
-        "route header {header:?}: names must be lower case, and nats-* and cmtp-* are never forwarded"
+        "route header {header:?}: names must be lower case unless the service is on NATS, and nats-* and cmtp-* are never forwarded"
     )]
     Header {
         /// The name.

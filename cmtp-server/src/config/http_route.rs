@@ -5,12 +5,14 @@ use std::path::{Path, PathBuf};
 
 use cmtp_base::text::{self, BadPath, TextError};
 use cmtp_codec::SignatureError;
-use cmtp_codec::http::{ApiName, ApiNameError, ApiPath, is_reserved, is_supported_method};
+use cmtp_codec::http::{
+    ApiName, ApiNameError, ApiPath, is_dropped, is_reserved, is_supported_method,
+};
 use cmtp_spec::BusAuth;
 use serde::{Deserialize, Serialize};
 
 use super::api::{ApiSettings, first_api_key};
-use super::route::{RouteEntry, is_passable};
+use super::route::{Destination, RouteEntry, is_passable};
 use super::upstream::{HttpServer, UpstreamSettings, read_url};
 use crate::pem::CertificateError;
 
@@ -60,6 +62,10 @@ impl HttpRoute {
         serves_writes: bool,
     ) -> Result<Self, HttpRouteError> {
         let api = ApiSettings::from_entry(entry)?;
+        if api.is_some() && !entry.headers.iter().all(|name| is_dropped(name, &[])) {
+            let expected = "an API route passes all headers, except for those such as x-real-ip; list only those";
+            return Err(HttpRouteError::ApiKey { key: "headers", expected });
+        }
         let (first, path) = read_url(&entry.to.first)?;
         if api.is_some() && ApiPath::parse(&path).is_err() {
             return Err(HttpRouteError::ApiPath);
@@ -77,11 +83,7 @@ impl HttpRoute {
         if let Some(header) = entry.headers.iter().find(|header| is_reserved(header)) {
             return Err(HttpRouteError::Header { header: header.clone() });
         }
-        let refusals_have_no_effect = match entry.refusals.as_deref() {
-            None => false,
-            Some(NO_EFFECT) => true,
-            Some(_) => return Err(HttpRouteError::Refusals),
-        };
+        let refusals_have_no_effect = refusals_have_no_effect(entry)?;
         let found = |key: &str, InFile { file }: &InFile| {
             let bad = |error| HttpRouteError::Path { key: key.to_owned(), error };
             text::path(file).map_err(bad)
@@ -271,11 +273,24 @@ pub enum HttpRouteError {
     },
 }
 
-/// Returns the first key of `entry` that applies only to HTTP services.
-pub(super) fn first_http_key(entry: &RouteEntry) -> Option<&'static str> {
+/// Reads the key `refusals`.
+pub(super) fn refusals_have_no_effect(entry: &RouteEntry) -> Result<bool, HttpRouteError> {
+    match entry.refusals.as_deref() {
+        None => Ok(false),
+        Some(NO_EFFECT) => Ok(true),
+        Some(_) => Err(HttpRouteError::Refusals),
+    }
+}
+
+/// Returns the first key of `entry` that an HTTP service could have, but `to` cannot.
+pub(super) fn first_misplaced_key(entry: &RouteEntry, to: &Destination) -> Option<&'static str> {
+    if matches!(to, Destination::Http(_)) {
+        return None;
+    }
+    let is_local = matches!(to, Destination::Local(_));
     let keys = [
         ("a list in `to`", !entry.to.others.is_empty()),
-        ("api", entry.api.is_some()),
+        ("api", is_local && entry.api.is_some()),
         ("health", entry.health.is_some()),
         ("http2", entry.http2.is_some()),
         ("keepalive", entry.keepalive.is_some()),
@@ -283,13 +298,13 @@ pub(super) fn first_http_key(entry: &RouteEntry) -> Option<&'static str> {
         ("tls", entry.tls.is_some()),
         ("methods", entry.methods.is_some()),
         ("plain", entry.plain.is_some()),
-        ("refusals", entry.refusals.is_some()),
+        ("refusals", is_local && entry.refusals.is_some()),
         ("secret", entry.secret.is_some()),
         ("send", entry.send.is_some()),
     ];
     keys.into_iter()
         .find_map(|(key, is_set)| is_set.then_some(key))
-        .or_else(|| first_api_key(entry))
+        .or_else(|| first_api_key(entry).filter(|_| is_local))
 }
 
 /// Returns the methods that a route accepts, in upper case.
@@ -331,7 +346,7 @@ fn read_secret(path: &Path) -> Result<String, HttpRouteError> {
 
 const READS: [&str; 2] = ["GET", "HEAD"];
 const WRITES: [&str; 4] = ["POST", "PUT", "PATCH", "DELETE"];
-const NO_EFFECT: &str = "no-effect";
+pub(super) const NO_EFFECT: &str = "no-effect";
 /// Maximum bytes of a secret file: more than any server accepts in a header.
 const SECRET_MAX: u64 = 16 * 1024;
 
@@ -339,7 +354,7 @@ const SECRET_MAX: u64 = 16 * 1024;
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
-    use crate::config::{Config, Destination};
+    use crate::config::Config;
 
     fn route(keys: &str) -> Result<HttpRoute, String> {
         let config = Config::from_toml(&format!("[[route]]\n{keys}"));

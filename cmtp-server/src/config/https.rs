@@ -148,7 +148,7 @@ impl Config {
     ) -> Result<(), ConfigError> {
         let host =
             public_host(host).ok_or_else(|| invalid(format!("{host:?}: {EXPECTED_HOST}")))?;
-        let apis = self.routes.iter_mut().filter_map(|route| route.to.http_mut()?.api.as_mut());
+        let apis = self.routes.iter_mut().filter_map(|route| route.to.api_mut());
         let mut apis: Vec<_> = apis.filter(|it| api.is_none_or(|api| it.name == *api)).collect();
         if apis.iter().any(|it| it.public.contains(&host)) {
             apis.retain(|it| it.public.contains(&host));
@@ -188,11 +188,7 @@ impl Config {
 
     /// Returns the APIs that have a host name.
     pub(crate) fn public_apis(&self) -> impl Iterator<Item = &ApiSettings> {
-        self.routes
-            .iter()
-            .filter_map(api_of)
-            .map(|(_, api)| api)
-            .filter(|api| !api.public.is_empty())
+        self.routes.iter().filter_map(api_of).filter(|api| !api.public.is_empty())
     }
 
     /// Returns the host names of all APIs, and that of the console.

@@ -106,7 +106,7 @@ mod tests {
         let again = Config::from_toml(&config.to_toml()).unwrap();
         again.check().unwrap();
         assert_eq!(again.routes[0].to, config.routes[0].to);
-        let rules = &api_of(&again.routes[0]).unwrap().1.limits;
+        let rules = &api_of(&again.routes[0]).unwrap().limits;
         assert_eq!(rules.len(), 3);
         assert_eq!(rules[0].user.as_deref(), Some("corp/jos%C3%A9"));
         // The digest of a configuration without rules must not change.

@@ -2,7 +2,7 @@
 
 use cmtp_codec::http::{ApiName, McpEndpoint};
 
-use super::api::api_of;
+use super::api::http_api_of;
 use super::route::RouteEntry;
 use super::upstream::HttpServer;
 use super::{Config, Destination, HttpRoute, HttpRouteError};
@@ -33,14 +33,14 @@ pub(super) fn endpoint(entry: &RouteEntry) -> Result<Option<McpEndpoint>, HttpRo
 impl Config {
     /// Returns the name and the endpoint of each API that has `mcp`.
     pub fn mcp_endpoints(&self) -> Vec<(&ApiName, &McpEndpoint)> {
-        let apis = self.routes.iter().filter_map(api_of);
+        let apis = self.routes.iter().filter_map(http_api_of);
         apis.filter_map(|(_, api)| Some((&api.name, api.mcp.as_ref()?))).collect()
     }
 
     /// Returns a remark for each route by which callers reach the server of an MCP route.
     pub(super) fn mcp_remarks(&self) -> Vec<String> {
         let mut remarks = Vec::new();
-        for (http, api) in self.routes.iter().filter_map(api_of) {
+        for (http, api) in self.routes.iter().filter_map(http_api_of) {
             let Some(endpoint) = full_endpoint(http) else { continue };
             for route in &self.routes {
                 let Destination::Http(other) = route.service() else { continue };
@@ -97,7 +97,7 @@ mod tests {
             config.mcp_endpoints(),
             [(&"tools".parse::<ApiName>().unwrap(), &"/mcp".parse::<McpEndpoint>().unwrap())]
         );
-        let (http, api) = api_of(&config.routes[0]).unwrap();
+        let (http, api) = http_api_of(&config.routes[0]).unwrap();
         assert!(!api.takes_duplex() && !http.takes_uploads() && !http.takes_websockets());
     }
 

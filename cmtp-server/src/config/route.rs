@@ -9,10 +9,11 @@ use cmtp_spec::{BusAuth, JournalMode, Opcode, limits};
 use serde::{Deserialize, Serialize};
 
 use super::ConfigError;
-use super::api::{Authenticator, IdempotencyKey, StoreMax};
-use super::http_route::{HttpRoute, HttpRouteError, InFile, first_http_key};
+use super::api::{ApiSettings, Authenticator, IdempotencyKey, StoreMax, api_of};
+use super::http_route::{HttpRoute, HttpRouteError, InFile, first_misplaced_key};
 use super::journal::journal_mode;
 use super::limit_rule::LimitRule;
+use super::nats_route::NatsRoute;
 use super::upstream::To;
 use super::upstream_tls::TlsSettings;
 
@@ -53,6 +54,8 @@ pub enum Destination {
     Http(Box<HttpRoute>),
     /// One of the other services, on a route that also takes forwarded requests: `peers = true`.
     ForPeers(Box<Self>),
+    /// A plain NATS service with further settings, such as an API.
+    PlainNats(Box<NatsRoute>),
 }
 
 impl Destination {
@@ -75,6 +78,7 @@ impl Destination {
             Self::Local(service) => format!("local:{service}"),
             Self::Nats(Some(subject)) => format!("nats:{subject}"),
             Self::Nats(None) => "nats".to_owned(),
+            Self::PlainNats(route) => Self::Nats(route.subject.clone()).to_text(),
             Self::Http(route) => route.to.clone(),
             Self::ForPeers(inner) => inner.to_text(),
         }
@@ -85,8 +89,22 @@ impl Destination {
         match self {
             Self::Http(http) => Some(http),
             Self::ForPeers(inner) => inner.http_mut(),
+            Self::Local(_) | Self::Nats(_) | Self::PlainNats(_) => None,
+        }
+    }
+
+    /// Returns the settings of an API.
+    pub(super) fn api_mut(&mut self) -> Option<&mut ApiSettings> {
+        match self {
+            Self::Http(http) => http.api.as_mut(),
+            Self::PlainNats(nats) => nats.api.as_mut(),
+            Self::ForPeers(inner) => inner.api_mut(),
             Self::Local(_) | Self::Nats(_) => None,
         }
+    }
+
+    const fn is_nats(&self) -> bool {
+        matches!(self.service(), Self::Nats(_) | Self::PlainNats(_))
     }
 }
 
@@ -108,30 +126,37 @@ impl RouteConfig {
                 return Err(ConfigError::WriteOpcode { target: entry.target, service, opcode });
             }
         }
+        let on_nats = |subject| {
+            NatsRoute::destination(&entry, subject).map_err(|error| entry.http_error(error))
+        };
         let to = match entry.to.first.split_once(':') {
             Some(("local", service)) => Destination::Local(service.to_owned()),
             Some(("nats", subject)) => {
                 // [NAT-2] A subject MUST NOT start with `$` or `_INBOX`, or contain a wildcard.
                 check_subject(subject)
                     .map_err(|error| ConfigError::Subject { subject: subject.into(), error })?;
-                Destination::Nats(Some(subject.to_owned()))
+                on_nats(Some(subject))?
             }
-            None if entry.to.first == "nats" => Destination::Nats(None),
+            None if entry.to.first == "nats" => on_nats(None)?,
             Some(("http" | "https" | "unix", _)) => {
                 let route = HttpRoute::from_entry(&entry, serves_writes);
                 Destination::Http(Box::new(route.map_err(|error| entry.http_error(error))?))
             }
             _ => return Err(ConfigError::Destination { to: entry.to.first }),
         };
-        if let (Some(key), false) = (first_http_key(&entry), matches!(to, Destination::Http(_))) {
+        if let Some(key) = first_misplaced_key(&entry, &to) {
             return Err(entry.http_error(HttpRouteError::Misplaced { key }));
         }
         for header in &entry.headers {
-            if !is_passable(header) {
+            // [NAT-3] A NATS service gets a header in the listed spelling.
+            let name = if to.is_nats() { header.to_ascii_lowercase() } else { header.clone() };
+            if !is_passable(&name) {
                 return Err(ConfigError::Header { header: header.clone() });
             }
         }
-        let default = if entry.api.is_some() { API_TIMEOUT_MS } else { DEFAULT_TIMEOUT_MS };
+        // NATS does not report a service that dies during a call, so only the timeout ends that call.
+        let default =
+            if entry.api.is_some() && !to.is_nats() { API_TIMEOUT_MS } else { DEFAULT_TIMEOUT_MS };
         let timeout = entry.timeout_ms.unwrap_or(default);
         if timeout == 0 {
             return Err(ConfigError::Timeout { target: entry.target });
@@ -169,11 +194,21 @@ impl RouteConfig {
         matches!(self.to, Destination::ForPeers(_))
     }
 
-    /// Returns the route's fixed NATS subject, or `None` if it has none or derives it from the
-    /// target.
+    /// Returns the name of the API, if this is an API route.
+    pub fn api(&self) -> Option<&ApiName> {
+        api_of(self).map(|api| &api.name)
+    }
+
+    /// Returns `headers` as the names of fields.
+    pub(crate) fn lower_case_headers(&self) -> Vec<String> {
+        self.headers.iter().map(|name| name.to_ascii_lowercase()).collect()
+    }
+
+    /// Returns the route's fixed NATS subject or its API's prefix, or `None` if it has neither.
     pub(crate) fn subject(&self) -> Option<&str> {
         match self.service() {
             Destination::Nats(subject) => subject.as_deref(),
+            Destination::PlainNats(nats) => nats.subject.as_deref(),
             _ => None,
         }
     }
@@ -194,8 +229,10 @@ impl RouteConfig {
             peers: self.accepts_peers().then_some(true),
             ..RouteEntry::new(self.to.to_text().into())
         };
-        if let Destination::Http(route) = self.service() {
-            route.fill(&mut entry);
+        match self.service() {
+            Destination::Http(route) => route.fill(&mut entry),
+            Destination::PlainNats(route) => route.fill(&mut entry),
+            _ => {}
         }
         entry
     }
@@ -213,7 +250,7 @@ pub(super) struct RouteEntry {
     #[serde(default)]
     pub(super) headers: Vec<String>,
     pub(super) sign: Option<bool>,
-    actors: Option<Vec<String>>,
+    pub(super) actors: Option<Vec<String>>,
     bus_auth: Option<String>,
     about: Option<String>,
     peers: Option<bool>,
@@ -330,7 +367,7 @@ impl RouteEntry {
     /// Whether the node signs the caller's identity for this service.
     fn signs(&self, to: &Destination, bus_auth: BusAuth) -> Result<bool, ConfigError> {
         let has_choice = match to {
-            Destination::Http(_) => true,
+            Destination::Http(_) | Destination::PlainNats(_) => true,
             Destination::Nats(_) => bus_auth == BusAuth::PLAIN,
             _ => false,
         };
@@ -367,7 +404,7 @@ impl RouteEntry {
             return match (to, &self.bus_auth) {
                 (_, Some(_)) => misplaced("bus-auth"),
 
-                (Destination::Nats(_), None) => Ok((Vec::new(), BusAuth::PLAIN)),
+                (_, None) if to.is_nats() => Ok((Vec::new(), BusAuth::PLAIN)),
                 (Destination::Http(route), None) => Ok((Vec::new(), route.bus_auth())),
                 (_, None) => Ok((Vec::new(), BusAuth::LOCAL)),
             };

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::BitOr;
 
 use cmtp_codec::http::{ApiPath, McpEndpoint, PathList};
+use percent_encoding::percent_decode_str;
 
 use super::route::RouteEntry;
 use super::{Config, HttpRouteError, api_of};
@@ -14,6 +15,7 @@ pub(crate) struct WithheldPaths {
     request: PathList,
     response: PathList,
     mcp: Option<McpEndpoint>,
+    is_on_nats: bool,
 }
 
 /// The sides of one call that are withheld.
@@ -44,7 +46,12 @@ impl WithheldPaths {
             request: list("withhold-request", &entry.withhold_request)?,
             response: list("withhold-response", &entry.withhold_response)?,
             mcp,
+            is_on_nats: false,
         })
+    }
+
+    pub(super) fn on_nats(self) -> Self {
+        Self { is_on_nats: true, ..self }
     }
 
     pub(super) fn fill(&self, entry: &mut RouteEntry) {
@@ -60,6 +67,10 @@ impl WithheldPaths {
 
     /// Returns what is withheld of a call to `path`.
     pub(crate) fn at(&self, path: &str) -> Withheld {
+        // [WHD-1] A caller who types the subject's dots is rejected, but may have sent a password.
+        if self.is_on_nats && percent_decode_str(path).any(|byte| byte == b'.') {
+            return self.at_any_path();
+        }
         let Some(endpoint) = &self.mcp else { return self.listed(path) };
         // [WHD-1]
         let listed = match endpoint.may_continue_call(path) {
@@ -86,8 +97,8 @@ impl Config {
     /// Returns a line for each item of each API's lists, to compare two configurations.
     pub(crate) fn withheld_items(&self) -> BTreeSet<String> {
         let mut lines = BTreeSet::new();
-        for (_, api) in self.routes.iter().filter_map(api_of) {
-            let WithheldPaths { request, response, mcp } = &api.withheld;
+        for api in self.routes.iter().filter_map(api_of) {
+            let WithheldPaths { request, response, mcp, .. } = &api.withheld;
             let mcp = mcp.as_ref().map_or("", McpEndpoint::as_str);
             for (key, list) in [("request", request), ("response", response)] {
                 lines.extend(list.items().map(|item| format!("{} {key} {item} {mcp}", api.name)));

@@ -164,7 +164,7 @@ impl Monitor {
         let mut all = self.warnings.lines();
         all.extend(self.counters.bus.troubles.lines());
         all.extend(self.pipeline.live().issuers.troubles());
-        all.extend(self.pipeline.live().routes.warnings.clone());
+        all.extend(self.pipeline.live().routes.warnings());
         all.extend(self.pipeline.live().routes.proofs.exporter.trouble());
         all.extend(self.pipeline.ledger.trouble());
         all.extend(self.pipeline.ledger.wait(now()));

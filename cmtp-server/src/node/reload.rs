@@ -128,7 +128,7 @@ impl Node {
 
     /// Activates `live`. Its upstreams keep their addresses and their failures.
     pub(super) fn set_live(&self, live: LiveConfig) {
-        live.routes.metrics.inherit(&self.pipeline.live().routes.metrics);
+        live.routes.inherit(&self.pipeline.live().routes);
         self.pipeline.set_live(live);
     }
 

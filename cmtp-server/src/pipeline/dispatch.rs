@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use cmtp_base::text::format_duration;
+use cmtp_codec::Field;
 use cmtp_codec::input::is_duplex;
 use cmtp_policy::User;
-use cmtp_spec::{EntryFlags, EntryType, JournalMode, Status, Step};
+use cmtp_spec::{EntryFlags, EntryType, JournalMode, Status, Step, binding};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
@@ -140,14 +141,10 @@ impl<'a> Exchange<'a, '_> {
     ) -> Result<(), Fault> {
         self.response.keep_bodies(job.handling.bodies);
         let Some((subject, bus_auth)) = &job.handling.dispatch else { return Ok(()) };
-        let user_policies = targets.user_policies();
-        self.response.append_dispatch(
-            subject,
-            job.time,
-            job.time_left,
-            *bus_auth,
-            user_policies,
-        )?;
+        let nats_subject = job.handling.nats_subject.take();
+        let nats_subject = nats_subject.and_then(|it| Field::new(binding::NATS_SUBJECT, it).ok());
+        let literals = targets.user_policies().into_iter().chain(nats_subject);
+        self.response.append_dispatch(subject, job.time, job.time_left, *bus_auth, literals)?;
         job.layers =
             job.route.has_role(Role::Layered).then(|| Box::new(self.response.dispatched()));
         match write {

@@ -320,7 +320,7 @@ impl<'a> ResponseBuilder<'a> {
         now: u64,
         time_left: Duration,
         bus_auth: BusAuth,
-        user_policies: Option<Field>,
+        literals: impl Iterator<Item = Field>,
     ) -> Result<(), Fault> {
         let deadline = now.saturating_add(clock::micros(time_left));
         let mut layer = Layer::new(Step::DISPATCH, self.actor, now, entropy::salt()?);
@@ -330,7 +330,7 @@ impl<'a> ResponseBuilder<'a> {
             Field::digest(FieldIndex::HEAD, self.message.chain.head()),
             Field::octet(FieldIndex::BUS_AUTH, bus_auth.0),
         ];
-        layer.public = user_policies.into_iter().chain(own).collect();
+        layer.public = literals.chain(own).collect();
         self.append(layer)
     }
 

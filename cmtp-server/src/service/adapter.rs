@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cmtp_codec::subject;
+use cmtp_codec::{Fqmn, subject};
 use cmtp_spec::{BusAuth, Status};
 
 use crate::refusal::Refusal;
@@ -10,7 +10,7 @@ use crate::service::fields;
 use crate::service::plan::{
     Context, Endpoint, Handling, Plan, Planner, Request, Role, Running, Work,
 };
-use crate::service::{Call, Reply, Service};
+use crate::service::{Reply, Service};
 use crate::telemetry::ClientSpan;
 
 /// A [`Service`] as a [`Planner`].
@@ -28,12 +28,6 @@ impl Adapter {
     pub(crate) fn plain(service: impl Service + 'static) -> Arc<Endpoint> {
         Self::of(Arc::new(service), Role::Plain)
     }
-
-    fn subject(&self, call: &Call<'_>) -> Result<String, Refusal> {
-        // [FQN-11] A subject longer than `subject-max` bytes MUST be rejected with status 414.
-        let subject = self.subject.clone().map_or_else(|| subject(call.target), Ok);
-        subject.map_err(|error| Refusal::new(Status::TARGET_TOO_LONG, error.to_string()))
-    }
 }
 
 impl Planner for Adapter {
@@ -41,7 +35,7 @@ impl Planner for Adapter {
         fields::check_plain(call)?;
         let dispatch = match self.service.bus_auth() {
             BusAuth::LOCAL => None,
-            bus_auth => Some((self.subject(call)?, bus_auth)),
+            bus_auth => Some((subject_of(self.subject.as_deref(), call.target)?, bus_auth)),
         };
         Ok(Plan::new(&*self.service, Handling { dispatch, ..Handling::default() }))
     }
@@ -61,5 +55,15 @@ impl Work for &dyn Service {
             span.end(reply.as_ref().err());
             Ok(reply.into())
         })
+    }
+}
+
+/// Returns the subject that a route has `named`, or else the one that `target` maps to.
+pub(crate) fn subject_of(named: Option<&str>, target: &Fqmn) -> Result<String, Refusal> {
+    match named {
+        Some(named) => Ok(named.to_owned()),
+        // [FQN-11] A subject longer than `subject-max` bytes MUST be rejected with status 414.
+        None => subject(target)
+            .map_err(|error| Refusal::new(Status::TARGET_TOO_LONG, error.to_string())),
     }
 }

@@ -57,12 +57,20 @@ pub(crate) fn check_not_expected(target: &Fqmn, origin: &Layer) -> Result<(), Re
 
 /// [HTP-4] Rejects a request with fields that only an HTTP service would use.
 pub(crate) fn reject_http_fields(origin: &Layer) -> Result<(), Refusal> {
+    reject_url_fields(origin)?;
+    if values(origin, binding::HTTP_SECRETS).next().is_some() {
+        return Err(Refusal::bad_request(
+            "the request has secret headers, but its target is not routed to an HTTP service or a plain NATS service",
+        ));
+    }
+    Ok(())
+}
+
+/// [HTP-4] Rejects a request with a path or a query.
+pub(crate) fn reject_url_fields(origin: &Layer) -> Result<(), Refusal> {
     let detail = origin.fields().find_map(|field| match field.name.as_str() {
         binding::HTTP_QUERY => {
             Some("the text after ? is a query, but this target is not routed to an HTTP service")
-        }
-        binding::HTTP_SECRETS => {
-            Some("the request has secret headers, but its target is not routed to an HTTP service")
         }
         binding::HTTP_PATH => Some(NOT_AN_API),
         _ => None,

@@ -78,7 +78,7 @@ pub(crate) enum Role {
     Operator,
     /// Receives all layers and responds with its own.
     Layered,
-    /// An HTTP API, which a shared door may call.
+    /// An API, which a shared door may call.
     Api,
     /// State, which accepts any key.
     State,
@@ -119,6 +119,8 @@ pub(crate) struct Plan<'a> {
 pub(crate) struct Handling {
     /// The subject and the transport for the dispatch layer, if the service is outside the node.
     pub(crate) dispatch: Option<(String, BusAuth)>,
+    /// [NAT-34] The subject of a call to an API on NATS, whose `dispatch` has the method and the path.
+    pub(crate) nats_subject: Option<String>,
     /// The caller's own time limit, if it is not in `not-after`.
     pub(crate) time_max: Option<Duration>,
     pub(crate) bodies: Bodies,

@@ -218,7 +218,7 @@ impl HeaderFilter {
             || listed.iter().any(|listed| listed == name)
     }
 
-    fn is_secret(&self, name: &str) -> bool {
+    pub(super) fn is_secret(&self, name: &str) -> bool {
         self.looks_secret(name)
             && !matches!(self, Self::Api { not_secret, .. } if is_listed_not_secret(name, not_secret))
     }

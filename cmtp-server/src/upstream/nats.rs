@@ -79,8 +79,9 @@ impl Bus {
             self.endpoint.require_keys();
         }
         let pattern = route.target.to_string();
-        let (subject, is_pattern) =
-            route.subject().map_or((pattern.as_str(), true), |subject| (subject, false));
+        let (subject, is_pattern) = route
+            .subject()
+            .map_or((pattern.as_str(), true), |subject| (subject, route.api().is_some()));
         let mut routes = self.routes.lock();
         routes.retain(|_, link| link.strong_count() > 0);
         let link = routes.get(subject).and_then(Weak::upgrade).or_else(|| {

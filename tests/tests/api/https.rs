@@ -21,6 +21,7 @@ mod reload;
 mod segment_groups;
 mod start;
 mod telemetry;
+mod transports;
 mod verdicts;
 mod withheld;
 

@@ -71,7 +71,7 @@ async fn serve(
 async fn plain_service_responds() {
     let scene = Scene::new();
     let client = scene.client().await;
-    // [NAT-1] The target maps to the subject. [NAT-3] Only listed headers are forwarded.
+    // [NAT-1] The target maps to the subject. [NAT-3] Only default and listed headers are forwarded.
     serve(&client, "cmtp.s.0x001.upper", |request| {
         let mut headers = HeaderMap::new();
         let passed = request.headers.clone().unwrap_or_default();
@@ -122,7 +122,7 @@ async fn service_failures_map_to_statuses() {
     assert!(output.err().contains("deadline-exceeded"), "{}", output.err());
     assert!(silent.next().await.is_some(), "the service was asked");
     // [NAT-4]
-    for (code, status) in [("418", "418"), ("404", "not-found"), ("200", "bad-service-answer")] {
+    for (code, status) in [("418", "418"), ("404", "404 Not Found"), ("200", "502")] {
         let subject: &'static str = format!("cmtp.s.0x001.fails{code}").leak();
         serve(&client, subject, move |_| {
             let mut headers = HeaderMap::new();

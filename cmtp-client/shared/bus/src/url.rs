@@ -62,6 +62,18 @@ impl BusUrl {
     pub fn reveal(&self) -> &str {
         &self.0
     }
+
+    /// Returns whether all servers are on this machine, and the URL has no credentials.
+    #[doc(hidden)]
+    pub fn is_open_to_local_users(&self) -> bool {
+        ParsedUrl::parse(&self.0).is_ok_and(|url| {
+            url.servers.iter().all(|server| cmtp_codec::http::is_loopback_host(server.host()))
+                && url.login == Login::None
+                && url.creds.is_none()
+                && url.nkey.is_none()
+                && url.certificate.is_none()
+        })
+    }
 }
 
 impl ParsedUrl {

@@ -181,6 +181,10 @@ impl CallHeader {
             Some((name, value)) if field.name.as_str() == binding::HTTP_TRAILER => {
                 (name, value, Some("trailer"))
             }
+            // [NAT-31] They take the place of the body for an API on NATS.
+            _ if field.name.index() == Some(FieldIndex::ARGS) => {
+                (field.name.as_str(), &*value, Some("the call's arguments"))
+            }
             _ => (header_name(field)?, &*value, None),
         };
         Some(Self { name: name.to_owned(), value: value.to_owned(), note })

@@ -19,6 +19,8 @@ pub(crate) struct Rejection {
     /// The step that rejected the request. A service may reuse the node's statuses and remedies.
     step: Step,
     detail: Option<String>,
+    /// The code and the text of a NATS micro error.
+    service_error: Vec<String>,
     remedy: Option<String>,
     retry_after: Option<u64>,
     outcome_unknown: bool,
@@ -49,6 +51,7 @@ impl Rejection {
             status: response.status(),
             step,
             detail: response.detail().map(terminal::printable),
+            service_error: service_error(response.fields()),
             remedy: response.remedy().map(str::to_owned),
             retry_after: response.retry_after(),
             outcome_unknown: response.is_outcome_unknown(),
@@ -70,6 +73,7 @@ impl Rejection {
             status: ending.status(),
             step,
             detail: ending.detail().map(terminal::printable),
+            service_error: service_error(ending.fields()),
             remedy: ending.remedy().map(str::to_owned),
             retry_after: ending.retry_after(),
             outcome_unknown: ending.is_outcome_unknown(),
@@ -95,11 +99,11 @@ impl Rejection {
 
     /// Whether `step` rejected the request with `status`, in CMTP's meaning of that status.
     pub(crate) fn is(&self, step: Step, status: Status) -> bool {
-        (self.step, self.status) == (step, status) && !self.is_of_http_service()
+        (self.step, self.status) == (step, status) && !self.is_of_service()
     }
 
-    /// [HTP-10] Whether the status is an HTTP service's own.
-    fn is_of_http_service(&self) -> bool {
+    /// [HTP-10] [NAT-4] Whether the status is the service's own.
+    fn is_of_service(&self) -> bool {
         let detail = self.detail.as_deref().unwrap_or_default();
         self.step == Step::SERVE && detail.starts_with(binding::HTTP_SERVICE_ERROR)
     }
@@ -116,9 +120,16 @@ impl Rejection {
         let service = if self.is_from_peer { "the peer's service" } else { "the service" };
         match &self.detail {
             // The detail repeats the status, and then says whether the body is omitted.
-            Some(detail) if self.is_of_http_service() => {
+            Some(detail) if self.is_of_service() => {
                 let rest = detail.find("; ").map_or("", |start| &detail[start..]);
-                format!("{} (from {service}){rest}", StatusText::http(self.status))
+                let mut summary = format!("{} (from {service})", StatusText::http(self.status));
+                for part in &self.service_error {
+                    if *part != self.status.0.to_string() && !rest.starts_with(&format!("; {part}"))
+                    {
+                        summary += &format!(": {part}");
+                    }
+                }
+                summary + rest
             }
             Some(detail) => format!("{status}{source}: {detail}"),
             None => format!("{status}{source}"),
@@ -292,7 +303,7 @@ impl Rejection {
                     resolved.unwrap_or_default()
                 )
             }
-            (_, Status::NOT_FOUND) if !self.is_of_http_service() => SPELLING.to_owned(),
+            (_, Status::NOT_FOUND) if !self.is_of_service() => SPELLING.to_owned(),
             _ if self.is_from_peer && self.remedy.as_deref() == Some(remedies::ASK_OPERATOR.0) => {
                 PEER_AT_FAULT.to_owned()
             }
@@ -321,7 +332,7 @@ impl Rejection {
             return Some(advice);
         }
         let remedy = self.remedy.as_deref()?;
-        if self.is_of_http_service() {
+        if self.is_of_service() {
             match self.status.0 {
                 401 | 403 | 407 if self.is_from_peer => return Some(SERVICE_REJECTED.to_owned()),
                 401 | 403 | 407 => return Some(SERVICE_CREDENTIALS.to_owned()),
@@ -382,6 +393,13 @@ impl Rejection {
         let known = ADVICE.iter().find(|(word, _)| word.0 == remedy);
         Some(known.map_or_else(|| terminal::printable(remedy), |(_, advice)| (*advice).to_owned()))
     }
+}
+
+/// [NAT-4] Returns the code and the text of a NATS micro error, safe for a terminal.
+fn service_error<'a>(fields: impl Iterator<Item = &'a Field>) -> Vec<String> {
+    let names = [binding::SERVICE_ERROR_CODE, binding::SERVICE_ERROR_TEXT];
+    let parts = fields.filter(|it| names.contains(&it.name.as_str()) && !it.value.is_empty());
+    parts.map(|it| terminal::printable(&String::from_utf8_lossy(&it.value))).collect()
 }
 
 /// Converts the error of a read that got no response.

@@ -92,7 +92,7 @@ fn check_routes(config: &Config) -> Result<(), NodeError> {
             Destination::Local(name) if !services.has(name) => {
                 return Err(NodeError::no_service(name, &services));
             }
-            Destination::Nats(_) if config.bus == Bus::Local => {
+            Destination::Nats(_) | Destination::PlainNats(_) if config.bus == Bus::Local => {
                 let target = route.target.to_string();
                 note(NodeError::NoBus { target });
             }

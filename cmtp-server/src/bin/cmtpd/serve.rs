@@ -67,12 +67,15 @@ pub(crate) struct Serve {
     /// Configuration file.
     #[arg(long, value_name = "FILE", env = "CMTPD_CONFIG")]
     config: Option<PathBuf>,
-    /// Serve an HTTP API, such as orders=http://127.0.0.1:8080; may be repeated.
+    /// Serve an API, such as shop=nats:shop or orders=http://127.0.0.1:8080; may be repeated.
     ///
-    /// This is short for a route with `api` and `to`. Repeat a name to give it several upstreams.
-    /// Callers use the API through --https, or through `cmtp door --for NAME`. `cmtpd policy allow`
-    /// gives them access. Without --https, and if the node and the API both listen on loopback addresses,
-    /// every caller may use the API until one of your policies names it.
+    /// This is short for a route with `api` and `to`. With nats:PREFIX and --bus, the target 0xSW:NAME:a:b
+    /// and the path /a/b go to the subject PREFIX.a.b. Repeat a name to give an HTTP API several upstreams.
+    ///
+    /// Callers use the API with `cmtp call`, through --https, or through `cmtp door --for NAME`.
+    /// `cmtpd policy allow` gives them access. Without --https, and if the node and the API both listen on
+    /// loopback addresses, every caller may use the API until one of your policies names it. That does not
+    /// apply if --bus has credentials.
     #[arg(long, value_name = "NAME=URL", value_parser = api)]
     api: Vec<(ApiName, String)>,
     #[command(flatten)]
@@ -149,9 +152,10 @@ pub(crate) fn socket_address(text: &str) -> Result<SocketAddr, &'static str> {
 
 /// Parses the value of `--api`.
 fn api(text: &str) -> Result<(ApiName, String), String> {
-    let expected = "expected NAME=URL, such as orders=http://127.0.0.1:8080";
+    let expected = "expected NAME=URL, such as orders=http://127.0.0.1:8080 or shop=nats:shop";
     let parts = text.split_once('=');
-    let is_url = |url: &str| ["http://", "https://", "unix:"].iter().any(|it| url.starts_with(it));
+    let is_url =
+        |url: &str| ["http://", "https://", "unix:", "nats:"].iter().any(|it| url.starts_with(it));
     let (name, url) = parts.filter(|(_, url)| is_url(url)).ok_or(expected)?;
     Ok((name.parse::<ApiName>().map_err(|error| error.to_string())?, url.to_owned()))
 }

@@ -91,8 +91,6 @@ impl Hosts {
         if config.public_apis().next().is_none() {
             all.push("the HTTPS listener serves no API; add `public` to a route".to_owned());
         }
-        let failing = current.live.routes.failing_apis().filter(|api| !api.public.is_empty());
-        all.extend(failing.map(|api| format!("no upstream of the API {} responds", api.name)));
         // No key has this name, so only a permit for every principal applies to it.
         let stranger = User::new(DoorUser::of(DoorUser::API_KEY, "*")).ok();
         let is_open = |api: &&ApiSettings| {
@@ -147,7 +145,7 @@ impl Table {
             site.configure(SiteSettings { leaves_auth: api.checks_credentials, ..settings });
             site.leave_cors_to_api(api.handles_cors);
             site.set_withheld(api.withheld.clone());
-            let trusted = config.trusted_headers(&api.name).to_vec();
+            let trusted = config.trusted_headers(&api.name);
             site.set_header_lists(HeaderLists {
                 secrets: api.secrets.clone(),
                 not_secret: api.not_secret.clone(),

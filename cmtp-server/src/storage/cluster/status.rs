@@ -100,8 +100,13 @@ impl ClusterStatus {
     /// [CLU-31] Returns whether every member can apply a `peers` entry. A sole member raises the level
     /// before it adds another.
     pub(crate) fn allows_peers(&self) -> bool {
-        let is_sole_member = matches!(&self.members[..], [only] if only.level >= Some(PEERS_LEVEL));
-        self.level >= PEERS_LEVEL || is_sole_member
+        self.allows(PEERS_LEVEL)
+    }
+
+    /// Returns whether every member, now and later, supports the format `level`.
+    pub(crate) fn allows(&self, level: u32) -> bool {
+        let is_sole_member = matches!(&self.members[..], [only] if only.level >= Some(level));
+        self.level >= level || is_sole_member
     }
 
     /// Returns the number of voters that respond and can store entries.

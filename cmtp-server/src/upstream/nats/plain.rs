@@ -1,141 +1,266 @@
 //! Plain services, which receive a body and reply with a body.
 
+mod api;
 mod caller;
+mod headers;
+mod responders;
+
+use std::sync::Arc;
 
 use async_nats::Message;
-use async_nats::header::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
 use cmtp_codec::Field;
-use cmtp_spec::{BusAuth, Status};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use cmtp_codec::http::Headers;
+use cmtp_spec::{BusAuth, FieldIndex, Status, binding};
+use cmtp_view::StatusText;
+use hyper::header::HeaderMap;
 
-use crate::config::{RouteConfig, is_passable};
-use crate::refusal::Refusal;
-use crate::service::{Call, Reply, Service, is_for_service};
+use crate::config::{ApiSettings, Destination, RouteConfig, api_of};
+use crate::refusal::{Refusal, headers_too_large, shortened};
+use crate::service::adapter::subject_of;
+use crate::service::fields::{check_not_expected, reject_url_fields};
+use crate::service::plan::{
+    CheckedHead, Context, Extras, Handling, Head, Needs, Outcome, Plan, Planner, Request, Running,
+    Work,
+};
+use crate::service::{Call, Reply};
+use crate::telemetry::ClientSpan;
+use crate::upstream::api::client_address;
 use crate::upstream::caller::CallerHeaders;
+use crate::upstream::fields::bad;
+use crate::upstream::http::UpstreamMetrics;
+use crate::upstream::nats::plain::api::NatsApi;
+use crate::upstream::nats::plain::headers::{NatsHeaders, from_nats};
 use crate::upstream::nats::{Bus, ERROR_CODE, ERROR_TEXT, RequestFailure};
+use crate::upstream::service_error::{ErrorResponse, ServiceError};
+use crate::upstream::trace::name_span;
 
 /// The handler of a route to a plain service.
 pub(crate) struct Plain {
     bus: Bus,
-    headers: Vec<String>,
+    /// The subject that a target route names.
+    subject: Option<String>,
+    /// Set for an API route.
+    api: Option<NatsApi>,
+    headers: NatsHeaders,
     /// Whether the node signs the caller headers.
     signs: bool,
+    refusals_have_no_effect: bool,
     body_max: u64,
 }
 
+/// A caller's request, checked but not yet published.
+struct NatsRequest<'a> {
+    service: &'a Plain,
+    subject: String,
+    headers: HeaderMap,
+    payload: Bytes,
+    /// The field that names the caller's secret headers that the service does not get.
+    replaced: Option<Field>,
+    door_user: Option<String>,
+    is_of_listener: bool,
+}
+
 impl Plain {
-    pub(crate) fn new(bus: Bus, route: &RouteConfig, body_max: u64) -> Self {
-        Self { bus, headers: route.headers.clone(), signs: route.signs, body_max }
+    pub(crate) fn new(
+        bus: Bus,
+        route: &RouteConfig,
+        body_max: u64,
+        metrics: &UpstreamMetrics,
+    ) -> Self {
+        let api = api_of(route).zip(route.subject());
+        Self {
+            bus,
+            subject: route.subject().map(str::to_owned),
+            api: api.map(|(settings, prefix)| NatsApi::new(settings, prefix, metrics)),
+            headers: NatsHeaders::new(route),
+            signs: route.signs,
+            refusals_have_no_effect: matches!(route.service(), Destination::PlainNats(it) if it.refusals_have_no_effect),
+            body_max,
+        }
     }
 
-    async fn request(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
-        let payload = match (call.origin.data(), call.args()) {
-            (Some(_), Some(_)) => {
-                let detail = "this service takes a body or arguments, not both";
-                return Err(Refusal::bad_request(detail).without_effect());
+    /// Returns the route's API if its service is missing.
+    pub(crate) fn failing_api(&self) -> Option<&ApiSettings> {
+        self.api.as_ref().filter(|it| it.responders.lock().are_missing()).map(|it| &it.api.settings)
+    }
+
+    /// Takes over what is known about the responders, if `old` is the same API before a reload.
+    pub(crate) fn inherit(&self, old: &Self) {
+        if let (Some(new), Some(before)) = (&self.api, &old.api)
+            && new.api.settings.name == before.api.settings.name
+            && self.subject == old.subject
+        {
+            let known = before.responders.lock().clone();
+            *new.responders.lock() = known;
+        }
+    }
+}
+
+impl Planner for Arc<Plain> {
+    fn plan(&self, request: &Request<'_>) -> Result<Plan<'_>, Refusal> {
+        let Call { target, origin, .. } = *request.call;
+        check_not_expected(target, origin)?;
+        let payload = payload_of(request.call)?;
+        let mut headers = self.headers.request(origin, request.secrets)?;
+        let mut needs = Needs::default();
+        let (subject, handling) = match &self.api {
+            Some(nats) => {
+                let mapped =
+                    nats.map(&Head { target, origin, length: payload.len() as u64 }, &headers)?;
+                nats.api.add_headers(&mut headers, request, client_address(request)?)?;
+                needs.readings = Some(mapped.readings);
+                (mapped.subject, mapped.handling)
             }
-            (Some(body), None) => body.clone(),
-            (None, Some(args)) => Bytes::copy_from_slice(args.as_bytes()),
-            (None, None) => Bytes::new(),
+            None => {
+                reject_url_fields(origin)?;
+                let subject = subject_of(self.subject.as_deref(), target)?;
+                let dispatch = Some((subject.clone(), BusAuth::PLAIN));
+                (subject, Handling { dispatch, ..Handling::default() })
+            }
         };
-        let mut headers = self.forwarded_headers(call)?;
-        self.add_caller_headers(call, &payload, &mut headers);
-        match self.bus.request(call.subject, headers, payload).await {
-            Ok(message) => self.convert_reply(message),
-            Err(failure) => {
-                let has_no_responders = matches!(failure, RequestFailure::NoResponders);
-                let mut refusal = failure.refusal(call.target.is_write());
-                if has_no_responders {
-                    // Name the subject, since a wrong one looks like a service that is down. The
-                    // dispatch layer reveals it anyway.
-                    refusal.detail += &format!("; its subject is {}", call.subject);
-                }
-                Err(refusal)
-            }
-        }
-    }
-
-    /// [NAT-3] Converts the fields on the route's allowlist to headers.
-    fn forwarded_headers(&self, call: &Call<'_>) -> Result<HeaderMap, Refusal> {
-        let mut headers = HeaderMap::new();
-        for field in call.origin.fields() {
-            let name = field.name.as_str();
-            if !self.headers.iter().any(|allowed| allowed == name) || !is_passable(name) {
-                continue;
-            }
-            // A value with CR, LF or NUL must not pass. In a request, it causes a 400.
-            let bad = || {
-                let detail =
-                    format!("field {name}: a value for this service must be one line of text");
-                Refusal::bad_request(detail).without_effect()
-            };
-            let value = header_text(&field.value).ok_or_else(bad)?;
-            headers.append(name, value);
-        }
-        Ok(headers)
-    }
-
-    /// [NAT-23] Adds the headers that identify the caller and the target.
-    fn add_caller_headers(&self, call: &Call<'_>, payload: &[u8], headers: &mut HeaderMap) {
-        let keys = self.bus.keys.current_keys();
-        let caller_headers = CallerHeaders::new(keys.public(), call);
-        caller_headers.insert_into(
+        let work = NatsRequest {
+            service: self,
+            subject,
+            replaced: self.headers.remove_unlisted_secrets(&mut headers)?,
             headers,
-            call.subject,
             payload,
-            None,
-            self.signs.then_some(keys.as_ref()),
-        );
+            door_user: request.door_user.map(str::to_owned),
+            is_of_listener: request.is_in_node,
+        };
+        Ok(Plan { needs, ..Plan::new(work, handling) })
     }
 
-    fn convert_reply(&self, message: Message) -> Result<Reply, Refusal> {
-        let headers = message.headers.unwrap_or_default();
-        // [NAT-4] A reply with the header `Nats-Service-Error-Code` is an error.
-        if let Some(code) = headers.get(ERROR_CODE) {
-            let status = code.as_str().parse().ok().filter(|status| (400..600).contains(status));
-            let status = status.map_or(Status::BAD_SERVICE_ANSWER, Status);
-            let detail = headers.get(ERROR_TEXT).map(HeaderValue::as_str).unwrap_or_default();
-            return Err(Refusal::new(status, detail));
+    fn check_head(&self, head: &Head<'_>) -> Result<CheckedHead, Refusal> {
+        let Some(nats) = &self.api else { return Ok(CheckedHead::default()) };
+        let readings = nats.map(head, &self.headers.filter.head(head.origin)?)?.readings;
+        Ok(CheckedHead { readings: Some(readings), upload_max: nats.api.settings.upload_max })
+    }
+}
+
+impl Work for NatsRequest<'_> {
+    fn run<'a>(mut self: Box<Self>, Context { call, span, .. }: Context<'a, '_>) -> Running<'a>
+    where
+        Self: 'a,
+    {
+        Box::pin(async move {
+            let span = ClientSpan::start(span, "dispatch", call.origin, Some(call.time_left));
+            // A target route passes the caller's value unchanged.
+            if self.service.api.is_some() {
+                name_span(&mut self.headers, "", &span);
+            }
+            let mut extras = Extras::default();
+            let reply = self.publish(call).await.and_then(|it| self.convert(it, call, &mut extras));
+            span.end(reply.as_ref().err());
+            Ok(Outcome { reply, extras })
+        })
+    }
+}
+
+impl NatsRequest<'_> {
+    /// Publishes the request, and waits for its reply.
+    async fn publish(&self, call: &Call<'_>) -> Result<Message, Refusal> {
+        let Self { service, subject, payload, .. } = self;
+        let mut headers = service.headers.to_nats(&self.headers)?;
+        let keys = service.bus.keys.current_keys();
+        // [NAT-23] [NAT-24]
+        CallerHeaders::new(keys.public(), call).insert_into(
+            &mut headers,
+            subject,
+            payload,
+            self.door_user.as_deref(),
+            service.signs.then_some(keys.as_ref()),
+        );
+        let result = service.bus.request(subject, headers, payload.clone()).await;
+        let has_no_responders = matches!(result, Err(RequestFailure::NoResponders));
+        match &service.api {
+            Some(nats) if result.is_ok() => nats.responders.lock().found(subject),
+            Some(nats) if has_no_responders => nats.responders.lock().missed(subject),
+            _ => {}
         }
-        // [NAT-5] A reply above the node's body limit is 502.
-        if message.payload.len() as u64 > self.body_max {
-            let detail = "the service's response exceeds this node's size limit";
-            return Err(Refusal::bad_response(detail));
-        }
-        let fields = headers.iter().flat_map(|(name, values)| {
-            values.iter().filter_map(move |value| self.field(name, value))
-        });
-        Ok(Reply {
-            fields: fields.collect(),
-            body: Some(message.payload),
-            ..Reply::empty(Status::OK)
+        result.map_err(|failure| {
+            let mut refusal = failure.refusal(call.target.is_write());
+            if has_no_responders {
+                // Name the subject, since a wrong one looks like a service that is down. The
+                // dispatch layer reveals it anyway.
+                refusal.detail += &format!("; its subject is {subject}");
+            }
+            refusal
         })
     }
 
-    /// [NAT-3] Converts a reply header on the same allowlist to a field. Drops headers that must
-    /// not pass, and fields that a service may not set.
-    fn field(&self, name: &HeaderName, value: &HeaderValue) -> Option<Field> {
-        let name = AsRef::<str>::as_ref(name).to_ascii_lowercase();
-        let allowed = self.headers.contains(&name) && is_passable(&name);
-        let value = header_text(value.as_str().as_bytes())?;
-        let field = allowed.then(|| Field::new(&name, value.to_owned()).ok())??;
-        is_for_service(&field).then_some(field)
+    /// Converts the service's reply, which may be its own error.
+    fn convert(
+        &self,
+        message: Message,
+        call: &Call<'_>,
+        extras: &mut Extras,
+    ) -> Result<Reply, Refusal> {
+        let service = self.service;
+        let received = message.headers.unwrap_or_default();
+        // [NAT-4] A reply with the header `Nats-Service-Error-Code` is an error.
+        let code = received.get(ERROR_CODE).map(|it| it.as_str());
+        let text = received.get(ERROR_TEXT).map(|it| it.as_str()).unwrap_or_default();
+        let fits = message.payload.len() as u64 <= service.body_max;
+        // [NAT-5] A reply above the node's body limit is 502.
+        if !fits && code.is_none() {
+            return Err(Refusal::bad_response(
+                "the service's response exceeds this node's size limit",
+            ));
+        }
+        let headers = from_nats(&received);
+        let passed = service.headers.reply(&headers, call.origin);
+        let mut passed = passed.map_err(|_header| headers_too_large())?;
+        if let Some(NatsApi { api, .. }) = &service.api {
+            if code.is_none() {
+                api.add_values(Status::OK, &headers, Some(&message.payload), &mut passed);
+            }
+            passed.fields.extend(api.named_user(&headers, self.is_of_listener));
+        }
+        let Headers { mut fields, secrets, .. } = passed;
+        fields.extend(self.replaced.clone());
+        fields.extend((!secrets.is_empty()).then(|| secrets.field()));
+        extras.secrets = secrets;
+        let Some(code) = code else {
+            return Reply { fields, body: Some(message.payload), ..Reply::empty(Status::OK) }
+                .checked();
+        };
+        let error = self.record_error(code, text, &mut fields);
+        let body = if fits {
+            Ok(message.payload)
+        } else {
+            Err(format!("exceeds {} bytes", service.body_max))
+        };
+        let is_harmless = call.target.is_write() && service.refusals_have_no_effect;
+        Err(error.with_response(ErrorResponse { headers: &headers, fields, body, is_harmless })?)
+    }
+
+    /// [NAT-4] Adds the code and the text of a micro error to `fields`, and returns its status.
+    fn record_error(&self, code: &str, text: &str, fields: &mut Vec<Field>) -> ServiceError {
+        let own = [(binding::SERVICE_ERROR_CODE, code), (binding::SERVICE_ERROR_TEXT, text)];
+        // A target route may list one of CMTP's own fields, which the node sets in a rejection.
+        fields.retain(|field| {
+            !own.iter().any(|(name, _)| field.name.is(name))
+                && !field.name.index().and_then(FieldIndex::field).is_some_and(|it| it.is_own())
+        });
+        fields.extend(own.into_iter().flat_map(|(name, value)| Field::new(name, shortened(value))));
+        let status = code.parse().ok().filter(|status| (400..600).contains(status)).map(Status);
+        let mut detail = match status {
+            Some(status) => StatusText::http(status).to_string(),
+            None => "with an error whose code is not from 400 to 599".to_owned(),
+        };
+        // `detail` is public, so an API could not withhold a request that the text quotes.
+        if self.service.api.is_none() && !text.is_empty() {
+            detail += &format!("; {text}");
+        }
+        ServiceError { status: status.unwrap_or(Status::BAD_SERVICE_ANSWER), text: detail }
     }
 }
 
-impl Service for Plain {
-    fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
-        self.request(call).boxed()
+fn payload_of(call: &Call<'_>) -> Result<Bytes, Refusal> {
+    match (call.origin.data(), call.args()) {
+        (Some(_), Some(_)) => Err(bad("this service takes a body or arguments, not both")),
+        (Some(body), None) => Ok(body.clone()),
+        (None, args) => Ok(Bytes::copy_from_slice(args.unwrap_or_default().as_bytes())),
     }
-
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::PLAIN
-    }
-}
-
-/// Returns the value as a string if it is valid in a NATS header: a single line of text.
-fn header_text(value: &[u8]) -> Option<&str> {
-    std::str::from_utf8(value).ok().filter(|text| !text.contains(['\r', '\n', '\0']))
 }

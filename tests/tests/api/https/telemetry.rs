@@ -1,6 +1,6 @@
 //! The access record, the JSON log and spans.
 
-mod collector;
+pub(super) mod collector;
 mod export;
 mod json_log;
 mod record;
@@ -26,7 +26,7 @@ struct Shared {
 
 impl Public {
     /// Starts a node with a JSON log, and `access-log` in its configuration. Each of `variables` is `NAME=VALUE`.
-    fn observed(config: &str, variables: &[String]) -> Self {
+    pub(super) fn observed(config: &str, variables: &[String]) -> Self {
         let upstream = Upstream::start();
         let home = Home::new();
         let port = reserve_port();

@@ -23,7 +23,7 @@ const LISTS: &str = "withhold-request = [\"/login\", \"/v1/cards*\"]\n\
                      withhold-response = [\"/login\", \"/statements/*\"]\n";
 
 /// Returns whether any decrypted entry, or any file in `data`, has `text`.
-fn has(data: &Path, text: &str) -> bool {
+pub(super) fn has(data: &Path, text: &str) -> bool {
     let is_in = |bytes: &[u8]| bytes.windows(text.len()).any(|it| it == text.as_bytes());
     let mut journal = Journal::open(&data.join("journal"), RecordKeys::Beside).unwrap();
     loop {
@@ -65,7 +65,7 @@ impl Public {
         assert!(!has(self.scene.node.data(), CARD) && !self.log().contains(CARD));
     }
 
-    fn audited(&self) -> Value {
+    pub(super) fn audited(&self) -> Value {
         let mut audit = self.scene.home.command();
         audit.args(["audit", "verify", "--json", "--policies", "journal", "--pin"]);
         let output = audit.arg(&self.scene.node.did).arg(self.scene.node.data()).output().unwrap();

@@ -67,7 +67,7 @@ use crate::{header, http, inclusion};
 ///   cmtp call 'cmtp://node.example/0xS:orders?page=2'
 ///   cmtp call cmtp://node.example/0xSW:orders:7 -X DELETE
 ///
-/// On a route to an HTTP service, credentials such as authorization and cookie are secret headers.
+/// For an HTTP or plain NATS service, credentials such as authorization and cookie are secret headers.
 /// Only their names are signed, journalled and stored by --save or --pending. To learn the route,
 /// the command makes one more request. Any other target, and an older node, gets them as fields.
 ///

@@ -3,7 +3,7 @@
 use cmtp_codec::mesh::{PeerList, PeerSettings};
 use cmtp_codec::{Fqmn, Pattern, Scope};
 use cmtp_policy::IS_BUILT_IN;
-use cmtp_server::{Destination, RouteConfig, SessionSettings};
+use cmtp_server::{RouteConfig, SessionSettings};
 use cmtp_spec::Opcode;
 
 use crate::peer::apply::LocalNode;
@@ -96,8 +96,7 @@ fn route_warning(route: &RouteConfig, pattern: &Pattern, is_write: bool) -> Stri
 }
 
 fn api(route: &RouteConfig) -> Option<String> {
-    let Destination::Http(http) = route.service() else { return None };
-    http.api().map(ToString::to_string)
+    route.api().map(ToString::to_string)
 }
 
 /// Whether some target matches both patterns.

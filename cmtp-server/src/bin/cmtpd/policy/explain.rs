@@ -13,7 +13,7 @@ use cmtp_codec::mesh::{ForwardedTarget, PeerList};
 use cmtp_codec::team::{MemberState, user_key};
 use cmtp_codec::{Fqmn, PolicyName};
 use cmtp_server::https::Https;
-use cmtp_server::{ApiKey, Config, ConsoleSettings, Destination};
+use cmtp_server::{ApiKey, Config, ConsoleSettings};
 use cmtp_spec::{Opcode, binding};
 use serde_json::json;
 
@@ -295,10 +295,7 @@ impl Explain {
     fn is_api(&self, target: &Fqmn, policies: &Policies) -> anyhow::Result<bool> {
         let name = ApiName::in_target(target.target());
         let routes = self.source.data.config()?.routes;
-        let routed = routes.iter().filter_map(|it| match it.service() {
-            Destination::Http(http) => http.api(),
-            _ => None,
-        });
+        let routed = routes.iter().filter_map(|it| it.api());
         Ok(routed
             .chain(policies.doors().iter().map(|it| &it.api))
             .any(|api| Some(api.as_str()) == name))

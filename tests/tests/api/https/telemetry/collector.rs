@@ -12,45 +12,45 @@ use serde_json::Value;
 use crate::api::message::Message;
 use crate::api::upstream::Upstream;
 
-pub(super) struct Collector {
-    pub(super) server: Upstream,
+pub(crate) struct Collector {
+    pub(crate) server: Upstream,
     /// The requests that have been decoded.
-    pub(super) requests: Vec<Message>,
+    pub(crate) requests: Vec<Message>,
     spans: Vec<Span>,
 }
 
 /// A span, with its IDs in hex.
 #[derive(Clone, Debug)]
-pub(super) struct Span {
-    pub(super) resource: Value,
-    pub(super) name: String,
-    pub(super) kind: SpanKind,
-    pub(super) trace: String,
-    pub(super) id: String,
+pub(crate) struct Span {
+    pub(crate) resource: Value,
+    pub(crate) name: String,
+    pub(crate) kind: SpanKind,
+    pub(crate) trace: String,
+    pub(crate) id: String,
     /// Empty for the root of a trace.
-    pub(super) parent: String,
-    pub(super) has_failed: bool,
-    pub(super) attributes: Value,
+    pub(crate) parent: String,
+    pub(crate) has_failed: bool,
+    pub(crate) attributes: Value,
 }
 
 impl Collector {
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         Self::of(Upstream::start())
     }
 
-    pub(super) const fn of(server: Upstream) -> Self {
+    pub(crate) const fn of(server: Upstream) -> Self {
         Self { server, requests: Vec::new(), spans: Vec::new() }
     }
 
     /// Returns the variables that make a program send its spans here promptly, and then `more`.
-    pub(super) fn variables(&self, more: &[&str]) -> Vec<String> {
+    pub(crate) fn variables(&self, more: &[&str]) -> Vec<String> {
         let endpoint = format!("OTEL_EXPORTER_OTLP_ENDPOINT={}", self.server.url());
         let own = [endpoint.as_str(), "OTEL_BSP_SCHEDULE_DELAY=50"];
         own.iter().chain(more).map(|&it| it.to_owned()).collect()
     }
 
     /// Returns the spans so far.
-    pub(super) fn spans(&mut self) -> &[Span] {
+    pub(crate) fn spans(&mut self) -> &[Span] {
         for request in self.server.take() {
             assert_eq!(request.header("content-type"), "application/x-protobuf");
             self.spans.extend(decode(&request.body));
@@ -61,7 +61,7 @@ impl Collector {
 
     /// Waits for a span.
     #[track_caller]
-    pub(super) fn find(&mut self, is_wanted: impl Fn(&Span) -> bool) -> Span {
+    pub(crate) fn find(&mut self, is_wanted: impl Fn(&Span) -> bool) -> Span {
         until("the collector has the span", || {
             self.spans().iter().find(|it| is_wanted(it)).cloned()
         })
@@ -69,20 +69,20 @@ impl Collector {
 
     /// Waits for the server span whose attribute `name` has `value`.
     #[track_caller]
-    pub(super) fn server_span(&mut self, name: &str, value: &str) -> Span {
+    pub(crate) fn server_span(&mut self, name: &str, value: &str) -> Span {
         self.find(|it| it.kind == SpanKind::Server && it.attributes[name] == value)
     }
 
     /// Waits for the client span below `server`.
     #[track_caller]
-    pub(super) fn client_span(&mut self, server: &Span) -> Span {
+    pub(crate) fn client_span(&mut self, server: &Span) -> Span {
         let client = self.find(|it| it.parent == server.id);
         assert_eq!((client.kind, &client.trace), (SpanKind::Client, &server.trace));
         client
     }
 
     /// Returns whether `text` is anywhere in the spans so far.
-    pub(super) fn has(&mut self, text: &str) -> bool {
+    pub(crate) fn has(&mut self, text: &str) -> bool {
         self.spans();
         self.requests.iter().any(|it| String::from_utf8_lossy(&it.body).contains(text))
     }

@@ -2,10 +2,12 @@
 
 use anyhow::{Context, anyhow, ensure};
 use cmtp_client::{Answer, Pending, Request};
-use cmtp_codec::http::{RouteDescription, Secrets, header_name, is_secret};
+use cmtp_codec::http::{RouteDescription, Secrets, header_name, is_always_secret, is_secret};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{Opcode, Status, binding};
 use serde::Deserialize;
+
+use crate::terminal::say;
 
 /// The routes that a node lists (`[SES-22]`).
 #[derive(Default, Deserialize)]
@@ -36,19 +38,26 @@ impl Routes {
         })
     }
 
-    /// Adds `fields` to a request for `target`. On an HTTP route, credentials become secrets.
+    /// Adds `fields` to a request for `target`. Credentials become secrets if its route takes those.
     pub(super) fn add_fields(
         &self,
         mut request: Request,
         target: &Fqmn,
         fields: &[Field],
     ) -> anyhow::Result<Request> {
-        let route = self.routes.iter().find(|route| covers(route, target)).filter(|it| it.http);
+        let route = self.routes.iter().find(|route| covers(route, target));
+        // [NAT-3]
+        let route = route.filter(|it| it.http || it.plain_nats);
         let mut secrets = Secrets::default();
         for field in fields {
             match header_name(field).filter(|name| route.is_some_and(|it| it.is_secret(name))) {
                 Some(name) => push(&mut secrets, name, field)?,
-                None => request = request.field(field.clone()),
+                None => {
+                    if is_always_secret(field.name.as_str()) {
+                        say!("cmtp: warning: the header {} {IS_STORED}", field.name);
+                    }
+                    request = request.field(field.clone());
+                }
             }
         }
         Ok(if secrets.is_empty() { request } else { request.secrets(secrets) })
@@ -92,3 +101,5 @@ fn push(secrets: &mut Secrets, name: &str, field: &Field) -> anyhow::Result<()> 
     let pushed = secrets.push(name, field.value.clone());
     pushed.map_err(|error| anyhow!("{error}")).with_context(|| format!("the header {name}"))
 }
+
+const IS_STORED: &str = "is part of the proof and of any journal entry, because the node lists no HTTP or plain NATS service for this call";

@@ -1,0 +1,149 @@
+//! [NAT-3] [NAT-33] The headers between a caller and a plain service.
+
+use cmtp_client::door::ErrorLog;
+use cmtp_codec::http::{Headers, HeadersTooLarge, Secrets, header_name};
+use cmtp_codec::{Field, Layer};
+use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue};
+
+use crate::config::{RouteConfig, api_of, is_passable};
+use crate::refusal::Refusal;
+use crate::service::is_for_service;
+use crate::upstream::fields::bad;
+use crate::upstream::headers::{HeaderFilter, replaced_field};
+
+/// The headers that one route passes: those of the same kind of HTTP route, with the differences of NATS.
+pub(super) struct NatsHeaders {
+    pub(super) filter: HeaderFilter,
+    /// The route's `headers`, as the service spells them.
+    listed: Vec<String>,
+    /// Those of a target route. They pass even if HTTP reserves their names, and so do not go through `filter`.
+    verbatim: Vec<HeaderName>,
+    passes_all_secrets: bool,
+    route: String,
+    warnings: ErrorLog,
+}
+
+impl NatsHeaders {
+    pub(super) fn new(route: &RouteConfig) -> Self {
+        let api = api_of(route);
+        let mut names = route.lower_case_headers();
+        names.retain(|name| is_passable(name));
+        names.sort();
+        names.dedup();
+        let (filter, verbatim) = match api {
+            Some(api) => (HeaderFilter::of_api(api, names, false), Vec::new()),
+            None => (HeaderFilter::Target { listed: Vec::new() }, names),
+        };
+        Self {
+            filter,
+            listed: route.headers.clone(),
+            verbatim: verbatim.into_iter().flat_map(HeaderName::try_from).collect(),
+            passes_all_secrets: api.is_some_and(|api| api.checks_credentials),
+            route: route.target.to_string(),
+            warnings: ErrorLog::new(|line| tracing::warn!("{line}")),
+        }
+    }
+
+    /// Converts a request's fields and secrets to headers.
+    pub(super) fn request(&self, origin: &Layer, secrets: &Secrets) -> Result<HeaderMap, Refusal> {
+        if let Some(name) =
+            origin.fields().filter_map(header_name).find(|it| self.filter.is_secret(it))
+        {
+            self.warnings.log(|| {
+                format!(
+                    "a call to {} has the secret header {name} as a field, so the journal may store its value; \
+                     upgrade that client",
+                    self.route
+                )
+            });
+        }
+        let mut headers = self.filter.request(origin, secrets)?;
+        // No route vouches for the caller's value.
+        headers.remove(HOST);
+        for name in &self.verbatim {
+            headers.remove(name);
+            let sent =
+                origin.fields().map(|it| (it.name.as_str(), &it.value)).chain(secrets.iter());
+            for (_, value) in sent.filter(|(other, _)| name == other) {
+                headers.append(
+                    name,
+                    HeaderValue::from_bytes(value).map_err(|_control| not_text(name))?,
+                );
+            }
+        }
+        Ok(headers)
+    }
+
+    /// Removes the secret headers that the route does not ask for, because every subscriber and every stream
+    /// would get them. Returns the field that names them.
+    pub(super) fn remove_unlisted_secrets(
+        &self,
+        headers: &mut HeaderMap,
+    ) -> Result<Option<Field>, Refusal> {
+        let is_unlisted = |name: &&HeaderName| {
+            !self.passes_all_secrets
+                && self.filter.is_secret(name.as_str())
+                && self.spelling(name).is_none()
+        };
+        let unlisted = Vec::from_iter(headers.keys().filter(is_unlisted).cloned());
+        for name in &unlisted {
+            headers.remove(name);
+        }
+        replaced_field(unlisted.iter().map(HeaderName::as_str))
+    }
+
+    /// Spells the names of a request's headers, which are case-sensitive on NATS.
+    pub(super) fn to_nats(&self, headers: &HeaderMap) -> Result<async_nats::HeaderMap, Refusal> {
+        let mut spelled = async_nats::HeaderMap::new();
+        for (name, value) in headers {
+            let usual = if name == CONTENT_TYPE { "Content-Type" } else { name.as_str() };
+            let text = str::from_utf8(value.as_bytes()).map_err(|_binary| not_text(name))?;
+            spelled.append(self.spelling(name).unwrap_or(usual), text);
+        }
+        Ok(spelled)
+    }
+
+    /// Converts the headers of the reply to `origin`.
+    pub(super) fn reply(
+        &self,
+        headers: &HeaderMap,
+        origin: &Layer,
+    ) -> Result<Headers, HeadersTooLarge> {
+        let hides_secrets = self.filter.hides_secrets(origin);
+        let mut others = headers.clone();
+        for name in &self.verbatim {
+            others.remove(name);
+        }
+        let mut passed = self.filter.response(&others, hides_secrets)?;
+        for (name, value) in headers.iter().filter(|(name, _)| self.verbatim.contains(name)) {
+            if hides_secrets && self.filter.is_secret(name.as_str()) {
+                passed.push_secret(name.as_str(), value.as_bytes())?;
+            } else {
+                let field = Field::new(name.as_str(), value.as_bytes().to_vec());
+                passed.fields.extend(field.ok().filter(is_for_service));
+            }
+        }
+        Ok(passed)
+    }
+
+    fn spelling(&self, name: &HeaderName) -> Option<&str> {
+        self.listed.iter().map(String::as_str).find(|it| it.eq_ignore_ascii_case(name.as_str()))
+    }
+}
+
+/// Returns a reply's headers in lower case, without those that HTTP could not carry.
+pub(super) fn from_nats(received: &async_nats::HeaderMap) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    for (name, values) in received.iter() {
+        let Ok(name) = HeaderName::try_from(AsRef::<str>::as_ref(name)) else { continue };
+        for value in values.iter().flat_map(|it| HeaderValue::from_str(it.as_str())) {
+            // A full map has far more headers than a layer can hold.
+            let _full = headers.try_append(&name, value);
+        }
+    }
+    headers
+}
+
+fn not_text(name: &HeaderName) -> Refusal {
+    bad(format!("field {name}: a value for this service must be one line of text"))
+}

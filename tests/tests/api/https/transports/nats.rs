@@ -1,0 +1,331 @@
+//! The rules of an API that only NATS has. See `cmtp-spec/spec/11-nats.md`.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use cmtp_codec::Unverified;
+use cmtp_spec::{FieldIndex, Step, binding};
+use cmtp_tests::witness::until;
+use cmtp_tests::{Home, NatsServer, Node, OutputExt, assert_has, binary, reserve_port};
+use cmtp_view::Call as Shown;
+
+use super::service::{COOKIE, FAIL, Service};
+use super::{PASSWORD, ROUTE, Shop, TRACE};
+use crate::api::client::Call;
+use crate::api::https::with;
+
+fn start(route: &str) -> (NatsServer, Shop) {
+    let server = NatsServer::start();
+    let shop = Shop::start(&server, Service::on_nats(&server, "acme.>"), route);
+    (server, shop)
+}
+
+#[test]
+fn each_segment_is_one_token_of_the_subject() {
+    // [NAT-31] [NAT-34]
+    let (_server, shop) = start("");
+    for (path, subject) in [
+        ("/", "acme.shop"),
+        ("/orders/Get_by-id/7", "acme.shop.orders.Get_by-id.7"),
+        ("/0x001", "acme.shop.0x001"),
+    ] {
+        let (response, arrived) = shop.passes(&shop.post(path, ""), 200);
+        assert_eq!(arrived.line, subject);
+        // [NAT-24]
+        assert!(arrived.values("cmtp-caller").is_empty());
+        let proof = shop.public.proof(response.header("cmtp-proof"));
+        let dispatch = proof.message.links.iter().find(|it| it.step() == Step::DISPATCH).unwrap();
+        assert_eq!(dispatch.http_subject().unwrap(), format!("0xS:shop:** POST {path}"));
+        assert_eq!(dispatch.layer().unwrap().literal(binding::NATS_SUBJECT), Some(subject));
+        shop.call(&format!("0xSW:shop{}", path.trim_end_matches('/').replace('/', ":")), &[])
+            .succeeded();
+        let arrived = shop.service.take_one();
+        assert_eq!(
+            [&arrived.line, arrived.header("cmtp-caller")],
+            [subject, &shop.public.scene.home.did]
+        );
+    }
+    for path in [
+        "/*", "/a/%3E", "/a.b", "/a%2Eb", "/a%2Fb", "/a%20b", "/a//b", "/a/", "/%61", "/a;b",
+        "/$SYS", "/a?b=1",
+    ] {
+        shop.rejects(&shop.post(path, ""), 400);
+    }
+    for element in ["%2A", ">", "a.b", "a%20b", "a/b", "~", "é", "a?b=1"] {
+        assert_has(
+            &shop.call(&format!("0xSW:shop:{element}"), &["-d", "x"]).err(),
+            &["400 bad-request"],
+        );
+    }
+    shop.rejects(&shop.post(&"/token".repeat(600), ""), 414);
+}
+
+#[test]
+fn only_a_listed_subject_is_a_read() {
+    // [NAT-32]
+    let (_server, mut shop) = start(ROUTE);
+    shop.passes(&shop.public.call("GET /orders/get"), 200);
+    for line in [
+        "GET /orders/create",
+        "GET /orders/GET",
+        "HEAD /orders/get",
+        "PUT /orders/create",
+        "DELETE /orders/get",
+    ] {
+        shop.rejects(&shop.public.call(line), 405);
+    }
+    shop.token = shop.public.scene.node.grant(&shop.public.scene.home.did, &["--scope", "0xS:**"]);
+    assert_has(
+        &shop.call("0xS:shop:orders:create", &["-d", "x"]).err(),
+        &["405", "0xSW:shop:orders:create"],
+    );
+    assert_has(&shop.call("0xSW:shop:orders:create", &["-d", "x"]).err(), &["403"]);
+    shop.call("0xS:shop:orders:get", &["-d", "7"]).succeeded();
+    assert_eq!(shop.service.take_one().line, "acme.shop.orders.get");
+}
+
+#[test]
+fn arguments_are_the_payload_and_are_shown_and_withheld_like_a_body() {
+    let (_server, shop) = start(ROUTE);
+    let file = shop.public.scene.home.file("call.cmtp");
+    shop.call("0xSW:shop:orders:create", &["oolong", "--save", file.to_str().unwrap()]).succeeded();
+    assert_eq!(shop.service.take_one().text(), r#"["oolong"]"#);
+    let proof =
+        Unverified::from_stored(std::fs::read(file).unwrap()).unwrap().verify(None).unwrap();
+    assert!(
+        Shown::of(&proof.message.links)
+            .request_headers()
+            .iter()
+            .any(|it| it.value == r#"["oolong"]"#)
+    );
+    // [NAT-4] [WHD-1] The caller gets the text that quotes the password.
+    let output = shop.call("0xSW:shop:users:login", &[PASSWORD, "-H", "x-fail: WRONG_PASSWORD"]);
+    assert_has(&output.err(), &["502", "(from the service): WRONG_PASSWORD: invalid", PASSWORD]);
+    shop.service.take_one();
+    for target in ["0xSW:shop:users.login", "0xS:shop:users:login"] {
+        shop.call(target, &[PASSWORD]).exited(1);
+    }
+    shop.rejects(&shop.post("/users.login", PASSWORD), 400);
+    assert!(shop.stores("oolong") && !shop.stores(PASSWORD) && !shop.stores("WRONG_PASSWORD"));
+}
+
+#[test]
+fn an_http_client_gets_the_code_and_the_text_of_an_error() {
+    // [NAT-4]
+    let (_server, shop) = start("");
+    for (code, status) in [("422", 422), ("OUT_OF_STOCK", 502), ("200", 502)] {
+        let (response, _) =
+            shop.passes(&shop.post("/orders/create", "qty").header(FAIL, code), status);
+        assert_eq!(
+            [
+                response.header("service-error-code"),
+                response.header("service-error"),
+                &response.text()
+            ],
+            [code, "invalid qty", "qty"]
+        );
+    }
+    let (response, _) =
+        shop.passes(&shop.post("/orders/create", &"x".repeat(100_000)).header(FAIL, "400"), 400);
+    assert!(response.header("service-error").len() < 500 && response.body.len() == 100_000);
+}
+
+#[test]
+fn headers_keep_their_listed_spelling_and_secrets_pass_only_on_request() {
+    // [NAT-33]
+    let (_server, shop) = start("headers = ['X-Tenant', 'Authorization']");
+    let sent = [
+        ("content-type", "text/plain"),
+        ("x-tenant", "oak"),
+        ("X-Other", "1"),
+        ("cookie", PASSWORD),
+        ("nats-msg-id", "1"),
+    ];
+    let (response, arrived) = shop.passes(&shop.post("/a", "x").headers(&sent), 200);
+    let mut names = Vec::from_iter(
+        arrived.headers.iter().map(|(name, _)| name).filter(|it| !it.starts_with("cmtp-")),
+    );
+    names.sort();
+    assert_eq!(names, ["Content-Type", "X-Tenant", "traceparent", "x-other"]);
+    let proof = shop.public.proof(response.header("cmtp-proof"));
+    assert_eq!(Shown::of(&proof.message.links).replaced_headers(), Some("cookie"));
+
+    shop.public
+        .reload(|config| config.replace("headers = ['X-Tenant', 'Authorization']", "auth = 'api'"));
+    assert_eq!(shop.public.send(&shop.post("/a", "")).status(), 401);
+    let (response, arrived) = shop.passes(&with(PASSWORD, "POST /a"), 200);
+    assert_eq!(arrived.header("authorization"), format!("Bearer {PASSWORD}"));
+    assert_eq!(response.header("set-cookie"), COOKIE);
+    assert!(shop.stores("customer-7") && !shop.stores(PASSWORD));
+    shop.passes(&Call::new("POST /a"), 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_target_route_has_the_same_errors_secrets_and_default_headers() {
+    // [NAT-3] [NAT-4]
+    let route = "[[route]]\ntarget = '0xSW:old'\nto = 'nats:acme.old'\nrefusals = 'no-effect'\n\
+                 headers = ['Authorization', 'x-fail', 'idempotency-key', 'set-cookie']";
+    let (_server, shop) = tokio::task::block_in_place(|| start(route));
+    let secret = format!("authorization: {PASSWORD}");
+    let trace = format!("traceparent: 00-{TRACE}-1a2b3c4d5e6f7081-01");
+    let headers = [
+        &secret,
+        &trace,
+        "content-type: text/plain",
+        "idempotency-key: 7",
+        "x-fail: 409",
+        "x-other: 1",
+    ];
+    let output = shop
+        .call("0xSW:old", &[&["-d", "qty"], &headers.map(|it| ["-H", it]).concat()[..]].concat());
+    assert_eq!(output.out(), "qty");
+    assert_has(&output.err(), &["409 Conflict (from the service); invalid qty"]);
+    assert!(!output.err().contains("may or may not"));
+    let lines =
+        shop.service.take_one().headers.into_iter().map(|(name, value)| format!("{name}: {value}"));
+    let mut lines = Vec::from_iter(lines.filter(|it| !it.starts_with("cmtp-")));
+    lines.sort();
+    assert_eq!(
+        lines,
+        [
+            &format!("Authorization: {PASSWORD}"),
+            "Content-Type: text/plain",
+            "idempotency-key: 7",
+            &trace,
+            "x-fail: 409"
+        ]
+    );
+    assert!(!shop.stores(PASSWORD) && !shop.stores(COOKIE));
+
+    // An older client sends the header as a field.
+    let connection = cmtp_tests::load::Caller::new(&shop.public.scene.node).connect().await;
+    let request = crate::api::scene::request("0xSW:old", &[("authorization", "Bearer old")]);
+    let response = connection.call(request).await.unwrap();
+    assert!(
+        response.fields().any(|it| it.name.is("content-type") && it.value == "application/json")
+    );
+    assert_eq!(shop.service.take_one().header("Authorization"), "Bearer old");
+    until("the node warns", || {
+        shop.public.log().contains("secret header authorization as a field").then_some(())
+    });
+    tokio::task::block_in_place(|| drop(shop));
+}
+
+#[test]
+fn a_request_above_the_servers_limit_has_no_effect() {
+    let (_server, shop) = start("");
+    // The headers count too.
+    let response = shop.rejects(&shop.post("/orders/create", &"x".repeat(1 << 20)), 413);
+    let proof = shop.public.proof(response.header("cmtp-proof"));
+    assert!(
+        proof.message.answer().unwrap().layer().unwrap().value(FieldIndex::NO_EFFECT).is_some()
+    );
+}
+
+#[test]
+fn status_warns_of_a_missing_service_and_not_of_a_typo() {
+    let server = NatsServer::start();
+    let node = Node::start(&format!(
+        "bus = '{}'\n[[route]]\napi = 'shop'\nto = 'nats:shop'\n[[route]]\napi = 'web'\nto = 'http://127.0.0.1:{}'",
+        server.url,
+        reserve_port()
+    ));
+    let home = Home::new();
+    let token = node.grant(&home.did, &["--write", "0xS:**"]);
+    let is_unavailable = |target: &str| {
+        home.cmtp(["call", &node.url(target), "--token", &token, "-d", "x", "--timeout", "5"])
+            .err()
+            .contains("503")
+    };
+    let warns = |api: &str| {
+        node.cmtpd(&["status"]).out().contains(&format!("no upstream of the API {api} responds"))
+    };
+    assert!(is_unavailable("0xSW:web") && warns("web"));
+    assert!(is_unavailable("0xSW:shop:order") && !warns("shop"));
+    assert!((0..2).all(|_| is_unavailable("0xSW:shop:order")) && warns("shop"));
+    let service = Service::on_nats(&server, "shop.order");
+    assert!(!is_unavailable("0xSW:shop:order"));
+    assert!((0..3).all(|_| is_unavailable("0xSW:shop:odrer")) && !warns("shop"));
+    drop(service);
+    until("the service is gone", || is_unavailable("0xSW:shop:order").then_some(()));
+    node.reload();
+    assert!(warns("shop"));
+}
+
+#[test]
+fn an_invalid_route_is_rejected_by_name() {
+    // [NAT-30]
+    let home = Home::empty();
+    for (to, keys, expected) in [
+        ("nats:cmtp", "", "overlaps"),
+        ("nats:cmtp.bus", "", "overlaps"),
+        ("nats:replies", "", "overlaps"),
+        ("nats:replies.node.a", "", "overlaps"),
+        ("nats:$JS", "", "reserved"),
+        ("nats:_INBOX", "", "reserved"),
+        ("nats:shop.>", "", "shop.>"),
+        ("nats", "", "needs the prefix"),
+        ("nats://127.0.0.1:4222", "", "--bus"),
+        ("nats:shop", "mcp = '/mcp'", "mcp is for an HTTP service"),
+        ("nats:shop", "external = true", "external is for an HTTP service"),
+        ("nats:shop", "methods = ['POST']", "methods is for an HTTP service"),
+        ("nats:shop", "actors = []", "a layered service needs"),
+        ("nats:shop", "headers = ['Nats-Msg-Id']", "never forwarded"),
+        ("nats:shop", "withhold-request = ['/users.login']", "paths without the prefix"),
+        ("nats:shop", "reads = ['shop.orders.get']", "paths without the prefix"),
+    ] {
+        let text = format!(
+            "bus = 'nats://127.0.0.1?inbox=replies.node'\n[[route]]\napi = 'shop'\nto = '{to}'\n{keys}"
+        );
+        std::fs::write(home.file("node.toml"), text).unwrap();
+        let output = Command::new(binary("cmtpd"))
+            .arg("check-config")
+            .arg(home.file("node.toml"))
+            .output()
+            .unwrap();
+        assert!(!output.status.success(), "{to} {keys}");
+        assert_has(&output.err(), &[expected]);
+    }
+}
+
+#[test]
+#[ignore = "needs the last release; run `tests/run nats-released`"]
+fn the_released_client_calls_verifies_and_audits() {
+    let (_server, shop) = start(ROUTE);
+    let scene = &shop.public.scene;
+    let released = |arguments: &[&str]| {
+        let mut cmtp =
+            Command::new(PathBuf::from(std::env::var_os("CMTP_RELEASED").unwrap()).join("cmtp"));
+        cmtp.env("CMTP_HOME", scene.home.file("")).current_dir(scene.home.file(""));
+        cmtp.args(arguments).args(["--pin", &scene.node.did]).output().unwrap()
+    };
+    let listener = format!("http://localhost:{}/orders/create", shop.public.door.port());
+    for (url, token, asked, by) in [
+        (
+            scene.node.url("0xSW:shop:orders:create"),
+            &shop.token,
+            "0xSW:shop:orders:create",
+            &*scene.home.did,
+        ),
+        (scene.node.url("shop/orders/create"), &shop.token, "shop/orders/create", &*scene.home.did),
+        (listener, &shop.public.key, "shop/orders/create", "api_key/ada"),
+    ] {
+        let call = ["call", &url, "--token", token, "--data", "tea", "--save", "call.cmtp"];
+        assert_eq!(released(&call).succeeded().out(), "tea");
+        released(&["verify", "call.cmtp", "--asked", asked, "--data", "tea", "--by", by])
+            .succeeded();
+        released(&["audit", "replay", "call.cmtp"]).succeeded();
+        assert_has(
+            &released(&[&call[..], &["-H", "x-fail: 409"]].concat()).err(),
+            &["409 Conflict"],
+        );
+    }
+    let audit = released(&[
+        "audit",
+        "verify",
+        "--policies",
+        "journal",
+        scene.node.data().to_str().unwrap(),
+    ]);
+    assert_has(&audit.succeeded().out(), &["sound"]);
+}
