@@ -9,7 +9,7 @@ mod headers;
 mod languages;
 mod locations;
 mod mock;
-mod scene;
+pub(crate) mod scene;
 mod scope;
 mod services;
 mod streams;

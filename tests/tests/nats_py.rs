@@ -97,9 +97,17 @@ fn a_service_of_another_nats_client_is_reached() {
     // [NAT-4] The service's own error becomes the status and message.
     let output = call("0xS:0x001:greet", &[]);
     output.exited(1);
-    assert!(output.err().contains("400 bad-request: nobody to greet"), "{}", output.err());
+    assert!(
+        output.err().contains("400 Bad Request (from the service); nobody to greet"),
+        "{}",
+        output.err()
+    );
     let output = call("0xS:0x001:greet", &["--data", "no json"]);
-    assert!(output.err().contains("400 bad-request: expected a JSON array"), "{}", output.err());
+    assert!(
+        output.err().contains("400 Bad Request (from the service); expected a JSON array"),
+        "{}",
+        output.err()
+    );
     // [NAT-5] No responders: an immediate 503 that says when to retry.
     let output = call("0xS:0x001:nobody", &["x"]);
     output.exited(1);

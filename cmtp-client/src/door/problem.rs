@@ -2,10 +2,10 @@
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use cmtp_codec::DecodeErrorKind;
 use cmtp_codec::http::grpc::{self, Code};
 use cmtp_codec::http::is_service_error;
-use cmtp_spec::{Remedy, Status, Step, remedies};
+use cmtp_codec::{DecodeErrorKind, Layer};
+use cmtp_spec::{Remedy, Status, Step, binding, remedies};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::{Map, Value, json};
 
@@ -176,11 +176,12 @@ impl Problem {
         }
         let status = answer.status();
         let is_outcome_unknown = is_write && answer.is_outcome_unknown();
-        let is_of_service = answer.status_details().layer.is_some_and(is_service_error);
+        let layer = answer.status_details().layer;
+        let is_of_service = layer.is_some_and(is_service_error);
         // [IDM-11] This 422 follows the door's own retry, and says nothing about the request.
         let is_repeated = is_outcome_unknown && !is_of_service && status == Status::ID_REUSED;
         let sent = if is_repeated { Status::INTERNAL_ERROR } else { status };
-        let http = http_status(sent, is_outcome_unknown && !is_of_service);
+        let http = http_status(sent, is_outcome_unknown && !layer.is_some_and(keeps_status));
         let detail = match answer.detail().unwrap_or_default() {
             detail if answer.is_from_peer() => format!("from the peer: {detail}"),
             detail => detail.to_owned(),
@@ -305,6 +306,12 @@ pub fn http_status(status: Status, is_outcome_unknown: bool) -> StatusCode {
     }
     let http = StatusCode::from_u16(status.0).ok().filter(|it| !it.is_informational());
     http.unwrap_or(StatusCode::BAD_GATEWAY)
+}
+
+/// Returns whether the error of a target route passes unchanged, even if clients repeat a write after it. Only
+/// an HTTP service has chosen its status with such clients in mind.
+pub(super) fn keeps_status(layer: &Layer) -> bool {
+    is_service_error(layer) && layer.literal(binding::SERVICE_ERROR_CODE).is_none()
 }
 
 /// Returns the trailers that report a status.

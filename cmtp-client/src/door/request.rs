@@ -82,7 +82,7 @@ impl HttpRequest {
         let mut request = passed.fields.into_iter().fold(Request::new(target), Request::field);
         // [HTP-13] Even an empty list keeps the response's secret headers out of the journal.
         let lists_secrets =
-            |it: &Route| it.http && it.headers.iter().any(|name| is_secret(name, &[]));
+            |it: &Route| it.takes_secrets() && it.headers.iter().any(|name| is_secret(name, &[]));
         if !passed.secrets.is_empty() || route.is_some_and(lists_secrets) {
             request = request.secrets(passed.secrets);
         }
@@ -139,17 +139,16 @@ fn passes(name: &str, route: Option<&Route>) -> bool {
         return name == "accept-language";
     };
     let is_listed = route.headers.iter().any(|listed| listed == name);
-    let is_default = name.starts_with("content-") || HTTP_DEFAULTS.contains(&name);
     // Without a prefix, such a name would be taken for one of CMTP's own fields.
     let is_own =
         FieldIndex::from_name(name).and_then(FieldIndex::field).is_some_and(|it| it.is_own());
-    match (&route.api, route.http) {
+    match (&route.api, route.takes_secrets()) {
         _ if is_reserved(name) => false,
         (Some(_), _) => true,
         _ if is_own || name.starts_with("http-") => false,
-        (None, true) => is_listed || is_default,
-        // A door's client may not know that every subscriber would get its credential.
-        (None, false) => (is_listed || route.plain_nats && is_default) && !is_secret(name, &[]),
+        (None, true) => is_listed || name.starts_with("content-") || HTTP_DEFAULTS.contains(&name),
+        // An older node would journal the credential.
+        (None, false) => is_listed && !is_secret(name, &[]),
     }
 }
 

@@ -12,7 +12,7 @@ use cmtp_spec::FieldIndex;
 use futures::stream;
 
 use crate::door::memory::Memory;
-use crate::door::problem::{Problem, http_status};
+use crate::door::problem::{Problem, http_status, keeps_status};
 use crate::door::received::Chunks;
 use crate::door::request::{EXCHANGE, HttpRequest, STATE_TAG};
 use crate::door::routes::Route;
@@ -28,9 +28,9 @@ pub(super) fn whole(
     memory: &Arc<Memory>,
 ) -> Response {
     let layer = answer.status_details().layer;
-    // Only a status that the node made is changed to prevent a retry.
     let is_of_service = layer.is_some_and(is_service_error);
-    let is_outcome_unknown = http_request.is_write && answer.is_outcome_unknown() && !is_of_service;
+    let is_outcome_unknown =
+        http_request.is_write && answer.is_outcome_unknown() && !layer.is_some_and(keeps_status);
     let status = http_status(answer.status(), is_outcome_unknown);
     let mut headers =
         layer.map(|layer| headers(layer, answer.secrets(), route)).unwrap_or_default();
@@ -118,6 +118,11 @@ fn headers<'a>(
 ) -> HeaderMap {
     let mut headers = match route {
         Some(route) if route.http => headers::of_service(layer, secrets),
+        Some(route) if route.plain_nats => {
+            let mut headers = select(layer.fields(), &route.headers);
+            headers.extend(headers::of_service(layer, secrets));
+            headers
+        }
         _ => select(layer.fields(), route.map_or(&[], |route| &route.headers)),
     };
     // A service's response must never run as a page with the door's origin.

@@ -32,6 +32,11 @@ pub struct RouteDescription {
 }
 
 impl RouteDescription {
+    /// Returns whether a request may have secret headers.
+    pub const fn takes_secrets(&self) -> bool {
+        self.http || self.plain_nats
+    }
+
     /// Returns the pattern in its read form, and whether the route is for writes.
     pub fn pattern(&self) -> Option<(Pattern, bool)> {
         let (opcode, rest) = self.target.split_once(':')?;

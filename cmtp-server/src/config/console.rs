@@ -103,7 +103,7 @@ impl Config {
     /// Returns the names of all APIs, each with whether its service speaks HTTP.
     pub(crate) fn console_apis(&self) -> impl Iterator<Item = (&ApiName, bool)> {
         self.routes.iter().filter_map(|route| {
-            let (_, api) = api_of(route)?;
+            let api = api_of(route)?;
             Some((&api.name, matches!(route.service(), Destination::Http(_))))
         })
     }

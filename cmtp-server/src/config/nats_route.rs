@@ -1,5 +1,6 @@
 //! The settings of a route to a plain NATS service, beyond its subject.
 
+use cmtp_codec::http::is_reserved;
 use cmtp_spec::binding;
 
 use super::api::{ApiSettings, api_of};
@@ -104,6 +105,11 @@ fn check_api(entry: &RouteEntry, prefix: Option<&str>) -> Result<(), HttpRouteEr
     ];
     if let Some((key, _)) = need_http.into_iter().find(|(_, is_set)| *is_set) {
         return Err(HttpRouteError::Misplaced { key });
+    }
+    let is_blocked = |name: &String| is_reserved(name) && name != "idempotency-key";
+    if entry.headers.iter().any(|name| is_blocked(&name.to_ascii_lowercase())) {
+        let expected = "reserved headers, such as host, nats-* and x-forwarded-*, are never forwarded; remove them";
+        return Err(HttpRouteError::ApiKey { key: "headers", expected });
     }
     // An item that is written like a subject would match no call, and so withhold nothing.
     let is_path = |item: &String| {

@@ -78,10 +78,11 @@ impl Bus {
         if !route.actors.is_empty() {
             self.endpoint.require_keys();
         }
-        let pattern = route.target.to_string();
-        let (subject, is_pattern) = route
-            .subject()
-            .map_or((pattern.as_str(), true), |subject| (subject, route.api().is_some()));
+        let (subject, is_pattern) = match route.subject() {
+            Some(prefix) if route.api().is_some() => (&format!("{prefix}.>")[..], false),
+            Some(subject) => (subject, false),
+            None => (&route.target.to_string()[..], true),
+        };
         let mut routes = self.routes.lock();
         routes.retain(|_, link| link.strong_count() > 0);
         let link = routes.get(subject).and_then(Weak::upgrade).or_else(|| {

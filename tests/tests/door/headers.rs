@@ -142,9 +142,10 @@ async fn listed_headers_pass_to_and_from_a_plain_nats_service() {
     let received = answer.text();
     assert_eq!(header_values(&received, "x-tenant"), ["acme"], "{received}");
     assert_eq!(answer.headers("x-tenant"), ["acme"]);
-    // The node would journal a credential for a NATS service, so the door withholds it.
-    assert_eq!(answer.headers("cmtp-dropped"), ["x-other, x-api-key"]);
-    assert!(!received.contains("x-other") && !received.contains("x-api-key"), "{received}");
+    assert_eq!(header_values(&received, "x-api-key"), ["abc"], "{received}");
+    assert_eq!(answer.headers("x-api-key"), ["abc"]);
+    assert_eq!(answer.headers("cmtp-dropped"), ["x-other"]);
+    assert!(!received.contains("x-other"), "{received}");
 }
 
 fn names(headers: &str) -> impl Iterator<Item = &str> {

@@ -122,7 +122,7 @@ async fn service_failures_map_to_statuses() {
     assert!(output.err().contains("deadline-exceeded"), "{}", output.err());
     assert!(silent.next().await.is_some(), "the service was asked");
     // [NAT-4]
-    for (code, status) in [("418", "418"), ("404", "404 Not Found"), ("200", "502")] {
+    for (code, status) in [("418", "418"), ("404", "404 Not Found"), ("200", "500")] {
         let subject: &'static str = format!("cmtp.s.0x001.fails{code}").leak();
         serve(&client, subject, move |_| {
             let mut headers = HeaderMap::new();

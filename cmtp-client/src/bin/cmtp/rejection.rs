@@ -335,6 +335,10 @@ impl Rejection {
         if self.is_of_service() {
             match self.status.0 {
                 401 | 403 | 407 if self.is_from_peer => return Some(SERVICE_REJECTED.to_owned()),
+                // A NATS service gets credentials only if its route lists them.
+                401 | 403 | 407 | 511 if !self.service_error.is_empty() => {
+                    return Some(SERVICE_REJECTED.to_owned());
+                }
                 401 | 403 | 407 => return Some(SERVICE_CREDENTIALS.to_owned()),
                 // Only the service knows what is missing.
                 404 => return None,

@@ -55,7 +55,7 @@ struct NatsRequest<'a> {
     subject: String,
     headers: HeaderMap,
     payload: Bytes,
-    /// The field that names the caller's secret headers that the service does not get.
+    /// The field that names the caller's headers that the service does not get.
     replaced: Option<Field>,
     door_user: Option<String>,
     is_of_listener: bool,
@@ -122,7 +122,7 @@ impl Planner for Arc<Plain> {
         let work = NatsRequest {
             service: self,
             subject,
-            replaced: self.headers.remove_unlisted_secrets(&mut headers)?,
+            replaced: self.headers.remove_unlisted(&mut headers)?,
             headers,
             payload,
             door_user: request.door_user.map(str::to_owned),
@@ -253,7 +253,8 @@ impl NatsRequest<'_> {
         if self.service.api.is_none() && !text.is_empty() {
             detail += &format!("; {text}");
         }
-        ServiceError { status: status.unwrap_or(Status::BAD_SERVICE_ANSWER), text: detail }
+        // Not 502, after which many HTTP clients repeat a write.
+        ServiceError { status: status.unwrap_or(Status::INTERNAL_ERROR), text: detail }
     }
 }
 

@@ -208,6 +208,8 @@ impl LinkState {
     async fn check_streams(&self, client: &Client) {
         let Some(streams) = streams::acknowledging(client, &self.subject).await else { return };
         match streams.first() {
+            // A stream below an API's prefix may have only events, which nobody calls.
+            Some(_) if self.subject.ends_with(".>") => {}
             Some(stream) => self.report_stream(stream, &self.subject),
             None => {
                 self.metrics.troubles.clear(TroubleKind::Stream, &self.subject);

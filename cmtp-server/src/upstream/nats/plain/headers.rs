@@ -46,17 +46,7 @@ impl NatsHeaders {
 
     /// Converts a request's fields and secrets to headers.
     pub(super) fn request(&self, origin: &Layer, secrets: &Secrets) -> Result<HeaderMap, Refusal> {
-        if let Some(name) =
-            origin.fields().filter_map(header_name).find(|it| self.filter.is_secret(it))
-        {
-            self.warnings.log(|| {
-                format!(
-                    "a call to {} has the secret header {name} as a field, so the journal may store its value; \
-                     upgrade that client",
-                    self.route
-                )
-            });
-        }
+        self.warn_of_stored_secret(origin.fields());
         let mut headers = self.filter.request(origin, secrets)?;
         // No route vouches for the caller's value.
         headers.remove(HOST);
@@ -74,18 +64,20 @@ impl NatsHeaders {
         Ok(headers)
     }
 
-    /// Removes the secret headers that the route does not ask for, because every subscriber and every stream
-    /// would get them. Returns the field that names them.
-    pub(super) fn remove_unlisted_secrets(
+    /// Removes the headers that pass only if the route lists them, and returns the field that names them.
+    ///
+    /// Every subscriber and every stream would get a secret. Some versions of nats-py discard all headers,
+    /// including the caller's, if one value is not ASCII.
+    pub(super) fn remove_unlisted(
         &self,
         headers: &mut HeaderMap,
     ) -> Result<Option<Field>, Refusal> {
-        let is_unlisted = |name: &&HeaderName| {
-            !self.passes_all_secrets
-                && self.filter.is_secret(name.as_str())
-                && self.spelling(name).is_none()
+        let needs_listing = |(name, value): &(&HeaderName, &HeaderValue)| {
+            !self.passes_all_secrets && self.filter.is_secret(name.as_str())
+                || !value.as_bytes().is_ascii()
         };
-        let unlisted = Vec::from_iter(headers.keys().filter(is_unlisted).cloned());
+        let names = headers.iter().filter(needs_listing).map(|(name, _)| name);
+        let unlisted = Vec::from_iter(names.filter(|it| self.spelling(it).is_none()).cloned());
         for name in &unlisted {
             headers.remove(name);
         }
@@ -123,7 +115,20 @@ impl NatsHeaders {
                 passed.fields.extend(field.ok().filter(is_for_service));
             }
         }
+        self.warn_of_stored_secret(passed.fields.iter());
         Ok(passed)
+    }
+
+    fn warn_of_stored_secret<'a>(&self, fields: impl Iterator<Item = &'a Field>) {
+        if let Some(name) = fields.filter_map(header_name).find(|it| self.filter.is_secret(it)) {
+            self.warnings.log(|| {
+                format!(
+                    "a call to {} has the secret header {name} as a field, so the journal may store its value; \
+                     use a route with `api`, and a current client",
+                    self.route
+                )
+            });
+        }
     }
 
     fn spelling(&self, name: &HeaderName) -> Option<&str> {

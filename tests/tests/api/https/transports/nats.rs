@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
+use async_nats::jetstream::{self, stream};
 use cmtp_codec::Unverified;
 use cmtp_spec::{FieldIndex, Step, binding};
 use cmtp_tests::witness::until;
@@ -100,7 +101,7 @@ fn arguments_are_the_payload_and_are_shown_and_withheld_like_a_body() {
     );
     // [NAT-4] [WHD-1] The caller gets the text that quotes the password.
     let output = shop.call("0xSW:shop:users:login", &[PASSWORD, "-H", "x-fail: WRONG_PASSWORD"]);
-    assert_has(&output.err(), &["502", "(from the service): WRONG_PASSWORD: invalid", PASSWORD]);
+    assert_has(&output.err(), &["500", "(from the service): WRONG_PASSWORD: invalid", PASSWORD]);
     shop.service.take_one();
     for target in ["0xSW:shop:users.login", "0xS:shop:users:login"] {
         shop.call(target, &[PASSWORD]).exited(1);
@@ -113,7 +114,7 @@ fn arguments_are_the_payload_and_are_shown_and_withheld_like_a_body() {
 fn an_http_client_gets_the_code_and_the_text_of_an_error() {
     // [NAT-4]
     let (_server, shop) = start("");
-    for (code, status) in [("422", 422), ("OUT_OF_STOCK", 502), ("200", 502)] {
+    for (code, status) in [("422", 422), ("OUT_OF_STOCK", 500), ("200", 500)] {
         let (response, _) =
             shop.passes(&shop.post("/orders/create", "qty").header(FAIL, code), status);
         assert_eq!(
@@ -139,6 +140,7 @@ fn headers_keep_their_listed_spelling_and_secrets_pass_only_on_request() {
         ("x-tenant", "oak"),
         ("X-Other", "1"),
         ("cookie", PASSWORD),
+        ("x-name", "Zoë"),
         ("nats-msg-id", "1"),
     ];
     let (response, arrived) = shop.passes(&shop.post("/a", "x").headers(&sent), 200);
@@ -148,7 +150,7 @@ fn headers_keep_their_listed_spelling_and_secrets_pass_only_on_request() {
     names.sort();
     assert_eq!(names, ["Content-Type", "X-Tenant", "traceparent", "x-other"]);
     let proof = shop.public.proof(response.header("cmtp-proof"));
-    assert_eq!(Shown::of(&proof.message.links).replaced_headers(), Some("cookie"));
+    assert_eq!(Shown::of(&proof.message.links).replaced_headers(), Some("cookie,x-name"));
 
     shop.public
         .reload(|config| config.replace("headers = ['X-Tenant', 'Authorization']", "auth = 'api'"));
@@ -197,6 +199,18 @@ async fn a_target_route_has_the_same_errors_secrets_and_default_headers() {
     );
     assert!(!shop.stores(PASSWORD) && !shop.stores(COOKIE));
 
+    // HTTP clients repeat a write after 503.
+    let door = crate::door::scene::Door::open(&shop.public.scene.node, &["--write", "0xS:**"]);
+    let response =
+        door.ask("POST /0xSW:old HTTP/1.1\nhost: d\nx-fail: 503\ncontent-length: 3", b"qty");
+    assert_eq!(response.status, 500);
+    assert_eq!(
+        [response.headers("service-error-code"), response.headers("set-cookie")],
+        [["503"], [COOKIE]]
+    );
+    shop.service.take_one();
+    assert!(!shop.stores(COOKIE));
+
     // An older client sends the header as a field.
     let connection = cmtp_tests::load::Caller::new(&shop.public.scene.node).connect().await;
     let request = crate::api::scene::request("0xSW:old", &[("authorization", "Bearer old")]);
@@ -220,6 +234,25 @@ fn a_request_above_the_servers_limit_has_no_effect() {
     assert!(
         proof.message.answer().unwrap().layer().unwrap().value(FieldIndex::NO_EFFECT).is_some()
     );
+}
+
+#[test]
+fn a_stream_below_the_prefix_does_not_reply_for_the_service() {
+    let store = tempfile::tempdir().unwrap();
+    let server = NatsServer::start_with(&["-js", "-sd", store.path().to_str().unwrap()]);
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = async_nats::connect(&server.url).await.unwrap();
+        let config = stream::Config {
+            name: "ALL".into(),
+            subjects: vec!["acme.shop.orders.>".into()],
+            ..Default::default()
+        };
+        jetstream::new(client).create_stream(config).await.unwrap();
+    });
+    let shop = Shop::start(&server, Service::on_nats(&server, "acme.>"), "");
+    for _ in 0..5 {
+        assert_eq!(shop.passes(&shop.post("/orders/create", "tea"), 200).0.text(), "tea");
+    }
 }
 
 #[test]

@@ -47,7 +47,7 @@ impl Routes {
     ) -> anyhow::Result<Request> {
         let route = self.routes.iter().find(|route| covers(route, target));
         // [NAT-3]
-        let route = route.filter(|it| it.http || it.plain_nats);
+        let route = route.filter(|it| it.takes_secrets());
         let mut secrets = Secrets::default();
         for field in fields {
             match header_name(field).filter(|name| route.is_some_and(|it| it.is_secret(name))) {
