@@ -264,7 +264,7 @@ fn spans(shop: &mut Shop) {
 fn search(shop: &mut Shop) {
     shop.passes(&shop.post("/orders/find-me", "order-of-oolong"), 200);
     let found = shop.search("order-of-oolong");
-    assert!(found.contains("/orders/find-me") && !found.contains("/orders/create"), "{found}");
+    assert!(found.contains("0xSW:shop:orders:find-me") && !found.contains("create"), "{found}");
 }
 
 fn erasure(shop: &mut Shop) {
