@@ -153,6 +153,22 @@ class Guides(Page):
         shell.stop()
         self.assertIn("/v1/traces", [path for path, _ in spans])
 
+    def test_nats_callers(self):
+        # [NAT-24] Both services get the user of an HTTPS call.
+        shell = self.shell(path=[Path(os.environ["CMTP_VENV"], "bin")])
+        shell.type(f"cp -R {ROOT}/cmtp-client/sdk/python/cmtp . && ln -s {os.environ['CMTP_BIN']}/libcmtp_python.so cmtp/_native.abi3.so")
+        shell.type(f"mkdir node_modules && ln -s {os.environ['NODE_PATH']}/nats node_modules && ln -s {ROOT}/cmtp-client/sdk/node node_modules/cmtp")
+        shell.start("nats-server", "Server is ready")
+        shell.start("cmtpd serve --bus nats://127.0.0.1:4222 --api greeter=nats:greeter --https localhost:8443")
+        shell.substitutions["did:key:z6Mk…"] = shell.value("cmtpd did")
+        shell.save("guides/nats-callers.md", "RequireCaller", "greeter.py")
+        shell.save("guides/nats-callers.md", "requireCaller", "greeter.mjs")
+        curl = f"curl -fsS --cacert ~/.local/share/cmtpd/certificates/localhost.pem -H 'x-api-key: {shell.value('cmtpd api-key add acme')}'"
+        for command in "python3 greeter.py", "node greeter.mjs":
+            shell.start(command, "greeter listens")
+            self.assertIn("Hello, api_key/acme!", shell.type(f"{curl} -d x https://localhost:8443/hello"))
+            shell.stop()
+
     def test_nodejs(self):
         shell = self.shell()
         library = Path(os.environ["CMTP_BIN"], "libcmtp_node.so")

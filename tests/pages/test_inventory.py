@@ -17,7 +17,6 @@ TESTS = ["pages/test_*.py", "fleet/test_pages.py", "kubernetes/test_pages.py", "
 CALLS = [r'\.(?:run|repeat|save)\("(\S+\.md)", "(.+?)"', r"blocks\.py (\S+\.md) '(.+?)'"]
 # Tests that read a page themselves: the page, a text of each block, and the test's file in tests/tests.
 ELSEWHERE = [
-    ("guides/nats-callers.md", ["RequireCaller", "requireCaller"], "sdk/nats.rs"),
     ("guides/nodejs.md", ["requireCaller", "login: true", "node.subscribe"], "sdk.rs"),
     ("guides/own-credentials.md", ["def name_user"], "apps/django_server.py"),
     ("guides/python.md", ["RequireCaller", "login=True", "node.subscribe"], "sdk.rs"),

@@ -34,7 +34,7 @@ fn node_package() {
 
 #[test]
 fn the_examples_for_https_work() {
-    for page in ["python.md", "nodejs.md", "external.md"] {
+    for page in ["python.md", "nodejs.md", "external.md", "nats-callers.md"] {
         run_other_blocks(page);
     }
 }
