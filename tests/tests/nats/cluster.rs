@@ -50,11 +50,12 @@ impl Cluster {
         cluster
     }
 
-    /// Waits until each server announces all servers.
+    /// Waits until each server announces all servers. A single server announces none.
     async fn formed(&self) {
         for at in 0..self.servers.len() {
-            let announced = || self.page(at, "/varz")["connect_urls"].as_array().map(Vec::len);
-            until("the cluster forms", async || announced() == Some(self.servers.len())).await;
+            let announced =
+                || self.page(at, "/varz")["connect_urls"].as_array().map_or(1, Vec::len);
+            until("the cluster forms", async || announced() == self.servers.len()).await;
         }
     }
 
@@ -150,6 +151,8 @@ async fn rolling_restart_fails_no_write_and_repeats_none() {
     }));
     let restarts = async {
         for at in 0..3 {
+            // A server without clients would exit at once, and its monitoring port with it.
+            let _client = async_nats::connect(&cluster.servers[at].url).await.unwrap();
             cluster.servers[at].signal("USR2");
             until("the node leaves", async || cluster.route_connections(at) == 0).await;
             cluster.servers[at].kill();
