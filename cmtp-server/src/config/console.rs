@@ -8,9 +8,9 @@ use cmtp_codec::http::ApiName;
 use cmtp_spec::binding;
 use serde::{Deserialize, Serialize};
 
-use crate::config::api::api_of;
+use crate::config::api::{api_of, http_api_of};
 use crate::config::https::public_host;
-use crate::config::{ANY_HOST, Config, ConfigError, Destination};
+use crate::config::{ANY_HOST, Config, ConfigError};
 
 /// The place at which the node serves its console: a loopback address, or a host name of the HTTPS listener.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -100,12 +100,9 @@ impl Config {
         self.public_apis().map(|api| &api.name).chain(self.console.as_ref().map(|it| &it.api))
     }
 
-    /// Returns the names of all APIs, each with whether its service speaks HTTP.
-    pub(crate) fn console_apis(&self) -> impl Iterator<Item = (&ApiName, bool)> {
-        self.routes.iter().filter_map(|route| {
-            let api = api_of(route)?;
-            Some((&api.name, matches!(route.service(), Destination::Http(_))))
-        })
+    /// Returns the names of all APIs.
+    pub(crate) fn api_names(&self) -> impl Iterator<Item = &ApiName> {
+        self.routes.iter().filter_map(api_of).map(|api| &api.name)
     }
 
     /// [LOK-14] Returns the tabs that a permit for the whole console covers.
@@ -113,9 +110,9 @@ impl Config {
         if self.https.is_none() {
             return Vec::new();
         }
-        let is_other =
-            |name: &ApiName| self.console_apis().any(|(it, is_http)| it == name && !is_http);
-        self.listener_apis().filter(|name| !is_other(name)).map(ApiName::to_string).collect()
+        let apis = self.routes.iter().filter_map(http_api_of).map(|(_, api)| api);
+        let public = apis.filter(|api| !api.public.is_empty()).map(|api| api.name.as_str());
+        public.chain([binding::CONSOLE_API]).map(str::to_owned).collect()
     }
 
     /// Returns the loopback address of the console, if it has one.

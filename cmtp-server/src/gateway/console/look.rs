@@ -7,6 +7,7 @@ use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
+use cmtp_client::audit::summary::Sender;
 use cmtp_client::door::{ClientAddress, JournalIndex, Lapse, Problem};
 use cmtp_codec::Fqmn;
 use cmtp_codec::http::{ApiName, ApiPath, DoorUser};
@@ -140,7 +141,7 @@ impl Console {
 
     /// [LOK-5] Limits a query to the calls that the viewer's credential can show.
     fn select(config: &Config, viewer: &Viewer, query: &Query) -> Result<Selection, Problem> {
-        let Query { tab: name, is_own, filter, trace, .. } = query;
+        let Query { tab: name, is_own, filter, caller, trace, .. } = query;
         let forbidden = |detail: String| Problem::new(StatusCode::FORBIDDEN, detail);
         if !is_own && !viewer.is_staff() {
             return Err(forbidden(format!(
@@ -166,7 +167,13 @@ impl Console {
         if *is_own && filter.user.as_ref().is_some_and(|user| *user != viewer.user.id) {
             return Err(forbidden("`my` has only your own calls; leave out user".to_owned()));
         }
-        Ok(Selection { tab, filter: filter.clone(), trace: *trace, own })
+        Ok(Selection {
+            tab,
+            filter: filter.clone(),
+            caller: caller.map(|did| Sender::Key(did.to_string())),
+            trace: *trace,
+            own,
+        })
     }
 }
 

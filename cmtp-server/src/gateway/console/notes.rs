@@ -9,7 +9,10 @@ use crate::gateway::console::query::Query;
 use crate::storage::journal::Follower;
 
 /// Returns a clause for each kind of such calls.
-pub(super) async fn of(Query { filter, trace, .. }: &Query, journal: &Follower) -> Vec<String> {
+pub(super) async fn of(
+    Query { filter, caller, trace, .. }: &Query,
+    journal: &Follower,
+) -> Vec<String> {
     let mut notes = Vec::new();
     let time_of =
         async |index| Some(Entry::from_bytes(journal.read(index, 1).await.ok()?.first()?)?.time);
@@ -39,6 +42,9 @@ pub(super) async fn of(Query { filter, trace, .. }: &Query, journal: &Follower) 
     if filter.user.as_deref().is_some_and(Attribution::is_identified) {
         notes.push(UNNAMED.to_owned());
     }
+    if caller.is_some() {
+        notes.push(WITH_USER.to_owned());
+    }
     // [LOK-16]
     if trace.is_some() {
         notes.push(TRACE.to_owned());
@@ -46,5 +52,6 @@ pub(super) async fn of(Query { filter, trace, .. }: &Query, journal: &Follower) 
     notes
 }
 
+const WITH_USER: &str = "calls that have a user are listed under that user, and not under a DID";
 const TRACE: &str = "callers chose this link with their traceparent, so it proves nothing; a call is missing if that header was not sent, or is withheld";
 const UNNAMED: &str = "calls that failed before the API named their user are listed under a credential, or under anonymous";

@@ -18,6 +18,7 @@ pub(super) struct Query {
     pub(super) is_own: bool,
     pub(super) view: View,
     pub(super) filter: Filter,
+    pub(super) caller: Option<PublicKey>,
     pub(super) trace: Option<[u8; 16]>,
     /// Whether a download may lack the calls of some of a fleet's nodes.
     pub(super) allows_partial: bool,
@@ -63,7 +64,6 @@ impl Query {
         let mut filter = Filter::default();
         parameters.read_user(&mut filter).map_err(bad_query)?;
         let caller = parameters.normalized("caller", str::parse::<PublicKey>).map_err(bad_query)?;
-        filter.caller = caller.map(|did| did.to_string());
         let (view, mut resource) = match resource {
             ["calls"] => (list_view(&mut parameters).map_err(bad_query)?, "calls".to_owned()),
             ["usage"] => (View::Usage, "usage".to_owned()),
@@ -97,6 +97,7 @@ impl Query {
             is_own,
             view,
             filter,
+            caller,
             trace,
             allows_partial,
             look_path,

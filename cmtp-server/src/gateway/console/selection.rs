@@ -16,6 +16,8 @@ use crate::gateway::console::tab::Tab;
 pub(super) struct Selection {
     pub(super) tab: Tab,
     pub(super) filter: Filter,
+    /// Unlike the filter's, it selects no call with a user, because a list does not reveal a user's DID.
+    pub(super) caller: Option<Sender>,
     pub(super) trace: Option<[u8; 16]>,
     /// Set below `my`.
     pub(super) own: Option<Own>,
@@ -79,6 +81,7 @@ impl Selection {
         let may_be_of =
             |user: &String| matches!(start.sender, Sender::Unnamed(_)) || row.has_user(user);
         self.trace.is_none_or(|it| start.trace == Some(it))
+            && self.caller.as_ref().is_none_or(|it| start.sender == *it)
             && self.own.as_ref().is_none_or(is_own)
             && user.as_ref().is_none_or(may_be_of)
     }

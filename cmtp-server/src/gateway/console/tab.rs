@@ -20,7 +20,7 @@ pub(super) enum Tab {
 impl Tab {
     /// Returns the tabs in the page's order.
     pub(super) fn all(config: &Config) -> Vec<Self> {
-        let apis = || config.console_apis().map(|(name, _)| name.clone());
+        let apis = || config.api_names().cloned();
         let looks = config.console.as_ref().map(|it| it.api.clone());
         let other = Self::Other { apis: apis().chain(looks.clone()).collect() };
         apis().map(Self::Api).chain([other]).chain(looks.map(Self::Api)).collect()

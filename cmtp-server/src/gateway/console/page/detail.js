@@ -25,7 +25,7 @@ export async function showCall(api, { call, of: user }, formats, signal) {
     one("#call").replaceChildren(make("div", { className: "actions" }, make("a", { href: address({}), className: "back" }, "All calls"), ...actions), content);
     one("#call").scrollTop = 0;
   };
-  const absent = (/** @type {string} */ text) => make("p", { className: "absent" }, text);
+  const absent = (/** @type {(Node | string)[]} */ ...content) => make("p", { className: "absent" }, ...content);
   const proof = button("Download the proof", {}, "button primary");
   if (!api.views.includes("proofs")) return show(absent("You may list calls, but not read their content."));
   show(absent("Loading…"));
@@ -33,16 +33,17 @@ export async function showCall(api, { call, of: user }, formats, signal) {
     const response = await request(path, { user }, { signal, accept: "text/html" });
     const exports = make("details", { className: "menu" }, make("summary", { className: "button" }, "Export"),
       make("div", {}, ...EXPORTS.filter(([, format]) => formats.includes(format)).map(([label, format]) => button(label, { format }, "link"))));
-    const trace = response.headers.get("cmtp-trace");
-    const actions = [...(trace ? [make("a", { href: `#/trace:${trace}`, className: "button trace", title: "The calls whose callers sent the same trace ID" }, "Trace")] : []), exports, proof];
+    const id = response.headers.get("cmtp-trace");
+    const trace = id ? [make("a", { href: `#/trace:${id}`, className: "trace" }, "Calls of this trace")] : [];
     if (!response.headers.get("content-type")?.startsWith("text/html")) {
       response.body?.cancel();
-      return show(absent("The node can't show this call, usually because it exceeds 1 MiB. Download it, and check it with cmtp verify."), ...actions);
+      return show(absent("The node can't show this call, usually because it exceeds 1 MiB. Download it, and check it with cmtp verify. ", ...trace), exports, proof);
     }
     const page = await response.text();
     // The node has escaped all content, and the page's policy allows no inline script.
     const article = make("article", { innerHTML: page.slice(page.indexOf("<article>") + "<article>".length, page.lastIndexOf("</article>")) });
     article.querySelector("h1")?.setAttribute("aria-level", "2");
+    if (id) article.querySelector(".meta")?.append(make("div", {}, make("dt", {}, "Related"), make("dd", {}, ...trace)));
     // Callers of the protocol look for the layers first, and those of an HTTP API for the bodies.
     if (!api.general) article.querySelector(".columns")?.before(...article.querySelectorAll(".timeline"));
     if (page.includes('<aside class="banner bad">')) article.prepend(make("p", { className: "note bad" }, "Not proved: the steps break the protocol's rules."));
@@ -50,7 +51,7 @@ export async function showCall(api, { call, of: user }, formats, signal) {
     // The page shows the hash of this file. A later download may have a newer checkpoint.
     const [, name, file] = /download="([^"]*)" href="data:[^,]*,([^"]*)"/.exec(page) ?? [];
     if (file) proof.onclick = () => save(new Blob([Uint8Array.from(atob(file), it => it.charCodeAt(0))]), name);
-    show(article, ...actions);
+    show(article, exports, proof);
   } catch (error) {
     if (isAbort(error)) return;
     const isOpen = error instanceof ApiError && error.status === 409;

@@ -126,7 +126,7 @@ function showList(api, listed, filters, signal) {
   const title = trace ? "Calls of one trace" : isLooks(api.name) ? "Requests to this console" : api.own ? `Your calls to ${names}` : `Calls to ${names}`;
   one("#console h1").textContent = title;
   document.title = `${title} · CMTP console`;
-  const scope = trace ? `Trace ${trace}, in the calls that you may read at ${names}.` : api.since ? `Since your key was added on ${moment(api.since)}.` : "";
+  const scope = trace ? `Trace ${trace}. Searched: ${names}.` : api.since ? `Since your key was added on ${moment(api.since)}.` : "";
   Object.assign(one("#scope"), { textContent: scope, hidden: !scope });
   one("#csv").onclick = () => whileBusy(one("#csv"), () => downloadAll(`${api.base}/calls`, { ...queryOf(filters), format: "csv" }));
   one("#zip").onclick = () => whileBusy(one("#zip"), () => downloadAll(`${api.base}/proofs`, queryOf(filters)));

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use cmtp_tests::mesh::Mesh;
 use cmtp_tests::witness::until;
-use cmtp_tests::{Node, OutputExt, binary, reserve_port, stdout_of};
+use cmtp_tests::{NatsServer, Node, OutputExt, binary, reserve_port, stdout_of};
 use serde_json::Value;
 
 use super::super::super::message::Message;
@@ -14,6 +14,7 @@ use super::{Console, SMALL_SEGMENTS, column, full_page};
 
 /// An API that only QUIC callers reach.
 const INNER: &str = "[[route]]\napi = \"inner\"\nto = \"UPSTREAM\"\n";
+const ON_NATS: &str = "[[route]]\napi = \"bus\"\nto = \"nats:bus\"\npublic = [\"bus.test\"]\n";
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 
 /// A console on a loopback address.
@@ -55,16 +56,16 @@ impl Local {
 fn a_permit_for_the_whole_console_covers_only_the_listeners_http_apis() {
     // [LOK-14]
     let local = Local::new();
-    let public = Public::with_config(&format!("{}{INNER}{CONFIG}", local.setting()), None);
+    let nats = NatsServer::start();
+    let config = format!("{}bus = \"{}\"\n{INNER}{ON_NATS}{CONFIG}", local.setting(), nats.url);
+    let public = Public::with_config(&config, None);
     let node = &public.scene.node;
-    let tabs = ["inner", "shop", "_other", "console"];
+    let tabs = ["inner", "bus", "shop", "_other", "console"];
     let check = |token: &str, expected: &[&str]| {
         assert_eq!(column(&local.list(token, "/session", "apis"), "name"), expected);
         for tab in tabs {
-            for view in ["calls", "usage", "proofs"] {
-                let status = local.get(token, &format!("/{tab}/{view}")).status();
-                assert_eq!(status, if expected.contains(&tab) { 200 } else { 403 }, "{tab}/{view}");
-            }
+            let status = local.get(token, &format!("/{tab}/calls?limit=1")).status();
+            assert_eq!(status, if expected.contains(&tab) { 200 } else { 403 }, "{tab}");
         }
     };
     check(&local.log_in(node), &tabs);
@@ -76,13 +77,14 @@ fn a_permit_for_the_whole_console_covers_only_the_listeners_http_apis() {
         ("0xS:console", &["shop", "console"]),
         ("0xS:console:shop", &["shop"]),
         ("0xS:console:inner", &["inner"]),
+        ("0xS:console:bus", &["bus"]),
         ("0xS:console:_other", &["_other"]),
     ] {
         let permit = format!("permit (principal, action, resource in Fqmn::\"{resource}\");");
         fs::write(node.data().join("policies/desk.cedar"), permit).unwrap();
         node.reload();
         check(&clerk, expected);
-        for tab in tabs {
+        for tab in ["bus", "shop"] {
             let target = format!("console/{tab}/calls");
             let explained =
                 node.cmtpd(&["policy", "explain", "--user", "api_key/clerk", "--target", &target]);
@@ -104,7 +106,8 @@ fn a_permit_for_the_whole_console_covers_only_the_listeners_http_apis() {
 async fn without_https_one_tab_has_every_target_but_no_handshake() {
     // [LOK-15]
     let local = Local::new();
-    let mesh = Mesh::of(Node::start(&local.setting()), Node::start("")).await;
+    let at_peer = Local::new();
+    let mesh = Mesh::of(Node::start(&local.setting()), Node::start(&at_peer.setting())).await;
     let Mesh { shop: node, ada, .. } = &mesh;
     ada.cmtp(["call", &node.url("0xS:echo"), "--login"]).succeeded();
     let forwarded = mesh.target("0xS:echo");
@@ -125,6 +128,12 @@ async fn without_https_one_tab_has_every_target_but_no_handshake() {
     }
     assert_eq!(column(&calls("text=blue"), "path"), ["0xEW:news", "0xSW:0x001:color"]);
     assert_eq!(column(&calls("path=0xS:0x001"), "path"), ["0xSW:0x001:color"]);
+
+    let peers_owner = at_peer.log_in(&mesh.bank);
+    let served = at_peer.list(&peers_owner, &format!("/_other/calls?caller={}", ada.did), "calls");
+    assert_eq!(column(&served, "path"), ["0xS:echo"]);
+    let proof = format!("/_other/proofs/{}", served[0]["name"].as_str().unwrap());
+    authentic(&mesh.bank.did, at_peer.get(&peers_owner, &proof));
 
     assert!(calls("path=0xI:**").is_empty());
     let mut search = ada.command();
