@@ -137,7 +137,7 @@ named_suite screenshot "renews docs/images/console.png"
 screenshot() {
     tests/install python javascript browser
     cargo build --profile test --workspace --locked --bins
-    node tests/tests/page/console_picture.mjs "$CMTP_BIN" \
+    node tests/tests/page/console_picture.mjs "$CMTP_BIN" "$CMTP_VENV/bin" \
         "$CMTP_VENV"/lib/python*/site-packages/libfaketime/vendor/libfaketime/src/libfaketimeMT.so.1 docs/images/console.png
 }
 
