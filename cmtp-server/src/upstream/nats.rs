@@ -125,9 +125,10 @@ impl Bus {
         subject: &str,
         headers: HeaderMap,
         payload: Bytes,
+        is_write: bool,
     ) -> Result<Message, RequestFailure> {
         let dedicated = self.route.as_ref().filter(|link| !link.is_at_connection_limit());
-        dedicated.unwrap_or(&self.client).request(subject, headers, payload).await
+        dedicated.unwrap_or(&self.client).request(subject, headers, payload, is_write).await
     }
 }
 

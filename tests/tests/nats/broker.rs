@@ -45,7 +45,8 @@ async fn every_request_gets_a_response_when_the_server_dies() {
             held.next().await.unwrap();
             server.kill();
         });
-    assert_eq!(read.unwrap().status(), Status::DEADLINE_EXCEEDED);
+    let read = read.unwrap();
+    assert_eq!((read.status(), read.retry_after()), (Status::UNAVAILABLE, Some(1)));
     let written = written.unwrap();
     assert_eq!(written.status(), Status::DEADLINE_EXCEEDED);
     assert!(has(&written, FieldIndex::OUTCOME_UNKNOWN), "{written:?}");

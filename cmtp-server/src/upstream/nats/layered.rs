@@ -55,7 +55,10 @@ impl Layered {
         let is_write = call.target.is_write();
         let envelope = self.envelope(BusKind::REQUEST, chain.head(), frames.clone());
         let guard = CancelGuard { layered: self, head: chain.head(), is_disarmed: false };
-        let response = self.bus.request(call.subject, HeaderMap::new(), envelope.to_bytes()).await;
+        let response = self
+            .bus
+            .request(call.subject, HeaderMap::new(), envelope.to_bytes(), call.target.is_write())
+            .await;
         guard.disarm();
         let message = response.map_err(|failure| self.failure_refusal(failure, is_write))?;
         if let Some(code) = message.headers.as_ref().and_then(|headers| headers.get(ERROR_CODE)) {

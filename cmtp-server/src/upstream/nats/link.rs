@@ -20,7 +20,7 @@ use async_nats::{Client, Event, Message, StatusCode, Subject};
 use bytes::Bytes;
 use cmtp_bus::BusUrl;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -54,6 +54,8 @@ struct LinkState {
     connections: AtomicU64,
     /// Notified when the connection is lost or established.
     changed: watch::Sender<()>,
+    /// Notified when the connection in use breaks.
+    lost: Notify,
     /// The server denied the inbox subscription, so no replies can arrive. Survives a reconnect.
     is_inbox_denied: AtomicBool,
     /// The server denied the inbox subscription, or reported its subscription limit, on the current
@@ -133,13 +135,15 @@ impl Link {
 
     /// Publishes a request and waits for its reply. The caller must apply a timeout.
     ///
-    /// [NAT-27] The request is published once, and keeps waiting if the connection is lost.
+    /// [NAT-27] The request is published once. If the connection is lost, a write keeps waiting. A read fails,
+    /// because its caller can repeat it.
     /// Dropping the future frees the reply slot. A reply that arrives later is counted and dropped.
     pub(super) async fn request(
         &self,
         subject: &str,
         headers: HeaderMap,
         payload: Bytes,
+        is_write: bool,
     ) -> Result<Message, RequestFailure> {
         let (client, connection) = self.connection().await.ok_or(RequestFailure::Down)?;
         if client.connection_state() != State::Connected {
@@ -149,6 +153,7 @@ impl Link {
         if state.is_inbox_denied.load(Ordering::Relaxed) {
             return Err(RequestFailure::InboxDenied);
         }
+        let lost = state.lost.notified();
         let mut pending =
             state.replies.register(subject, connection).ok_or(RequestFailure::Full)?;
         {
@@ -168,7 +173,12 @@ impl Link {
                 _lost = &mut pending.reply => return Err(RequestFailure::Down),
             }
         }
-        let message = match (&mut pending.reply).await {
+        let reply = tokio::select! {
+            biased;
+            reply = &mut pending.reply => reply,
+            () = lost, if !is_write => return Err(RequestFailure::Lost),
+        };
+        let message = match reply {
             Ok(Ok(message)) => message,
             Ok(Err(Forbidden)) => return Err(RequestFailure::Forbidden),
             Err(_lost) => return Err(RequestFailure::Lost),
@@ -258,6 +268,7 @@ impl LinkState {
             client: watch::Sender::new(Attempt::Pending),
             connections: AtomicU64::new(0),
             changed: watch::Sender::new(()),
+            lost: Notify::new(),
             is_inbox_denied: AtomicBool::new(false),
             is_subscription_denied: AtomicBool::new(false),
             is_key_subject_denied: AtomicBool::new(false),

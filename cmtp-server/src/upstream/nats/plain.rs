@@ -171,7 +171,8 @@ impl NatsRequest<'_> {
             self.door_user.as_deref(),
             service.signs.then_some(keys.as_ref()),
         );
-        let result = service.bus.request(subject, headers, payload.clone()).await;
+        let result =
+            service.bus.request(subject, headers, payload.clone(), call.target.is_write()).await;
         let has_no_responders = matches!(result, Err(RequestFailure::NoResponders));
         match &service.api {
             Some(nats) if result.is_ok() => nats.responders.lock().found(subject),

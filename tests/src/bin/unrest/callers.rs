@@ -205,7 +205,8 @@ impl Shared {
 }
 
 /// The texts by which rejections name each cause.
-const CAUSES: [(Disturbance, &str); 9] = [
+const CAUSES: [(Disturbance, &str); 10] = [
+    (Disturbance::BusGone, "the NATS connection was lost while the request was in flight"),
     // NATS is back, but the service is not yet.
     (Disturbance::BusGone, "no service is listening for this target"),
     (Disturbance::BusGone, "the node is not connected to NATS"),

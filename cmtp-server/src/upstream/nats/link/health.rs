@@ -20,6 +20,7 @@ impl LinkState {
         match event {
             Event::Connected => self.on_connected(),
             Event::Disconnected => {
+                self.lost.notify_waiters();
                 let is_unplanned = !self.is_probing.load(Ordering::Relaxed);
                 if is_unplanned {
                     self.metrics.losses.inc();
@@ -52,6 +53,7 @@ impl LinkState {
     /// Records the loss of a client that closed without reporting it.
     pub(super) fn on_closed(&self, client: &Client) {
         if client.connection_state() == State::Connected {
+            self.lost.notify_waiters();
             self.metrics.losses.inc();
             self.is_loss_unlogged.store(true, Ordering::Relaxed);
             self.mark_down("the NATS client closed", self.subject.is_empty());
