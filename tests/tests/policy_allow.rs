@@ -86,7 +86,8 @@ fn a_name_and_its_target_are_removed_independently() {
         node.cmtpd(&[&["policy", "allow", "--as", &home.did], arguments].concat()).succeeded();
     };
     let call = |target: &str| home.cmtp(["call", &node.url(target), "--login"]);
-    allow(&["greeter.mcom"]);
+    allow(&["greeter.mcom", "--write"]);
+    assert_eq!(permitted(&node), "0xR:greeter.mcom+ 0xS:0x001:greet");
     call("greeter.mcom").succeeded();
     allow(&["0xS:0x001:greet"]);
     allow(&["greeter.mcom", "--remove"]);

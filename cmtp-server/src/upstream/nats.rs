@@ -151,7 +151,7 @@ enum RequestFailure {
     NoResponders,
     /// This JetStream stream acknowledged the request. A service may or may not have received it.
     StreamAck(String),
-    /// The server denied the reply inbox after the request may have been sent.
+    /// A read's connection broke, or the server denied the reply inbox, after the request may have been sent.
     Lost,
 }
 

@@ -144,7 +144,8 @@ impl Permit<'_> {
     /// Returns the target's policy, and a policy for each target that it implies.
     fn lines(self, implied: &[Fqmn], allows_writes: bool) -> String {
         let mut lines = vec![self.policy(self.target, allows_writes)];
-        lines.extend(implied.iter().map(|it| self.policy(it, allows_writes) + &self.comment()));
+        // [PRC-8] No write goes through a name.
+        lines.extend(implied.iter().map(|it| self.policy(it, false) + &self.comment()));
         lines.join("\n")
     }
 
