@@ -117,8 +117,7 @@ limits! {
     body_max: u64 = u64::from, "body-max", 0..=limits::BODY_MAX => limits::BODY_CEILING;
     /// Maximum number of bad tokens or proofs on one connection.
     bad_tokens_max: u64 = u64::from, "bad-tokens-max", 0..=limits::BAD_TOKENS_MAX;
-    /// QUIC receive window of a stream, in bytes. The connection's window bounds the memory of all
-    /// its streams.
+    /// QUIC receive window of a stream, in bytes. Raising it raises the connection's in proportion.
     stream_window: u64 = u64::from, "stream-window", 16_384..=limits::STREAM_WINDOW => limits::CONNECTION_WINDOW;
     /// QUIC receive and send window of a connection with an accepted token, in bytes.
     connection_window: u64 = u64::from, "connection-window", 16_384..=limits::CONNECTION_WINDOW;

@@ -163,7 +163,9 @@ impl ConnectionState {
         self.accepted.send_replace(true);
         self.update_stream_limit(limits);
         if limits.connection_window > limits.stranger_window {
-            self.connection.set_receive_window(window(limits.connection_window));
+            // [LIM-11] One upload that waits for memory would otherwise block all other streams.
+            let raised = limits.connection_window * limits.stream_window / limits::STREAM_WINDOW;
+            self.connection.set_receive_window(window(raised.max(limits.connection_window)));
             self.connection.set_send_window(limits.connection_window);
         }
     }
