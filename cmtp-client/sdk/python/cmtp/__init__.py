@@ -57,14 +57,14 @@ __all__ = [
     "aio",
     "asgi",
     "connect",
-    "nats",
     "proof_of",
     "verify",
     "wsgi",
 ]
 
 if TYPE_CHECKING:
-    from . import aio, asgi, nats, wsgi
+    from . import aio, asgi, wsgi
+    from . import nats as nats  # Not in __all__, because `import *` would hide nats-py.
 else:
 
     def __getattr__(name: str) -> ModuleType:
