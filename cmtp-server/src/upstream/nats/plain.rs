@@ -30,7 +30,7 @@ use crate::upstream::caller::CallerHeaders;
 use crate::upstream::fields::bad;
 use crate::upstream::http::UpstreamMetrics;
 use crate::upstream::nats::plain::api::NatsApi;
-use crate::upstream::nats::plain::headers::{NatsHeaders, from_nats};
+use crate::upstream::nats::plain::headers::NatsHeaders;
 use crate::upstream::nats::{Bus, ERROR_CODE, ERROR_TEXT, RequestFailure};
 use crate::upstream::service_error::{ErrorResponse, ServiceError};
 use crate::upstream::trace::name_span;
@@ -202,6 +202,7 @@ impl NatsRequest<'_> {
         // [NAT-4] A reply with the header `Nats-Service-Error-Code` is an error.
         let code = received.get(ERROR_CODE).map(|it| it.as_str());
         let text = received.get(ERROR_TEXT).map(|it| it.as_str()).unwrap_or_default();
+        let code = code.or((service.api.is_some() && !text.is_empty()).then_some(""));
         let fits = message.payload.len() as u64 <= service.body_max;
         // [NAT-5] A reply above the node's body limit is 502.
         if !fits && code.is_none() {
@@ -209,7 +210,7 @@ impl NatsRequest<'_> {
                 "the service's response exceeds this node's size limit",
             ));
         }
-        let headers = from_nats(&received);
+        let headers = service.headers.of_service(&received, &self.headers);
         let passed = service.headers.reply(&headers, call.origin);
         let mut passed = passed.map_err(|_header| headers_too_large())?;
         if let Some(NatsApi { api, .. }) = &service.api {

@@ -3,6 +3,7 @@
 use cmtp_client::door::ErrorLog;
 use cmtp_codec::http::{Headers, HeadersTooLarge, Secrets, header_name};
 use cmtp_codec::{Field, Layer};
+use cmtp_spec::binding;
 use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue};
 
 use crate::config::{RouteConfig, api_of, is_passable};
@@ -95,6 +96,36 @@ impl NatsHeaders {
         Ok(spelled)
     }
 
+    /// Returns the headers that the service has set in its reply to a request with `sent`, in lower case.
+    ///
+    /// [NAT-36] `Msg.respond` of nats-py copies all headers of the request, including the node's. A caller could
+    /// thus write the signed response, and a withheld header would be stored.
+    pub(super) fn of_service(
+        &self,
+        received: &async_nats::HeaderMap,
+        sent: &HeaderMap,
+    ) -> HeaderMap {
+        let is_copy = received.get(cmtp_spec::headers::MESSAGE_ID).is_some();
+        let is_foreign = |name: &HeaderName, value: &str| {
+            let is_same =
+                |it: &HeaderValue| String::from_utf8_lossy(it.as_bytes()).trim() == value.trim();
+            is_copy && sent.get_all(name).iter().any(is_same)
+                || [binding::SERVICE_ERROR_CODE, binding::SERVICE_ERROR_TEXT]
+                    .contains(&name.as_str())
+        };
+        let mut headers = HeaderMap::new();
+        for (name, values) in received.iter() {
+            let Ok(name) = HeaderName::try_from(AsRef::<str>::as_ref(name)) else { continue };
+            let values = values.iter().map(|it| it.as_str());
+            let own = values.filter(|it| self.verbatim.contains(&name) || !is_foreign(&name, it));
+            for value in own.flat_map(HeaderValue::from_str) {
+                // A full map has far more headers than a layer can hold.
+                let _full = headers.try_append(&name, value);
+            }
+        }
+        headers
+    }
+
     /// Converts the headers of the reply to `origin`.
     pub(super) fn reply(
         &self,
@@ -134,19 +165,6 @@ impl NatsHeaders {
     fn spelling(&self, name: &HeaderName) -> Option<&str> {
         self.listed.iter().map(String::as_str).find(|it| it.eq_ignore_ascii_case(name.as_str()))
     }
-}
-
-/// Returns a reply's headers in lower case, without those that HTTP could not carry.
-pub(super) fn from_nats(received: &async_nats::HeaderMap) -> HeaderMap {
-    let mut headers = HeaderMap::new();
-    for (name, values) in received.iter() {
-        let Ok(name) = HeaderName::try_from(AsRef::<str>::as_ref(name)) else { continue };
-        for value in values.iter().flat_map(|it| HeaderValue::from_str(it.as_str())) {
-            // A full map has far more headers than a layer can hold.
-            let _full = headers.try_append(&name, value);
-        }
-    }
-    headers
 }
 
 fn not_text(name: &HeaderName) -> Refusal {

@@ -107,6 +107,7 @@ fn arguments_are_the_payload_and_are_shown_and_withheld_like_a_body() {
         shop.call(target, &[PASSWORD]).exited(1);
     }
     shop.rejects(&shop.post("/users.login", PASSWORD), 400);
+    shop.passes(&shop.post("/users/login", PASSWORD).header(FAIL, "none"), 500);
     assert!(shop.stores("oolong") && !shop.stores(PASSWORD) && !shop.stores("WRONG_PASSWORD"));
 }
 
@@ -129,6 +130,17 @@ fn an_http_client_gets_the_code_and_the_text_of_an_error() {
     let (response, _) =
         shop.passes(&shop.post("/orders/create", &"x".repeat(100_000)).header(FAIL, "400"), 400);
     assert!(response.header("service-error").len() < 500 && response.body.len() == 100_000);
+}
+
+#[test]
+fn a_reply_that_copies_the_requests_headers_does_not_speak_for_the_caller() {
+    // [NAT-36]
+    let (_server, shop) = start(ROUTE);
+    let sent = [("x-pin", PASSWORD), ("x-paid", "yes"), ("service-error", "declined")];
+    let (response, _) = shop.passes(&shop.post("/users/login", "").headers(&sent), 200);
+    assert!(sent.iter().all(|(name, _)| response.values(name).is_empty()), "{response}");
+    assert_eq!(response.header("x-region"), "north");
+    assert!(!shop.stores(PASSWORD));
 }
 
 #[test]

@@ -89,10 +89,14 @@ fn reply_headers(message: &async_nats::Message, seen: &Sender<Message>) -> async
         body: message.payload.to_vec(),
         port: 0,
     };
-    let mut headers = async_nats::HeaderMap::new();
+    // As `Msg.respond` of nats-py does.
+    let mut headers = sent.clone();
+    headers.insert("Service-Error", "not an error");
     HEADERS.into_iter().for_each(|(name, value)| headers.insert(name, value));
     if let Some(code) = sent.get(FAIL) {
-        headers.insert("Nats-Service-Error-Code", code.as_str());
+        if code.as_str() != "none" {
+            headers.insert("Nats-Service-Error-Code", code.as_str());
+        }
         headers.insert("Nats-Service-Error", format!("invalid {}", request.text()));
     }
     seen.send(request).unwrap();
