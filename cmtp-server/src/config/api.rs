@@ -209,11 +209,11 @@ impl ApiSettings {
     }
 
     /// Applies the limits of NATS, which has no streams and cannot cancel a request.
-    pub(super) fn on_nats(self) -> Self {
+    pub(super) fn on_nats(self, prefix: &str) -> Self {
         Self {
             duplex: Some(false),
             finishes_writes: true,
-            withheld: self.withheld.on_nats(),
+            withheld: self.withheld.on_nats(prefix),
             ..self
         }
     }

@@ -26,8 +26,8 @@ impl NatsRoute {
         if entry.api.is_some() {
             check_api(entry, subject)?;
         }
+        let api = ApiSettings::from_entry(entry)?.map(|it| it.on_nats(subject.unwrap_or_default()));
         let subject = subject.map(str::to_owned);
-        let api = ApiSettings::from_entry(entry)?.map(ApiSettings::on_nats);
         let refusals_have_no_effect = refusals_have_no_effect(entry)?;
         if api.is_none() && !refusals_have_no_effect {
             return Ok(Destination::Nats(subject));
@@ -75,6 +75,27 @@ impl Config {
             }
         }
         Ok(())
+    }
+
+    /// Returns a warning if one of the policies' `resources` is written like a subject of an API on NATS. A
+    /// `forbid` for it would have no effect.
+    pub(crate) fn misspelled_resource<'a>(
+        &self,
+        mut resources: impl Iterator<Item = &'a str>,
+    ) -> Option<String> {
+        let apis =
+            self.routes.iter().filter(|it| it.subject().is_some()).filter_map(RouteConfig::api);
+        let roots = Vec::from_iter(apis.map(|api| format!("{}:", api.root())));
+        let is_misspelled = |resource: &&str| {
+            roots
+                .iter()
+                .filter_map(|root| resource.strip_prefix(root))
+                .any(|it| it.contains(['.', '>']))
+        };
+        let resource = resources.find(is_misspelled)?;
+        Some(format!(
+            "a policy names {resource}, which matches no call to that NATS API; separate the tokens with colons, and omit wildcards"
+        ))
     }
 
     /// [NAT-35] Returns whether a cluster's member below format level 5 would reject these settings.

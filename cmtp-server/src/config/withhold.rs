@@ -7,7 +7,7 @@ use cmtp_codec::http::{ApiPath, McpEndpoint, PathList};
 use percent_encoding::percent_decode_str;
 
 use super::route::RouteEntry;
-use super::{Config, HttpRouteError, api_of};
+use super::{Config, HttpRouteError, NatsRoute, api_of};
 
 /// The keys `withhold-request` and `withhold-response` of an API route.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,7 +15,8 @@ pub(crate) struct WithheldPaths {
     request: PathList,
     response: PathList,
     mcp: Option<McpEndpoint>,
-    is_on_nats: bool,
+    /// The prefix of an API on NATS, written as a path.
+    nats_prefix: Option<String>,
 }
 
 /// The sides of one call that are withheld.
@@ -46,12 +47,12 @@ impl WithheldPaths {
             request: list("withhold-request", &entry.withhold_request)?,
             response: list("withhold-response", &entry.withhold_response)?,
             mcp,
-            is_on_nats: false,
+            nats_prefix: None,
         })
     }
 
-    pub(super) fn on_nats(self) -> Self {
-        Self { is_on_nats: true, ..self }
+    pub(super) fn on_nats(self, prefix: &str) -> Self {
+        Self { nats_prefix: Some(format!("/{}", prefix.replace('.', "/"))), ..self }
     }
 
     pub(super) fn fill(&self, entry: &mut RouteEntry) {
@@ -67,9 +68,8 @@ impl WithheldPaths {
 
     /// Returns what is withheld of a call to `path`.
     pub(crate) fn at(&self, path: &str) -> Withheld {
-        // [WHD-1] A caller who types the subject's dots is rejected, but may have sent a password.
-        if self.is_on_nats && percent_decode_str(path).any(|byte| byte == b'.') {
-            return self.at_any_path();
+        if let Some(prefix) = &self.nats_prefix {
+            return self.listed_on_nats(prefix, path);
         }
         let Some(endpoint) = &self.mcp else { return self.listed(path) };
         // [WHD-1]
@@ -79,6 +79,18 @@ impl WithheldPaths {
         };
         // [WHD-3] A tool's error has the status 200, and may quote the arguments.
         Withheld { response: listed.is_any(), ..listed }
+    }
+
+    /// [WHD-1] Callers and operators think in subjects, so they type dots, or include the prefix. Neither
+    /// mistake may store a password.
+    fn listed_on_nats(&self, prefix: &str, path: &str) -> Withheld {
+        let path = percent_decode_str(path).decode_utf8_lossy();
+        if !path.split('/').all(|it| it.is_empty() || NatsRoute::is_token(it)) {
+            return self.at_any_path();
+        }
+        let without_prefix =
+            path.strip_prefix(prefix).filter(|it| it.starts_with('/')).unwrap_or(&path);
+        self.listed(&path) | self.listed(without_prefix) | self.listed(&format!("{prefix}{path}"))
     }
 
     fn listed(&self, path: &str) -> Withheld {

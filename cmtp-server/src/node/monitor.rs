@@ -169,6 +169,8 @@ impl Monitor {
         all.extend(self.pipeline.ledger.trouble());
         all.extend(self.pipeline.ledger.wait(now()));
         all.extend(self.pipeline.iam.policies.trouble());
+        let decider = self.pipeline.iam.policies.get();
+        all.extend(self.pipeline.live().config.misspelled_resource(decider.policies().resources()));
         all.extend(self.peers().iter().filter_map(peers::warning));
         all.extend(self.cluster.iter().flat_map(|cluster| cluster.status().warnings()));
         all

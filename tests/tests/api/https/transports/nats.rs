@@ -106,9 +106,29 @@ fn arguments_are_the_payload_and_are_shown_and_withheld_like_a_body() {
     for target in ["0xSW:shop:users.login", "0xS:shop:users:login"] {
         shop.call(target, &[PASSWORD]).exited(1);
     }
-    shop.rejects(&shop.post("/users.login", PASSWORD), 400);
     shop.passes(&shop.post("/users/login", PASSWORD).header(FAIL, "none"), 500);
     assert!(shop.stores("oolong") && !shop.stores(PASSWORD) && !shop.stores("WRONG_PASSWORD"));
+}
+
+#[test]
+fn a_path_that_is_written_like_a_subject_stores_no_password() {
+    // [WHD-1]
+    let (_server, shop) = start("withhold-request = ['/users/login', '/acme/shop/cards']");
+    for path in ["/users.login", "/users:login", "/acme/shop/users/login", "/cards"] {
+        let response = shop.public.send(&shop.post(path, PASSWORD).header(FAIL, "400"));
+        shop.public.proof(response.header("cmtp-proof"));
+        assert!(!shop.stores(PASSWORD), "{path}");
+    }
+    shop.public.link(&shop.post("/users/list-all", PASSWORD));
+    assert!(shop.stores(PASSWORD));
+
+    let scene = &shop.public.scene;
+    scene.add_policy(r#"forbid (principal, action, resource in Fqmn::"0xS:shop:users.list");"#);
+    scene.node.reload();
+    assert_has(
+        &scene.node.cmtpd(&["status"]).out(),
+        &["0xS:shop:users.list, which matches no call"],
+    );
 }
 
 #[test]
