@@ -230,6 +230,11 @@ impl NodeArchive {
         })
     }
 
+    /// Returns whether a release with the first format of summaries has stored any.
+    pub fn has_older_summaries(&self) -> Result<bool, ArchiveError> {
+        Ok(!self.records.list_as("summaries", "", 1, |_| Some(()))?.is_empty())
+    }
+
     /// Reads the head of a part, unless it is missing or unusable.
     pub fn head(&self, part: Part) -> Result<Option<PartHead>, ArchiveError> {
         Ok(self

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::Read;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -62,6 +63,24 @@ impl SummaryCheck {
         };
         let wrong = list();
         Self { store: Store::Archive(Box::new(archive.clone())), waiting, open: Vec::new(), wrong }
+    }
+
+    /// Returns whether there are summaries of another release, which only that release can check.
+    ///
+    /// Call it before [`Self::push`].
+    pub fn has_other_format(&self) -> bool {
+        match &self.store {
+            Store::Directory(path) => self.waiting.iter().any(|&(first, end)| {
+                let mut head = [0; 16];
+                let read = fs::File::open(path.join(file_name(&(first..end))))
+                    .and_then(|mut it| it.read_exact(&mut head));
+                read.is_ok() && SummaryKey::is_of_other_release(&head)
+            }),
+            // `finish` reports a failure of the storage.
+            Store::Archive(archive) => {
+                archive.reads_keys() && archive.has_older_summaries().unwrap_or(false)
+            }
+        }
     }
 
     /// Reads the next commit.

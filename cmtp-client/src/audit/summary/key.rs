@@ -44,6 +44,11 @@ impl SummaryKey {
             .ok()
     }
 
+    /// Returns whether `file` is a summary in another release's format.
+    pub(super) fn is_of_other_release(file: &[u8]) -> bool {
+        file.starts_with(b"cmtp summary ") && !file.starts_with(MAGIC)
+    }
+
     fn finish(self) -> Option<LessSafeKey> {
         UnboundKey::new(&AES_256_GCM, self.0.finish().as_ref()).ok().map(LessSafeKey::new)
     }

@@ -234,6 +234,11 @@ impl Verify {
         let progress = Progress::new(checkpoint.as_ref().map(|it| it.untrusted().size));
         let mut summaries = archive
             .map_or_else(|| SummaryCheck::new(Path::new(&self.source)), SummaryCheck::of_archive);
+        if summaries.has_other_format() {
+            say!(
+                "cmtp: note: the console's summaries from another release were not checked; only that release uses them"
+            );
+        }
         let mut heads = archive.cloned().map(HeadCheck::new);
         loop {
             let has_more = audit.step_with(|commit, auditor| {
