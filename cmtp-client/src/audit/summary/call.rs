@@ -1,6 +1,6 @@
 //! One call in a summary.
 
-use cmtp_codec::http::{ApiName, Attribution, Door, DoorUser};
+use cmtp_codec::http::{ApiName, Attribution, Door, DoorUser, is_always_secret};
 use cmtp_codec::journal::Record;
 use cmtp_codec::{Body, Layer, Link};
 use cmtp_spec::{EntryFlags, FieldIndex, Opcode, Status, Step, binding};
@@ -53,6 +53,10 @@ pub struct Start {
     pub target: Option<String>,
     /// The trace in the caller's `traceparent`.
     pub trace: Option<[u8; 16]>,
+    /// Whether the call was for an API or an HTTP service of this node.
+    pub is_http: bool,
+    /// Whether a header such as `authorization` is stored with its value, as older clients sent it to NATS.
+    pub has_credential: bool,
 }
 
 /// The caller of a call. Exhaustive, because readers must treat each kind in its own way.
@@ -206,6 +210,8 @@ impl Start {
             path,
             sent: origin.time,
             target: None,
+            is_http: true,
+            has_credential: false,
             trace: trace_of(origin),
         };
         (is_usual && start.path.len() <= PATH_MAX).then_some(start)
@@ -235,6 +241,8 @@ impl Start {
             method: method.to_owned(),
             path: shortened(path.as_deref().unwrap_or(target)),
             target: named.map(shortened),
+            is_http: api.is_some() && HttpRequest::of_links(&request.links).is_some(),
+            has_credential: origin.fields().any(|it| is_always_secret(it.name.as_str())),
             trace: trace_of(origin),
             is_plain,
             sent: request

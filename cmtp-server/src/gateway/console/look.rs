@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use crate::access::looks::LookRule;
 use crate::access::rule::check_not_removed;
 use crate::clock::{micros, now};
-use crate::config::Config;
+use crate::config::{Config, ConsoleSettings};
 use crate::gateway::console::Console;
 use crate::gateway::console::fleet::Fleet;
 use crate::gateway::console::login::Viewer;
@@ -121,7 +121,7 @@ impl Console {
         let since =
             selection.own.as_ref().map(|own| own.since.max(query.filter.since.unwrap_or(0)));
         Ok(Look {
-            notes: notes::of(query, &journal).await.into(),
+            notes: notes::of(&selection, &journal).await.into(),
             expired_before: horizon.filter(|horizon| since.is_some_and(|it| it < *horizon)),
             node: Arc::clone(&self.node),
             entry: entry.until(Lapse::new(ended, lapsed_credential)),
@@ -172,6 +172,7 @@ impl Console {
             filter: filter.clone(),
             caller: caller.map(|did| Sender::Key(did.to_string())),
             trace: *trace,
+            is_owner: viewer.user.id == ConsoleSettings::OWNER,
             own,
         })
     }

@@ -5,12 +5,12 @@ use cmtp_codec::http::Attribution;
 use cmtp_view::value;
 
 use crate::clock;
-use crate::gateway::console::query::Query;
+use crate::gateway::console::selection::Selection;
 use crate::storage::journal::Follower;
 
 /// Returns a clause for each kind of such calls.
 pub(super) async fn of(
-    Query { filter, caller, trace, .. }: &Query,
+    Selection { tab, filter, caller, trace, is_owner, .. }: &Selection,
     journal: &Follower,
 ) -> Vec<String> {
     let mut notes = Vec::new();
@@ -49,9 +49,15 @@ pub(super) async fn of(
     if trace.is_some() {
         notes.push(TRACE.to_owned());
     }
+    // [LOK-17]
+    if tab.api().is_none() && !is_owner {
+        notes.push(OWNER_ONLY.to_owned());
+    }
     notes
 }
 
+const OWNER_ONLY: &str =
+    "only the owner sees calls to removed APIs, and calls with a stored credential";
 const WITH_USER: &str = "calls that have a user are listed under that user, and not under a DID";
 const TRACE: &str = "callers chose this link with their traceparent, so it proves nothing; a call is missing if that header was not sent, or is withheld";
 const UNNAMED: &str = "calls that failed before the API named their user are listed under a credential, or under anonymous";

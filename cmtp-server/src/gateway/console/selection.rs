@@ -19,6 +19,7 @@ pub(super) struct Selection {
     /// Unlike the filter's, it selects no call with a user, because a list does not reveal a user's DID.
     pub(super) caller: Option<Sender>,
     pub(super) trace: Option<[u8; 16]>,
+    pub(super) is_owner: bool,
     /// Set below `my`.
     pub(super) own: Option<Own>,
 }
@@ -82,6 +83,7 @@ impl Selection {
             |user: &String| matches!(start.sender, Sender::Unnamed(_)) || row.has_user(user);
         self.trace.is_none_or(|it| start.trace == Some(it))
             && self.caller.as_ref().is_none_or(|it| start.sender == *it)
+            && (self.is_owner || !self.tab.needs_owner(start))
             && self.own.as_ref().is_none_or(is_own)
             && user.as_ref().is_none_or(may_be_of)
     }

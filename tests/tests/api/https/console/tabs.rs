@@ -195,17 +195,41 @@ fn a_trace_is_found_in_each_tab_whose_headers_the_viewer_may_read() {
 }
 
 #[test]
-fn the_calls_of_a_removed_api_move_to_the_other_targets_until_they_are_erased() {
-    // [LOK-9] [LOK-15]
-    let console = Console::new("");
-    console.allow("console/_other", "api_key/console");
-    console.call_as(&console.key, "GET /orders/7");
-    let of_ada = "/_other/calls?user=api_key/ada";
-    assert!(console.calls(of_ada).is_empty());
-    console.reload(|config| config.replace("api = \"shop\"", "api = \"store\""));
-    assert_eq!(column(&console.calls(of_ada), "path"), ["shop/orders/7"]);
+fn only_the_owner_sees_the_calls_of_a_removed_api_and_stored_credentials() {
+    // [LOK-9] [LOK-15] [LOK-17]
+    let local = Local::new();
+    let route = "[[route]]\ntarget = '0xS:web:**'\nto = 'UPSTREAM'\n";
+    let public = Public::with_config(&format!("{}{route}{CONFIG}", local.setting()), None);
+    let node = &public.scene.node;
+    let home = &public.scene.home;
+    let clerk = add_key(node, &["clerk", "--for", "console"]);
+    node.cmtpd(&["policy", "allow", "console/_other", "--user", "api_key/clerk"]).succeeded();
+    public.link(&public.call("GET /orders/7"));
+    let token = node.grant(&home.did, &["--scope", "0xS:**"]);
+    for target in ["0xS:shop:a", "0xS:web:a", "0xS:echo"] {
+        let output =
+            home.cmtp(["call", &node.url(target), "--token", &token, "-H", "authorization: x"]);
+        assert_eq!(output.succeeded().err().contains("is part of the proof"), target == "0xS:echo");
+    }
+    let owner = local.log_in(node);
+    let calls =
+        |viewer: &str, query: &str| local.list(viewer, &format!("/_other/calls?{query}"), "calls");
+    let of_ada = "user=api_key/ada";
+    let over_quic = &format!("caller={}", home.did);
+    assert!(calls(&owner, of_ada).is_empty());
+    public.reload(|config| config.replace("api = \"shop\"", "api = \"store\""));
+    assert_eq!(column(&calls(&owner, of_ada), "path"), ["shop/orders/7"]);
+    assert!(calls(&clerk, of_ada).is_empty());
+    let all = calls(&owner, over_quic);
+    assert_eq!(column(&all, "path"), ["0xS:echo", "0xS:web:a", "0xS:shop:a"]);
+    assert_eq!(column(&calls(&clerk, over_quic), "path"), ["0xS:web:a"]);
+    assert_eq!(
+        local.get(&clerk, &format!("/_other/proofs/{}", all[0]["name"].as_str().unwrap())).status(),
+        404
+    );
+    assert!(local.get(&clerk, "/_other/calls").text().contains("only the owner sees"));
 
-    console.scene.node.cmtpd(&["erase", "--user", "api_key/ada", "--forget", "--yes"]).succeeded();
-    assert!(!console.json("/console/calls").to_string().contains("api_key/ada"));
-    assert!(console.calls(of_ada).is_empty());
+    node.cmtpd(&["erase", "--user", "api_key/ada", "--forget", "--yes"]).succeeded();
+    assert!(!local.get(&owner, "/console/calls").text().contains("api_key/ada"));
+    assert!(calls(&owner, of_ada).is_empty());
 }
