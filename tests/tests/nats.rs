@@ -3,6 +3,7 @@
 
 mod broker;
 mod cluster;
+mod demo;
 mod events;
 mod fake;
 mod forgery;

@@ -1,4 +1,4 @@
-//! The default demo fits one screen, and its console has the call.
+//! Without a nats-server, the default demo fits one screen, and its console has the calls.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -17,9 +17,13 @@ use crate::scene::command;
 fn the_demo_fits_one_screen() {
     let home = tempfile::tempdir().unwrap();
     let printed = cmtpd(home.path()).arg("demo").output().unwrap().succeeded().both();
-    let call = r#"{"id": 7, "status": "shipped"}"#;
-    assert_has(&printed, &[call, "   authentic\n", "   invalid: ", "cmtpd demo --console"]);
-    assert!(printed.lines().count() <= 24, "{printed}");
+    assert_has(
+        &printed,
+        &["nats-server is not on PATH", "   511 ", "--login\n", "   3 serve  200"],
+    );
+    assert_has(&printed, &["   authentic\n", "   invalid: ", "cmtpd demo --console"]);
+    assert_eq!(printed.matches(r#""status": "accepted""#).count(), 2, "{printed}");
+    assert!(printed.lines().count() <= 32, "{printed}");
     assert!(printed.lines().all(|line| line.chars().count() <= 100), "{printed}");
     assert_eq!(fs::read_dir(home.path()).unwrap().count(), 0);
 }
@@ -52,7 +56,7 @@ impl Drop for Running {
     }
 }
 
-/// Returns a command that has its temporary files in `home`, and finds no browser.
+/// Returns a command that has its temporary files in `home`, and finds no browser and no nats-server.
 fn cmtpd(home: &Path) -> Command {
     let mut command = command("cmtpd", home);
     command.env("TMPDIR", home).env("PATH", home);
@@ -63,8 +67,8 @@ fn cmtpd(home: &Path) -> Command {
 fn assert_link_shows_call(link: &str) {
     let (address, code) = link.strip_prefix("http://").unwrap().split_once("/#code=").unwrap();
     let login: Value = serde_json::from_str(&fetch(address, "POST /login", code)).unwrap();
-    let calls = fetch(address, "GET /orders/calls", login["token"].as_str().unwrap());
-    assert_has(&calls, &["/v1/orders/7", "api_key/billing"]);
+    let calls = fetch(address, "GET /shop/calls", login["token"].as_str().unwrap());
+    assert_has(&calls, &["/orders/create", "api_key/billing", "did:key:"]);
 }
 
 /// Returns the body of a successful response. HTTP/1.0 has no chunks.

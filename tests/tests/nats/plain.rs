@@ -136,20 +136,3 @@ async fn service_failures_map_to_statuses() {
         assert!(said.contains(status) && said.contains("out of tea"), "{said}");
     }
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_demonstration_runs_over_nats() {
-    let server = NatsServer::start();
-    let demo = |arguments: &[&str]| {
-        let command = cmtp_tests::binary("cmtpd");
-        std::process::Command::new(command).arg("demo").args(arguments).output().unwrap()
-    };
-    for arguments in [&["--all"][..], &["--nats", &server.url]] {
-        let output = demo(arguments);
-        assert!(output.status.success(), "{}{}", output.out(), output.err());
-        let printed = output.out();
-        for expected in [r#""status": "shipped""#, "The door stored a proof", "Hello, Dexter!"] {
-            assert!(printed.contains(expected), "{expected}: {printed}");
-        }
-    }
-}

@@ -4,6 +4,7 @@ mod api;
 mod cluster;
 mod https;
 mod mesh;
+mod nats;
 mod short;
 
 use std::net::SocketAddr;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use cmtp_base::clock;
-use cmtp_client::bus::{self, BusUrl};
+use cmtp_client::bus::BusUrl;
 use cmtp_client::{
     Answer, Channel, Client, ClientConfig, Connection, Identity, NodeUrl, Request, Style, Trust,
     tree,
@@ -24,20 +25,20 @@ use cmtp_codec::{
 };
 use cmtp_server::{Bus, Config, Grant, JOURNAL, Listener, Node, NodeKeys, check_journal};
 use cmtp_spec::Status;
-use futures::StreamExt;
 use tokio::task::JoinHandle;
 
 use crate::demo::api::{HttpServer, ProvenCall};
 use crate::terminal::print_line;
 
-/// Run a demo that calls an API, verifies the proof and detects a forgery.
+/// Run a demo that calls a service, verifies the proof and detects a forgery.
 ///
-/// The demo uses a real node and HTTP API, with real TLS connections. It runs in temporary
+/// The demo calls a real node over QUIC and over HTTPS. It starts nats-server for its service if that
+/// program is on PATH, and otherwise uses an HTTP service in the node's process. It runs in temporary
 /// directories on free loopback ports, and leaves nothing behind.
 ///
 ///   cmtpd demo
-///   cmtpd demo --console                         # and then find the call in a browser
-///   cmtpd demo --all                             # signed requests and the built-in services too
+///   cmtpd demo --console                         # and then find the calls in a browser
+///   cmtpd demo --all                             # a longer tour, with the built-in services
 ///   cmtpd demo --nats nats://127.0.0.1:4222      # the same, with a service on a NATS server
 ///   cmtpd demo --cluster                         # three members, of which one is killed
 ///   cmtpd demo --mesh                            # a call from one owner's node to another's
@@ -47,7 +48,7 @@ pub(crate) struct Demo {
     /// Open the console at the end, and keep the node running until Ctrl-C.
     #[arg(long, conflicts_with_all = ["all", "nats", "cluster", "mesh"])]
     console: bool,
-    /// Also show signed requests, the layers of a proof, a restart and the built-in services.
+    /// Show a longer tour: a door, every field of the layers, a restart and the built-in services.
     #[arg(long, conflicts_with_all = ["cluster", "mesh"])]
     all: bool,
     /// Like --all, with the demo's service on this NATS server, such as nats://127.0.0.1:4222.
@@ -83,7 +84,7 @@ async fn all_steps(nats: Option<BusUrl>) -> anyhow::Result<()> {
     let http_api = HttpServer::start_api().await?;
     let config = config(data.path(), http_api.address, nats.as_ref())?;
     if let Some(url) = &nats {
-        serve_on_nats(url).await.with_context(|| {
+        nats::serve(url, SUBJECT, greeting).await.with_context(|| {
             format!("can't start a service on {url}; check that a nats-server is running there")
         })?;
         print_line(format_args!(
@@ -361,24 +362,10 @@ async fn first_event(connection: &Connection, channel: &str) -> anyhow::Result<S
     bail!("{channel} closed before its first event")
 }
 
-/// Starts an ordinary NATS service that knows nothing about CMTP.
-async fn serve_on_nats(url: &BusUrl) -> anyhow::Result<()> {
-    let client = bus::connect(url.reveal(), "cmtpd demo").await?;
-    let mut requests = client.subscribe(SUBJECT).await?;
-    client.flush().await?;
-    tokio::spawn(async move {
-        while let Some(request) = requests.next().await {
-            let names: Vec<String> = serde_json::from_slice(&request.payload).unwrap_or_default();
-            let name = names.first().map_or("world", String::as_str);
-            let reply = format!("Hello, {name}!");
-            if let Some(inbox) = request.reply
-                && client.publish(inbox, reply.into()).await.is_err()
-            {
-                return;
-            }
-        }
-    });
-    Ok(())
+/// Greets the first name in a JSON array.
+fn greeting(payload: &[u8]) -> String {
+    let names: Vec<String> = serde_json::from_slice(payload).unwrap_or_default();
+    format!("Hello, {}!", names.first().map_or("world", String::as_str))
 }
 
 fn verify(file: &[u8], did: PublicKey) -> anyhow::Result<Verdict> {

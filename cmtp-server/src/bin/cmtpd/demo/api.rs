@@ -78,7 +78,7 @@ pub(super) async fn call_through_door(
     channel.close().await;
 
     let proof = fs::read(directory.path().join(format!("{}.cmtp", response.message_id)))?;
-    verify_proof(&proof, node, &response.body)?;
+    verify_proof(&proof, node, PATH, &response.body)?;
     Ok(ProvenCall { address: door, body: response.body, proof_size: proof.len() })
 }
 
@@ -96,12 +96,17 @@ fn http_get(url: &str) -> anyhow::Result<HttpResponse> {
     Ok(HttpResponse { message_id, body: response.body_mut().read_to_string()? })
 }
 
-/// Checks that `node` signed a request for [`PATH`] together with the `body` that the client got.
-pub(super) fn verify_proof(proof: &[u8], node: PublicKey, body: &str) -> anyhow::Result<()> {
+/// Checks that `node` signed a request for `path` together with the `body` that the client got.
+pub(super) fn verify_proof(
+    proof: &[u8],
+    node: PublicKey,
+    path: &str,
+    body: &str,
+) -> anyhow::Result<()> {
     let replay = Unverified::from_stored(proof.to_vec())?.verify(Some(&node))?;
     ensure!(replay.verdict == Verdict::Authentic, "the proof is {:?}", replay.verdict);
-    let path = replay.message.origin().and_then(|origin| origin.literal(binding::HTTP_PATH));
-    ensure!(path == Some(PATH), "the proof is for the path {path:?}");
+    let signed = replay.message.origin().and_then(|origin| origin.literal(binding::HTTP_PATH));
+    ensure!(signed == Some(path), "the proof is for the path {signed:?}");
     // A slow response is streamed, and its body then spans several layers.
     let parts = replay.message.links.iter().skip(1).filter_map(|link| link.layer()?.data());
     ensure!(parts.flatten().eq(body.as_bytes()), "the proof has another body");
