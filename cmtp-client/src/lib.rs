@@ -1,7 +1,8 @@
-//! A client for CMTP, a request protocol over QUIC in which the server signs its responses.
+//! A client for CMTP, the Cumulus Mesh Transport Protocol, in which responses carry their own audit trail.
 //!
-//! The client connects to a server (a *node*), authenticates it, sends requests and verifies each
-//! response against the node's key. A response can be saved to a file and verified offline later.
+//! The client connects to a server (a *node*) over QUIC, authenticates it, and logs in for a JWT. It sends
+//! requests to targets (FQMNs), and verifies each response's chain of layers against the node's key. A
+//! response can be saved to a file and verified offline later.
 //!
 //! The client never reports data as authentic unless the node's key has signed it. It never turns a
 //! failed request into a new one: a retry sends identical bytes, so that the node does not execute

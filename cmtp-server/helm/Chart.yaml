@@ -1,6 +1,6 @@
 apiVersion: v2
 name: cmtpd
-description: A CMTP node, an API gateway that signs responses
+description: A CMTP node, which passes calls to your services and signs their responses
 version: 0.1.0
 appVersion: 0.1.0
 kubeVersion: ">=1.29.0-0"

@@ -1,26 +1,29 @@
-//! The CMTP node: an API gateway that signs responses, and serves a proof of each call.
+//! The node: the server of CMTP, the Cumulus Mesh Transport Protocol.
+//!
+//! A node accepts requests over QUIC, checks each request's JWT, and dispatches its target (an FQMN) to a
+//! service. Each step adds a layer to a hash chain, which the node signs. Its HTTPS gateway gives plain
+//! HTTP clients the same proofs.
 //!
 //! ```text
-//! HTTPS → gateway ─┐
-//!                  ├→ pipeline → upstream → the API
-//! QUIC → listeners ┘      └→ storage
+//! QUIC → listeners ┐
+//!                  ├→ pipeline → upstream → a NATS, HTTP or gRPC service
+//! HTTPS → gateway ─┘      └→ storage
 //! ```
 //!
-//! | Folder | Part in an HTTPS call |
+//! | Folder | Part in a call |
 //! |---|---|
-//! | `gateway/listener` | Accepts the connection, and ends TLS |
-//! | `gateway/users` | Authenticates the user, and applies their limits |
-//! | `pipeline` | Takes the request through its steps, and seals the exchange, which makes the proof |
-//! | `access` | Evaluates the policies for the user and the path |
-//! | `upstream/http` | Calls the API |
+//! | `listeners/quic` | Accepts the connection, and reads each request from its stream |
+//! | `gateway` | Authenticates an HTTPS user, converts their request, and serves its proof |
+//! | `pipeline` | Takes the request through its steps, and seals the layers, which makes the proof |
+//! | `access` | Verifies the token, and evaluates the policies for the caller and the target |
+//! | `upstream` | Calls the service |
 //! | `storage/journal` | Stores the exchange, and signs its receipt |
-//! | `gateway/proofs` | Adds the link to the proof, and serves the download |
 //!
 //! The journal has everything that a response attests before the response is sent. The node never
 //! changes a layer made by another party, and never executes a write twice.
 //!
-//! Start with [`Config`] and [`Node`]. [`https::Https`] serves a node over HTTPS, and [`Listener`] over
-//! QUIC. A route leads to a [`Service`], and a program that embeds the node registers its own in
+//! Start with [`Config`] and [`Node`]. [`Listener`] serves a node over QUIC, and [`https::Https`] over
+//! HTTPS. A route leads to a [`Service`], and a program that embeds the node registers its own in
 //! [`Services`]. For an example, run `cargo run -p cmtp-server --example embedded`. [`cluster`] runs a
 //! node on several machines.
 

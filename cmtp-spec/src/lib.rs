@@ -1,4 +1,4 @@
-//! The CMTP registry as Rust constants.
+//! The registry of CMTP, the Cumulus Mesh Transport Protocol, as Rust constants.
 //!
 //! The protocol is defined by the files next to this crate: the chapters in `spec/`, the registry
 //! in `registry/*.toml` and the test vectors in `vectors/`. This crate only mirrors the registry.

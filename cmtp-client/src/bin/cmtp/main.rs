@@ -49,10 +49,11 @@ use crate::exit::Failure;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Verify proofs of API calls, and call APIs with signed requests.
+/// Call services over the Cumulus Mesh Transport Protocol (CMTP), and verify their proofs.
 ///
-/// A CMTP node is an API gateway that signs every response. Run `cmtp COMMAND --help` for details and
-/// examples.
+/// A request goes over QUIC to a node, with a JWT and a target (an FQMN). The node passes it to a NATS,
+/// HTTP or gRPC service. The signed response has a layer for each step, and anyone can verify it offline.
+/// Run `cmtp COMMAND --help` for details and examples.
 #[derive(Parser)]
 #[command(name = "cmtp", version, after_long_help = AFTER)]
 struct Cmtp {
@@ -109,6 +110,7 @@ enum Command {
 }
 
 const HEADINGS: &[(&str, &[&str])] = &[
+    ("Call commands", &["call", "id", "login", "logout", "sessions", "ls", "door"]),
     (
         "Proof commands",
         &[
@@ -116,7 +118,6 @@ const HEADINGS: &[(&str, &[&str])] = &[
             "collect", "audit",
         ],
     ),
-    ("Call commands", &["door", "call", "id", "login", "logout", "sessions", "ls"]),
     ("Key-value commands", &["get", "put", "del", "batch", "list", "history", "watch"]),
     ("Event commands", &["pub", "sub", "group", "jetstream"]),
     ("Other commands", &["name", "contract", "services", "bench", "man", "completions"]),
@@ -126,10 +127,11 @@ const VARIABLES: [&str; 3] = ["CMTP_TOKEN", "CMTP_PERSONA", "CMTP_BUS"];
 
 const AFTER: &str = "\
 Getting started:
-  cmtp verify order.cmtp --pin DID        verify a proof offline
   cmtp id new                             create an identity, to sign your requests
-  cmtp door cmtp://HOST --for orders      run a local proxy that stores a proof of each call
-  cmtp proofs                             list those proofs
+  cmtp call cmtp://HOST/0xSW:shop:orders:create --data @order.json --login --save order.cmtp
+  cmtp audit replay order.cmtp            step through the layers of that call's proof
+  cmtp verify order.cmtp --pin DID        verify a proof offline
+  cmtp door cmtp://HOST --for shop        run a local HTTP proxy that stores a proof of each call
 
 Peers:
   @NAME/ before a target calls it at a peer of the node, as in cmtp://shop.example/@bank/rates/eur.

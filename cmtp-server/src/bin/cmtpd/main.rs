@@ -57,12 +57,17 @@ use crate::terminal::{LogFormat, note, note_at};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Run and manage a CMTP node, an API gateway that signs every response.
+/// Run and manage a node, the server of the Cumulus Mesh Transport Protocol (CMTP).
 ///
-/// Put a node in front of an API:
+/// A node accepts requests over QUIC, checks each request's JWT, and dispatches its target (an FQMN) to
+/// a NATS, HTTP or gRPC service. It signs the response, with a layer for each step. With --https, it is
+/// also a gateway for plain HTTP clients.
 ///
+/// Put a node in front of a NATS service, or of an HTTP API:
+///
+///   cmtpd serve --bus nats://127.0.0.1:4222 --api shop=nats:shop --console &
 ///   cmtpd serve --api orders=http://127.0.0.1:8080 --https localhost:8443 --console &
-///   cmtpd api-key add billing         print an API key for a caller
+///   cmtpd api-key add billing         print an API key for an HTTPS caller
 ///   cmtpd console                     find calls and their proofs in a browser
 ///   cmtpd did                         print the identifier with which anyone verifies a proof
 ///   cmtpd demo                        or see it all work, in a temporary directory
@@ -138,7 +143,7 @@ enum Command {
 
 const HEADINGS: &[(&str, &[&str])] = &[
     (
-        "Gateway commands",
+        "Node commands",
         &[
             "serve",
             "api-key",
