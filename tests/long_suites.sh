@@ -85,6 +85,17 @@ grpc_go() {
     python3 -B tests/bench/grpc_go.py "$CMTP_BIN" "$CARGO_TARGET_DIR/grpc-go/grpc-go" 9>&-
 }
 
+long_suite nats-micro "micro services in Python, Node.js and Go answer over QUIC and HTTPS, and appear in the console, as their guide says"
+nats_micro() {
+    tests/install python javascript nats-micro
+    cargo build --profile test --workspace --locked --bins --test all
+    # Each run has a network of its own, so the guide's ports are free.
+    local language
+    for language in python nodejs go; do
+        tests/pages/run "test_nats_services.Micro.test_micro_$language" 9>&-
+    done
+}
+
 long_suite standards "cosign, DSS and torchwood verify exports; SoftHSM2 signs one; litewitness cosigns; the first release accepts the proofs"
 standards() {
     tests/install python system standards released

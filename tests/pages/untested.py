@@ -17,6 +17,8 @@ UNTESTED = [
     ("guides/deployment.md", "podman", "It needs a container engine and Docker Hub."),
     ("guides/irma.md", "go install", "It needs the internet. tests/install builds the same version."),
     ("guides/irma.md", "scheme download", "It needs the scheme's server on the internet."),
+    ("guides/nats-services.md", "npm install", "It needs the internet. tests/install fetches a pinned version."),
+    ("guides/nats-services.md", "go mod tidy", "It needs the internet. tests/install fetches a pinned version."),
     ("guides/nodejs.md", "tests/package", "The suite packages builds the package, and then runs the block."),
     ("guides/rust-client.md", "Client::from_home", "It has no main function. The page runs the example `call`, which is like it."),
     ("operations/nats.md", "nats stream edit", "The tests do not install the NATS command line."),

@@ -45,6 +45,7 @@ pages! {
     guides_mesh: "docs/guides/mesh.md",
     guides_miner: "docs/guides/miner.md",
     guides_names: "docs/guides/names.md",
+    guides_nats_routes: "docs/guides/nats-routes.md",
     guides_nats_services: "docs/guides/nats-services.md",
     guides_own_credentials: "docs/guides/own-credentials.md",
     guides_plans: "docs/guides/plans.md",

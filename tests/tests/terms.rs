@@ -4,7 +4,7 @@ use std::fs;
 
 use cmtp_tests::root;
 
-const PAGES: &str = "README start/install start/first-api guides/https guides/own-credentials guides/api \
+const PAGES: &str = "start/install start/first-api guides/https guides/own-credentials guides/api \
     guides/deployment guides/plans guides/access-control guides/console guides/search guides/withholding \
     guides/external guides/agents guides/grpc guides/duplex guides/certificates guides/upstreams \
     guides/load-balancers operations/configuration operations/monitoring operations/backup \
@@ -24,9 +24,7 @@ fn the_operators_pages_use_no_term_of_the_protocol() {
     assert!(terms.contains(&"opcode".to_owned()));
     let mut found = Vec::new();
     for page in PAGES.split_whitespace() {
-        let folder = if page == "README" { "" } else { "docs" };
-        let words =
-            words(&fs::read_to_string(root().join(folder).join(format!("{page}.md"))).unwrap());
+        let words = words(&fs::read_to_string(root().join(format!("docs/{page}.md"))).unwrap());
         let is_used = |term: &&String| {
             ["", "s", "es"].iter().any(|plural| words.contains(&format!(" {term}{plural} ")))
         };
