@@ -85,7 +85,8 @@ async fn show_login(node: &HttpsNode) -> anyhow::Result<Answer> {
     let config = ClientConfig { login: Some(Login::default()), ..ClientConfig::new(identity) };
     let response = call(&node.running, config).await?;
     print_line(format_args!(
-        "3  The caller logs in, and gets a JWT that works only with their key. Now the service responds:
+        "3  The operator permits the caller, who logs in and gets a JWT that works only with their key:
+   cmtpd policy allow {API} --as $(cmtp id show) --write
    {command} --login
    {}\n",
         text(&response)?
