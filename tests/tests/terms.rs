@@ -1,4 +1,4 @@
-//! Checks that an operator of the gateway needs only the glossary's first 15 terms.
+//! Checks that an operator of the gateway needs only the glossary's first 15 terms, and the README's.
 
 use std::fs;
 
@@ -14,13 +14,17 @@ const PAGES: &str = "start/install start/first-api guides/https guides/own-crede
 const EVERYDAY: &str = "address caller channel claim contract export field group identity leader log look \
     message name pattern provider scope session state timestamp token upstream user";
 
+/// Terms of the protocol that the README's first paragraph defines.
+const INTRODUCED: [&str; 3] = ["fqmn", "layer", "target"];
+
 #[test]
-fn the_operators_pages_use_no_term_of_the_protocol() {
+fn the_operators_pages_use_no_other_term_of_the_protocol() {
     let glossary = fs::read_to_string(root().join("docs/concepts/glossary.md")).unwrap();
     let (gateway, protocol) = glossary.split_once("## The protocol's terms").unwrap();
     assert_eq!(bold(gateway).count(), 15);
-    let is_everyday = |term: &String| EVERYDAY.split_whitespace().any(|it| it == term);
-    let terms = Vec::from_iter(bold(protocol).filter(|term| !is_everyday(term)));
+    let is_known =
+        |term: &String| EVERYDAY.split_whitespace().chain(INTRODUCED).any(|it| it == term);
+    let terms = Vec::from_iter(bold(protocol).filter(|term| !is_known(term)));
     assert!(terms.contains(&"opcode".to_owned()));
     let mut found = Vec::new();
     for page in PAGES.split_whitespace() {
