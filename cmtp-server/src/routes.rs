@@ -320,8 +320,12 @@ impl Routes {
                     bus.ok_or_else(|| RouteError::NoBus { target: route.target.to_string() })?;
                 let bus = bus.for_route(route);
                 if route.actors.is_empty() {
-                    let service =
-                        Arc::new(nats::Plain::new(bus, route, config.body_max, &self.metrics));
+                    let service = Arc::new(nats::Plain::new(
+                        bus,
+                        route,
+                        config.body_max,
+                        &self.metrics.skipped_values,
+                    ));
                     self.plain_services.push(Arc::clone(&service));
                     Endpoint::of(service, role_of(route), "")
                 } else {

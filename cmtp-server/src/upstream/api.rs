@@ -13,13 +13,13 @@ use cmtp_spec::{FieldIndex, Status, binding};
 use data_encoding::HEXLOWER;
 use hyper::header::{ACCEPT_ENCODING, HeaderMap, HeaderName, HeaderValue};
 
+pub(crate) use self::values::SkippedValues;
 use crate::config::{ApiSettings, IdempotencyKey};
 use crate::refusal::{Refusal, upload_too_large};
 use crate::service::plan::{Bodies, Handling, OnStop, Request};
 use crate::upstream::api::identified::UserHeader;
 use crate::upstream::api::values::ValueFields;
 use crate::upstream::fields::{bad, literal};
-use crate::upstream::http::UpstreamMetrics;
 
 /// An API, without its transport.
 pub(super) struct Api {
@@ -39,13 +39,13 @@ pub(super) struct CheckedPath<'a> {
 }
 
 impl Api {
-    pub(super) fn new(settings: &ApiSettings, metrics: &UpstreamMetrics) -> Self {
+    pub(super) fn new(settings: &ApiSettings, skipped: &SkippedValues) -> Self {
         let name = settings.name.as_str();
         Self {
             settings: settings.clone(),
             takes_opaque_paths: false,
             user: settings.checks_credentials.then(|| UserHeader::new(name)),
-            values: ValueFields::new(&settings.listed, name, metrics),
+            values: ValueFields::new(&settings.listed, name, skipped),
         }
     }
 

@@ -7,9 +7,12 @@ use cmtp_codec::values::{Found, Opening, Pointer, Value, amount_units, find, may
 use cmtp_spec::{Status, limits};
 use hyper::header::{CONTENT_ENCODING, HeaderMap};
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
 
 use crate::config::ListedValues;
-use crate::upstream::http::UpstreamMetrics;
+
+/// The counters of values that got no field, by API and reason.
+pub(crate) type SkippedValues = Family<Vec<(&'static str, String)>, Counter>;
 
 /// Copies the values of one route into its responses.
 pub(super) struct ValueFields {
@@ -31,12 +34,16 @@ enum Skip {
 
 impl ValueFields {
     /// Returns `None` if the route lists nothing.
-    pub(super) fn new(listed: &ListedValues, api: &str, metrics: &UpstreamMetrics) -> Option<Self> {
+    pub(super) fn new(listed: &ListedValues, api: &str, skipped: &SkippedValues) -> Option<Self> {
         (!listed.is_empty()).then(|| Self {
             listed: listed.clone(),
             api: api.to_owned(),
-            skipped: ["body", "missing", "invalid"]
-                .map(|reason| metrics.skipped_values(api, reason)),
+            skipped: ["body", "missing", "invalid"].map(|reason| {
+                skipped.get_or_create_owned(&vec![
+                    ("api", api.to_owned()),
+                    ("reason", reason.to_owned()),
+                ])
+            }),
         })
     }
 

@@ -11,6 +11,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
+use crate::upstream::api::SkippedValues;
 use crate::upstream::http::connections::Group;
 
 /// The operator configures routes and upstreams, so the cardinality is low.
@@ -23,7 +24,7 @@ pub(crate) struct UpstreamMetrics {
     requests: Family<Labels, Counter>,
     seconds: Family<Labels, Histogram, fn() -> Histogram>,
     groups: Arc<Mutex<Vec<LabelledGroup>>>,
-    skipped_values: Family<Labels, Counter>,
+    pub(crate) skipped_values: SkippedValues,
 }
 
 /// The metrics of one URL in a route.
@@ -78,11 +79,6 @@ impl UpstreamMetrics {
                 group.inherit(same);
             }
         }
-    }
-
-    pub(crate) fn skipped_values(&self, api: &str, reason: &str) -> Counter {
-        self.skipped_values
-            .get_or_create_owned(&vec![("api", api.to_owned()), ("reason", reason.to_owned())])
     }
 
     pub(crate) fn register(&self, registry: &mut Registry) {

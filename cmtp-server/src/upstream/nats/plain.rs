@@ -25,10 +25,9 @@ use crate::service::plan::{
 };
 use crate::service::{Call, Reply};
 use crate::telemetry::ClientSpan;
-use crate::upstream::api::client_address;
+use crate::upstream::api::{SkippedValues, client_address};
 use crate::upstream::caller::CallerHeaders;
 use crate::upstream::fields::bad;
-use crate::upstream::http::UpstreamMetrics;
 use crate::upstream::nats::plain::api::NatsApi;
 use crate::upstream::nats::plain::headers::NatsHeaders;
 use crate::upstream::nats::{Bus, ERROR_CODE, ERROR_TEXT, RequestFailure};
@@ -66,13 +65,13 @@ impl Plain {
         bus: Bus,
         route: &RouteConfig,
         body_max: u64,
-        metrics: &UpstreamMetrics,
+        skipped: &SkippedValues,
     ) -> Self {
         let api = api_of(route).zip(route.subject());
         Self {
             bus,
             subject: route.subject().map(str::to_owned),
-            api: api.map(|(settings, prefix)| NatsApi::new(settings, prefix, metrics)),
+            api: api.map(|(settings, prefix)| NatsApi::new(settings, prefix, skipped)),
             headers: NatsHeaders::new(route),
             signs: route.signs,
             refusals_have_no_effect: matches!(route.service(), Destination::PlainNats(it) if it.refusals_have_no_effect),

@@ -11,9 +11,8 @@ use parking_lot::Mutex;
 use crate::config::{ApiSettings, NatsRoute};
 use crate::refusal::Refusal;
 use crate::service::plan::{Handling, Head};
-use crate::upstream::api::Api;
+use crate::upstream::api::{Api, SkippedValues};
 use crate::upstream::fields::{bad, literal};
-use crate::upstream::http::UpstreamMetrics;
 use crate::upstream::nats::plain::responders::Responders;
 
 /// An API whose service is on NATS.
@@ -31,9 +30,9 @@ pub(super) struct Mapped {
 }
 
 impl NatsApi {
-    pub(super) fn new(settings: &ApiSettings, prefix: &str, metrics: &UpstreamMetrics) -> Self {
+    pub(super) fn new(settings: &ApiSettings, prefix: &str, skipped: &SkippedValues) -> Self {
         Self {
-            api: Api::new(settings, metrics),
+            api: Api::new(settings, skipped),
             prefix: prefix.to_owned(),
             responders: Mutex::default(),
         }
