@@ -327,7 +327,9 @@ impl Routes {
                         &self.metrics.skipped_values,
                     ));
                     self.plain_services.push(Arc::clone(&service));
-                    Endpoint::of(service, role_of(route), "")
+                    let has_no_reads = api_of(route).is_some_and(|api| api.reads.is_empty());
+                    let about = if has_no_reads { "on NATS; takes only writes" } else { "" };
+                    Endpoint::of(service, role_of(route), about)
                 } else {
                     let service = Arc::new(nats::Layered::new(bus, route, config.body_max, keys));
                     let subject = route.subject().map(str::to_owned);

@@ -131,6 +131,11 @@ impl RouteConfig {
         };
         let to = match entry.to.first.split_once(':') {
             Some(("local", service)) => Destination::Local(service.to_owned()),
+            Some(("nats", prefix)) if entry.api.is_some() && prefix.ends_with(['>', '*']) => {
+                let expected =
+                    "an API has all subjects below its prefix; write nats:shop for shop.>";
+                return Err(entry.http_error(HttpRouteError::ApiKey { key: "to", expected }));
+            }
             Some(("nats", subject)) => {
                 // [NAT-2] A subject MUST NOT start with `$` or `_INBOX`, or contain a wildcard.
                 check_subject(subject)

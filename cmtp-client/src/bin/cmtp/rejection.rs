@@ -5,7 +5,7 @@ use std::env;
 use cmtp_client::{Answer, CallError, Caller, ChannelError, Ending};
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Field, Fqmn, PublicKey};
-use cmtp_spec::{CloseCode, FieldIndex, Remedy, Status, Step, binding, remedies};
+use cmtp_spec::{CloseCode, FieldIndex, Opcode, Remedy, Status, Step, binding, remedies};
 use cmtp_view::StatusText;
 use uuid::Uuid;
 
@@ -209,6 +209,13 @@ impl Rejection {
                 let command = grant_command(caller, target);
                 say!("the operator runs: {command}{}", resolved.unwrap_or_default());
                 say!("then pass the token that it prints: --token TOKEN, or CMTP_TOKEN");
+                if self.is_denied_by_policy && [Opcode::S, Opcode::SW].contains(&target.opcode()) {
+                    let did = caller.identity().did();
+                    say!(
+                        "or, for lasting access: cmtpd policy allow '{}' --as {did}",
+                        quoted(target)
+                    );
+                }
             }
             if self.is_denied_by_policy {
                 say!("the operator can see why: {}", explain_command(caller, target));

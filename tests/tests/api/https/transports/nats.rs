@@ -81,6 +81,9 @@ fn only_a_listed_subject_is_a_read() {
         &["405", "0xSW:shop:orders:create"],
     );
     assert_has(&shop.call("0xSW:shop:orders:create", &["-d", "x"]).err(), &["403"]);
+    let scene = &shop.public.scene;
+    let denied = scene.home.cmtp(["call", &scene.node.url("0xSW:shop:orders:create"), "--login"]);
+    assert_has(&denied.err(), &["cmtpd policy allow '0xSW:shop:orders:create' --as"]);
     shop.call("0xS:shop:orders:get", &["-d", "7"]).succeeded();
     assert_eq!(shop.service.take_one().line, "acme.shop.orders.get");
 }
@@ -328,7 +331,7 @@ fn an_invalid_route_is_rejected_by_name() {
         ("nats:replies.node.a", "", "overlaps"),
         ("nats:$JS", "", "reserved"),
         ("nats:_INBOX", "", "reserved"),
-        ("nats:shop.>", "", "shop.>"),
+        ("nats:shop.>", "", "write nats:shop"),
         ("nats", "", "needs the prefix"),
         ("nats://127.0.0.1:4222", "", "--bus"),
         ("nats:shop", "mcp = '/mcp'", "mcp is for an HTTP service"),
