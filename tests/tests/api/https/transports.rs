@@ -13,7 +13,7 @@ use cmtp_view::Call as Shown;
 
 use self::service::{COOKIE, FAIL, Service};
 use super::telemetry::collector::Collector;
-use super::withheld::has;
+use super::withheld::has_entry;
 use super::{CONFIG, Public, add_key, with};
 use crate::api::client::Call;
 use crate::api::message::Message;
@@ -83,7 +83,7 @@ impl Shop {
     }
 
     fn stores(&self, text: &str) -> bool {
-        has(self.public.scene.node.data(), text)
+        has_entry(self.public.scene.node.data(), text)
     }
 
     fn search(&self, text: &str) -> String {

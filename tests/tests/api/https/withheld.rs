@@ -23,7 +23,12 @@ const LISTS: &str = "withhold-request = [\"/login\", \"/v1/cards*\"]\n\
                      withhold-response = [\"/login\", \"/statements/*\"]\n";
 
 /// Returns whether any decrypted entry, or any file in `data`, has `text`.
-pub(super) fn has(data: &Path, text: &str) -> bool {
+fn has(data: &Path, text: &str) -> bool {
+    has_entry(data, text) || !grep(data, text.as_bytes()).is_empty()
+}
+
+/// Returns whether any decrypted entry has `text`.
+pub(super) fn has_entry(data: &Path, text: &str) -> bool {
     let is_in = |bytes: &[u8]| bytes.windows(text.len()).any(|it| it == text.as_bytes());
     let mut journal = Journal::open(&data.join("journal"), RecordKeys::Beside).unwrap();
     loop {
@@ -34,11 +39,10 @@ pub(super) fn has(data: &Path, text: &str) -> bool {
                     return true;
                 }
             }
-            Next::End => break,
+            Next::End => return false,
             _ => {}
         }
     }
-    !grep(data, text.as_bytes()).is_empty()
 }
 
 impl Public {
