@@ -117,7 +117,7 @@ fn denial(request: &str, decision: &Decision) -> Refusal {
 pub(crate) struct ActivePolicies {
     dir: PathBuf,
     /// APIs that every caller may use, unless a policy names them.
-    local_apis: Vec<ApiName>,
+    pub(crate) local_apis: Vec<ApiName>,
     active: watch::Sender<Arc<Decider>>,
     watcher: Mutex<Watcher>,
     reloads: Family<ReloadLabels, Counter>,

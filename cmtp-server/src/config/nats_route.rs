@@ -1,6 +1,6 @@
 //! The settings of a route to a plain NATS service, beyond its subject.
 
-use cmtp_codec::http::is_reserved;
+use cmtp_codec::http::{ApiName, is_reserved};
 use cmtp_spec::binding;
 
 use super::api::{ApiSettings, api_of};
@@ -83,9 +83,7 @@ impl Config {
         &self,
         mut resources: impl Iterator<Item = &'a str>,
     ) -> Option<String> {
-        let apis =
-            self.routes.iter().filter(|it| it.subject().is_some()).filter_map(RouteConfig::api);
-        let roots = Vec::from_iter(apis.map(|api| format!("{}:", api.root())));
+        let roots = Vec::from_iter(self.nats_apis().map(|api| format!("{}:", api.root())));
         let is_misspelled = |resource: &&str| {
             roots
                 .iter()
@@ -96,6 +94,16 @@ impl Config {
         Some(format!(
             "a policy names {resource}, which matches no call to that NATS API; separate the tokens with colons, and omit wildcards"
         ))
+    }
+
+    /// Returns whether permitting every local user the APIs in `permitted` would give them new access to NATS.
+    pub(crate) fn would_expose_bus(&self, permitted: &[ApiName]) -> bool {
+        matches!(&self.bus, Bus::Nats(url) if !url.is_open_to_local_users())
+            && self.nats_apis().any(|api| permitted.contains(api))
+    }
+
+    fn nats_apis(&self) -> impl Iterator<Item = &ApiName> {
+        self.routes.iter().filter(|it| it.subject().is_some()).filter_map(RouteConfig::api)
     }
 
     /// [NAT-35] Returns whether a cluster's member below format level 5 would reject these settings.

@@ -50,7 +50,10 @@ impl Node {
         }
         self.enrol_listener(config).await?;
         self.set_live(live);
-        if let (Some(bus), config::Bus::Nats(url)) = (&self.backends.bus, &config.bus) {
+        // The permit for local users lasts until a restart.
+        if let (Some(bus), config::Bus::Nats(url)) = (&self.backends.bus, &config.bus)
+            && !config.would_expose_bus(&self.pipeline.iam.policies.local_apis)
+        {
             bus.reach(url);
         }
         Ok(before.keys_that_need_restart(config))
@@ -183,7 +186,7 @@ impl Config {
             ("listen", self.listen == new.listen),
             ("threads", self.threads == new.threads),
             ("data", self.data == new.data),
-            ("bus", uses_nats(self) == uses_nats(new)),
+            ("bus", uses_nats(self) == uses_nats(new) && !new.would_expose_bus(&self.local_apis())),
             ("access-log", self.access_log == new.access_log),
             ("http", self.http == new.http),
             ("https.listen", self.https_address() == new.https_address()),

@@ -321,6 +321,27 @@ fn status_warns_of_a_missing_service_and_not_of_a_typo() {
 }
 
 #[test]
+fn local_users_never_call_with_the_nodes_nats_credentials() {
+    let open = NatsServer::start();
+    let guarded = NatsServer::start_with(&["--auth", "token"]);
+    let service = Service::on_nats(&open, "shop.>");
+    let home = Home::new();
+    let wrapper = ["sh", "-c", "exec \"$@\" --api shop=nats:shop", "sh"];
+    let start = |config: &str| Node::start_in(&home.file("data"), config, &wrapper);
+    let call = |node: &Node| home.cmtp(["call", &node.url("0xSW:shop:a"), "-d", "x", "--login"]);
+    let node = start(&format!("bus = '{}'", open.url));
+    let config = format!("bus = '{}'", guarded.url.replace("://", "://token@"));
+    std::fs::write(node.data().join("cmtpd.toml"), &config).unwrap();
+    for _ in 0..2 {
+        assert_has(&node.cmtpd(&["reload"]).both(), &["restart", "bus"]);
+        call(&node).succeeded();
+        service.take_one();
+    }
+    drop(node);
+    assert_has(&call(&start(&config)).err(), &["403"]);
+}
+
+#[test]
 fn an_invalid_route_is_rejected_by_name() {
     // [NAT-30]
     let home = Home::empty();
