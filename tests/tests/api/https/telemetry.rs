@@ -1,6 +1,6 @@
 //! The access record, the JSON log and spans.
 
-pub(super) mod collector;
+pub(crate) mod collector;
 mod export;
 mod json_log;
 mod record;
