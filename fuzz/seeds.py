@@ -304,6 +304,7 @@ def summary() -> Iterator[Seed]:
         for path in "/v1/orders/7?full=1", "/V1%2Forders;a//7", "/ö…":
             start = b"\1" + string("shop") + number(sender) + string(user) + string("GET") + string(path) + b"\1" + number(now)
             start += b"\1" + string("0xS:shop") + b"\1" + bytes(range(16)) if sender else b"\0\0"
+            start += bytes([1, sender % 2])
             calls.append(call(7 + len(calls), start))
     for at, rows in enumerate([[], calls, *([it] for it in calls)]):
         yield f"{len(rows)}-calls-{at}", number(len(rows)) + b"".join(rows) + number(1) + number(3) + progress(30, True)

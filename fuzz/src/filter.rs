@@ -108,7 +108,7 @@ fn check_path(api: &ApiName, typed: &str) {
 fn call_to(api: &ApiName, path: &str) -> CallRow {
     let start = json!({
         "api": api.as_str(), "sender": { "OfListener": "api_key/ada" }, "method": "GET", "path": path,
-        "is_plain": true, "sent": 0,
+        "is_plain": true, "is_http": true, "has_credential": false, "sent": 0,
     });
     let size = json!({ "bytes": 0, "has_more": false });
     let last = json!({ "index": 0, "time": 0, "status": 200, "flags": 0, "ends_message": true });
