@@ -88,15 +88,14 @@ async fn swap_identity(scene: &mut Scene) {
     scene.load.progress().await;
 }
 
-/// The only swap that fails requests: the node does not wait for replies from the old server.
+/// A write in flight finishes on the old server.
 async fn swap_nats_server(scene: &mut Scene) {
     for server in [1, 0] {
         scene.config.bus.clone_from(&scene.servers[server].url);
         scene.load.allow_failures(&ORDERS);
         let response = scene.reload_during_write(&ORDERS, Provider::Nats(server)).await;
         scene.load.allow_failures(&[]);
-        assert_eq!(response.status(), Status::BAD_SERVICE_ANSWER);
-        assert!(response.is_outcome_unknown());
+        assert_eq!(Provider::of(&response), Some(Provider::Nats(1 - server)));
     }
 }
 
