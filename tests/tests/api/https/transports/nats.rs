@@ -333,7 +333,8 @@ fn local_users_never_call_with_the_nodes_nats_credentials() {
     let service = Service::on_nats(&open, "shop.>");
     let home = Home::new();
     let wrapper = ["sh", "-c", "exec \"$@\" --api shop=nats:shop", "sh"];
-    let start = |config: &str| Node::start_in(&home.file("data"), config, &wrapper);
+    let data = tempfile::tempdir().unwrap();
+    let start = |config: &str| Node::start_in(data.path(), config, &wrapper);
     let call = |node: &Node| home.cmtp(["call", &node.url("0xSW:shop:a"), "-d", "x", "--login"]);
     let node = start(&format!("bus = '{}'", open.url));
     let config = format!("bus = '{}'", guarded.url.replace("://", "://token@"));
