@@ -23,6 +23,8 @@ impl ApiKeyFile {
     pub const NAME: &'static str = "api-keys.json";
     /// The extension of the mark for [`Self::is_ignored`].
     const IGNORED: &'static str = "ignored";
+    /// The extension of the mark for [`Self::is_local`].
+    const LOCAL: &'static str = "local";
     /// The time for which a listener relies on one look at the file.
     pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -97,20 +99,35 @@ impl ApiKeyFile {
 
     /// Records whether the API checks its own credentials, for the commands that have no configuration.
     pub(crate) fn mark_as_ignored(&self, is_ignored: bool) {
-        let mark = self.path.with_extension(Self::IGNORED);
-        let marked = match (is_ignored, mark.exists()) {
+        self.set_mark(Self::IGNORED, is_ignored);
+    }
+
+    /// Records whether these are the keys of a console on a node without an HTTPS listener.
+    pub(crate) fn mark_as_local(&self, is_local: bool) {
+        self.set_mark(Self::LOCAL, is_local);
+    }
+
+    fn set_mark(&self, extension: &str, is_set: bool) {
+        let mark = self.path.with_extension(extension);
+        let marked = match (is_set, mark.exists()) {
             (true, false) => write_whole(&mark, b"", Existing::Keep),
             (false, true) => fs::remove_file(&mark),
             _ => Ok(()),
         };
         if let Err(error) = marked {
-            tracing::debug!(%error, file = %mark.display(), "can't record who checks the credentials");
+            tracing::debug!(%error, file = %mark.display(), "can't record how the keys are used");
         }
     }
 
     /// Returns whether the node last served the API with `auth = "api"`, and so rejects these keys.
     pub fn is_ignored(&self) -> bool {
         self.path.with_extension(Self::IGNORED).exists()
+    }
+
+    /// Returns whether the node last served these keys without an HTTPS listener, as it does only for the console.
+    #[doc(hidden)]
+    pub fn is_local(&self) -> bool {
+        self.path.with_extension(Self::LOCAL).exists()
     }
 
     /// Returns whether a listener has used the file, and it no longer exists.

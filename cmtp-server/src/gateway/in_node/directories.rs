@@ -29,8 +29,12 @@ pub fn prepare_apis(
         let keys = ApiKeyFile::in_node(&config.data, api);
         let directory = directory_of(keys.path());
         let is_ignored = config.apis_with_own_credentials().contains(&api);
-        if directory.exists() {
+        let mark = || {
             keys.mark_as_ignored(is_ignored);
+            keys.mark_as_local(is_console && config.https.is_none());
+        };
+        if directory.exists() {
+            mark();
             continue;
         }
         let group = format!("{}/{api}", DoorUser::API_KEY);
@@ -64,7 +68,7 @@ pub fn prepare_apis(
         }
         create_private(directory)
             .map_err(|source| HttpsError::Write { path: directory.to_owned(), source })?;
-        keys.mark_as_ignored(is_ignored);
+        mark();
     }
     Ok(())
 }

@@ -51,8 +51,10 @@ impl KeyStoreArgs {
         let mut stores = self.find(|| Ok(vec![open_door(&self.state)?]))?;
         // A key for the console shows every call, so it needs --for. So does a name that may mean such a key.
         let console = stores.iter().position(|it| it.api.as_str() == binding::CONSOLE_API);
-        let is_chosen = self.state.api.is_some() || self.file.is_some() || self.state.is_given();
-        if let Some(at) = console.filter(|_| stores.len() > 1 || !is_chosen)
+        let is_local =
+            |at: usize| matches!(&stores[at].place, Place::File(file) if file.is_local());
+        if let Some(at) =
+            console.filter(|at| stores.len() > 1 || self.state.api.is_none() && is_local(*at))
             && !stores[at].list()?.iter().any(|key| key.name == name)
         {
             stores.remove(at);
@@ -118,7 +120,14 @@ impl KeyStoreArgs {
                 Err(_) if has_door => Vec::new(),
                 public => public?,
             },
-            Ok(path) => ApiKeyFile::apis_in_node(path),
+            Ok(path) => {
+                let mut apis = ApiKeyFile::apis_in_node(path);
+                // Beside a door, only --for means a console that has no HTTPS listener.
+                if has_door && self.state.api.is_none() {
+                    apis.retain(|api| !ApiKeyFile::in_node(path, api).is_local());
+                }
+                apis
+            }
             Err(_) => Vec::new(),
         };
         if !names_node && (public.is_empty() || has_door && !wanted(&public)) {
