@@ -302,11 +302,8 @@ async fn serve(options: Serve, inherited: Inherited) -> anyhow::Result<()> {
         .take_if(|_| !node.is_waiting_for_fleet())
         .map_or(Ok(None), |listen| listen())?;
     options.https.prepare(&node, &config).await?;
-    let https = options
-        .https
-        .has_gateway(&config)
-        .then(|| Https::of_node(&node, &config, read_certificate))
-        .transpose()?;
+    let https =
+        options.https.start(&config, || Https::of_node(&node, &config, read_certificate))?;
     // Until here a stop signal kills the process. That is safe, and reading a long journal can
     // take minutes.
     let mut signals = Signals::new(hangup).context("can't install signal handlers")?;
@@ -336,7 +333,8 @@ async fn serve(options: Serve, inherited: Inherited) -> anyhow::Result<()> {
     boot(&node, address, has_sessions).await?;
     let published = address_file::write(&config.data, address);
     let start = |port: Option<TcpListener>| {
-        https.clone().map(|https| Serving::start(https, port, &config)).transpose()
+        let Some(https) = https.clone() else { return Ok(None) };
+        options.https.start(&config, || Serving::start(https, port, &config))
     };
     let mut serving = if listen_later.is_none() { start(port)? } else { None };
     // Announce the node only when startup can no longer fail.

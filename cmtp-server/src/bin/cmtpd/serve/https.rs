@@ -15,8 +15,8 @@ use futures::future::OptionFuture;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
-use crate::owner;
 use crate::terminal::note;
+use crate::{error_chain, owner};
 
 /// The flags that turn the listener on or off, and choose its certificate.
 #[derive(Args)]
@@ -77,6 +77,22 @@ impl HttpsFlags {
     pub(super) fn has_gateway(&self, config: &Config) -> bool {
         let is_off = matches!(self.https[..], [Public::Off]) && self.console.is_none();
         config.https.is_some() || config.console_address().is_some() && !is_off
+    }
+
+    /// Runs a `step` of the gateway's start, if there is a gateway. If that has only the console of the
+    /// configuration file, a failure is a warning, because such a file has always started a node.
+    pub(super) fn start<T, E: Into<anyhow::Error>>(
+        &self,
+        config: &Config,
+        step: impl FnOnce() -> Result<T, E>,
+    ) -> anyhow::Result<Option<T>> {
+        match self.has_gateway(config).then(step).transpose().map_err(Into::into) {
+            Err(error) if config.https.is_none() && self.console.is_none() => {
+                tracing::warn!("the console is not served: {}", error_chain(&error));
+                Ok(None)
+            }
+            result => result,
+        }
     }
 
     /// Gives the console and each new public API their directories and their policies.

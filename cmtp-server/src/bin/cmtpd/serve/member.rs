@@ -64,16 +64,16 @@ pub(super) async fn serve(
         thread.spawn(move || anyhow::Ok(runtime()?.block_on(port.run())?))
     };
     let threads = ports.map(spawn).collect::<Result<Vec<_>, _>>()?;
-    let https = options
-        .https
-        .has_gateway(config)
-        .then(|| Https::of_member(&member, config, read_certificate))
-        .transpose()?;
+    let https =
+        options.https.start(config, || Https::of_member(&member, config, read_certificate))?;
     if let Some(listen) = config.http {
         serve_http(member.http(listen).await, config, https.as_deref())?;
     }
     let _published = address_file::write(&config.data, address);
-    let serving = https.map(|https| Serving::start(https, port, config)).transpose()?;
+    let serving = match https {
+        Some(https) => options.https.start(config, || Serving::start(https, port, config))?,
+        None => None,
+    };
     // Members start in any order, so do not wait for a leader.
     announce(options, address, member.did())?;
     let running = async {

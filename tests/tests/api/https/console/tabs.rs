@@ -102,6 +102,35 @@ fn a_permit_for_the_whole_console_covers_only_the_listeners_http_apis() {
     public.scene.audit();
 }
 
+#[test]
+fn a_key_for_the_console_needs_its_name_only_without_https() {
+    let local = Local::new();
+    let node = Node::start(&local.setting());
+    assert!(node.cmtpd(&["api-key", "add", "ada"]).exited(1).err().contains("pass --for console"));
+    add_key(&node, &["ada", "--for", "console"]);
+
+    let local = Local::new();
+    let node =
+        Node::start(&format!("{}[https]\nlisten = '127.0.0.1:0'\nplain = true", local.setting()));
+    let key = node.cmtpd(&["api-key", "add", "ada"]).succeeded().out();
+    assert_eq!(local.get(key.trim(), "/console/calls").status(), 200);
+}
+
+#[test]
+fn a_taken_port_stops_the_start_only_if_a_flag_names_the_console() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = taken.local_addr().unwrap().to_string();
+    let node = Node::start(&format!("console = '{address}'"));
+    let home = cmtp_tests::Home::new();
+    home.cmtp(["call", &node.url("0xS:echo"), "--login"]).succeeded();
+
+    let mut serve = Command::new(binary("cmtpd"));
+    serve
+        .args(["serve", "--listen", "127.0.0.1:0", "--console", &address, "--data"])
+        .arg(home.file("data"));
+    assert!(serve.output().unwrap().exited(1).err().contains("choose another port"));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn without_https_one_tab_has_every_target_but_no_handshake() {
     // [LOK-15]
