@@ -65,9 +65,10 @@ pub fn is_supported_method(method: &str) -> bool {
 /// report of a failure (`[HTP-10]`, `[NAT-4]`).
 pub fn is_service_error(layer: &Layer) -> bool {
     let detail = layer.text(FieldIndex::DETAIL).unwrap_or_default();
+    let has_code = || layer.public.iter().any(|it| it.name.is(binding::SERVICE_ERROR_CODE));
     matches!(layer.step, Step::SERVE | Step::SEGMENT)
         && layer.refuses()
-        && detail.starts_with(binding::HTTP_SERVICE_ERROR)
+        && (detail.starts_with(binding::HTTP_SERVICE_ERROR) || has_code())
 }
 
 /// [CLM-3] Returns a field that the node has added to the response of an HTTP service, such as

@@ -26,6 +26,8 @@ pub struct Refusal {
 /// The headers and body of a service's error response, each with its hash salt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ServiceResponse {
+    /// [NAT-4] The code of a micro error on a target route.
+    pub(crate) public_code: Option<Field>,
     pub(crate) fields: Vec<(Salt, Field)>,
     pub(crate) body: Option<(Salt, Bytes)>,
 }
@@ -101,6 +103,7 @@ impl Refusal {
 
 impl ServiceResponse {
     fn add_to(&self, layer: Layer) -> Layer {
+        let layer = self.public_code.iter().cloned().fold(layer, Layer::with_public);
         let layer = self.fields.iter().cloned().fold(layer, |layer, (salt, field)| {
             match field.name.default_class() {
                 FieldClass::Public => layer.with_public(field),

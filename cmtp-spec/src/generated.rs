@@ -1264,9 +1264,9 @@ pub mod binding {
     pub const USER_POLICIES: &str = "user-policies";
     /// Header with the id of a door's user in a request to a service; also the response header and the literal private field of a serve layer with which the service names its own user.
     pub const USER_HEADER: &str = "cmtp-user";
-    /// Start of `detail` if an error status is that of an HTTP or plain NATS service.
+    /// Start of `detail` if an error status is that of an HTTP service, or of an API on NATS.
     pub const HTTP_SERVICE_ERROR: &str = "the service answers ";
-    /// Literal private field of a serve layer: the code of a NATS micro error.
+    /// Literal field of a serve layer: the code of a NATS micro error; public on a target route, and otherwise private.
     pub const SERVICE_ERROR_CODE: &str = "service-error-code";
     /// Literal private field of a serve layer: the text of a NATS micro error.
     pub const SERVICE_ERROR_TEXT: &str = "service-error";

@@ -413,7 +413,12 @@ impl Home {
     /// # Panics
     /// If it was not built.
     pub fn command(&self) -> Command {
-        let mut command = Command::new(binary("cmtp"));
+        self.command_of(&binary("cmtp"))
+    }
+
+    /// Like [`Home::command`], with another build of `cmtp`.
+    pub fn command_of(&self, program: &Path) -> Command {
+        let mut command = Command::new(program);
         command.env("CMTP_HOME", self.directory.path()).stdin(Stdio::null());
         for own in OWN {
             command.env_remove(own);

@@ -19,11 +19,13 @@ pub(crate) struct WithheldPaths {
     nats_prefix: Option<String>,
 }
 
-/// The sides of one call that are withheld.
+/// The parts of one call that are withheld.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Withheld {
     pub(crate) request: bool,
     pub(crate) response: bool,
+    /// [HTP-52] The secret headers among the response's fields.
+    pub(crate) secrets: bool,
 }
 
 impl WithheldPaths {
@@ -96,12 +98,12 @@ impl WithheldPaths {
     fn listed(&self, path: &str) -> Withheld {
         let path = (!self.is_empty()).then(|| ApiPath::parse(path).ok()).flatten();
         let Some(path) = path else { return self.at_any_path() };
-        Withheld { request: self.request.may_have(&path), response: self.response.may_have(&path) }
+        Withheld::sides(self.request.may_have(&path), self.response.may_have(&path))
     }
 
     /// [WHD-1] Returns what is withheld of a call whose path is invalid, and so may mean any.
     pub(crate) const fn at_any_path(&self) -> Withheld {
-        Withheld { request: !self.request.is_empty(), response: !self.response.is_empty() }
+        Withheld::sides(!self.request.is_empty(), !self.response.is_empty())
     }
 }
 
@@ -121,8 +123,12 @@ impl Config {
 }
 
 impl Withheld {
+    pub(crate) const fn sides(request: bool, response: bool) -> Self {
+        Self { request, response, secrets: false }
+    }
+
     pub(crate) const fn is_any(self) -> bool {
-        self.request || self.response
+        self.request || self.response || self.secrets
     }
 
     /// [WHD-3] Returns whether a response with `status` is withheld. Errors and redirects quote their
@@ -136,7 +142,11 @@ impl BitOr for Withheld {
     type Output = Self;
 
     fn bitor(self, other: Self) -> Self {
-        Self { request: self.request || other.request, response: self.response || other.response }
+        Self {
+            request: self.request || other.request,
+            response: self.response || other.response,
+            secrets: self.secrets || other.secrets,
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::clock::in_time;
+use crate::config::Withheld;
 use crate::pipeline::admit;
 use crate::pipeline::authorize::Targets;
 use crate::pipeline::derived::Derived;
@@ -140,6 +141,8 @@ impl<'a> Exchange<'a, '_> {
         write: Option<&mut Claimed>,
     ) -> Result<(), Fault> {
         self.response.keep_bodies(job.handling.bodies);
+        self.response
+            .withhold(Withheld { secrets: job.handling.has_secret_fields, ..Withheld::default() });
         let Some((subject, bus_auth)) = &job.handling.dispatch else { return Ok(()) };
         let nats_subject = job.handling.nats_subject.take();
         let nats_subject = nats_subject.and_then(|it| Field::new(binding::NATS_SUBJECT, it).ok());

@@ -1,7 +1,7 @@
 //! Keeps the content of calls to listed paths out of the journal: `cmtp-spec/spec/42-withheld.md`.
 
 use bytes::{Bytes, BytesMut};
-use cmtp_codec::http::{ApiName, ApiPath, DoorUser, header_name};
+use cmtp_codec::http::{ApiName, ApiPath, DoorUser, header_name, is_secret};
 use cmtp_codec::journal::read_links;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Body, Digest, Field, Fqmn, Layer, Link, Private};
@@ -79,6 +79,8 @@ pub(super) fn stored_frames(
                 Step::SERVE | Step::SEGMENT if withheld.has_response(status.0) => {
                     withhold(layer, stays_in_response);
                 }
+                // [HTP-52]
+                Step::SERVE if withheld.secrets => withhold_fields(layer, is_no_secret_header),
                 _ => {}
             }
         }
@@ -104,6 +106,10 @@ fn withhold_fields(layer: &mut Layer, stays: fn(&Field) -> bool) {
 /// These headers repeat the `ETag` of an earlier response, which is often a hash of its body.
 fn has_no_entity_tag(field: &Field) -> bool {
     !matches!(header_name(field), Some("if-match" | "if-none-match" | "if-range"))
+}
+
+fn is_no_secret_header(field: &Field) -> bool {
+    header_name(field).is_none_or(|name| !is_secret(name, &[]))
 }
 
 /// Returns whether audits or erasures need the field.

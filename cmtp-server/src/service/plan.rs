@@ -124,6 +124,8 @@ pub(crate) struct Handling {
     /// The caller's own time limit, if it is not in `not-after`.
     pub(crate) time_max: Option<Duration>,
     pub(crate) bodies: Bodies,
+    /// [HTP-52] Whether the response may have secret headers as fields.
+    pub(crate) has_secret_fields: bool,
     pub(crate) body_check: Option<BodyCheck>,
     pub(crate) on_stop: OnStop,
     /// Whether a read is finished and journalled even if its caller leaves.

@@ -228,8 +228,8 @@ mod tests {
     #[test]
     fn no_size_reveals_the_length_of_a_withheld_value() {
         let nothing = Withheld::default();
-        let request = Withheld { request: true, response: false };
-        let response = Withheld { request: false, response: true };
+        let request = Withheld::sides(true, false);
+        let response = Withheld::sides(false, true);
         let rejected = Some(ErrorWord::BadRequest);
         for (withheld, status, error, is_inline_proof, expected) in [
             (nothing, 200, None, true, [Some(3), Some(5)]),

@@ -13,9 +13,10 @@ pub(crate) fn shown(text: &str) -> String {
     text
 }
 
-/// Returns the word for an error in place of an upstream's response, unless it is an HTTP service's own.
+/// Returns the word for an error in place of an upstream's response, unless it is a service's own.
 pub(crate) fn word_of(refusal: &Refusal) -> Option<ErrorWord> {
-    let is_of_service = refusal.detail.starts_with(binding::HTTP_SERVICE_ERROR);
+    let is_of_service = refusal.detail.starts_with(binding::HTTP_SERVICE_ERROR)
+        || refusal.service_response.as_ref().is_some_and(|it| it.public_code.is_some());
     (!is_of_service).then(|| ErrorWord::of_upstream(refusal.status))
 }
 

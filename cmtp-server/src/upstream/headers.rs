@@ -67,6 +67,12 @@ impl HeaderFilter {
         matches!(self, Self::Api { .. }) || origin.literal(binding::HTTP_SECRETS).is_some()
     }
 
+    /// [HTP-52] Returns whether the response to `origin` may have a listed secret header as a field.
+    pub(super) fn has_secret_fields(&self, origin: &Layer) -> bool {
+        let Self::Target { listed } = self else { return false };
+        !self.hides_secrets(origin) && listed.iter().any(|name| self.is_secret(name))
+    }
+
     /// Converts a request's fields and secrets to headers.
     pub(super) fn request(&self, origin: &Layer, secrets: &Secrets) -> Result<HeaderMap, Refusal> {
         self.check_secrets(origin, secrets)?;
@@ -178,9 +184,8 @@ impl HeaderFilter {
     fn request_header<'a>(&self, field: &'a Field) -> Result<Option<&'a str>, Refusal> {
         let name = field.name.as_str();
         if let Self::Target { .. } = self {
-            let is_own =
-                field.name.index().and_then(FieldIndex::field).is_some_and(|it| it.is_own());
-            let passes = !is_own && !is_reserved(name) && self.passes(name, &REQUEST_HEADERS);
+            let passes =
+                !is_own(field) && !is_reserved(name) && self.passes(name, &REQUEST_HEADERS);
             return Ok(passes.then_some(name));
         }
         let header = header_name(field).filter(|header| *header != "content-length");
@@ -232,6 +237,11 @@ impl HeaderFilter {
             }
         }
     }
+}
+
+/// Returns whether `field` is one of CMTP's own, and so no header.
+pub(super) fn is_own(field: &Field) -> bool {
+    field.name.index().and_then(FieldIndex::field).is_some_and(|it| it.is_own())
 }
 
 /// [HTP-51] Returns the field that names the caller's headers that the service does not get, if there are any.

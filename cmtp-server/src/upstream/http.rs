@@ -135,7 +135,11 @@ impl Planner for Arc<HttpService> {
         let (mut request, readings) = self.prepare(request)?;
         let of_route = match &self.api {
             Some(mapper) => mapper.api.handling(target.is_write(), request.is_repeatable),
-            None => Handling { on_stop: OnStop::Finish, ..Handling::default() },
+            None => Handling {
+                on_stop: OnStop::Finish,
+                has_secret_fields: self.responses.filter.has_secret_fields(origin),
+                ..Handling::default()
+            },
         };
         let subject = [&self.name, request.line.method.as_str(), &request.line.path].join(" ");
         let handling = Handling {

@@ -13,6 +13,9 @@ pub(super) struct ServiceError {
     pub(super) status: Status,
     /// The status in the service's own terms.
     pub(super) text: String,
+    /// [NAT-4] The field that marks the error as the service's, in place of the start of `detail`. Older
+    /// doors then take the error for the node's, and send no status after which a client repeats a write.
+    pub(super) public_code: Option<Field>,
 }
 
 /// The complete response that has an error status.
@@ -27,6 +30,10 @@ pub(super) struct ErrorResponse<'a> {
 }
 
 impl ServiceError {
+    pub(super) const fn new(status: Status, text: String) -> Self {
+        Self { status, text, public_code: None }
+    }
+
     /// Returns the rejection for a complete response. Its status passes even if its body cannot.
     pub(super) fn with_response(
         mut self,
@@ -55,9 +62,14 @@ impl ServiceError {
         let fields = fields.into_iter().map(|field| Ok((salt()?, field)));
         let fields = fields.collect::<Result<_, Refusal>>()?;
         let body = body.map(|body| Ok::<_, Refusal>((salt()?, body))).transpose()?;
-        let detail = format!("{}{}", binding::HTTP_SERVICE_ERROR, self.text);
+        let start = if self.public_code.is_some() { "" } else { binding::HTTP_SERVICE_ERROR };
+        let detail = format!("{start}{}", self.text);
         Ok(Refusal {
-            service_response: Some(Box::new(ServiceResponse { fields, body })),
+            service_response: Some(Box::new(ServiceResponse {
+                public_code: self.public_code,
+                fields,
+                body,
+            })),
             ..Refusal::new(self.status, detail).with_remedy(remedy(self.status.0))
         })
     }

@@ -105,7 +105,8 @@ impl Rejection {
     /// [HTP-10] [NAT-4] Whether the status is the service's own.
     fn is_of_service(&self) -> bool {
         let detail = self.detail.as_deref().unwrap_or_default();
-        self.step == Step::SERVE && detail.starts_with(binding::HTTP_SERVICE_ERROR)
+        self.step == Step::SERVE
+            && (detail.starts_with(binding::HTTP_SERVICE_ERROR) || !self.service_error.is_empty())
     }
 
     /// Returns the status with its name, and the cause.
@@ -119,13 +120,13 @@ impl Rejection {
         };
         let service = if self.is_from_peer { "the peer's service" } else { "the service" };
         match &self.detail {
-            // The detail repeats the status, and then says whether the body is omitted.
-            Some(detail) if self.is_of_service() => {
-                let rest = detail.find("; ").map_or("", |start| &detail[start..]);
+            // The detail repeats the status or the error's text, and then says whether the body is omitted.
+            detail if self.is_of_service() => {
+                let detail = detail.as_deref().unwrap_or_default();
+                let rest = detail.rfind("; its body ").map_or("", |start| &detail[start..]);
                 let mut summary = format!("{} (from {service})", StatusText::http(self.status));
                 for part in &self.service_error {
-                    if *part != self.status.0.to_string() && !rest.starts_with(&format!("; {part}"))
-                    {
+                    if *part != self.status.0.to_string() {
                         summary += &format!(": {part}");
                     }
                 }

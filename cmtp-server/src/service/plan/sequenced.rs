@@ -42,7 +42,8 @@ fn mark_set_back(reply: &mut Result<Reply, Refusal>) -> Option<()> {
         Ok(reply) => reply.fields.push(field),
         Err(refusal) => {
             let fields = vec![(entropy::salt().ok()?, field)];
-            refusal.service_response = Some(Box::new(ServiceResponse { fields, body: None }));
+            refusal.service_response =
+                Some(Box::new(ServiceResponse { public_code: None, fields, body: None }));
         }
     }
     Some(())

@@ -62,11 +62,11 @@ pub(super) fn error_in(last: &HeaderMap) -> Option<ServiceError> {
     let mut codes = last.get_all(grpc::STATUS).iter().map(|it| Code::parse(it.as_bytes()));
     let Some(first) = codes.next() else {
         let text = "without grpc-status".to_owned();
-        return Some(ServiceError { status: Status::INTERNAL_ERROR, text });
+        return Some(ServiceError::new(Status::INTERNAL_ERROR, text));
     };
     // Clients disagree on which of several values counts.
     let code = codes.chain([first]).find(|code| *code != Code::OK)?;
-    Some(ServiceError { status: code.status(), text: format!("gRPC status {code}") })
+    Some(ServiceError::new(code.status(), format!("gRPC status {code}")))
 }
 
 /// Concludes a streamed response. The trailers of a success go to `success`, and those of an error

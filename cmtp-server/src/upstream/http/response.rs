@@ -77,7 +77,7 @@ impl ResponseReader {
         let mut headers = self.headers(&mut head, lease.origin(), request).map_err(failed)?;
         let status = Status(head.status.as_u16());
         let mut error = (status >= Status::BAD_REQUEST)
-            .then(|| ServiceError { status, text: head.status.to_string() });
+            .then(|| ServiceError::new(status, head.status.to_string()));
         // [HTP-22] A node MUST stream the response to a write only if the origin has `http-path`.
         let may_stream = error.is_none() && (!request.is_write || request.has_path);
         let has_length = body.size_hint().exact().is_some();

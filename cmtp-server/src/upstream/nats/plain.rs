@@ -11,7 +11,7 @@ use async_nats::Message;
 use bytes::Bytes;
 use cmtp_codec::Field;
 use cmtp_codec::http::Headers;
-use cmtp_spec::{BusAuth, FieldIndex, Status, binding};
+use cmtp_spec::{BusAuth, Status, binding};
 use cmtp_view::StatusText;
 use hyper::header::HeaderMap;
 
@@ -28,6 +28,7 @@ use crate::telemetry::ClientSpan;
 use crate::upstream::api::{SkippedValues, client_address};
 use crate::upstream::caller::CallerHeaders;
 use crate::upstream::fields::bad;
+use crate::upstream::headers::is_own;
 use crate::upstream::nats::plain::api::NatsApi;
 use crate::upstream::nats::plain::headers::NatsHeaders;
 use crate::upstream::nats::{Bus, ERROR_CODE, ERROR_TEXT, RequestFailure};
@@ -37,7 +38,7 @@ use crate::upstream::trace::name_span;
 /// The handler of a route to a plain service.
 pub(crate) struct Plain {
     bus: Bus,
-    /// The subject that a target route names.
+    /// The subject that a target route names, or the prefix of an API's subjects.
     subject: Option<String>,
     /// Set for an API route.
     api: Option<NatsApi>,
@@ -67,11 +68,12 @@ impl Plain {
         body_max: u64,
         skipped: &SkippedValues,
     ) -> Self {
-        let api = api_of(route).zip(route.subject());
         Self {
             bus,
             subject: route.subject().map(str::to_owned),
-            api: api.map(|(settings, prefix)| NatsApi::new(settings, prefix, skipped)),
+            api: api_of(route)
+                .zip(route.subject())
+                .map(|(settings, prefix)| NatsApi::new(settings, prefix, skipped)),
             headers: NatsHeaders::new(route),
             signs: route.signs,
             refusals_have_no_effect: matches!(route.service(), Destination::PlainNats(it) if it.refusals_have_no_effect),
@@ -115,7 +117,8 @@ impl Planner for Arc<Plain> {
                 reject_url_fields(origin)?;
                 let subject = subject_of(self.subject.as_deref(), target)?;
                 let dispatch = Some((subject.clone(), BusAuth::PLAIN));
-                (subject, Handling { dispatch, ..Handling::default() })
+                let has_secret_fields = self.headers.has_secret_fields(origin);
+                (subject, Handling { dispatch, has_secret_fields, ..Handling::default() })
             }
         };
         let work = NatsRequest {
@@ -238,24 +241,25 @@ impl NatsRequest<'_> {
 
     /// [NAT-4] Adds the code and the text of a micro error to `fields`, and returns its status.
     fn record_error(&self, code: &str, text: &str, fields: &mut Vec<Field>) -> ServiceError {
-        let own = [(binding::SERVICE_ERROR_CODE, code), (binding::SERVICE_ERROR_TEXT, text)];
+        let names = [binding::SERVICE_ERROR_CODE, binding::SERVICE_ERROR_TEXT];
         // A target route may list one of CMTP's own fields, which the node sets in a rejection.
-        fields.retain(|field| {
-            !own.iter().any(|(name, _)| field.name.is(name))
-                && !field.name.index().and_then(FieldIndex::field).is_some_and(|it| it.is_own())
-        });
-        fields.extend(own.into_iter().flat_map(|(name, value)| Field::new(name, shortened(value))));
-        let status = code.parse().ok().filter(|status| (400..600).contains(status)).map(Status);
-        let mut detail = match status {
+        fields.retain(|field| !names.iter().any(|name| field.name.is(name)) && !is_own(field));
+        let code_field = Field::new(binding::SERVICE_ERROR_CODE, shortened(code)).ok();
+        let text_field = Field::new(binding::SERVICE_ERROR_TEXT, shortened(text)).ok();
+        let stated = code.parse().ok().filter(|status| (400..600).contains(status)).map(Status);
+        // Not 502, after which many HTTP clients repeat a write.
+        let status = stated.unwrap_or(Status::INTERNAL_ERROR);
+        if self.service.api.is_none() {
+            fields.extend(text_field);
+            return ServiceError { status, text: text.to_owned(), public_code: code_field };
+        }
+        // `detail` is public, so an API could not withhold a request that the text quotes.
+        fields.extend(code_field.into_iter().chain(text_field));
+        let text = match stated {
             Some(status) => StatusText::http(status).to_string(),
             None => "with an error whose code is not from 400 to 599".to_owned(),
         };
-        // `detail` is public, so an API could not withhold a request that the text quotes.
-        if self.service.api.is_none() && !text.is_empty() {
-            detail += &format!("; {text}");
-        }
-        // Not 502, after which many HTTP clients repeat a write.
-        ServiceError { status: status.unwrap_or(Status::INTERNAL_ERROR), text: detail }
+        ServiceError::new(status, text)
     }
 }
 

@@ -1,5 +1,7 @@
 //! [NAT-3] [NAT-33] The headers between a caller and a plain service.
 
+use std::borrow::Cow;
+
 use cmtp_client::door::ErrorLog;
 use cmtp_codec::http::{Headers, HeadersTooLarge, Secrets, header_name};
 use cmtp_codec::{Field, Layer};
@@ -47,7 +49,7 @@ impl NatsHeaders {
 
     /// Converts a request's fields and secrets to headers.
     pub(super) fn request(&self, origin: &Layer, secrets: &Secrets) -> Result<HeaderMap, Refusal> {
-        self.warn_of_stored_secret(origin.fields());
+        self.warn_of_stored_secret(origin);
         let mut headers = self.filter.request(origin, secrets)?;
         // No route vouches for the caller's value.
         headers.remove(HOST);
@@ -133,9 +135,9 @@ impl NatsHeaders {
         origin: &Layer,
     ) -> Result<Headers, HeadersTooLarge> {
         let hides_secrets = self.filter.hides_secrets(origin);
-        let mut others = headers.clone();
-        for name in &self.verbatim {
-            others.remove(name);
+        let mut others = Cow::Borrowed(headers);
+        for name in self.verbatim.iter().filter(|it| headers.contains_key(*it)) {
+            others.to_mut().remove(name);
         }
         let mut passed = self.filter.response(&others, hides_secrets)?;
         for (name, value) in headers.iter().filter(|(name, _)| self.verbatim.contains(name)) {
@@ -146,12 +148,19 @@ impl NatsHeaders {
                 passed.fields.extend(field.ok().filter(is_for_service));
             }
         }
-        self.warn_of_stored_secret(passed.fields.iter());
         Ok(passed)
     }
 
-    fn warn_of_stored_secret<'a>(&self, fields: impl Iterator<Item = &'a Field>) {
-        if let Some(name) = fields.filter_map(header_name).find(|it| self.filter.is_secret(it)) {
+    /// [HTP-52] Returns whether the reply to `origin` may have a listed secret header as a field.
+    pub(super) fn has_secret_fields(&self, origin: &Layer) -> bool {
+        !self.filter.hides_secrets(origin)
+            && self.verbatim.iter().any(|it| self.filter.is_secret(it.as_str()))
+    }
+
+    fn warn_of_stored_secret(&self, origin: &Layer) {
+        if let Some(name) =
+            origin.fields().filter_map(header_name).find(|it| self.filter.is_secret(it))
+        {
             self.warnings.log(|| {
                 format!(
                     "a call to {} has the secret header {name} as a field, so the journal may store its value; \

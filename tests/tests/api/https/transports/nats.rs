@@ -16,6 +16,9 @@ use super::{PASSWORD, ROUTE, Shop, TRACE};
 use crate::api::client::Call;
 use crate::api::https::with;
 
+const OLD_ROUTE: &str =
+    "[[route]]\ntarget = '0xSW:old'\nto = 'nats:acme.old'\nheaders = ['x-fail']";
+
 fn start(route: &str) -> (NatsServer, Shop) {
     let server = NatsServer::start();
     let shop = Shop::start(&server, Service::on_nats(&server, "acme.>"), route);
@@ -217,7 +220,7 @@ async fn a_target_route_has_the_same_errors_secrets_and_default_headers() {
     let output = shop
         .call("0xSW:old", &[&["-d", "qty"], &headers.map(|it| ["-H", it]).concat()[..]].concat());
     assert_eq!(output.out(), "qty");
-    assert_has(&output.err(), &["409 Conflict (from the service); invalid qty"]);
+    assert_has(&output.err(), &["409 Conflict (from the service): invalid qty"]);
     assert!(!output.err().contains("may or may not"));
     let lines =
         shop.service.take_one().headers.into_iter().map(|(name, value)| format!("{name}: {value}"));
@@ -255,10 +258,76 @@ async fn a_target_route_has_the_same_errors_secrets_and_default_headers() {
         response.fields().any(|it| it.name.is("content-type") && it.value == "application/json")
     );
     assert_eq!(shop.service.take_one().header("Authorization"), "Bearer old");
+    assert!(response.fields().any(|it| it.name.is("set-cookie") && it.value == COOKIE));
     until("the node warns", || {
         shop.public.log().contains("secret header authorization as a field").then_some(())
     });
     tokio::task::block_in_place(|| drop(shop));
+}
+
+#[test]
+fn no_entry_has_a_secret_header_of_a_target_routes_response() {
+    // [HTP-52]
+    let server = NatsServer::start();
+    for service in [Service::on_http(), Service::on_nats(&server, "acme.>")] {
+        let route = |target: &str| {
+            format!(
+                "[[route]]\ntarget = '{target}'\nto = '{}'\nheaders = ['set-cookie', 'x-region', 'x-fail']\n",
+                service.to
+            )
+        };
+        let routes = route("0xS:login") + &route("0xSW:login");
+        let shop = Shop::start(&server, service, &routes);
+        let file = shop.public.scene.home.file("login.cmtp");
+        let saving = ["--json", "--save", file.to_str().unwrap()];
+        for (target, options) in [
+            ("0xS:login", &[][..]),
+            ("0xSW:login", &["-d", "ada"]),
+            ("0xSW:login", &["-d", "ada", "-H", "x-fail: 403"]),
+        ] {
+            assert_has(&shop.call(target, &[&saving, options].concat()).out(), &[COOKIE]);
+            shop.service.take_one();
+        }
+        assert!(shop.stores("north") && !shop.stores(COOKIE));
+        shop.public.scene.audit();
+    }
+}
+
+#[test]
+fn a_micro_error_on_a_target_route_keeps_its_text_as_the_detail() {
+    // [NAT-4]
+    let (_server, shop) = start(OLD_ROUTE);
+    let file = shop.public.scene.home.file("error.cmtp");
+    let file = file.to_str().unwrap();
+    shop.call("0xSW:old", &["-d", "qty", "-H", "x-fail: 409", "--save", file]).exited(1);
+    let proof =
+        Unverified::from_stored(std::fs::read(file).unwrap()).unwrap().verify(None).unwrap();
+    let serve = proof.message.answer().unwrap().layer().unwrap();
+    assert_eq!(serve.text(FieldIndex::DETAIL), Some("invalid qty"));
+    let verified =
+        shop.public.scene.home.cmtp(["verify", file, "--pin", &shop.public.scene.node.did]);
+    assert_has(&verified.out(), &["409 Conflict"]);
+}
+
+#[test]
+#[ignore = "needs the last release; run `tests/run nats-released`"]
+fn the_released_door_lets_no_client_repeat_a_write_after_a_micro_error() {
+    // [NAT-4]
+    let (_server, shop) = start(OLD_ROUTE);
+    let cmtp = PathBuf::from(std::env::var_os("CMTP_RELEASED").unwrap()).join("cmtp");
+    let door = crate::door::scene::Door::open_program(
+        &cmtp,
+        Home::new(),
+        &shop.public.scene.node,
+        &["--write", "0xS:**"],
+    );
+    for (code, status) in
+        [(408, 500), (409, 409), (425, 500), (429, 500), (502, 500), (503, 500), (504, 500)]
+    {
+        let head = format!("POST /0xSW:old HTTP/1.1\nhost: d\nx-fail: {code}\ncontent-length: 3");
+        assert_eq!(door.ask(&head, b"qty").status, status, "{code}");
+        shop.service.take_one();
+    }
 }
 
 #[test]
