@@ -2,7 +2,7 @@
 
 use cmtp_codec::http::{Attribution, is_service_error};
 use cmtp_codec::{Body, Layer, Link};
-use cmtp_spec::{LayerFlags, Status, Step};
+use cmtp_spec::{FieldIndex, LayerFlags, Status, Step};
 
 use crate::call::Call;
 use crate::call::body::is_of_response;
@@ -28,6 +28,10 @@ impl Call<'_> {
         // [RCP-20]
         let is_own_error = self.request.is_some_and(|it| it.is_dispatched)
             && serve.and_then(Link::layer).is_some_and(|it| it.refuses() && !is_service_error(it));
+        let deciding =
+            self.links.iter().rfind(|link| link.status() != Status::NONE).and_then(Link::layer);
+        let is_outcome_unknown =
+            deciding.is_some_and(|it| it.value(FieldIndex::OUTCOME_UNKNOWN).is_some());
         let attribution = Attribution::of(self.links);
         let facts = applying([
             (
@@ -38,6 +42,7 @@ impl Call<'_> {
                 is_stopped && !may_have_left,
                 "the node rejected the request, and the API did not receive it",
             ),
+            (is_outcome_unknown, "the outcome is unknown, so this write may have taken effect"),
             (is_own_error, "the error is the node's own, and not a response of the API"),
             (
                 self.upstream().is_some(),
