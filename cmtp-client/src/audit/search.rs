@@ -20,6 +20,7 @@ mod unsearched;
 use std::collections::BTreeMap;
 
 use cmtp_codec::journal::Record;
+use cmtp_view::SearchBudget;
 
 pub use crate::audit::search::credentials::{CredentialSearch, UserCredentials};
 pub use crate::audit::search::erasure::ErasureMatch;
@@ -53,6 +54,20 @@ impl<'a> Scan<'a> {
         let text = filter.text.as_deref().map(|text| RecordSearch::new(text).only_content());
         let text = if filter.ignore_case { text.map(RecordSearch::ignore_case) } else { text };
         Self { filter, has_keys, names: Names::default(), text, open: BTreeMap::new() }
+    }
+
+    /// Limits the bytes that the search for text decodes, in all messages together.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn within(self, budget: SearchBudget) -> Self {
+        Self { text: self.text.map(|text| text.within(budget)), ..self }
+    }
+
+    /// Lets the text also match the whole name of a header.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_header_names(self) -> Self {
+        Self { text: self.text.map(RecordSearch::with_header_names), ..self }
     }
 
     /// Reads the record at `index`. Returns the request that it ends, if that began in the filter's

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cmtp_base::text::spellings;
 use cmtp_codec::Link;
 use cmtp_codec::journal::{Record, read_links};
-use cmtp_view::{SearchGap, TextSearch};
+use cmtp_view::{SearchBudget, SearchGap, TextSearch};
 
 /// A search through the fields and bodies of interleaved messages, as [`TextSearch`] reads them.
 ///
@@ -22,6 +22,7 @@ pub struct RecordSearch<'a> {
     buffered: usize,
     unsearched: usize,
     is_in_fields: fn(&TextSearch, &Link) -> bool,
+    budget: Option<SearchBudget>,
 }
 
 #[derive(Debug)]
@@ -52,12 +53,25 @@ impl<'a> RecordSearch<'a> {
             buffered: 0,
             unsearched: 0,
             is_in_fields: TextSearch::is_in_fields,
+            budget: None,
         }
     }
 
     /// Skips the fields with which the node names the user and routes the call.
     pub(super) fn only_content(self) -> Self {
         Self { is_in_fields: TextSearch::is_in_content_fields, ..self }
+    }
+
+    /// Like [`Self::only_content`], but the text also matches the name of a header.
+    pub(super) fn with_header_names(self) -> Self {
+        let is_in_fields = |search: &TextSearch, link: &Link| {
+            search.is_in_content_fields(link) || search.is_header_name(link)
+        };
+        Self { is_in_fields, ..self }
+    }
+
+    pub(super) fn within(self, budget: SearchBudget) -> Self {
+        Self { budget: Some(budget), ..self }
     }
 
     /// Ignores the difference between upper and lower case.
@@ -129,7 +143,10 @@ impl<'a> RecordSearch<'a> {
             let search = TextSearch::any_of([text].into_iter().chain(others));
             if self.ignores_case { search.ignore_case() } else { search }
         });
-        start.clone()
+        match self.budget.clone() {
+            Some(budget) => start.clone().within(budget),
+            None => start.clone(),
+        }
     }
 
     fn take(&mut self, begin: u64) -> Option<OpenMessage> {

@@ -3,6 +3,7 @@
 mod coding;
 mod escapes;
 mod events;
+mod parts;
 mod shapes;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,8 @@ use encoding_rs::{Encoding, REPLACEMENT, UTF_8, UTF_16BE, UTF_16LE};
 
 pub(crate) use crate::body_text::escapes::any_reading;
 use crate::body_text::events::Events;
+pub use crate::body_text::parts::BodyPart;
+pub(crate) use crate::body_text::parts::{HEADERS_END, messages};
 pub use crate::body_text::shapes::{JoinedEvents, JoinedText};
 use crate::value::printable;
 
@@ -178,7 +181,7 @@ impl BodyText {
         let declared = if is_big_endian { Some(UTF_16BE) } else { declared };
         match (marked.or(declared).filter(|it| *it != REPLACEMENT), charset) {
             (Some(encoding), _) if encoding != UTF_8 => {
-                self.form_charset = format.is(FORM).then_some(encoding);
+                self.form_charset = format.is_form().then_some(encoding);
                 let (text, is_lossy) = encoding.decode_with_bom_removal(&self.decoded);
                 if let Cow::Owned(text) = text {
                     self.converted = Some(Converted { text, is_lossy });
@@ -232,6 +235,21 @@ impl<'a> BodyFormat<'a> {
         Some(value.trim().trim_matches('"')).filter(|value| !value.is_empty())
     }
 
+    /// Returns the boundary of a multipart body.
+    pub(crate) fn boundary(self) -> Option<&'a str> {
+        self.parameter("boundary").filter(|_| self.media_type().starts_with("multipart/"))
+    }
+
+    /// Returns whether the body consists of the [`messages`] of gRPC-Web or Connect.
+    pub(crate) fn is_enveloped(self) -> bool {
+        let kind = self.media_type();
+        matches!(kind.split('+').next(), Some("application/grpc-web" | "application/connect"))
+    }
+
+    pub(crate) fn is_form(self) -> bool {
+        self.is(FORM)
+    }
+
     fn is(self, media_type: &str) -> bool {
         self.media_type() == media_type
     }
@@ -251,6 +269,12 @@ impl LayerFormat {
             content_type: values("content-type").next(),
             content_encoding: values("content-encoding").reduce(|all, next| all + ", " + &next),
         }
+    }
+
+    /// Returns the coding of the compressed messages in the body of `layer`.
+    pub(crate) fn message_coding(layer: &Layer) -> Option<String> {
+        let coding = layer.literal("grpc-encoding").or(layer.literal("connect-content-encoding"));
+        coding.map(str::to_owned)
     }
 
     pub(crate) fn get(&self) -> BodyFormat<'_> {

@@ -133,6 +133,17 @@ impl<'a> Call<'a> {
         CallBody::of_response(self.links)
     }
 
+    /// Returns the method with the path and query, or else the target. It is safe for a terminal.
+    pub(crate) fn request_line(&self) -> String {
+        match (&self.request, self.origin().and_then(|it| it.text(FieldIndex::TARGET))) {
+            (Some(it), _) => {
+                format!("{} {}", printable(it.method), printable(&it.path_and_query()))
+            }
+            (None, Some(target)) => printable(target),
+            (None, None) => "(request withheld)".to_owned(),
+        }
+    }
+
     fn origin(&self) -> Option<&'a Layer> {
         self.links.first().and_then(Link::layer)
     }
@@ -160,13 +171,7 @@ impl fmt::Display for Call<'_> {
         if let Some(user) = self.short_user() {
             write!(f, "{} ", printable(user))?;
         }
-        match (&self.request, self.origin().and_then(|it| it.text(FieldIndex::TARGET))) {
-            (Some(it), _) => {
-                write!(f, "{} {}", printable(it.method), printable(&it.path_and_query()))?
-            }
-            (None, Some(target)) => f.write_str(&printable(target))?,
-            (None, None) => f.write_str("(request withheld)")?,
-        }
+        f.write_str(&self.request_line())?;
         match self.api_status {
             Some(status) if status == self.status.status() => write!(f, " {}", status.0),
             _ => write!(f, " {}", self.status),

@@ -32,11 +32,15 @@ mod walk;
 pub use cmtp_pki::{PkiError, Roots};
 
 pub use crate::attestation::{Attestation, PeerEvidence};
+#[doc(hidden)]
+pub use crate::body_text::BodyPart;
 pub use crate::body_text::{BodyFormat, BodyText, JoinedEvents, JoinedText, TextGap};
 pub use crate::call::{BodyRun, Call, CallBody, CallHeader};
 pub use crate::claim::{
     ClaimContent, ClaimOptions, ClaimReport, ClaimVerdict, ClaimedResponse, evaluate_claim,
 };
+#[doc(hidden)]
+pub use crate::conversation::SearchBudget;
 pub use crate::conversation::{
     Conversation, DuplexMessage, MessageKind, SearchGap, Side, TextSearch,
 };
@@ -52,6 +56,8 @@ pub use crate::layers::{LayerGrades, Listed, listed_layers, omitted_text};
 pub use crate::page::{
     ARTICLE_STYLE, SavedFile, Summary, article, body_html, page, page_with_download, target_text,
 };
+#[doc(hidden)]
+pub use crate::page::{matches_html, unverified_article};
 pub use crate::postdated::Postdated;
 pub use crate::proof::{
     ProofError, ProofFault, ProofOptions, ProofSummary, response_body, verify_proof,

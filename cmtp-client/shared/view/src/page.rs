@@ -4,19 +4,22 @@ mod body;
 mod claims;
 mod content;
 mod conversation;
+mod matches;
+mod parts;
+mod protobuf;
 mod summary;
 mod text;
 mod timeline;
 
 use cmtp_codec::http::Door;
-use cmtp_codec::{Digest, ProcessVerdict, Replay, Verdict};
+use cmtp_codec::{Digest, Link, ProcessVerdict, Replay, Verdict};
 use cmtp_spec::FieldIndex;
 use data_encoding::BASE64;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use crate::attestation::Attestation;
 use crate::call::{BodyRun, Call};
-use crate::conversation::Conversation;
+pub use crate::page::matches::matches_html;
 pub use crate::page::summary::Summary;
 use crate::postdated::Postdated;
 use crate::value::{self, printable};
@@ -57,8 +60,6 @@ pub fn page_with_download(replay: &Replay, name: &str, stored: &[u8]) -> String 
 
 /// Renders only the exchange of [`page`], for embedding in another document with [`ARTICLE_STYLE`].
 pub fn article(replay: &Replay, file: Option<&SavedFile>) -> String {
-    let conversation = Conversation::of(&replay.message.links);
-    let conversation = conversation.as_ref();
     let is_peer_sealed = Attestation::of(replay).is_some_and(|it| it.is_sealed_by_peer());
     let mut caveats = Call::of(&replay.message.links).caveats_with(is_peer_sealed);
     caveats.extend(Postdated::caveat(&replay.message));
@@ -67,12 +68,20 @@ pub fn article(replay: &Replay, file: Option<&SavedFile>) -> String {
         @for caveat in caveats {
             p.note.open.caveat { (text::sentence(caveat)) }
         }
-        div.columns { (content::request(replay, conversation)) (content::response(replay, conversation)) }
-        @if let Some(conversation) = conversation { (conversation::conversation(conversation)) }
+        (content::both_sides(&replay.message.links))
         (timeline::timeline(replay))
         (claims::facts(replay))
         div.columns { (claims::proved(replay)) (claims::not_proved(replay)) }
         (claims::instructions(replay, file))
+    };
+    markup.into_string()
+}
+
+/// Renders the request and the response in the first `links` of a call, and nothing about their evidence.
+pub fn unverified_article(links: &[Link]) -> String {
+    let markup = html! {
+        header { h1 { bdi { (Call::of(links).request_line()) } } }
+        (content::both_sides(links))
     };
     markup.into_string()
 }

@@ -1,10 +1,11 @@
 //! The body of a request or a response, which may span layers and have withheld parts.
 
 use bytes::Bytes;
+use cmtp_codec::http::grpc;
 use cmtp_codec::{Body, Layer, Link};
 use cmtp_spec::{FieldIndex, LayerFlags, Step};
 
-use crate::body_text::{BodyFormat, BodyText, LayerFormat};
+use crate::body_text::{BodyFormat, BodyText, LayerFormat, messages};
 
 /// The parts of a body, in order.
 #[derive(Clone, Debug)]
@@ -29,6 +30,9 @@ pub struct BodyRun {
     /// Whether a withheld part follows them, so that they may end anywhere.
     precedes_gap: bool,
     remark: Option<&'static str>,
+    /// The format of `text`, if that is the start of the body.
+    pub(crate) format: LayerFormat,
+    message_coding: Option<String>,
 }
 
 impl<'a> CallBody<'a> {
@@ -120,6 +124,8 @@ impl<'a> CallBody<'a> {
                 text,
                 precedes_gap: number < gaps,
                 remark,
+                format: self.head.filter(|_| number == 0).map(LayerFormat::of).unwrap_or_default(),
+                message_coding: self.head.and_then(LayerFormat::message_coding),
             };
             [run].into_iter().chain(sent)
         })
@@ -129,8 +135,20 @@ impl<'a> CallBody<'a> {
 impl BodyRun {
     /// Reads a whole body that has no headers.
     pub(crate) fn plain(body: &[u8]) -> Self {
-        let text = BodyText::new(body, BodyFormat::default());
-        Self { size: body.len(), follows_gap: false, text, precedes_gap: false, remark: None }
+        Self::whole(BodyText::new(body, BodyFormat::default()), body.len())
+    }
+
+    /// Wraps the `text` of a body, a part or a message that has `size` bytes.
+    pub(crate) fn whole(text: BodyText, size: usize) -> Self {
+        Self {
+            size,
+            follows_gap: false,
+            text,
+            precedes_gap: false,
+            remark: None,
+            format: LayerFormat::default(),
+            message_coding: None,
+        }
     }
 
     /// Shows the start of any bytes as text. `size` is that of all of them.
@@ -138,6 +156,21 @@ impl BodyRun {
         let text = start[..start.len().min(ESCAPED_MAX)].escape_ascii().to_string();
         let remark = Some(if size > ESCAPED_MAX { START_AS_SENT } else { AS_SENT });
         Self { size, remark, ..Self::plain(text.as_bytes()) }
+    }
+
+    /// Returns the messages of gRPC, gRPC-Web or Connect, until they have [`BodyText::MAX`] decoded bytes.
+    /// Any other body has none.
+    pub(crate) fn messages(&self) -> impl Iterator<Item = BodyText> {
+        let format = self.format.get();
+        let is_grpc = format.content_type.is_some_and(|it| grpc::is_content_type(it.as_bytes()));
+        let bytes = if is_grpc || format.is_enveloped() { self.text.decoded() } else { &[] };
+        messages(bytes).scan(0, |total, (is_compressed, message)| {
+            let content_encoding = self.message_coding.as_deref().filter(|_| is_compressed);
+            let format = BodyFormat { content_type: None, content_encoding };
+            let text = (*total <= BodyText::MAX).then(|| BodyText::new(message, format))?;
+            *total += text.decoded().len();
+            Some(text)
+        })
     }
 
     /// Returns whether [`BodyRun::text`] has the whole body.

@@ -1,5 +1,6 @@
 //! Search for text in the bodies of a message, one layer at a time.
 
+mod budget;
 mod content;
 mod fields;
 mod gap;
@@ -8,6 +9,7 @@ mod pattern;
 #[cfg(test)]
 mod tests;
 
+use cmtp_codec::http::header_name;
 use cmtp_codec::{Layer, Link};
 use cmtp_spec::{FieldIndex, LayerFlags, Opcode, Step, binding};
 
@@ -15,8 +17,11 @@ use crate::body_text::{LayerFormat, any_reading};
 use crate::conversation::decoder::{Decoder, Protocol, Side};
 use crate::conversation::frames::{Event, FrameParser, RESERVED_BIT};
 use crate::conversation::message::MessageKind;
+pub use crate::conversation::search::budget::SearchBudget;
+pub(crate) use crate::conversation::search::content::file_coding;
 pub use crate::conversation::search::gap::SearchGap;
 use crate::conversation::search::part::Part;
+pub(crate) use crate::conversation::search::pattern::folded;
 use crate::conversation::search::pattern::{Pattern, Window};
 
 /// A search through the bodies of one message, in bounded memory.
@@ -77,6 +82,22 @@ impl TextSearch {
     pub fn ignore_case(mut self) -> Self {
         self.pattern.ignore_case();
         self
+    }
+
+    /// Stops decoding once `budget` is spent, which is a gap.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn within(mut self, budget: SearchBudget) -> Self {
+        self.pattern.budget = Some(budget);
+        self
+    }
+
+    /// Returns whether the text is the whole name of one of the call's headers in the layer.
+    #[doc(hidden)]
+    pub fn is_header_name(&self, link: &Link) -> bool {
+        let Some(layer) = link.layer() else { return false };
+        let fields = layer.fields().filter(|field| fields::content(layer, field).is_some());
+        fields.filter_map(header_name).any(|name| self.pattern.equals(name.as_bytes()))
     }
 
     /// Returns whether any field of the layer has the text.
@@ -153,7 +174,12 @@ impl TextSearch {
     /// Searches what is left of the bodies. Returns whether that completes a match.
     pub fn end(&mut self) -> bool {
         let [caller, service] = &mut self.directions;
-        caller.end(&self.pattern, &mut self.gap) | service.end(&self.pattern, &mut self.gap)
+        let is_found =
+            caller.end(&self.pattern, &mut self.gap) | service.end(&self.pattern, &mut self.gap);
+        if self.pattern.is_spent() {
+            SearchGap::OverBudget.note(&mut self.gap);
+        }
+        is_found
     }
 
     /// Like [`Self::end`], if the gap does not matter.
@@ -188,8 +214,7 @@ impl TextSearch {
 impl Direction {
     /// Starts the body that the fields of `layer` describe.
     fn of(layer: &Layer, has_plain_strings: bool) -> Self {
-        let coding = layer.literal("grpc-encoding").or(layer.literal("connect-content-encoding"));
-        let message_coding = coding.map(str::to_owned);
+        let message_coding = LayerFormat::message_coding(layer);
         let data = Part::new(LayerFormat::of(layer), has_plain_strings);
         Self {
             data: data.with_message_coding(message_coding.clone()),

@@ -4,6 +4,7 @@ use maud::{Markup, html};
 use serde_json::value::RawValue;
 
 use crate::call::BodyRun;
+use crate::page::parts;
 use crate::page::text::sentence;
 use crate::value::{PrintableJson, count, printable};
 
@@ -12,6 +13,19 @@ pub(super) fn run(run: &BodyRun) -> Markup {
     if run.size == 0 {
         return html! { p.absent { "Empty body" } };
     }
+    html! {
+        @if let Some(parts) = parts::of(run) {
+            (parts)
+            details.raw { summary { "Show the whole body" } (figure(run, EXPANDED_MAX)) }
+        } @else {
+            (figure(run, EXPANDED_MAX))
+        }
+        @if let Some(note) = run.note() { p.note.open { (sentence(&note)) } }
+    }
+}
+
+/// Renders the start of `run` as one text or dump. On request, it shows up to `expanded_max` bytes of text.
+pub(super) fn figure(run: &BodyRun, expanded_max: usize) -> Markup {
     let mut more = html! {};
     let (kind, shown, is_cut, content) = match run.text.text() {
         Some(text) => {
@@ -24,8 +38,8 @@ pub(super) fn run(run: &BodyRun) -> Markup {
                     html! { (lines(text)) }
                 }
             };
-            if run.is_whole() && shown.len() < text.len() {
-                let expanded = &text[..text.floor_char_boundary(EXPANDED_MAX)];
+            if run.is_whole() && shown.len() < text.len().min(expanded_max) {
+                let expanded = &text[..text.floor_char_boundary(expanded_max)];
                 more = html! {
                     details.more {
                         summary {
@@ -79,7 +93,6 @@ pub(super) fn run(run: &BodyRun) -> Markup {
             pre tabindex="0" { code { (content) } }
             (more)
         }
-        @if let Some(note) = run.note() { p.note.open { (sentence(&note)) } }
     }
 }
 
@@ -87,7 +100,7 @@ fn start(text: &str) -> &str {
     &text[..text.floor_char_boundary(SHOWN_MAX)]
 }
 
-fn is_json(text: &str) -> bool {
+pub(super) fn is_json(text: &str) -> bool {
     text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<&RawValue>(text).is_ok()
 }
 
@@ -148,12 +161,23 @@ fn split_token(text: &str) -> Option<(&str, &str)> {
 }
 
 /// Escapes invisible characters and preserves line breaks.
-fn lines(text: &str) -> String {
+pub(super) fn lines(text: &str) -> String {
     text.lines().map(printable).collect::<Vec<_>>().join("\n")
 }
 
+/// Formats rows of bytes in hexadecimal, each followed by its ASCII characters.
 fn hex_dump(bytes: &[u8]) -> String {
-    bytes.iter().take(DUMP_MAX).map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(" ")
+    let row = |row: &[u8]| {
+        let digits = Vec::from_iter(row.iter().map(|byte| format!("{byte:02x}"))).join(" ");
+        let character =
+            |byte: &u8| if matches!(byte, b' '..=b'~') { char::from(*byte) } else { '.' };
+        format!(
+            "{digits:width$} {}",
+            String::from_iter(row.iter().map(character)),
+            width = 3 * DUMP_ROW
+        )
+    };
+    Vec::from_iter(bytes[..bytes.len().min(DUMP_MAX)].chunks(DUMP_ROW).map(row)).join("\n")
 }
 
 /// Maximum size of a body that is recognized as JSON.
@@ -161,7 +185,9 @@ const PARSED_MAX: usize = 1 << 20;
 /// Bytes of text that are shown: a few hundred lines of JSON.
 const SHOWN_MAX: usize = 8_000;
 /// Bytes of text that are shown on request, and never printed.
-const EXPANDED_MAX: usize = 256_000;
-const DUMP_MAX: usize = 256;
+pub(super) const EXPANDED_MAX: usize = 256_000;
+const DUMP_MAX: usize = 96;
+/// Such a row fits on a phone.
+const DUMP_ROW: usize = 8;
 /// Limits the size of deeply nested JSON.
 const INDENT_MAX: usize = 16;

@@ -1,18 +1,31 @@
 //! The bodies and headers of the request and the response.
 
-use cmtp_codec::Replay;
+use cmtp_codec::Link;
+use cmtp_spec::Status;
 use maud::{Markup, html};
 
 use crate::call::{Call, CallBody, CallHeader};
 use crate::conversation::Conversation;
 use crate::cut::Cut;
 use crate::input::Input;
-use crate::page::body;
 use crate::page::text::sentence;
+use crate::page::{body, conversation};
 use crate::value::printable;
 
-pub(super) fn request(replay: &Replay, conversation: Option<&Conversation>) -> Markup {
-    let links = &replay.message.links;
+pub(super) fn both_sides(links: &[Link]) -> Markup {
+    let messages = Conversation::of(links);
+    let messages = messages.as_ref();
+    let has_response = links.iter().any(|link| link.status() != Status::NONE);
+    html! {
+        div.columns {
+            (request(links, messages))
+            @if has_response { (response(links, messages)) }
+        }
+        @if let Some(messages) = messages { (conversation::conversation(messages)) }
+    }
+}
+
+fn request(links: &[Link], conversation: Option<&Conversation>) -> Markup {
     let call = Call::of(links);
     let input = Input::of(links);
     html! {
@@ -31,8 +44,7 @@ pub(super) fn request(replay: &Replay, conversation: Option<&Conversation>) -> M
     }
 }
 
-pub(super) fn response(replay: &Replay, conversation: Option<&Conversation>) -> Markup {
-    let links = &replay.message.links;
+fn response(links: &[Link], conversation: Option<&Conversation>) -> Markup {
     let call = Call::of(links);
     html! {
         section.card.response {

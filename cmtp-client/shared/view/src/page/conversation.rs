@@ -2,8 +2,8 @@
 
 use maud::{Markup, html};
 
-use crate::conversation::{Conversation, DuplexMessage};
-use crate::page::text;
+use crate::conversation::{Conversation, DuplexMessage, MessageKind};
+use crate::page::{protobuf, text};
 
 pub(super) fn conversation(conversation: &Conversation) -> Markup {
     html! {
@@ -18,10 +18,13 @@ pub(super) fn conversation(conversation: &Conversation) -> Markup {
 }
 
 fn row(message: &DuplexMessage) -> Markup {
+    let is_binary = message.kind == MessageKind::Grpc && str::from_utf8(&message.content).is_err();
+    let is_whole = message.content.len() as u64 == message.length;
+    let fields = (is_binary && is_whole).then(|| protobuf::fields(&message.content)).flatten();
     html! {
         div class={ "message from-" (message.side) } {
             small { (message.side) " · " (message.label()) " · " (text::time(message.time)) }
-            code { (message.preview()) }
+            code { (fields.unwrap_or_else(|| message.preview())) }
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use memchr::memmem;
 
-use crate::body_text::{BodyFormat, BodyText, TextGap};
+use crate::body_text::{BodyFormat, BodyPart, BodyText, HEADERS_END, TextGap, messages};
 use crate::conversation::search::gap::SearchGap;
 use crate::conversation::search::pattern::Pattern;
 
@@ -31,7 +31,7 @@ pub(super) struct ContentSearch<'a> {
 impl ContentSearch<'_> {
     /// Returns whether the body has the text.
     pub(super) fn body(&mut self, bytes: &[u8], format: BodyFormat<'_>, at: Context<'_>) -> bool {
-        self.decoded(&BodyText::new(bytes, format), format, at)
+        !self.pattern.is_spent() && self.decoded(&BodyText::new(bytes, format), format, at)
     }
 
     fn decoded(&mut self, body: &BodyText, format: BodyFormat<'_>, at: Context<'_>) -> bool {
@@ -41,48 +41,28 @@ impl ContentSearch<'_> {
         if body.any_reading(|reading| self.pattern.is_in(reading)) {
             return true;
         }
-        match boundary(format) {
-            Some(boundary) if !at.is_nested => self.multipart(body.decoded(), boundary),
-            _ if is_enveloped(format) && !at.is_nested => self.envelopes(body.decoded(), at),
-            _ => {
+        match BodyPart::all(body.decoded(), format).filter(|_| !at.is_nested) {
+            Some(mut parts) => parts.any(|part| self.part(&part)),
+            None if format.is_enveloped() && !at.is_nested => self.envelopes(body.decoded(), at),
+            None => {
                 self.hidden_text(body, format, at).into_iter().for_each(|it| it.note(self.gap));
                 false
             }
         }
     }
 
-    /// Searches each part by its own headers (RFC 2046 section 5.1.1).
-    fn multipart(&mut self, bytes: &[u8], boundary: &str) -> bool {
-        let delimiter = format!("--{boundary}");
-        let mut start = 0;
-        for end in memmem::find_iter(bytes, &delimiter).chain([bytes.len()]) {
-            let part = &bytes[start.min(end)..end];
-            start = end + delimiter.len();
-            let (head, content) = part.split_at(memmem::find(part, HEADERS_END).unwrap_or(0));
-            let content = content.strip_prefix(HEADERS_END).unwrap_or(content);
-            let content = content.strip_suffix(b"\r\n").unwrap_or(content);
-            if has_transfer_encoding(head) {
-                SearchGap::TransferEncoding.note(self.gap);
-            }
-            let head = String::from_utf8_lossy(head);
-            let mut headers = head.lines().filter_map(|line| line.split_once(':'));
-            let stated = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
-            let content_type = Some(stated.map_or("text/plain", |(_, value)| value));
-            let at = Context { is_nested: true, ..Context::default() };
-            if self.body(content, BodyFormat { content_type, content_encoding: None }, at) {
-                return true;
-            }
+    /// Searches one part of a multipart body by its own headers.
+    fn part(&mut self, part: &BodyPart<'_>) -> bool {
+        if has_transfer_encoding(part.head.as_bytes()) {
+            SearchGap::TransferEncoding.note(self.gap);
         }
-        false
+        self.body(part.content, part.format(), Context { is_nested: true, ..Context::default() })
     }
 
-    /// Searches the messages of gRPC-Web or Connect. Each follows a byte of flags and its length.
-    fn envelopes(&mut self, mut rest: &[u8], outer: Context<'_>) -> bool {
+    /// Searches the messages of gRPC-Web or Connect.
+    fn envelopes(&mut self, bytes: &[u8], outer: Context<'_>) -> bool {
         let mut total = 0;
-        while let Some(([flags, length @ ..], after)) = rest.split_first_chunk::<5>() {
-            let message;
-            (message, rest) = after.split_at(after.len().min(u32::from_be_bytes(*length) as usize));
-            let is_compressed = flags & 1 == 1;
+        for (is_compressed, message) in messages(bytes) {
             if is_compressed && outer.message_coding.is_none() {
                 SearchGap::CompressedMessage.note(self.gap);
             }
@@ -143,21 +123,12 @@ impl ContentSearch<'_> {
 
 /// Returns whether the body consists of parts or messages, so that it can't be searched in slices.
 pub(super) fn has_parts(format: BodyFormat<'_>) -> bool {
-    boundary(format).is_some() || is_enveloped(format)
+    format.boundary().is_some() || format.is_enveloped()
 }
 
 /// Returns the coding of a compressed file that begins with `start`.
-pub(super) fn file_coding(start: &[u8]) -> Option<&'static str> {
+pub(crate) fn file_coding(start: &[u8]) -> Option<&'static str> {
     CODED_FILES.iter().find(|(magic, _)| start.starts_with(magic)).map(|(_, coding)| *coding)
-}
-
-fn boundary(format: BodyFormat<'_>) -> Option<&str> {
-    format.parameter("boundary").filter(|_| format.media_type().starts_with("multipart/"))
-}
-
-fn is_enveloped(format: BodyFormat<'_>) -> bool {
-    let kind = format.media_type();
-    matches!(kind.split('+').next(), Some("application/grpc-web" | "application/connect"))
 }
 
 /// Returns whether the bytes have a MIME header that announces encoded text.
@@ -181,7 +152,6 @@ fn has_packed_file(bytes: &[u8], is_continued: bool) -> bool {
     (!is_continued).then_some(bytes).into_iter().chain(parts).any(is_packed)
 }
 
-const HEADERS_END: &[u8] = b"\r\n\r\n";
 const CODED_FILES: [(&[u8], &str); 2] = [(b"\x1f\x8b\x08", "gzip"), (b"\x28\xb5\x2f\xfd", "zstd")];
 /// PDF, ZIP with the office formats, xz and 7-Zip.
 const PACKED_FILES: [&[u8]; 4] = [b"%PDF-", b"PK\x03\x04", b"\xfd7zXZ", b"7z\xbc\xaf"];

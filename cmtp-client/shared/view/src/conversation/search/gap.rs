@@ -29,6 +29,8 @@ pub enum SearchGap {
     Unreadable,
     /// The text is in the name or the attributes of the user, and so in each of their calls.
     InUser,
+    /// The message decodes to more bytes than the search may read.
+    OverBudget,
 }
 
 impl SearchGap {
@@ -54,6 +56,9 @@ impl fmt::Display for SearchGap {
             Self::Crowded => "too many large calls were open at the same time",
             Self::InUser => {
                 "the text is only in the user's name, groups or attributes; select such calls with --user"
+            }
+            Self::OverBudget => {
+                "its content decodes to more than this search reads of one call; use `cmtp audit search`"
             }
             Self::Unreadable => "a part can't be decrypted",
         })

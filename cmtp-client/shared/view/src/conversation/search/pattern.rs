@@ -7,12 +7,15 @@ use std::sync::Arc;
 use encoding_rs::WINDOWS_1252;
 use memchr::memmem::Finder;
 
+use crate::conversation::search::budget::SearchBudget;
+
 /// The texts to find, and the rules for a match.
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
     finders: Arc<[Finder<'static>]>,
     /// For a whole word: whether a byte belongs to a word.
     pub(super) continues: Option<fn(u8) -> bool>,
+    pub(super) budget: Option<SearchBudget>,
     ignores_case: bool,
     /// Whether all texts were typed in ASCII.
     is_ascii: bool,
@@ -33,7 +36,7 @@ impl Pattern {
         let finders = texts.into_iter().map(|text| Finder::new(text.as_ref()).into_owned());
         let finders: Arc<[_]> = finders.collect();
         let is_ascii = finders.iter().all(|finder| finder.needle().is_ascii());
-        Self { finders, continues: None, ignores_case: false, is_ascii }
+        Self { finders, continues: None, budget: None, ignores_case: false, is_ascii }
     }
 
     pub(super) fn ignore_case(&mut self) {
@@ -50,6 +53,14 @@ impl Pattern {
         self.is_ascii
     }
 
+    pub(super) fn is_spent(&self) -> bool {
+        self.budget.as_ref().is_some_and(SearchBudget::is_spent)
+    }
+
+    pub(super) fn equals(&self, bytes: &[u8]) -> bool {
+        self.finders.iter().any(|finder| finder.needle() == bytes)
+    }
+
     /// Returns whether one reading of a body or a field has a text. Bytes that are not UTF-8 are also
     /// read as Windows-1252, which is the default of HTTP clients for headers, and of Excel.
     pub(super) fn is_in(&self, bytes: &[u8]) -> bool {
@@ -61,6 +72,9 @@ impl Pattern {
     }
 
     fn is_in_utf8(&self, bytes: &[u8]) -> bool {
+        if self.budget.as_ref().is_some_and(|budget| !budget.take(bytes.len())) {
+            return false;
+        }
         let bytes = if self.ignores_case { folded(bytes).into() } else { Cow::Borrowed(bytes) };
         self.finders.iter().any(|finder| {
             self.starts(finder, &bytes).any(|start| {
@@ -138,7 +152,7 @@ impl Window {
 
 /// Returns the bytes with one case for each letter. The way through upper case joins `ß` with `ss`,
 /// and `ς` with `σ`. Without a combining dot, `İ` equals `i`.
-fn folded(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn folded(bytes: &[u8]) -> Vec<u8> {
     if bytes.is_ascii() {
         return bytes.to_ascii_lowercase();
     }

@@ -58,6 +58,22 @@ fn grpc(flag: u8, message: &[u8]) -> Vec<u8> {
 }
 
 #[test]
+fn all_messages_of_a_call_share_one_budget_and_a_stop_ends_it() {
+    let filler = grpc(1, &gzip(&[b'a'; 1_000]));
+    let body = [filler.repeat(10), grpc(1, &gzip(b"needle"))].concat();
+    let headers = [("content-type", "application/grpc"), ("grpc-encoding", "gzip")];
+    let over = (0, Some(SearchGap::OverBudget));
+    for (bytes, is_stopped, expected) in
+        [(20_000, false, (1, None)), (5_000, false, over.clone()), (20_000, true, over)]
+    {
+        for layers in calls(&headers, &body, 100) {
+            let budget = SearchBudget::new(bytes, std::sync::Arc::new(is_stopped.into()));
+            assert_eq!(run(TextSearch::new(b"needle").within(budget), layers), expected, "{bytes}");
+        }
+    }
+}
+
+#[test]
 fn finds_encoded_text_once_however_the_body_arrives() {
     let events = "data: {\"delta\":\"M\\u00fc\"}\n\ndata: {\"delta\":\"ller\"}\n\n";
     let packed = gzip(ESCAPED.as_bytes());
