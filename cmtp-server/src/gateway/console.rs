@@ -6,13 +6,16 @@
 //! 2. [`look`] has the pipeline evaluate the policies and journal the request.
 //! 3. [`search`] finds the calls, on a thread of [`worker`]. It merges one [`scan`] for each node of the [`fleet`].
 //!    The results never enter the journal.
-//! 4. [`list`], [`live`], [`usage`], [`bundle`] or [`proof`] sends them.
+//! 4. [`list`], [`live`], [`usage`], [`bundle`] or [`proof`] sends them. For one call, so may [`detail`] or [`body`].
 //!
 //! [`page`] serves the files of the web page, which uses only that API.
 
+mod body;
 mod bundle;
 mod cursor;
+mod detail;
 mod fleet;
+mod links;
 mod list;
 mod live;
 mod login;
@@ -24,6 +27,7 @@ mod page;
 mod past;
 mod proof;
 mod query;
+mod records;
 mod row;
 mod scan;
 mod search;
@@ -36,6 +40,7 @@ mod tail;
 mod tails;
 pub(crate) mod upkeep;
 mod usage;
+mod words;
 mod worker;
 
 use std::sync::Arc;
@@ -118,7 +123,7 @@ impl Console {
             View::Csv => list::csv(&look).await?,
             View::Usage => usage::by_hour(&look).await?,
             View::Bundle => bundle::download(&look).await?,
-            View::Proof { name, options } => proof::download(&look, *name, options, head).await?,
+            View::Proof { name, form } => proof::download(&look, *name, form, head).await?,
         };
         Ok(look.entry.meter(response))
     }

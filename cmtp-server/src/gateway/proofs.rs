@@ -159,7 +159,7 @@ impl Proof {
     }
 }
 
-type Parts = BoxStream<'static, io::Result<Bytes>>;
+pub(super) type Parts = BoxStream<'static, io::Result<Bytes>>;
 
 /// Adds `cmtp-proof` to the response of an exchange, unless it reports a lost proof.
 pub(super) fn add_link(source: &dyn ProofSource, response: &mut Response, owner: &Owner) {
@@ -196,10 +196,9 @@ pub(crate) async fn serve(
         if wants_keys {
             proof.insert_keys();
         }
-        Ok((std::mem::take(&mut proof.start), proof))
+        Ok(proof)
     };
-    let (start, mut proof) = read_in_turn(account, opening).await?;
-    proof.start = start;
+    let proof = open_in_turn(account, opening).await?;
     if head.method == Method::HEAD {
         // The read was as costly as for a GET.
         account.take_bytes(proof.start.len())?;
@@ -213,6 +212,16 @@ pub(crate) async fn serve(
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-store"));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     Ok(response)
+}
+
+/// Runs `opening` in the user's turn.
+pub(super) async fn open_in_turn(
+    account: &Arc<Account>,
+    opening: impl Future<Output = Result<Proof, Problem>> + Send + 'static,
+) -> Result<Proof, Problem> {
+    let read = async { opening.await.map(|mut proof| (std::mem::take(&mut proof.start), proof)) };
+    let (start, proof) = read_in_turn(account, read).await?;
+    Ok(Proof { start, ..proof })
 }
 
 /// Runs `read` in the user's turn, and charges the bytes that it returns to their memory.
@@ -237,7 +246,7 @@ async fn read_in_turn<T: Send + 'static>(
 }
 
 /// Returns the next part, and the parts after it unless the proof has ended.
-async fn next_part(
+pub(super) async fn next_part(
     account: &Arc<Account>,
     mut rest: Parts,
 ) -> Result<(Bytes, Option<Parts>), Problem> {
@@ -271,7 +280,7 @@ fn download(
 }
 
 /// Reads a proof into its `start`, until that exceeds `max` bytes. Returns whether it has the whole proof.
-async fn gather(
+pub(super) async fn gather(
     mut proof: Proof,
     max: usize,
     account: &Arc<Account>,
@@ -363,4 +372,4 @@ pub(crate) fn unreadable(error: io::Error) -> Problem {
 }
 
 /// Maximum size of a proof that a browser gets as a page, in bytes.
-const PAGE_MAX: usize = 1 << 20;
+pub(super) const PAGE_MAX: usize = 1 << 20;

@@ -117,15 +117,12 @@ impl Bundle {
     /// Adds a call's proof, or else the reason that there is none.
     async fn add(&mut self, call: &Listed, may_be_erased: bool) -> Result<(), Problem> {
         let row = &call.row;
-        let is_wanted = call.unsearched.is_none() && row.has_ended();
-        if !is_wanted && !may_be_erased {
-            let note =
-                call.unsearched.is_none().then(|| "no proof: the call has not ended".to_owned());
-            self.list += &call.csv(note);
+        if !row.has_ended() && !may_be_erased {
+            self.list += &call.csv(Some("no proof: the call has not ended".to_owned()));
             return Ok(());
         }
         let mut proof = match self.proofs.of(&self.look, call).read(!row.has_ended()).await {
-            Ok(_) if !is_wanted => return Box::pin(self.add(call, false)).await,
+            Ok(_) if !row.has_ended() => return Box::pin(self.add(call, false)).await,
             Ok(proof) => proof,
             Err(problem) if problem.status() == StatusCode::GONE => {
                 self.skipped.erased += u64::from(self.look.selection.own.is_none());

@@ -12,7 +12,7 @@ use crate::gateway::console::cursor::Cursor;
 use crate::gateway::console::look::Look;
 use crate::gateway::console::row::{csv_header, csv_notes};
 use crate::gateway::console::search::Search;
-use crate::gateway::console::selection::Skipped;
+use crate::gateway::console::selection::{Skipped, Unsearched};
 use crate::gateway::console::{json_response, stream, worker};
 
 /// Returns the newest calls before `cursor`: `limit` of them, or those that a second of searching finds.
@@ -42,6 +42,9 @@ pub(super) async fn page(
     }
     let mut page = json!({ "calls": calls, "unsearched": unsearched, "live": live.to_string() });
     add_gaps(&mut page, look, &search, skipped);
+    if look.selection.unsearched == Unsearched::Counted {
+        page["unsearched_count"] = json!(skipped.unsearched);
+    }
     let (cursor, time) = worker::run_locally(&look.entry, move || search.cursor()).await??.unzip();
     page["cursor"] = json!(cursor.map(|it| it.to_string()));
     page["searched_until"] = json!(time.flatten().map(value::time));

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use crate::gateway::console::cursor::Cursor;
 use crate::gateway::console::fleet::Fleet;
 use crate::gateway::console::look::Look;
-use crate::gateway::console::selection::{Found, Listed};
+use crate::gateway::console::selection::{Found, Listed, Unsearched};
 use crate::gateway::console::stream::{self, Sink};
 use crate::gateway::console::tails::{POLL_INTERVAL, Tails};
 use crate::gateway::console::worker;
@@ -45,6 +45,7 @@ async fn send(mut tails: Tails, look: &Look, sink: &Sink) -> Result<(), Problem>
     let deadline = Instant::now() + DURATION;
     let mut allowance = Allowance { renewed: Instant::now(), left: CALLS_PER_SECOND, omitted: 0 };
     let mut marked = None::<Instant>;
+    let mut unsearched = 0;
     loop {
         let step = move || Ok::<_, Problem>((tails.step()?, tails.cursor()?, tails));
         let (found, cursor, stepped) = worker::run(look, step).await??;
@@ -53,12 +54,18 @@ async fn send(mut tails: Tails, look: &Look, sink: &Sink) -> Result<(), Problem>
         // The next request follows the new roster.
         let is_over =
             Instant::now() >= deadline || look.fleet.as_ref().is_some_and(Fleet::has_changed);
-        let is_due = !found.calls.is_empty() || marked.is_none_or(|it| it.elapsed() > HEARTBEAT);
+        unsearched += found.skipped.unsearched;
+        let is_due = !found.calls.is_empty()
+            || unsearched > 0
+            || marked.is_none_or(|it| it.elapsed() > HEARTBEAT);
         // A new request from this cursor misses no call.
         let can_resume = tails.can_resume();
         if can_resume && (is_due || is_over) {
             let omitted = std::mem::take(&mut allowance.omitted);
             let mut mark = json!({ "cursor": cursor.to_string(), "omitted": omitted });
+            if look.selection.unsearched == Unsearched::Counted {
+                mark["unsearched_count"] = json!(std::mem::take(&mut unsearched));
+            }
             if look.fleet.is_some() {
                 mark["missing_nodes"] = json!(tails.missing);
             }

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use crate::access::looks::LookRule;
 use crate::access::rule::check_not_removed;
 use crate::clock::{micros, now};
-use crate::config::{Config, ConsoleSettings};
+use crate::config::ConsoleSettings;
 use crate::gateway::console::Console;
 use crate::gateway::console::fleet::Fleet;
 use crate::gateway::console::login::Viewer;
@@ -90,7 +90,7 @@ impl Console {
         visit: &mut Visit<'_>,
     ) -> Result<Look, Problem> {
         let current = self.node.latest()?;
-        let selection = Arc::new(Self::select(&current.live.config, viewer, query)?);
+        let selection = Arc::new(Self::select(&current, viewer, query)?);
         let separator = if query.look_query.is_empty() { "" } else { "?" };
         let request = Request::get(format!("{}{separator}{}", query.look_path, query.look_query))
             .header(header::HOST, binding::CONSOLE_API)
@@ -121,7 +121,7 @@ impl Console {
         let since =
             selection.own.as_ref().map(|own| own.since.max(query.filter.since.unwrap_or(0)));
         Ok(Look {
-            notes: notes::of(&selection, &journal).await.into(),
+            notes: notes::of(&selection, &query.view, &journal).await.into(),
             expired_before: horizon.filter(|horizon| since.is_some_and(|it| it < *horizon)),
             node: Arc::clone(&self.node),
             entry: entry.until(Lapse::new(ended, lapsed_credential)),
@@ -140,8 +140,8 @@ impl Console {
     }
 
     /// [LOK-5] Limits a query to the calls that the viewer's credential can show.
-    fn select(config: &Config, viewer: &Viewer, query: &Query) -> Result<Selection, Problem> {
-        let Query { tab: name, is_own, filter, caller, trace, .. } = query;
+    fn select(current: &Current, viewer: &Viewer, query: &Query) -> Result<Selection, Problem> {
+        let Query { tab: name, is_own, filter, caller, trace, words, unsearched, .. } = query;
         let forbidden = |detail: String| Problem::new(StatusCode::FORBIDDEN, detail);
         if !is_own && !viewer.is_staff() {
             return Err(forbidden(format!(
@@ -158,7 +158,7 @@ impl Console {
                 )));
             }
         };
-        let Some(tab) = Tab::all(config).into_iter().find(|it| it.name() == name) else {
+        let Some(tab) = Tab::all(current).into_iter().find(|it| it.name() == name) else {
             let other = binding::CONSOLE_OTHER;
             let detail =
                 format!("the node has no API named {name}; /{other}/calls has all other targets");
@@ -172,6 +172,9 @@ impl Console {
             filter: filter.clone(),
             caller: caller.map(|did| Sender::Key(did.to_string())),
             trace: *trace,
+            words: words.clone(),
+            unsearched: *unsearched,
+            is_stopped: Arc::default(),
             is_owner: viewer.user.id == ConsoleSettings::OWNER,
             own,
         })
@@ -211,7 +214,7 @@ async fn withdrawn(node: Arc<InProcess>, viewer: Viewer, tab: Tab, target: Fqmn)
     let is_permitted = |it: Arc<Current>| {
         let config = &it.live.config;
         config.console.is_some()
-            && Tab::all(config).contains(&tab)
+            && Tab::all(&it).contains(&tab)
             && viewer.is_accepted_by(config)
             && check_permit(&it, &viewer, &target).is_ok()
     };

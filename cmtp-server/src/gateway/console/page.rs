@@ -41,19 +41,23 @@ pub(super) fn protect(headers: &mut HeaderMap, providers: &[ConsoleProvider]) {
     }
 }
 
-const FILES: [(&str, &str); 15] = [
+const FILES: [(&str, &str); 19] = [
     ("/", include_str!("page/page.html")),
     ("/article.css", cmtp_view::ARTICLE_STYLE),
     ("/style.css", include_str!("page/style.css")),
     ("/api.js", include_str!("page/api.js")),
     ("/chart.js", include_str!("page/chart.js")),
     ("/detail.js", include_str!("page/detail.js")),
+    ("/downloads.js", include_str!("page/downloads.js")),
     ("/elements.js", include_str!("page/elements.js")),
     ("/filters.js", include_str!("page/filters.js")),
     ("/list.js", include_str!("page/list.js")),
     ("/login.js", include_str!("page/login.js")),
+    ("/looks.js", include_str!("page/looks.js")),
+    ("/notes.js", include_str!("page/notes.js")),
     ("/page.js", include_str!("page/page.js")),
     ("/pages.js", include_str!("page/pages.js")),
+    ("/period.js", include_str!("page/period.js")),
     ("/row.js", include_str!("page/row.js")),
     ("/view.js", include_str!("page/view.js")),
     ("/vendor/oauth4webapi.js", include_str!("page/vendor/oauth4webapi.js")),

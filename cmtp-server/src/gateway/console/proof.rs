@@ -15,11 +15,12 @@ use tokio::time::sleep;
 
 use crate::gateway::console::cursor::CallName;
 use crate::gateway::console::look::Look;
+use crate::gateway::console::query::ProofForm;
 use crate::gateway::console::scan::Scan;
 use crate::gateway::console::search::Search;
 use crate::gateway::console::selection::Listed;
 use crate::gateway::console::source::Source;
-use crate::gateway::console::worker;
+use crate::gateway::console::{body, detail, worker};
 use crate::gateway::proofs::journal::{ArchiveReader, CallProof, JournalProofs};
 use crate::gateway::proofs::{self, Owner, ProofSource, incomplete};
 
@@ -33,28 +34,46 @@ pub(super) struct Proofs {
 pub(super) async fn download(
     look: &Look,
     name: CallName,
-    options: &str,
+    form: &ProofForm,
     head: &request::Parts,
 ) -> Result<Response, Problem> {
     let call = find(look, name).await?;
-    if !call.row.has_ended() && !options.starts_with("partial") {
-        return Err(Problem::new(incomplete().status(), STILL_OPEN));
-    }
-    let mut request = Request::get(format!("/?{options}"));
-    if let Some(accept) = head.headers.get(header::ACCEPT) {
-        request = request.header(header::ACCEPT, accept);
-    }
-    let request = request.body(()).map_err(|error| Problem::unavailable(error.to_string()))?;
-    let source: Arc<dyn ProofSource> = Arc::new(Proofs::default().of(look, &call));
-    let owner = Owner { user: look.viewer.id.clone(), credential: None, address: None };
-    let head = request.into_parts().0;
-    let response = proofs::serve(&source, String::new(), &head, &owner, look.entry.account()).await;
+    let is_open = !call.row.has_ended();
+    let proof = Proofs::default().of(look, &call);
+    let response = match form {
+        ProofForm::Page(words) => detail::describe(look, proof, is_open, words).await,
+        ProofForm::Link(options) if !is_open || options.starts_with("partial") => {
+            as_link(look, proof, options, head).await
+        }
+        ProofForm::Body { side, part } if !is_open => {
+            body::download(look, proof, name, *side, *part).await
+        }
+        _ => return Err(Problem::new(incomplete().status(), STILL_OPEN)),
+    };
     let mut response = look.charge_downloads().and(response)?;
     let trace = call.row.start.and_then(|it| it.trace);
     if let Some(Ok(trace)) = trace.map(|it| HeaderValue::try_from(HEXLOWER.encode(&it))) {
         response.headers_mut().insert("cmtp-trace", trace);
     }
     Ok(response)
+}
+
+/// Responds as the link to `proof` does to the query `options`.
+async fn as_link(
+    look: &Look,
+    proof: CallProof,
+    options: &str,
+    head: &request::Parts,
+) -> Result<Response, Problem> {
+    let mut request = Request::get(format!("/?{options}"));
+    if let Some(accept) = head.headers.get(header::ACCEPT) {
+        request = request.header(header::ACCEPT, accept);
+    }
+    let request = request.body(()).map_err(|error| Problem::unavailable(error.to_string()))?;
+    let source: Arc<dyn ProofSource> = Arc::new(proof);
+    let owner = Owner { user: look.viewer.id.clone(), credential: None, address: None };
+    let head = request.into_parts().0;
+    proofs::serve(&source, String::new(), &head, &owner, look.entry.account()).await
 }
 
 impl Proofs {

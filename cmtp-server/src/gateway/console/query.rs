@@ -6,9 +6,12 @@ use cmtp_client::door::Problem;
 use cmtp_codec::PublicKey;
 use cmtp_codec::http::ApiName;
 use cmtp_spec::binding;
+use cmtp_view::Side;
 use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::gateway::console::cursor::{CallName, Cursor};
+use crate::gateway::console::selection::Unsearched;
+use crate::gateway::console::words;
 
 /// A valid request.
 pub(super) struct Query {
@@ -20,6 +23,9 @@ pub(super) struct Query {
     pub(super) filter: Filter,
     pub(super) caller: Option<PublicKey>,
     pub(super) trace: Option<[u8; 16]>,
+    /// The words of `search`, if it selects calls.
+    pub(super) words: Vec<String>,
+    pub(super) unsearched: Unsearched,
     /// Whether a download may lack the calls of some of a fleet's nodes.
     pub(super) allows_partial: bool,
     /// The path of the look, which the policies evaluate.
@@ -30,21 +36,22 @@ pub(super) struct Query {
 
 /// The form of the result.
 pub(super) enum View {
-    Page {
-        limit: usize,
-        cursor: Option<Cursor>,
-    },
-    Live {
-        cursor: Option<Cursor>,
-    },
+    Page { limit: usize, cursor: Option<Cursor> },
+    Live { cursor: Option<Cursor> },
     Csv,
     Usage,
     Bundle,
-    /// `options` is the query that a link to the proof would have.
-    Proof {
-        name: CallName,
-        options: String,
-    },
+    Proof { name: CallName, form: ProofForm },
+}
+
+/// The form of one call.
+pub(super) enum ProofForm {
+    /// The form that a link to the proof has with this query.
+    Link(String),
+    /// The call for the console's page, which marks these words.
+    Page(Vec<String>),
+    /// One body, or the part of it with this number.
+    Body { side: Side, part: Option<usize> },
 }
 
 impl Query {
@@ -70,24 +77,27 @@ impl Query {
             ["proofs"] => (View::Bundle, "proofs".to_owned()),
             ["proofs", name] => {
                 let name = CallName::parse(name).ok_or_else(no_resource)?;
-                let options = proof_options(&mut parameters).map_err(bad_query)?;
-                (View::Proof { name, options }, format!("proofs/{name}"))
+                let form = proof_form(&mut parameters).map_err(bad_query)?;
+                (View::Proof { name, form }, format!("proofs/{name}"))
             }
             _ => return Err(no_resource()),
         };
         let mut trace = None;
+        let mut words = Vec::new();
         match view {
             View::Proof { .. } => {}
             View::Usage => parameters.read_period(&mut filter).map_err(bad_query)?,
             _ => {
                 parameters.read_filters(api.as_ref(), &mut filter).map_err(bad_query)?;
                 trace = parameters.take("trace", trace_id).map_err(bad_query)?;
+                words = search(&mut parameters).map_err(bad_query)?;
             }
         }
+        let unsearched = unsearched(&view, &mut parameters).map_err(bad_query)?;
         let allows_partial = matches!(view, View::Csv | View::Bundle)
             && parameters.flag("partial").map_err(bad_query)?;
         // [LOK-4] A search for text reveals bodies, and one for a trace reveals a header.
-        if (filter.text.is_some() || trace.is_some()) && resource == "calls" {
+        if (filter.text.is_some() || !words.is_empty() || trace.is_some()) && resource == "calls" {
             "proofs/calls".clone_into(&mut resource);
         }
         let look_path = format!("/{tab}{}/{resource}", if is_own { "/my" } else { "" });
@@ -99,6 +109,8 @@ impl Query {
             filter,
             caller,
             trace,
+            words,
+            unsearched,
             allows_partial,
             look_path,
             look_query,
@@ -131,15 +143,43 @@ fn trace_id(text: &str) -> Result<[u8; 16], &'static str> {
     bytes.try_into().or(Err("expected the 32 hexadecimal digits of a trace ID"))
 }
 
-fn proof_options(parameters: &mut Parameters) -> Result<String, BadQuery> {
+fn search(parameters: &mut Parameters) -> Result<Vec<String>, BadQuery> {
+    Ok(parameters.take("search", words::split)?.unwrap_or_default())
+}
+
+fn unsearched(view: &View, parameters: &mut Parameters) -> Result<Unsearched, BadQuery> {
+    let default = match view {
+        View::Page { .. } | View::Live { .. } => Unsearched::Listed,
+        // A file may go to someone who must not get other people's calls.
+        View::Csv => Unsearched::Counted,
+        View::Usage | View::Bundle | View::Proof { .. } => return Ok(Unsearched::Counted),
+    };
+    let parse = |text: &str| match text {
+        "count" => Ok(Unsearched::Counted),
+        "only" => Ok(Unsearched::Only),
+        _ => Err("expected count or only"),
+    };
+    Ok(parameters.take("unsearched", parse)?.unwrap_or(default))
+}
+
+fn proof_form(parameters: &mut Parameters) -> Result<ProofForm, BadQuery> {
+    let side = |text: &str| match text {
+        "request" => Ok(Side::Caller),
+        "response" => Ok(Side::Service),
+        _ => Err("expected request or response"),
+    };
+    if let Some(side) = parameters.take("body", side)? {
+        return Ok(ProofForm::Body { side, part: parameters.take("part", str::parse)? });
+    }
     let format = |text: &str| match text {
-        "asice" | "sigstore" | "stamp" | "tlog-proof" => Ok(format!("format={text}")),
+        "asice" | "sigstore" | "stamp" | "tlog-proof" | PAGE_FORMAT => Ok(text.to_owned()),
         _ => Err("expected asice, sigstore, stamp or tlog-proof"),
     };
-    Ok(match parameters.take("format", format)? {
-        Some(format) => format,
-        None if parameters.flag("partial")? => "partial=keys".to_owned(),
-        None => String::new(),
+    Ok(match parameters.take("format", format)?.as_deref() {
+        Some(PAGE_FORMAT) => ProofForm::Page(search(parameters)?),
+        Some(format) => ProofForm::Link(format!("format={format}")),
+        None if parameters.flag("partial")? => ProofForm::Link("partial=keys".to_owned()),
+        None => ProofForm::Link(String::new()),
     })
 }
 
@@ -156,5 +196,7 @@ fn no_resource() -> Problem {
     Problem::new(StatusCode::NOT_FOUND, detail)
 }
 
+/// Only the console's own page uses it, so its result may change.
+const PAGE_FORMAT: &str = "page";
 const LIMIT: usize = 50;
 const LIMIT_MAX: usize = 1000;

@@ -31,7 +31,7 @@ pub(super) fn csv_header() -> String {
 
 /// [LOK-8] Returns the last records of a file, which have only a note on the calls that it lacks.
 pub(super) fn csv_notes(
-    Skipped { erased, damaged }: Skipped,
+    Skipped { erased, damaged, unsearched }: Skipped,
     missing: &[MissingNode],
     look: &Look,
 ) -> String {
@@ -40,11 +40,20 @@ pub(super) fn csv_notes(
         (damaged > 0).then(|| format!("damaged calls that may match: {damaged}")),
         look.expired_before.map(|it| format!("calls before {} may have expired", value::time(it))),
     ];
+    let unsearched = (unsearched > 0)
+        .then(|| format!("calls that were not fully searched, and may match: {unsearched}"));
     let nodes = missing.iter().map(|node| format!("calls to the node {node} may be missing"));
     let record = |note: String| {
         csv::record(&[&[const { Value::Null }; COLUMNS.len()][..], &[note.into()]].concat())
     };
-    notes.into_iter().flatten().chain(look.notes.iter().cloned()).chain(nodes).map(record).collect()
+    notes
+        .into_iter()
+        .flatten()
+        .chain(look.notes.iter().cloned())
+        .chain(nodes)
+        .chain(unsearched)
+        .map(record)
+        .collect()
 }
 
 fn values(call: &Listed) -> [Value; COLUMNS.len()] {

@@ -7,7 +7,8 @@ use std::time::Instant;
 use cmtp_client::audit::summary::{CallRow, Progress};
 
 use crate::gateway::console::cursor::Place;
-use crate::gateway::console::selection::{Commits, Found, Selection};
+use crate::gateway::console::records::Commits;
+use crate::gateway::console::selection::{Found, Selection};
 use crate::gateway::console::source::{ReadError, Source};
 use crate::storage::summaries::Block;
 

@@ -1,16 +1,17 @@
 //! The decision on one call: whether a viewer may see it, and whether it matches their filters.
 
-use std::collections::VecDeque;
-use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
-use cmtp_client::audit::search::{Content, Filter, Scan};
+use cmtp_client::audit::search::Filter;
 use cmtp_client::audit::summary::{CallRow, Progress, Sender};
-use cmtp_codec::journal::{Commit, Record};
+use cmtp_spec::{Status, binding};
 
 use crate::gateway::console::cursor::CallName;
+use crate::gateway::console::records::{Commits, Records, Verdict, searched_entries};
 use crate::gateway::console::source::{ReadError, Source};
 use crate::gateway::console::tab::Tab;
+use crate::gateway::console::words;
 
 /// The calls that a look is for.
 pub(super) struct Selection {
@@ -19,9 +20,24 @@ pub(super) struct Selection {
     /// Unlike the filter's, it selects no call with a user, because a list does not reveal a user's DID.
     pub(super) caller: Option<Sender>,
     pub(super) trace: Option<[u8; 16]>,
+    /// The words that must all match.
+    pub(super) words: Vec<String>,
+    pub(super) unsearched: Unsearched,
     pub(super) is_owner: bool,
     /// Set below `my`.
     pub(super) own: Option<Own>,
+    /// Set once nobody waits for the result.
+    pub(super) is_stopped: Arc<AtomicBool>,
+}
+
+/// The treatment of the calls that may match, but were not fully searched.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unsearched {
+    /// They are listed beside the matches.
+    Listed,
+    Counted,
+    /// They are listed in place of the matches.
+    Only,
 }
 
 /// The user whose calls are the only ones that a look may show.
@@ -47,17 +63,15 @@ pub(super) struct Listed {
     pub(super) unsearched: Option<String>,
 }
 
-/// The numbers of messages of which too little is left to know their API.
+/// The numbers of messages that may match, and that a result does not list.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Skipped {
-    /// [LOK-5] Erased and expired ones. It stays 0 below `my`, because they may be other users'.
+    /// [LOK-5] Erased and expired ones, of any tab. It stays 0 below `my`, because they may be other users'.
     pub(super) erased: u64,
+    /// Damaged ones, of any tab.
     pub(super) damaged: u64,
+    pub(super) unsearched: u64,
 }
-
-/// The commits that were read last, with their nodes. Many calls share one.
-#[derive(Default)]
-pub(super) struct Commits(VecDeque<(Option<u32>, Arc<Commit>)>);
 
 impl Selection {
     /// Returns a time that no selected call precedes.
@@ -91,7 +105,7 @@ impl Selection {
     /// Adds `more` to `progress`, but keeps only the entries that a search would read. A stream has no bound.
     pub(super) fn add(&self, progress: &mut Progress, more: Progress) {
         progress.add(more);
-        let kept = self.searched_entries() + 1;
+        let kept = searched_entries(self.filter.text.is_some() || !self.words.is_empty()) + 1;
         if progress.entries.len() > kept {
             progress.entries.select_nth_unstable(kept);
             progress.entries.truncate(kept);
@@ -122,20 +136,59 @@ impl Selection {
             start.path =
                 start.target.take().unwrap_or_else(|| format!("{}{}", start.api, start.path));
         }
-        if rest.needs_keys().is_none() {
-            found.calls.push(Listed { row, node: source.node, unsearched: None });
-            return Ok(false);
+        let is_only_word = self.words.len() == 1;
+        let words = Vec::from_iter(
+            self.words.iter().filter(|it| !words::is_in_row(it, &row, is_only_word)),
+        );
+        let needs_records = rest.needs_keys().is_some() || !words.is_empty();
+        let mut verdict = Verdict::Match;
+        if needs_records {
+            row.progress.entries.sort_unstable();
+            let mut records = Records::new(&row, source, commits, &self.is_stopped);
+            if rest.needs_keys().is_some() {
+                verdict = records.apply(&rest)?;
+            }
+            for word in words {
+                verdict =
+                    verdict.and(|| Ok(self.unless_download(records.find(word)?, word, &row)))?;
+            }
         }
-        let decided = search_records(&rest, &mut row, self.searched_entries(), source, commits)?;
-        if decided != Ok(false) {
-            found.calls.push(Listed { row, node: source.node, unsearched: decided.err() });
+        let list = |unsearched| found.calls.push(Listed { row, node: source.node, unsearched });
+        // [LOK-18]
+        match (verdict, self.unsearched) {
+            (Verdict::Miss, _) | (Verdict::Match, Unsearched::Only) => {}
+            (Verdict::Match, _) => list(None),
+            (Verdict::Unsearched(_), Unsearched::Counted) => found.skipped.unsearched += 1,
+            (Verdict::Unsearched(reason), _) => list(Some(reason)),
         }
-        Ok(true)
+        Ok(needs_records)
     }
 
-    /// Returns how many of a call's entries a search reads at most. Only text can be in a later one.
-    const fn searched_entries(&self) -> usize {
-        if self.filter.text.is_some() { SEARCHED_ENTRIES_MAX } else { 1 }
+    /// Returns the `verdict` on `word`, unless `row` is a look at a download that may have had what the word names.
+    /// A look has only its filters, and not its results.
+    fn unless_download(&self, verdict: Verdict, word: &str, row: &CallRow) -> Verdict {
+        let is_look =
+            self.tab.name() == binding::CONSOLE_API && row.entry_status() < Status::BAD_REQUEST;
+        let Some(start) = row.start.as_ref().filter(|_| is_look && verdict == Verdict::Miss) else {
+            return verdict;
+        };
+        let (path, query) = start.path.split_once('?').unwrap_or((&start.path, ""));
+        let has = |start: &str| query.split('&').any(|it| it.starts_with(start));
+        let names_user = has("user=") || has("caller=") || path.split('/').nth(2) == Some("my");
+        let is_download = path.ends_with("/proofs") || has("format=csv");
+        match is_download && (!names_user || words::id_digits(word).is_some()) {
+            true => Verdict::Unsearched(
+                "the journal does not record which calls a download had".to_owned(),
+            ),
+            false => verdict,
+        }
+    }
+}
+
+impl Found {
+    pub(super) fn add(&mut self, other: Self) {
+        self.calls.extend(other.calls);
+        self.skipped.add(other.skipped);
     }
 }
 
@@ -149,66 +202,6 @@ impl Skipped {
     pub(super) const fn add(&mut self, other: Self) {
         self.erased += other.erased;
         self.damaged += other.damaged;
+        self.unsearched += other.unsearched;
     }
 }
-
-impl Commits {
-    fn record(&mut self, source: &Source, index: u64) -> Result<&Record, ReadError> {
-        let offset = |(node, commit): &(Option<u32>, Arc<Commit>)| {
-            let offset = usize::try_from(index.checked_sub(commit.first)?).ok()?;
-            (*node == source.node && offset < commit.pieces.len()).then_some(offset)
-        };
-        if !self.0.iter().any(|it| offset(it).is_some()) {
-            let is_large = self.0.iter().map(|it| it.1.size()).sum::<usize>() > CACHED_BYTES;
-            self.0.truncate(if is_large { 0 } else { CACHED_COMMITS });
-            self.0.push_front((source.node, source.commit(index)?));
-        }
-        self.0.iter().find_map(|it| it.1.pieces.get(offset(it)?)).ok_or_else(not_found)
-    }
-}
-
-fn not_found() -> ReadError {
-    ReadError::Own(io::ErrorKind::NotFound.into())
-}
-
-/// Applies `filter` to the records of a call, as `cmtp audit search` does. The inner error is the reason
-/// that it can't decide.
-fn search_records(
-    filter: &Filter,
-    row: &mut CallRow,
-    entries_max: usize,
-    source: &Source,
-    commits: &mut Commits,
-) -> Result<Result<bool, String>, ReadError> {
-    row.progress.entries.sort_unstable();
-    let mut scan = Scan::new(filter, true);
-    let mut ended = None;
-    let mut left = Some(SEARCHED_MAX);
-    for &index in row.progress.entries.iter().take(entries_max) {
-        let record = commits.record(source, index)?;
-        left = left.and_then(|left| left.checked_sub(record.hidden.size()));
-        if left.is_none() && index != row.begin {
-            break;
-        }
-        ended = scan.push(index, record, || false);
-    }
-    let is_whole = ended.is_some() || left.is_some() && row.progress.entries.len() <= entries_max;
-    let request = ended.or_else(|| scan.finish().pop()).ok_or_else(not_found)?;
-    Ok(match filter.matches(&request) {
-        Some(true) => Ok(true),
-        Some(false) if is_whole || filter.text.is_none() => Ok(false),
-        Some(false) => Err(format!(
-            "the console searches only the first {} MiB or {SEARCHED_ENTRIES_MAX} entries of a call; use `cmtp audit search`",
-            SEARCHED_MAX >> 20
-        )),
-        // The search notices the erasure, and starts again.
-        None if request.content == Content::Forgotten => Ok(false),
-        None => Err(request.unsearched()),
-    })
-}
-
-/// All searches share one thread, which one call must not occupy for more than about a second.
-const SEARCHED_MAX: usize = 64 << 20;
-const SEARCHED_ENTRIES_MAX: usize = 16_384;
-const CACHED_COMMITS: usize = 3;
-const CACHED_BYTES: usize = 1 << 20;

@@ -26,7 +26,7 @@ impl Console {
         let entry = self.site.enter(viewer.party(), &viewer.user, 0, lapse, visit).await?;
         let current = self.node.latest()?;
         let config = &current.live.config;
-        let apis = Vec::from_iter(Tab::all(config).iter().filter_map(|tab| {
+        let apis = Vec::from_iter(Tab::all(&current).iter().filter_map(|tab| {
             let public = self.apis.iter().find(|it| Some(&it.name) == tab.api());
             describe(&current, &viewer, tab, public.and_then(|it| it.url.as_deref()))
         }));
@@ -54,24 +54,28 @@ fn describe(current: &Current, viewer: &Viewer, tab: &Tab, url: Option<&str>) ->
             let target = target_of(current, &format!("{base}/{view}"));
             target.and_then(|it| check_permit(current, viewer, &it)).is_ok()
         };
-        let views = Vec::from_iter(["calls", "usage", "proofs"].into_iter().filter(is_permitted));
-        views.contains(&"calls").then_some(views)
+        Vec::from_iter(["calls", "usage", "proofs"].into_iter().filter(is_permitted))
     };
     let all = viewer.is_staff().then(|| format!("/{tab}")).map(|base| (base, None));
     let own = viewer.own_calls_since(tab.name());
     let own = own.map(|since| (format!("/{tab}/my"), Some(since)));
     let names_users =
         current.live.config.apis_with_own_credentials().iter().any(|it| it.as_str() == tab.name());
-    all.into_iter().chain(own).find_map(|(base, since)| {
-        Some(json!({
+    let bases = Vec::from_iter(
+        all.into_iter().chain(own).map(|(base, since)| (views_at(&base), base, since)),
+    );
+    let with = |view: &str| bases.iter().find(|(views, ..)| views.contains(&view));
+    with("calls").or_else(|| with("usage")).map(|(views, base, since)| {
+        json!({
+            "removed": matches!(tab, Tab::Removed(_)),
             "name": tab.name(),
             "general": current.live.config.general_tabs().iter().any(|it| it == tab.name()),
             "url": url,
             "source": if names_users { Attribution::API } else { DoorUser::API_KEY },
-            "views": views_at(&base)?,
+            "views": views,
             "base": base,
             "own": since.is_some(),
             "since": since.filter(|it| *it > 0).map(value::time),
-        }))
+        })
     })
 }

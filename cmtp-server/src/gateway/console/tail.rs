@@ -7,8 +7,9 @@ use std::time::Instant;
 use cmtp_client::audit::summary::CallRow;
 
 use crate::gateway::console::cursor::Place;
+use crate::gateway::console::records::Commits;
 use crate::gateway::console::scan::Scan;
-use crate::gateway::console::selection::{Commits, Found, Selection};
+use crate::gateway::console::selection::{Found, Selection};
 use crate::gateway::console::source::{ReadError, Source};
 use crate::storage::summaries::Block;
 
@@ -71,7 +72,13 @@ impl Tail {
             self.ended.pop_if(|scan| scan.is_done());
         } else {
             for row in self.next_rows()? {
+                let counted = found.skipped;
+                let is_open = !row.has_ended();
                 self.selection.decide(row, &self.source, &mut commits, &mut found)?;
+                // It is counted when it ends.
+                if is_open {
+                    found.skipped = counted;
+                }
             }
         }
         self.stepped = Instant::now();

@@ -116,7 +116,7 @@ impl Tails {
         // [LOK-11] A node MUST NOT send a row that it has read before an erasure.
         let erasures = self.journal.erasures();
         if std::mem::replace(&mut self.erasures, erasures) == erasures {
-            found.calls.extend(own.calls);
+            found.add(own);
         } else {
             self.own = before;
         }
@@ -144,7 +144,7 @@ impl Tails {
         let mut found = Found::default();
         for (node, step) in steps {
             match self.unless_damaged(node, step)? {
-                Some(step) => found.calls.extend(step.calls),
+                Some(step) => found.add(step),
                 None => self.others.retain(|it| it.source.node != Some(node)),
             }
         }

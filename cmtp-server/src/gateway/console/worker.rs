@@ -1,9 +1,11 @@
 //! The threads on which searches run, at a low priority, so that they leave the cores to calls.
 //!
-//! All searches share one thread. A fleet's searches mostly wait for the storage, so they have a few of their own.
+//! A viewer has one job at a time, and all share a few threads, so one slow call delays no other viewer. A fleet's
+//! searches mostly wait for the storage, so they have threads of their own.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use std::{io, thread};
 
@@ -18,15 +20,36 @@ use crate::node::own_thread::on_own_thread;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Runs a short `job` that reads journals, in its user's turn.
+/// Sets its flag when it is dropped, if it still has one.
+struct StopOnDrop<'a>(Option<&'a AtomicBool>);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(is_stopped) = self.0 {
+            is_stopped.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Runs a short `job` that reads journals, in its user's turn. If the viewer leaves, the look's search stops.
 pub(super) async fn run<T: Send + 'static>(
     look: &Look,
     job: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Problem> {
-    static READERS: Semaphore = Semaphore::const_new(4);
-    if look.fleet.is_none() {
-        return run_locally(&look.entry, job).await;
-    }
+    let mut stop = StopOnDrop(Some(&look.selection.is_stopped));
+    let result = match look.fleet {
+        Some(_) => run_with_storage(look, job).await?,
+        None => run_locally(&look.entry, job).await?,
+    };
+    stop.0 = None;
+    Ok(result)
+}
+
+async fn run_with_storage<T: Send + 'static>(
+    look: &Look,
+    job: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Problem> {
+    static READERS: Semaphore = Semaphore::const_new(THREADS);
     let running = async {
         let turn = look.entry.account().take_turn().await?;
         let reader = READERS.acquire().await;
@@ -73,10 +96,14 @@ fn submit(job: Job) -> Result<(), Problem> {
         Some(queue) => queue,
         None => {
             let (sender, jobs) = mpsc::channel();
-            let thread =
-                thread::Builder::new().name("cmtpd-search".to_owned()).spawn(|| serve(jobs));
-            thread
-                .map_err(|error| Problem::unavailable(format!("can't start a search: {error}")))?;
+            for jobs in std::iter::repeat_n(Arc::new(Mutex::new(jobs)), THREADS) {
+                let thread = thread::Builder::new()
+                    .name("cmtpd-search".to_owned())
+                    .spawn(move || serve(&jobs));
+                thread.map_err(|error| {
+                    Problem::unavailable(format!("can't start a search: {error}"))
+                })?;
+            }
             queue.insert(sender)
         }
     };
@@ -85,9 +112,10 @@ fn submit(job: Job) -> Result<(), Problem> {
     Ok(())
 }
 
-fn serve(jobs: mpsc::Receiver<Job>) {
+fn serve(jobs: &Mutex<mpsc::Receiver<Job>>) {
     lower_priority();
-    for job in jobs {
+    loop {
+        let Ok(job) = jobs.lock().recv() else { return };
         // The panic hook has logged the cause.
         let _panicked = catch_unwind(AssertUnwindSafe(job));
     }
@@ -99,6 +127,7 @@ fn lower_priority() {
     let _optional = rustix::process::nice(NICENESS);
 }
 
+const THREADS: usize = 4;
 /// Less than the 30 s after which many clients give up.
 const STORAGE_TIME: Duration = Duration::from_secs(20);
 /// Beside one busy thread, it gets a tenth of a core.

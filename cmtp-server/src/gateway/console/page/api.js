@@ -17,7 +17,7 @@ import { make } from "./elements.js";
  * @property {string} [api] Set in a list of several APIs.
  */
 
-/** @typedef {{ name: string, general: boolean, url: string | null, source: string, base: string, views: string[], own: boolean, since: string | null }} Api */
+/** @typedef {{ name: string, general: boolean, url: string | null, source: string, base: string, views: string[], own: boolean, removed: boolean, since: string | null }} Api */
 /** @typedef {{ name: string, number: number, reason: string }} MissingNode */
 /** @typedef {{ user: string, node: string, apis: Api[], exports: string[] }} Session */
 
@@ -33,7 +33,7 @@ export class ApiError extends Error {
   }
 }
 
-/** A cookie would also go to the other ports and the subdomains of this host. This is for one origin and one tab. */
+/** A cookie would also go to the other ports and the subdomains of this host. This is for one origin, and ends with the tab. */
 export const credential = {
   get: () => sessionStorage.getItem("token"),
   /** @param {string} token */
@@ -68,13 +68,14 @@ export async function request(path, query = {}, { signal, method, accept = "*/*"
  * Saves a response as a file, once it is complete.
  * @param {string} path
  * @param {Record<string, string>} query
+ * @param {string} [name] By default, the name that the node gives.
  */
-export async function download(path, query) {
+export async function download(path, query, name) {
   const response = await request(path, query);
   const file = await response.blob().catch(() => {
     throw Error("the download broke off, so nothing was saved; try again");
   });
-  save(file, /filename="([^"]*)"/.exec(response.headers.get("content-disposition") ?? "")?.[1] ?? "download");
+  save(file, name ?? /filename="([^"]*)"/.exec(response.headers.get("content-disposition") ?? "")?.[1] ?? "download");
 }
 
 /**
@@ -82,7 +83,8 @@ export async function download(path, query) {
  * @param {string} name
  */
 export function save(file, name) {
-  const anchor = make("a", { href: URL.createObjectURL(file), download: name });
+  // Such a URL has this page's origin, so a browser must never show its content.
+  const anchor = make("a", { href: URL.createObjectURL(new Blob([file], { type: "application/octet-stream" })), download: name });
   anchor.click();
   setTimeout(() => URL.revokeObjectURL(anchor.href), 60_000);
 }

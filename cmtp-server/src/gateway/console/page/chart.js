@@ -1,8 +1,9 @@
 // The chart of calls and errors. A click on a bar selects its period.
 
 import { request } from "./api.js";
-import { count, day, link, make, message, minute, one, size } from "./elements.js";
+import { count, day, link, make, message, minute, one, sentence, size } from "./elements.js";
 import { suggestUsers } from "./filters.js";
+import { DAY, HOUR, RECENT, timeOf } from "./period.js";
 import { address, senderOf } from "./view.js";
 
 /** @import { Api } from "./api.js" */
@@ -24,8 +25,8 @@ export async function showChart(api, filters, signal, isPatient = false) {
   const since = filters.since || (filters.until ? "" : "24h");
   try {
     const response = await request(`${api.base}/usage`, { ...senderOf(filters), since, until: filters.until }, { signal: limited });
-    /** @type {{ usage: Usage[], complete: boolean }} */
-    const { usage, complete } = await response.json();
+    /** @type {{ usage: Usage[], complete: boolean, notes?: string[] }} */
+    const { usage, complete, notes = [] } = await response.json();
     suggestUsers(usage.map(it => it.user));
     const bars = barsOf(usage, timeOf(since), timeOf(filters.until) ?? Date.now());
     const total = (/** @type {(it: Usage) => number} */ value) => usage.reduce((sum, it) => sum + value(it), 0);
@@ -37,8 +38,9 @@ export async function showChart(api, filters, signal, isPatient = false) {
           figure("Calls", calls.toLocaleString("en"), "calls"),
           figure("Errors", errors.toLocaleString("en"), "errors", errors > 0 ? `${(100 * errors / calls).toFixed(1)}%` : ""),
           figure("Stored bodies", size(total(it => it.request_bytes + it.response_bytes)), "bytes")),
-        make("p", { className: "hint" }, `${(!filters.until && PERIODS.get(since)) || "Selected period"}${isPartial ? `, all calls${filters.user ? " of this user" : ""}, not only the matches` : ""}${complete ? "" : ". Some nodes may lack calls."}`)),
+        make("p", { className: "hint" }, `${(!filters.until && RECENT.get(since)) || "Selected period"}${isPartial ? `, all calls${filters.user ? " of this user" : ""}, not only the matches` : ""}${complete ? "" : ". Some nodes may lack calls."}`)),
       plot(bars),
+      make("p", { className: "hint notes" }, notes.map(sentence).join(" ")),
     );
     return calls;
   } catch (error) {
@@ -125,20 +127,11 @@ function svg(tag, attributes, ...children) {
   return element;
 }
 
-/** Reads a time such as `24h` or `2026-03-01T10:00`, which is in UTC. @param {string} text */
-function timeOf(text) {
-  const [, amount, unit] = /^(\d+)([hd])$/.exec(text) ?? [];
-  return (amount ? Date.now() - Number(amount) * (unit === "h" ? HOUR : DAY) : Date.parse(/T[\d:.]+$/.test(text) ? `${text}Z` : text)) || undefined;
-}
-
 /** @param {number} time */
 function typed(time) {
   return new Date(time).toISOString().slice(0, 16);
 }
 
-const PERIODS = new Map([["1h", "Last hour"], ["24h", "Last 24 hours"], ["7d", "Last 7 days"], ["30d", "Last 30 days"]]);
-const HOUR = 3_600_000;
-const DAY = 24 * HOUR;
 const BARS_MIN = 7;
 const BARS_MAX = 92;
 const PATIENCE = 20_000;

@@ -1,12 +1,21 @@
-// One call with its evidence, as the node renders it for a link to its proof.
+// One call with its evidence, as the node renders it.
 
 import { ApiError, download, request, save } from "./api.js";
 import { isAbort, make, message, one, whileBusy } from "./elements.js";
-import { UNKNOWN } from "./row.js";
 import { address } from "./view.js";
 
 /** @import { Api } from "./api.js" */
 /** @import { View } from "./view.js" */
+/**
+ * @typedef {object} Detail
+ * @property {string | null} article
+ * @property {string} matches
+ * @property {string[]} words
+ * @property {boolean} is_open
+ * @property {string | null} [fault]
+ * @property {string} [note]
+ * @property {{ name: string, base64: string } | null} [file] The proof whose hash the article shows.
+ */
 
 /**
  * @param {Api} api
@@ -14,7 +23,7 @@ import { address } from "./view.js";
  * @param {string[]} formats The exports that the node can make.
  * @param {AbortSignal} signal
  */
-export async function showCall(api, { call, of: user }, formats, signal) {
+export async function showCall(api, { call, of: user, filters }, formats, signal) {
   const path = `${api.base}/proofs/${encodeURIComponent(call)}`;
   const button = (/** @type {string} */ label, /** @type {Record<string, string>} */ query, className = "button") => {
     const element = make("button", { type: "button", className }, label);
@@ -24,39 +33,86 @@ export async function showCall(api, { call, of: user }, formats, signal) {
   const show = (/** @type {Node} */ content, /** @type {Node[]} */ ...actions) => {
     one("#call").replaceChildren(make("div", { className: "actions" }, make("a", { href: address({}), className: "back" }, "All calls"), ...actions), content);
     one("#call").scrollTop = 0;
+    for (const body of one("#call").querySelectorAll(".body > :is(pre, .fields)")) {
+      const mark = body.querySelector("mark");
+      if (mark) body.scrollTop = mark.getBoundingClientRect().top - body.getBoundingClientRect().top - body.clientHeight / 2;
+    }
   };
-  const absent = (/** @type {(Node | string)[]} */ ...content) => make("p", { className: "absent" }, ...content);
-  const proof = button("Download the proof", {}, "button primary");
+  const absent = (/** @type {string} */ text) => make("p", { className: "absent" }, text);
+  const sealedPart = button("Download the sealed part", { partial: "true" });
   if (!api.views.includes("proofs")) return show(absent("You may list calls, but not read their content."));
   show(absent("Loading…"));
   try {
-    const response = await request(path, { user }, { signal, accept: "text/html" });
+    const response = await request(path, { user, format: "page", search: filters.text }, { signal });
+    /** @type {Detail} */
+    const detail = await response.json();
+    const article = articleOf(detail, api, response.headers.get("cmtp-trace"));
+    if (detail.is_open) return show(article, sealedPart);
+    for (const body of ["request", "response"]) {
+      const card = article.querySelector(`.${body}:has(.body)`);
+      card?.querySelector("h2")?.after(button("Save body", { body }, "link save"));
+      for (const part of card?.querySelectorAll("[data-part]") ?? []) {
+        part.querySelector("figcaption")?.prepend(button("Save", { body, part: part.getAttribute("data-part") ?? "" }, "link save"));
+      }
+    }
+    const proof = button("Download the proof", {}, "button primary");
+    const { file } = detail;
+    if (file) proof.onclick = () => save(new Blob([Uint8Array.from(atob(file.base64), it => it.charCodeAt(0))]), file.name);
     const exports = make("details", { className: "menu" }, make("summary", { className: "button" }, "Export"),
       make("div", {}, ...EXPORTS.filter(([, format]) => formats.includes(format)).map(([label, format]) => button(label, { format }, "link"))));
-    const id = response.headers.get("cmtp-trace");
-    const trace = id ? [make("a", { href: `#/trace:${id}`, className: "trace" }, "Calls of this trace")] : [];
-    if (!response.headers.get("content-type")?.startsWith("text/html")) {
-      response.body?.cancel();
-      return show(absent("The node can't show this call, usually because it exceeds 1 MiB. Download it, and check it with cmtp verify. ", ...trace), exports, proof);
-    }
-    const page = await response.text();
-    // The node has escaped all content, and the page's policy allows no inline script.
-    const article = make("article", { innerHTML: page.slice(page.indexOf("<article>") + "<article>".length, page.lastIndexOf("</article>")) });
-    article.querySelector("h1")?.setAttribute("aria-level", "2");
-    if (id) article.querySelector(".meta")?.append(make("div", {}, make("dt", {}, "Related"), make("dd", {}, ...trace)));
-    // Callers of the protocol look for the layers first, and those of an HTTP API for the bodies.
-    if (!api.general) article.querySelector(".columns")?.before(...article.querySelectorAll(".timeline"));
-    if (page.includes('<aside class="banner bad">')) article.prepend(make("p", { className: "note bad" }, "Not proved: the steps break the protocol's rules."));
-    if (one("#calls ol").querySelector("[aria-current] .unknown")) article.prepend(make("p", { className: "note open" }, UNKNOWN));
-    // The page shows the hash of this file. A later download may have a newer checkpoint.
-    const [, name, file] = /download="([^"]*)" href="data:[^,]*,([^"]*)"/.exec(page) ?? [];
-    if (file) proof.onclick = () => save(new Blob([Uint8Array.from(atob(file), it => it.charCodeAt(0))]), name);
     show(article, exports, proof);
   } catch (error) {
     if (isAbort(error)) return;
-    const isOpen = error instanceof ApiError && error.status === 409;
-    if (isOpen) show(absent("This call has not ended, so its proof is not complete."), button("Download the sealed part", { partial: "true" }));
+    if (error instanceof ApiError && error.status === 409) show(absent("This call has not ended, so its proof is not complete."), sealedPart);
     else show(absent(message(error)));
+  }
+}
+
+/**
+ * @param {Detail} detail
+ * @param {Api} api
+ * @param {string | null} trace
+ */
+function articleOf(detail, api, trace) {
+  // The node has escaped all content, and the page's policy allows no inline script.
+  const article = make("article", { innerHTML: detail.article ?? "" });
+  article.querySelector("h1")?.setAttribute("aria-level", "2");
+  markWords(article, detail.words);
+  if (trace) {
+    const related = make("div", {}, make("dt", {}, "Related"), make("dd", {}, make("a", { href: `#/trace:${trace}`, className: "trace" }, "Calls of this trace")));
+    (article.querySelector(".meta") ?? article.querySelector("header")?.appendChild(make("dl", { className: "meta" })))?.append(related);
+  }
+  article.querySelector(".columns")?.insertAdjacentHTML("beforebegin", detail.matches);
+  // An excerpt is needless if the body shows the same match. A conversation is too long to look through.
+  for (const excerpt of article.querySelectorAll(".matches [data-body]")) {
+    const word = excerpt.querySelector("mark")?.textContent?.toLowerCase();
+    const marks = [...article.querySelectorAll(`.${excerpt.getAttribute("data-body")} .body mark:not(details *)`)];
+    if (marks.some(it => it.textContent?.toLowerCase() === word)) excerpt.remove();
+  }
+  article.querySelector(".matches:not(:has(mark))")?.remove();
+  // Callers of the protocol look for the layers first, and those of an HTTP API for the bodies.
+  if (!api.general) article.querySelector(".columns")?.before(...article.querySelectorAll(".timeline"));
+  if (detail.note) article.prepend(make("p", { className: "note open" }, detail.note));
+  if (detail.fault) article.prepend(make("p", { className: "note bad" }, detail.fault));
+  return article;
+}
+
+/**
+ * Marks the words of the search in the path, the headers and the bodies.
+ * @param {HTMLElement} article
+ * @param {string[]} words
+ */
+function markWords(article, words) {
+  if (words.length === 0) return;
+  const pattern = new RegExp(`(${words.toSorted((left, right) => right.length - left.length).map(it => it.replace(/[\\^$.*+?()[\]{}|/]/g, "\\$&")).join("|")})`, "iu");
+  const texts = [...article.querySelectorAll("h1 bdi, :is(.request, .response, .conversation) :is(code, code *, dt, dd)")]
+    .flatMap(element => [...element.childNodes].filter(it => it instanceof Text));
+  let left = MARKS_MAX;
+  for (const text of texts) {
+    const pieces = text.data.split(pattern);
+    left -= pieces.length >> 1;
+    if (left < 0) return;
+    if (pieces.length > 1) text.replaceWith(...pieces.map((piece, at) => (at % 2 ? make("mark", {}, piece) : piece)));
   }
 }
 
@@ -75,6 +131,7 @@ async function downloadFromSigner(path, query) {
   }
 }
 
+const MARKS_MAX = 2000;
 const ATTEMPTS = 12;
 const EXPORTS = [
   ["For a court (ASiC-E)", "asice"],

@@ -17,6 +17,22 @@ export function one(selector) {
   return /** @type {HTMLElement} */ (document.querySelector(selector));
 }
 
+/** Returns a field of the filters. @param {string} name */
+export function field(name) {
+  return /** @type {HTMLInputElement} */ (one(`#filters [name="${name}"]`));
+}
+
+/**
+ * Sets a field of the filters. A list gets an option for a value from a shared address.
+ * @param {string} name
+ * @param {string} value
+ */
+export function setField(name, value) {
+  // Setting the same value would move the caret.
+  if (field(name).value !== value || field(name).validity.badInput) field(name).value = value;
+  if (field(name).matches("select") && field(name).value !== value) field(name).append(make("option", { value, selected: true }, value));
+}
+
 /**
  * @param {string} label
  * @param {() => void} onclick
@@ -57,6 +73,11 @@ export function isAbort(error) {
 export function message(error) {
   const text = error instanceof Error ? error.message : String(error);
   return text.replace(/^[a-z](?![a-z-]*:)/, letter => letter.toUpperCase()).replace(/(?<![.…])$/, ".");
+}
+
+/** Turns a clause of the node into a sentence. @param {string} clause */
+export function sentence(clause) {
+  return `${clause[0].toUpperCase()}${clause.slice(1)}.`;
 }
 
 /**

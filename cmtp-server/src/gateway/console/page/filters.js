@@ -1,57 +1,85 @@
-// The search box and the filters, which read and change the address.
+// The search box and the filters. Only `readFilters` reads them, and every action calls that through `commit`.
 
-import { make, one } from "./elements.js";
+import { field, make, message, one, setField } from "./elements.js";
+import { fillPeriod, readPeriod, showDates } from "./period.js";
 import { nameOf } from "./row.js";
-import { OTHER, currentTrace, currentView, go, hasFilters, isLooks } from "./view.js";
+import { NO_FILTERS, OTHER, address, areSame, currentTrace, currentView, hasFilters, isLooks } from "./view.js";
 
 /** @import { Api } from "./api.js" */
 /** @import { Filters } from "./view.js" */
 
-const form = /** @type {HTMLFormElement} */ (one("#filters"));
+const form = one("#filters");
 /** @type {string[]} */
 let users = [];
-let canSearchText = false;
-/** The first part of most users' ids. */
-let source = "";
+/** The tab that the form is for, and the names of the APIs in it. @type {{ api: Api, names: string[] } | undefined} */
+let tab;
+/** Whether the last input came from the keyboard. */
+let isTyping = false;
+/** The reason that the form selects nothing, if it was invalid when it was last committed. */
+export let fault = "";
 
 form.onsubmit = (/** @type {Event} */ event) => {
   event.preventDefault();
-  apply();
+  commit();
 };
-form.onchange = (/** @type {Event} */ event) => {
-  const isCustom = event.target === field("period") && field("period").value === "custom";
-  if (isCustom) showCustom(true);
+form.onkeydown = () => void (isTyping = true);
+form.onpointerdown = () => void (isTyping = false);
+form.onchange = (/** @type {Event} */ { target }) => {
+  showDates();
   // A date changes with each digit, and the journal records each search.
-  else if (!isDate(event.target) && event.target !== field("text")) apply();
+  if (!(isTyping && /** @type {Element} */ (target).closest(".custom"))) commit();
 };
-form.addEventListener("focusout", event => isDate(event.target) && apply());
-field("text").oninput = () => field("text").value || apply();
-one("#clear").onclick = () => (location.hash = `#/${currentView().api}`);
+// A date and its time are one value.
+form.addEventListener("focusout", ({ target, relatedTarget }) => {
+  if (!/** @type {Element} */ (target).closest(".custom")?.contains(/** @type {Node | null} */ (relatedTarget))) commit();
+});
+field("text").oninput = () => field("text").value || commit();
+one("#clear").onclick = () => {
+  fill(NO_FILTERS);
+  commit();
+};
 one("#toggle").onclick = () => (one("#toggle").ariaExpanded = String(form.classList.toggle("expanded")));
 
 /**
+ * Sets the form from the address. The address then gets the filters as the form shows them, so that none is hidden.
  * @param {Api} api
- * @param {Filters} filters
+ * @param {Api[]} listed
  */
-export function showFilters(api, filters) {
-  canSearchText = api.views.includes("proofs");
-  source = api.source;
-  field("text").placeholder = isLooks(api.name) ? "Customer, call ID or text" : canSearchText ? "Text, ID or proof link" : "ID or proof link";
+export function showFilters(api, listed) {
+  tab = { api, names: listed.map(it => it.name) };
+  field("text").placeholder = isLooks(api.name) ? "Customer, call ID or text" : canSearchText() ? "Words, ID or proof link" : "ID or proof link";
   for (const label of document.querySelectorAll(".who")) label.textContent = isLooks(api.name) ? "Viewer" : api.general ? "User" : "Caller";
   one("#where").textContent = api.name === OTHER ? "Target" : "Path";
-  field("text").value = filters.id || filters.text;
-  for (const name of /** @type {const} */ (["user", "status", "method", "path"])) set(name, filters[name]);
-  const isCustom = Boolean(filters.until) || /^\d{4}-/.test(filters.since);
-  set("period", isCustom ? "custom" : filters.since);
-  for (const name of /** @type {const} */ (["since", "until"])) field(name).value = isCustom ? withTime(filters[name]) : "";
-  showCustom(isCustom);
-  /** @type {HTMLElement} */ (field("user").parentElement).hidden = api.own;
-  /** @type {HTMLElement} */ (field("method").parentElement).hidden = api.name === OTHER;
+  const canList = api.views.includes("calls");
   // A trace has both paths and targets.
-  /** @type {HTMLElement} */ (field("path").parentElement).hidden = Boolean(currentTrace());
-  one("#clear").hidden = !hasFilters(filters);
-  const active = [filters.since || filters.until, filters.user, filters.status, filters.method, filters.path].filter(Boolean).length;
-  one("#toggle").textContent = active > 0 ? `Filters (${active})` : "Filters";
+  const isShown = { text: canList, user: !api.own, status: canList, method: canList && api.name !== OTHER, path: canList && !currentTrace() };
+  for (const [name, shown] of Object.entries(isShown)) boxOf(name).hidden = !shown;
+  const { filters, call, of, to } = currentView();
+  fill(filters);
+  const read = validate();
+  if (read) history.replaceState(null, "", address({ ...read, call, of, to }));
+}
+
+/**
+ * Makes the form's filters those of the address, and dispatches the event `commit`.
+ * @returns {Filters | undefined} The filters, unless the form is invalid.
+ */
+export function commit() {
+  if (!tab || one("#console").hidden) return;
+  const filters = validate();
+  if (filters && !areSame(filters, currentView().filters)) history.pushState(null, "", address(filters));
+  dispatchEvent(new Event("commit"));
+  return filters;
+}
+
+/**
+ * Returns the filters that the form shows now.
+ * @returns {Filters}
+ * @throws If a field is invalid.
+ */
+export function readFilters() {
+  const value = (/** @type {string} */ name) => (boxOf(name).hidden ? "" : field(name).value.trim());
+  return { ...readSearch(value("text")), user: fullUser(value("user")), ...readPeriod(), status: value("status"), method: value("method"), path: readPath(value("path")) };
 }
 
 /** Suggests these users too. @param {(string | null)[]} seen */
@@ -62,65 +90,77 @@ export function suggestUsers(seen) {
   one("#users").replaceChildren(...users.map(value => make("option", { value })));
 }
 
-function apply() {
-  const period = field("period").value;
-  const [since, until] = period === "custom" ? [field("since").value, field("until").value] : [period, ""];
-  const { status, method, path } = Object.fromEntries(["status", "method", "path"].map(name => [name, field(name).value.trim()]));
-  go({ ...search(field("text").value.trim()), user: fullUser(field("user").value.trim()), since, until, status, method, path });
+/** Reads the form, and shows each value as it was understood. */
+function validate() {
+  one("#clear").hidden = false;
+  try {
+    const filters = readFilters();
+    fault = "";
+    fillTexts(filters);
+    one("#clear").hidden = !hasFilters(filters);
+    const active = [filters.since || filters.until, filters.user, filters.status, filters.method, filters.path].filter(Boolean).length;
+    one("#toggle").textContent = active > 0 ? `Filters (${active})` : "Filters";
+    return filters;
+  } catch (error) {
+    fault = message(error);
+  }
 }
 
-/** Tells an ID from other text. Only the ID of a link is kept, because the rest is a secret. @param {string} typed */
-function search(typed) {
-  const { id, text } = currentView().filters;
-  if (typed === (id || text)) return { id, text };
-  const [, ...parts] = ID_FORMS.map(form => form.exec(typed)).find(Boolean) ?? [];
-  const digits = parts.join("");
-  if (!digits) return canSearchText ? { id: "", text: typed } : { id: typed, text: "" };
-  // A look has the ID of the call that it opened in its path, with hyphens.
-  return isLooks(currentView().api) && canSearchText ? { id: "", text: digits.slice(-12) } : { id: digits, text: "" };
+/** @param {Filters} filters */
+function fill(filters) {
+  fillTexts(filters);
+  fillPeriod(filters);
+  setField("status", filters.status);
+  setField("method", filters.method);
+}
+
+/** @param {Filters} filters */
+function fillTexts({ id, text, user, path }) {
+  for (const [name, value] of Object.entries({ text: id || text, user, path })) if (field(name).value.trim() !== value) setField(name, value);
+}
+
+/** The node matches words against both the ID and the content. Only some text can be nothing but an ID. @param {string} typed */
+function readSearch(typed) {
+  if (!canSearchText() && !ID_FORMS.some(form => form.test(typed))) return { id: typed, text: "" };
+  const digits = ID_FORMS.map(form => form.exec(typed)?.[1]).find(Boolean)?.replaceAll("-", "");
+  // A look has the ID of the call that it asked for in its path, with hyphens.
+  if (digits && isLooks(currentView().api) && canSearchText()) return { id: "", text: digits.slice(-12) };
+  if (digits || typed === currentView().filters.id) return { id: digits ?? typed, text: "" };
+  // The rest of a link is a secret, which must not reach the browser's history.
+  return { id: "", text: typed.replace(/\S*\/\.cmtp\/([0-9a-f]{32})\S*/gi, "$1") };
 }
 
 /** Completes a name such as `acme` with its source. @param {string} typed */
 function fullUser(typed) {
   if (!typed || typed === "anonymous" || typed.includes("/") || typed.startsWith("did:")) return typed;
   const named = users.filter(user => nameOf(user).toLowerCase().endsWith(`/${typed.toLowerCase()}`));
-  return named.length === 1 ? named[0] : `${source}/${typed}`;
+  return named.length === 1 ? named[0] : `${tab?.api.source}/${typed}`;
 }
 
-/**
- * Sets a field. A list gets an option for a value from a shared address.
- * @param {string} name
- * @param {string} value
- */
-function set(name, value) {
-  field(name).value = value;
-  if (field(name).value !== value) field(name).append(make("option", { selected: true }, value));
+/** Reads a path as a page or an API's manual shows it. @param {string} typed */
+function readPath(typed) {
+  if (!typed || currentView().api === OTHER) return typed;
+  const segments = typed.replace(/^[A-Z]+\s+/, "").replace(/^https?:\/\/[^/]*\/?/i, "/").split("/");
+  if (segments.length > 1 && tab?.names.includes(segments[0])) segments[0] = "";
+  const path = segments.map(it => (/^\{.*\}$/.test(it) ? "*" : it));
+  if (typed.includes("?")) throw Error("Path takes no query. Remove it, or paste the path with its query into the search box");
+  if (path.some(it => it.includes("*") && !/^\*\*?$/.test(it))) throw Error("In Path, * matches one whole segment, as in /v1/orders/*/refunds. For a part of a segment, use the search box");
+  return (path[0] ? ["", ...path] : path).join("/");
 }
 
-/** @param {string} time */
-function withTime(time) {
-  return time.length === "2026-03-01".length ? `${time}T00:00` : time.slice(0, "2026-03-01T00:00".length);
+function canSearchText() {
+  return Boolean(tab?.api.views.includes("proofs"));
 }
 
-/** @param {boolean} isShown */
-function showCustom(isShown) {
-  for (const label of form.querySelectorAll(".custom")) /** @type {HTMLElement} */ (label).hidden = !isShown;
+/** Returns the element that hides a field. @param {string} name */
+function boxOf(name) {
+  return field(name).closest("label") ?? field(name);
 }
 
-/** @param {EventTarget | null} target */
-function isDate(target) {
-  return target === field("since") || target === field("until");
-}
-
-/** @param {string} name */
-function field(name) {
-  return /** @type {HTMLInputElement} */ (form.elements.namedItem(name));
-}
-
-/** A proof link, a UUID of version 7 or the name of its file, and an ID as the pages shorten it. */
+/** A proof link, the name of a proof's file, and an ID as the pages shorten it. */
 const ID_FORMS = [
-  /\/\.cmtp\/([0-9a-f]{32})/i,
-  /^([0-9a-f]{8})-?([0-9a-f]{4})-?(7[0-9a-f]{3})-?([0-9a-f]{4})-?([0-9a-f]{12})(?:(?:\.\d+)?\.cmtp)?$/i,
+  /^\S*\/\.cmtp\/([0-9a-f]{32})\S*$/i,
+  /^([0-9a-f]{8}(?:-?[0-9a-f]{4}){3}-?[0-9a-f]{12})(?:\.\d+)*\.(?:cmtp|\d+)$/i,
   /^[0-9a-f]{8}…([0-9a-f]{8})$/i,
 ];
 const SUGGESTIONS_MAX = 2000;

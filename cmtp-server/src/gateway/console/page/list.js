@@ -1,34 +1,29 @@
-// The list of calls: its pages, its live updates, and its notes on what was not searched.
+// The list of calls: its pages, and its live updates.
 
 import { ApiError, lines, request } from "./api.js";
-import { count, day, isAbort, link, make, message, moment, one } from "./elements.js";
+import { count, day, link, make, message, moment, one } from "./elements.js";
 import { suggestUsers } from "./filters.js";
+import { foldPages } from "./looks.js";
+import { Notes } from "./notes.js";
 import { Pages } from "./pages.js";
+import { timeOf } from "./period.js";
 import { precedes, row } from "./row.js";
-import { OTHER, currentTrace, currentView, go, hasFilters, queryOf } from "./view.js";
+import { OTHER, currentTrace, currentView, hasFilters, isLooks, queryOf } from "./view.js";
 
 /** @import { Api, Call, MissingNode } from "./api.js" */
 /** @import { Filters } from "./view.js" */
+
+/** Whether a mouse or a pen is over the list. A finger leaves no pointer behind. */
+let isPointedAt = false;
+one("#calls .list").onpointerenter = ({ pointerType }) => void (isPointedAt = pointerType !== "touch");
+one("#calls .list").onpointerleave = () => void (isPointedAt = false);
 
 /** The calls for one set of filters, until `signal`. */
 export class List {
   /** @type {Map<string, Call>} */
   calls = new Map();
-  /** @type {Map<string, Call>} */
-  unsearched = new Map();
   /** New calls that wait while the user reads older ones. @type {Map<string, Call>} */
   waiting = new Map();
-  erased = 0;
-  damaged = 0;
-  expiredBefore = "";
-  /** Clauses on calls that no search can find. @type {string[]} */
-  notes = [];
-  /** The nodes of a fleet whose calls may be missing. @type {Map<number, MissingNode>} */
-  missing = new Map();
-  /** The number of new calls that the list lacks. */
-  omitted = 0;
-  /** The numbers that the notes show. */
-  noted = "";
 
   /**
    * @param {Api[]} apis
@@ -40,47 +35,60 @@ export class List {
     this.api = apis[0];
     this.pages = new Pages(apis);
     this.filters = filters;
+    this.query = { ...queryOf(filters), unsearched: "count" };
     this.signal = signal;
     this.onCall = onCall;
-    one("#calls ol").replaceChildren();
+    clearList();
+    this.notes = new Notes(apis, filters, signal);
     one("#waiting").onclick = () => {
       scrollTo(0, 0);
       this.release();
     };
-    addEventListener("scroll", () => isReading() || this.release(), { signal });
-    this.showNotes();
-    this.showWaiting();
-    showLive("");
+    const releaseIfIdle = () => isReading() || this.release();
+    addEventListener("scroll", releaseIfIdle, { signal });
+    one("#calls .list").addEventListener("pointerleave", releaseIfIdle, { signal });
   }
 
-  /** Loads older calls, until it has a page of them or has searched for a while. */
+  /** Searches older calls, until it has a page of matches or the user stops it. */
   async loadMore() {
-    const wanted = this.calls.size + PAGE;
+    const wanted = shownItems().length + PAGE;
     const isId = this.filters.id.replaceAll("-", "").length === 32;
-    const isEnough = () => this.calls.size >= wanted || this.unsearched.size >= ROWS_MAX || (isId && this.calls.size > 0);
-    let reached = "";
-    showEnd("Searching…");
+    const reached = () => (this.pages.reached ? `Searched back to ${moment(this.pages.reached)}` : "");
+    const stop = new AbortController();
+    const progress = make("span", {}, "Searching…");
+    showEnd(link("Stop", () => stop.abort()), progress);
     try {
-      const pagesMax = PAGES_AT_ONCE * this.pages.sources.length;
-      for (let pages = 0; pages === 0 || (pages < pagesMax && !this.pages.isDone && !isEnough()); pages++) {
-        const page = await this.pages.next({ ...queryOf(this.filters), limit: String(PAGE) }, this.signal);
-        if (page.live !== undefined && !(Date.parse(`${this.filters.until}Z`) < Date.now())) this.follow(page.live);
-        this.erased = this.pages.count("erased");
-        this.damaged = this.pages.count("damaged");
-        this.expiredBefore = page.expired_before ?? "";
-        this.notes = page.notes ?? [];
-        for (const node of page.missing_nodes ?? []) this.missing.set(node.number, node);
-        this.add(page.calls, page.unsearched);
-        reached = this.pages.reached ? `Searched back to ${moment(this.pages.reached)}` : "";
-        showEnd(`${reached}…`);
-      }
+      do {
+        await this.loadPage(AbortSignal.any([this.signal, stop.signal]));
+        progress.textContent = `${reached() || "Searching"}…`;
+      } while (!this.pages.isDone && shownItems().length < wanted && !(isId && this.calls.size > 0));
     } catch (error) {
-      if (isAbort(error)) return;
+      if (this.signal.aborted) return;
+      if (stop.signal.aborted) return showEnd(link("Continue", () => this.loadMore()), `Stopped, so older calls may match too. ${reached()}${reached() && "."}`);
       const retry = error instanceof ApiError && error.status === 410 ? () => location.reload() : () => this.loadMore();
       return showEnd(make("span", { className: "failure" }, message(error)), link("Try again", retry));
     }
     if (this.pages.isDone) this.showTotal();
-    else showEnd(`${reached}.`, link("Show older calls", () => this.loadMore()));
+    else showEnd(`${reached()}.`, link("Show older calls", () => this.loadMore()));
+    // A download is the likeliest way in which someone got a customer's calls.
+    if (isLooks(this.api.name) && this.notes.unsearched > 0) one("#unsearched").setAttribute("open", "");
+  }
+
+  /** @param {AbortSignal} signal */
+  async loadPage(signal) {
+    const { notes, pages } = this;
+    const counted = pages.unsearched;
+    const page = await pages.next({ ...this.query, limit: String(PAGE) }, signal);
+    this.signal.throwIfAborted();
+    if (page.live !== undefined && !this.api.removed && (timeOf(this.filters.until) ?? Infinity) > Date.now()) this.follow(page.live);
+    notes.unsearched += pages.unsearched - counted;
+    notes.erased = pages.count("erased");
+    notes.damaged = pages.count("damaged");
+    notes.expiredBefore = page.expired_before ?? "";
+    notes.clauses = page.notes ?? [];
+    for (const node of page.missing_nodes ?? []) notes.missing.set(node.number, node);
+    this.add(page.calls);
+    notes.show();
   }
 
   /**
@@ -88,48 +96,59 @@ export class List {
    * @param {string} cursor
    */
   async follow(cursor) {
+    const onVisibility = (/** @type {() => void} */ listener, /** @type {AbortSignal} */ signal) => document.addEventListener("visibilitychange", listener, { once: true, signal });
     while (!this.signal.aborted) {
-      // The journal must not say that somebody watched a hidden tab.
-      if (document.hidden) await new Promise(resolve => document.addEventListener("visibilitychange", resolve, { once: true }));
+      // The journal must not say that somebody watched a hidden tab, and a browser has only six connections for all tabs.
+      if (document.hidden) await new Promise(resolve => onVisibility(() => resolve(undefined), this.signal));
+      const stream = new AbortController();
+      onVisibility(() => stream.abort(), stream.signal);
       try {
-        const query = { ...queryOf(this.filters), live: "true", cursor };
-        const response = await request(`${this.api.base}/calls`, query, { signal: this.signal });
+        const response = await request(`${this.api.base}/calls`, { ...this.query, live: "true", cursor }, { signal: AbortSignal.any([this.signal, stream.signal]) });
         showLive("Live");
         for await (const batch of lines(response)) {
+          this.signal.throwIfAborted();
           cursor = batch.findLast(line => line.cursor)?.cursor ?? cursor;
           this.receive(batch);
         }
       } catch (error) {
         if (this.signal.aborted) return;
+        if (stream.signal.aborted) continue;
         if (error instanceof ApiError && error.status < 500 && error.status !== 429) return showLive(`Not live. ${message(error)}`);
         showLive("Reconnecting…");
+      } finally {
+        stream.abort();
       }
       await new Promise(resolve => setTimeout(resolve, RECONNECT_AFTER));
     }
   }
 
-  /** @param {{ call?: Call, unsearched?: Call, omitted?: number, missing_nodes?: MissingNode[] }[]} batch */
+  /** @param {{ call?: Call, omitted?: number, unsearched_count?: number, missing_nodes?: MissingNode[] }[]} batch */
   receive(batch) {
+    const { notes } = this;
     const calls = batch.flatMap(line => line.call ?? []);
     for (const call of calls.filter(call => !this.calls.has(call.name))) {
       if (this.calls.size + this.waiting.size < ROWS_MAX || this.waiting.has(call.name)) this.waiting.set(call.name, call);
-      else this.omitted++;
+      else notes.omitted++;
     }
-    for (const line of batch) this.omitted += line.omitted ?? 0;
+    for (const line of batch) {
+      notes.omitted += line.omitted ?? 0;
+      notes.unsearched += line.unsearched_count ?? 0;
+    }
     const missing = batch.findLast(line => line.missing_nodes)?.missing_nodes;
     // The calls of a node that has recovered arrive live.
-    for (const node of missing ? this.missing.values() : []) if (["silent", "trouble"].includes(node.reason)) this.missing.delete(node.number);
-    for (const node of missing ?? []) this.missing.set(node.number, node);
-    const unsearched = this.unsearched.size < ROWS_MAX ? batch.flatMap(line => line.unsearched ?? []) : [];
-    this.add(calls.filter(call => this.calls.has(call.name)), unsearched);
+    for (const node of missing ? notes.missing.values() : []) if (["silent", "trouble"].includes(node.reason)) notes.missing.delete(node.number);
+    for (const node of missing ?? []) notes.missing.set(node.number, node);
+    this.add(calls.filter(call => this.calls.has(call.name)));
     if (isReading()) this.showWaiting();
     else this.release();
     if (calls.length > 0) this.onCall();
   }
 
+  /** Shows the new calls and notes, which move the rows. */
   release() {
+    this.notes.show();
     if (this.waiting.size === 0) return;
-    this.add([...this.waiting.values()], [], "new");
+    this.add([...this.waiting.values()], "new");
     this.waiting.clear();
     this.showWaiting();
     if (this.pages.isDone) this.showTotal();
@@ -138,9 +157,9 @@ export class List {
   /**
    * Inserts or updates rows, and leaves the others alone, so that the focus stays.
    * @param {Call[]} calls
-   * @param {Call[]} unsearched
    */
-  add(calls, unsearched, className = "") {
+  add(calls, className = "") {
+    if (calls.length === 0) return;
     const list = one("#calls ol");
     for (const call of calls) {
       const item = Object.assign(row(call), { className });
@@ -151,9 +170,9 @@ export class List {
       if (hadFocus) item.querySelector("a")?.focus();
       this.calls.set(call.name, call);
     }
-    for (const call of unsearched) this.unsearched.set(call.name, call);
+    if (isLooks(this.api.name)) foldPages(items().map(item => ({ item, call: /** @type {Call} */ (this.calls.get(item.dataset.name ?? "")) })));
     let previous = "";
-    for (const item of calls.length > 0 ? items() : []) {
+    for (const item of shownItems()) {
       const { time = "" } = item.dataset;
       if (time.slice(0, 10) === previous) delete item.dataset.day;
       else item.dataset.day = day(time);
@@ -161,7 +180,6 @@ export class List {
     }
     suggestUsers(calls.map(call => call.user ?? call.caller));
     markCurrent();
-    this.showNotes();
   }
 
   showWaiting() {
@@ -169,10 +187,14 @@ export class List {
   }
 
   showTotal() {
-    const { id } = this.filters;
-    if (this.calls.size > 0) return showEnd(`${count(this.calls.size, "call")}. There are no older ones${hasFilters(this.filters) ? " that match" : ""}.`);
-    if (id && this.missing.size === 0 && this.api.views.includes("proofs")) return showEnd(make("b", {}, "No call has this ID"), "A new call can take some seconds to appear.", link("Search for it as text", () => go({ id: "", text: id })));
-    if (hasFilters(this.filters) || currentTrace() || this.missing.size > 0) return showEnd(make("b", {}, this.unsearched.size + this.erased + this.damaged + this.missing.size > 0 ? "No match in the calls that could be searched" : "No call matches"));
+    const { filters, notes } = this;
+    if (this.calls.size > 0 && isLooks(this.api.name)) return showEnd(`${count(this.calls.size, "request")}. ${filters.text ? "Lists without these words may have shown the same calls." : "There are no older ones."}`);
+    if (this.calls.size > 0) return showEnd(`${count(this.calls.size, "call")}. There are no older ones${hasFilters(filters) ? " that match" : ""}${notes.hasGaps ? ", among those that could be searched" : ""}.`);
+    if (hasFilters(filters) || currentTrace() || notes.missing.size > 0) {
+      const hint = isLooks(this.api.name) ? filters.text && "Lists without these words may have shown the same calls." : filters.id && "The call may be in another tab, or outside the other filters. A new call can take some seconds to appear.";
+      return showEnd(make("b", {}, notes.hasGaps ? "No match in the calls that could be searched" : "No call matches"), ...(hint ? [hint] : []));
+    }
+    if (this.api.removed) return showEnd(make("b", {}, "No calls"));
     if (this.pages.sources.length > 1) return showEnd(make("b", {}, "No calls yet"));
     if (!this.api.general) {
       const target = this.api.name === OTHER ? "0xS:echo" : `0xSW:${this.api.name}:NAME`;
@@ -183,25 +205,14 @@ export class List {
     const key = this.api.own ? "" : `KEY=$(cmtpd api-key add trial --for ${this.api.name})\n`;
     showEnd(make("b", {}, "No calls yet"), "Make one, and it appears here.", make("pre", { className: "command", tabIndex: 0 }, key + command + local));
   }
+}
 
-  showNotes() {
-    const note = (/** @type {(Node | string)[]} */ ...content) => make("p", { className: "note open" }, ...content);
-    const state = [this.unsearched.size, this.erased, this.damaged, this.omitted, this.expiredBefore, this.notes, [...this.missing.keys()]].join();
-    if (state === this.noted) return;
-    this.noted = state;
-    const unsearched = [...this.unsearched.values()].map(call => make("li", {},
-      make("a", { href: row(call).querySelector("a")?.href ?? "" }, `${call.method} ${call.path}`), `: ${call.reason}`));
-    one("#notes").replaceChildren(
-      ...(this.omitted > 0 ? [note(`${count(this.omitted, "new call")} not shown. `, link("Refresh", () => location.reload()))] : []),
-      ...[...this.missing.values()].map(node => note(`Calls to the node ${node.name} may be missing here, in the chart and in downloads, because ${ABSENCES.get(node.reason)}.`)),
-      ...(this.damaged > 0 ? [note(`${count(this.damaged, "damaged call")} may match too. Tell the node's operator.`)] : []),
-      ...(this.erased > 0 ? [make("p", { className: "note plain" }, `${count(this.erased, "erased or expired call")} may have matched too.`)] : []),
-      ...(this.expiredBefore ? [make("p", { className: "note plain" }, `Calls before ${moment(this.expiredBefore)} may have expired.`)] : []),
-      ...this.notes.map(text => make("p", { className: "note plain" }, `${text[0].toUpperCase()}${text.slice(1)}.`)),
-      ...(unsearched.length > 0 ? [make("details", { className: "note open" },
-        make("summary", {}, `${count(unsearched.length, "call")} could not be fully searched, and may match too`), make("ul", {}, ...unsearched))] : []),
-    );
-  }
+/** Removes the rows and the notes, and shows why there are none. */
+export function clearList(fault = "") {
+  for (const selector of ["#calls ol", "#notes", "#unsearched ul"]) one(selector).replaceChildren();
+  one("#waiting").hidden = one("#unsearched").hidden = true;
+  showLive("");
+  showEnd(make("b", { className: "failure" }, fault));
 }
 
 /** Marks the row of the call that is open. */
@@ -214,9 +225,13 @@ function items() {
   return /** @type {HTMLElement[]} */ ([...one("#calls ol").children]);
 }
 
-/** Returns whether new rows would move those that the user is looking at. */
+function shownItems() {
+  return items().filter(item => !item.hidden);
+}
+
+/** Returns whether new rows would move those that the user is looking at, or is about to click. */
 function isReading() {
-  return one("#calls .list").getBoundingClientRect().top < 0;
+  return one("#calls .list").getBoundingClientRect().top < 0 || (isPointedAt && items().length > 0);
 }
 
 /** @param {(Node | string)[]} content */
@@ -229,16 +244,7 @@ function showLive(text) {
   Object.assign(one("#live"), { textContent: text, className: text === "Live" ? "good" : "open" });
 }
 
-const ABSENCES = new Map([
-  ["lost", "it was lost"],
-  ["revoked", "it was revoked"],
-  ["silent", "it has stopped reporting"],
-  ["trouble", "it is late with its archive, or reports trouble"],
-  ["damaged", "its archive is damaged"],
-]);
 const PAGE = 50;
-/** Each takes up to a second. */
-const PAGES_AT_ONCE = 30;
 /** Live updates add no rows beyond this. */
 const ROWS_MAX = 1000;
 const RECONNECT_AFTER = 2000;

@@ -1,10 +1,37 @@
 // The ways to get a credential: the link of `cmtpd console`, an API key, or an identity provider.
 
 import { credential, request } from "./api.js";
-import { make, one, whileBusy } from "./elements.js";
+import { make, one, showError, whileBusy } from "./elements.js";
 
 /** @typedef {{ name: string, issuer: string, client: string, scope: string }} Provider */
 /** @typedef {{ provider: Provider, verifier: string, state: string, nonce: string, view: string }} Attempt */
+
+/** Only the console's own tabs are on this channel. */
+const tabs = new BroadcastChannel("login");
+/** Set while this tab waits for a credential. @type {(() => Promise<void>) | undefined} */
+let onCredential;
+
+// A link that opens in a new tab gets no session storage.
+tabs.onmessage = (/** @type {{ data: { isWanted?: true, token?: string, ended?: string } }} */ { data }) => {
+  const own = credential.get();
+  if (data.isWanted && own) tabs.postMessage({ token: own });
+  if (data.ended && data.ended === own) leave();
+  if (data.token && !own && onCredential) {
+    credential.set(data.token);
+    onCredential().catch(showError);
+  }
+};
+
+/** Logs out in all tabs that have this credential. */
+export function logOut() {
+  tabs.postMessage({ ended: credential.get() });
+  leave();
+}
+
+function leave() {
+  credential.remove();
+  location.replace("/");
+}
 
 /** Finishes a login that the address has the result of, and removes that from the address. */
 export async function finishLogin() {
@@ -21,6 +48,18 @@ export async function finishLogin() {
     if (!attempt) throw Error("this login began in another tab; log in again");
     credential.set(await redeem(attempt, response));
   }
+}
+
+/**
+ * Uses the credential of another tab, if one has any.
+ * @param {() => Promise<void>} enter Called once there is a credential.
+ */
+export function borrowLogin(enter) {
+  onCredential = () => {
+    onCredential = undefined;
+    return enter();
+  };
+  tabs.postMessage({ isWanted: true });
 }
 
 /** @param {() => Promise<void>} enter Called once there is a credential. */

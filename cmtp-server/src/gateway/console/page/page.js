@@ -1,13 +1,14 @@
 // Logs in, and shows the view that the address names.
 
-import { ApiError, credential, download, request } from "./api.js";
+import { credential, request } from "./api.js";
 import { showChart } from "./chart.js";
 import { showCall } from "./detail.js";
-import { make, moment, one, showError, showNotice, whileBusy } from "./elements.js";
-import { showFilters } from "./filters.js";
-import { List, markCurrent } from "./list.js";
-import { finishLogin, showLogin } from "./login.js";
-import { ALL, OTHER, currentTrace, currentView, go, isLooks, queryOf } from "./view.js";
+import { showDownloads } from "./downloads.js";
+import { make, moment, one, showError, showNotice } from "./elements.js";
+import { fault, showFilters } from "./filters.js";
+import { List, clearList, markCurrent } from "./list.js";
+import { borrowLogin, finishLogin, logOut, showLogin } from "./login.js";
+import { ALL, OTHER, address, addressOfTab, currentTrace, currentView, isLooks } from "./view.js";
 
 /** @import { Api, Session } from "./api.js" */
 /** @import { Filters } from "./view.js" */
@@ -41,15 +42,13 @@ let session;
 /** Updates the chart soon, because there are new calls. */
 let refreshChart = () => {};
 
-// A link that is pasted into this tab changes only the fragment.
-addEventListener("hashchange", () => (location.hash.startsWith("#code=") ? location.reload() : show()));
+// A link that is pasted into this tab changes only the fragment. Unlike `hashchange`, this event precedes any further click.
+addEventListener("popstate", () => (location.hash.startsWith("#code=") ? location.reload() : show(true)));
+addEventListener("commit", () => show());
 addEventListener("keydown", onKey);
 addEventListener("logout", event => leave().then(() => showError(/** @type {CustomEvent} */ (event).detail), showError));
-one("#account button").onclick = () => {
-  credential.remove();
-  location.replace("/");
-};
-finishLogin().catch(showError).then(() => (credential.get() ? enter() : showLogin(enter))).catch(showError);
+one("#account button").onclick = logOut;
+finishLogin().catch(showError).then(() => (credential.get() ? enter() : showLogin(enter).then(() => borrowLogin(enter)))).catch(showError);
 
 async function enter() {
   session = /** @type {Session} */ (await (await request("/session")).json());
@@ -57,43 +56,64 @@ async function enter() {
   one("#account").hidden = false;
   one("#account bdi").textContent = session.user;
   if (session.apis.length === 0) showNotice(`No policy lets ${session.user} see any calls. Ask the node's operator for access.`);
-  show();
+  show(true);
 }
 
 /** Removes all that the last user has seen. */
 async function leave() {
   session = undefined;
   for (const part of Object.values(parts)) part.stop();
-  for (const selector of ["#apis", "#calls ol", "#notes", "#call", "#chart", "#users"]) one(selector).replaceChildren();
+  clearList();
+  for (const selector of ["#apis", "#call", "#chart", "#users"]) one(selector).replaceChildren();
   one("#console").hidden = one("#account").hidden = true;
   await showLogin(async () => location.reload());
 }
 
-function show() {
+/** @param {boolean} [isNewAddress] Whether the form must follow the address, and not the other way round. */
+function show(isNewAddress) {
   if (!session?.apis.length) return;
   if (!currentView().api) history.replaceState(null, "", `#/${session.apis[0].name}`);
-  const view = currentView();
-  const joined = session.apis.filter(it => !it.own && !isLooks(it.name) && it.name !== OTHER);
-  const traced = currentTrace() ? session.apis.filter(it => !isLooks(it.name) && it.views.includes("proofs")) : [];
-  const tabs = [...(joined.length > 1 ? [join(joined, ALL)] : []), ...session.apis, ...(traced.length > 0 ? [join(traced, view.api)] : [])];
-  const api = tabs.find(it => it.name === view.api);
-  one("#apis").replaceChildren(...tabs.map(it => make("a", { href: `#/${it.name}`, ariaCurrent: it === api ? "page" : null }, label(it.name))));
+  const name = currentView().api;
+  const lists = session.apis.filter(it => !isLooks(it.name) && it.views.includes("calls"));
+  const joined = lists.filter(it => !it.own && it.name !== OTHER);
+  const traced = currentTrace() ? lists.filter(it => it.views.includes("proofs")) : [];
+  const tabs = [...(joined.length > 1 ? [join(joined, ALL)] : []), ...session.apis, ...(traced.length > 0 ? [join(traced, name)] : [])];
+  const api = tabs.find(it => it.name === name);
+  const listed = currentTrace() ? traced : name === ALL ? joined : api ? [api] : [];
   one("#console").hidden = !api;
-  if (!api) return showNotice(`You can't see the calls in the tab ${label(view.api)}.`);
-  const listed = currentTrace() ? traced : api.name === ALL ? joined : [api];
-  parts.list.update([api.name, view.filters], signal => showList(api, listed, view.filters, signal));
+  if (api && isNewAddress) showFilters(api, listed);
+  showTabs(tabs);
+  if (!api) return showNotice(`You can't see the calls in the tab ${label(name)}.`);
+  const view = currentView();
+  showTitle(api, listed);
+  showDownloads(api, session.user);
+  const key = [name, view.filters, fault];
+  one("#calls").hidden = !api.views.includes("calls") && !fault;
+  // Drawing the chart of looks is a look, which would draw it again.
+  parts.list.update(key, signal => (fault || one("#calls").hidden ? clearList(fault) : new List(listed, view.filters, signal, () => isLooks(name) || refreshChart()).loadMore()));
   one("#chart").hidden = !api.views.includes("usage");
-  parts.chart.update([api.name, view.filters], signal => one("#chart").hidden || followChart(api, view.filters, signal));
+  parts.chart.update(key, signal => (fault || one("#chart").hidden ? one("#chart").replaceChildren() : followChart(api, view.filters, signal)));
   const wasOpen = !one("#call").hidden;
   one("#call").hidden = !view.call;
   one("#console").classList.toggle("split", Boolean(view.call));
-  if (wasOpen && !view.call) one("#calls [aria-current] a")?.focus();
+  if (isNewAddress && wasOpen && !view.call) one("#calls [aria-current] a")?.focus();
   markCurrent();
   const { exports } = session;
   const called = listed.find(it => it.name === view.to) ?? listed[0];
-  parts.call.update([called.name, view.call, view.of], signal => view.call && showCall(called, view, exports, signal));
+  parts.call.update([called.name, view.call, view.of, view.filters.text], signal => view.call && showCall(called, view, exports, signal));
   // On a small screen, the call replaces the list.
-  if (view.call && !one("#calls").offsetParent) one("#call").focus();
+  if (isNewAddress && view.call && !one("#calls").offsetParent) one("#call").focus();
+}
+
+/** Keeps the links, because a field that loses the focus to one of them gets here before its click. @param {Api[]} tabs */
+function showTabs(tabs) {
+  const links = one("#apis").querySelectorAll("a");
+  for (const [at, { name, removed }] of tabs.entries()) {
+    const tab = links[at] ?? one("#apis").appendChild(make("a"));
+    const text = label(name) + (removed ? " (removed)" : "");
+    Object.assign(tab, { href: addressOfTab(name), ariaCurrent: name === currentView().api ? "page" : null }, tab.textContent === text ? {} : { textContent: text });
+  }
+  for (const tab of [...links].slice(tabs.length)) tab.remove();
 }
 
 /** @param {string} name */
@@ -111,45 +131,23 @@ function label(name) {
  * @returns {Api}
  */
 function join(apis, name) {
-  return { ...apis[0], name, views: ["calls", "proofs"].filter(view => apis.every(it => it.views.includes(view))) };
+  return { ...apis[0], name, removed: false, views: ["calls", "proofs"].filter(view => apis.every(it => it.views.includes(view))) };
 }
 
 /**
  * @param {Api} api The tab.
  * @param {Api[]} listed
- * @param {Filters} filters
- * @param {AbortSignal} signal
  */
-function showList(api, listed, filters, signal) {
+function showTitle(api, listed) {
   const names = listed.map(it => (it.name === OTHER ? "other targets" : it.name)).join(", ");
   const trace = currentTrace();
   const title = trace ? "Calls of one trace" : isLooks(api.name) ? "Requests to this console" : api.own ? `Your calls to ${names}` : `Calls to ${names}`;
   one("#console h1").textContent = title;
   document.title = `${title} · CMTP console`;
-  const scope = trace ? `Trace ${trace}. Searched: ${names}.` : api.since ? `Since your key was added on ${moment(api.since)}.` : "";
+  const scope = trace ? `Trace ${trace}. Searched: ${names}.`
+    : isLooks(api.name) ? "The journal records each request, but not what the node returned."
+    : api.since ? `Since your key was added on ${moment(api.since)}.` : "";
   Object.assign(one("#scope"), { textContent: scope, hidden: !scope });
-  one("#csv").onclick = () => whileBusy(one("#csv"), () => downloadAll(`${api.base}/calls`, { ...queryOf(filters), format: "csv" }));
-  one("#zip").onclick = () => whileBusy(one("#zip"), () => downloadAll(`${api.base}/proofs`, queryOf(filters)));
-  one("#csv").hidden = api.name === ALL || Boolean(trace);
-  one("#zip").hidden = one("#csv").hidden || !api.views.includes("proofs");
-  showFilters(api, filters);
-  // Drawing the chart of looks is a look, which would draw it again.
-  new List(listed, filters, signal, () => isLooks(api.name) || refreshChart()).loadMore();
-}
-
-/**
- * Downloads the selection. If a fleet lacks the calls of a node, it saves the rest, and says so.
- * @param {string} path
- * @param {Record<string, string>} query
- */
-async function downloadAll(path, query) {
-  try {
-    await download(path, query);
-  } catch (error) {
-    if (!(error instanceof ApiError && error.status === 409)) throw error;
-    await download(path, { ...query, partial: "true" });
-    showNotice("The file may lack the calls to some nodes. Its last rows name those nodes.");
-  }
 }
 
 /**
@@ -172,13 +170,13 @@ async function followChart(api, filters, signal) {
 function onKey(event) {
   const focused = document.activeElement;
   if (!session || event.ctrlKey || event.metaKey || event.altKey || focused?.matches("input, select")) return;
-  if (event.key === "Escape" && currentView().call) go({});
+  if (event.key === "Escape" && currentView().call) location.hash = address({});
   if (event.key === "/") {
     one("#filters input").focus();
     event.preventDefault();
   }
   if (!["ArrowDown", "ArrowUp"].includes(event.key) || !focused?.closest("#calls ol")) return;
-  const links = [...one("#calls ol").querySelectorAll("a")];
-  links[links.findIndex(it => it === focused) + (event.key === "ArrowDown" ? 1 : -1)]?.focus();
+  const links = [...one("#calls ol").querySelectorAll("a:not([hidden] *)")];
+  /** @type {HTMLElement | undefined} */ (links[links.indexOf(focused) + (event.key === "ArrowDown" ? 1 : -1)])?.focus();
   event.preventDefault();
 }

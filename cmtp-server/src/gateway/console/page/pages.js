@@ -10,7 +10,7 @@ export class Pages {
 
   /** @param {Api[]} apis */
   constructor(apis) {
-    this.sources = apis.map(api => ({ api, cursor: /** @type {string | null} */ (""), reached: NOW, erased: 0, damaged: 0 }));
+    this.sources = apis.map(api => ({ api, cursor: /** @type {string | null} */ (""), reached: NOW, erased: 0, damaged: 0, unsearched: 0 }));
   }
 
   /** The APIs that may have older calls. The one that has been searched the least is first. */
@@ -36,6 +36,11 @@ export class Pages {
     return Math.max(...this.sources.map(it => it[kind]));
   }
 
+  /** The number of calls that were not fully searched. */
+  get unsearched() {
+    return this.sources.reduce((sum, it) => sum + it.unsearched, 0);
+  }
+
   /**
    * Returns the next page. No call that a later page has is newer than its calls.
    * @param {Record<string, string>} query
@@ -50,6 +55,7 @@ export class Pages {
     source.reached = page.searched_until ?? source.reached;
     source.erased += page.erased ?? 0;
     source.damaged += page.damaged;
+    source.unsearched += page.unsearched_count ?? 0;
     if (this.sources.length === 1) return { ...page, live: isFirst ? page.live : undefined };
     for (const call of [...page.calls, ...page.unsearched]) call.api = source.api.name;
     const all = [...this.held, ...page.calls];

@@ -1,20 +1,19 @@
 // One call in the list.
 
 import { duration, make } from "./elements.js";
+import { describeLook } from "./looks.js";
 import { OTHER, address, currentView, isLooks } from "./view.js";
 
 /** @import { Call } from "./api.js" */
-
-export const UNKNOWN = "The outcome is unknown: the API may have carried out this request. A caller of the HTTPS listener may have got 500 instead.";
 
 /** @param {Call} call */
 export function row(call) {
   // The journal records whose call was opened. A login may have several accounts.
   const href = address({ call: call.name, of: call.user?.split(" ")[0] ?? "", to: call.api });
-  const user = nameOf(call.user ?? call.caller ?? "");
-  const [verb, path] = isLooks(currentView().api) ? describeLook(call.path) : describeCall(call);
+  const isLook = isLooks(currentView().api);
+  const { verb, object: path, viewer: user } = isLook ? describeLook(call, nameOf) : describeCall(call);
   const item = make("li", {}, make("a", { href },
-    status(call),
+    isLook ? permission(call) : status(call),
     make("span", { className: "line", title: path }, ...(verb ? [make("b", {}, verb), " "] : []), make("bdi", {}, path)),
     make("bdi", { className: "user", title: user }, user),
     make("span", { className: "took" }, call.duration_ms === null ? "" : duration(call.duration_ms)),
@@ -44,19 +43,15 @@ export function nameOf(user) {
 }
 
 /** Returns the method and the path, or only a target, whose opcode says enough. @param {Call} call */
-function describeCall({ method, path, api = "" }) {
-  return path.startsWith("0x") ? ["", path] : [method, (api === OTHER ? "" : api) + readable(path)];
+function describeCall({ method, path, api = "", user, caller }) {
+  const viewer = nameOf(user ?? caller ?? "");
+  return path.startsWith("0x") ? { verb: "", object: path, viewer } : { verb: method, object: (api === OTHER ? "" : api) + readable(path), viewer };
 }
 
-/** Returns what a viewer did, and with which API and filters. @param {string} url */
-function describeLook(url) {
-  const [, api, view, query] = /^\/([^/?]*)(?:\/my)?\/([^?]*)\??(.*)$/.exec(url) ?? [];
-  if (!api) return ["GET", readable(url)];
-  const parameters = query.split("&");
-  const list = parameters.includes("live=true") ? "Watched" : parameters.includes("format=csv") ? "Downloaded the list of" : "";
-  const verb = { "calls": list || "Listed", "proofs/calls": list || "Searched", "usage": "Charted", "proofs": "Downloaded proofs of" }[view];
-  const filters = parameters.filter(it => it && !/^(cursor|limit|live|ignore-case|partial)=|^format=(csv|json)$/.test(it));
-  return [verb ?? "Opened a call of", [api, ...filters.map(nameOf), ...(verb ? [] : [view.replace("proofs/", "")])].join(" · ")];
+/** The status of a look is only the decision of the policies. The node may then have found nothing. @param {Call} call */
+function permission(call) {
+  const [tone, text] = call.status === 204 ? ["plain", "Request"] : call.status === 403 ? ["open", "Denied"] : [];
+  return text ? make("span", { className: "result" }, make("span", { className: `status ${tone}` }, text)) : status(call);
 }
 
 /** @param {Call} call */
@@ -64,7 +59,7 @@ function status({ status, outcome }) {
   // A write that began well has an unknown outcome only if its stream was cut.
   const isCut = outcome === "cut" || (outcome === "outcome-unknown" && status !== null && status < 400);
   const tone = outcome === "open" || status === null ? "plain" : status >= 500 ? "bad" : status >= 400 || isCut ? "open" : "good";
-  if (outcome === "outcome-unknown" && tone === "bad") return make("span", { className: "result unknown", title: UNKNOWN }, make("span", { className: "status bad" }, `${status} unsure`));
+  if (outcome === "outcome-unknown" && tone === "bad") return make("span", { className: "result", title: "The API may have carried out this request." }, make("span", { className: "status bad" }, `${status} unsure`));
   const text = outcome === "open" ? "Open" : `${status ?? ""}${isCut ? " cut" : ""}`;
   return make("span", { className: "result" }, make("span", { className: `status ${tone}` }, text));
 }

@@ -8,6 +8,7 @@ export const ALL = "*";
 /** The tab with the targets that no API has. */
 export const OTHER = "_other";
 const FILTERS = /** @type {const} */ (["text", "id", "user", "since", "until", "status", "method", "path"]);
+export const NO_FILTERS = /** @type {Filters} */ (Object.fromEntries(FILTERS.map(name => [name, ""])));
 
 /** @returns {View} */
 export function currentView() {
@@ -19,26 +20,27 @@ export function currentView() {
 }
 
 /**
- * Returns the address of the current view with other filters, or with another call.
+ * Returns the address of the current view with other filters, with another call, or in another tab.
  * @param {Partial<Filters> & { call?: string, of?: string, to?: string }} changes
  */
-export function address(changes) {
-  const { api, filters } = currentView();
-  const query = new URLSearchParams(Object.entries({ ...filters, ...changes }).filter(([, value]) => value));
+export function address(changes, api = currentView().api) {
+  const query = new URLSearchParams(Object.entries({ ...currentView().filters, ...changes }).filter(([, value]) => value));
   return `#/${api}${query.size > 0 ? "?" : ""}${query}`;
 }
 
-/** @param {Parameters<typeof address>[0]} changes */
-export function go(changes) {
-  location.hash = address(changes);
+/** Returns the address of another tab, with the filters that mean the same there. @param {string} api */
+export function addressOfTab(api) {
+  const own = currentView().api;
+  if (isLooks(api) !== isLooks(own)) return address({ ...NO_FILTERS, since: currentView().filters.since, until: currentView().filters.until }, api);
+  return address((api === OTHER) === (own === OTHER) ? {} : { method: "", path: "" }, api);
 }
 
-/** Returns the parameters for the API. People rarely know the case of what they search for. @param {Filters} filters */
-export function queryOf(filters) {
-  return { ...filters, ...senderOf(filters), trace: currentTrace(), "ignore-case": filters.text ? "true" : "" };
+/** Returns the parameters with which the list and the downloads select their calls. @param {Filters} filters */
+export function queryOf({ text, ...filters }) {
+  return { ...filters, ...senderOf(filters), search: text, trace: currentTrace() };
 }
 
-/** Returns the parameters for a user, or for a caller's DID. @param {Filters} filters */
+/** Returns the parameters for a user, or for a caller's DID. @param {{ user: string }} filters */
 export function senderOf({ user }) {
   return user.startsWith("did:") ? { user: "", caller: user } : { user, caller: "" };
 }
@@ -46,6 +48,14 @@ export function senderOf({ user }) {
 /** Returns the ID of the trace whose calls are listed, or an empty string. */
 export function currentTrace() {
   return /^trace:([0-9a-f]{32})$/.exec(currentView().api)?.[1] ?? "";
+}
+
+/**
+ * @param {Filters} left
+ * @param {Filters} right
+ */
+export function areSame(left, right) {
+  return FILTERS.every(name => left[name] === right[name]);
 }
 
 /** @param {Filters} filters */

@@ -1,0 +1,71 @@
+//! One call as the console's page shows it.
+
+use axum::response::Response;
+use cmtp_client::door::Problem;
+use cmtp_codec::{Digest, ProcessVerdict};
+use cmtp_view::{Expectations, SavedFile, article, evaluate, matches_html, unverified_article};
+use data_encoding::BASE64;
+use serde_json::{Value, json};
+
+use crate::gateway::console::links::Links;
+use crate::gateway::console::look::Look;
+use crate::gateway::console::{json_response, worker};
+use crate::gateway::proofs::journal::CallProof;
+use crate::gateway::proofs::{PAGE_MAX, Proof, gather, open_in_turn};
+
+/// Responds with the call as HTML, and with the places that have `words`.
+pub(super) async fn describe(
+    look: &Look,
+    proof: CallProof,
+    is_open: bool,
+    words: &[String],
+) -> Result<Response, Problem> {
+    let account = look.entry.account();
+    let proof = open_in_turn(account, async move { proof.read(is_open).await }).await?;
+    let (Proof { node, file_name, start, .. }, is_whole) = gather(proof, READ_MAX, account).await?;
+    // The response has a small proof, and so pays for its read.
+    let is_small = start.len() <= PAGE_MAX;
+    if !is_small {
+        account.take_bytes(start.len())?;
+    }
+    let mut call = json!({ "words": words, "is_open": is_open });
+    let words = words.to_vec();
+    let render = move || -> Result<Value, Problem> {
+        let verify = || evaluate(start.clone(), &Expectations::of_node(node)).exchange;
+        if let Some(exchange) = (is_whole && !is_open).then(verify).flatten() {
+            let replay = &exchange.replay;
+            // A later download may have a newer checkpoint, and so another hash than the page shows.
+            let file = is_small.then(|| SavedFile { name: file_name, digest: Digest::of(&start) });
+            call["file"] = json!(
+                file.as_ref().map(|it| json!({ "name": it.name, "base64": BASE64.encode(&start) }))
+            );
+            call["article"] = json!(article(replay, file.as_ref()));
+            call["matches"] = json!(matches_html(&replay.message.links, &words));
+            call["fault"] =
+                json!(matches!(replay.process, ProcessVerdict::Breaks(_)).then_some(BREAKS_RULES));
+            return Ok(call);
+        }
+        let mut reader = Links::new(&start);
+        let links =
+            std::iter::from_fn(|| reader.next().transpose()).collect::<Result<Vec<_>, _>>()?;
+        // A write that has no response yet has no sealed layer.
+        call["article"] = json!((!links.is_empty()).then(|| unverified_article(&links)));
+        call["matches"] = json!(matches_html(&links, &words));
+        match (is_open, is_whole) {
+            (true, _) => call["note"] = json!(STILL_OPEN),
+            (false, false) => call["note"] = json!(TOO_LARGE),
+            (false, true) => call["fault"] = json!(NOT_VERIFIED),
+        }
+        Ok(call)
+    };
+    Ok(json_response(&worker::run_locally(&look.entry, render).await??))
+}
+
+/// The page shows only the start of a larger proof.
+const READ_MAX: usize = 16 << 20;
+const BREAKS_RULES: &str = "Not proved: the steps break the protocol's rules.";
+const NOT_VERIFIED: &str =
+    "Not proved: the node can't verify this proof. Download it, and run cmtp verify for the cause.";
+const STILL_OPEN: &str =
+    "This call has not ended. The page shows only its sealed start, and has not verified that.";
+const TOO_LARGE: &str = "This call exceeds 16 MiB, so the page shows only its start, and has not verified it. The sizes are those of that start. Save a body to read all of it.";

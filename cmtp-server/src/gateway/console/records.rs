@@ -1,0 +1,141 @@
+//! The search through the records of one call. Everything here blocks.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use cmtp_client::audit::search::{Content, Filter, Scan};
+use cmtp_client::audit::summary::CallRow;
+use cmtp_codec::journal::{Commit, Record};
+use cmtp_view::SearchBudget;
+
+use crate::gateway::console::source::{ReadError, Source};
+
+/// The records of one call, and the work that all searches through them may take together.
+pub(super) struct Records<'a> {
+    row: &'a CallRow,
+    source: &'a Source,
+    commits: &'a mut Commits,
+    budget: SearchBudget,
+}
+
+/// The result of a search through one call.
+#[derive(PartialEq, Eq)]
+pub(super) enum Verdict {
+    Match,
+    Miss,
+    /// It may match, and was not fully searched for this reason.
+    Unsearched(String),
+}
+
+/// The commits that were read last, with their nodes. Many calls share one.
+#[derive(Default)]
+pub(super) struct Commits(VecDeque<(Option<u32>, Arc<Commit>)>);
+
+impl<'a> Records<'a> {
+    /// The entries of `row` must be in order. Once `is_stopped` is set, a search soon ends, with any verdict.
+    pub(super) fn new(
+        row: &'a CallRow,
+        source: &'a Source,
+        commits: &'a mut Commits,
+        is_stopped: &Arc<AtomicBool>,
+    ) -> Self {
+        Self {
+            row,
+            source,
+            commits,
+            budget: SearchBudget::new(DECODED_MAX, Arc::clone(is_stopped)),
+        }
+    }
+
+    /// Applies `filter`, as `cmtp audit search` does.
+    pub(super) fn apply(&mut self, filter: &Filter) -> Result<Verdict, ReadError> {
+        self.search(filter, Scan::new(filter, true))
+    }
+
+    /// Searches the content and the names of the headers for `word`, in upper and lower case.
+    pub(super) fn find(&mut self, word: &str) -> Result<Verdict, ReadError> {
+        let mut filter = Filter::default();
+        filter.text = Some(word.to_owned());
+        filter.ignore_case = true;
+        self.search(&filter, Scan::new(&filter, true).with_header_names())
+    }
+
+    fn search(&mut self, filter: &Filter, scan: Scan<'_>) -> Result<Verdict, ReadError> {
+        let entries = &self.row.progress.entries;
+        let entries_max = searched_entries(filter.text.is_some());
+        let mut scan = scan.within(self.budget.clone());
+        let mut ended = None;
+        let mut left = Some(SEARCHED_MAX);
+        for &index in entries.iter().take(entries_max) {
+            let record = self.commits.record(self.source, index)?;
+            left = left.and_then(|left| left.checked_sub(record.hidden.size()));
+            if left.is_none() && index != self.row.begin {
+                break;
+            }
+            self.budget.add(READINGS * record.hidden.size());
+            ended = scan.push(index, record, || false);
+        }
+        let is_whole = ended.is_some() || left.is_some() && entries.len() <= entries_max;
+        let request = ended.or_else(|| scan.finish().pop()).ok_or_else(not_found)?;
+        Ok(match filter.matches(&request) {
+            Some(true) => Verdict::Match,
+            Some(false) if is_whole || filter.text.is_none() => Verdict::Miss,
+            Some(false) => Verdict::Unsearched(format!(
+                "the console searches only the first {} MiB or {SEARCHED_ENTRIES_MAX} entries of a call; use `cmtp audit search`",
+                SEARCHED_MAX >> 20
+            )),
+            // The search notices the erasure, and starts again.
+            None if request.content == Content::Forgotten => Verdict::Miss,
+            None => Verdict::Unsearched(request.unsearched()),
+        })
+    }
+}
+
+impl Verdict {
+    /// Returns the verdict if `other` must match too. It is not evaluated after a miss.
+    pub(super) fn and(
+        self,
+        other: impl FnOnce() -> Result<Self, ReadError>,
+    ) -> Result<Self, ReadError> {
+        if self == Self::Miss {
+            return Ok(self);
+        }
+        other().map(|other| if other == Self::Match { self } else { other })
+    }
+}
+
+impl Commits {
+    fn record(&mut self, source: &Source, index: u64) -> Result<&Record, ReadError> {
+        let offset = |(node, commit): &(Option<u32>, Arc<Commit>)| {
+            let offset = usize::try_from(index.checked_sub(commit.first)?).ok()?;
+            (*node == source.node && offset < commit.pieces.len()).then_some(offset)
+        };
+        if !self.0.iter().any(|it| offset(it).is_some()) {
+            let is_large = self.0.iter().map(|it| it.1.size()).sum::<usize>() > CACHED_BYTES;
+            self.0.truncate(if is_large { 0 } else { CACHED_COMMITS });
+            self.0.push_front((source.node, source.commit(index)?));
+        }
+        self.0.iter().find_map(|it| it.1.pieces.get(offset(it)?)).ok_or_else(not_found)
+    }
+}
+
+fn not_found() -> ReadError {
+    ReadError::Own(io::ErrorKind::NotFound.into())
+}
+
+/// Returns how many of a call's entries a search reads at most. Only text can be in a later one.
+pub(super) const fn searched_entries(is_for_text: bool) -> usize {
+    if is_for_text { SEARCHED_ENTRIES_MAX } else { 1 }
+}
+
+/// The stored bytes of a call that are searched, which takes about a second.
+const SEARCHED_MAX: usize = 64 << 20;
+const SEARCHED_ENTRIES_MAX: usize = 16_384;
+/// The decoded bytes of a call that are searched, besides [`READINGS`] for each stored one.
+const DECODED_MAX: usize = 64 << 20;
+/// A body without compression is searched as it is, and after each step that removes escapes.
+const READINGS: usize = 4;
+const CACHED_COMMITS: usize = 3;
+const CACHED_BYTES: usize = 1 << 20;
