@@ -27,13 +27,19 @@ export async function open(url) {
     waiting.set(++number, { resolve, reject });
     toBrowser.write(JSON.stringify({ id: number, method, params, sessionId: session }) + "\0");
   });
-  const { targetId } = await send("Target.createTarget", { url: "about:blank" });
-  ({ sessionId: session } = await send("Target.attachToTarget", { targetId, flatten: true }));
-  await send("Page.enable");
-  await send("Page.navigate", { url });
+  // The new tab is in front, and gets all further commands.
+  const openTab = async to => {
+    session = undefined;
+    const { targetId } = await send("Target.createTarget", { url: "about:blank" });
+    ({ sessionId: session } = await send("Target.attachToTarget", { targetId, flatten: true }));
+    await send("Page.enable");
+    await send("Page.navigate", { url: to });
+  };
+  await openTab(url);
 
   const page = {
     send,
+    openTab,
     on: (method, handler) => handlers.set(method, handler),
     async run(expression) {
       const { result, exceptionDetails } = await send("Runtime.evaluate", { expression, awaitPromise: true, returnByValue: true });
@@ -73,4 +79,4 @@ export async function open(url) {
   return page;
 }
 
-const KEYS = { Enter: 13, Escape: 27, ArrowUp: 38, ArrowDown: 40, Tab: 9 };
+const KEYS = { Enter: 13, Escape: 27, ArrowUp: 38, ArrowDown: 40, Tab: 9, Backspace: 8, Home: 36, End: 35 };

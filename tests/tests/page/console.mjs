@@ -5,8 +5,9 @@ import { createHash } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
+import { setTimeout } from "node:timers/promises";
 
-import { startScene } from "./console_scene.mjs";
+import { PDF, UPGRADE, startScene } from "./console_scene.mjs";
 import { openVerifier } from "./offline_page.mjs";
 import { MARKUP, visit } from "./user.mjs";
 
@@ -17,10 +18,10 @@ const issuer = `[[issuer]]\nname = "corp"\niss = "${provider}"\njwks = "${provid
 groups = "groups"\nconsole-client = "console"\nscopes = ["groups"]\n`;
 const routes = `[[route]]\napi = "llm"\nto = "UPSTREAM"\npublic = ["llm.localhost"]\nexternal = true
 [[route]]\napi = "tools"\nto = "UPSTREAM"\npublic = ["tools.localhost"]\nmcp = "/mcp"\n`;
-const scene = await startScene(programs, { port, consolePort, config: `[https]\nrate = 1000\n${{ provider: issuer, agent: routes }[scenario] ?? ""}` });
+const scene = await startScene(programs, { port, consolePort, config: `[https]\nrate = 10000\n${{ provider: issuer, agent: routes, pasted: routes }[scenario] ?? ""}` });
 const [acme, other] = ["acme", "other"].map(name => scene.cmtpd("api-key", "add", name, "--for", "orders"));
 const home = `http://127.0.0.1:${consolePort}/`;
-const user = await visit(["support", "agent", "trace"].includes(scenario) ? scene.cmtpd("console") : home);
+const user = await visit(["customer", "provider", "chart"].includes(scenario) ? home : scene.cmtpd("console"));
 
 async function checkView(name) {
   await user.run(`typeof axe === "object" || (() => { ${axe} })()`);
@@ -39,6 +40,23 @@ async function checkView(name) {
 async function filter(values) {
   for (const [name, value] of Object.entries(values)) await user.run(`document.forms.filters.elements.${name}.value = ${JSON.stringify(value)}`);
   await user.run("document.forms.filters.requestSubmit()");
+}
+
+async function search(text) {
+  await user.tap("[name=text]");
+  await user.type(text);
+  await user.press("Enter");
+}
+
+// Waits as long as the search takes.
+async function searched(result) {
+  while ((await user.texts("#end"))[0].endsWith("…")) await setTimeout(100);
+  await user.shows(result, "#end");
+}
+
+async function logIn(key) {
+  await user.set("#login input", key);
+  await user.click("#login form button");
 }
 
 const scenarios = {
@@ -86,15 +104,16 @@ const scenarios = {
     assert.equal(await user.run("location.hash"), `#/orders?id=${wanted["cmtp-message-id"].replaceAll("-", "")}`);
     await filter({ text: "", status: "400-599" });
     await user.shows("2 calls.", "#end");
-    assert.equal((await user.download("#csv")).toString().trim().split("\n").length, 3);
+    assert.match((await user.download("#csv")).toString(), /^.*\r\n("20.*\r\n){2},+"requests that were rejected without.*\r\n$/);
     await user.shows("Errors", "#chart");
     await user.run(`document.querySelector("#chart a").dispatchEvent(new MouseEvent("click"))`);
     await user.shows("Selected period", "#chart");
 
     await user.click("#apis a:last-child");
-    await user.shows("Searched orders · user=api_key/acme · text=a-4711", "#calls ol");
+    await filter({ period: "" });
+    await user.shows("Asked for a search orders · user=api_key/acme · search=a-4711", "#calls ol");
     await filter({ text: wanted["cmtp-message-id"] });
-    assert.ok((await user.shows("Opened a call of orders · user=api_key/acme", "#calls ol")).includes("console/owner"));
+    assert.ok((await user.shows("Asked for a call orders · user=api_key/acme", "#calls ol")).includes("console/owner"));
 
     scene.cmtp("verify", "--page", scene.file("verify.html"));
     const verifier = await openVerifier(scene.file("verify.html"));
@@ -108,10 +127,6 @@ const scenarios = {
 
   async customer() {
     for (const key of [acme, other, acme]) await scene.call(key, "GET", "/v1/orders/7");
-    const logIn = async key => {
-      await user.set("#login input", key);
-      await user.click("#login form button");
-    };
     await user.shows("Log in with the key");
     await checkView("login");
     await logIn(`${acme.slice(0, -4)}0000`);
@@ -127,6 +142,189 @@ const scenarios = {
     scene.cmtpd("api-key", "remove", "acme");
     await user.shows("Log in with the key");
     assert.deepEqual([await user.texts("#calls li"), await user.run("sessionStorage.length")], [[], 0]);
+  },
+
+  async mixed() {
+    const total = Number(process.env.CALLS);
+    await scene.call(acme, "POST", "/v1/orders", { order: "ORD-4711" });
+    let made = 0;
+    await Promise.all(Array.from({ length: 16 }, async () => {
+      for (let at = made++; at < total; at = made++) {
+        const key = at % 3 ? acme : other;
+        if (at % 10 === 0) await scene.send(key, "GET", `/v1/invoices/${at}.pdf`);
+        else if (at % 2) await scene.call(key, "GET", `/v1/orders/${at + 5000}`);
+        else await scene.call(key, "POST", "/v1/orders", { order: `ORD-${at + 5000}`, email: `buyer${at}@example.org`, note: "tea ".repeat(at % 200) });
+      }
+    }));
+    await user.reload();
+    await user.shows("Show older calls", "#end");
+    await search("ord-4711");
+    await searched("1 call.");
+    await user.shows(`${(total / 10).toLocaleString("en")} calls could not be fully searched`, "#unsearched");
+    assert.deepEqual(await user.texts("#calls .line, #unsearched li"), ["POST /v1/orders"]);
+    await user.tap("#unsearched summary");
+    await user.shows("Show more", "#unsearched");
+    assert.ok((await user.texts("#unsearched li:not(.more)")).every(it => /invoices.*a body has a PDF/.test(it)));
+    await checkView("unsearched");
+    assert.match((await user.download("#csv")).toString(), new RegExp(`^.*\r\n"20.*\r\n,+"calls that were not fully searched, and may match: ${total / 10}"\r\n$`));
+
+    // The test holds the search's first page back.
+    await user.send("Fetch.enable", { patterns: [{ urlPattern: "*/calls?*" }] });
+    await search("absent");
+    await user.shows("Searching…", "#end");
+    await user.tap("#end button");
+    await user.shows("Stopped, so older calls may match", "#end");
+    await user.send("Fetch.disable");
+    await user.tap("#end button");
+    await searched("No match in the calls that could be searched");
+  },
+
+  async bodies() {
+    const photo = Buffer.from("\xff\xd8\xff\xe0\0\x10JFIF\0 not--b a boundary", "latin1");
+    const part = (headers, content) => [Buffer.from(`--b\r\ncontent-disposition: form-data; ${headers}\r\n\r\n`), Buffer.from(content), Buffer.from("\r\n")];
+    const form = Buffer.concat([...part('name="claim"', `Zoë's lamp ${MARKUP}`), ...part('name="photo"; filename="lamp.jpg"\r\ncontent-type: image/jpeg', photo), Buffer.from("--b--\r\n")]);
+    const page = "<script>document.title = 'ran'</script>";
+    const echo = (path, type, body) => scene.send(acme, "POST", `/echo/${path}`, { "content-type": type }, body);
+    await echo("claim", "multipart/form-data; boundary=b", form);
+    await echo("form", "application/x-www-form-urlencoded", "name=Zo%C3%AB+M%C3%BCller&email=zoe%40example.com");
+    await echo("grpc", "application/grpc-web+proto", Buffer.from("\0\0\0\0\x0d\x08\x96\x01\x12\x08ORD-grpc", "latin1"));
+    await echo("page", "text/html", page);
+    await echo("large", "text/plain", `${"tea ".repeat(200_000)}ORD-large ${"tea ".repeat(100_000)}`);
+    await scene.send(acme, "GET", "/v1/invoice.pdf");
+    await scene.send(acme, "GET", "/feed", UPGRADE);
+    await scene.send(acme, "POST", "/drop", {}, "pay");
+    const open = async (words, path) => {
+      await user.go("orders");
+      await search(words);
+      await user.shows("1 call.", "#end");
+      await user.tap("#calls li a");
+      await user.shows(path, "#call h1");
+    };
+
+    await open("zoë's lamp", "/echo/claim");
+    assert.ok((await user.shows('filename="lamp.jpg"', "#call .request")).includes(MARKUP));
+    assert.deepEqual(await user.texts("#call .request .part mark"), ["Zoë's", "lamp", "lamp"]);
+    assert.deepEqual(await user.texts("#call .matches"), []);
+    const saved = await user.download("#call .request [data-part='1'] .save");
+    assert.deepEqual([saved, saved.name.split(".").at(-1)], [photo, "jpg"]);
+    assert.deepEqual(await user.download("#call .request > .save"), form);
+    await checkView("multipart");
+    await open("Zoë Müller", "/echo/form");
+    assert.deepEqual(await user.texts("#call .request .body dd"), ["Zoë Müller", "zoe@example.com"]);
+    await open("ORD-grpc", "/echo/grpc");
+    await user.shows('1: 150\n2: "ORD-grpc"', "#call .response");
+    await open("invoice", "/v1/invoice.pdf");
+    await user.shows("%PDF-1.7", "#call .response");
+    const invoice = await user.download("#call .response > .save");
+    assert.deepEqual([invoice, invoice.name.split(".").at(-1)], [PDF, "pdf"]);
+    await open("document.title", "/echo/page");
+    const text = await user.download("#call .response > .save");
+    assert.deepEqual([text.toString(), text.name.split(".").at(-1)], [page, "txt"]);
+    await open("ord-large", "/echo/large");
+    assert.deepEqual(await user.texts("#call .matches mark"), ["ORD-large", "ORD-large"]);
+    await user.shows("text/plain", "#call .request");
+    await open("WS-1150", "/feed");
+    assert.match(await user.shows("Message 151", "#call .matches"), /"order":"WS-1150"/);
+    await checkView("conversation");
+
+    // The warning does not depend on the call's row.
+    await open("/drop", "/drop");
+    await user.go(`${(await user.run("location.hash")).slice(2).replace("text=%2Fdrop", "text=absent")}`);
+    await user.reload();
+    await user.shows("may have taken effect", "#call");
+  },
+
+  async pasted() {
+    const order = "019ca8bb-5a38-7c41-9f0e-3d1c6b7a2e55";
+    const wanted = await scene.call(acme, "POST", "/v1/orders/77/notes", { order });
+    await scene.call(other, "GET", "/v1/orders/78");
+    for (const text of [order, wanted["cmtp-message-id"], `${wanted["cmtp-message-id"]}.7.cmtp`]) {
+      await search(text);
+      await user.shows("1 call.", "#end");
+      assert.deepEqual(await user.texts("#calls .line"), ["POST /v1/orders/77/notes"]);
+    }
+    await search(`${wanted["cmtp-proof"]} notes`);
+    assert.ok(!(await user.run("location.hash")).includes(wanted["cmtp-proof"].slice(-12)));
+    await search("");
+    for (const [path, shown] of [
+      ["orders/v1/orders/77", "1 call."], [`https://localhost:${port}/v1/orders/77/notes`, "1 call."], ["POST orders/v1/orders/77/notes", "1 call."],
+      ["/v1/orders/{id}", "2 calls."], ["/v1/ord*", "one whole segment"], ["/v1/orders?page=2", "takes no query"],
+    ]) {
+      await user.tap("[name=path]");
+      await user.type(path);
+      await user.press("Enter");
+      await user.shows(shown, "#end");
+    }
+
+    // A month in the address stays, and another API's tab keeps the filters.
+    await user.go("orders?since=2020-12&status=4xx");
+    await filter({ user: "acme" });
+    await user.tap("#apis [href^='#/llm']");
+    await user.shows("Calls to llm", "#console h1");
+    assert.equal(await user.run("location.hash"), "#/llm?user=api_key%2Facme&since=2020-12-01&status=4xx");
+    await user.shows("over a rate limit (429)", "#chart");
+    scene.cmtpd("erase", "--user", "api_key/other", "--forget", "--yes");
+    await user.go("llm?text=tea");
+    await user.shows("of any API may have matched", "#notes");
+  },
+
+  async looks() {
+    const call = await scene.call(acme, "GET", "/v1/orders/7");
+    await scene.call(acme, "GET", "/v1/orders/8");
+    scene.cmtpd("policy", "allow", "console/orders/my", "--group", "api_key/orders");
+    const namesake = scene.cmtpd("api-key", "add", "other", "--for", "console");
+    const look = (key, path) => fetch(home + path, { headers: { authorization: `Bearer ${key}` } }).then(it => it.text());
+    const { calls: [{ name }], cursor } = JSON.parse(await look(namesake, "orders/calls?limit=1"));
+    for (let page = 0; page < 3; page++) await look(namesake, `orders/calls?limit=1&cursor=${cursor}`);
+    await look(namesake, `orders/calls?method=GET&cursor=${cursor}`);
+    await look(namesake, "orders/proofs");
+    await look(other, `orders/my/proofs/${name}`);
+    await user.go("console?user=api_key/other");
+    await user.shows("7 requests.", "#end");
+    assert.deepEqual(await user.texts("#calls li:not([hidden]) :is(.result, .line, .user)"), [
+      "Request", `Asked for a call orders · only their own · ${name}`, "api_key/other of orders",
+      "Request", "Asked for a ZIP file orders", "api_key/other",
+      "Request", "Asked for a list orders · method=GET", "api_key/other",
+      "Request", "Asked for a list (and 3 further requests) orders", "api_key/other",
+    ]);
+    for (const text of ["acme", call["cmtp-message-id"]]) {
+      await user.go("console");
+      await search(text);
+      await user.shows("Asked for a ZIP file orders · api_key/other", "#unsearched");
+    }
+    await checkView("looks");
+  },
+
+  async live() {
+    await scene.call(acme, "GET", "/v1/orders/1");
+    await user.shows("/v1/orders/1", "#calls ol");
+    await user.shows("Errors", "#chart");
+    await user.pointAt("#calls li a");
+    await scene.call(acme, "GET", "/v1/orders/2");
+    await user.shows("1 new call", "#waiting");
+    assert.deepEqual(await user.texts("#calls .line"), ["GET /v1/orders/1"]);
+    await user.pointAt("#console h1");
+    await user.shows("/v1/orders/2", "#calls ol");
+
+    // Seven tabs would need seven connections, if hidden ones kept their streams.
+    const address = await user.run(`document.querySelector("#calls li a").href`);
+    for (let count = 0; count < 7; count++) {
+      await user.openTab(address);
+      await user.shows("shipped", "#call");
+      await user.shows("Live", "#live");
+    }
+    await user.click("#account button");
+    const shows = () => user.shows("Log in with the key").catch(error => (/navigated|context/.test(error.message) ? shows() : Promise.reject(error)));
+    await shows();
+  },
+
+  async chart() {
+    await scene.call(acme, "GET", "/v1/orders/7");
+    scene.cmtpd("policy", "allow", "console/orders/usage", "--group", "api_key/billing");
+    await user.shows("Log in with the key");
+    await logIn(scene.cmtpd("api-key", "add", "clerk", "--for", "console", "--group", "billing"));
+    await user.shows("1", "#chart .calls dd");
+    assert.deepEqual(await user.run(`["#calls", "#csv", "#zip", "#notice", "[name=text]"].filter(it => document.querySelector(it).checkVisibility())`), []);
   },
 
   async agent() {

@@ -1,5 +1,6 @@
 // A node with its console in front of an API for orders, started as in the README.
 import { execFile, execFileSync, spawn } from "node:child_process";
+import { createHash } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -13,7 +14,7 @@ import { gzipSync } from "node:zlib";
 // `programs` has cmtp and cmtpd. `environment` is for the node alone. In `config`, UPSTREAM is the API's URL.
 export async function startScene(programs, { port, consolePort, config = "", environment = {} }) {
   const folder = mkdtempSync(join(tmpdir(), "console-")), file = name => join(folder, name);
-  const api = createServer(respond).listen(0, "127.0.0.1").unref();
+  const api = createServer(respond).on("upgrade", stream).listen(0, "127.0.0.1").unref();
   await once(api, "listening");
   const upstream = `http://127.0.0.1:${api.address().port}`;
   writeFileSync(file("cmtpd.toml"), config.replaceAll("UPSTREAM", upstream));
@@ -30,20 +31,35 @@ export async function startScene(programs, { port, consolePort, config = "", env
   const run = program => (...words) => execFileSync(join(programs, program), words, { env, encoding: "utf8", stdio: "pipe" }).trim();
   const ca = readFileSync(file("data/certificates/localhost.pem"));
   const [address] = /127\.0\.0\.1:\d+/.exec(line);
+  // Returns the headers of the response.
+  const send = (key, method, path, headers, body) => new Promise((resolve, reject) => {
+    const options = { host: "127.0.0.1", servername: "localhost", port, method, path, ca, headers: { host: `localhost:${port}`, authorization: `Bearer ${key}`, ...headers } };
+    request(options, response => response.resume().on("end", () => resolve(response.headers)))
+      .on("upgrade", (response, socket) => socket.resume().on("end", () => socket.end()).on("close", () => resolve(response.headers))).on("error", reject).end(body);
+  });
   return {
     file,
     cmtp: run("cmtp"),
     cmtpd: run("cmtpd"),
     // It must not block this process, which is also the API.
     callNatively: (target, ...options) => promisify(execFile)(join(programs, "cmtp"), ["call", `cmtp://${address}/${target}`, "--login", ...options], { env }),
-    // Returns the headers of the response.
-    call: (key, method, path, body, host = "localhost") => new Promise((resolve, reject) => {
-      const headers = { authorization: `Bearer ${key}`, "accept-encoding": "gzip", ...(body && { "content-type": "application/json" }) };
-      request({ host: "127.0.0.1", servername: "localhost", port, method, path, ca, headers: { host: `${host}:${port}`, ...headers } },
-        response => response.resume().on("end", () => resolve(response.headers))).on("error", reject).end(body && JSON.stringify(body));
-    }),
+    send,
+    call: (key, method, path, body, host = "localhost") => send(key, method, path,
+      { host: `${host}:${port}`, "accept-encoding": "gzip", ...(body && { "content-type": "application/json" }) }, body && JSON.stringify(body)),
   };
 }
+
+// A WebSocket on which the API sends 300 messages, and closes.
+function stream(request, socket) {
+  const accept = createHash("sha1").update(`${request.headers["sec-websocket-key"]}258EAFA5-E914-47DA-95CA-C5AB0DC85B11`).digest("base64");
+  socket.write(`HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\nsec-websocket-accept: ${accept}\r\n\r\n`);
+  const frame = (opcode, bytes) => Buffer.concat([Buffer.from([0x80 | opcode, bytes.length]), bytes]);
+  const messages = Array.from({ length: 300 }, (_, at) => frame(1, Buffer.from(JSON.stringify({ event: "shipped", order: `WS-${1000 + at}` }))));
+  socket.on("error", () => {}).resume().end(Buffer.concat([...messages, frame(8, Buffer.from([3, 232]))]));
+}
+
+export const UPGRADE = { connection: "upgrade", upgrade: "websocket", "sec-websocket-version": "13", "sec-websocket-key": "dGhlIHNhbXBsZSBub25jZQ==" };
+export const PDF = Buffer.from("%PDF-1.7\n%\xe2\xe3\0\n1 0 obj\n<< /Type /Catalog >>\nendobj\n", "latin1");
 
 const EVENTS = {
   "/v1/chat/completions": ["Let me ", "search."].map(content => ({ choices: [{ index: 0, delta: { content } }] })),
@@ -51,7 +67,10 @@ const EVENTS = {
 };
 
 async function respond(request, response) {
-  const body = Buffer.concat(await request.toArray()).toString();
+  const bytes = Buffer.concat(await request.toArray()), body = bytes.toString();
+  if (request.url === "/drop") return request.socket.destroy();
+  if (request.url.endsWith(".pdf")) return response.writeHead(200, { "content-type": "application/pdf" }).end(PDF);
+  if (request.url.startsWith("/echo")) return response.writeHead(200, { "content-type": request.headers["content-type"] }).end(bytes);
   if (request.url in EVENTS) {
     response.writeHead(200, { "content-type": "text/event-stream" });
     return response.end(EVENTS[request.url].map(it => `data: ${JSON.stringify(it)}\n\n`).join(""));

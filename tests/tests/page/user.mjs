@@ -34,14 +34,43 @@ export async function visit(url) {
       await user.set("#view form input", value);
       await page.run(`${find("#view form")}.requestSubmit()`);
     },
-    // Clicks, and returns the bytes of the download.
-    async download(selector) {
+    // Moves the mouse to the start of an element, and returns that place.
+    async pointAt(selector) {
+      const place = await user.placeOf(selector);
+      if (place) await page.send("Input.dispatchMouseEvent", { type: "mouseMoved", ...place });
+      return place;
+    },
+    // Returns a place at the start of an element, or null if it is not shown.
+    placeOf: selector => page.run(`(element => {
+      if (!element?.checkVisibility()) return null;
+      element.scrollIntoView({ block: "nearest" });
+      const { left, top, width, height } = element.getBoundingClientRect();
+      return { x: left + Math.min(16, width / 2), y: top + height / 2 };
+    })(${find(selector)})`),
+    // Presses and releases the mouse, or a finger, without a pause. Returns whether the element is shown.
+    async tap(selector, { isTouch = false, modifiers = 0 } = {}) {
+      const place = await (isTouch ? user.placeOf(selector) : user.pointAt(selector));
+      if (!place) return false;
+      if (isTouch) await Promise.all([[place], []].map(touchPoints => page.send("Input.dispatchTouchEvent", { type: touchPoints.length > 0 ? "touchStart" : "touchEnd", touchPoints })));
+      else await Promise.all(["mousePressed", "mouseReleased"].map(type => page.send("Input.dispatchMouseEvent", { type, button: "left", clickCount: 1, modifiers, ...place })));
+      return true;
+    },
+    // Types over the text of the field that has the focus.
+    async type(text) {
+      await page.send("Input.dispatchKeyEvent", { type: "rawKeyDown", key: "a", modifiers: 2, commands: ["selectAll"] });
+      if (!text) await page.press("Backspace");
+      await Promise.all([...text].flatMap(key => [{ type: "keyDown", text: key }, { type: "keyUp" }].map(event => page.send("Input.dispatchKeyEvent", { key, ...event }))));
+    },
+    // Clicks, and returns the bytes of the download, with its `name`.
+    async download(selector, click = user.click) {
       const downloadPath = mkdtempSync(join(tmpdir(), "download-"));
       try {
         await page.send("Browser.setDownloadBehavior", { behavior: "allowAndName", downloadPath, eventsEnabled: true });
         const ended = new Promise(resolve => page.on("Browser.downloadProgress", it => it.state === "inProgress" || resolve(it)));
-        await user.click(selector);
-        return readFileSync(join(downloadPath, (await ended).guid));
+        const begun = new Promise(resolve => page.on("Browser.downloadWillBegin", resolve));
+        await click(selector);
+        const bytes = readFileSync(join(downloadPath, (await ended).guid));
+        return Object.defineProperty(bytes, "name", { value: (await begun).suggestedFilename });
       } finally {
         rmSync(downloadPath, { recursive: true });
       }

@@ -1,12 +1,14 @@
 //! The console's JSON API. `page::console` tests its page.
 
 mod access;
+mod bodies;
 mod downloads;
 mod erasure;
 mod gaps;
 mod lists;
 mod live;
 mod operation;
+mod search;
 mod tabs;
 
 use std::fs;

@@ -104,7 +104,7 @@ fn a_download_breaks_off_if_the_journal_is_unreadable() {
 }
 
 /// Returns the names in a ZIP file, and its list of calls.
-fn unzip(console: &Console, path: &str) -> (Vec<PathBuf>, String) {
+pub(super) fn unzip(console: &Console, path: &str) -> (Vec<PathBuf>, String) {
     let home = &console.scene.home;
     fs::write(home.file("all.zip"), console.get(path).body).unwrap();
     stdout_of(

@@ -40,6 +40,25 @@ fn every_result_over_the_time_of_a_restore_says_that_calls_may_be_lost() {
 }
 
 #[test]
+fn errors_say_that_requests_without_an_entry_are_missing() {
+    // [LOK-8]
+    let console = Console::new("");
+    for (path, is_noted) in [
+        ("usage", true),
+        ("calls?status=400-599", true),
+        ("calls?status=429&format=csv", true),
+        ("calls?status=2xx", false),
+        ("calls?format=csv", false),
+    ] {
+        assert_eq!(
+            console.get(&format!("/shop/{path}")).text().contains("over a rate limit (429)"),
+            is_noted,
+            "{path}"
+        );
+    }
+}
+
+#[test]
 fn every_reader_is_told_of_calls_that_are_dated_in_the_future() {
     // [JRN-8] [LOK-8] [RCP-15]
     let clock = Clock::new();

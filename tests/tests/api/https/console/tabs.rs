@@ -9,6 +9,7 @@ use cmtp_tests::{NatsServer, Node, OutputExt, binary, reserve_port, stdout_of};
 use serde_json::Value;
 
 use super::super::super::message::Message;
+use super::super::super::scene::Scene;
 use super::super::{CONFIG, Public, add_key, authentic, with};
 use super::{Console, SMALL_SEGMENTS, column, full_page};
 
@@ -224,7 +225,7 @@ fn a_trace_is_found_in_each_tab_whose_headers_the_viewer_may_read() {
 }
 
 #[test]
-fn only_the_owner_sees_the_calls_of_a_removed_api_and_stored_credentials() {
+fn a_renamed_api_keeps_its_tab_and_only_the_owner_sees_stored_credentials() {
     // [LOK-9] [LOK-15] [LOK-17]
     let local = Local::new();
     let route = "[[route]]\ntarget = '0xS:web:**'\nto = 'UPSTREAM'\n";
@@ -247,10 +248,14 @@ fn only_the_owner_sees_the_calls_of_a_removed_api_and_stored_credentials() {
     let over_quic = &format!("caller={}", home.did);
     assert!(calls(&owner, of_ada).is_empty());
     public.reload(|config| config.replace("api = \"shop\"", "api = \"store\""));
-    assert_eq!(column(&calls(&owner, of_ada), "path"), ["shop/orders/7"]);
-    assert!(calls(&clerk, of_ada).is_empty());
+    assert!(calls(&owner, of_ada).is_empty() && calls(&clerk, of_ada).is_empty());
+    let history = |viewer: &str| local.list(viewer, "/shop/calls", "calls");
+    assert_eq!(column(&history(&owner), "path"), ["/a", "/orders/7"]);
+    assert_eq!(local.get(&clerk, "/shop/calls").status(), 403);
+    node.cmtpd(&["policy", "allow", "console/shop", "--user", "api_key/clerk"]).succeeded();
+    authentic(&node.did, local.get(&clerk, &super::proof_of(&history(&clerk)[1])));
     let all = calls(&owner, over_quic);
-    assert_eq!(column(&all, "path"), ["0xS:echo", "0xS:web:a", "0xS:shop:a"]);
+    assert_eq!(column(&all, "path"), ["0xS:echo", "0xS:web:a"]);
     assert_eq!(column(&calls(&clerk, over_quic), "path"), ["0xS:web:a"]);
     assert_eq!(
         local.get(&clerk, &format!("/_other/proofs/{}", all[0]["name"].as_str().unwrap())).status(),
@@ -260,5 +265,28 @@ fn only_the_owner_sees_the_calls_of_a_removed_api_and_stored_credentials() {
 
     node.cmtpd(&["erase", "--user", "api_key/ada", "--forget", "--yes"]).succeeded();
     assert!(!local.get(&owner, "/console/calls").text().contains("api_key/ada"));
-    assert!(calls(&owner, of_ada).is_empty());
+    assert_eq!(column(&history(&owner), "path"), ["/a"]);
+}
+
+#[test]
+fn a_removed_api_that_had_no_host_name_gets_a_tab_from_a_permit() {
+    // [LOK-15] [LOK-17]
+    let local = Local::new();
+    let public = Public::with_config(&format!("{}{INNER}{CONFIG}", local.setting()), None);
+    let Scene { node, home, .. } = &public.scene;
+    let token = node.grant(&home.did, &["--scope", "0xS:**"]);
+    home.cmtp(["call", &node.url("0xS:inner:a"), "--token", &token]).succeeded();
+    public.reload(|config| config.replace("api = \"inner\"", "api = \"renamed\""));
+    let owner = local.log_in(node);
+    let clerk = add_key(node, &["clerk", "--for", "console"]);
+    let count = |viewer: &str, tab: &str| {
+        local.list(viewer, &format!("/{tab}/calls?caller={}", home.did), "calls").len()
+    };
+    node.cmtpd(&["policy", "allow", "console/_other", "--user", "api_key/clerk"]).succeeded();
+    assert_eq!([count(&owner, "_other"), count(&clerk, "_other")], [1, 0]);
+    node.cmtpd(&["policy", "allow", "console/inner", "--user", "api_key/clerk"]).succeeded();
+    assert_eq!(
+        [count(&owner, "_other"), count(&owner, "inner"), count(&clerk, "inner")],
+        [0, 1, 1]
+    );
 }

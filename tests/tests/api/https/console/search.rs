@@ -1,0 +1,133 @@
+//! The parameters `search` and `unsearched`, and the cost of a search.
+
+use std::io::{BufReader, Write};
+use std::net::TcpStream;
+
+use super::super::super::duplex::scene::{ACCEPT, handshake};
+use super::super::super::message::Message;
+use super::super::super::upstream::HOLD;
+use super::super::with;
+use super::downloads::unzip;
+use super::{Console, column, request};
+
+const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
+
+#[test]
+fn text_that_a_page_shows_finds_its_call() {
+    let console = Console::new("");
+    let order = "019ca8bb-5a38-7c41-9f0e-3d1c6b7a2e55";
+    let sent = format!(
+        r#"{{"first":"Zo\u00eb","last":"M\u00fcller","order":"{order}","note":"a \"b\""}}"#
+    );
+    let call = console
+        .call("POST /v1/orders/7?via=web&at=K%C3%B6ln")
+        .header("x-request-id", "r-91")
+        .body(sent);
+    let id = console.call_with(call, 200, &JSON, br#"{"state" : "refunded","total":118}"#);
+    let other = with(&console.customer("bob"), "PUT /v1/carts").body("Zoë Smith");
+    console.call_with(other, 200, &JSON, br#"{"state":"paid"}"#);
+    let found = |text: &str| {
+        let encoded = String::from_iter(text.bytes().map(|byte| format!("%{byte:02X}")));
+        let calls = console.calls(&format!("/shop/calls?search={encoded}"));
+        column(&calls, "method").join(" ")
+    };
+    for text in [
+        r#""state": "refunded","#,
+        r#""total": 118"#,
+        r#""note": "a \"b\"""#,
+        "zoë MÜLLER",
+        &format!("Müller {order}"),
+        &format!("ada {order}"),
+        "X-Request-Id: r-91",
+        "x-request-id\nr-91",
+        &id,
+        &id.replace('-', ""),
+        &id[28..],
+        "POST shop/v1/orders/7?via=web&at=Köln",
+        "https://shop.example/v1/orders/7?via=web&at=K%C3%B6ln",
+    ] {
+        assert_eq!(found(text), "POST", "{text}");
+    }
+    assert_eq!(found("Zoë state"), "PUT POST");
+    for text in [
+        r#""Zoë Müller""#,
+        "Müller paid",
+        "bob refunded",
+        "x-request",
+        &id[29..],
+        "https://shop.example/v1",
+    ] {
+        assert_eq!(found(text), "", "{text}");
+    }
+    assert!(console.calls("/shop/calls?text=Zo%C3%AB+M%C3%BCller&ignore-case=true").is_empty());
+
+    // [LOK-4]
+    let clerk =
+        super::add_key(&console.scene.node, &["clerk", "--for", "console", "--group", "desk"]);
+    console.allow("console/shop/calls", "api_key/desk");
+    assert_eq!(console.get_as(&clerk, "/shop/calls?search=refunded").status(), 403);
+    for query in ["search=%2C", "unsearched=all"] {
+        assert_eq!(console.get(&format!("/shop/calls?{query}")).status(), 400, "{query}");
+    }
+}
+
+#[test]
+fn a_result_has_only_matches_and_counts_the_calls_that_it_could_not_search() {
+    // [LOK-18]
+    let console = Console::new("");
+    console.call_as(&console.key, "GET /orders?email=zoe@example.com");
+    let bob = console.customer("bob");
+    for number in 0..3 {
+        let call = with(&bob, &format!("GET /invoice.pdf?to=buyer{number}@example.org"));
+        console.call_with(call, 200, &[], b"%PDF-1.7");
+    }
+    for filter in ["text=zoe@example.com", "search=zoe@example.com"] {
+        let path = format!("/shop/calls?{filter}");
+        let page = console.json(&path);
+        assert_eq!(page["unsearched"].as_array().unwrap().len(), 3);
+        let page = console.json(&format!("{path}&unsearched=count&limit=1"));
+        assert_eq!(
+            (page["calls"].as_array().unwrap().len(), &page["unsearched_count"]),
+            (1, &3.into())
+        );
+        let page = console.json(&format!("{path}&unsearched=only"));
+        assert_eq!(["calls", "unsearched"].map(|it| page[it].as_array().unwrap().len()), [0, 3]);
+
+        let (proofs, list) = unzip(&console, &format!("/shop/proofs?{filter}"));
+        assert!(proofs.len() == 1 && list.lines().count() == 3 && !list.contains("bob"), "{list}");
+        assert!(list.ends_with("not fully searched, and may match: 3\"\r\n"), "{list}");
+        assert_eq!(console.get(&format!("{path}&format=csv")).text(), list);
+        let only = console.get(&format!("{path}&format=csv&unsearched=only")).text();
+        assert!(only.matches("may not match").count() == 3 && !only.contains("zoe"), "{only}");
+    }
+}
+
+#[test]
+fn a_call_that_decodes_to_gigabytes_is_unsearched_and_delays_no_other_viewer() {
+    let console = Console::new("");
+    console.allow("console/shop/my", "api_key/shop");
+    let call = handshake(console.call("GET /feed")).header(HOLD, "1");
+    let headers = String::from_iter(
+        call.0.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")),
+    );
+    let mut client = TcpStream::connect(&console.door.address).unwrap();
+    write!(client, "{}\r\nhost: shop\r\n{headers}\r\n", call.0.line).unwrap();
+    let mut held = console.scene.upstream.held();
+    write!(held.0, "{ACCEPT}\r\n").unwrap();
+    let mut reader = BufReader::new(&client);
+    assert_eq!(Message::read_head(&mut reader).unwrap().status(), 101);
+    // Each block repeats one byte 128 Ki times, so each message has 3.6 MiB.
+    let message =
+        [&b"\x28\xb5\x2f\xfd\0\x38"[..], &b"\x02\0\x10a".repeat(28), b"\x03\0\x10a"].concat();
+    let frames = [&[0x82, message.len() as u8][..], &message].concat().repeat(50_000);
+    std::thread::scope(|scope| {
+        scope.spawn(|| held.0.write_all(&frames).unwrap());
+        std::io::Read::read_exact(&mut reader, &mut vec![0; frames.len()]).unwrap();
+    });
+
+    let search =
+        request(&console.key, "/shop/my/calls?text=refund").send(&console.door.address).unwrap();
+    assert_eq!(column(&console.calls("/shop/calls?"), "path"), ["/feed"]);
+    let page = search.response().unwrap().finish().unwrap().text();
+    assert!(page.contains("decodes to more than this search reads"), "{page}");
+}
