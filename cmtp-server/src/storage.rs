@@ -12,4 +12,5 @@ pub(crate) mod ledger;
 pub(crate) mod log;
 pub(crate) mod quota;
 pub(crate) mod summaries;
+pub(crate) mod withheld_secrets;
 pub(crate) mod writes;

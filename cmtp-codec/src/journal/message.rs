@@ -107,6 +107,11 @@ impl MessageReader {
         &self.links
     }
 
+    #[doc(hidden)]
+    pub fn links_mut(&mut self) -> &mut [Link] {
+        &mut self.links
+    }
+
     /// Returns the frames of the recorded response, ending with a SEAL that has the `recorded`
     /// item.
     pub fn answer_frames(self) -> Option<Bytes> {

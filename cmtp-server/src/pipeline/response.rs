@@ -560,7 +560,8 @@ impl<'a> ResponseBuilder<'a> {
     ) -> Result<bool, Fault> {
         let frames = loop {
             let frames = match self.ledger.journal.read(pieces) {
-                Ok(message) => {
+                Ok(mut message) => {
+                    crate::storage::withheld_secrets::restore(message.links_mut());
                     let mut statuses = message.links().iter().map(Link::status);
                     self.message.status =
                         statuses.rfind(|it| *it != Status::NONE).unwrap_or(Status::NONE);

@@ -13,6 +13,7 @@ use crate::config::{Withheld, WithheldPaths};
 use crate::pipeline::fault::Fault;
 use crate::pipeline::live::LiveConfig;
 use crate::pipeline::resolve::final_target;
+use crate::storage::withheld_secrets;
 
 /// [WHD-2] Returns what the journal must lack of a request, whether or not it is admitted. `is_served` is
 /// whether a peer has forwarded it.
@@ -80,7 +81,11 @@ pub(super) fn stored_frames(
                     withhold(layer, stays_in_response);
                 }
                 // [HTP-52]
-                Step::SERVE if withheld.secrets => withhold_fields(layer, is_no_secret_header),
+                Step::SERVE if withheld.secrets => {
+                    let is_secret = |it: &&Private| !it.field().is_some_and(is_no_secret_header);
+                    layer.private.iter().filter(is_secret).for_each(withheld_secrets::remember);
+                    withhold_fields(layer, is_no_secret_header);
+                }
                 _ => {}
             }
         }

@@ -182,7 +182,8 @@ impl Ledger {
     pub(crate) fn incomplete(&self, pieces: &[u64]) -> Option<Incomplete> {
         let [_intent, .., outcome] = *pieces else { return None };
         let piece = self.journal.piece(outcome).ok()?;
-        let links = read_links(piece.hidden.content(&piece.entry.seal)?, 1).ok()?;
+        let mut links = read_links(piece.hidden.content(&piece.entry.seal)?, 1).ok()?;
+        super::withheld_secrets::restore(&mut links);
         if links.iter().any(|link| link.step() == Step::SEGMENT) {
             return Some(Incomplete::Streamed);
         }

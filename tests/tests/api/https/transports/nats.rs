@@ -265,6 +265,28 @@ async fn a_target_route_has_the_same_errors_secrets_and_default_headers() {
     tokio::task::block_in_place(|| drop(shop));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_gets_the_secret_header_that_the_journal_lacks() {
+    // [HTP-52]
+    let server = NatsServer::start();
+    let shop = tokio::task::block_in_place(|| {
+        let service = Service::on_http();
+        let to = &service.to;
+        let route =
+            format!("[[route]]\ntarget = '0xSW:login'\nto = '{to}'\nheaders = ['set-cookie']\n");
+        Shop::start(&server, service, &route)
+    });
+    let connection = cmtp_tests::load::Caller::new(&shop.public.scene.node).connect().await;
+    let request = connection.prepare(crate::api::scene::request("0xSW:login", &[])).unwrap();
+    for _ in 0..2 {
+        let response = connection.send(&request).await.unwrap();
+        assert!(response.fields().any(|it| it.name.is("set-cookie") && it.value == COOKIE));
+    }
+    shop.service.take_one();
+    assert!(!shop.stores(COOKIE));
+    tokio::task::block_in_place(|| drop(shop));
+}
+
 #[test]
 fn no_entry_has_a_secret_header_of_a_target_routes_response() {
     // [HTP-52]
