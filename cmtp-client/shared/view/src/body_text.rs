@@ -17,7 +17,7 @@ use encoding_rs::{Encoding, REPLACEMENT, UTF_8, UTF_16BE, UTF_16LE};
 pub(crate) use crate::body_text::escapes::any_reading;
 use crate::body_text::events::Events;
 pub use crate::body_text::parts::BodyPart;
-pub(crate) use crate::body_text::parts::{HEADERS_END, messages};
+pub(crate) use crate::body_text::parts::{Envelope, HEADERS_END, has_transfer_encoding, messages};
 pub use crate::body_text::shapes::{JoinedEvents, JoinedText};
 use crate::value::printable;
 

@@ -5,7 +5,7 @@ use cmtp_codec::http::grpc;
 use cmtp_codec::{Body, Layer, Link};
 use cmtp_spec::{FieldIndex, LayerFlags, Step};
 
-use crate::body_text::{BodyFormat, BodyText, LayerFormat, messages};
+use crate::body_text::{BodyFormat, BodyPart, BodyText, Envelope, LayerFormat, messages};
 
 /// The parts of a body, in order.
 #[derive(Clone, Debug)]
@@ -139,7 +139,7 @@ impl BodyRun {
     }
 
     /// Wraps the `text` of a body, a part or a message that has `size` bytes.
-    pub(crate) fn whole(text: BodyText, size: usize) -> Self {
+    fn whole(text: BodyText, size: usize) -> Self {
         Self {
             size,
             follows_gap: false,
@@ -158,19 +158,31 @@ impl BodyRun {
         Self { size, remark, ..Self::plain(text.as_bytes()) }
     }
 
-    /// Returns the messages of gRPC, gRPC-Web or Connect, until they have [`BodyText::MAX`] decoded bytes.
-    /// Any other body has none.
-    pub(crate) fn messages(&self) -> impl Iterator<Item = BodyText> {
+    /// Reads one part of a multipart body.
+    pub(crate) fn part(part: &BodyPart<'_>) -> Self {
+        let text = BodyText::new(part.content, part.format());
+        let is_converted = text.text().is_some_and(|it| it.as_bytes() != part.content);
+        Self { remark: is_converted.then_some(CONVERTED), ..Self::whole(text, part.content.len()) }
+    }
+
+    /// Returns up to `max` messages of gRPC, gRPC-Web or Connect, until they have [`BodyText::MAX`] decoded
+    /// bytes, and whether more bytes follow. Any other body has none.
+    pub(crate) fn messages(&self, max: usize) -> (Vec<Self>, bool) {
         let format = self.format.get();
         let is_grpc = format.content_type.is_some_and(|it| grpc::is_content_type(it.as_bytes()));
-        let bytes = if is_grpc || format.is_enveloped() { self.text.decoded() } else { &[] };
-        messages(bytes).scan(0, |total, (is_compressed, message)| {
+        let body = if is_grpc || format.is_enveloped() { self.text.decoded() } else { &[] };
+        let (mut runs, mut read, mut decoded) = (Vec::new(), 0, 0);
+        for Envelope { is_compressed, is_cut, bytes } in messages(body).take(max) {
+            if decoded > BodyText::MAX {
+                break;
+            }
             let content_encoding = self.message_coding.as_deref().filter(|_| is_compressed);
-            let format = BodyFormat { content_type: None, content_encoding };
-            let text = (*total <= BodyText::MAX).then(|| BodyText::new(message, format))?;
-            *total += text.decoded().len();
-            Some(text)
-        })
+            let text = BodyText::new(bytes, BodyFormat { content_type: None, content_encoding });
+            read += Envelope::HEADER + bytes.len();
+            decoded += text.decoded().len();
+            runs.push(Self { remark: is_cut.then_some(CUT), ..Self::whole(text, bytes.len()) });
+        }
+        (runs, read < body.len())
     }
 
     /// Returns whether [`BodyRun::text`] has the whole body.
@@ -208,5 +220,8 @@ const RUNS_MAX: usize = 20;
 /// A view shows 8,000 bytes, and an escape has 4.
 const ESCAPED_MAX: usize = 2_000;
 const DECODED: &str = "this is decoded as the caller's headers say; the API may have read the bytes as they were sent";
+const CONVERTED: &str =
+    "this is converted from the part's charset; the API may have read the bytes as they were sent";
+const CUT: &str = "this message ends before the length that it states";
 const AS_SENT: &str = "these are the bytes as they were sent, with escapes";
 const START_AS_SENT: &str = "this is only the start of the bytes as they were sent, with escapes";

@@ -20,8 +20,12 @@ pub(super) fn run(run: &BodyRun) -> Markup {
         } @else {
             (figure(run, EXPANDED_MAX))
         }
-        @if let Some(note) = run.note() { p.note.open { (sentence(&note)) } }
+        (note(run))
     }
+}
+
+pub(super) fn note(run: &BodyRun) -> Markup {
+    html! { @if let Some(note) = run.note() { p.note.open { (sentence(&note)) } } }
 }
 
 /// Renders the start of `run` as one text or dump. On request, it shows up to `expanded_max` bytes of text.
@@ -186,7 +190,7 @@ const PARSED_MAX: usize = 1 << 20;
 const SHOWN_MAX: usize = 8_000;
 /// Bytes of text that are shown on request, and never printed.
 pub(super) const EXPANDED_MAX: usize = 256_000;
-const DUMP_MAX: usize = 96;
+const DUMP_MAX: usize = 256;
 /// Such a row fits on a phone.
 const DUMP_ROW: usize = 8;
 /// Limits the size of deeply nested JSON.

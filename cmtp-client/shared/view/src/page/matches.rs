@@ -23,7 +23,8 @@ pub fn matches_html(links: &[Link], words: &[String]) -> String {
     let mut decoded = 0;
     let conversation = Conversation::each_message(links, BodyText::MAX, |message| {
         number += 1;
-        let content_encoding = file_coding(&message.content).filter(|_| decoded <= BodyText::MAX);
+        let may_decode = decoded <= BodyText::MAX && number <= MESSAGES_MAX;
+        let content_encoding = file_coding(&message.content).filter(|_| may_decode);
         let body =
             BodyText::new(&message.content, BodyFormat { content_type: None, content_encoding });
         decoded += body.decoded().len();
@@ -37,11 +38,11 @@ pub fn matches_html(links: &[Link], words: &[String]) -> String {
             let place = || format!("Body of the {side}");
             // A further run repeats a request as it was sent, or follows a withheld part.
             let Some(run) = body.runs().next() else { continue };
-            let mut messages = run.messages().peekable();
-            if messages.peek().is_none() {
+            let (messages, _) = run.messages(MESSAGES_MAX);
+            if messages.is_empty() {
                 search(&run.text, Some(side), &place, &mut words);
             }
-            messages.for_each(|message| search(&message, Some(side), &place, &mut words));
+            messages.iter().for_each(|it| search(&it.text, Some(side), &place, &mut words));
         }
     }
     let places = Vec::from_iter(words.into_iter().flat_map(|word| word.places));
@@ -103,6 +104,7 @@ fn fold(text: &str) -> String {
     String::from_utf8(folded(text.as_bytes())).unwrap_or_default()
 }
 
+const MESSAGES_MAX: usize = 10_000;
 const PLACES_MAX: usize = 3;
 /// Bytes that are shown on each side of a match.
 const CONTEXT: usize = 120;

@@ -5,7 +5,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::body_text::{BodyPart, BodyText};
 use crate::call::BodyRun;
-use crate::page::body::{EXPANDED_MAX, figure, is_json, lines};
+use crate::page::body::{EXPANDED_MAX, figure, is_json, lines, note};
 use crate::page::protobuf;
 use crate::value::{count, printable};
 
@@ -43,40 +43,35 @@ fn form(run: &BodyRun) -> Option<Markup> {
 }
 
 fn multipart(run: &BodyRun) -> Option<Markup> {
-    let mut all = BodyPart::all(run.text.decoded(), run.format.get())?;
-    let shown = Vec::from_iter(all.by_ref().take(PARTS_MAX));
-    (!shown.is_empty()).then(|| {
-        html! {
-            @for (number, part) in shown.iter().enumerate() {
-                div.part data-part=(number) {
-                    dl.fields {
-                        @for (name, value) in part.headers().take(HEADERS_MAX) {
-                            div { dt { (shortened(name)) } dd { (shortened(value)) } }
-                        }
+    let all = BodyPart::all(run.text.decoded(), run.format.get()).filter(|_| run.is_whole())?;
+    let expanded_max = EXPANDED_MAX.checked_div(all.len().min(PARTS_MAX))?;
+    Some(html! {
+        @for (number, part) in all.iter().take(PARTS_MAX).enumerate() {
+            div.part data-part=(number) {
+                dl.fields {
+                    @for (name, value) in part.headers().take(HEADERS_MAX) {
+                        div { dt { (shortened(name)) } dd { (shortened(value)) } }
                     }
-                    @let text = BodyText::new(part.content, part.format());
-                    (figure(&BodyRun::whole(text, part.content.len()), EXPANDED_MAX / shown.len()))
                 }
+                (omitted(part.headers().nth(HEADERS_MAX).is_some(), "headers"))
+                @let content = BodyRun::part(part);
+                (figure(&content, expanded_max))
+                (note(&content))
             }
-            (omitted(all.next().is_some(), "parts"))
         }
+        (omitted(all.len() > PARTS_MAX, "parts"))
     })
 }
 
 fn messages(run: &BodyRun) -> Option<Markup> {
-    let mut all = run.messages();
-    let shown = Vec::from_iter(all.by_ref().take(PARTS_MAX));
+    let (shown, has_more) = run.messages(PARTS_MAX);
     let expanded_max = EXPANDED_MAX.checked_div(shown.len())?;
-    let has_more = all.next().is_some();
     let is_json = run.format.get().media_type().ends_with("json");
     Some(html! {
         @for message in shown {
-            @if let Some(fields) = (!is_json).then(|| protobuf_figure(&message)).flatten() {
-                (fields)
-            } @else {
-                @let size = message.decoded().len();
-                (figure(&BodyRun::whole(message, size), expanded_max))
-            }
+            @let fields = (!is_json).then(|| protobuf_figure(&message.text)).flatten();
+            (fields.unwrap_or_else(|| figure(&message, expanded_max)))
+            (note(&message))
         }
         (omitted(has_more, "messages"))
     })
@@ -88,7 +83,7 @@ fn protobuf_figure(message: &BodyText) -> Option<Markup> {
         figure.body {
             figcaption {
                 "Protobuf · " (count(message.decoded().len() as u64, "byte", "bytes"))
-                ", read without its schema"
+                ", read without its schema. A search finds only its strings"
             }
             pre tabindex="0" { code { (fields) } }
         }

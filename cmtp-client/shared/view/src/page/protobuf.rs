@@ -2,7 +2,7 @@
 
 use data_encoding::HEXLOWER;
 
-use crate::value::printable;
+use crate::value::PrintableJson;
 
 /// Returns a line for each field, or `None` unless `bytes` are a message. A long result is cut.
 pub(super) fn fields(bytes: &[u8]) -> Option<String> {
@@ -54,7 +54,8 @@ fn write_bytes(bytes: &[u8], depth: usize, text: &mut String) {
     }
     *text += &match string {
         Some(string) => {
-            format!("\"{}\"", printable(&string[..string.floor_char_boundary(TEXT_MAX)]))
+            let start = &string[..string.floor_char_boundary(TEXT_MAX)];
+            PrintableJson(&start.into()).to_string()
         }
         None if bytes.len() > BYTES_MAX => format!("{}…", HEXLOWER.encode(&bytes[..BYTES_MAX])),
         None => HEXLOWER.encode(bytes),
@@ -81,6 +82,7 @@ mod tests {
             (&b"\x08\x96\x01\x12\x04Zo\xc3\xab"[..], Some("1: 150\n2: \"Zoë\"")),
             (b"\x1a\x05\x0a\x03tea\x25\0\0\x80\x3f", Some("3: {\n  1: \"tea\"\n}\n4: 0x3f800000")),
             (b"\x0a\x02\xff\xd8", Some("1: ffd8")),
+            (b"\x0a\x03\"\n\\", Some(r#"1: "\"\n\\""#)),
             (b"\x0a\x05tea", None),
             (b"\0\0", None),
             (b"\x08\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01", None),

@@ -5,7 +5,9 @@
 
 use memchr::memmem;
 
-use crate::body_text::{BodyFormat, BodyPart, BodyText, HEADERS_END, TextGap, messages};
+use crate::body_text::{
+    BodyFormat, BodyPart, BodyText, Envelope, HEADERS_END, TextGap, has_transfer_encoding, messages,
+};
 use crate::conversation::search::gap::SearchGap;
 use crate::conversation::search::pattern::Pattern;
 
@@ -41,8 +43,11 @@ impl ContentSearch<'_> {
         if body.any_reading(|reading| self.pattern.is_in(reading)) {
             return true;
         }
-        match BodyPart::all(body.decoded(), format).filter(|_| !at.is_nested) {
-            Some(mut parts) => parts.any(|part| self.part(&part)),
+        match BodyPart::loosely(body.decoded(), format).filter(|_| !at.is_nested) {
+            Some(parts) => {
+                let pattern = self.pattern;
+                parts.take_while(|_| pattern.spend(PART_COST)).any(|part| self.part(&part))
+            }
             None if format.is_enveloped() && !at.is_nested => self.envelopes(body.decoded(), at),
             None => {
                 self.hidden_text(body, format, at).into_iter().for_each(|it| it.note(self.gap));
@@ -62,7 +67,10 @@ impl ContentSearch<'_> {
     /// Searches the messages of gRPC-Web or Connect.
     fn envelopes(&mut self, bytes: &[u8], outer: Context<'_>) -> bool {
         let mut total = 0;
-        for (is_compressed, message) in messages(bytes) {
+        for Envelope { is_compressed, bytes: message, .. } in messages(bytes) {
+            if !self.pattern.spend(if is_compressed { DECODER_COST } else { PART_COST }) {
+                break;
+            }
             if is_compressed && outer.message_coding.is_none() {
                 SearchGap::CompressedMessage.note(self.gap);
             }
@@ -131,18 +139,6 @@ pub(crate) fn file_coding(start: &[u8]) -> Option<&'static str> {
     CODED_FILES.iter().find(|(magic, _)| start.starts_with(magic)).map(|(_, coding)| *coding)
 }
 
-/// Returns whether the bytes have a MIME header that announces encoded text.
-fn has_transfer_encoding(bytes: &[u8]) -> bool {
-    const NAME: &[u8] = b"content-transfer-encoding";
-    memchr::memchr_iter(b':', bytes).any(|colon| {
-        let name = &bytes[colon.saturating_sub(NAME.len())..colon];
-        // Quoted-printable or Base64, but not `binary` or `8bit`.
-        let is_encoded = |it: &[u8; 2]| matches!(&it.map(|it| it | 0x20), b"qu" | b"ba");
-        name.eq_ignore_ascii_case(NAME)
-            && bytes[colon + 1..].trim_ascii_start().first_chunk().is_some_and(is_encoded)
-    })
-}
-
 /// Returns whether the body, or what follows any headers in it, is a file with compressed content.
 fn has_packed_file(bytes: &[u8], is_continued: bool) -> bool {
     let is_packed = |start: &[u8]| {
@@ -152,6 +148,9 @@ fn has_packed_file(bytes: &[u8], is_continued: bool) -> bool {
     (!is_continued).then_some(bytes).into_iter().chain(parts).any(is_packed)
 }
 
+/// The bytes whose search takes about as long as the start of a part, and of a decompression.
+const PART_COST: usize = 256;
+const DECODER_COST: usize = 4096;
 const CODED_FILES: [(&[u8], &str); 2] = [(b"\x1f\x8b\x08", "gzip"), (b"\x28\xb5\x2f\xfd", "zstd")];
 /// PDF, ZIP with the office formats, xz and 7-Zip.
 const PACKED_FILES: [&[u8]; 4] = [b"%PDF-", b"PK\x03\x04", b"\xfd7zXZ", b"7z\xbc\xaf"];

@@ -57,6 +57,11 @@ impl Pattern {
         self.budget.as_ref().is_some_and(SearchBudget::is_spent)
     }
 
+    /// Takes `bytes` from the budget, and returns whether they were left.
+    pub(super) fn spend(&self, bytes: usize) -> bool {
+        self.budget.as_ref().is_none_or(|budget| budget.take(bytes))
+    }
+
     pub(super) fn equals(&self, bytes: &[u8]) -> bool {
         self.finders.iter().any(|finder| finder.needle() == bytes)
     }
@@ -72,7 +77,7 @@ impl Pattern {
     }
 
     fn is_in_utf8(&self, bytes: &[u8]) -> bool {
-        if self.budget.as_ref().is_some_and(|budget| !budget.take(bytes.len())) {
+        if !self.spend(bytes.len()) {
             return false;
         }
         let bytes = if self.ignores_case { folded(bytes).into() } else { Cow::Borrowed(bytes) };
