@@ -104,7 +104,7 @@ const scenarios = {
     assert.equal(await user.run("location.hash"), `#/orders?id=${wanted["cmtp-message-id"].replaceAll("-", "")}`);
     await filter({ text: "", status: "400-599" });
     await user.shows("2 calls.", "#end");
-    assert.match((await user.download("#csv")).toString(), /^.*\r\n("20.*\r\n){2},+"requests that were rejected without.*\r\n$/);
+    assert.match((await user.download("#csv")).toString(), /^.*\r\n("20.*\r\n){2}$/);
     await user.shows("Errors", "#chart");
     await user.run(`document.querySelector("#chart a").dispatchEvent(new MouseEvent("click"))`);
     await user.shows("Selected period", "#chart");

@@ -8,8 +8,8 @@ use axum::response::{IntoResponse, Response};
 use bytes::{Bytes, BytesMut};
 use cmtp_client::door::Problem;
 use cmtp_codec::Link;
-use cmtp_spec::{LayerFlags, Step};
-use cmtp_view::{BodyFormat, BodyPart, BodyText, Call, Side, TextGap};
+use cmtp_spec::{LayerFlags, Status, Step};
+use cmtp_view::{BodyFormat, BodyPart, BodyText, Call, Cut, Input, Side, TextGap};
 
 use crate::gateway::console::cursor::CallName;
 use crate::gateway::console::links::Links;
@@ -26,6 +26,8 @@ struct Pieces {
     rest: Option<Parts>,
     /// The layers that may have the headers of either side.
     heads: Vec<Link>,
+    /// The latest segment, or piece of input, of `side`.
+    last: Option<Link>,
     account: Arc<Account>,
 }
 
@@ -44,6 +46,7 @@ pub(super) async fn download(
         links: Links::new(&proof.start),
         rest: Some(proof.rest),
         heads: Vec::new(),
+        last: None,
         account,
     };
     let mut start = BytesMut::new();
@@ -59,6 +62,7 @@ pub(super) async fn download(
     };
     let content_type = head.content_type().map(str::to_owned);
     let content_encoding = head.content_encoding();
+    let is_marked = pieces.is_partial() && (start.len() <= BodyText::MAX || pieces.is_range());
     let start = pieces.account.share.charge(start.freeze());
     let (file, extension) = worker::run_locally(&look.entry, move || {
         let format = BodyFormat {
@@ -75,13 +79,31 @@ pub(super) async fn download(
         {
             sink.send(piece).await?;
         }
-        Ok(())
+        // [LOK-8] The name of a large file was sent before its end was known.
+        match pieces.is_partial() && !is_marked {
+            true => Err(Problem::new(StatusCode::CONFLICT, "the body was cut")),
+            false => Ok(()),
+        }
     });
     let suffix = part.map(|number| format!("-{number}")).unwrap_or_default();
-    Ok(attachment(body, &format!("{}-{label}{suffix}.{extension}", name.id)))
+    let mark = if is_marked { "-partial" } else { "" };
+    Ok(attachment(body, &format!("{}-{label}{suffix}{mark}.{extension}", name.id)))
 }
 
 impl Pieces {
+    /// Returns whether the pieces so far lack the start or the end of what was to be sent.
+    fn is_partial(&self) -> bool {
+        let links = Vec::from_iter(self.heads.iter().take(1).chain(&self.last).cloned());
+        match self.side {
+            Side::Caller => Input::of(&links).is_some_and(|it| it.may_be_incomplete()),
+            Side::Service => Cut::of(&links).is_some() || self.is_range(),
+        }
+    }
+
+    fn is_range(&self) -> bool {
+        self.side == Side::Service && Call::of(&self.heads).api_status == Some(Status(206))
+    }
+
     async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
         loop {
             let Some(link) = self.links.next()? else {
@@ -100,6 +122,8 @@ impl Pieces {
             let has_body = link.flags().0 & (LayerFlags::BODY.0 | LayerFlags::BODY_UNREAD.0) != 0;
             if !matches!(link.step(), Step::INPUT | Step::SEGMENT) {
                 self.heads.push(link);
+            } else if side == self.side {
+                self.last = Some(link);
             }
             match data {
                 Some(data) if side == self.side => return Ok(Some(data)),
@@ -133,7 +157,8 @@ fn file_of(
             Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, NO_PARTS))
         }
         (Some(number), _) => {
-            let part = BodyPart::all(text.decoded(), format).and_then(|mut all| all.nth(number));
+            let part =
+                BodyPart::all(text.decoded(), format).and_then(|all| all.into_iter().nth(number));
             let part = part
                 .ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, "the body has no such part"))?;
             let own = extension(part.format(), &BodyText::new(part.content, part.format()));
@@ -172,6 +197,6 @@ const EXTENSIONS: [(&str, &str); 10] = [
     ("video/mp4", "mp4"),
 ];
 const NOT_STORED: &str =
-    "the journal does not have all of this body, because it was withheld or not read";
+    "the journal does not have all of this body, because it was withheld, too large or not read";
 const NO_PARTS: &str =
     "the body exceeds 16 MiB or is damaged, so the node can't split it; save the whole body";

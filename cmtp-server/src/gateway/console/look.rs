@@ -121,7 +121,7 @@ impl Console {
         let since =
             selection.own.as_ref().map(|own| own.since.max(query.filter.since.unwrap_or(0)));
         Ok(Look {
-            notes: notes::of(&selection, &query.view, &journal).await.into(),
+            notes: notes::of(&selection, &journal).await.into(),
             expired_before: horizon.filter(|horizon| since.is_some_and(|it| it < *horizon)),
             node: Arc::clone(&self.node),
             entry: entry.until(Lapse::new(ended, lapsed_credential)),

@@ -5,7 +5,6 @@ use cmtp_codec::http::Attribution;
 use cmtp_view::value;
 
 use crate::clock;
-use crate::gateway::console::query::View;
 use crate::gateway::console::selection::Selection;
 use crate::gateway::console::tab::Tab;
 use crate::storage::journal::Follower;
@@ -13,7 +12,6 @@ use crate::storage::journal::Follower;
 /// Returns a clause for each kind of such calls.
 pub(super) async fn of(
     Selection { tab, filter, caller, trace, is_owner, .. }: &Selection,
-    view: &View,
     journal: &Follower,
 ) -> Vec<String> {
     let mut notes = Vec::new();
@@ -42,9 +40,6 @@ pub(super) async fn of(
             value::time(last)
         ));
     }
-    if matches!(view, View::Usage) || filter.status.is_some_and(|(_, high)| high >= 400) {
-        notes.push(UNRECORDED.to_owned());
-    }
     if matches!(tab, Tab::Removed(_)) {
         notes.push(format!(
             "the configuration has no API named {tab}, so this tab gets no new calls"
@@ -67,7 +62,6 @@ pub(super) async fn of(
     notes
 }
 
-const UNRECORDED: &str = "requests that were rejected without a journal entry are missing, such as those over a rate limit (429) or without a valid credential (401)";
 const OWNER_ONLY: &str =
     "only the owner sees calls to removed routes here, and calls with a stored credential";
 const WITH_USER: &str = "calls that have a user are listed under that user, and not under a DID";

@@ -176,7 +176,9 @@ impl Selection {
         let has = |start: &str| query.split('&').any(|it| it.starts_with(start));
         let names_user = has("user=") || has("caller=") || path.split('/').nth(2) == Some("my");
         let is_download = path.ends_with("/proofs") || has("format=csv");
-        match is_download && (!names_user || words::id_digits(word).is_some()) {
+        // Any other word may be in the calls of each user.
+        let is_user = word.starts_with("did:") || !word.starts_with('/') && word.contains('/');
+        match is_download && !(names_user && is_user) {
             true => Verdict::Unsearched(
                 "the journal does not record which calls a download had".to_owned(),
             ),

@@ -26,7 +26,7 @@ pub(super) fn split(typed: &str) -> Result<Vec<String>, String> {
                 if word.is_empty() { after.trim_start_matches(QUOTES) } else { after },
             )
         });
-        if !word.is_empty() && !words.contains(&word) {
+        if !fold_case(&word).is_empty() && !words.contains(&word) {
             words.push(word);
         }
     }
@@ -55,6 +55,10 @@ pub(super) fn is_in_row(word: &str, row: &CallRow, is_only_word: bool) -> bool {
         return true;
     }
     let Some(start) = &row.start else { return false };
+    // The path of a look has the ID of the call that it asked for.
+    if id_digits(word).is_some_and(|digits| start.path.replace('-', "").contains(&digits)) {
+        return true;
+    }
     if !word.contains(['/', '?']) {
         return word == start.method && !is_only_word;
     }
@@ -102,9 +106,14 @@ mod tests {
         ] {
             assert_eq!(split(typed).unwrap_or_default(), expected, "{typed}");
         }
-        for typed in
-            [" ", "\"\"", "\"", "{},", &String::from_iter((0..33).map(|it| format!("{it} ")))]
-        {
+        for typed in [
+            " ",
+            "\u{307}",
+            "\"\"",
+            "\"",
+            "{},",
+            &String::from_iter((0..33).map(|it| format!("{it} "))),
+        ] {
             assert!(split(typed).is_err(), "{typed}");
         }
     }

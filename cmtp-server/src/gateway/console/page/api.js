@@ -35,9 +35,15 @@ export class ApiError extends Error {
 
 /** A cookie would also go to the other ports and the subdomains of this host. This is for one origin, and ends with the tab. */
 export const credential = {
-  get: () => sessionStorage.getItem("token"),
+  // A tab that shows another site during a logout gets no message.
+  get: () => (sessionStorage.getItem("logout") === localStorage.getItem("logout") ? sessionStorage.getItem("token") : null),
   /** @param {string} token */
-  set: token => sessionStorage.setItem("token", token),
+  set(token) {
+    const logout = localStorage.getItem("logout");
+    if (logout === null) sessionStorage.removeItem("logout");
+    else sessionStorage.setItem("logout", logout);
+    sessionStorage.setItem("token", token);
+  },
   remove: () => sessionStorage.removeItem("token"),
 };
 

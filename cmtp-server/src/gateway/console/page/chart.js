@@ -2,6 +2,7 @@
 
 import { request } from "./api.js";
 import { count, day, link, make, message, minute, one, sentence, size } from "./elements.js";
+import { UNRECORDED } from "./notes.js";
 import { suggestUsers } from "./filters.js";
 import { DAY, HOUR, RECENT, timeOf } from "./period.js";
 import { address, senderOf } from "./view.js";
@@ -40,7 +41,7 @@ export async function showChart(api, filters, signal, isPatient = false) {
           figure("Stored bodies", size(total(it => it.request_bytes + it.response_bytes)), "bytes")),
         make("p", { className: "hint" }, `${(!filters.until && RECENT.get(since)) || "Selected period"}${isPartial ? `, all calls${filters.user ? " of this user" : ""}, not only the matches` : ""}${complete ? "" : ". Some nodes may lack calls."}`)),
       plot(bars),
-      make("p", { className: "hint notes" }, notes.map(sentence).join(" ")),
+      make("p", { className: "hint notes" }, [...notes, UNRECORDED].map(sentence).join(" ")),
     );
     return calls;
   } catch (error) {

@@ -49,7 +49,7 @@ export async function showCall(api, { call, of: user, filters }, formats, signal
     const article = articleOf(detail, api, response.headers.get("cmtp-trace"));
     if (detail.is_open) return show(article, sealedPart);
     for (const body of ["request", "response"]) {
-      const card = article.querySelector(`.${body}:has(.body)`);
+      const card = article.querySelector(`.${body}:has(.body):not(:has(.absent.open))`);
       card?.querySelector("h2")?.after(button("Save body", { body }, "link save"));
       for (const part of card?.querySelectorAll("[data-part]") ?? []) {
         part.querySelector("figcaption")?.prepend(button("Save", { body, part: part.getAttribute("data-part") ?? "" }, "link save"));

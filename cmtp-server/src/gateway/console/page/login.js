@@ -12,19 +12,20 @@ const tabs = new BroadcastChannel("login");
 let onCredential;
 
 // A link that opens in a new tab gets no session storage.
-tabs.onmessage = (/** @type {{ data: { isWanted?: true, token?: string, ended?: string } }} */ { data }) => {
+tabs.onmessage = (/** @type {{ data: { isWanted?: true, token?: string } }} */ { data }) => {
   const own = credential.get();
   if (data.isWanted && own) tabs.postMessage({ token: own });
-  if (data.ended && data.ended === own) leave();
   if (data.token && !own && onCredential) {
     credential.set(data.token);
     onCredential().catch(showError);
   }
 };
 
-/** Logs out in all tabs that have this credential. */
+for (const event of ["storage", "pageshow"]) addEventListener(event, () => sessionStorage.getItem("token") && !credential.get() && leave());
+
+/** Logs out in all tabs. */
 export function logOut() {
-  tabs.postMessage({ ended: credential.get() });
+  localStorage.setItem("logout", String(Date.now()));
   leave();
 }
 

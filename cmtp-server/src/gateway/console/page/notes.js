@@ -29,6 +29,7 @@ export class Notes {
    * @param {AbortSignal} signal
    */
   constructor(apis, filters, signal) {
+    this.hasErrors = /^[45]/.test(filters.status);
     const details = /** @type {HTMLDetailsElement} */ (one("#unsearched"));
     details.open = false;
     details.ontoggle = () => {
@@ -56,7 +57,7 @@ export class Notes {
       ...(this.damaged > 0 ? [note("open", `${count(this.damaged, "damaged call")} of any API may match too. Tell the node's operator.`)] : []),
       ...(this.erased > 0 ? [note("plain", `${count(this.erased, "erased or expired call")} of any API may have matched too.`)] : []),
       ...(this.expiredBefore ? [note("plain", `Calls before ${moment(this.expiredBefore)} may have expired.`)] : []),
-      ...this.clauses.map(clause => note("plain", sentence(clause))),
+      ...[...this.clauses, ...(this.hasErrors ? [UNRECORDED] : [])].map(clause => note("plain", sentence(clause))),
     );
     one("#unsearched").hidden = this.unsearched === 0;
     one("#unsearched summary").textContent = isLooks(currentView().api)
@@ -95,6 +96,7 @@ async function listUnsearched(pages, filters, signal) {
   }
 }
 
+export const UNRECORDED = "requests that were rejected without a journal entry are missing, such as those over a rate limit (429) or without a valid credential (401)";
 const ABSENCES = new Map([
   ["lost", "it was lost"],
   ["revoked", "it was revoked"],

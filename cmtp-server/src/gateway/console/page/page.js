@@ -45,6 +45,8 @@ let refreshChart = () => {};
 // A link that is pasted into this tab changes only the fragment. Unlike `hashchange`, this event precedes any further click.
 addEventListener("popstate", () => (location.hash.startsWith("#code=") ? location.reload() : show(true)));
 addEventListener("commit", () => show());
+// An error about one call must not seem to be about the next.
+addEventListener("popstate", () => showNotice(""), { capture: true });
 addEventListener("keydown", onKey);
 addEventListener("logout", event => leave().then(() => showError(/** @type {CustomEvent} */ (event).detail), showError));
 one("#account button").onclick = logOut;
