@@ -8,11 +8,12 @@ use cmtp_spec::{FrameType, Step, binding, limits};
 
 use crate::assemble::{Assembler, Part, Source};
 use crate::error::{DecodeError, DecodeErrorKind as Kind};
-use crate::frame::FrameReader;
+use crate::frame::{Frame, FrameReader};
 use crate::framing;
 use crate::input::is_duplex;
 use crate::layer::Layer;
 use crate::message::{Message, Place, Replay};
+use crate::seal::Seal;
 pub use crate::stored::newer::without_unknown_parts;
 use crate::trust::{Unverified, Verified};
 use crate::varint;
@@ -23,7 +24,18 @@ impl Unverified<Message> {
     /// # Errors
     /// Returns [`StoredError`] with the byte offset and layer at which decoding failed.
     pub fn from_stored(file: impl Into<Bytes>) -> Result<Self, StoredError> {
-        let mut file = file.into();
+        Self::read(file.into(), false).map(|(message, _)| message)
+    }
+
+    /// [STO-12] Decodes a partial file, or returns `None` if it has a final seal. The message's seal is the last
+    /// interim seal, with the file's key list.
+    #[doc(hidden)]
+    pub fn from_partial(file: Bytes) -> Result<Option<Self>, StoredError> {
+        Self::read(file, true).map(|(message, is_sealed)| (!is_sealed).then_some(message))
+    }
+
+    /// Returns the message, and whether it has its final seal.
+    fn read(mut file: Bytes, may_be_partial: bool) -> Result<(Self, bool), StoredError> {
         let in_header = |error| StoredError { error, place: None };
         // [STO-4] A file above `stored-max` bytes MUST be rejected.
         if file.len() as u64 > limits::STORED_MAX {
@@ -32,14 +44,14 @@ impl Unverified<Message> {
         let header = StoredHeader::read(&file).map_err(in_header)?;
         // A slice would share the buffer, and the reader would then copy it.
         file.advance(StoredHeader::LENGTH);
-        let message = read_frames(file, StoredHeader::LENGTH as u64)?;
+        let (message, is_sealed) = read_frames(file, may_be_partial)?;
         // [DUP-12] Input needs version 1, which only a duplex call may have.
         let may_be_duplex = message.origin().is_none_or(is_duplex) || has_input(&message);
         let is_right = if header.is_duplex { may_be_duplex } else { !has_input(&message) };
         if !is_right {
             return Err(in_header(Kind::WrongVersion.at(binding::STORED_MAGIC.len() as u64)));
         }
-        Ok(Self::new(message))
+        Ok((Self::new(message), is_sealed))
     }
 }
 
@@ -145,12 +157,14 @@ impl std::fmt::Display for PlacePrefix {
     }
 }
 
-fn read_frames(frames: Bytes, base: u64) -> Result<Message, StoredError> {
+fn read_frames(frames: Bytes, may_be_partial: bool) -> Result<(Message, bool), StoredError> {
+    let base = StoredHeader::LENGTH as u64;
     let mut assembler = Assembler::new(Source::Stored, limits::STORED_MAX);
     let mut reader = FrameReader::new(base);
     let end = base + frames.len() as u64;
     reader.push_bytes(frames);
     let (mut links, mut interims, mut sealed) = (Vec::new(), Vec::new(), None);
+    let mut keys = None;
     loop {
         let start = reader.offset();
         let place = match reader.next_type() {
@@ -165,7 +179,14 @@ fn read_frames(frames: Bytes, base: u64) -> Result<Message, StoredError> {
         if reader.skipped() > 0 {
             return Err(here(Kind::UnknownInFile));
         }
-        let Some(frame) = frame else { break };
+        let frame = match frame {
+            Some(Frame::Keys(list)) if may_be_partial && start == base => {
+                keys = Some(list);
+                continue;
+            }
+            Some(frame) => frame,
+            None => break,
+        };
         match assembler.take(frame).map_err(here)? {
             Some(Part::Link(link)) => links.push(*link),
             Some(Part::Interim(seal)) => interims.push((assembler.number(), *seal)),
@@ -181,8 +202,14 @@ fn read_frames(frames: Bytes, base: u64) -> Result<Message, StoredError> {
     match sealed {
         // [STO-1] Nothing follows the SEAL.
         Some(_) if reader.is_within_frame() => Err(at_end(Kind::AfterSeal)),
-        Some(seal) => Ok(Message { links, interims, seal }),
-        None => Err(at_end(Kind::EndsEarly)),
+        Some(seal) => Ok((Message { links, interims, seal }, true)),
+        None => {
+            let is_whole = !reader.is_within_frame() && assembler.open_layer().is_none();
+            let last = interims.pop().filter(|(covered, _)| *covered == assembler.number());
+            let (_, seal) =
+                last.filter(|_| may_be_partial && is_whole).ok_or(at_end(Kind::EndsEarly))?;
+            Ok((Message { links, interims, seal: Seal { keys, ..seal } }, false))
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use cmtp_codec::claim::Claim;
 use cmtp_codec::{Body, Digest, Field, Layer, Link, LogInclusion, Private, ProcessVerdict, Replay};
 use cmtp_spec::SECOND;
 use cmtp_view::{
-    BodyRun, CallBody, CallHeader, ClaimOptions, Conversation, Cut, DuplexMessage, Exchange,
+    BodyRun, CallBody, CallHeader, ClaimOptions, Conversation, DuplexMessage, Exchange,
     Expectations, Input, LayerGrades, ProofVerdict, SecretNames, StatusText, TimestampCheck,
     evaluate, evaluate_claim, value,
 };
@@ -84,12 +84,13 @@ fn content(exchange: &Exchange, bodies: &mut Vec<u8>) -> Value {
     json!({
         "is_signed": exchange.unproved.is_none(),
         "peer_missing": exchange.peer_missing,
-        "caveats": exchange.caveats(),
+        "caveats": exchange.full_caveats(),
+        "limits": exchange.limits(),
+        "is_body_omitted": call.is_body_omitted(),
         "is_body_unread": exchange.is_body_unread(),
         "status": message.status().0,
         "status_text": StatusText::headline(message).to_string(),
         "is_cut": exchange.is_cut(),
-        "cut": Cut::of(&message.links).map(|cut| cut.to_string()),
         "http_request": http_request,
         "secret_headers": { "request": request, "response": response },
         "door": door,

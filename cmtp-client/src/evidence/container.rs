@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{Cursor, Read};
 
 use bytes::Bytes;
-use cmtp_codec::Unverified;
+use cmtp_codec::{Replay, Unverified};
 use cmtp_pki::{CadesError, CadesSignature};
 use cmtp_spec::limits;
 use cmtp_view::{Expectations, printable};
@@ -48,6 +48,13 @@ impl Container {
             Err(error) if has_type => Some(Err(ContainerError::Zip(error.to_string()))),
             _ => None,
         }
+    }
+
+    /// Returns whether its proof has the layers of `start`, and so is of the same call.
+    pub fn begins_with(&self, start: &Replay) -> bool {
+        let own =
+            Unverified::from_stored(self.proof.clone()).ok().and_then(|it| it.verify(None).ok());
+        own.is_some_and(|own| own.heads.starts_with(&start.heads))
     }
 
     fn verify(mut files: BTreeMap<String, Bytes>, is_plain: bool) -> Result<Self, ContainerError> {

@@ -20,7 +20,8 @@ use crate::message::response::deciding_layer;
 ///
 /// `headers` and `body` have the shape of a CMesh message. `verdict`, `process`, `layers` and
 /// `seal` hold the evidence. A body that is not UTF-8 is in `body_base64`. `withheld` has a clause for
-/// each kind of withheld part. If any part of the body is one, `body` and `transferred` are null.
+/// each kind of withheld part. If any part of the body is one, `body` and `transferred` are null. `caveats` has a
+/// clause for each fact that limits what the message shows, such as a cut.
 ///
 /// `status_name` is the name that the source of the status gives it, such as `id-reused` for a
 /// node's 422 and `Unprocessable Entity` for an HTTP service's. A name that both share is spelled as
@@ -73,6 +74,7 @@ pub fn json(replay: &Replay) -> Value {
         view.insert("replaced_headers".to_owned(), json!(Vec::from_iter(names.split(','))));
     }
     view.insert("withheld".to_owned(), json!(call.withheld()));
+    view.insert("caveats".to_owned(), json!(call.full_caveats()));
     let SecretNames { request, response, .. } = SecretNames::of(message);
     view.insert("secret_headers".to_owned(), json!({ "request": request, "response": response }));
     view.insert(

@@ -41,6 +41,7 @@ pub struct McpCall {
     is_write: bool,
     /// The JSON text of the ID, if the client awaits a JSON-RPC response.
     id: Option<String>,
+    task: Option<String>,
 }
 
 impl McpEndpoint {
@@ -126,6 +127,11 @@ impl McpCall {
     /// Returns the JSON text of the request's ID, if the client awaits a response.
     pub fn id(&self) -> Option<&str> {
         self.id.as_deref()
+    }
+
+    /// [MCP-13] Returns the ID of the task that the message is about.
+    pub fn task(&self) -> Option<&str> {
+        self.task.as_deref()
     }
 
     /// [MCP-9] Returns the JSON-RPC error that denies the call, if the client awaits a response.

@@ -107,6 +107,9 @@ pub enum BadProof {
     /// The steps are not those of a call.
     #[error("its steps break the protocol's rules")]
     Process,
+    /// A newer key list of the node does not allow the sealing key.
+    #[error("it is signed with a key that the node has replaced")]
+    ReplacedKey,
 }
 
 impl InlineVerifier {

@@ -197,7 +197,7 @@ impl BodyText {
     fn join_events(&mut self, format: BodyFormat<'_>) {
         let parse = match format.is(EVENT_STREAM) {
             true => Events::of,
-            false if Events::is_array(&self.decoded) => Events::of_array,
+            false if Events::is_sequence(&self.decoded) => Events::of_sequence,
             false => return,
         };
         self.events = match &self.converted {
@@ -219,7 +219,7 @@ impl<'a> BodyFormat<'a> {
             && self.charset().is_none_or(|label| is_utf8(label) || label == NO_CHARSET)
             && Encoding::for_bom(start).is_none_or(|(encoding, _)| encoding == UTF_8)
             && !self.is(EVENT_STREAM)
-            && !Events::is_array(start)
+            && !Events::is_sequence(start)
     }
 
     /// Returns the content type in lower case, without its parameters.

@@ -16,6 +16,8 @@ pub struct Cut<'a> {
 }
 
 impl<'a> Cut<'a> {
+    pub(crate) const CAVEAT: &'static str = "the call was cut";
+
     /// Returns `None` unless the layers end with a cut.
     pub fn of(links: &'a [Link]) -> Option<Self> {
         let last = links.iter().rfind(|link| link.step() != Step::CHECK)?;
@@ -26,7 +28,7 @@ impl<'a> Cut<'a> {
 
 impl fmt::Display for Cut<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the call was cut")?;
+        f.write_str(Self::CAVEAT)?;
         if let Some(cause) = self.cause {
             write!(f, "; the node's stated cause: {}", printable(cause))?;
         }

@@ -17,11 +17,14 @@ mod foreign_file;
 mod http;
 mod input;
 mod layers;
+mod limits;
 mod page;
+mod partial;
 mod postdated;
 mod proof;
 mod render;
 mod report;
+mod secret_fields;
 mod status;
 mod theft;
 mod timestamps;
@@ -64,6 +67,8 @@ pub use crate::proof::{
 };
 pub use crate::render::{Paint, Style, partial_tree, tree, untrusted_tree};
 pub use crate::report::{Exchange, InvalidCause, ProofVerdict, Report, Unproved};
+#[doc(hidden)]
+pub use crate::secret_fields::{mask_secrets, masked, secret_field_in, secret_field_in_request};
 pub use crate::status::StatusText;
 pub use crate::timestamps::{TimestampCheck, TimestampOptions, TrustedTimestamp};
 pub use crate::value::{PrintableJson, printable};

@@ -61,13 +61,12 @@ pub fn page_with_download(replay: &Replay, name: &str, stored: &[u8]) -> String 
 /// Renders only the exchange of [`page`], for embedding in another document with [`ARTICLE_STYLE`].
 pub fn article(replay: &Replay, file: Option<&SavedFile>) -> String {
     let is_peer_sealed = Attestation::of(replay).is_some_and(|it| it.is_sealed_by_peer());
-    let mut caveats = Call::of(&replay.message.links).caveats_with(is_peer_sealed);
+    let call = Call::of(&replay.message.links);
+    let mut caveats = call.caveats_with(is_peer_sealed);
     caveats.extend(Postdated::caveat(&replay.message));
     let markup = html! {
         (header(replay))
-        @for caveat in caveats {
-            p.note.open.caveat { (text::sentence(caveat)) }
-        }
+        (notes(&call.with_causes(caveats)))
         (content::both_sides(&replay.message.links))
         (timeline::timeline(replay))
         (claims::facts(replay))
@@ -81,9 +80,14 @@ pub fn article(replay: &Replay, file: Option<&SavedFile>) -> String {
 pub fn unverified_article(links: &[Link]) -> String {
     let markup = html! {
         header { h1 { bdi { (Call::of(links).request_line()) } } }
+        (notes(&Call::of(links).full_caveats()))
         (content::both_sides(links))
     };
     markup.into_string()
+}
+
+fn notes(caveats: &[String]) -> Markup {
+    html! { @for caveat in caveats { p.note.open.caveat { (text::sentence(caveat)) } } }
 }
 
 /// Renders a body as the pages do: as formatted JSON, as text or in hexadecimal.

@@ -204,7 +204,7 @@ impl Exchange {
             "time": message.links.get(1).map(|link| value::time(link.time())),
             "status": message.status().0,
             "is_cut": self.is_cut(),
-            "caveats": self.caveats(),
+            "caveats": self.full_caveats(),
             "api": http.map(|it| it.api),
             "method": http.map(|it| it.method),
             "path": http.map(|it| it.path),

@@ -28,13 +28,19 @@ pub struct Report {
 }
 
 impl Report {
-    /// Returns the content, unless the file is invalid or needs a newer version.
+    /// Returns the content, unless the file is invalid or partial, or needs a newer version.
     pub fn valid(&self) -> Option<&Exchange> {
         let is_rejected = matches!(
             self.verdict,
             ProofVerdict::Invalid { .. } | ProofVerdict::NeedsNewerVersion(_)
         );
-        self.exchange.as_deref().filter(|_| !is_rejected)
+        self.exchange.as_deref().filter(|it| !is_rejected && !it.is_partial)
+    }
+
+    /// [STO-12] Returns the content of a partial file. The seal of its message is the last interim seal, so
+    /// that message must not be stored again.
+    pub fn partial(&self) -> Option<&Exchange> {
+        self.exchange.as_deref().filter(|it| it.is_partial)
     }
 }
 
@@ -49,7 +55,7 @@ pub enum ProofVerdict {
     NotWitnessed,
     /// It is authentic, but has no timestamp by a trusted authority.
     NotStamped,
-    /// Its key was declared stolen, and the verifier accepts a timestamp from before that.
+    /// No trusted key attests it, but the verifier accepts an earlier timestamp, or the signer of its export.
     Accepted(Unproved),
     /// It is authentic, but lacks the seal of the expected peer for this reason.
     PeerMissing(String),
@@ -82,6 +88,7 @@ impl ProofVerdict {
             Self::NotStamped => "authentic, not timestamped",
             Self::Accepted(_) => "accepted",
             Self::PeerMissing(_) => "authentic, but not signed by the peer",
+            Self::Consistent(Unproved::Incomplete) => "incomplete",
             Self::Consistent(_) => "consistent",
             Self::Mismatch(it) if it.is_withheld() => "not compared with this request",
             Self::Mismatch(_) => "not the response to this request",
@@ -151,6 +158,14 @@ pub enum Unproved {
     /// The seal has no receipt.
     #[error("the request was rejected before a token was accepted, so it has no receipt")]
     NoReceipt,
+    /// The file is partial. [`Exchange::unproved`] says whether a trusted node has signed its layers.
+    #[error("it is the start of a stream, and has no final seal")]
+    Incomplete,
+    /// Only the trusted signer of an export attests it. [`Exchange::unproved`] says why the node does not.
+    #[error(
+        "the trusted signer of its export attests it, but no trusted key of the node does; check the signer's name"
+    )]
+    Exported,
     /// The file names no node.
     #[error("it has no key list to tie the seal to a node")]
     NoKeyList,
@@ -241,6 +256,9 @@ pub struct Exchange {
     /// The reason that a verifier may accept the exchange in spite of `peer_missing`.
     pub(crate) peer_finding: Option<Unproved>,
     pub(crate) has_lost_key: bool,
+    pub(crate) is_partial: bool,
+    /// Whether the verifier expects a peer, and that has signed.
+    pub(crate) is_peer_confirmed: bool,
     pub(crate) peer_lists: Vec<Arc<Verified<KeyList>>>,
 }
 
@@ -279,11 +297,20 @@ impl Exchange {
     pub fn caveats(&self) -> Vec<&'static str> {
         let is_peer_sealed = self.attestation().is_some_and(|it| it.is_sealed_by_peer());
         let mut caveats = self.call().caveats_with(is_peer_sealed);
+        caveats.extend(
+            self.is_partial
+                .then_some("the file lacks the end of the call, and so its final status"),
+        );
         caveats.extend(self.has_lost_key.then_some(
             "the node has signed another key list that lacks the sealing key, as after a restore from a backup",
         ));
         caveats.extend(Postdated::caveat(&self.replay.message));
         caveats
+    }
+
+    /// Like [`Exchange::caveats`], with the node's stated cause of a cut. The clauses are safe for a terminal.
+    pub fn full_caveats(&self) -> Vec<String> {
+        self.call().with_causes(self.caveats())
     }
 
     /// Returns the time at which the peer declared the key of its seal stolen.

@@ -13,10 +13,10 @@ use cmtp_codec::{
 use cmtp_spec::{FieldIndex, binding};
 
 use crate::expected::Mismatch;
-use crate::foreign_file;
 use crate::report::{Exchange, InvalidCause, ProofVerdict, Report, Unproved};
 use crate::theft::{Theft, weigh_timestamps};
 use crate::timestamps::TimestampOptions;
+use crate::{foreign_file, partial};
 
 /// The keys that a verifier trusts, and the properties that it expects of an exchange.
 #[derive(Clone, Default)]
@@ -42,6 +42,10 @@ pub struct Expectations<'a> {
     ///
     /// [`ExpectedRequest::check`]: crate::ExpectedRequest::check
     pub request: Option<RequestCheck<'a>>,
+    /// Whether the file's name ends in `.cmtp.part`. Otherwise it counts as partial only if it begins with a key list.
+    pub may_be_partial: bool,
+    /// [EXP-9] Whether the file comes from an intact export whose signer the verifier trusts.
+    pub is_exported: bool,
 }
 
 /// A comparison of an exchange with the request that a user expects.
@@ -133,14 +137,17 @@ pub fn evaluate(file: impl Into<Bytes>, expected: &Expectations<'_>) -> Report {
     let file = file.into();
     let known_parts = without_unknown_parts(&file);
     let has_unknown_parts = known_parts.is_some();
-    match verify(known_parts.unwrap_or(file), expected) {
+    let file = known_parts.unwrap_or(file);
+    let partial = partial::verify(&file, expected).map_err(|it| invalid(InvalidCause::Damaged, it));
+    let is_partial = matches!(partial, Ok(Some(_)));
+    match partial.transpose().unwrap_or_else(|| verify(file, expected)) {
         Err(verdict) => Report { verdict, exchange: None },
         // [STO-11] The unknown parts could restrict the rest, so none of it is shown.
         Ok(_) if has_unknown_parts => {
             Report { verdict: newer("a frame or an item"), exchange: None }
         }
         Ok(replay) => {
-            let exchange = examine(replay, expected);
+            let exchange = examine(replay, is_partial, expected);
             Report { verdict: decide(&exchange, expected), exchange: Some(Box::new(exchange)) }
         }
     }
@@ -149,7 +156,11 @@ pub fn evaluate(file: impl Into<Bytes>, expected: &Expectations<'_>) -> Report {
 /// Decodes a stored message without verifying it.
 fn decode(file: &Bytes) -> Option<Message> {
     let known_parts = without_unknown_parts(file).unwrap_or_else(|| file.clone());
-    Unverified::from_stored(known_parts).ok().map(Unverified::into_untrusted)
+    let partial = || Unverified::from_partial(known_parts.clone()).ok().flatten();
+    Unverified::from_stored(known_parts.clone())
+        .ok()
+        .or_else(partial)
+        .map(Unverified::into_untrusted)
 }
 
 /// Checks hashes, signatures and keys.
@@ -204,18 +215,26 @@ fn forwarder_to(message: &Message, server: &PublicKey) -> Option<PublicKey> {
 }
 
 /// Compares a valid exchange with the expectations.
-fn examine(replay: Verified<Replay>, expected: &Expectations<'_>) -> Exchange {
+fn examine(replay: Verified<Replay>, is_partial: bool, expected: &Expectations<'_>) -> Exchange {
     let seal = &replay.message.seal;
     let own = seal.keys.clone().and_then(|keys| keys.verify().ok());
     let node = own.as_ref().map(|own| own.root).or(expected.node);
     let certificate = own.as_ref().and_then(|own| expected.certificate(own));
-    let is_trusted = expected.node.is_some()
+    let is_trusted = expected.node.is_some_and(|it| node == Some(it))
         || certificate.is_some()
         || node.is_some_and(|it| expected.known_nodes.contains(&it));
     let lists_of = |node| expected.key_lists.iter().filter(move |list| Some(list.root) == node);
     let statuses = own.iter().flat_map(|own| lists_of(node).map(|list| list.status_of(seal, own)));
     let status = statuses.max().unwrap_or(KeyStatus::Valid);
-    let unproved = (replay.verdict != Verdict::Authentic).then(|| match node {
+    let is_signed = match own.as_ref().filter(|_| is_partial) {
+        Some(own) => {
+            is_trusted
+                && !expected.disowns(&own.root, &replay)
+                && partial::is_signed(&replay, own, expected)
+        }
+        None => replay.verdict == Verdict::Authentic,
+    };
+    let unproved = (!is_signed).then(|| match node.filter(|_| own.is_some() || !is_partial) {
         // [RCP-7] A verifier MUST NOT call a message authentic with `unlogged`.
         _ if seal.unlogged => Unproved::NoReceipt,
         None => Unproved::NoKeyList,
@@ -249,12 +268,15 @@ fn examine(replay: Verified<Replay>, expected: &Expectations<'_>) -> Exchange {
         peer_theft: peer_theft.unwrap_or_default(),
         peer_finding: None,
         has_lost_key: status == KeyStatus::Lost,
+        is_partial,
+        is_peer_confirmed: false,
         peer_missing: None,
         mismatch: expected.request.and_then(|check| check(&replay).err()),
         peer_lists: lists_of(server).cloned().collect(),
         replay,
     };
     exchange.peer_missing = expected.peer.and_then(|peer| exchange.missing_peer(peer));
+    exchange.is_peer_confirmed = expected.peer.is_some() && exchange.peer_missing.is_none();
     // [TSP-7] A timestamp MUST NOT make the message authentic.
     weigh_timestamps(&mut exchange, theft, expected);
     exchange
@@ -280,23 +302,47 @@ fn decide(exchange: &Exchange, expected: &Expectations<'_>) -> ProofVerdict {
         && exchange.unproved.is_none_or(is_weakened)
         && (exchange.peer_missing.is_none() || exchange.peer_finding.is_some())
         && is_witnessed;
+    let lacks_stamp = expected.timestamps.roots.is_some() && exchange.existed_by().is_none();
+    // [EXP-9] A reader who knows the time of a theft has asked for a timestamp from before it.
+    let is_attested = expected.is_exported
+        && expected.timestamps.cutoff.is_none()
+        && exchange.unproved.is_some_and(is_about_keys)
+        && exchange.peer_missing.is_none()
+        && is_witnessed
+        && !lacks_stamp;
     if let Some(mismatch) = &exchange.mismatch {
         ProofVerdict::Mismatch(mismatch.clone())
+    } else if exchange.is_partial {
+        ProofVerdict::Consistent(Unproved::Incomplete)
     } else if let Some(finding) =
         exchange.unproved.or(exchange.peer_finding).filter(|_| is_accepted)
     {
         ProofVerdict::Accepted(finding)
+    } else if is_attested {
+        ProofVerdict::Accepted(Unproved::Exported)
     } else if let Some(unproved) = exchange.unproved {
         ProofVerdict::Consistent(unproved)
     } else if let Some(cause) = &exchange.peer_missing {
         ProofVerdict::PeerMissing(cause.clone())
     } else if !is_witnessed {
         ProofVerdict::NotWitnessed
-    } else if expected.timestamps.roots.is_some() && exchange.existed_by().is_none() {
+    } else if lacks_stamp {
         ProofVerdict::NotStamped
     } else {
         ProofVerdict::Authentic
     }
+}
+
+/// Returns whether the only doubt is that the sealing key was the operator's.
+const fn is_about_keys(unproved: Unproved) -> bool {
+    matches!(
+        unproved,
+        Unproved::UnknownNode(_)
+            | Unproved::CompromisedKey
+            | Unproved::ExpiredKey
+            | Unproved::RevokedNode
+            | Unproved::StampedBeforeTheft { .. }
+    )
 }
 
 fn invalid(cause: InvalidCause, fault: impl ToString) -> ProofVerdict {

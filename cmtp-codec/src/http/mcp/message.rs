@@ -60,13 +60,16 @@ impl<'a> Message<'a> {
     /// [MCP-5] Returns the message's path and form.
     pub(super) fn into_call(self, endpoint: &McpEndpoint) -> McpCall {
         let id = self.method().and(self.id).map(str::to_owned);
+        // Some servers ignore the case of a key, and the type of its value.
+        let task = self.params.members().find(|(key, _)| key.eq_ignore_ascii_case("taskId"));
+        let task = task.map(|(_, value)| string(value).unwrap_or_else(|| value.to_owned()));
         let (path, is_write) = match self.kind {
             Kind::Response => (endpoint.path_of(RESPONSE), false),
             Kind::Read(method) => (endpoint.path_of(method), false),
             Kind::Tool(name) => (endpoint.path_of(&format!("{TOOL_CALL}/{name}")), true),
             Kind::Other(method) => (endpoint.path_of(&format!("{OTHER}/{method}")), true),
         };
-        McpCall { path, is_write, id }
+        McpCall { path, is_write, id, task }
     }
 }
 

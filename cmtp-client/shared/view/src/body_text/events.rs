@@ -1,4 +1,4 @@
-//! Joins the text that a stream of server-sent events delivers in parts.
+//! Joins the text that a stream of server-sent events or of JSON values delivers in parts.
 //!
 //! Two events need not belong together, so a view shows only the texts of [known APIs](super::shapes).
 //! A search must miss nothing, so it also joins all strings that have the same place in their events.
@@ -58,20 +58,33 @@ impl Events {
         joiner.finish()
     }
 
-    /// Returns whether a body begins like the stream that Gemini sends as one JSON array.
-    pub(super) fn is_array(body: &[u8]) -> bool {
+    /// Returns whether a body begins like a sequence of JSON values: one on each line, or Gemini's array.
+    pub(super) fn is_sequence(body: &[u8]) -> bool {
         let start = body.iter().take(64).filter(|byte| !byte.is_ascii_whitespace());
-        start.take(ARRAY_START.len()).eq(ARRAY_START)
+        let is_object =
+            |line: &[u8]| matches!(line.trim_ascii(), [b'{', .., b'}'] | [RECORD, b'{', .., b'}']);
+        // Formatted JSON has no whole object on its first line.
+        let has_lines = || {
+            let end = memchr::memchr(b'\n', &body[..body.len().min(EVENT_MAX)]);
+            end.is_some_and(|at| {
+                is_object(&body[..at]) && !body[at..].trim_ascii_start().is_empty()
+            })
+        };
+        start.take(ARRAY_START.len()).eq(ARRAY_START) || has_lines()
     }
 
-    /// Parses such an array, which may be cut. It may also be a list of responses, so nothing is shown.
-    pub(super) fn of_array(mut rest: &str) -> Self {
+    /// Parses such a sequence, which may be cut. It may also be a list of responses, so nothing is shown.
+    pub(super) fn of_sequence(text: &str) -> Self {
         let mut joiner = Joiner::default();
-        while let Some(next) = rest.trim_start().strip_prefix(['[', ',']) {
-            let mut items = Deserializer::from_str(next).into_iter::<&RawValue>();
+        let mut rest = text.trim_start().strip_prefix('[').unwrap_or(text);
+        loop {
+            rest = rest.trim_start_matches(|it: char| {
+                it.is_whitespace() || it == ',' || it == RECORD.into()
+            });
+            let mut items = Deserializer::from_str(rest).into_iter::<&RawValue>();
             let Some(Ok(item)) = items.next() else { break };
             joiner.add_event("", item.get());
-            rest = &next[items.byte_offset()..];
+            rest = &rest[items.byte_offset()..];
         }
         Self { joined: JoinedEvents::default(), ..joiner.finish() }
     }
@@ -152,4 +165,6 @@ const EVENT_MAX: usize = 512 << 10;
 const PLACES_MAX: usize = 100_000;
 /// The place of all data that is no JSON object or array.
 const PLAIN: u64 = 0;
+/// The separator of RFC 7464.
+const RECORD: u8 = 0x1e;
 const ARRAY_START: &[u8] = br#"[{"candidates":"#;

@@ -25,7 +25,9 @@ impl<'a> BodyPart<'a> {
         let finder = memmem::Finder::new(&delimiter);
         let mut parts = Vec::new();
         while !rest.is_empty() {
-            let end = finder.find(rest).filter(|_| parts.len() < PARTS_MAX)?;
+            let starts_line = |at: &usize| matches!(rest[..*at].last(), Some(b'\r' | b'\n'));
+            let end =
+                finder.find_iter(rest).find(starts_line).filter(|_| parts.len() < PARTS_MAX)?;
             let part = &rest[..end];
             let head =
                 memmem::find(part.strip_suffix(b"\r\n")?, HEADERS_END).map(|at| &part[..at])?;
@@ -131,7 +133,8 @@ mod tests {
         let format = BodyFormat { content_type, content_encoding: None };
         for (body, expected) in [
             ("--B|a: 1||one|--B|||two||three|--B--|", Some(vec!["one", "two||three"])),
-            ("--B|a: 1|||--B--", Some(vec![""])),
+            ("--B|a: 1|||--B||not--B|--B--", None),
+            ("--B|a: 1|||--B|||not--B|--B--", Some(vec!["", "not--B"])),
             ("a: 1||before|--B|a: 1||one|--B--|", None),
             ("--B|a: 1||one|--B--|a: 1||after", None),
             ("--B|a: 1||one|--B--|a: 1||after|--B--", None),

@@ -171,7 +171,9 @@ impl BodyRun {
         let format = self.format.get();
         let is_grpc = format.content_type.is_some_and(|it| grpc::is_content_type(it.as_bytes()));
         let body = if is_grpc || format.is_enveloped() { self.text.decoded() } else { &[] };
-        let (mut runs, mut read, mut decoded) = (Vec::new(), 0, 0);
+        let mut runs = Vec::new();
+        let mut read = 0;
+        let mut decoded = 0;
         for Envelope { is_compressed, is_cut, bytes } in messages(body).take(max) {
             if decoded > BodyText::MAX {
                 break;

@@ -6,6 +6,7 @@ use cmtp_spec::{FieldIndex, LayerFlags, Status, Step};
 
 use crate::call::Call;
 use crate::call::body::is_of_response;
+use crate::cut::Cut;
 use crate::input::Input;
 
 impl Call<'_> {
@@ -13,6 +14,20 @@ impl Call<'_> {
     /// [`Call::withheld`].
     pub fn caveats(&self) -> Vec<&'static str> {
         self.caveats_with(false)
+    }
+
+    /// Like [`Call::caveats`], with the node's stated cause of a cut. The clauses are safe for a terminal.
+    pub fn full_caveats(&self) -> Vec<String> {
+        self.with_causes(self.caveats())
+    }
+
+    pub(crate) fn with_causes(&self, caveats: Vec<&str>) -> Vec<String> {
+        let cut = |caveat: &str| Cut::of(self.links).filter(|_| caveat == Cut::CAVEAT);
+        Vec::from_iter(
+            caveats
+                .into_iter()
+                .map(|it| cut(it).map_or_else(|| it.to_owned(), |cut| cut.to_string())),
+        )
     }
 
     /// Like [`Call::caveats`]. With `is_peer_sealed`, a peer has attested the layers after the forward layer.
@@ -43,6 +58,8 @@ impl Call<'_> {
                 "the node rejected the request, and the API did not receive it",
             ),
             (is_outcome_unknown, "the outcome is unknown, so this write may have taken effect"),
+            (Cut::of(self.links).is_some(), Cut::CAVEAT),
+            (self.is_body_omitted(), "the API's error had a body, but the node omitted it"),
             (is_own_error, "the error is the node's own, and not a response of the API"),
             (
                 self.upstream().is_some(),
@@ -110,6 +127,15 @@ impl Call<'_> {
     /// Returns whether the request had a body that the node did not read.
     pub fn is_body_unread(&self) -> bool {
         self.links.first().is_some_and(|it| it.flags().0 & LayerFlags::BODY_UNREAD.0 != 0)
+    }
+
+    /// [HTP-10] Returns whether the API's error had a body that the node did not pass on.
+    pub fn is_body_omitted(&self) -> bool {
+        let serve = self.links.iter().find(|it| it.step() == Step::SERVE).and_then(Link::layer);
+        let serve = serve.filter(|it| is_service_error(it) && it.body == Body::Absent);
+        serve
+            .and_then(|it| it.text(FieldIndex::DETAIL))
+            .is_some_and(|it| it.ends_with(" and is omitted"))
     }
 
     fn has_passed(&self, step: Step) -> bool {

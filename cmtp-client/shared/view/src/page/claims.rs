@@ -1,16 +1,14 @@
 //! The parties of an exchange, what its file proves, and how to verify that.
 
-use cmtp_codec::{Grade, Link, LogInclusion, PublicKey, Replay, Verdict};
+use cmtp_codec::{Grade, LogInclusion, PublicKey, Replay, Verdict};
 use cmtp_spec::Step;
 use maud::{Markup, html};
 
 use crate::attestation::{Attestation, PeerEvidence};
-use crate::http::SecretNames;
-use crate::input::Input;
 use crate::layers::LayerGrades;
 use crate::page::text::id;
 use crate::page::{SavedFile, target_text};
-use crate::value;
+use crate::{limits, value};
 
 /// Renders the parties, the target and the state of the evidence.
 pub(super) fn facts(replay: &Replay) -> Markup {
@@ -63,7 +61,7 @@ pub(super) fn not_proved(replay: &Replay) -> Markup {
     html! {
         section.card {
             h2 { "What it does not prove" }
-            ul { @for claim in open_claims(replay) { li { (claim) } } }
+            ul { @for claim in limits::of(replay, None) { li { (claim) } } }
         }
     }
 }
@@ -172,62 +170,6 @@ fn proved_claims(replay: &Replay) -> Vec<Markup> {
         _ => {}
     }
     proved
-}
-
-fn open_claims(replay: &Replay) -> Vec<String> {
-    let mut open = Vec::new();
-    let seal = &replay.message.seal;
-    let keys = seal.keys.clone().and_then(|keys| keys.verify().ok());
-    if replay.verdict == Verdict::Consistent && keys.is_some_and(|it| it.is_marked(&seal.key)) {
-        open.push("That the node signed it: the key was replaced as possibly compromised.");
-    }
-    if replay.verdict == Verdict::Consistent {
-        open.push(
-            "That this is the node you expect: compare its DID with the one from its operator.",
-        );
-    }
-    let grades = || (0..replay.message.links.len()).map(|number| replay.grade(number));
-    if grades().next() != Some(Grade::SignedByCaller) {
-        open.push(
-            "That the caller sent this request: it is unsigned, so only the node attests it.",
-        );
-    }
-    if let Some(door) = replay.door() {
-        open.push(match door.is_in_node {
-            true => "That the user sent this request: the user signed nothing, so only the node attests it.",
-            false => "That the user sent this request: the user signed nothing, so only the door attests it.",
-        });
-    }
-    let is_dispatched = replay.message.links.iter().any(|link| link.step() == Step::DISPATCH);
-    let is_by_service = |(link, grade): (&Link, Grade)| {
-        grade == Grade::SignedByService && link.step() != Step::FORWARD
-    };
-    if is_dispatched && !replay.message.links.iter().zip(grades()).any(is_by_service) {
-        open.push(
-            "That the service sent this response: it is unsigned, so only the node attests it.",
-        );
-    }
-    match Attestation::of(replay).map(|it| it.evidence()) {
-        None | Some(PeerEvidence::Served) => {}
-        Some(PeerEvidence::Sealed) => open.push(
-            "That this is the peer you expect: compare its DID with the one from its operator.",
-        ),
-        Some(_) => open.push(
-            "That the peer received the request or responded: this is only the forwarder's claim.",
-        ),
-    }
-    if Input::of(&replay.message.links).is_some() {
-        open.push("That the caller had seen a response before it sent a piece of input.");
-    }
-    if replay.standing == LogInclusion::Promised {
-        open.push("That it is in the node's public log: this file has a receipt, but no proof.");
-    }
-    open.push("That the clocks were right: the caller and the node reported the times.");
-    open.push("That the content is true, or which person holds a key.");
-    let secrets = SecretNames::of(&replay.message).text().map(|names| {
-        format!("The values of the secret headers, which were sent but not stored: {names}.")
-    });
-    open.into_iter().map(str::to_owned).chain(secrets).collect()
 }
 
 /// Returns the node's DID, if the file includes its key list.

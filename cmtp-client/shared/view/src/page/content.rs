@@ -6,7 +6,6 @@ use maud::{Markup, html};
 
 use crate::call::{Call, CallBody, CallHeader};
 use crate::conversation::Conversation;
-use crate::cut::Cut;
 use crate::input::Input;
 use crate::page::text::sentence;
 use crate::page::{body, conversation};
@@ -49,12 +48,13 @@ fn response(links: &[Link], conversation: Option<&Conversation>) -> Markup {
     html! {
         section.card.response {
             h2 { "Response" }
-            @if let Some(cut) = Cut::of(links) { p.note.open { (sentence(&cut.to_string())) } }
             @if let Some(note) = call.upstream_note() { p.hint { (sentence(&note)) } }
             @if let Some(note) = call.replaced_note() { p.note.open { (sentence(&note)) } }
             @if let Some(error) = call.node_error() { p.note.open { "The node's error: " (printable(error)) } }
             @if conversation.is_some_and(|it| it.has_response) {
                 p.absent { (IN_CONVERSATION) }
+            } @else if call.is_body_omitted() {
+                p.absent { "The node omitted the body" }
             } @else {
                 (content(&call.response_body()))
             }

@@ -10,12 +10,12 @@ use cmtp_client::Style;
 use cmtp_codec::fleet::Pin;
 use cmtp_codec::{Link, Unverified};
 use cmtp_spec::{binding, limits};
-use cmtp_view::{Conversation, Cut, Input, PeerEvidence, Unproved, partial_tree};
+use cmtp_view::{Conversation, Cut, Exchange, Input, PeerEvidence, Unproved, partial_tree};
 use data_encoding::HEXLOWER_PERMISSIVE;
+use serde_json::json;
 
 use crate::commands::verify;
-use crate::commands::verify::display;
-use crate::commands::verify::partial::Prefix;
+use crate::commands::verify::{display, partial};
 use crate::exit::{Exit, Outcome};
 use crate::{did_web, terminal};
 
@@ -65,14 +65,11 @@ impl Inspect {
         verify::check_known_nodes(self.pin.as_ref())?;
         let bytes = Bytes::from(self.read()?);
         let style = terminal::style(&io::stdout(), color);
-        let expected = verify::expectations(self.pin)?;
-        if let Some(prefix) =
-            Prefix::read(&self.input, &bytes, &expected, self.json && !self.messages)?
-        {
-            self.print_partial(&prefix, style)?;
+        let report = verify::report_on(&self.input, bytes.clone(), self.pin)?;
+        if let Some(exchange) = report.partial() {
+            self.print_partial(exchange, style)?;
             return Ok(Exit::NotAuthentic);
         }
-        let report = cmtp_view::evaluate(bytes.clone(), &expected);
         if self.messages {
             let exchange = verify::valid(&report, self.pin)?;
             let unproved = exchange.unproved.map(|cause| format!("not authentic: {cause}"));
@@ -102,16 +99,20 @@ impl Inspect {
         Ok(Exit::Success)
     }
 
-    fn print_partial(&self, prefix: &Prefix, style: Style) -> anyhow::Result<()> {
-        let links = &prefix.message.links;
+    fn print_partial(&self, exchange: &Exchange, style: Style) -> anyhow::Result<()> {
+        let links = &exchange.replay.message.links;
+        let verdict = partial::headline(exchange);
         if self.messages {
-            return self.print_messages(links, Some(prefix.verdict()));
+            return self.print_messages(links, Some(verdict));
         }
         if !self.json {
-            let tree = format!("{}verdict  {}\n", partial_tree(links, style), prefix.verdict());
+            let tree = format!("{}verdict  {verdict}\n", partial_tree(links, style));
             return terminal::write_out(terminal::fitted(&io::stdout(), tree).as_bytes());
         }
-        let mut view = prefix.json(&self.input);
+        let caveats = exchange.full_caveats();
+        let mut view =
+            json!({ "verdict": partial::VERDICT.name(), "caveats": caveats, "file": self.input });
+        partial::describe(exchange, &mut view);
         if let Some(input) = Input::of(links) {
             view["input"] = input.json();
         }

@@ -12,11 +12,10 @@ use cmtp_codec::fleet::Pin;
 use cmtp_codec::stamp::{StampBatch, StampFile};
 use cmtp_codec::{Replay, Verified};
 use cmtp_spec::limits;
-use cmtp_view::{Expectations, value};
+use cmtp_view::value;
 use serde_json::json;
 
 use crate::commands::verify;
-use crate::commands::verify::partial::Prefix;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::{did_web, stamps, terminal};
@@ -36,7 +35,7 @@ use crate::{did_web, stamps, terminal};
 ///   openssl ts -verify -data parts/1.data -in parts/1.tsr -CAfile roots.pem
 ///
 /// Exit codes: 0 success, 2 usage error, 3 the authority is unreachable, 4 a file or the authority's
-/// reply is invalid or not trusted, 5 a file is the partial proof of a stream.
+/// reply is invalid or not trusted, 5 the key list of a partial proof is unknown.
 #[derive(Args)]
 #[command(verbatim_doc_comment, group = ArgGroup::new("action").required(true))]
 pub(crate) struct Stamp {
@@ -105,10 +104,13 @@ impl Stamp {
 
     fn replay(&self, file: &str) -> Outcome<Verified<Replay>> {
         let bytes = Bytes::from(terminal::read_file(file, limits::STORED_MAX)?);
-        if Prefix::read(file, &bytes, &Expectations::default(), false)?.is_some() {
-            return Err(Failure::new(Exit::NotAuthentic, anyhow!("{file}: {INCOMPLETE}")));
+        let report = verify::report_on(file, bytes, self.pin)?;
+        let exchange =
+            verify::valid_or_partial(&report, self.pin).map_err(|it| it.about(file.to_owned()))?;
+        if report.partial().is_some() && exchange.replay.message.seal.keys.is_none() {
+            return Err(Failure::new(Exit::NotAuthentic, anyhow!("{file}: {NO_KEY_LIST}")));
         }
-        verify::replay(bytes, self.pin).map_err(|it| it.about(file.to_owned()))
+        Ok(exchange.replay.clone())
     }
 
     fn extract(&self, file: &str, directory: &Path) -> Outcome {
@@ -159,5 +161,5 @@ pub(crate) fn stamp_files(
     Ok((value::calendar(timestamp.time(), |it| it.to_string()), timestamp.authority().name()))
 }
 
-const INCOMPLETE: &str = "incomplete: this is the partial proof of a stream, and a timestamp needs the final \
-                          seal; stamp the proof of the call once it has ended";
+const NO_KEY_LIST: &str = "incomplete: this partial proof has no key list, and none that you know allows its seal; \
+                           call the node once, or download the proof with ?partial=keys";

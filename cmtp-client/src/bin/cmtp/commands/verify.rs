@@ -23,7 +23,7 @@ use cmtp_codec::claim::Claim;
 use cmtp_codec::fleet::{Pin, Roster};
 use cmtp_codec::{KeyList, PublicKey, Replay, Verified};
 use cmtp_spec::limits;
-use cmtp_view::{ClaimReport, Expectations, HttpRequest, Paint, ProofVerdict, evaluate};
+use cmtp_view::{ClaimReport, Expectations, Paint, evaluate};
 use serde_json::json;
 
 use crate::commands::verify::claim::ExpectedClaim;
@@ -31,10 +31,9 @@ use crate::commands::verify::container::ExpectedSigner;
 use crate::commands::verify::expected_peer::ExpectedPeer;
 use crate::commands::verify::expected_request::{ExpectedRequest, RequestMatcher};
 pub(crate) use crate::commands::verify::page::is_proof;
-use crate::commands::verify::partial::Prefix;
 use crate::commands::verify::timestamps::TrustedAuthorities;
 pub(crate) use crate::commands::verify::trust::{
-    check_known_nodes, expectations, replay, report, valid,
+    check_known_nodes, expectations, replay, report, report_on, valid, valid_or_partial,
 };
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
@@ -47,8 +46,8 @@ use crate::{did_web, inclusion, terminal};
 ///   authentic   (exit 0)  signed by a node that you trust, and unchanged since
 ///   consistent  (exit 5)  unchanged, but nothing ties it to a node that you trust, or its
 ///                         steps break the protocol's rules; anyone can create such a file
-///   incomplete  (exit 5)  a .cmtp.part file, valid as far as it goes; --peer,
-///                         --witnesses and timestamps are not checked
+///   incomplete  (exit 5)  a .cmtp.part file, valid as far as it goes; --peer and
+///                         --witnesses are not checked
 ///   invalid     (exit 4)  a check failed; the output names the layer or the seal
 ///
 /// A file with a step or an item that this version does not know exits 5 with "needs a newer
@@ -63,7 +62,8 @@ use crate::{did_web, inclusion, terminal};
 /// also has the target, the names of secret headers and the grade of each layer.
 ///
 /// For an .asice file from `cmtp export`, it checks the signature, the name and hash of each file, and
-/// that the statement describes the proof in it. The verdict is then that of the proof.
+/// that the statement describes the proof in it. The verdict is then that of the proof. If the node is
+/// unknown or has disowned its key, a signer that --export-roots confirms makes it "accepted" (exit 0).
 ///
 /// For a streamed upload, a WebSocket or full-duplex gRPC, the output has the length and SHA-256 of
 /// the caller's input. It says if part of that is only hashed, or if it has no last piece.
@@ -219,22 +219,23 @@ impl Verify {
         };
         let mut expected = trusted[chosen].with_rosters_of(&trusted);
         expected.request = Some(&check);
-        if let Some(prefix) = Prefix::read_any(file, &bytes, &trusted, self.format.json)? {
-            return self.report_partial(file, &prefix, matcher);
-        }
+        expected.may_be_partial = partial::has_name(file);
         expected.timestamps.of_export =
             export.as_ref().and_then(|it| it.container.signature.timestamp().cloned());
+        let export = export.map(|it| it.check(&expected.timestamps));
+        expected.is_exported = export.as_ref().is_some_and(|it| it.is_trusted());
         let report = evaluate(bytes, &expected);
+        let content = report.valid().or(report.partial());
+        let unchecked = report.partial().and(Some(UNCHECKED));
+        let unchecked = unchecked.filter(|_| self.peer.peer.is_some() || self.policy.is_some());
         if self.pin.len() < 2 {
             self.check_key_list(
                 owner,
                 report.valid().and_then(|exchange| exchange.node).as_slice(),
             )?;
         }
-        let export = export.map(|it| it.check(&expected.timestamps));
-        let uncompared = matcher
-            .zip(report.valid())
-            .and_then(|(it, exchange)| it.uncompared(&exchange.replay.message));
+        let uncompared =
+            matcher.zip(content).and_then(|(it, exchange)| it.uncompared(&exchange.replay.message));
         let objection = uncompared
             .as_deref()
             .map(|cause| ("authentic, but the response was not compared", cause));
@@ -243,7 +244,7 @@ impl Verify {
         let objection = objection.filter(|_| report.verdict.is_success());
         if self.format.json {
             let mut view = display::json(&report, pin);
-            if let Some(exchange) = report.valid() {
+            if let Some(exchange) = content {
                 if self.peer.peer.is_some() {
                     view["peer_missing"] = json!(exchange.peer_missing);
                 }
@@ -258,7 +259,10 @@ impl Verify {
                 view["verdict"] = json!(name);
                 view["fault"] = json!(fault);
             }
-            if self.files.len() > 1 {
+            if let Some(unchecked) = unchecked {
+                view["unchecked"] = json!(unchecked);
+            }
+            if self.files.len() > 1 || expected.may_be_partial || report.partial().is_some() {
                 view["file"] = json!(file);
             }
             terminal::write_json(&view)?;
@@ -272,6 +276,11 @@ impl Verify {
             };
             let mut checked =
                 matcher.map(|it| it.confirmations(&exchange.replay.message)).unwrap_or_default();
+            // The verdict on a partial file does not say so.
+            if checked.is_empty() && matcher.is_some() && report.partial().is_some() {
+                checked.push("the request matches --asked".to_owned());
+            }
+            checked.extend(unchecked.map(str::to_owned));
             checked.extend(export.iter().flat_map(|it| it.lines()));
             let is_brief = !self.verbose && io::stdout().is_terminal();
             let view =
@@ -354,44 +363,6 @@ impl Verify {
         }
         Ok(exit)
     }
-
-    /// Prints the verdict on the proof of a stream that has no final seal.
-    fn report_partial(
-        &self,
-        file: &str,
-        prefix: &Prefix,
-        matcher: Option<&RequestMatcher<'_>>,
-    ) -> Outcome {
-        let mut lines = vec![prefix.verdict()];
-        lines.extend(HttpRequest::of(&prefix.message).map(|request| request.to_string()));
-        let mut view = prefix.json(file);
-        if let Some(matcher) = matcher {
-            let compared = matcher.check(&prefix.message);
-            view["answers"] = json!(compared.is_ok());
-            if let Err(mismatch) = compared {
-                let cause = expected_request::with_advice(&mismatch);
-                let verdict = ProofVerdict::Mismatch(mismatch).name();
-                view["verdict"] = json!(verdict);
-                view["fault"] = json!(cause);
-                self.format.print_if_json(&view)?;
-                let error = anyhow!(
-                    "{file}: {verdict}: the file is incomplete, and the comparison failed: {cause}"
-                );
-                return Err(Failure::invalid(error));
-            }
-            let confirmed =
-                Some(matcher.confirmations(&prefix.message)).filter(|lines| !lines.is_empty());
-            lines.extend(
-                confirmed.unwrap_or_else(|| vec!["the request matches --asked".to_owned()]),
-            );
-        }
-        if self.peer.peer.is_some() || self.policy.is_some() || self.authorities.is_used() {
-            lines.push(UNCHECKED.to_owned());
-            view["unchecked"] = json!(UNCHECKED);
-        }
-        self.format.print(&lines.join("\n  "), &view)?;
-        Ok(Exit::NotAuthentic)
-    }
 }
 
-const UNCHECKED: &str = "a peer, witnesses and timestamps are not checked in an incomplete file";
+const UNCHECKED: &str = "a peer and witnesses are not checked in an incomplete file";

@@ -71,6 +71,11 @@ impl OpenExport {
 }
 
 impl CheckedExport {
+    /// Returns whether a signer that the user trusts has signed all of it.
+    pub(super) fn is_trusted(&self) -> bool {
+        self.is_plain && self.trust == Some(Ok(()))
+    }
+
     /// Returns the verdict and its cause, if the container is ambiguous, or its signer is not trusted although that
     /// is required.
     pub(super) fn objection(&self) -> Option<(&'static str, &str)> {

@@ -6,13 +6,14 @@ use cmtp_codec::input::Total;
 use cmtp_codec::{DecodeErrorKind, Grade, LogInclusion, ProcessVerdict};
 use cmtp_spec::{FieldIndex, binding};
 use cmtp_view::{
-    Cut, Exchange, Input, InvalidCause, LayerGrades, Listed, PeerEvidence, Postdated, ProofVerdict,
+    Exchange, Input, InvalidCause, LayerGrades, Listed, PeerEvidence, Postdated, ProofVerdict,
     Report, ResponseDigest, SecretNames, StatusText, TimestampCheck, Unproved, listed_layers,
     omitted_text, printable, value,
 };
 use serde_json::{Value, json};
 
 use crate::commands::verify::expected_request::with_advice;
+use crate::commands::verify::partial;
 use crate::{did_web, inclusion};
 
 /// Returns the cause of a verdict, with the options or the command that resolve it.
@@ -56,6 +57,7 @@ pub(crate) fn cause(verdict: &ProofVerdict, pin: Option<Pin>) -> String {
 pub(crate) fn missing(unproved: Unproved) -> String {
     let advice = match unproved {
         Unproved::UnknownNode(_) => "; get the node's DID from its operator and pass it with --pin",
+        Unproved::Incomplete => "; `cmtp collect` gets the ended call",
         Unproved::CompromisedKey => "; get a proof from the node: cmtp prove FILE URL",
         Unproved::RevokedNode => "; ask its operator for a new copy from `cmtp audit show --save`",
         Unproved::StampedBeforeTheft { .. } => {
@@ -77,6 +79,13 @@ pub(super) struct Facts<'a> {
     pub(super) style: Style,
 }
 
+/// Returns the text of `cmtp verify` for an exchange with no further checks.
+pub(crate) fn text(verdict: &ProofVerdict, exchange: &Exchange) -> String {
+    let style = Style::Plain;
+    let facts = Facts { verdict, exchange, checked: Vec::new(), is_brief: true, style };
+    format!("{}\n  {}", headline(verdict, exchange, style), facts.lines().join("\n  "))
+}
+
 impl Facts<'_> {
     pub(super) fn lines(self) -> Vec<String> {
         let Self { exchange, style, .. } = self;
@@ -95,11 +104,11 @@ impl Facts<'_> {
         let values = exchange.values().into_iter();
         lines.extend(values.map(|it| printable(&format!("value {} is {}", it.pointer, it.json))));
         lines.extend(self.checked.iter().cloned());
-        lines.extend(exchange.caveats().into_iter().map(|it| style.paint(Paint::Yellow, it)));
+        lines.extend(exchange.full_caveats().iter().map(|it| style.paint(Paint::Yellow, it)));
         let secrets = SecretNames::of(message).text().filter(|_| !self.is_brief);
         lines.extend(secrets.map(|names| format!("sent, but not part of the evidence: {names}")));
         lines.extend(self.log_and_times());
-        if !self.is_brief {
+        if !self.is_brief && *self.verdict != partial::VERDICT {
             lines.extend(self.layers());
         }
         lines
@@ -118,9 +127,6 @@ impl Facts<'_> {
         if let ProcessVerdict::Breaks(deviation) = &replay.process {
             lines.push(self.style.paint(Paint::Yellow, &format!("process violation: {deviation}")));
         }
-        lines.extend(
-            Cut::of(&message.links).map(|cut| self.style.paint(Paint::Yellow, &cut.to_string())),
-        );
         lines.extend(self.exchange.certificate.map(|Certificate { fleet, number, .. }| {
             format!("the signer is node {number} of {}", Pin::Fleet(fleet))
         }));
@@ -206,9 +212,12 @@ impl Facts<'_> {
             let label = attestation
                 .as_ref()
                 .map_or_else(|| grades.label(number), |it| it.grade_label(number));
-            let is_accepted = matches!(self.verdict, ProofVerdict::Accepted(_))
-                && label == Grade::Unproved.as_str();
-            let label = if is_accepted { "sealed with the disowned key" } else { label };
+            let label = match self.verdict {
+                _ if label != Grade::Unproved.as_str() => label,
+                ProofVerdict::Accepted(Unproved::Exported) => "attested by the export",
+                ProofVerdict::Accepted(_) => "sealed with the disowned key",
+                _ => label,
+            };
             format!(
                 "{number} {}: {}",
                 link.step(),
@@ -237,6 +246,7 @@ pub(super) fn headline(verdict: &ProofVerdict, exchange: &Exchange, style: Style
                 style.paint(Paint::Yellow, verdict.name())
             );
         }
+        ProofVerdict::Consistent(Unproved::Incomplete) => return partial::headline(exchange),
         ProofVerdict::Consistent(_) => "consistent, not authentic",
         verdict => verdict.name(),
     };
@@ -245,7 +255,7 @@ pub(super) fn headline(verdict: &ProofVerdict, exchange: &Exchange, style: Style
 
 /// Returns the JSON of `cmtp verify`.
 pub(crate) fn json(report: &Report, pin: Option<Pin>) -> Value {
-    let Some(exchange) = report.valid() else {
+    let Some(exchange) = report.valid().or(report.partial()) else {
         let mut view =
             json!({ "verdict": report.verdict.name(), "fault": cause(&report.verdict, pin) });
         if let ProofVerdict::Invalid { cause, .. } = report.verdict {
@@ -265,13 +275,13 @@ pub(crate) fn json(report: &Report, pin: Option<Pin>) -> Value {
     }));
     view["false_signers"] = json!(exchange.false_signers);
     view["missing"] = json!(exchange.unproved.map(missing));
-    view["caveats"] = json!(exchange.caveats());
     if let values @ [_, ..] = &exchange.values()[..] {
         view["values"] = values.iter().map(|it| (it.pointer.as_str(), it.json.as_str())).collect();
     }
     view["timestamps"] = exchange.timestamps.iter().map(TimestampCheck::json).collect();
     view["declared_stolen"] = json!(exchange.declared_stolen.map(value::time));
     view["peer_declared_stolen"] = json!(exchange.peer_declared_stolen().map(value::time));
+    report.partial().inspect(|exchange| partial::describe(exchange, &mut view));
     view
 }
 
@@ -279,6 +289,7 @@ pub(crate) fn json(report: &Report, pin: Option<Pin>) -> Value {
 pub(crate) fn exchange_json(exchange: &Exchange, verdict: &ProofVerdict) -> Value {
     let mut view = cmtp_client::json(&exchange.replay);
     view["verdict"] = json!(verdict.name());
+    view["caveats"] = json!(exchange.full_caveats());
     if let Some(Certificate { fleet, number, .. }) = exchange.certificate {
         view["fleet"] = json!({ "id": Pin::Fleet(fleet).to_string(), "node": number });
     }

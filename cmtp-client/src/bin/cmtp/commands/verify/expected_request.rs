@@ -2,10 +2,14 @@
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use cmtp_client::https::HttpsUrl;
 use cmtp_client::{Home, HomeError, KnownPeers, PeerRef, text};
+use cmtp_codec::http::{Door, header_name};
 use cmtp_codec::{Message, PublicKey};
 use cmtp_spec::{FieldIndex, limits};
-use cmtp_view::{Asked, ExpectedBody, ExpectedHeader, Mismatch, ResponseMatch, printable};
+use cmtp_view::{
+    Asked, ExpectedBody, ExpectedHeader, HttpRequest, Mismatch, ResponseMatch, printable,
+};
 use uuid::Uuid;
 
 use crate::commands::verify::expected_body;
@@ -15,7 +19,7 @@ use crate::{header, http, terminal, unlocked};
 #[derive(Args)]
 pub(super) struct ExpectedRequest {
     /// The target that you called, such as 0xS:echo or '0xS:orders?page=2', or an API with its
-    /// path, such as 'orders/v1/orders?page=2'. In @bank/0xS:rates, the name must be pinned in
+    /// path, such as 'orders/v1/orders?page=2', or the https:// URL that you called. In @bank/0xS:rates, the name must be pinned in
     /// CMTP_HOME/known_peers, or else means --peer. A response to any other request exits 4.
     #[arg(long, value_name = "TARGET", value_parser = AskedOption::parse)]
     asked: Option<AskedOption>,
@@ -42,7 +46,7 @@ pub(super) struct ExpectedRequest {
     /// are optional too.
     #[arg(short = 'H', long = "header", value_name = "NAME: VALUE", requires = "asked", value_parser = parse_header)]
     headers: Vec<ExpectedHeader>,
-    /// The caller's DID [default: any of your personas, if you have an identity]
+    /// The caller's DID [default: any of your personas, if you have an identity and the caller has signed]
     #[arg(long, value_name = "DID", requires = "asked", value_parser = text::did)]
     by: Option<PublicKey>,
 }
@@ -52,6 +56,10 @@ pub(super) struct ExpectedRequest {
 struct AskedOption {
     peer: Option<PeerRef>,
     target: Asked,
+    /// The URL, in place of `target`.
+    url: Option<HttpsUrl>,
+    /// `target` with the escapes that a door to an `https://` URL adds.
+    as_sent: Option<Asked>,
 }
 
 /// An [`ExpectedRequest`] with its files loaded, which can check any number of exchanges.
@@ -105,13 +113,40 @@ impl ExpectedRequest {
 
 impl AskedOption {
     fn parse(text: &str) -> anyhow::Result<Self> {
+        if HttpsUrl::has_scheme(text) {
+            let url = text.parse()?;
+            return Ok(Self {
+                peer: None,
+                target: at_api("api", &url)?,
+                url: Some(url),
+                as_sent: None,
+            });
+        }
         let (peer, text) = PeerRef::split(text)?;
-        Ok(Self { peer, target: Asked::parse(text)? })
+        let as_sent = text.split_once('/').filter(|_| peer.is_none()).and_then(|(api, rest)| {
+            at_api(api, &format!("https://host/{rest}").parse().ok()?).ok()
+        });
+        let target = Asked::parse(text).or_else(|error| as_sent.clone().ok_or(error))?;
+        Ok(Self { peer, target, url: None, as_sent })
     }
 
     /// Replaces `@peer/` with the peer's key. A name is the one pinned for the node that the request
     /// addresses, or else means `fallback`.
     fn resolve(&self, message: &Message, fallback: Option<PublicKey>) -> anyhow::Result<Asked> {
+        if let Some((url, origin)) = self.url.as_ref().zip(message.origin()) {
+            let request = HttpRequest::of(message).context("the request was not for a URL")?;
+            let host = origin.fields().find(|it| header_name(it) == Some("host"));
+            let host = host.map(|it| String::from_utf8_lossy(&it.value)).unwrap_or_default();
+            // A node may have several APIs with the same paths.
+            let scheme = if url.origin().starts_with("https") { "https" } else { "http" };
+            let called = format!("{scheme}://{host}").parse::<HttpsUrl>().ok();
+            ensure!(
+                called.is_some_and(|it| it.origin() == url.origin()),
+                "the request does not have this host; if a proxy has replaced it, pass: --asked {}",
+                quoted(&format!("{}{}", request.api, request.path_and_query()))
+            );
+            return at_api(request.api, url);
+        }
         let key = match (&self.peer, message.origin()) {
             // No target matches a withheld request.
             (None, _) | (_, None) => return Ok(self.target.clone()),
@@ -151,17 +186,23 @@ impl RequestMatcher<'_> {
                 None => Ok(()),
             };
         };
-        let asked = asked.resolve(message, self.peer);
-        let asked = asked.map_err(|error| Mismatch::Other(format!("{error:#}")))?;
+        let resolved = asked.resolve(message, self.peer);
+        let resolved = resolved.map_err(|error| Mismatch::Other(format!("{error:#}")))?;
+        // The key of a listener or a shared door is never that of its user.
+        let is_signed = self.expected.by.is_some() || Door::of(&message.links).is_none();
         let expected = cmtp_view::ExpectedRequest {
-            asked: &asked,
+            asked: &resolved,
             method: self.expected.method.as_deref(),
             body: self.body,
             headers: &self.expected.headers,
             id: self.expected.id.map(Uuid::into_bytes),
-            callers: &self.callers,
+            callers: if is_signed { &self.callers } else { &[] },
         };
-        expected.check_message(message)
+        let is_as_sent =
+            |asked| cmtp_view::ExpectedRequest { asked, ..expected }.check_message(message).is_ok();
+        expected.check_message(message).or_else(|mismatch| {
+            asked.as_sent.as_ref().is_some_and(is_as_sent).then_some(()).ok_or(mismatch)
+        })
     }
 
     /// Returns the lines that confirm `--body` and `--response`.
@@ -184,6 +225,12 @@ impl RequestMatcher<'_> {
             });
         request.into_iter().chain(response).collect()
     }
+}
+
+/// Returns the path and the query of `url` at the API `name`.
+fn at_api(name: &str, url: &HttpsUrl) -> anyhow::Result<Asked> {
+    let query = url.query().map(|it| format!("?{it}")).unwrap_or_default();
+    Ok(Asked::parse(&format!("{name}{}{query}", url.path()))?)
 }
 
 fn parse_header(text: &str) -> anyhow::Result<ExpectedHeader> {

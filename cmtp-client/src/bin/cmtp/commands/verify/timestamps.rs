@@ -34,11 +34,6 @@ impl TrustedAuthorities {
         }
     }
 
-    /// Returns whether the user requires a timestamp.
-    pub(super) const fn is_used(&self) -> bool {
-        self.tsa_roots.is_some()
-    }
-
     /// Reads the certificates, and the stamp file of `proof`.
     pub(super) fn options_for(&self, proof: &str) -> anyhow::Result<TimestampOptions> {
         let mut options = TimestampOptions::default();

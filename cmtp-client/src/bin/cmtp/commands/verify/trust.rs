@@ -10,7 +10,7 @@ use cmtp_codec::fleet::Pin;
 use cmtp_codec::{ProcessVerdict, Replay, Verified};
 use cmtp_view::{Exchange, Expectations, ProofVerdict, Report, evaluate};
 
-use crate::commands::verify::display;
+use crate::commands::verify::{display, partial};
 use crate::exit::{Exit, Failure, Outcome};
 
 /// Returns the nodes and key lists that this user trusts: `pin`, or else the known nodes.
@@ -34,6 +34,13 @@ pub(crate) fn report(file: impl Into<Bytes>, pin: Option<impl Into<Pin>>) -> Out
     Ok(evaluate(file, &expectations(pin)?))
 }
 
+/// Like [`report`], for the content of the file `name`, which may be partial.
+pub(crate) fn report_on(name: &str, file: Bytes, pin: Option<Pin>) -> Outcome<Report> {
+    let mut expected = expectations(pin)?;
+    expected.may_be_partial = partial::has_name(name);
+    Ok(evaluate(file, &expected))
+}
+
 /// Like [`report`], but fails unless the exchange is authentic or consistent.
 pub(crate) fn replay(
     file: impl Into<Bytes>,
@@ -45,6 +52,15 @@ pub(crate) fn replay(
 
 /// Returns the exchange of a report, unless its verdict ends the command.
 pub(crate) fn valid(report: &Report, pin: Option<Pin>) -> Outcome<&Exchange> {
+    if report.verdict == partial::VERDICT {
+        let cause = display::cause(&report.verdict, pin);
+        return Err(Failure::new(Exit::NotAuthentic, anyhow!("incomplete: {cause}")));
+    }
+    valid_or_partial(report, pin)
+}
+
+/// Like [`valid`], but also returns the start of a stream.
+pub(crate) fn valid_or_partial(report: &Report, pin: Option<Pin>) -> Outcome<&Exchange> {
     let exchange = readable(report, pin)?;
     match &exchange.replay.process {
         ProcessVerdict::Breaks(deviation) => Err(Failure::new(
@@ -55,10 +71,10 @@ pub(crate) fn valid(report: &Report, pin: Option<Pin>) -> Outcome<&Exchange> {
     }
 }
 
-/// Like [`valid`], but also returns an exchange whose steps break the process.
+/// Like [`valid_or_partial`], but also returns an exchange whose steps break the process.
 pub(super) fn readable(report: &Report, pin: Option<Pin>) -> Outcome<&Exchange> {
     let verdict = &report.verdict;
-    let exit = match (verdict, report.valid()) {
+    let exit = match (verdict, report.valid().or(report.partial())) {
         (ProofVerdict::NeedsNewerVersion(_), _) => Exit::NotAuthentic,
         (ProofVerdict::Mismatch(_), _) | (_, None) => Exit::Invalid,
         (_, Some(exchange)) => return Ok(exchange),

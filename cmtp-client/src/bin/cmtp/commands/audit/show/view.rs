@@ -57,6 +57,7 @@ impl View<'_> {
         view["replaced_headers"] =
             json!(self.call().replaced_headers().map(|it| Vec::from_iter(it.split(','))));
         view["withheld"] = json!(self.withheld());
+        view["caveats"] = json!(self.caveats());
         view["peer_evidence"] = json!(self.attestation().map(|it| it.evidence().as_str()));
         view["request"] = self.request_part().json();
         view["response"] = self.response_part().json();
@@ -129,6 +130,10 @@ impl View<'_> {
             ("outcome", request.outcome().map(str::to_owned)),
             ("content", content.map(str::to_owned)),
             ("withheld", Some(self.withheld().join("; ")).filter(|it| !it.is_empty())),
+            (
+                "omitted",
+                self.call().is_body_omitted().then(|| "the body of the API's error".to_owned()),
+            ),
             ("verdict", Some(self.verdict())),
             ("peer", self.attestation().map(|it| it.peer_text())),
         ]
@@ -137,6 +142,10 @@ impl View<'_> {
     /// Returns the parts that the journal has only as hashes. After an erasure, `content` covers them.
     fn withheld(&self) -> Vec<&'static str> {
         if self.found.request.origin().is_some() { self.call().withheld() } else { Vec::new() }
+    }
+
+    fn caveats(&self) -> Vec<String> {
+        if self.found.request.origin().is_some() { self.call().full_caveats() } else { Vec::new() }
     }
 
     fn status(&self) -> Option<String> {

@@ -4,20 +4,19 @@ import { bodyView, joinedView } from "./body.js";
 import { button, card, count, icon, make, pairs, sentence } from "./elements.js";
 
 /** @import { Child, Tone } from "./elements.js" */
-/** @import { Conversation, Extras, Layer, Message, Trusted, Valid } from "./report.js" */
+/** @import { Conversation, Layer, Message, Trusted, Valid } from "./report.js" */
 
 /**
  * @param {Valid} report
  * @param {Trusted} trusted
- * @param {Extras} extras
  */
-export function exchangeView(report, trusted, extras) {
+export function exchangeView(report, trusted) {
   return [
     summary(report),
     make("div", "columns", messageView(report, "Request"), messageView(report, "Response")),
     ...(report.conversation ? [conversationView(report.conversation)] : []),
     card("Who signed", make("ul", "signers", ...signers(report, trusted))),
-    make("div", "columns", withheldView(report), card("What this does not prove", bullets(limits(report, extras)))),
+    make("div", "columns", withheldView(report), card("What this does not prove", bullets(report.limits))),
     stepsView(report),
   ];
 }
@@ -38,7 +37,6 @@ function summary(report) {
       make("bdi", "path", path ?? forwarded?.inner ?? target ?? "Target withheld"),
       make("span", `pill ${tone}`, report.status_text),
       report.is_cut && make("span", "pill open", "Stream cut")),
-    report.cut !== null && make("p", "notice open", sentence(report.cut)),
     Boolean(http?.may_hide_query) && make("p", "notice open", "A field of the request is withheld. It could be a query."),
     pairs("facts", [
       report.door
@@ -68,7 +66,7 @@ function messageView(report, side) {
   const isRequest = side === "Request";
   const { headers, runs, whole, is_withheld } = isRequest ? report.request : report.response;
   const saved = { name: `${side.toLowerCase()}-body.bin`, whole: whole && report.bodies.subarray(whole.start, whole.end) };
-  const isUnread = isRequest && report.is_body_unread;
+  const absence = isRequest ? report.is_body_unread && "The node did not read the body" : report.is_body_omitted && "The node omitted the body";
   const described = isRequest ? report.layers.slice(0, 1) : report.layers.filter(it => ["serve", "assemble", "segment"].includes(it.step));
   const hidden = described.reduce((sum, it) => sum + it.withheld_fields, 0);
   const hasMessages = report.conversation !== null && (isRequest || report.conversation.has_response);
@@ -88,7 +86,7 @@ function messageView(report, side) {
     values.length > 0 && make("h3", "", "Disclosed values"),
     values.length > 0 && pairs("fields", values),
     is_withheld && make("p", "absent open", icon("lock"), runs.length > 0 ? "Parts of this body are withheld" : "Body withheld"),
-    !is_withheld && !hasMessages && input === null && runs.length === 0 && make("p", "absent", isUnread ? "The node did not read the body" : "No body"),
+    !is_withheld && !hasMessages && input === null && runs.length === 0 && make("p", "absent", absence || "No body"),
     headers.length + hidden > 0 && make("h3", "", report.http_request ? "Headers" : "Fields", hidden > 0 && make("span", "pill open", `${count(hidden, "field")} withheld`)),
     pairs("fields", headers.slice(0, ROWS_MAX)),
     headers.length > ROWS_MAX && make("p", "notice open", `${count(headers.length - ROWS_MAX, "more header")} are under Steps.`));
@@ -228,23 +226,6 @@ function withheldView(report) {
     bullets(secrets.map(([side, names]) => make("span", "", make("code", "", names.join(", ")), ` in the ${side}`))));
   element.id = "withheld";
   return element;
-}
-
-/**
- * @param {Valid} report
- * @param {Extras} extras
- */
-function limits({ standing, input, timestamps }, { files }) {
-  const trusted = timestamps.filter(it => it.status === "trusted");
-  return [
-    ...(input === null ? [] : ["That the caller had seen a response before it sent a piece of input."]),
-    "That the content is true, or which person holds a key.",
-    "That the clocks were right. Each party reported its own times.",
-    ...(standing.is === "logged" && !standing.witnesses ? ["That witnesses saw the same log."] : []),
-    ...(standing.is === "logged" || trusted.some(it => it.is_logged) ? [] : ["That the exchange is in the node's public log."]),
-    `That no signing key was revoked later. This page knows only the key lists in the file${files.keyList ? " and the one that you added" : ""}.`,
-    ...(trusted.length > 0 ? ["That no certificate of the timestamp authority was revoked."] : []),
-  ];
 }
 
 /** @param {Valid} report */

@@ -6,7 +6,7 @@ import { exchangeView } from "./exchange.js";
 import { EXTRA_KINDS, extraAt, extraError, extraFile, extrasView, readExtras, setExtra, showExtraError, watchExtras } from "./extras.js";
 import { verify } from "./report.js";
 import { timesView } from "./times.js";
-import { banner, verdictView } from "./verdict.js";
+import { PARTIAL, banner, verdictView } from "./verdict.js";
 
 /** @import { ExtraError } from "./extras.js" */
 /** @typedef {{ verdict?: Node, details?: Node[], nodeError?: string, peerError?: string, unusable?: ExtraError }} View */
@@ -59,7 +59,7 @@ async function evaluate() {
   if (!file) return extraFile("stamps") ? waiting("Choose the proof", "A timestamp file is checked with its proof, whose name ends in .cmtp.") : errors;
   if (files.length > 1) return waiting("Choose one proof", "This page verifies one proof at a time, with at most one .stamp file. Add other files under More checks.");
   if (file.name.endsWith(".cmtp.part")) {
-    return waiting("Not checked", "This is the start of a stream that has no end, so it can't be authentic. cmtp verify checks such a file as far as it goes.");
+    return waiting("Not checked", PARTIAL);
   }
   if (file.size > FILE_MAX) return waiting("Not checked", "A proof has at most 1 GiB, and this file is larger.");
   if (!trusted.node) return waiting("Enter the node's DID", "Anyone can sign a file, so this page never takes the DID from it.");
@@ -76,7 +76,7 @@ async function evaluate() {
   }
   const unusable = report.verdict === "invalid" && extraError(report);
   if (unusable) return unusableView(unusable, report.fault);
-  const content = "layers" in report ? [timesView(report, extras), ...exchangeView(report, trusted, extras)] : [];
+  const content = "layers" in report ? [timesView(report, extras), ...exchangeView(report, trusted)] : [];
   const details = [...content, extrasView({ name: file.name, sha256: report.sha256 }, extras)];
   return { verdict: verdictView(report, trusted, extras), details: details.filter(it => it !== null) };
 }

@@ -65,12 +65,13 @@
  * @property {string} fault Why the verdict is not "authentic".
  * @property {boolean} is_signed Whether the expected node signed the exchange.
  * @property {string[]} caveats Clauses that limit what the exchange shows.
+ * @property {string[]} limits A sentence for each thing that the exchange does not prove.
+ * @property {boolean} is_body_omitted Whether the API's error had a body that the node did not pass on.
  * @property {boolean} is_body_unread Whether the request had a body that the node did not read.
  * @property {string | null} peer_missing Why the file does not prove a response of the expected peer.
  * @property {number} status
  * @property {string} status_text
  * @property {boolean} is_cut Whether a stream was cut before its end.
- * @property {string | null} cut A clause with the cause of the cut, escaped.
  * @property {{ api: string, is_dispatched: boolean, method: string, path: string, query: string | null, may_hide_query: boolean } | null} http_request
  * @property {{ request: string[], response: string[] }} secret_headers
  * @property {{ user: string | null, is_in_node: boolean, attribution: string | null } | null} door
@@ -102,6 +103,7 @@
  */
 
 /** @typedef {{ verdict: "needs a newer version", fault: string, sha256: string }} Newer */
+/** @typedef {{ verdict: "incomplete", fault: string, sha256: string }} Incomplete */
 
 /**
  * @typedef {object} Claim The members after `sha256` are missing if it is invalid or needs a newer version.
@@ -151,7 +153,7 @@ let compiled;
  * @param {Trusted} trusted
  * @param {Uint8Array} file
  * @param {Extras} [extras]
- * @returns {Promise<Valid | Invalid | Newer | Claim>}
+ * @returns {Promise<Valid | Invalid | Newer | Incomplete | Claim>}
  */
 export async function verify(trusted, file, { files, acceptsEarlier, cutoff } = { files: {}, acceptsEarlier: false }) {
   compiled ??= WebAssembly.compile(Uint8Array.from(atob(MODULE), it => it.charCodeAt(0)));

@@ -5,14 +5,15 @@ import { hasForwarderPart } from "./exchange.js";
 import { NOT_WITNESSED, readableTimes } from "./times.js";
 
 /** @import { Child, Tone } from "./elements.js" */
-/** @import { Extras, Invalid, Newer, Trusted, Valid } from "./report.js" */
+/** @import { Extras, Incomplete, Invalid, Newer, Trusted, Valid } from "./report.js" */
 
 /**
- * @param {Valid | Invalid | Newer} report
+ * @param {Valid | Invalid | Newer | Incomplete} report
  * @param {Trusted} trusted
  * @param {Extras} extras
  */
 export function verdictView(report, trusted, extras) {
+  if (report.verdict === "incomplete") return banner({ tone: "plain", title: "Not checked" }, PARTIAL);
   if (report.verdict === "needs a newer version") {
     return banner({ tone: "plain", title: "Needs a newer version", verdict: report.verdict }, sentence(report.fault));
   }
@@ -33,19 +34,20 @@ export function verdictView(report, trusted, extras) {
     const unmet = report.peer_missing === null ? "it does not meet your witness policy" : "the peer that you entered did not sign it";
     return banner({ tone: "open", title: `Not proved: stamped before ${extras.cutoff ? "your date" : "the key was declared stolen"}`, verdict: "consistent" },
       `${readableTimes(sentence(report.fault))} The file is consistent, but not authentic. ${EARLIER_THIEF}`,
-      caveat(extras.acceptsEarlier ? `It is not accepted, because ${unmet}.` : "You can choose to accept such a proof under More checks."));
+      caveat(extras.acceptsEarlier ? `It is not accepted, because ${unmet}.` : "You can choose to accept such a proof under More checks."), ...caveats(report, trusted));
   }
   // [RCP-7] Without a receipt by a trusted key, the file is only consistent.
   if (report.verdict === "consistent") {
     return banner({ tone: "open", title: "Not proved: consistent, but not authentic", verdict: "consistent" },
       `${sentence(report.fault)} Do not rely on the content below: it may be forged.`,
       extras.files.keyList !== undefined && report.timestamps.some(it => it.status === "trusted") && !extras.cutoff
-        && caveat("The operator chooses the times in its key list. If you know that it disowned the key only after the timestamp, enter that date under More checks."));
+        && caveat("The operator chooses the times in its key list. If you know that it disowned the key only after the timestamp, enter that date under More checks."),
+      ...report.caveats.map(it => caveat(sentence(it))));
   }
   if (report.verdict === "authentic, but not signed by the peer") {
     return banner({ tone: "open", title: "Not proved: the peer did not sign", verdict: "not signed by the peer" },
       "The node signed this exchange, but the file has no valid signature of the peer that you entered.",
-      make("code", "fault", report.fault));
+      make("code", "fault", report.fault), ...caveats(report, trusted));
   }
   const { tone, title, lack } = AUTHENTIC[report.verdict];
   const signers = trusted.peer && trusted.peer !== trusted.node ? "The node and the peer whose DIDs" : "The node whose DID";
@@ -66,7 +68,6 @@ function caveats(report, trusted) {
       : "The call was forwarded, but the file has no valid signature of the peer."),
     ...report.caveats.map(it => caveat(sentence(it))),
     hasForwarderPart(report) && caveat("The peer signed only a part of the response. The final status is the forwarding node's."),
-    report.is_cut && caveat("The response was cut before its end."),
     timestamps.some(it => it.status === "not-checked") && caveat("The timestamp is not checked."),
     timestamps.some(it => it.status === "rejected") && caveat("A timestamp is rejected."),
   ];
@@ -96,6 +97,7 @@ const AUTHENTIC = {
 };
 /** The start of the text of `Unproved::StampedBeforeTheft` and `StampedBeforeCutoff`. */
 const STAMPED_BEFORE_THEFT = "it existed by ";
+export const PARTIAL = "This is the start of a stream that has no end, so it can't be authentic. cmtp verify checks such a file as far as it goes.";
 const EARLIER_THIEF = "A thief may have had the key before the theft was declared.";
 /** @type {Partial<Record<Invalid["cause"], string>>} */
 const ADVICE = {
