@@ -82,8 +82,8 @@ pub use self::{
     lapse::{CutCause, Lapse},
     link_token::LinkToken,
     local::{
-        IdentifiedUser, JournalIndex, LocalHead, LocalNode, LocalRequest, SealedPart, Sender,
-        UncheckedCaller,
+        IdentifiedUser, JournalIndex, LocalHead, LocalNode, LocalRequest, SealedPart, SecretSides,
+        Sender, UncheckedCaller,
     },
     mcp::McpPath,
     origin::is_same_origin,

@@ -12,7 +12,7 @@ use axum::http::request::Parts;
 use axum::http::{self, HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use cmtp_codec::PublicKey;
-use cmtp_codec::http::{ApiName, Headers, McpCall, McpHead};
+use cmtp_codec::http::{ApiName, DoorUser, Headers, McpCall, McpHead};
 use cmtp_spec::{Status, Step};
 use futures::future::{Either, FutureExt};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -289,11 +289,15 @@ impl ApiProxy {
     ) -> Result<Response, Problem> {
         let Context { backend, recent, .. } = &*self.context;
         let share = &call.share;
+        // The link of such a call would open without any credential.
+        let is_open = call.user.as_ref().is_some_and(|it| it.identity.id == DoorUser::ANONYMOUS)
+            && sender.as_ref().is_none_or(|it| it.unchecked.fingerprint.is_none());
         let received = backend
             .call(relay, sender, share.owner, &self.context.warnings, &self.context.recent)
             .await?;
         let index = received.journal_index();
         let identified = received.identified_user();
+        let secrets = is_open.then(|| received.secret_sides(relay.request.origin()));
         let client = call.client(relay);
         // A response without a durable entry proves nothing, and stays plain.
         let inline = call.head.extensions.get::<InlineProof>().filter(|_| index.is_some());
@@ -373,6 +377,9 @@ impl ApiProxy {
         }
         if let Some(index) = index {
             response.extensions_mut().insert(index);
+        }
+        if let Some(secrets) = secrets {
+            response.extensions_mut().insert(secrets);
         }
         if let Some(user) = identified {
             response.extensions_mut().insert(user);

@@ -165,16 +165,22 @@ impl HttpsProxy {
         let result = result.unwrap_or_else(|_elapsed| {
             Err(HttpsError::Lost("the node has not responded".to_owned()))
         });
-        let proved = match result.map_err(|error| problem(&error, client.is_write))? {
-            HttpsResponse::Proved(proved) => *proved,
-            HttpsResponse::Unproved(response) => return Ok(unproved(response)),
+        let (proved, checked) = match result {
+            Ok(HttpsResponse::Proved(proved)) => (*proved, Ok(())),
+            Ok(HttpsResponse::Unproved(response)) => return Ok(unproved(response)),
+            // [INL-5] A client MUST NOT pass such a response on, and SHOULD store its proof.
+            Err(HttpsError::Unusable { cause, evidence }) => {
+                (*evidence, Err(failure(cause, client.is_write)))
+            }
+            Err(error) => return Err(problem(&error, client.is_write)),
         };
+        context.warnings.check_clock(proved.clock_warning());
         context.warnings.log_added(proved.added_headers());
         let id = HeaderValue::try_from(proved.id().to_string());
         let link = proved.link().and_then(|it| HeaderValue::try_from(it.to_string()).ok());
         let (response, has_proof) = match proved.is_complete() {
-            true => self.complete(proved, client).await,
-            false => self.stream(context, proved, client).await,
+            true => self.complete(proved, checked, client).await,
+            false => self.stream(context, proved, checked, client).await,
         };
         let mut response = response.unwrap_or_else(IntoResponse::into_response);
         let origin = self.node.url().origin();
@@ -195,6 +201,7 @@ impl HttpsProxy {
     async fn complete(
         &self,
         mut proved: ProvedResponse,
+        checked: Result<(), Problem>,
         client: &HttpClient<'_>,
     ) -> (Result<Response, Problem>, bool) {
         let Ok(Some(part)) = proved.next().await else {
@@ -207,7 +214,7 @@ impl HttpsProxy {
             secrets: proved.secrets(),
             has_unknown_attempt: false,
         };
-        (check_request(&proved, client).and_then(|()| client.complete(view)), has_proof)
+        (checked.and_then(|()| client.complete(view)), has_proof)
     }
 
     /// Like [`Self::complete`], for a response with more than one seal.
@@ -215,6 +222,7 @@ impl HttpsProxy {
         &self,
         context: &Arc<Context>,
         proved: ProvedResponse,
+        checked: Result<(), Problem>,
         client: &HttpClient<'_>,
     ) -> (Result<Response, Problem>, bool) {
         let head = proved.head();
@@ -222,7 +230,6 @@ impl HttpsProxy {
         let mut recording =
             Recording::new(proof, false).with_extras(self.proofs.amender(), &proved);
         let has_proof = recording.has_proof();
-        let checked = check_request(&proved, client);
         let status = http_status(head.status, false);
         let headers = client.headers(head, proved.secrets().iter());
         let exchange = Exchange::new(proved.origin(), client.head.method.as_str(), 0);
@@ -274,16 +281,6 @@ fn map_own_origin(from: &HeaderMap, to: &mut HeaderMap, node: &str) {
     }
 }
 
-/// [INL-5] A client MUST NOT pass on the response to another request.
-fn check_request(proved: &ProvedResponse, client: &HttpClient<'_>) -> Result<(), Problem> {
-    match proved.mismatch() {
-        Some(cause) => {
-            Err(failure(format!("the node has got another request: {cause}"), client.is_write))
-        }
-        None => Ok(()),
-    }
-}
-
 fn unproved(response: UnprovedResponse) -> Response {
     let denial = response.detail().filter(|_| response.status == StatusCode::FORBIDDEN);
     let denial = denial.map(|cause| Extension(UnprovedDenial(cause)));
@@ -300,6 +297,7 @@ fn problem(error: &HttpsError, is_write: bool) -> Problem {
             StatusCode::INTERNAL_SERVER_ERROR,
             format!("the request was not sent: {cause}"),
         ),
+        HttpsError::Untrusted(cause) => Problem::unavailable(cause.clone()),
         error if error.may_have_arrived() => failure(error.to_string(), is_write),
         error => Problem::unavailable(format!("the request was not sent: {error}")),
     }

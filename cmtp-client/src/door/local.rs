@@ -144,6 +144,15 @@ pub struct UncheckedCaller {
 #[derive(Clone, Debug)]
 pub struct IdentifiedUser(pub String);
 
+/// [DOR-36] The sides of an anonymous call that have a password or a token, as an extension of the HTTP response.
+#[derive(Clone, Copy, Debug)]
+pub struct SecretSides {
+    /// Whether the query or the body has one.
+    pub request: bool,
+    /// Whether the body has one.
+    pub response: bool,
+}
+
 /// The index of the journal entry with a response's first seal, as an extension of the HTTP response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JournalIndex(pub u64);

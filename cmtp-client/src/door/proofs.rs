@@ -33,8 +33,8 @@ use crate::door::proofs::writer::Writer;
 
 /// A directory with a file `ID.cmtp` for each exchange, in the format that `cmtp verify` reads.
 ///
-/// A stored proof survives a crash or a power cut. The oldest proofs are removed to stay within the
-/// [limits](ProofLimits). Other files in the directory are left alone, and several stores may share
+/// A stored proof survives a crash or a power cut. The oldest proofs are removed only to stay within
+/// [limits](ProofLimits) that you set. Other files in the directory are left alone, and several stores may share
 /// one. Dropping the store blocks until its files are synced.
 #[derive(Debug)]
 pub struct ProofStore {

@@ -4,11 +4,12 @@ use bytes::Bytes;
 use cmtp_codec::http::{Attribution, Secrets};
 use cmtp_codec::{Layer, Message};
 use cmtp_spec::{FieldIndex, LayerFlags};
+use cmtp_view::{secret_field_in, secret_field_in_request};
 
 use crate::connection::streaming::Streaming;
 use crate::door::https_stream::HttpsStream;
 use crate::door::lapse::CutCause;
-use crate::door::local::{IdentifiedUser, JournalIndex, LocalResponse, LocalStream};
+use crate::door::local::{IdentifiedUser, JournalIndex, LocalResponse, LocalStream, SecretSides};
 use crate::door::problem::Problem;
 use crate::door::recording::{Recorded, Recording};
 use crate::door::relay::NodeResponse;
@@ -53,6 +54,17 @@ impl Received {
             Self::Complete(Complete::Outline(_, index), _) => *index,
             Self::Streamed(Chunks::Local(stream), _) => stream.index,
             _ => None,
+        }
+    }
+
+    pub(super) fn secret_sides(&self, origin: &Layer) -> SecretSides {
+        let serve = match self {
+            Self::Complete(complete, _) => complete.view().serve_layer(),
+            Self::Streamed(chunks, _) => chunks.head().ok(),
+        };
+        SecretSides {
+            request: secret_field_in_request(origin).is_some(),
+            response: serve.and_then(|it| secret_field_in(it.data()?)).is_some(),
         }
     }
 

@@ -20,7 +20,7 @@ pub(super) struct Recording {
     extras: Option<Box<Extras>>,
 }
 
-/// The files to store beside a proof that gets no final seal, and thus no key list. The link leads to the rest.
+/// The files to store beside a proof that gets no final seal. The link leads to the rest.
 struct Extras {
     store: Amender,
     id: Uuid,
@@ -40,20 +40,21 @@ impl Recording {
     }
 
     /// Keeps the key list and the link of `response`, for the case that its proof stays partial.
-    pub(super) fn with_extras(self, store: Amender, response: &ProvedResponse) -> Self {
-        let extras = Extras {
-            store,
-            id: response.id(),
-            keys: response.keys().cloned(),
-            link: response.link().cloned(),
-        };
-        Self { extras: self.has_proof().then(|| Box::new(extras)), ..self }
+    pub(super) fn with_extras(mut self, store: Amender, response: &ProvedResponse) -> Self {
+        let extras =
+            Extras { store, id: response.id(), keys: None, link: response.link().cloned() };
+        self.extras = self.has_proof().then(|| Box::new(extras));
+        self.update_keys(response);
+        self
     }
 
     /// Follows a key rotation in that response.
     pub(super) fn update_keys(&mut self, response: &ProvedResponse) {
-        if let Some(extras) = &mut self.extras {
-            extras.keys = response.keys().cloned();
+        if let Some((extras, keys)) = self.extras.as_mut().zip(response.keys())
+            && !extras.keys.as_ref().is_some_and(|it| Arc::ptr_eq(it, keys))
+        {
+            extras.keys = Some(Arc::clone(keys));
+            self.proof.iter_mut().for_each(|proof| proof.set_keys(keys));
         }
     }
 
@@ -89,11 +90,12 @@ impl Recording {
 
     /// Makes an exchange durable that gets no final seal.
     pub(super) async fn abandon(self) {
-        if let Some(proof) = self.proof {
-            proof.abandon().await;
-        }
+        // The export needs the link once the proof is closed.
         if let Some(extras) = self.extras {
             extras.store().await;
+        }
+        if let Some(proof) = self.proof {
+            proof.abandon().await;
         }
     }
 }

@@ -20,11 +20,13 @@ pub(super) struct Warnings {
     log: fn(&str),
     logged: Mutex<HashSet<String>>,
     is_token_rejected: AtomicBool,
+    is_clock_wrong: AtomicBool,
 }
 
 impl Warnings {
     pub(super) fn new(log: fn(&str)) -> Self {
-        Self { log, logged: Mutex::default(), is_token_rejected: AtomicBool::default() }
+        let (logged, is_token_rejected, is_clock_wrong) = Default::default();
+        Self { log, logged, is_token_rejected, is_clock_wrong }
     }
 
     pub(super) fn log(&self, message: &str) {
@@ -44,6 +46,12 @@ impl Warnings {
                 "the node rejects the door's token: {cause}. Restart the door with a new token, or with a session (cmtp login)"
             ));
         }
+    }
+
+    /// Logs when proofs start to have a wrong date.
+    pub(super) fn check_clock(&self, warning: Option<&str>) {
+        let was_wrong = self.is_clock_wrong.swap(warning.is_some(), Ordering::Relaxed);
+        warning.filter(|_| !was_wrong).into_iter().for_each(self.log);
     }
 
     /// Logs each header that the door drops for the first time. `advice` gives the cause or the fix.

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cmtp_base::entropy;
+use cmtp_base::{clock, entropy};
 use cmtp_codec::inline::{self, ExpectedCall, InlineRequest, InlineVerifier, Nonce, link_salt};
 use cmtp_spec::limits;
 use cmtp_view::printable;
@@ -68,6 +68,9 @@ impl HttpsNode {
     /// # Errors
     /// See [`HttpsError::may_have_arrived`].
     pub async fn call(&self, request: HttpsRequest) -> Result<HttpsResponse, HttpsError> {
+        if !request.method.is_safe() {
+            Box::pin(self.check_key_list()).await?;
+        }
         let mut nonce = Nonce([0; 16]);
         entropy::fill(&mut nonce.0).map_err(|error| HttpsError::Usage(error.to_string()))?;
         let asked = InlineRequest { nonce, is_head: request.method == Method::HEAD };
@@ -92,6 +95,7 @@ impl HttpsNode {
                 .header(header::CONTENT_LENGTH, request.body.len())
                 .body(request.body.clone());
         }
+        let sent_at = clock::now();
         let upload = Duration::from_secs(request.body.len() as u64 / UPLOAD_RATE_MIN);
         let sent =
             within(request.patience.map(|it| it + upload), self.0.client.execute(sending.build()?));
@@ -120,8 +124,12 @@ impl HttpsNode {
             body_max: self.0.body_max.max(limits::BODY_MAX),
         });
         let proved =
-            ProvedResponse::start(self.clone(), response, verifier, &request, &token).await?;
-        Ok(HttpsResponse::Proved(Box::new(proved)))
+            ProvedResponse::start(self.clone(), response, verifier, &request, &token, sent_at)
+                .await?;
+        match proved.objection() {
+            Some(cause) => Err(HttpsError::Unusable { cause, evidence: Box::new(proved) }),
+            None => Ok(HttpsResponse::Proved(Box::new(proved))),
+        }
     }
 }
 

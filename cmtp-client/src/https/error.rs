@@ -5,6 +5,7 @@ use std::error::Error;
 use cmtp_codec::inline::BadProof;
 use cmtp_view::printable;
 
+use crate::https::response::ProvedResponse;
 use crate::trust::known_domains::KnownDomainsError;
 
 /// An error that left a request without a verified response. Its message is safe for a terminal.
@@ -37,12 +38,29 @@ pub enum HttpsError {
     /// The response is no proof of this call.
     #[error("the response failed verification: {0}")]
     Bad(#[from] BadProof),
+    /// The response must not reach the program: it is for another request, or has a key that the node has
+    /// replaced. Its proof shows what the API did, so store that.
+    #[error("{cause}")]
+    #[non_exhaustive]
+    Unusable {
+        /// The objection.
+        cause: String,
+        /// The response, whose parts have the proof.
+        evidence: Box<ProvedResponse>,
+    },
 }
 
 impl HttpsError {
     /// Returns whether the API may have got the request.
     pub const fn may_have_arrived(&self) -> bool {
-        matches!(self, Self::Lost(_) | Self::NoProof(_) | Self::Unsigned(_) | Self::Bad(_))
+        matches!(
+            self,
+            Self::Lost(_)
+                | Self::NoProof(_)
+                | Self::Unsigned(_)
+                | Self::Bad(_)
+                | Self::Unusable { .. }
+        )
     }
 
     /// Converts the error for a valid request. The library reports an invalid `Location` like an invalid request.

@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use cmtp_base::text;
 use cmtp_codec::fleet::{Certificate, Pin};
 use cmtp_codec::http::{ApiName, McpEndpoint};
-use cmtp_codec::inline::{self, KeyLists as _};
+use cmtp_codec::inline;
 use cmtp_codec::{KeyList, PublicKey, Verified};
 use cmtp_spec::limits;
 use parking_lot::Mutex;
@@ -62,7 +62,7 @@ pub struct HttpsOptions {
     pub pin: Option<Pin>,
     /// The directory with the known domains and key lists. Without one, `pin` is required.
     pub home: Option<Home>,
-    /// Receives the notice of a new pin.
+    /// Receives the notices of a new pin, and of a key that the node has declared stolen.
     pub notify: Option<fn(&str)>,
 }
 
@@ -118,7 +118,8 @@ impl HttpsNode {
             found.ok_or_else(|| invalid(&format!("{}; {NO_LISTENER}", fetched.status)))?;
         let pin = document::pin_in(&found).map_err(|cause| invalid(&cause))?;
         check_pin(&url, pin, &options)?;
-        let key_lists = KeyLists::new(options.home.as_ref().map(KnownKeys::in_home));
+        let key_lists =
+            KeyLists::new(options.home.as_ref().map(KnownKeys::in_home), options.notify);
         let body_max = body_max.min(BODY_MAX);
         Ok(Self(Arc::new(Listener {
             client,
@@ -225,9 +226,26 @@ impl HttpsNode {
         }
     }
 
+    /// [INL-11] Fails while the node still has the key list under which its last response was rejected.
+    pub(super) async fn check_key_list(&self) -> Result<(), HttpsError> {
+        // In a fleet, the next call may reach another node.
+        let outdated = self.0.key_lists.outdated.read().clone();
+        let Some(outdated) = outdated.filter(|_| self.0.pin.node().is_some()) else {
+            return Ok(());
+        };
+        let response = self.post(&outdated.root, r#"["keys"]"#, Bytes::new()).await.ok();
+        let current = response.and_then(|it| {
+            self.newest_keys(KeyList::from_bytes(it.body.clone()).ok()?).map(|_| it.body)
+        });
+        match current.is_some_and(|it| it != outdated.to_bytes()) {
+            true => Ok(()),
+            false => Err(HttpsError::Untrusted(format!("the write was not sent: {OUTDATED}"))),
+        }
+    }
+
     /// Verifies a key list from the listener, and returns the newest one of that node.
     pub(crate) fn newest_keys(&self, received: KeyList) -> Option<Arc<Verified<KeyList>>> {
-        self.0.key_lists.newest(Some(received).filter(|it| self.is_signer(it))?)
+        self.0.key_lists.newest_after(Some(received).filter(|it| self.is_signer(it))?)
     }
 }
 
@@ -255,9 +273,15 @@ impl Token {
         let token = match self {
             Self::None => return Ok(()),
             Self::Fixed(token) => token.clone(),
-            Self::InFile(path) => text::token(
-                &text::read(path, limits::OUTSIDE_TOKEN_MAX).map_err(|it| invalid(&it))?,
-            ),
+            Self::InFile(path) => {
+                let token = text::token(
+                    &text::read(path, limits::OUTSIDE_TOKEN_MAX).map_err(|it| invalid(&it))?,
+                );
+                if token.is_empty() {
+                    return Err(invalid(&format_args!("{} is empty", path.display())));
+                }
+                token
+            }
         };
         // The program's own `Authorization` is for the API.
         let (name, value) = match (
@@ -393,6 +417,8 @@ pub(super) async fn read_whole(
 pub(super) const USER_AGENT: &str = concat!("cmtp/", env!("CARGO_PKG_VERSION"));
 const NO_LISTENER: &str = "this is no node that sends proofs over HTTPS; check the address, or ask its operator to \
                            upgrade. An older node and a shared door send only links";
+pub(super) const OUTDATED: &str = "the node has gone back to an older key list, as after a restore from a snapshot; \
+                                   ask its operator to run `cmtpd keys rotate --now`";
 const API_KEY_PREFIX: &str = "cmtp_";
 /// A listener can't make a client hold more of one body.
 const BODY_MAX: u64 = 16 * limits::BODY_MAX;

@@ -4,16 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cmtp_base::clock;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::inline::{self, BadProof, InlineVerifier, SealedLayers};
 use cmtp_codec::{KeyList, Layer, Link, Seal, Verified};
-use cmtp_spec::{FieldIndex, Status, Step};
+use cmtp_spec::{FieldIndex, SECOND, Status, Step, limits};
+use cmtp_view::value;
 use uuid::Uuid;
 
 use crate::https::call::{HttpsRequest, within};
 use crate::https::compare::{Comparison, compare, expected_path};
 use crate::https::error::HttpsError;
-use crate::https::node::HttpsNode;
+use crate::https::node::{HttpsNode, OUTDATED};
 use crate::https::url::HttpsUrl;
 use crate::message::recorder::Recorder;
 
@@ -29,6 +31,7 @@ pub struct ProvedResponse {
     secrets: Secrets,
     link: Option<HttpsUrl>,
     comparison: Comparison,
+    clock_warning: Option<String>,
 }
 
 /// The layers that one seal adds.
@@ -51,6 +54,8 @@ struct PartReader {
     response: reqwest::Response,
     verifier: InlineVerifier,
     recorder: Option<Recorder>,
+    /// The objection of another key list to the first seal.
+    conflict: Option<BadProof>,
 }
 
 impl ProvedResponse {
@@ -60,8 +65,9 @@ impl ProvedResponse {
         verifier: InlineVerifier,
         request: &HttpsRequest,
         token: &[u8; 16],
+        sent_at: u64,
     ) -> Result<Self, HttpsError> {
-        let mut reader = PartReader { node, response, verifier, recorder: None };
+        let mut reader = PartReader { node, response, verifier, recorder: None, conflict: None };
         let first = reader.next(request.patience).await?.ok_or(BadProof::Process)?;
         let layers = || first.links.iter().filter_map(Link::layer);
         let origin = layers().next().ok_or(BadProof::Process)?.clone();
@@ -85,7 +91,35 @@ impl ProvedResponse {
         let comparison = compare(request, reader.node.api(), path, &origin);
         let recorded = origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default();
         let id = Uuid::from_bytes(inline::message_id(token, recorded));
-        Ok(Self { reader, first: Some(first), id, origin, head, secrets, link, comparison })
+        let sealed = first.seal.receipt.as_ref().map(|it| it.statement.time);
+        let clock_warning =
+            [origin.time].into_iter().chain(sealed).find_map(|it| date_warning(it, sent_at));
+        Ok(Self {
+            reader,
+            first: Some(first),
+            id,
+            origin,
+            head,
+            secrets,
+            link,
+            comparison,
+            clock_warning,
+        })
+    }
+
+    /// Returns the reason that the response must not reach the program.
+    pub(super) fn objection(&self) -> Option<String> {
+        let mismatch =
+            self.mismatch().map(|cause| format!("the node has got another request: {cause}"));
+        let conflict = self.reader.conflict.as_ref();
+        mismatch
+            .or(conflict
+                .map(|cause| format!("the response is rejected, because {cause}: {OUTDATED}")))
+    }
+
+    /// [INL-12] Returns a warning if the proof's date is not that of the call, by this machine's clock.
+    pub fn clock_warning(&self) -> Option<&str> {
+        self.clock_warning.as_deref()
     }
 
     /// [INL-2] Returns the message ID that the node had to use. No other call has it, so it can name the proof.
@@ -123,8 +157,8 @@ impl ProvedResponse {
         self.first.as_ref().is_some_and(|it| it.is_final)
     }
 
-    /// [INL-5] Returns the first way in which the recorded request differs from the one that was sent. The response
-    /// is then for another request, and must not reach the program. Its proof is still evidence.
+    /// [INL-5] Returns the first way in which the recorded request differs from the one that was sent. Only the
+    /// response in [`HttpsError::Unusable`] has one.
     pub fn mismatch(&self) -> Option<&str> {
         self.comparison.mismatch.as_deref()
     }
@@ -159,6 +193,7 @@ impl PartReader {
     async fn next(&mut self, patience: Option<Duration>) -> Result<Option<ProvedPart>, HttpsError> {
         while !self.verifier.is_over() {
             if let Some(sealed) = self.verifier.next(&self.node.0.key_lists)? {
+                self.check_other_lists(&sealed.seal)?;
                 return Ok(Some(self.record(sealed)));
             }
             let chunk = within(patience, self.response.chunk()).await??;
@@ -166,6 +201,21 @@ impl PartReader {
                 .push(chunk.ok_or_else(|| HttpsError::Lost("it has no final seal".to_owned()))?);
         }
         Ok(None)
+    }
+
+    /// An objection to the first seal leaves the proof readable, because the API has acted by then.
+    fn check_other_lists(&mut self, seal: &Seal) -> Result<(), BadProof> {
+        let lists = &self.node.0.key_lists;
+        let own = self.verifier.keys();
+        let objection = own.and_then(|own| lists.objection(seal, own));
+        if self.recorder.is_some() {
+            return objection.filter(|_| self.conflict.is_none()).map_or(Ok(()), Err);
+        }
+        if objection.is_some() || lists.outdated.read().is_some() {
+            *lists.outdated.write() = own.filter(|_| objection.is_some()).cloned();
+        }
+        self.conflict = objection;
+        Ok(())
     }
 
     fn record(&mut self, SealedLayers { links, seal, is_final, .. }: SealedLayers) -> ProvedPart {
@@ -187,4 +237,18 @@ impl PartReader {
         let links = links.into_iter().map(|it| it.0).collect();
         ProvedPart { links, seal, is_final, stored: stored.unwrap_or_default() }
     }
+}
+
+/// Returns a warning unless `time` lies between `sent_at` and now. The nonce shows that the proof is new.
+fn date_warning(time: u64, sent_at: u64) -> Option<String> {
+    let skew = limits::CLOCK_SKEW_MAX * SECOND;
+    let now = clock::now();
+    (time.saturating_add(skew) < sent_at || time > now + skew).then(|| {
+        format!(
+            "the proof is dated {}, but this machine's time is {}; if that is right, ask the node's operator to \
+             correct its clock",
+            value::time(time),
+            value::time(now)
+        )
+    })
 }

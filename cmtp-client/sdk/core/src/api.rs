@@ -201,11 +201,10 @@ impl Door {
 
     async fn open(&self) -> Result<Arc<Gateway>, Error> {
         let mut config = GatewayConfig::default();
-        // The packages have no logger, and a user who asks for evidence must learn that it is missing.
-        let has_upkeep = self.upkeep.tsa.is_some() || self.upkeep.witnesses.is_some();
-        let warn = if has_upkeep { print_warning } else { config.warn };
+        // The packages have no logger, and a user must learn of missing evidence and of a filling disk.
         let path = self.proofs.clone();
-        let store = spawn_blocking(move || ProofStore::open(path, ProofLimits::default(), warn));
+        let store =
+            spawn_blocking(move || ProofStore::open(path, ProofLimits::default(), print_warning));
         let store = store.await.map_err(Error::usage)?.map_err(|error| {
             let path = self.proofs.display();
             Error::usage(format!(

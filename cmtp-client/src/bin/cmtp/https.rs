@@ -26,7 +26,9 @@ pub(crate) async fn open(
 pub(crate) fn failure(error: HttpsError) -> Failure {
     match error {
         HttpsError::Usage(_) => Failure::usage(error),
-        HttpsError::NoProof(_) | HttpsError::Bad(_) => Failure::invalid(error),
+        HttpsError::NoProof(_) | HttpsError::Bad(_) | HttpsError::Unusable { .. } => {
+            Failure::invalid(error)
+        }
         _ => Failure::no_node(error),
     }
 }

@@ -1,6 +1,6 @@
 //! Conversion of an API's response for an HTTP client.
 
-use axum::http::{HeaderMap, header, request};
+use axum::http::{HeaderMap, HeaderName, header, request};
 use axum::response::Response;
 use bytes::Bytes;
 use cmtp_codec::Layer;
@@ -53,9 +53,18 @@ impl HttpClient<'_> {
     ) -> HeaderMap {
         let mut headers = headers::of_service(layer, secrets);
         if layer.literal(binding::HTTP_BASE).is_some() {
-            self.redirect_links(&mut headers, |url| {
-                strip_base(url, layer).map(|it| it.to_string())
-            });
+            let path_of = |url: &str| strip_base(url, layer).map(str::to_owned);
+            self.redirect_links(&mut headers, path_of);
+            // An SDK would follow such a URL around the node, and send its key along.
+            if layer.literal(binding::UPSTREAM_FIELD).is_some() {
+                let is_other = |name: &&HeaderName| {
+                    !URL_HEADERS.contains(name) && !name.as_str().starts_with("access-control-")
+                };
+                let others = Vec::from_iter(headers.keys().filter(is_other).cloned());
+                self.redirect(&mut headers, &others, |url| {
+                    path_of(url).filter(|_| url.starts_with("http"))
+                });
+            }
         }
         headers
     }
@@ -66,11 +75,22 @@ impl HttpClient<'_> {
         headers: &mut HeaderMap,
         path_of: impl Fn(&str) -> Option<String>,
     ) {
+        self.redirect(headers, &URL_HEADERS, path_of);
+    }
+
+    fn redirect(
+        &self,
+        headers: &mut HeaderMap,
+        names: &[HeaderName],
+        path_of: impl Fn(&str) -> Option<String>,
+    ) {
         let host = self.head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
         let scheme = if self.is_https { "https" } else { "http" };
         let origin = format!("{scheme}://{}", host.unwrap_or("localhost"));
-        for name in [header::LOCATION, header::CONTENT_LOCATION, header::LINK] {
-            headers::rewrite_urls(headers, &name, |url| Some(format!("{origin}{}", path_of(url)?)));
+        for name in names {
+            headers::rewrite_urls(headers, name, |url| Some(format!("{origin}{}", path_of(url)?)));
         }
     }
 }
+
+const URL_HEADERS: [HeaderName; 3] = [header::LOCATION, header::CONTENT_LOCATION, header::LINK];

@@ -1,11 +1,12 @@
 //! Additions to stored proofs. A crash leaves each file as it was before or after.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cmtp_codec::StoredHeader;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 use tempfile::TempDir;
@@ -36,7 +37,7 @@ impl Amender {
         self.0.warn(|| message);
     }
 
-    /// Returns a queue that gets each complete proof from now on.
+    /// Returns a queue that gets each proof from now on.
     pub(crate) fn subscribe(&self) -> Arc<Backlog> {
         self.0.subscribe()
     }
@@ -79,11 +80,35 @@ impl Amender {
 
     /// Replaces the bytes of `proof` from offset `start` on with `end`, unless it was removed in the meantime.
     pub(crate) fn replace_end(&self, proof: &ProofFile, start: u64, end: &[u8]) -> io::Result<()> {
+        let before = self.rewrite(proof, |old, new| {
+            io::copy(&mut old.take(start), new)?;
+            new.write_all(end)
+        })?;
+        let space = |size| ProofFile::new(proof.id, size, true).space();
+        self.0.add_space(proof.id, space(start + end.len() as u64).saturating_sub(space(before)));
+        self.0.sync()
+    }
+
+    /// [STO-12] Makes `frame` the first of a partial proof.
+    pub(super) fn insert_keys(&self, proof: &ProofFile, frame: &[u8]) -> io::Result<()> {
+        self.rewrite(proof, |mut old, new| {
+            io::copy(&mut old.take(StoredHeader::LENGTH as u64), new)?;
+            new.write_all(frame)?;
+            io::copy(&mut old, new).map(drop)
+        })?;
+        self.0.sync()
+    }
+
+    /// Replaces `proof` with the file that `write` makes of it, and returns its earlier size.
+    fn rewrite(
+        &self,
+        proof: &ProofFile,
+        write: impl FnOnce(&File, &mut File) -> io::Result<()>,
+    ) -> io::Result<u64> {
         let (staging, path) = (Staging::create(self.path())?, proof.path(self.path()));
         let (old, mut new) = (File::open(&path)?, staging.file(proof.id)?);
         let before = old.metadata()?;
-        io::copy(&mut io::Read::take(&old, start), &mut new)?;
-        new.write_all(end)?;
+        write(&old, &mut new)?;
         // A proof's age is that of its call.
         new.set_modified(before.modified()?)?;
         new.sync_all()?;
@@ -94,12 +119,7 @@ impl Amender {
             }
             exchanged => exchanged?,
         }
-        let space = |size| ProofFile::new(proof.id, size, true).space();
-        self.0.add_space(
-            proof.id,
-            space(start + end.len() as u64).saturating_sub(space(before.len())),
-        );
-        self.0.sync()
+        Ok(before.len())
     }
 }
 

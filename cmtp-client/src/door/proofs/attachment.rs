@@ -13,6 +13,8 @@ use crate::door::proofs::file::ProofFile;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Attachment {
     Stamp,
+    /// The timestamp of a partial proof.
+    PartialStamp,
     Export,
     /// An inclusion proof that was replaced, with its cosignatures.
     Inclusion,
@@ -23,7 +25,12 @@ pub(crate) enum Attachment {
 }
 
 impl Attachment {
-    const ALL: [Self; 5] = [Self::Stamp, Self::Export, Self::Inclusion, Self::KeyList, Self::Link];
+    const ALL: [Self; 6] =
+        [Self::PartialStamp, Self::Stamp, Self::Export, Self::Inclusion, Self::KeyList, Self::Link];
+
+    pub(crate) const fn stamp_of(file: &ProofFile) -> Self {
+        if file.is_complete { Self::Stamp } else { Self::PartialStamp }
+    }
 
     pub(crate) fn path(self, directory: &Path, id: Uuid) -> PathBuf {
         directory.join(ProofFile::name(id, true) + self.suffix())
@@ -58,6 +65,7 @@ impl Attachment {
     const fn suffix(self) -> &'static str {
         match self {
             Self::Stamp => StampFile::SUFFIX,
+            Self::PartialStamp => ".part.stamp",
             Self::Export => ".asice",
             Self::Inclusion => ".tlog-proof",
             Self::KeyList => ".key-list",

@@ -1,4 +1,4 @@
-//! The complete proofs that a background task has not handled yet.
+//! The proofs that a background task has not handled yet.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};

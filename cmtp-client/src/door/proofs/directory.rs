@@ -19,20 +19,20 @@ use crate::door::proofs::backlog::Backlog;
 use crate::door::proofs::file::{BLOCK, Owner, ProofFile};
 use crate::door::proofs::holdings::Holdings;
 
-/// The limits of a [`ProofStore`](super::ProofStore).
+/// The limits of a [`ProofStore`](super::ProofStore). By default there are none: the store removes no
+/// proof, and warns when it grows large.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProofLimits {
-    /// Maximum disk space of all proofs, in bytes. One proof may use a quarter of it. Default: 1
-    /// GiB.
+    /// Maximum disk space of all proofs, in bytes. One proof may use a quarter of it.
     pub bytes: u64,
-    /// Maximum age of a proof. Default: 30 days.
+    /// Maximum age of a proof.
     pub age: Duration,
 }
 
 impl Default for ProofLimits {
     fn default() -> Self {
-        Self { bytes: 1 << 30, age: Duration::from_secs(30 * 24 * 3600) }
+        Self { bytes: u64::MAX, age: Duration::MAX }
     }
 }
 
@@ -60,6 +60,8 @@ struct Usage {
     /// Files that were removed since the last log line about that, and the time of that line.
     removed: u64,
     reported: Option<Instant>,
+    /// The space at the last warning about that.
+    reported_space: u64,
 }
 
 impl Usage {
@@ -132,6 +134,17 @@ impl Directory {
             self.remove(&mut usage, &file);
         }
         self.remove_oldest(&mut usage, 0);
+        if self.limits == ProofLimits::default()
+            && usage.space >= LARGE.max(2 * usage.reported_space)
+        {
+            usage.reported_space = usage.space;
+            self.warn(|| {
+                format!(
+                    "the proofs take {} GiB, and none is ever removed; {LIMIT_ADVICE}",
+                    usage.space >> 30
+                )
+            });
+        }
     }
 
     /// Checks that a proof of `bytes` is within the limit for one file.
@@ -185,7 +198,7 @@ impl Directory {
         let has_bytes = disk.f_blocks == 0
             || disk.f_bavail.saturating_mul(disk.f_frsize) >= 2 * bytes + RESERVE;
         if !has_bytes || disk.f_files > 0 && disk.f_favail == 0 {
-            let advice = "the disk is full; free some space, or lower --keep-max";
+            let advice = "the disk is full; free some space, or set a lower --keep-max";
             return Err(io::Error::new(ErrorKind::StorageFull, advice));
         }
         // Quotas and permissions show only in a write.
@@ -221,8 +234,7 @@ impl Directory {
         let (_, reserved) = usage.open.remove(&file.id).unwrap_or_default();
         usage.space = (usage.space + file.space()).saturating_sub(reserved);
         usage.closed.push(file);
-        for backlog in usage.backlogs.iter().filter(|_| file.is_complete).filter_map(Weak::upgrade)
-        {
+        for backlog in usage.backlogs.iter().filter_map(Weak::upgrade) {
             backlog.push(file);
         }
     }
@@ -232,7 +244,7 @@ impl Directory {
         self.limits.bytes.saturating_sub(self.usage().space)
     }
 
-    /// Returns a queue that gets each complete proof from now on.
+    /// Returns a queue that gets each proof from now on.
     pub(super) fn subscribe(&self) -> Arc<Backlog> {
         let backlog = Arc::new(Backlog::new(
             usize::try_from(self.limits.bytes / BLOCK).unwrap_or(usize::MAX),
@@ -324,13 +336,18 @@ impl Directory {
         }
         if usage.removed > 0 && usage.reported.is_none_or(|time| time.elapsed() >= REPORT_INTERVAL)
         {
-            let (count, age) = (std::mem::take(&mut usage.removed), format_duration(age));
+            let count = std::mem::take(&mut usage.removed);
+            let limits = [
+                (bytes < u64::MAX).then(|| format!("--keep-max {bytes} bytes")),
+                (age < Duration::MAX).then(|| format!("--keep-for {}", format_duration(age))),
+            ];
+            let limits = Vec::from_iter(limits.into_iter().flatten()).join(", ");
             let proofs = if count == 1 {
                 "the oldest proof".to_owned()
             } else {
                 format!("the {count} oldest proofs")
             };
-            self.warn(|| format!("removed {proofs} (--keep-max {bytes} bytes, --keep-for {age})"));
+            self.warn(|| format!("removed {proofs} ({limits})"));
             usage.reported = Some(Instant::now());
         }
     }
@@ -350,6 +367,10 @@ impl Directory {
 
 /// Free bytes that the disk must have besides those for the request, for a typical response.
 const RESERVE: u64 = 1 << 20;
-/// A stream is short if this many of its size fit in the directory: 4 MiB by default.
+/// A stream is short if this many of its size fit in the directory.
 const SHORT_STREAMS: u64 = 256;
+/// The space in bytes at which a store without limits warns. It warns again at each doubling.
+const LARGE: u64 = 1 << 30;
+const LIMIT_ADVICE: &str =
+    "move or delete old ones, or run `cmtp door` with --keep-for or --keep-max";
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);

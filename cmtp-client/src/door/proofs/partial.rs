@@ -4,9 +4,11 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use cmtp_codec::{Frame, KeyList};
 use tokio::task::spawn_blocking;
 
+use crate::door::proofs::amend::Amender;
 use crate::door::proofs::directory::Directory;
 use crate::door::proofs::file::ProofFile;
 
@@ -18,6 +20,8 @@ pub(crate) struct PartialProof {
     entry: Option<ProofFile>,
     file: File,
     has_length: bool,
+    /// The frame with the key list, for the case that there is no final seal to carry it.
+    keys: Option<BytesMut>,
 }
 
 impl PartialProof {
@@ -33,9 +37,19 @@ impl PartialProof {
                 entry.create(directory.path())
             });
             let file = created.inspect_err(|error| directory.discard(&entry, error)).ok()?;
-            Some(Self { directory, entry: Some(entry), file, has_length: length.is_some() })
+            Some(Self {
+                directory,
+                entry: Some(entry),
+                file,
+                has_length: length.is_some(),
+                keys: None,
+            })
         };
         spawn_blocking(create).await.ok()?
+    }
+
+    pub(crate) fn set_keys(&mut self, list: &KeyList) {
+        Frame::Keys(list.clone()).encode(self.keys.insert(BytesMut::new()));
     }
 
     /// Appends bytes that end with a seal. After a failure, which is logged, the file keeps the
@@ -58,8 +72,24 @@ impl PartialProof {
 
     /// Makes the parts so far durable, because no final seal will follow.
     pub(crate) async fn abandon(self) {
-        self.update(|directory, _entry, file| file.sync_data().and_then(|()| directory.sync()))
-            .await;
+        let synced =
+            self.update(|directory, _entry, file| file.sync_data().and_then(|()| directory.sync()));
+        if let Some(proof) = synced.await {
+            let _or_stopping = spawn_blocking(|| proof.close_with_keys()).await;
+        }
+    }
+
+    fn close_with_keys(mut self) {
+        let Some((entry, keys)) = self.entry.as_mut().zip(self.keys.take()) else { return };
+        if entry.size == 0 {
+            return;
+        }
+        match Amender(Arc::clone(&self.directory)).insert_keys(entry, &keys) {
+            Ok(()) => entry.size += keys.len() as u64,
+            Err(error) => self
+                .directory
+                .warn(|| format!("the partial proof of {} has no key list: {error}", entry.id)),
+        }
     }
 
     /// Makes the file durable under its final name, and returns whether that succeeded.
@@ -91,6 +121,7 @@ impl PartialProof {
             {
                 self.entry = Some(entry);
                 self.directory.warn(|| format!("the proof of {} is incomplete: {error}", entry.id));
+                self.close_with_keys();
             } else {
                 self.directory.discard(&entry, &error);
             }

@@ -8,6 +8,8 @@ use cmtp_codec::varint;
 use cmtp_codec::{Assembler, Frame, FrameReader, Layer, Link, Part, Seal, Source, StoredHeader};
 use cmtp_spec::{FrameType, limits};
 
+use crate::door::proofs::file::ProofFile;
+
 /// The parts of a stored message, in order. They are not verified.
 pub(crate) struct PartReader {
     file: File,
@@ -31,6 +33,7 @@ impl PartReader {
         let mut buffer = [0; 16 << 10];
         loop {
             match self.frames.next_frame().map_err(damaged)? {
+                Some(Frame::Keys(_)) => {}
                 Some(frame) => match self.assembler.take(frame).map_err(damaged)? {
                     Some(part) => return Ok(part),
                     None => continue,
@@ -50,27 +53,37 @@ pub(crate) fn read_origin(path: &Path) -> io::Result<Option<Layer>> {
     Ok(if let Link::Layer(origin) = *link { Some(origin) } else { None })
 }
 
-/// Returns the final seal of a proof and the offset of its frame. Skips the other frames.
-pub(crate) fn read_seal(path: &Path) -> io::Result<(Seal, u64)> {
-    let mut file = BufReader::new(File::open(path)?);
+/// Returns the last seal of a proof and the offset of its frame. That of a partial proof gets the file's key list.
+pub(crate) fn read_seal(directory: &Path, proof: &ProofFile) -> io::Result<(Seal, u64)> {
+    let file = File::open(proof.path(directory))?;
+    let size = file.metadata()?.len();
+    let mut file = BufReader::new(file);
     let mut start = StoredHeader::LENGTH as u64;
+    let mut keys = None;
     file.seek_relative(start as i64)?;
     loop {
         let mut frame = Vec::new();
-        let frame_type = read_varint(&mut file, &mut frame)?;
+        let frame_type = FrameType(read_varint(&mut file, &mut frame)?);
         let length = read_varint(&mut file, &mut frame)?;
-        if frame_type != FrameType::SEAL.0 {
-            file.seek_relative(length as i64)?;
-            start += frame.len() as u64 + length;
-            continue;
-        }
-        file.take(limits::SEAL_FRAME_MAX).read_to_end(&mut frame)?;
-        let mut frames = FrameReader::new(0);
-        frames.push(&frame);
-        return match frames.next_frame().map_err(damaged)? {
-            Some(Frame::Seal(seal)) => Ok((*seal, start)),
-            _ => Err(damaged("it ends early")),
+        let end = start + frame.len() as u64 + length;
+        let is_wanted = match proof.is_complete {
+            true => frame_type == FrameType::SEAL,
+            false => frame_type == FrameType::KEYS || end == size,
         };
+        if is_wanted {
+            (&mut file).take(length.min(limits::SEAL_FRAME_MAX)).read_to_end(&mut frame)?;
+            let mut frames = FrameReader::new(0);
+            frames.push(&frame);
+            match frames.next_frame().map_err(damaged)? {
+                Some(Frame::Keys(list)) => keys = Some(list),
+                Some(Frame::Seal(seal)) => return Ok((*seal, start)),
+                Some(Frame::Interim(seal)) => return Ok((Seal { keys, ..*seal }, start)),
+                _ => return Err(damaged("it ends early")),
+            }
+        } else {
+            file.seek_relative(length as i64)?;
+        }
+        start = end;
     }
 }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use cmtp_codec::mesh::ForwardedTarget;
 use cmtp_codec::{Fqmn, Layer, Pattern, Seal, Unverified};
 use cmtp_spec::FieldIndex;
-use cmtp_view::Expectations;
+use cmtp_view::{Expectations, evaluate};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -18,7 +18,10 @@ use crate::door::proofs::{Amender, Attachment, ProofFile};
 use crate::door::upkeep::inclusion::{is_in_log_of, request, with_inclusion};
 use crate::door::upkeep::retries::{Failure, Job};
 use crate::door::upkeep::task::blocking;
-use crate::evidence::{EvidenceSource, Export, ExportFormat, ProofRequest, SignedStatement};
+use crate::evidence::{
+    Container, EvidenceSource, Export, ExportFormat, ProofRequest, SignedStatement,
+};
+use crate::https::{HeaderMap, HttpsUrl};
 
 /// Stores an ASiC-E container beside each proof of some targets.
 #[derive(Clone)]
@@ -52,14 +55,18 @@ impl Job for Exporter {
             let is_wanted = this.is_wanted(directory, &file)?;
             // The node limits the signatures of a caller.
             is_wanted
-                .then(|| this.store.check_disk().and_then(|()| read_seal(&file.path(directory))))
+                .then(|| this.store.check_disk().and_then(|()| read_seal(directory, &file)))
                 .transpose()
         });
         let Some((seal, _)) = wanted_seal.await? else { return Ok(()) };
         if !is_in_log_of(&self.source, &seal).await {
             return Ok(());
         }
-        self.export(file, &seal).await.map_err(|error| Failure::of(&file, &seal, error))
+        let exported = match file.is_complete {
+            true => self.export(file, &seal).await,
+            false => self.export_ended(file).await,
+        };
+        exported.map_err(|error| Failure::of(&file, &seal, error))
     }
 }
 
@@ -72,6 +79,40 @@ impl Exporter {
         Ok(!Attachment::Export.path(directory, file.id).exists()
             && read_origin(&file.path(directory))?
                 .is_some_and(|origin| matches(&self.patterns, &origin)))
+    }
+
+    /// Fetches the export of a partial proof's call from its link, once the node has ended that call.
+    async fn export_ended(&self, file: ProofFile) -> io::Result<()> {
+        let EvidenceSource::Https(node) = &self.source else { return Ok(()) };
+        let path = Attachment::Link.path(self.store.path(), file.id);
+        let link = blocking(move || fs::read_to_string(path)).await?;
+        let link: HttpsUrl = link.parse().map_err(io::Error::other)?;
+        let _turn = self.turns.acquire().await;
+        let link = link.with_path(link.path(), Some("format=asice"));
+        let response = node.download(&link, HeaderMap::new()).await.map_err(io::Error::other)?;
+        match response.status.as_u16() {
+            200 => {}
+            401 | 403 | 404 | 410 | 422 => {
+                self.store
+                    .warn(format!("can't export the partial proof of {}: {response}", file.id));
+                return Ok(());
+            }
+            _ => return Err(io::Error::other(response.to_string())),
+        }
+        let store = self.store.clone();
+        blocking(move || {
+            let start = evaluate(fs::read(file.path(store.path()))?, &Expectations::default());
+            let container =
+                Container::open(&response.body).transpose().map_err(io::Error::other)?;
+            if !container
+                .zip(start.partial())
+                .is_some_and(|(it, start)| it.begins_with(&start.replay))
+            {
+                return Err(io::Error::other("the node has sent the export of another call"));
+            }
+            store.attach(Attachment::Export, [(file.id, response.body.into())].into_iter())
+        })
+        .await
     }
 
     async fn export(&self, file: ProofFile, seal: &Seal) -> io::Result<()> {

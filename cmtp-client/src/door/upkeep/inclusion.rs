@@ -35,8 +35,11 @@ impl Job for Prover {
     }
 
     async fn run(&self, file: ProofFile) -> Result<(), Failure> {
-        let path = file.path(self.store.path());
-        let (seal, start) = blocking(move || read_seal(&path)).await?;
+        if !file.is_complete {
+            return Ok(());
+        }
+        let store = self.store.clone();
+        let (seal, start) = blocking(move || read_seal(store.path(), &file)).await?;
         if !is_in_log_of(&self.source, &seal).await {
             return Ok(());
         }

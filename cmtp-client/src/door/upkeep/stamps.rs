@@ -9,7 +9,6 @@ use cmtp_base::text::format_duration;
 use cmtp_codec::stamp::{StampBatch, StampFile};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use uuid::Uuid;
 
 use crate::door::proofs::reader::read_seal;
 use crate::door::proofs::{Amender, Attachment, ProofFile};
@@ -23,9 +22,8 @@ pub(super) async fn run(task: Task, tsa: Tsa, gap: Duration) {
     queue.set_gap(gap);
     // Only a longer pause, which the authority has asked for, gets a warning.
     let patience = INTERVAL + gap;
-    let space = |directory: &Path, file: &ProofFile| {
-        (!Attachment::Stamp.path(directory, file.id).exists()).then_some(STAMP_SPACE)
-    };
+    let space =
+        |directory: &Path, file: &ProofFile| (!has_stamp(directory, file)).then_some(STAMP_SPACE);
     task.backlog.push_older(task.existing("timestamp", space).await);
     let mut retry = RETRY_MIN;
     loop {
@@ -80,7 +78,7 @@ async fn stamp(
     files: Vec<ProofFile>,
 ) -> io::Result<bool> {
     let count = files.len();
-    let Some((ids, batch)) =
+    let Some((stamped, batch)) =
         on_own_thread(store, count, move |store| gather(store, &files)).await?
     else {
         return Ok(false);
@@ -90,7 +88,19 @@ async fn stamp(
     queue.tsa().clock_warning(&timestamp).into_iter().for_each(|it| store.warn(it));
     let attaching = on_own_thread(store, count, move |store| {
         let contents = batch.into_stamps(reply).map(|stamp| StampFile(vec![stamp]).to_bytes());
-        store.attach(Attachment::Stamp, ids.into_iter().zip(contents))
+        let mut partial = Vec::new();
+        let complete = stamped.into_iter().zip(contents).filter_map(|(file, content)| {
+            if file.is_complete {
+                return Some((file.id, content));
+            }
+            partial.push((file.id, content));
+            None
+        });
+        store.attach(Attachment::Stamp, complete)?;
+        match partial.is_empty() {
+            true => Ok(()),
+            false => store.attach(Attachment::PartialStamp, partial.into_iter()),
+        }
     });
     attaching.await.map(|()| true)
 }
@@ -115,13 +125,23 @@ async fn on_own_thread<T: Send + 'static>(
 }
 
 /// Returns those of `files` that have no stamp, and their batch, if there are any.
-fn gather(store: &Amender, files: &[ProofFile]) -> io::Result<Option<(Vec<Uuid>, StampBatch)>> {
-    let (mut ids, mut leaves) = (Vec::new(), Vec::new());
-    for file in files.iter().filter(|it| !Attachment::Stamp.path(store.path(), it.id).exists()) {
-        match read_seal(&file.path(store.path())) {
+fn gather(
+    store: &Amender,
+    files: &[ProofFile],
+) -> io::Result<Option<(Vec<ProofFile>, StampBatch)>> {
+    let mut stamped = Vec::new();
+    let mut leaves = Vec::new();
+    for file in files.iter().filter(|it| !has_stamp(store.path(), it)) {
+        match read_seal(store.path(), file) {
+            Ok((seal, _)) if !file.is_complete && seal.keys.is_none() => {
+                store.warn(format!(
+                    "the partial proof of {} has no key list; run `cmtp stamp` for it",
+                    file.id
+                ));
+            }
             Ok((seal, _)) => {
                 let leaf = StampBatch::leaf(&seal, &[]);
-                ids.extend(leaf.is_some().then_some(file.id));
+                stamped.extend(leaf.is_some().then_some(*file));
                 leaves.extend(leaf);
             }
             Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -142,7 +162,11 @@ fn gather(store: &Amender, files: &[ProofFile]) -> io::Result<Option<(Vec<Uuid>,
     }
     // An authority may charge for a reply that cannot be stored.
     store.check_disk()?;
-    Ok(Some((ids, StampBatch::new(leaves))))
+    Ok(Some((stamped, StampBatch::new(leaves))))
+}
+
+fn has_stamp(directory: &Path, file: &ProofFile) -> bool {
+    Attachment::stamp_of(file).path(directory, file.id).exists()
 }
 
 /// Minimum time between two rounds of timestamps. Authorities charge for each, or limit them.

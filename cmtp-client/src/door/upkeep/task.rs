@@ -37,7 +37,6 @@ impl Task {
         let (store, room) = (self.store.clone(), Arc::clone(&self.room));
         let listing = blocking(move || {
             let mut files = ProofFile::list(store.path())?;
-            files.retain(|it| it.is_complete);
             files.sort_by_key(|it| Reverse(it.time));
             let spaces: Vec<_> = files.iter().map(|file| space(store.path(), file)).collect();
             // The option was on already for the proofs after one that has its evidence.

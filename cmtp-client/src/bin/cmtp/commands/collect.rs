@@ -1,5 +1,7 @@
 //! `cmtp collect`.
 
+mod stored;
+
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,10 +16,12 @@ use cmtp_codec::fleet::Pin;
 use cmtp_codec::stamp::{StampBatch, StampSubject};
 use cmtp_codec::{Field, Replay, Verdict, Verified};
 use cmtp_spec::{FieldIndex, limits};
-use cmtp_view::{ExpectedBody, ResponseMatch};
+use cmtp_view::{ExpectedBody, Report, ResponseMatch, evaluate};
 use serde_json::json;
 use uuid::Uuid;
 
+use crate::commands::collect::stored::{Stored, another_call};
+use crate::commands::verify::display;
 use crate::commands::{export, prove, stamp, verify};
 use crate::connect::block_on;
 use crate::exit::{Exit, Failure, Outcome};
@@ -35,7 +39,11 @@ use crate::{did_web, header, https, inclusion, stamps};
 ///   cmtp collect order.cmtp https://api.example.com --token @key --tsa "$TSA_URL" -o order-7
 ///
 /// The directory gets proof.cmtp, proof.cmtp.stamp and proof.cmtp.asice. If a piece is missing, the command
-/// keeps the others and explains the risk. Run it again to add the rest.
+/// keeps the others and explains the risk. Run it again to add the rest. It ends with the output of
+/// `cmtp verify`, so check that this is the call that you mean.
+///
+/// The files beside a stored proof are copied too. For a .cmtp.part file, the command also fetches the
+/// ended call.
 ///
 /// Exit codes: 0 success, 1 a piece is missing, 2 usage error, 3 the node is unreachable or does not
 /// serve the proof, 4 the proof is invalid, or has another response.
@@ -100,14 +108,23 @@ impl Collect {
             .transpose()?;
         fs::create_dir_all(&self.output)
             .with_context(|| format!("--output {}", self.output.display()))?;
-        let name = self.output.join("proof.cmtp").display().to_string();
+        let base = self.output.join("proof.cmtp").display().to_string();
+        let has = |suffix| self.output.join(format!("proof.cmtp{suffix}")).exists();
+        if has(".asice") && !has("") && !has(".part") {
+            let error =
+                anyhow!("the directory has an export without its proof; pass another --output");
+            return Err(Failure::usage(error));
+        }
         block_on(async {
             // A stored proof gets its timestamp even if the node is gone.
             let node = https::open(&url, self.token.clone(), self.pin).await;
             let pin =
                 node.as_ref().ok().map(HttpsNode::pin).or(self.pin).or_else(|| https::pinned(&url));
-            let mut replay = self.save_proof(&name, link.as_ref(), &node, pin).await?;
             let mut pieces = Pieces::default();
+            let (name, mut replay) = match &link {
+                Some(link) => (base.clone(), self.fetch(&base, link, None, &node, pin).await?),
+                None => self.copy(&base, &node, pin, tsa.as_ref(), &mut pieces).await?,
+            };
             // A proof that has another response needs it most.
             pieces.add("your timestamp", own_stamp(&name, &replay, tsa.as_ref()), STOLEN_KEY);
             match expected {
@@ -118,86 +135,108 @@ impl Collect {
                 None => {}
             }
             match node {
+                // The node has no evidence for a call that has not ended.
+                Ok(_) if name != base => {}
                 Ok(node) => {
                     self.ask_node(&EvidenceSource::Https(node), &name, &mut replay, &mut pieces)
                         .await
                 }
                 Err(failure) => pieces.add("the node's evidence", Err(failure), NO_NODE),
             }
+            if has(".asice") && !pieces.0.iter().any(|it| it.0 == "export") {
+                pieces.0.push(("export", Ok(format!("{base}.asice, from before"))));
+            }
             // An inclusion proof may have made it authentic again.
-            let signer = pin.filter(|_| replay.verdict == Verdict::Authentic);
-            let proof = signer.map(|it| format!("{name}, signed by {it}"));
+            let report = self.verify(&name, pin)?;
+            let is_signed = report.exchange.as_ref().is_some_and(|it| it.unproved.is_none());
+            let proof = pin.filter(|_| is_signed).map(|it| format!("{name}, signed by {it}"));
             pieces.0.insert(0, ("proof", proof.ok_or_else(|| NOT_AUTHENTIC.to_owned())));
-            pieces.print(self.format, pin)
+            pieces.print(self.format, pin, &report)
         })
     }
 
-    /// Returns the proof in the file `name`, which it writes unless an earlier run has.
-    async fn save_proof(
+    /// Copies the stored proof. For the start of a stream, it also fetches the ended call. Returns the more
+    /// complete one, and its name.
+    async fn copy(
+        &self,
+        base: &str,
+        node: &Outcome<HttpsNode>,
+        pin: Option<Pin>,
+        tsa: Option<&Tsa>,
+        pieces: &mut Pieces,
+    ) -> Outcome<(String, Verified<Replay>)> {
+        let stored = Stored::read(&self.proof, pin)?;
+        let (name, start) = stored.copy_to(base, pin)?;
+        if !stored.is_partial {
+            return Ok((name, start));
+        }
+        let ended = match stored.link() {
+            Some(link) => self.fetch(base, &link, Some(&start), node, pin).await,
+            None => Err(anyhow!("there is no .link file beside the partial proof").into()),
+        };
+        match ended {
+            Ok(ended) => {
+                // The node's copy may withhold content that this one has.
+                pieces.add(
+                    "your timestamp of the start",
+                    own_stamp(&name, &start, tsa),
+                    STOLEN_KEY,
+                );
+                Ok((base.to_owned(), ended))
+            }
+            Err(failure) => {
+                pieces.add("the ended call", Err(failure), NO_END);
+                Ok((name, start))
+            }
+        }
+    }
+
+    /// Returns the proof of `link` in the file `name`, which it writes unless an earlier run has. The proof
+    /// must begin with `start`.
+    async fn fetch(
         &self,
         name: &str,
-        link: Option<&HttpsUrl>,
+        link: &HttpsUrl,
+        start: Option<&Replay>,
         node: &Outcome<HttpsNode>,
         pin: Option<Pin>,
     ) -> Outcome<Verified<Replay>> {
-        let read = |path: &str| {
-            let bytes = Bytes::from(terminal::read_file(path, limits::STORED_MAX)?);
-            Outcome::Ok((
-                verify::replay(bytes.clone(), pin).map_err(|it| it.about(path.to_owned()))?,
-                bytes,
-            ))
-        };
         let is_linked = |replay: &Replay| {
-            let id = replay
-                .message
-                .origin()
-                .and_then(|it| it.fixed(FieldIndex::MESSAGE_ID))
-                .map(Uuid::from_bytes);
-            link.zip(id).is_some_and(|(link, id)| {
-                link.path().starts_with(&format!("{LINKS}{}", id.simple()))
-            })
+            let id = replay.message.origin().and_then(|it| it.fixed(FieldIndex::MESSAGE_ID));
+            let prefix = id.map(|id| format!("{LINKS}{}", Uuid::from_bytes(id).simple()));
+            prefix.is_some_and(|it| link.path().starts_with(&it))
+                && start.is_none_or(|start| replay.heads.starts_with(&start.heads))
         };
-        let given = link.is_none().then(|| read(&self.proof)).transpose()?;
         if fs::exists(name).with_context(|| name.to_owned())? {
-            let (kept, _) = read(name)?;
-            let is_same = is_linked(&kept)
-                || given.is_some_and(|it| it.0.message.seal.hash == kept.message.seal.hash);
-            return is_same.then_some(kept).ok_or_else(|| {
-                Failure::usage(anyhow!(
-                    "{name} is the proof of another call; pass another --output"
-                ))
-            });
+            let kept = Stored::read(name, pin)?.replay;
+            return is_linked(&kept).then_some(kept).ok_or_else(|| another_call(name));
         }
-        if self.output.join("proof.cmtp.asice").exists() {
-            let error =
-                anyhow!("the directory has an export without its proof; pass another --output");
-            return Err(Failure::usage(error));
+        let node = node.as_ref().map_err(|it| Failure::new(it.exit(), anyhow!("{it}")))?;
+        let bytes = self.download(node, link).await?;
+        let replay = verify::replay(bytes.clone(), pin)?;
+        if !is_linked(&replay) {
+            return Err(Failure::invalid(anyhow!("the node has sent the proof of another call")));
         }
-        let (replay, bytes) = match (given, link, node) {
-            (Some(given), ..) => {
-                // The timestamps that it has are older than any new one.
-                if let Some(stamps) = stamps::read(&self.proof)? {
-                    write(&stamps::name_for(name), &stamps)?;
-                }
-                given
-            }
-            (None, Some(link), Ok(node)) => {
-                let bytes = self.download(node, link).await?;
-                let replay = verify::replay(bytes.clone(), pin)?;
-                if !is_linked(&replay) {
-                    return Err(Failure::invalid(anyhow!(
-                        "the node has sent the proof of another call"
-                    )));
-                }
-                (replay, bytes)
-            }
-            (None, _, Err(failure)) => {
-                return Err(Failure::new(failure.exit(), anyhow!("{failure}")));
-            }
-            (None, None, Ok(_)) => return Err(Failure::usage(anyhow!(NO_SOURCE))),
-        };
+        let part = format!("{name}.part");
+        if start.is_none()
+            && fs::exists(&part).with_context(|| part.clone())?
+            && !replay.heads.starts_with(&Stored::read(&part, pin)?.replay.heads)
+        {
+            return Err(another_call(&part));
+        }
         write(name, &bytes)?;
         Ok(replay)
+    }
+
+    /// Verifies the collected proof with its timestamps.
+    fn verify(&self, name: &str, pin: Option<Pin>) -> Outcome<Report> {
+        let mut expected = verify::expectations(pin)?;
+        expected.may_be_partial = verify::partial::has_name(name);
+        expected.timestamps.roots =
+            self.tsa_roots.as_deref().map(stamps::read_roots).transpose()?;
+        expected.timestamps.file = stamps::read(name)?.map(Into::into);
+        expected.timestamps.now = cmtp_base::clock::now();
+        Ok(evaluate(terminal::read_file(name, limits::STORED_MAX)?, &expected))
     }
 
     async fn download(&self, node: &HttpsNode, link: &HttpsUrl) -> Outcome<Bytes> {
@@ -283,7 +322,7 @@ impl Pieces {
         self.0.push((name, result.map_err(|cause| cause.to_string() + risk)));
     }
 
-    fn print(&self, format: Format, pin: Option<Pin>) -> Outcome {
+    fn print(&self, format: Format, pin: Option<Pin>, report: &Report) -> Outcome {
         let line = |(name, result): &(&str, Result<String, String>)| match result {
             Ok(piece) => format!("{name}: {}", terminal::printable(piece)),
             Err(cause) => format!("{name}: MISSING: {}", terminal::one_line(cause)),
@@ -291,8 +330,9 @@ impl Pieces {
         let item = |(name, result): &(&str, Result<String, String>)| json!({ "name": name, "found": result.as_ref().ok(), "missing": result.as_ref().err() });
         let is_complete = self.0.iter().all(|it| it.1.is_ok());
         let pieces = Vec::from_iter(self.0.iter().map(item));
-        let json = json!({ "pin": pin.map(|it| it.to_string()), "complete": is_complete, "pieces": pieces });
-        format.print(&Vec::from_iter(self.0.iter().map(line)).join("\n"), &json)?;
+        let json = json!({ "pin": pin.map(|it| it.to_string()), "complete": is_complete, "pieces": pieces, "verification": display::json(report, pin) });
+        let verified = report.exchange.as_ref().map(|it| display::text(&report.verdict, it));
+        format.print(&Vec::from_iter(self.0.iter().map(line).chain(verified)).join("\n"), &json)?;
         Ok(if is_complete { Exit::Success } else { Exit::Rejected })
     }
 }
@@ -344,6 +384,8 @@ const NOT_COMPARED: &str = ". Without it, the node may have sent the proof of an
 const STOLEN_KEY: &str =
     ". Without it, the operator can devalue the proof by declaring its key stolen";
 const NO_NODE: &str = ". The proof stands without that evidence; run this again later";
+const NO_END: &str =
+    ". The start stands, but the node's timestamp and the export need the ended call";
 const NOT_LOGGED: &str = ". The proof stands, and its receipt shows that the node had promised to log the call. The node's \
                           timestamp and the export need this piece";
 const NO_EXPORT: &str =

@@ -135,10 +135,10 @@ struct KeepArgs {
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
     /// Disk space for the proofs, at least 1MB. The oldest are removed beyond it, and one proof
-    /// may use a quarter [default: 1GiB]
+    /// may use a quarter [default: no limit]
     #[arg(long, value_name = "SIZE", value_parser = text::size)]
     keep_max: Option<u64>,
-    /// Age at which a proof is removed, such as 12h or 365d [default: 30d]
+    /// Age at which a proof is removed, such as 12h or 365d [default: never]
     #[arg(long, value_name = "DURATION", value_parser = text::age)]
     keep_for: Option<Duration>,
     /// URL of a timestamp authority. The door stamps each minute's proofs with one request, and

@@ -62,6 +62,12 @@ pub(crate) struct Proofs {
     /// Only proofs of calls since this time, such as 2h or 2026-12-24T20:00Z.
     #[arg(long, value_name = "TIME", value_parser = text::time)]
     since: Option<SystemTime>,
+    /// Only proofs of calls before this time.
+    #[arg(long, value_name = "TIME", value_parser = text::time)]
+    until: Option<SystemTime>,
+    /// Only calls whose headers or bodies contain this text, as in `cmtp audit search`. This reads each file.
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    text: Option<String>,
     /// Maximum number of proofs to list, at least 1.
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = limit)]
     limit: usize,
@@ -122,6 +128,9 @@ impl Proofs {
         let limit = if self.last { 1 } else { self.limit };
         let is_recent = |entry: &Entry<'_>| self.since.is_none_or(|since| entry.time >= since);
         let entries = &entries[..entries.partition_point(is_recent)];
+        let is_late = |entry: &Entry<'_>| self.until.is_some_and(|until| entry.time >= until);
+        let entries = &entries[entries.partition_point(is_late)..];
+        let mut unsearched = 0;
         // File times are coarse, so the requests' own times order the files that share one.
         let ties = entries.chunk_by(|one, other| one.time == other.time);
         let mut proofs = Vec::new();
@@ -129,7 +138,14 @@ impl Proofs {
             let start = proofs.len();
             for entry in tie.iter().filter(|entry| self.matches_name(entry)) {
                 let proof = entry.read(|request| self.matches_request(request))?;
-                proofs.extend(proof.filter(|proof| self.matches_response(proof)));
+                let Some(proof) = proof.filter(|proof| self.matches_response(proof)) else {
+                    continue;
+                };
+                match self.text.as_deref().map_or(Some(true), |text| proof.has_text(text)) {
+                    Some(true) => proofs.push(proof),
+                    Some(false) => {}
+                    None => unsearched += 1,
+                }
             }
             proofs[start..].sort_by_key(|proof| Reverse(proof.request.as_ref().map(|it| it.time)));
             if proofs.len() >= limit {
@@ -137,6 +153,12 @@ impl Proofs {
             }
         }
         proofs.truncate(limit);
+        if unsearched > 0 {
+            say!(
+                "cmtp: warning: {} could not be fully searched, and may match too",
+                terminal::count(unsearched, "proof")
+            );
+        }
         Ok(proofs)
     }
 
@@ -177,8 +199,8 @@ impl Proofs {
         let count = terminal::count(count, "proof");
         let complete = if self.last { "complete " } else { "" };
         anyhow!(
-            "no {complete}proof{of_api} matches among {count} in {root}; the door removes old \
-             proofs (--keep-for, --keep-max)"
+            "no {complete}proof{of_api} matches among {count} in {root}; a door with --keep-for or \
+             --keep-max removes old proofs"
         )
     }
 }

@@ -15,7 +15,7 @@ use cmtp_client::https::{
 use cmtp_client::{Existing, write_whole};
 use cmtp_codec::http::{is_reserved, is_safe_method, is_signature, is_supported_method};
 use cmtp_codec::log::Policy;
-use cmtp_codec::{Layer, Link, Unverified};
+use cmtp_codec::{Frame, KeyList, Layer, Link, StoredHeader, Unverified};
 use cmtp_spec::{FieldIndex, LayerFlags, Status};
 
 use crate::commands::call::Call;
@@ -42,7 +42,7 @@ impl Call {
         let policy = self.policy.as_deref().map(inclusion::read_policy).transpose()?;
         let starting = async {
             let node = self.caller.open_https(url).await?;
-            Outcome::Ok((node.call(request).await.map_err(failure)?, node))
+            Outcome::Ok((node.call(request).await, node))
         };
         block_on(async {
             let mut shutdown = catch_signals()?;
@@ -50,9 +50,11 @@ impl Call {
                 Ok(started) => started?,
                 Err(signal) => return Ok(Exit::stopped_by(signal)),
             };
-            let mut response = match response {
-                HttpsResponse::Proved(response) => *response,
-                HttpsResponse::Unproved(rejection) => {
+            let (mut response, objection) = match response {
+                Err(HttpsError::Unusable { cause, evidence, .. }) => (*evidence, Some(cause)),
+                Err(error) => return Err(failure(error)),
+                Ok(HttpsResponse::Proved(response)) => (*response, None),
+                Ok(HttpsResponse::Unproved(rejection)) => {
                     say!("cmtp: {rejection}\ncmtp: this response has no proof");
                     return Ok(if rejection.status.is_client_error() {
                         Exit::Rejected
@@ -64,15 +66,15 @@ impl Call {
             for name in response.added_headers() {
                 say!("cmtp: warning: a proxy has added the header {name}, so the proof has it too");
             }
-            if let Some(cause) = response.mismatch().map(str::to_owned) {
+            response.clock_warning().inspect(|warning| say!("cmtp: warning: {warning}"));
+            if let Some(cause) = objection {
                 let mut read = Read::default();
                 if let Some(part) = response.next().await.map_err(failure)? {
                     read.stored.extend_from_slice(&part.stored);
                     read.is_final = part.is_final;
                 }
                 self.save_read(&response, &read)?;
-                let failure =
-                    Failure::invalid(anyhow!("the node has got another request: {cause}"));
+                let failure = Failure::invalid(anyhow!(cause));
                 return Err(if is_write { failure.with_advice(UNKNOWN) } else { failure });
             }
             let mut read = Read::default();
@@ -182,7 +184,7 @@ impl Call {
         self.print_proof(&replay, response.secrets().iter(), terminal::style(&io::stderr(), color))
     }
 
-    /// Writes `--save`. Without a final seal, it writes the sealed part and the key list beside that name.
+    /// Writes `--save`. Without a final seal, it writes the sealed part, the key list and the link beside that name.
     fn save_read(&self, response: &ProvedResponse, read: &Read) -> anyhow::Result<()> {
         let Some(path) = &self.save else { return Ok(()) };
         let stored = &read.stored[..];
@@ -190,10 +192,17 @@ impl Call {
             return write_whole(path, stored, Existing::Replace)
                 .with_context(|| path.display().to_string());
         }
+        // [STO-12]
+        let (header, frames) = stored.split_at(stored.len().min(StoredHeader::LENGTH));
+        let mut part = BytesMut::from(header);
+        response.keys().inspect(|keys| Frame::Keys(KeyList::clone(keys)).encode(&mut part));
+        part.extend_from_slice(frames);
         let keys = response.keys().map(|it| it.to_bytes()).unwrap_or_default();
-        for (suffix, content) in [("part", stored), ("key-list", &keys)] {
+        let link = response.link().map(|it| ("link", format!("{it}\n").into_bytes()));
+        for (suffix, content) in [("part", part.into()), ("key-list", keys)].into_iter().chain(link)
+        {
             let path = path.with_added_extension(suffix);
-            write_whole(&path, content, Existing::Replace)
+            write_whole(&path, &content, Existing::Replace)
                 .with_context(|| path.display().to_string())?;
         }
         say!("cmtp: the sealed part is in {}.part", path.display());
@@ -218,6 +227,7 @@ fn exit_after(last: &Layer, is_write: bool) -> Exit {
     if is_write && last.value(FieldIndex::OUTCOME_UNKNOWN).is_some() {
         say!("cmtp: {UNKNOWN}");
     }
+    // [INL-13]
     if last.has(LayerFlags::CUT) {
         say!("cmtp: the stream was cut before its end: {detail}");
         return Exit::Cut;

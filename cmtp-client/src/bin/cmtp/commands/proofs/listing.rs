@@ -7,8 +7,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
+use bytes::Bytes;
+use cmtp_base::text::spellings;
 use cmtp_client::door::ProofFile;
+use cmtp_codec::Unverified;
 use cmtp_spec::limits;
+use cmtp_view::TextSearch;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -82,6 +86,20 @@ impl Proof {
             (true, false) => Some("damaged"),
             (true, true) => None,
         }
+    }
+
+    /// Returns whether the call has `text`, or `None` if a part that may have it can't be searched.
+    pub(super) fn has_text(&self, text: &str) -> Option<bool> {
+        let file = Bytes::from(fs::read(&self.path).ok()?);
+        let message = match self.file.is_complete {
+            true => Unverified::from_stored(file).ok()?,
+            false => Unverified::from_partial(file).ok()??,
+        };
+        let mut search = TextSearch::any_of(spellings(text));
+        let is_found =
+            message.untrusted().links.iter().any(|it| search.is_in_fields(it) | search.push(it));
+        let is_found = is_found || search.end();
+        (is_found || search.gap().is_none()).then_some(is_found)
     }
 
     /// Returns the cells under [`COLUMNS`].
