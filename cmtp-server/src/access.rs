@@ -6,6 +6,7 @@
 //! and [`key_history`] journals their changes.
 
 pub(crate) mod basic;
+pub(crate) mod credential_text;
 pub(crate) mod issuers;
 pub(crate) mod key_history;
 pub(crate) mod listener_policy;

@@ -25,6 +25,7 @@ pub(crate) mod in_node;
 mod judged;
 pub(crate) mod live;
 pub(crate) mod metrics;
+mod notices;
 pub(crate) mod outlet;
 pub(crate) mod receipt;
 mod record;
@@ -92,6 +93,7 @@ pub(crate) struct Pipeline {
     /// The receipts of peers that were verified last.
     peer_statements: Arc<KnownStatements>,
     denials: Denials,
+    pub(crate) notices: notices::Notices,
     live: watch::Sender<Arc<LiveConfig>>,
 }
 
@@ -179,6 +181,7 @@ impl Pipeline {
             links,
             peer_statements: Arc::default(),
             denials: Denials::default(),
+            notices: notices::Notices::default(),
             unauthenticated: Unauthenticated::default(),
             traffic: Traffic::default(),
             budget: Budget::new(&limits),

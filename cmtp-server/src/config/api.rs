@@ -37,6 +37,8 @@ pub(crate) struct ApiSettings {
     pub(crate) is_external: bool,
     /// Whether the HTTPS listener leaves credentials and origins to the service.
     pub(crate) checks_credentials: bool,
+    /// The audience of the tokens that the HTTPS listener accepts, in place of that of their issuer.
+    pub(crate) audience: Option<String>,
     /// The host names under which the HTTPS listener serves the API. The service gets them too.
     pub(crate) public: Vec<String>,
     /// The limits of some of the HTTPS listener's users. The first rule that matches applies.
@@ -166,9 +168,15 @@ impl ApiSettings {
         }
         let not_secret = not_secret(entry, &secrets)?;
         let checks_credentials = entry.auth == Some(Authenticator::Api);
-        if checks_credentials && let Some(key) = credential_key(entry) {
+        if checks_credentials && let Some(key) = credential_key(entry, &secrets) {
             let expected = "with auth = \"api\", every stranger would call with this credential; remove one of the two keys";
             return invalid(key, expected);
+        }
+        if entry.audience.as_ref().is_some_and(|it| it.trim().is_empty() || checks_credentials) {
+            return invalid(
+                "audience",
+                "expected the `aud` of this API's tokens, on a route without auth = \"api\"",
+            );
         }
         let is_external = entry.external.unwrap_or(false);
         if is_external && let Some(key) = first_internal_key(entry) {
@@ -189,6 +197,7 @@ impl ApiSettings {
             hosts,
             is_external,
             checks_credentials,
+            audience: entry.audience.as_ref().map(|it| it.trim().to_owned()),
             public,
             limits: entry.limit.iter().flatten().map(LimitRule::normalized).collect(),
             passes_address: entry.client_address.unwrap_or(false),
@@ -232,6 +241,7 @@ impl ApiSettings {
         entry.external = self.is_external.then_some(true);
         entry.auth = self.checks_credentials.then_some(Authenticator::Api);
         entry.hosts = list(&self.hosts).or((self.has_own_host && !self.is_external).then(Vec::new));
+        entry.audience.clone_from(&self.audience);
         entry.public = list(&self.public);
         entry.limit = (!self.limits.is_empty()).then(|| self.limits.clone());
         entry.client_address = self.passes_address.then_some(true);
@@ -258,6 +268,7 @@ pub(super) fn first_api_key(entry: &RouteEntry) -> Option<&'static str> {
         ("not-secret", entry.not_secret.is_some()),
         ("external", entry.external.is_some()),
         ("auth", entry.auth.is_some()),
+        ("audience", entry.audience.is_some()),
         ("hosts", entry.hosts.is_some()),
         ("public", entry.public.is_some()),
         ("limit", entry.limit.is_some()),
@@ -291,10 +302,11 @@ fn first_internal_key(entry: &RouteEntry) -> Option<&'static str> {
 }
 
 /// Returns the key with a credential of the node that the service may take for the caller's.
-fn credential_key(entry: &RouteEntry) -> Option<&'static str> {
+fn credential_key(entry: &RouteEntry, secrets: &[String]) -> Option<&'static str> {
     // A provider knows only its customer, however that is identified.
     let is_external = entry.external == Some(true);
-    let is_credential = |name: &String| is_external || is_secret(&name.to_ascii_lowercase(), &[]);
+    let is_credential =
+        |name: &String| is_external || is_secret(&name.to_ascii_lowercase(), secrets);
     let has_certificate = entry.tls.as_ref().is_some_and(TlsSettings::has_client_certificate);
     let keys = [
         ("send", entry.send.iter().flatten().any(|(name, _)| is_credential(name))),
@@ -370,6 +382,24 @@ impl Config {
             api.checks_credentials = true;
             api.idempotency_key = IdempotencyKey::PassForListener;
         }
+    }
+
+    /// Withholds the requests and the responses at `paths` of the APIs from [`Config::add_api`], as
+    /// `cmtpd serve --withhold` does.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if a path is invalid.
+    #[doc(hidden)]
+    pub fn withhold_at_added_apis(&mut self, paths: &[String]) -> Result<(), ConfigError> {
+        for route in self.routes.iter_mut().filter(|it| api_of(it).is_some_and(|api| api.is_added))
+        {
+            let mut entry = route.to_entry();
+            (entry.withhold_request, entry.withhold_response) =
+                (Some(paths.to_vec()), Some(paths.to_vec()));
+            *route = RouteConfig::from_entry(entry)?;
+            route.to.api_mut().into_iter().for_each(|api| api.is_added = true);
+        }
+        Ok(())
     }
 
     /// Returns the APIs of the HTTPS listener that check their own credentials.

@@ -105,6 +105,13 @@ impl IssuerTable {
             return Ok(vec![("key", &mut irma.key), ("secret-file", &mut irma.secret_file)]);
         }
         config.device_flows.extend(self.device_scopes()?.map(|it| (self.name.clone(), it)));
+        if self.console_client.is_some() && self.user.is_none() {
+            config.remarks.push(format!(
+                "the issuer {} has console-client but no `user`, so a blocked person may keep the console; set a claim that \
+                 is the same for all clients: \"oid\" for Entra ID, a custom one for Okta, or \"sub\" for Keycloak",
+                self.name
+            ));
+        }
         config.issuer_options.insert(self.name.clone(), self.options()?);
         match &mut config.issuers.push_mut(self.oidc_settings()?).jwks {
             KeySource::File(path) => Ok(vec![("jwks", path)]),

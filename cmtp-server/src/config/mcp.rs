@@ -37,7 +37,8 @@ impl Config {
         apis.filter_map(|(_, api)| Some((&api.name, api.mcp.as_ref()?))).collect()
     }
 
-    /// Returns a remark for each route by which callers reach the server of an MCP route.
+    /// Returns a remark for each route by which callers reach the server of an MCP route, and for each
+    /// MCP route that shares its tokens.
     pub(super) fn mcp_remarks(&self) -> Vec<String> {
         let mut remarks = Vec::new();
         for (http, api) in self.routes.iter().filter_map(http_api_of) {
@@ -56,6 +57,15 @@ impl Config {
                     ));
                 }
             }
+        }
+        let has_tokens = self.https.as_ref().is_some_and(|it| !it.issuers.is_empty());
+        let sharing =
+            || self.public_apis().filter(|it| it.audience.is_none() && !it.checks_credentials);
+        for api in sharing().filter(|it| has_tokens && it.mcp.is_some() && sharing().count() > 1) {
+            remarks.push(format!(
+                "a token for the MCP API {} also opens other APIs, and theirs open it; give its route an `audience`",
+                api.name
+            ));
         }
         remarks
     }

@@ -25,7 +25,7 @@ use crate::pipeline::resolve::resolve;
 use crate::pipeline::response::ResponseBuilder;
 use crate::pipeline::{record, withhold};
 use crate::refusal::Refusal;
-use crate::service::plan::Needs;
+use crate::service::plan::{Needs, Role};
 use crate::storage::journal::JournalError;
 use crate::storage::writes::Claimed;
 use crate::telemetry::AccessRecord;
@@ -135,6 +135,10 @@ impl Exchange<'_, '_> {
             return Box::pin(run_duplex(self, &targets, job, work, claimed, settings, inlet)).await;
         }
         let outcome = self.run(&targets, &mut job, work).await?;
+        if route.has_role(Role::Api) {
+            let withheld = self.response.withheld();
+            self.pipeline.notices.check(origin, self.secrets, &outcome.reply, withheld);
+        }
         self.seal(&targets, &job, outcome, claimed).await
     }
 

@@ -241,6 +241,10 @@ impl<'a> ResponseBuilder<'a> {
         self.message.withheld = self.message.withheld | sides;
     }
 
+    pub(super) const fn withheld(&self) -> Withheld {
+        self.message.withheld
+    }
+
     /// [EXP-3] Keeps the stored message in a request for an export out of the journal, also if it is rejected.
     pub(super) fn withhold_embedded_message(&mut self) {
         if self.origin.data().is_some()

@@ -60,7 +60,7 @@ use crate::upstream::http::connections::Connections;
 use crate::upstream::http::duplex::DuplexRoute;
 use crate::upstream::http::echo::SentSecrets;
 use crate::upstream::http::grpc::GrpcCall;
-use crate::upstream::http::mcp::{InSession, SessionKey};
+use crate::upstream::http::mcp::{InSession, SessionKey, Tasks};
 use crate::upstream::http::request::{RequestLine, RequestMapper};
 use crate::upstream::http::response::ResponseReader;
 use crate::upstream::http::signature::Signer;
@@ -186,8 +186,10 @@ impl HttpService {
             Some((HeaderName::from_bytes(name.as_bytes()).ok()?, value))
         });
         let credentials = Vec::from_iter(credentials);
-        let is_external = http.api.as_ref().is_some_and(|api| api.is_external);
-        let sent = if is_external { SentSecrets::of(&credentials) } else { SentSecrets::default() };
+        let external = http.api.as_ref().filter(|api| api.is_external);
+        let is_external = external.is_some();
+        let sent =
+            external.map(|api| SentSecrets::of(&credentials, &api.secrets)).unwrap_or_default();
         let by_secret = |secret: String| {
             Signer::Secret(hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), node)
         };
@@ -276,15 +278,18 @@ impl HttpService {
         let address = client_address(request)?;
         let mut headers = self.responses.filter.request(origin, secrets)?;
         let body = CallBody::Whole(origin.data().map_or(&[], |body| body));
-        let Mapped { line, readings, grpc, body_rule } =
+        let Mapped { line, readings, grpc, mut body_rule } =
             self.map(ApiCall { target, origin, body }, &mut headers)?;
         if let Some(mapper) = &self.api {
             mapper.api.add_headers(&mut headers, request, address)?;
         }
-        let mcp = match (&body_rule, &self.sessions) {
+        let mcp = match (&mut body_rule, &self.sessions) {
             (Some(BodyRule::Mcp(check)), Some(key)) => {
-                let owner = key.owner(user.map_or(&origin.actor.0[..], str::as_bytes));
-                Some(Box::new(check.enter(owner, &mut headers)?))
+                let caller = user.map_or(&origin.actor.0[..], str::as_bytes);
+                let knows_caller =
+                    request.is_in_node && self.api().is_some_and(|it| it.checks_credentials);
+                let tasks = (!knows_caller).then(|| Tasks::new(&self.name, caller));
+                Some(Box::new(check.enter(key.owner(caller), tasks, &mut headers)?))
             }
             _ => None,
         };

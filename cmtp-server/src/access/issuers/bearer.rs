@@ -140,12 +140,19 @@ impl Issuers {
     }
 
     /// [DOR-10] Verifies a token like that of a login, but without a nonce. `now` is in seconds
-    /// since 1970.
-    pub(crate) fn verify_bearer(&self, token: &str, now: u64) -> Result<Bearer, BearerError> {
+    /// since 1970. `audience` is that of the route, if it has its own.
+    pub(crate) fn verify_bearer(
+        &self,
+        token: &str,
+        audience: Option<&str>,
+        now: u64,
+    ) -> Result<Bearer, BearerError> {
         let iss = claimed_issuer(token).ok_or(BearerError::Foreign)?;
         let issuer = self.oidc.iter().find(|issuer| issuer.settings.iss == iss);
         let issuer = issuer.ok_or(BearerError::Foreign)?;
-        let (purpose, settings) = (issuer.purpose(), issuer.purpose().at_door());
+        let purpose = issuer.purpose();
+        let mut settings = issuer.purpose().at_door();
+        audience.inspect(|it| (*it).clone_into(&mut settings.audience));
         let verify = || {
             let (token, json) = OutsideToken::read_without_claims(token)?;
             issuer.with_keys(|keys| claims::verify_signature(&token, &settings, keys))?;

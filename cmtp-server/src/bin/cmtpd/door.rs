@@ -8,8 +8,6 @@ mod reload;
 mod serve;
 mod state;
 
-use std::time::Duration;
-
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use cmtp_client::door::{ProofLimits, ProofStore};
@@ -100,8 +98,7 @@ impl Door {
             None => self.serve.run()?,
             Some(Command::Key(key)) => key.run()?,
             Some(Command::Erase { user, state, output }) => {
-                let mut limits = ProofLimits::default();
-                (limits.bytes, limits.age) = (u64::MAX, Duration::MAX);
+                let limits = ProofLimits::default();
                 let directory = state.open_existing()?.directory.join("proofs");
                 let erase =
                     || ProofStore::open(&directory, limits, |line| note(line))?.erase_user(&user);

@@ -78,6 +78,12 @@ pub(crate) struct Serve {
     /// apply if --bus has credentials.
     #[arg(long, value_name = "NAME=URL", value_parser = api)]
     api: Vec<(ApiName, String)>,
+    /// Store only hashes of the requests and responses at this path of --api, such as /login; may be repeated.
+    ///
+    /// A final * matches any rest, and an earlier one any one segment. In a configuration file, use
+    /// withhold-request and withhold-response.
+    #[arg(long, value_name = "PATH", requires = "api")]
+    withhold: Vec<String>,
     #[command(flatten)]
     https: HttpsFlags,
     /// UDP address to listen on; port 0 picks a free port [default: 127.0.0.1:4433]
@@ -223,6 +229,7 @@ impl Serve {
                 format!("--api {name} (for other settings, use a [[route]] in --config)")
             })?;
         }
+        config.withhold_at_added_apis(&self.withhold).context("--withhold")?;
         self.https.apply(&mut config)?;
         // [ARC-17] A witness that has seen the copy's log would keep the real node from starting.
         if ArchiveState::of(&config.data).is_test() {

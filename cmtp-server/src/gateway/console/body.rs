@@ -101,7 +101,7 @@ impl Pieces {
     }
 
     fn is_range(&self) -> bool {
-        self.side == Side::Service && Call::of(&self.heads).api_status == Some(Status(206))
+        self.side == Side::Service && self.heads.iter().any(|it| it.status() == Status(206))
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, Problem> {

@@ -3,7 +3,9 @@
 use axum::response::Response;
 use cmtp_client::door::Problem;
 use cmtp_codec::{Digest, ProcessVerdict};
-use cmtp_view::{Expectations, SavedFile, article, evaluate, matches_html, unverified_article};
+use cmtp_view::{
+    Expectations, SavedFile, article, evaluate, mask_secrets, matches_html, unverified_article,
+};
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 
@@ -33,21 +35,23 @@ pub(super) async fn describe(
     let render = move || -> Result<Value, Problem> {
         let verify = || evaluate(start.clone(), &Expectations::of_node(node)).exchange;
         if let Some(exchange) = (is_whole && !is_open).then(verify).flatten() {
-            let replay = &exchange.replay;
+            let mut replay = exchange.replay.into_inner();
+            call["masked"] = json!(mask_secrets(&mut replay.message.links));
             // A later download may have a newer checkpoint, and so another hash than the page shows.
             let file = is_small.then(|| SavedFile { name: file_name, digest: Digest::of(&start) });
             call["file"] = json!(
                 file.as_ref().map(|it| json!({ "name": it.name, "base64": BASE64.encode(&start) }))
             );
-            call["article"] = json!(article(replay, file.as_ref()));
+            call["article"] = json!(article(&replay, file.as_ref()));
             call["matches"] = json!(matches_html(&replay.message.links, &words));
             call["fault"] =
                 json!(matches!(replay.process, ProcessVerdict::Breaks(_)).then_some(BREAKS_RULES));
             return Ok(call);
         }
         let mut reader = Links::new(&start);
-        let links =
+        let mut links =
             std::iter::from_fn(|| reader.next().transpose()).collect::<Result<Vec<_>, _>>()?;
+        call["masked"] = json!(mask_secrets(&mut links));
         // A write that has no response yet has no sealed layer.
         call["article"] = json!((!links.is_empty()).then(|| unverified_article(&links)));
         call["matches"] = json!(matches_html(&links, &words));

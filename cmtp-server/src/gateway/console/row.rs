@@ -2,7 +2,7 @@
 
 use cmtp_client::audit::search::csv;
 use cmtp_client::audit::summary::Sender;
-use cmtp_view::value;
+use cmtp_view::{masked, value};
 use serde_json::{Map, Value, json};
 
 use crate::gateway::console::look::Look;
@@ -10,17 +10,26 @@ use crate::gateway::console::missing::MissingNode;
 use crate::gateway::console::selection::{Listed, Skipped};
 
 impl Listed {
-    /// Returns an object with the members [`COLUMNS`], and `reason` if the call was not fully searched.
+    /// Returns an object with the members [`COLUMNS`], `reason` if the call was not fully searched, and `masked`
+    /// if its query has a password or a token.
     pub(super) fn json(&self) -> Value {
         let mut members = Map::from_iter(COLUMNS.map(str::to_owned).into_iter().zip(values(self)));
         members.extend(self.unsearched.clone().map(|it| ("reason".to_owned(), it.into())));
+        members.extend(self.is_masked().then(|| ("masked".to_owned(), true.into())));
         members.into()
     }
 
     /// Returns a record with `note`, or else with the reason that the call was not fully searched.
     pub(super) fn csv(&self, note: Option<String>) -> String {
         let unsearched = || Some(format!("may not match: {}", self.unsearched.as_ref()?));
-        csv::record(&[&values(self)[..], &[json!(note.or_else(unsearched))]].concat())
+        let notes =
+            note.or_else(unsearched).into_iter().chain(self.is_masked().then(|| MASKED.to_owned()));
+        let note = Some(Vec::from_iter(notes).join("; ")).filter(|it| !it.is_empty());
+        csv::record(&[&values(self)[..], &[json!(note)]].concat())
+    }
+
+    fn is_masked(&self) -> bool {
+        self.row.start.as_ref().is_some_and(|it| masked(&it.path) != it.path)
     }
 }
 
@@ -69,7 +78,7 @@ fn values(call: &Listed) -> [Value; COLUMNS.len()] {
         json!(row.user()),
         json!(caller),
         json!(start.map(|it| &it.method)),
-        json!(start.map(|it| &it.path)),
+        json!(start.map(|it| masked(&it.path))),
         json!(Some(row.response_status().0).filter(|status| *status != 0)),
         json!(row.outcome()),
         json!(row.duration().map(|micros| micros as f64 / 1000.0)),
@@ -79,6 +88,7 @@ fn values(call: &Listed) -> [Value; COLUMNS.len()] {
     ]
 }
 
+const MASKED: &str = "a password or a token is masked here; the proof and a search still have it";
 const COLUMNS: [&str; 12] = [
     "time",
     "id",

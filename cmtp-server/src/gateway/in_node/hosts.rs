@@ -142,6 +142,7 @@ impl Table {
             let site = self.site(node, &api.name, |site| site);
             let mut settings = self.settings_of(current, &api.name);
             settings.limits.rules.clone_from(&api.limits);
+            site.authenticator.set_audience(api.audience.as_deref());
             site.configure(SiteSettings { leaves_auth: api.checks_credentials, ..settings });
             site.leave_cors_to_api(api.handles_cors);
             site.set_withheld(api.withheld.clone());

@@ -8,7 +8,7 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 use cmtp_client::door::{
-    CutCause, IdentifiedUser, Lapse, Problem, UncheckedCaller, User, WebSocket,
+    CutCause, IdentifiedUser, Lapse, Problem, SecretSides, UncheckedCaller, User, WebSocket,
 };
 use cmtp_codec::http::{Attribution, DoorUser};
 use cmtp_codec::inline;
@@ -69,6 +69,7 @@ impl Site {
         let owner = Owner { user: user.id.clone(), credential, address: Some(client.address) };
         let may_log_in = is_anonymous && presented.is_none() && may_log_in(&request);
         let method = request.method().clone();
+        let uri = is_anonymous.then(|| request.uri().clone());
         let journal = self.proofs.as_journal();
         let result = match (requested_proof(&request).map(str::to_owned), journal) {
             (Some(_), Some(journal)) if request.uri().path() == inline::EVIDENCE_PATH => {
@@ -95,17 +96,19 @@ impl Site {
             result => result?,
         };
         permit.note_response(&response);
+        // [DOR-36] Anyone who sees such a link gets the proof.
+        let has_secret = uri.is_some_and(|uri| self.stores_secret(uri.path(), &response));
         match &presented {
             Some(presented) => {
                 if let Some(IdentifiedUser(user)) = response.extensions().get() {
                     self.recent_users.add(presented, user);
                     visit.line.set_user(user, None);
                 }
-                if presented.allows_link(&method, &response) {
+                if !has_secret && presented.allows_link(&method, &response) {
                     proofs::add_link(&*self.proofs, &mut response, &owner);
                 }
             }
-            None => self.add_private_link(&mut response, &method, &owner, is_grpc),
+            None => self.add_private_link(&mut response, &method, &owner, is_grpc, has_secret),
         }
         // [INL-3] A shared cache must not give a plain response to a caller who asks for a proof.
         if is_anonymous && journal.is_some() && might_be_shared(&method, response.headers()) {
@@ -116,6 +119,17 @@ impl Site {
         let role = if is_grpc { Role::GrpcResponse } else { Role::Response };
         let cut_cause = response.extensions_mut().remove();
         Ok(response.map(|body| Self::metered(body, &lapse, &permit, role, has_messages, cut_cause)))
+    }
+
+    /// Returns whether the proof of a call without a credential has a password or a token.
+    fn stores_secret(&self, path: &str, response: &Response) -> bool {
+        let sides =
+            response.extensions().get::<SecretSides>().filter(|it| it.request || it.response);
+        sides.is_some_and(|sides| {
+            let withheld = self.withheld.read().at(path);
+            sides.request && !withheld.request
+                || sides.response && !withheld.has_response(response.status().as_u16())
+        })
     }
 
     /// Adds the facts about an unchecked caller to a request. Returns the user that the API has last named.
@@ -146,11 +160,12 @@ impl Site {
         method: &Method,
         owner: &Owner,
         is_grpc: bool,
+        has_secret: bool,
     ) {
         // [DOR-13] A shared cache would give one anonymous caller's link to all others.
         let is_shared =
             owner.user == DoorUser::ANONYMOUS && is_for_shared_caches(method, response.headers());
-        if !is_shared {
+        if !is_shared && !has_secret {
             proofs::add_link(&*self.proofs, response, owner);
         }
         if !is_grpc {

@@ -36,6 +36,8 @@ pub(crate) struct Authenticator {
     /// Whether `keys` were ever set.
     has_keys: AtomicBool,
     issuers: watch::Sender<Arc<Issuers>>,
+    /// The audience of the route, if it has its own.
+    audience: Mutex<Option<Arc<str>>>,
     /// Verified tokens, each with the second at which it must be verified again.
     tokens: Cache<Digest, (Identity, u64)>,
     allows_anonymous: watch::Sender<bool>,
@@ -71,6 +73,7 @@ impl Default for Authenticator {
             keys,
             has_keys: AtomicBool::new(false),
             issuers,
+            audience: Mutex::default(),
             tokens,
             allows_anonymous,
             leaves_auth,
@@ -142,6 +145,15 @@ impl Authenticator {
         drop(current);
         self.issuers.send_replace(issuers);
         self.allows_anonymous.send_replace(allows_anonymous);
+    }
+
+    /// Call this before [`Self::configure`], whose new issuers end the reuse of verified tokens.
+    pub(crate) fn set_audience(&self, audience: Option<&str>) {
+        *self.audience.lock() = audience.map(Arc::from);
+    }
+
+    pub(crate) fn audience(&self) -> Option<Arc<str>> {
+        self.audience.lock().clone()
     }
 
     pub(crate) fn allows_anonymous(&self) -> bool {
@@ -380,12 +392,13 @@ impl Authenticator {
         }
         let now = now();
         let fetches = issuers.fetch_count();
-        let mut verified = issuers.verify_bearer(token, now);
+        let audience = self.audience();
+        let mut verified = issuers.verify_bearer(token, audience.as_deref(), now);
         // The provider may have replaced its keys.
         if matches!(verified, Err(BearerError::NoKeys | BearerError::Invalid(_)))
             && issuers.wait_for_fetches_since(fetches).await
         {
-            verified = issuers.verify_bearer(token, now);
+            verified = issuers.verify_bearer(token, audience.as_deref(), now);
         }
         if is_new {
             stranger.verified(!matches!(verified, Err(BearerError::Invalid(_))));

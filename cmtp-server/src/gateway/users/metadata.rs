@@ -26,14 +26,18 @@ impl Resource {
         })
     }
 
-    /// Returns the metadata, if the request is for that. `issuers` are the URLs of the identity providers.
-    pub(crate) fn metadata(&self, issuers: &[&str]) -> Option<Response> {
+    /// Returns the metadata, if the request is for that. `issuers` are the URLs of the identity providers,
+    /// and `audience` is that of the route.
+    pub(crate) fn metadata(&self, issuers: &[&str], audience: Option<&str>) -> Option<Response> {
         let rest = self.uri.path().strip_prefix(WELL_KNOWN).filter(|_| self.is_read)?;
         if !rest.is_empty() && !rest.starts_with('/') {
             return None;
         }
+        // A client asks for a token for this value. Some providers turn it into an audience of another form.
+        let origin = self.origin()?;
+        let own = audience.filter(|it| it.starts_with("https://") || it.starts_with("http://"));
         let metadata = json!({
-            "resource": format!("{}{rest}", self.origin()?),
+            "resource": own.map_or_else(|| format!("{origin}{rest}"), str::to_owned),
             "authorization_servers": issuers,
             "bearer_methods_supported": ["header"],
         });

@@ -8,16 +8,17 @@ use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, Heade
 use memchr::memmem;
 use percent_encoding::percent_decode;
 
+use crate::access::credential_text::credential_texts;
+
 /// The credentials of a route, without a scheme such as `Bearer`.
 #[derive(Clone, Default)]
 pub(super) struct SentSecrets(Vec<Vec<u8>>);
 
 impl SentSecrets {
-    pub(super) fn of(headers: &[(HeaderName, HeaderValue)]) -> Self {
-        let secret = headers.iter().filter(|(name, _)| is_secret(name.as_str(), &[]));
-        let words =
-            secret.filter_map(|(_, value)| value.as_bytes().rsplit(|it| *it == b' ').next());
-        Self(words.filter(|it| it.len() >= LENGTH_MIN).map(<[u8]>::to_vec).collect())
+    pub(super) fn of(headers: &[(HeaderName, HeaderValue)], listed: &[String]) -> Self {
+        let secret = headers.iter().filter(|(name, _)| is_secret(name.as_str(), listed));
+        let texts = secret.flat_map(|(_, value)| credential_texts(value.as_bytes()));
+        Self(texts.map(Cow::into_owned).collect())
     }
 
     /// Removes each header that has a credential.
@@ -54,6 +55,3 @@ impl std::fmt::Debug for SentSecrets {
         f.write_str("SentSecrets(…)")
     }
 }
-
-/// A shorter value could occur by chance.
-const LENGTH_MIN: usize = 12;

@@ -78,8 +78,9 @@ pub(super) fn upstream_field(origin: &str) -> Option<Field> {
 }
 
 /// The starts of the names under which the node, or a proxy before it, describes a caller.
-const INTERNAL: [&str; 40] = [
+const INTERNAL: [&str; 41] = [
     "akamai-",
+    "baggage",
     "cdn-loop",
     "cf-access-",
     "cf-connecting-",

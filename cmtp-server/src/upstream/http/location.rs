@@ -41,12 +41,13 @@ impl RouteBase<'_> {
 }
 
 /// Returns the distinct starts of the URLs in `headers` that lead to the upstream, below `base_path`.
-/// `host` is the caller's, if the upstream got it.
+/// `host` is the caller's, if the upstream got it. A provider may have a URL in any header.
 pub(super) fn linked_bases(
     headers: &HeaderMap,
     origin: &str,
     base_path: &str,
     host: Option<&str>,
+    is_external: bool,
 ) -> Vec<String> {
     let default_port = if origin.starts_with("https:") { ":443" } else { ":80" };
     let mut origins: Vec<_> =
@@ -62,7 +63,9 @@ pub(super) fn linked_bases(
     let links =
         text(LINK).flat_map(|value| link_references(value).into_iter().map(|url| &value[url]));
     let mut linked = Vec::new();
-    for url in text(LOCATION).chain(text(CONTENT_LOCATION)).chain(links) {
+    let others = headers.values().filter(|_| is_external).filter_map(|value| value.to_str().ok());
+    let others = others.filter(|it| it.starts_with("http"));
+    for url in text(LOCATION).chain(text(CONTENT_LOCATION)).chain(links).chain(others) {
         let base = bases.iter().find(|base| strip_origin(url, base).is_some());
         linked.extend(base.filter(|base| !linked.contains(*base)).cloned());
     }

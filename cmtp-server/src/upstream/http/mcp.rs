@@ -1,6 +1,7 @@
 //! The node's own reading of a call to an MCP route. See `cmtp-spec/spec/41-mcp.md`.
 
 mod session;
+mod tasks;
 mod turn;
 
 use std::sync::{Arc, OnceLock};
@@ -17,6 +18,7 @@ use crate::service::plan::BodyCheck;
 use crate::upstream::fields::bad;
 pub(super) use crate::upstream::http::mcp::session::SessionKey;
 use crate::upstream::http::mcp::session::{Owner, SESSION};
+pub(super) use crate::upstream::http::mcp::tasks::Tasks;
 use crate::upstream::http::mcp::turn::Turn;
 use crate::upstream::http::request::RequestLine;
 
@@ -27,6 +29,8 @@ pub(super) struct McpCheck {
     is_write: bool,
     /// The JSON text of the request's ID, once the body has been read.
     id: Arc<OnceLock<String>>,
+    /// Set if the server can't tell its callers apart.
+    tasks: Option<Tasks>,
 }
 
 /// The place of a request among its caller's sessions.
@@ -35,6 +39,8 @@ pub(super) struct InSession {
     session: Option<Digest>,
     id: Arc<OnceLock<String>>,
     turn: Option<Turn>,
+    /// Set for a write, which may create a task.
+    tasks: Option<Tasks>,
 }
 
 impl McpCheck {
@@ -54,17 +60,20 @@ impl McpCheck {
         let headers = headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
         let head = endpoint.head(line.method.as_str(), path, Some(line.query.as_str()), headers);
         let head = head.map_err(|it| rejection(&it))?;
-        Ok(Self { head, path: line.path.clone(), is_write, id: Arc::default() })
+        Ok(Self { head, path: line.path.clone(), is_write, id: Arc::default(), tasks: None })
     }
 
     /// Checks that the session in `headers` is the owner's, and gives it the server's own ID.
     pub(super) fn enter(
-        &self,
+        &mut self,
         owner: Owner,
+        tasks: Option<Tasks>,
         headers: &mut HeaderMap,
     ) -> Result<InSession, Refusal> {
         let session = owner.check(headers)?;
-        Ok(InSession { owner, session, id: Arc::clone(&self.id), turn: None })
+        self.tasks = tasks;
+        let tasks = tasks.filter(|_| self.is_write);
+        Ok(InSession { owner, session, id: Arc::clone(&self.id), turn: None, tasks })
     }
 
     /// Returns the work of reading `body`. An empty body needs it too.
@@ -78,7 +87,14 @@ impl McpCheck {
             if let Some(id) = call.id() {
                 self.id.get_or_init(|| id.to_owned());
             }
-            return Ok(());
+            // [MCP-13]
+            return match (self.tasks, call.task()) {
+                (Some(_), _) if !self.is_write && self.path.ends_with("/tasks/list") => {
+                    Err(Refusal::forbidden(NO_LIST).without_effect())
+                }
+                (Some(tasks), Some(id)) => tasks.check(id),
+                _ => Ok(()),
+            };
         }
         let form = if call.is_write() { "write" } else { "read" };
         Err(bad(format!(
@@ -104,6 +120,9 @@ impl InSession {
 
     /// Lets the next request with the same ID follow the end of `reply`.
     pub(super) fn end_with(self, reply: &mut Result<Reply, Refusal>) {
+        if let Some((tasks, reply)) = self.tasks.zip(reply.as_mut().ok()) {
+            tasks.watch(reply);
+        }
         if let Some(turn) = self.turn {
             turn.end_with(reply);
         }
@@ -114,3 +133,6 @@ fn rejection(error: &McpError) -> Refusal {
     let refusal = Refusal::new(error.status(), error.to_string());
     refusal.without_effect().with_remedy(remedies::FIX_REQUEST)
 }
+
+const NO_LIST: &str =
+    "tasks/list would show the tasks of all users; keep the ID of each task, and ask for that";

@@ -179,11 +179,15 @@ impl ResponseReader {
         }
         self.remove_unfit(&mut head.headers);
         let mut headers = self.filter.response(&head.headers, request.hides_secrets)?;
-        let has_urls =
-            |field: &Field| ["location", "content-location", "link"].contains(&field.name.as_str());
+        let has_urls = |field: &Field| {
+            ["location", "content-location", "link"].contains(&field.name.as_str())
+                || self.is_external && field.value.starts_with(b"http")
+        };
         let base_path = if is_api { self.path.trim_end_matches('/') } else { "" };
         if headers.fields.iter().any(has_urls) {
-            let bases = linked_bases(&head.headers, origin, base_path, request.host).into_iter();
+            let bases =
+                linked_bases(&head.headers, origin, base_path, request.host, self.is_external)
+                    .into_iter();
             headers.fields.extend(bases.flat_map(|base| Field::new(binding::HTTP_BASE, base)));
         }
         headers.fields.extend(self.own_fields(origin, &head.headers, request));

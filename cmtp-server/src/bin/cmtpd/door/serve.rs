@@ -286,7 +286,7 @@ impl Serve {
         channel: Channel,
     ) -> anyhow::Result<Arc<Gateway>> {
         let (mut config, mut limits) = (GatewayConfig::default(), ProofLimits::default());
-        (limits.bytes, limits.age) = (self.keep_max.unwrap_or(limits.bytes), self.keep_for);
+        (limits.bytes, limits.age) = (self.keep_max.unwrap_or(1 << 30), self.keep_for);
         let proofs = ProofStore::open(&door.proofs, limits, config.warn)
             .with_context(|| format!("can't store proofs in {}", door.proofs.display()))?;
         config.scope = Scope { read: Vec::new(), write: vec![state.api.below().clone()] };

@@ -124,8 +124,13 @@ impl Allow {
         }
         let mcp = McpPath::of(&node.config, last).filter(|_| !self.remove);
         let useless = mcp.and_then(|it| it.permit_warning(allows_writes));
+        let is_open = |api: &&ApiName| ApiName::in_target(last.target()) == Some(api.as_str());
+        let open = node.config.apis_with_own_credentials().into_iter().find(is_open).map(|api| {
+            format!("the route of {api} has auth = \"api\", which permits all of it to everyone over HTTPS; only a forbid restricts that")
+        });
         warning
             .iter()
+            .chain(open.iter().filter(|_| !self.remove))
             .chain(&unknown)
             .chain(&useless)
             .for_each(|warning| note(format_args!("warning: {warning}")));

@@ -1,7 +1,8 @@
 // One call with its evidence, as the node renders it.
 
 import { ApiError, download, request, save } from "./api.js";
-import { isAbort, make, message, one, whileBusy } from "./elements.js";
+import { isAbort, make, message, one, sentence, whileBusy } from "./elements.js";
+import { MASKED } from "./notes.js";
 import { address } from "./view.js";
 
 /** @import { Api } from "./api.js" */
@@ -12,6 +13,7 @@ import { address } from "./view.js";
  * @property {string} matches
  * @property {string[]} words
  * @property {boolean} is_open
+ * @property {boolean} masked
  * @property {string | null} [fault]
  * @property {string} [note]
  * @property {{ name: string, base64: string } | null} [file] The proof whose hash the article shows.
@@ -92,6 +94,7 @@ function articleOf(detail, api, trace) {
   article.querySelector(".matches:not(:has(mark))")?.remove();
   // Callers of the protocol look for the layers first, and those of an HTTP API for the bodies.
   if (!api.general) article.querySelector(".columns")?.before(...article.querySelectorAll(".timeline"));
+  if (detail.masked) article.querySelector(".columns")?.before(make("p", { className: "note plain" }, sentence(MASKED)));
   if (detail.note) article.prepend(make("p", { className: "note open" }, detail.note));
   if (detail.fault) article.prepend(make("p", { className: "note bad" }, detail.fault));
   return article;

@@ -20,6 +20,8 @@ export class Notes {
   missing = new Map();
   /** The number of new calls that the list lacks. */
   omitted = 0;
+  /** Whether a call has a masked query. */
+  isMasked = false;
   /** The numbers that are shown. */
   shown = "";
 
@@ -47,7 +49,7 @@ export class Notes {
   }
 
   show() {
-    const state = [this.unsearched, this.erased, this.damaged, this.omitted, this.expiredBefore, this.clauses, [...this.missing.keys()]].join();
+    const state = [this.unsearched, this.erased, this.damaged, this.omitted, this.isMasked, this.expiredBefore, this.clauses, [...this.missing.keys()]].join();
     if (state === this.shown) return;
     this.shown = state;
     const note = (/** @type {string} */ tone, /** @type {(Node | string)[]} */ ...content) => make("p", { className: `note ${tone}` }, ...content);
@@ -57,7 +59,7 @@ export class Notes {
       ...(this.damaged > 0 ? [note("open", `${count(this.damaged, "damaged call")} of any API may match too. Tell the node's operator.`)] : []),
       ...(this.erased > 0 ? [note("plain", `${count(this.erased, "erased or expired call")} of any API may have matched too.`)] : []),
       ...(this.expiredBefore ? [note("plain", `Calls before ${moment(this.expiredBefore)} may have expired.`)] : []),
-      ...[...this.clauses, ...(this.hasErrors ? [UNRECORDED] : [])].map(clause => note("plain", sentence(clause))),
+      ...[...this.clauses, ...(this.hasErrors ? [UNRECORDED] : []), ...(this.isMasked ? [MASKED] : [])].map(clause => note("plain", sentence(clause))),
     );
     one("#unsearched").hidden = this.unsearched === 0;
     one("#unsearched summary").textContent = isLooks(currentView().api)
@@ -96,6 +98,7 @@ async function listUnsearched(pages, filters, signal) {
   }
 }
 
+export const MASKED = "passwords and tokens are masked here, but a proof, a saved body and a search still have them";
 export const UNRECORDED = "requests that were rejected without a journal entry are missing, such as those over a rate limit (429) or without a valid credential (401)";
 const ABSENCES = new Map([
   ["lost", "it was lost"],
