@@ -2,7 +2,7 @@
 //! behaviour in a browser.
 
 mod console;
-mod offline;
+pub(crate) mod offline;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Lines, Write};

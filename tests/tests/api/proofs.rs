@@ -133,3 +133,21 @@ fn acknowledged_proofs_survive_a_kill_and_a_power_cut() {
         scene.verify(ids.iter().map(|id| door.proof(id)));
     }
 }
+
+#[test]
+fn without_a_limit_no_proof_is_removed_and_a_large_store_gets_a_warning() {
+    let scene = Scene::new(SHOP);
+    let mut door = scene.door(&["--keep-for", "365d"]);
+    let [old, large] = [1, 2].map(|bytes| door.proof(&upload(&door, bytes)));
+    assert!(door.stop().success());
+    // The file is sparse.
+    File::options().write(true).open(&large).unwrap().set_len(2 << 30).unwrap();
+    backdate(&old, 40 * 24);
+    for (options, is_warned) in [(&[][..], true), (&["--keep-for", "365d"], false)] {
+        let mut door = scene.door(options);
+        upload(&door, 1);
+        assert!(old.exists() && large.exists(), "{options:?}");
+        assert_eq!(door.log().contains("take 2 GiB"), is_warned, "{}", door.log());
+        assert!(door.stop().success());
+    }
+}

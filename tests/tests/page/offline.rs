@@ -238,7 +238,7 @@ fn page_is_reproducible_and_never_replaces_a_proof() {
 }
 
 /// A file, and the DIDs that its reader enters.
-struct Case {
+pub(crate) struct Case {
     file: PathBuf,
     node: String,
     /// Empty if no peer is expected.
@@ -246,13 +246,13 @@ struct Case {
 }
 
 impl Case {
-    fn new(file: &Path, node: &str, peer: &str) -> Self {
+    pub(crate) fn new(file: &Path, node: &str, peer: &str) -> Self {
         Self { file: file.to_owned(), node: node.to_owned(), peer: peer.to_owned() }
     }
 }
 
 /// Asserts that the page and `cmtp verify` agree on each case. Returns what the page shows.
-fn compare(reader: &Home, cases: &[Case]) -> Vec<Value> {
+pub(crate) fn compare(reader: &Home, cases: &[Case]) -> Vec<Value> {
     let (page, list) = (reader.file("verify.html"), reader.file("cases.json"));
     stdout_of(reader.command().args(["verify", "--page"]).arg(&page));
     let to_json = |it: &Case| json!({ "file": it.file, "node": it.node, "peer": it.peer });

@@ -10,16 +10,17 @@ use cmtp_tests::{Home, OutputExt, assert_has, reserve_port};
 
 use super::scene::{ORDER, Shop, newer_key_list, wait_for_file};
 use crate::api::client::Call;
+use crate::api::upstream::HOLD;
 
 /// A shop with a listener, timestamps and exports.
-struct Customer {
-    shop: Shop,
-    port: u16,
-    key: String,
+pub(super) struct Customer {
+    pub(super) shop: Shop,
+    pub(super) port: u16,
+    pub(super) key: String,
 }
 
 impl Customer {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let port = reserve_port();
         let listener =
             format!("public = [\"*\"]\n[https]\nlisten = \"127.0.0.1:{port}\"\nplain = true\n");
@@ -28,7 +29,7 @@ impl Customer {
         Self { shop, port, key: key.trim().to_owned() }
     }
 
-    fn origin(&self) -> String {
+    pub(super) fn origin(&self) -> String {
         format!("http://localhost:{}", self.port)
     }
 
@@ -157,4 +158,98 @@ fn the_callers_copy_outlasts_an_erasure_and_a_restore() {
     assert_has(&report.exited(1).out(), &["inclusion proof: MISSING", "promised to log"]);
     assert!(!Path::new(&customer.shop.path("lost/proof.cmtp.asice")).exists());
     customer.shop.verify_stamp(&customer.shop.path("lost/proof.cmtp")).succeeded();
+}
+
+#[test]
+fn a_stream_that_the_customer_closes_is_evidence_like_any_other() {
+    // [STO-12]
+    let mut customer = Customer::new();
+    let tsa = customer.shop.authority.url();
+    let origin = customer.origin();
+    let mut command = customer.shop.home.command();
+    command.args(["door", &origin, "--token", &customer.key, "--tsa", &tsa, "--export", "shop/**"]);
+    let door = ApiDoor::spawn(&mut command);
+    let sent = Call::new("GET /feed").header(HOLD, "1").send(&door.address).unwrap();
+    let mut api = customer.shop.upstream.held();
+    api.begin_events(&[]);
+    let mut client = sent.response().unwrap();
+    api.chunk("data: price\n\n");
+    client.part().unwrap();
+    let base = door.proof(client.head.id()).display().to_string();
+    drop(client);
+    let part = format!("{base}.part");
+    wait_for_file(&format!("{part}.stamp"));
+    wait_for_file(&format!("{base}.asice"));
+    drop(door);
+
+    let court = Home::new();
+    let did = customer.shop.node.did.clone();
+    let roots = customer.shop.authority.file("root.pem");
+    let verify = |file: &str, more: &[&str]| {
+        court.cmtp([&["verify", file, "--pin", &did, "--tsa-roots", &roots], more].concat())
+    };
+    let signed = format!("layers are signed by {did}");
+    assert_has(
+        &verify(&part, &[]).exited(5).out(),
+        &["incomplete", &signed, "GET shop/feed", "existed by"],
+    );
+    assert_has(
+        &verify(&format!("{base}.asice"), &[]).succeeded().out(),
+        &["GET shop/feed", "was cut"],
+    );
+    customer.shop.stamp(&[&part]).succeeded();
+    let data = customer.shop.node.data().display().to_string();
+    let audit =
+        customer.shop.home.cmtp(["audit", "verify", &data, "--pin", &did, "--receipt", &part]);
+    assert_has(&audit.succeeded().out(), &["found in the log"]);
+    assert_has(
+        &customer.shop.home.cmtp(["prove", &part, &origin]).exited(5).err(),
+        &["incomplete", "cmtp collect"],
+    );
+    assert_has(
+        &customer.shop.home.cmtp(["proofs", "--text", "price", "--until", "0s"]).succeeded().out(),
+        &["/feed"],
+    );
+    customer.shop.home.cmtp(["proofs", "--text", "other"]).exited(1);
+    customer.shop.home.cmtp(["proofs", "--until", "1h"]).exited(1);
+
+    let said = customer.collect("whole", &[&part, &origin, "--tsa", &tsa]).succeeded().out();
+    assert_has(&said, &["authentic", "GET /feed", "was cut"]);
+    customer.shop.declare_stolen();
+    let list = newer_key_list(&customer.shop.node, &customer.shop.home);
+    customer.shop.node.kill();
+    let said = customer.collect("start", &[&part, &origin]).exited(1).out();
+    assert_has(&said, &["the ended call: MISSING", "proof.cmtp.asice", "incomplete"]);
+    let copy = customer.shop.path("start/proof.cmtp.part");
+    assert_has(
+        &verify(&copy, &["--key-list", &list]).exited(5).out(),
+        &["before the key that sealed it was declared stolen"],
+    );
+}
+
+#[test]
+fn collect_copies_the_doors_export_and_names_the_call() {
+    let mut customer = Customer::new();
+    let origin = customer.origin();
+    let mut command = customer.shop.home.command();
+    command.args([
+        "door",
+        &origin,
+        "--token",
+        &customer.key,
+        "--write",
+        "shop/**",
+        "--export",
+        "shop/**",
+    ]);
+    let door = ApiDoor::spawn(&mut command);
+    let proof = customer.shop.order(&door);
+    wait_for_file(&format!("{proof}.asice"));
+    customer.shop.node.kill();
+    let said = customer.collect("order", &[&proof, &origin]).exited(1).out();
+    assert_has(&said, &["export: ", "POST /orders?tea=1 200"]);
+    assert_eq!(
+        fs::read(customer.shop.path("order/proof.cmtp.asice")).unwrap(),
+        fs::read(format!("{proof}.asice")).unwrap()
+    );
 }

@@ -9,6 +9,7 @@ mod lists;
 mod live;
 mod operation;
 mod search;
+mod secrets;
 mod tabs;
 
 use std::fs;

@@ -372,3 +372,62 @@ fn the_first_release_accepts_the_proof() {
     let output = verify.args(["--pin", &scene.node.did]).output().unwrap();
     assert_has(&output.succeeded().out(), &["authentic"]);
 }
+
+#[test]
+fn a_providers_url_in_any_header_leads_to_the_node() {
+    let public = Public::hosted("external = true");
+    let own = public.scene.upstream.url();
+    let upload = format!("{own}/upload?id=7");
+    let other = "https://files.example/7";
+    let headers = [
+        ("x-goog-upload-url", &*upload),
+        ("operation-location", other),
+        ("access-control-allow-origin", &own),
+    ];
+    let call = public.hosted_call("POST /files").header("baggage", "user=ada");
+    let response = public.scene.exchange(&public.door, call, |it| it.respond(200, &headers, b""));
+    assert_eq!(
+        [response.header("x-goog-upload-url"), response.header("operation-location")],
+        ["http://shop.example/upload?id=7", other]
+    );
+    assert!(!response.values("access-control-allow-origin").concat().contains(HOST));
+    assert!(public.scene.upstream.take_one().values("baggage").is_empty());
+}
+
+#[test]
+fn an_echo_is_found_in_every_form_of_a_credential() {
+    // [HTP-50]
+    const KEY: &str = "sk-0123456789";
+    let public = Public::hosted("");
+    let files = Home::empty();
+    let file = files.file("key");
+    let config = fs::read_to_string(public.scene.node.data().join("cmtpd.toml")).unwrap();
+    let basic = |pair: String| format!("Basic {}", BASE64.encode(pair.as_bytes()));
+    for (header, value) in [
+        ("authorization", basic(format!("{KEY}:"))),
+        ("authorization", basic(format!("api:{KEY}"))),
+        ("authorization", format!("Token token=\"{KEY}\"")),
+        ("x-pin", KEY.to_owned()),
+    ] {
+        fs::write(&file, &value).unwrap();
+        let send =
+            format!("secrets = ['x-pin']\nsend = {{ {header} = {{ file = {file:?} }} }}\n[https]");
+        public.reload(|_| config.replace("[https]", &format!("external = true\n{send}")));
+        let response = public.scene.exchange(&public.door, public.hosted_call("POST /"), |held| {
+            held.respond(403, &[("connection", "close")], format!("{KEY} is suspended").as_bytes());
+        });
+        assert!(response.status() == 403 && !response.text().contains(KEY), "{value}");
+        // Every stranger would call with that credential.
+        fs::write(
+            files.file("open.toml"),
+            config.replace("[https]", &format!("auth = 'api'\n{send}")),
+        )
+        .unwrap();
+        Command::new(cmtp_tests::binary("cmtpd"))
+            .arg("check-config")
+            .arg(files.file("open.toml"))
+            .output()
+            .unwrap()
+            .exited(1);
+    }
+}

@@ -1,5 +1,6 @@
 //! Proofs that arrive as the response. See `cmtp-spec/spec/40-inline-proofs.md`.
 
+mod checks;
 mod hosts;
 mod listener;
 mod mcp;

@@ -58,8 +58,8 @@ fn stamping_a_partial_proof_says_that_it_is_incomplete() {
     let with_keys = public.get(&format!("{link}?partial=keys")).body;
     for (name, content, exit, says) in [
         ("events.cmtp.part", &partial, 5, "incomplete"),
-        ("events.cmtp.part", &with_keys, 5, "incomplete"),
-        ("events.cmtp", &with_keys, 5, "incomplete"),
+        ("events.cmtp.part", &with_keys, 3, &unused[7..]),
+        ("events.cmtp", &with_keys, 3, &unused[7..]),
         ("events.cmtp", &partial, 4, "NAME.cmtp.part"),
     ] {
         let error = stamp(name, content).exited(exit).err();

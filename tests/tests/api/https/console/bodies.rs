@@ -107,3 +107,34 @@ fn a_call_that_is_open_or_very_large_shows_its_start() {
     check("exceeds 16 MiB");
     assert!(console.get(&format!("{path}&body=response")).body == expected.as_bytes());
 }
+
+#[test]
+fn an_erasure_finds_text_that_json_lines_split() {
+    let console = Console::new("");
+    let lines = ["Write to zo", "e@exam", "ple.com today"]
+        .map(|it| format!("{{\"message\": {{\"content\": \"{it}\"}}}}\n"));
+    for kind in ["application/x-ndjson", "application/json"] {
+        console.call_with(
+            console.call("POST /chat"),
+            200,
+            &[("content-type", kind)],
+            lines.concat().as_bytes(),
+        );
+    }
+    assert_eq!(console.search(&["--text", "zoe@example.com"]).len(), 2);
+}
+
+#[test]
+fn the_file_of_a_cut_body_says_so() {
+    // [LOK-19]
+    let console = Console::new("");
+    let (mut stream, _) = console.stream(console.call("GET /export"));
+    stream.pass("first line\n");
+    drop(stream.upstream);
+    stream.client.assert_broken();
+    console.call_with(console.call("GET /range"), 206, &[], b"a part");
+    for call in console.calls("/shop/calls?") {
+        let file = console.get(&format!("{}&body=response", proof_of(&call)));
+        assert!(file.header("content-disposition").ends_with("-response-partial.txt\""), "{file}");
+    }
+}

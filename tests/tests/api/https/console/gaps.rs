@@ -40,22 +40,11 @@ fn every_result_over_the_time_of_a_restore_says_that_calls_may_be_lost() {
 }
 
 #[test]
-fn errors_say_that_requests_without_an_entry_are_missing() {
-    // [LOK-8]
+fn a_list_of_no_errors_has_no_row() {
+    // Scripts count the rows, and take any note for a gap.
     let console = Console::new("");
-    for (path, is_noted) in [
-        ("usage", true),
-        ("calls?status=400-599", true),
-        ("calls?status=429&format=csv", true),
-        ("calls?status=2xx", false),
-        ("calls?format=csv", false),
-    ] {
-        assert_eq!(
-            console.get(&format!("/shop/{path}")).text().contains("over a rate limit (429)"),
-            is_noted,
-            "{path}"
-        );
-    }
+    assert_eq!(console.get("/shop/calls?status=5xx&format=csv").text().lines().count(), 1);
+    assert!(console.json("/shop/usage?")["notes"].is_null());
 }
 
 #[test]

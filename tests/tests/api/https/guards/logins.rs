@@ -86,3 +86,57 @@ fn another_sites_link_leads_to_a_page_from_which_a_person_can_continue() {
     }
     public.passes(&from("same-origin", "document", "GET /orders/7"));
 }
+
+#[test]
+fn a_route_with_an_audience_takes_only_its_own_tokens() {
+    // [DOR-10] [DOR-31]
+    const OWN: &str = "https://shop.example/mcp";
+    let public = Public::guarded("", "");
+    let now = cmtp_tests::wire::now() / 1_000_000;
+    let claims = json!({
+        "iss": "https://login.example", "aud": OWN, "iat": now, "exp": now + 600,
+        "sub": "ada", "realm_access": { "roles": ["staff"] },
+    });
+    let own = with(&cmtp_tests::issuer::sign(1, &claims), "GET /");
+    let other = with(&token("ada"), "GET /");
+    public.passes(&other);
+    public.rejects(&own, 401);
+    public.reload(|config| config.replace("[https]", &format!("audience = '{OWN}'\n[https]")));
+    public.passes(&own);
+    public.rejects(&other, 401);
+    let metadata = public.send(&Call::new(&format!("GET {METADATA}/mcp")));
+    assert_eq!(serde_json::from_slice::<Value>(&metadata.body).unwrap()["resource"], OWN);
+}
+
+#[test]
+fn the_check_warns_of_shared_tokens_and_of_a_user_with_two_names() {
+    let home = cmtp_tests::Home::empty();
+    std::fs::write(home.file("jwks"), cmtp_tests::issuer::keys_of(1)).unwrap();
+    let issuer = cmtp_tests::issuer::issuer(home.file("jwks").to_str().unwrap());
+    let route = |name: &str, port: u16| {
+        format!(
+            "[[route]]\napi = '{name}'\nto = 'http://127.0.0.1:{port}'\npublic = ['{name}.test']\nmcp = '/mcp'\n"
+        )
+    };
+    for (of_route, of_issuer, expected) in [
+        ("", "", [true, false]),
+        ("audience = 'pay'", "console-client = 'page'", [false, true]),
+        ("audience = 'pay'", "console-client = 'page'\nuser = 'oid'", [false, false]),
+    ] {
+        let wiki = route("wiki", 1);
+        let pay = route("pay", 2);
+        let config = format!(
+            "[https]\nplain = true\nlisten = '127.0.0.1:1'\nissuers = ['corp']\n{wiki}{pay}{of_route}\n{issuer}{of_issuer}"
+        );
+        std::fs::write(home.file("node.toml"), config).unwrap();
+        let mut check = std::process::Command::new(cmtp_tests::binary("cmtpd"));
+        let output = check.arg("check-config").arg(home.file("node.toml")).output().unwrap();
+        let said = cmtp_tests::OutputExt::err(&output);
+        assert!(output.status.success(), "{said}");
+        assert_eq!(
+            ["also opens other APIs", "\"oid\""].map(|it| said.contains(it)),
+            expected,
+            "{said}"
+        );
+    }
+}

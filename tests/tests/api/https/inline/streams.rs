@@ -54,6 +54,7 @@ async fn each_event_passes_at_once_also_after_a_key_rotation() {
 
 #[tokio::test]
 async fn a_stream_that_the_api_breaks_off_is_broken_and_has_a_whole_proof() {
+    // [INL-13]
     let public = Public::new("");
     let door = public.own_door();
     let mut stream = public.scene.stream(&door, "GET /events");

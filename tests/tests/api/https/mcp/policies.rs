@@ -82,3 +82,20 @@ fn the_checks_warn_of_tools_that_escape_a_policy() {
         assert_eq!(notes.matches("does not apply to tool calls").count(), 2, "{notes}");
     }
 }
+
+#[test]
+fn a_permit_on_a_route_that_is_open_to_all_gets_a_warning() {
+    let public = super::Public::with_config(&super::config("auth = 'api'"), None);
+    let allowed = public.scene.node.cmtpd(&[
+        "policy",
+        "allow",
+        super::SEARCH,
+        "--user",
+        "anonymous",
+        "--write",
+    ]);
+    cmtp_tests::assert_has(
+        &cmtp_tests::OutputExt::err(&allowed),
+        &["permits all of it to everyone"],
+    );
+}

@@ -99,3 +99,42 @@ fn a_session_never_has_two_requests_with_one_id_at_the_server() {
         upstream.take();
     }
 }
+
+#[test]
+fn only_its_creator_can_ask_about_a_task() {
+    // [MCP-13]
+    let tools = Tools::new();
+    let bot = tools.listener();
+    let ada = Way { key: Some(&tools.public.key), ..tools.listener() };
+    let ask = |method: &str, params: &str| {
+        post(&format!(r#"{{"jsonrpc":"2.0","id":7,"method":"{method}","params":{{{params}}}}}"#))
+    };
+    for (id, kind, body) in [
+        ("t1", "application/json", r#"{"id":7,"result":{"task":{"taskId":"t1"}}}"#),
+        ("t2", "application/json", r#"{"id":7,"result":{"resultType":"task","taskId":"t2"}}"#),
+        (
+            "3",
+            "text/event-stream",
+            "event: message\ndata: {\"id\":7,\"result\":{\"task\":{\"taskId\":\"3\"}}}\n\n",
+        ),
+    ] {
+        let headers = [("content-type", kind), ("connection", "close")];
+        let create = ada.signed_in(post(&tool_call("payroll", "")));
+        ada.scene.exchange(ada.door, create, |it| it.respond(200, &headers, body.as_bytes()));
+        // A tool's own output claims no task.
+        let output = format!(r#"{{"result":{{"structuredContent":{{"taskId":"{id}"}}}}}}"#);
+        let claim = bot.signed_in(post(&tool_call("search", "")));
+        bot.scene.exchange(bot.door, claim, |it| it.respond(200, &headers[1..], output.as_bytes()));
+        assert_eq!(ada.send(ask("tasks/result", &format!(r#""taskId":"{id}""#))).status(), 200);
+        ada.scene.upstream.take();
+        for (method, key) in [("tasks/result", "taskId"), ("tasks/get", "TASKID")] {
+            bot.stopped(ask(method, &format!(r#""{key}":"{id}""#)), 404);
+        }
+    }
+    bot.stopped(ask("tasks/result", r#""taskId":3"#), 404);
+    tools.each_way(|way| {
+        let denial = super::rpc_error(&way.stopped(ask("tasks/list", ""), 200), -32003);
+        assert!(denial.contains("the tasks of all users"), "{denial}");
+    });
+    tools.public.scene.audit();
+}
