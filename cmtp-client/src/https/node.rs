@@ -233,11 +233,14 @@ impl HttpsNode {
         let Some(outdated) = outdated.filter(|_| self.0.pin.node().is_some()) else {
             return Ok(());
         };
-        let response = self.post(&outdated.root, r#"["keys"]"#, Bytes::new()).await.ok();
-        let current = response.and_then(|it| {
-            self.newest_keys(KeyList::from_bytes(it.body.clone()).ok()?).map(|_| it.body)
-        });
-        match current.is_some_and(|it| it != outdated.to_bytes()) {
+        let unknown =
+            |cause: String| HttpsError::Unreachable(format!("the node's key list: {cause}"));
+        let response = self.post(&outdated.root, r#"["keys"]"#, Bytes::new()).await;
+        let response = response.map_err(|error| unknown(error.to_string()))?;
+        let list =
+            KeyList::from_bytes(response.body.clone()).ok().and_then(|it| self.newest_keys(it));
+        list.ok_or_else(|| unknown(response.to_string()))?;
+        match response.body != outdated.to_bytes() {
             true => Ok(()),
             false => Err(HttpsError::Untrusted(format!("the write was not sent: {OUTDATED}"))),
         }

@@ -41,7 +41,7 @@ pub struct McpCall {
     is_write: bool,
     /// The JSON text of the ID, if the client awaits a JSON-RPC response.
     id: Option<String>,
-    task: Option<String>,
+    tasks: Vec<String>,
 }
 
 impl McpEndpoint {
@@ -129,9 +129,9 @@ impl McpCall {
         self.id.as_deref()
     }
 
-    /// [MCP-13] Returns the ID of the task that the message is about.
-    pub fn task(&self) -> Option<&str> {
-        self.task.as_deref()
+    /// [MCP-13] Returns the IDs of the tasks that the message asks about.
+    pub fn tasks(&self) -> &[String] {
+        &self.tasks
     }
 
     /// [MCP-9] Returns the JSON-RPC error that denies the call, if the client awaits a response.

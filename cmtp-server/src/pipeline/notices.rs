@@ -104,12 +104,17 @@ impl Found {
             Self::InResponse(name) => format!("a response had the field {name}"),
             Self::Echo => "a response repeated the request's credential".to_owned(),
         };
+        let start = format!("{path} of the API {api} stores secrets in the journal: {cause}");
+        // Any caller can cause a notice, and such a path would cover calls of every kind.
+        if path.starts_with("/*") {
+            return format!("{start}. To find the exact path, search the journal or the console");
+        }
         let below = path.strip_suffix("/*").map(|start| format!("{start}/**"));
         let target = below.as_deref().unwrap_or(path).trim_end_matches('/');
         format!(
-            "{path} of the API {api} stores secrets in the journal: {cause}. To store only hashes, pass \
-             --withhold '{path}', or add that path to the route's withhold-request and withhold-response. To erase \
-             the calls so far, run: cmtpd erase --redact --target '{api}{target}'"
+            "{start}. To store only hashes, add that path to the route's withhold-request and withhold-response, or \
+             with --api pass --withhold '{path}'. A restart forgets this notice. To erase the calls so far, run: \
+             cmtpd erase --redact --target '{api}{target}'"
         )
     }
 }
@@ -131,12 +136,19 @@ fn pattern_of(path: &str) -> String {
         segment.len() <= SEGMENT_MAX
             && segment.bytes().all(|it| it.is_ascii_alphanumeric() || b"_.-".contains(&it))
             && digits <= DIGITS_MAX
-            && (digits < segment.len() || segment.is_empty())
+            && digits < segment.len()
             && !segment.ends_with('.')
     };
-    let segments = path.split('/').filter(|it| !it.is_empty()).take(SEGMENTS_MAX + 1).enumerate();
-    let segments = segments.map(|(at, it)| if at < SEGMENTS_MAX && is_word(it) { it } else { "*" });
-    format!("/{}", Vec::from_iter(segments).join("/"))
+    let mut segments = path.split('/').filter(|it| !it.is_empty());
+    let start = segments.by_ref().take(SEGMENTS_MAX).map(|it| if is_word(it) { it } else { "*" });
+    let start = Vec::from_iter(start).join("/");
+    let end = match segments.next() {
+        Some(_) => "/*",
+        // A final `*` would match all paths below it too.
+        None if start.ends_with('*') => "/",
+        None => "",
+    };
+    format!("/{start}{end}")
 }
 
 /// The notices of one API.
@@ -159,13 +171,19 @@ mod tests {
             ("/", "/"),
             ("/oauth2/token/", "/oauth2/token"),
             ("/users/7/password", "/users/*/password"),
-            ("/reset/3f9a1c77", "/reset/*"),
+            ("/reset/3f9a1c77", "/reset/*/"),
             ("/a'$(id)'/zoe@example.com/wp-login.php", "/*/*/wp-login.php"),
             ("/a/b/c/d/e/f/g/h/i/j", "/a/b/c/d/e/f/g/h/*"),
         ] {
             assert_eq!(pattern_of(path), expected);
             let list = PathList::new(&[expected]).zip(ApiPath::parse(path).ok());
             assert!(list.is_some_and(|(list, path)| list.may_have(&path)), "{path}");
+            let below = format!("{}/refund", path.trim_end_matches('/'));
+            let list = PathList::new(&[expected]).zip(ApiPath::parse(&below).ok());
+            assert_eq!(
+                list.map(|(list, path)| list.may_have(&path)),
+                Some(expected.ends_with('*'))
+            );
         }
     }
 }

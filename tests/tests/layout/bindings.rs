@@ -6,7 +6,7 @@ use std::process::Command;
 use cmtp_tests::{OutputExt, root};
 
 /// The tuple bindings in older code. This number may only fall.
-const OLD: usize = 1_758;
+const OLD: usize = 1_754;
 
 #[test]
 fn there_is_no_new_tuple_binding() {

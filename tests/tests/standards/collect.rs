@@ -6,6 +6,7 @@ use std::process::Output;
 
 use cmtp_codec::Unverified;
 use cmtp_tests::door::ApiDoor;
+use cmtp_tests::witness::until;
 use cmtp_tests::{Home, OutputExt, assert_has, reserve_port};
 
 use super::scene::{ORDER, Shop, newer_key_list, wait_for_file};
@@ -36,7 +37,10 @@ impl Customer {
     /// Places an order as curl does. Returns its link, and writes the response to `got`.
     fn order(&self) -> String {
         let call = Call::new("POST /orders?tea=1").header("x-api-key", &self.key).body(ORDER);
-        let response = call.try_to(&format!("127.0.0.1:{}", self.port)).unwrap();
+        // While the node changes its keys, the listener asks callers to retry.
+        let response = until("the listener serves the API", || {
+            call.try_to(&format!("127.0.0.1:{}", self.port)).ok().filter(|it| it.status() != 503)
+        });
         fs::write(self.shop.path("got"), &response.body).unwrap();
         self.origin() + response.header("cmtp-proof")
     }
@@ -198,6 +202,7 @@ fn a_stream_that_the_customer_closes_is_evidence_like_any_other() {
         &["GET shop/feed", "was cut"],
     );
     customer.shop.stamp(&[&part]).succeeded();
+    customer.shop.stamp(&[&part, "--pin", &court.did]).exited(4);
     let data = customer.shop.node.data().display().to_string();
     let audit =
         customer.shop.home.cmtp(["audit", "verify", &data, "--pin", &did, "--receipt", &part]);

@@ -18,6 +18,9 @@ const ELSEWHERE: [(&str, &str); 4] = [
     ("Proxy or CDN", "no_changed_or_missing_byte_of_a_response_goes_unnoticed"),
 ];
 
+/// A threat, the file, the options of `cmtp verify`, the verdict and the exit code.
+type Row<'a> = (&'a str, &'a str, &'a [&'a [&'a str]], &'a str, i32);
+
 #[test]
 fn each_threat_gets_the_verdict_that_the_manual_promises() {
     // [EXP-9] [TSP-7]
@@ -74,7 +77,7 @@ fn each_threat_gets_the_verdict_that_the_manual_promises() {
     let theft = ["--key-list", &declared];
     let false_theft = ["--key-list", &backdated];
     let accepting = ["--tsa-roots", &roots, "--accept-stamped"];
-    let rows: [(&str, &str, &[&[&str]], &str, i32); 22] = [
+    let rows: [Row; 22] = [
         ("Denies or alters a response", &bare, &[&pin], "authentic", 0),
         ("Drops or rewrites entries", &proof, &[&pin, &["--witnesses", &policy]], "authentic", 0),
         (
@@ -164,6 +167,13 @@ fn each_threat_gets_the_verdict_that_the_manual_promises() {
         let found = (output.json()["verdict"].clone(), output.status.code());
         assert_eq!(found, (verdict.into(), Some(exit)), "{threat} {options:?}: {}", output.both());
     }
+
+    // A reader who relies on their known nodes accepts no other.
+    let other = Shop::new(|_| String::new());
+    let reader = Home::new();
+    let token = other.node.grant(&reader.did, &["--scope", "0xS:echo"]);
+    reader.cmtp(["call", &other.node.url("0xS:echo"), "--token", &token]).succeeded();
+    reader.cmtp(["verify", &export, "--export-roots", &roots]).exited(5);
 
     let sources = files(&root().join("tests"), &["rs", "py"])
         .into_iter()

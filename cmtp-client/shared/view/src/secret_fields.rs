@@ -11,7 +11,7 @@ use crate::body_text::{BodyText, HEADERS_END, LayerFormat};
 
 /// Returns the name of the first such field near the start of a body.
 pub fn secret_field_in(body: &[u8]) -> Option<&'static str> {
-    values(&body[..body.len().min(NOTICED_MAX)]).next().map(|(name, _)| name)
+    values(&body[..body.len().min(NOTICED_MAX)], false).next().map(|(name, _)| name)
 }
 
 /// Like [`secret_field_in`], for the query and the body of a request.
@@ -20,10 +20,14 @@ pub fn secret_field_in_request(origin: &Layer) -> Option<&'static str> {
     query.or_else(|| secret_field_in(origin.data()?))
 }
 
-/// Replaces each byte of such a value with `*`.
-pub fn masked(text: &str) -> Cow<'_, str> {
-    // A value begins and ends at an ASCII character.
-    mask(text.as_bytes()).and_then(|it| String::from_utf8(it).ok()).map_or(text.into(), Cow::Owned)
+/// Replaces each byte of such a value in the query of `path` with `*`.
+pub fn masked(path: &str) -> Cow<'_, str> {
+    let with_mask = path.split_once('?').and_then(|(start, query)| {
+        // A value begins and ends at an ASCII character.
+        let query = String::from_utf8(mask(query.as_bytes(), true)?).ok()?;
+        Some(format!("{start}?{query}"))
+    });
+    with_mask.map_or(path.into(), Cow::Owned)
 }
 
 /// Masks such values in the fields and bodies of `links`, for display. Returns whether there were any.
@@ -34,9 +38,11 @@ pub fn mask_secrets(links: &mut [Link]) -> bool {
         has_any |= mask_body(layer);
         for private in &mut layer.private {
             if let Private::Disclosed { field, .. } = private
-                && let Some(value) = mask(&field.value)
+                && field.name.as_str() != binding::HTTP_PATH
+                && let Some(value) = mask(&field.value, true)
             {
-                (field.value, has_any) = (value.into(), true);
+                field.value = value.into();
+                has_any = true;
             }
         }
     }
@@ -48,84 +54,89 @@ fn mask_body(layer: &mut Layer) -> bool {
     let format = LayerFormat::of(layer);
     let Body::Present { data, .. } = &mut layer.body else { return false };
     let decoded = format.content_encoding.is_some().then(|| BodyText::new(data, format.get()));
-    let Some(masked) = mask(decoded.as_ref().map_or(&data[..], BodyText::decoded)) else {
-        return false;
-    };
+    let bytes = decoded.as_ref().map_or(&data[..], BodyText::decoded);
+    let Some(masked) = mask(bytes, format.get().is_form()) else { return false };
     *data = Bytes::from(masked);
     layer.private.retain(|it| it.field().is_none_or(|it| it.name.as_str() != "content-encoding"));
     true
 }
 
-fn mask(bytes: &[u8]) -> Option<Vec<u8>> {
+fn mask(bytes: &[u8], is_form: bool) -> Option<Vec<u8>> {
     let mut masked: Option<Vec<u8>> = None;
-    for (_, value) in values(bytes) {
+    for (_, value) in values(bytes, is_form) {
         masked.get_or_insert_with(|| bytes.to_vec())[value].fill(b'*');
     }
     masked
 }
 
 /// Returns the name and the place of each value that is not empty, in time that is linear in the size.
-fn values(bytes: &[u8]) -> impl Iterator<Item = (&'static str, Range<usize>)> {
+///
+/// A caller must not be able to hide an order behind a mask. So only a member of a JSON body may have any
+/// character, and every other value ends at one that could separate it from the next.
+fn values(bytes: &[u8], is_form: bool) -> impl Iterator<Item = (&'static str, Range<usize>)> {
+    let is_json = matches!(bytes.trim_ascii_start(), [b'{' | b'[', ..]);
     let mut read = 0;
     memchr::memchr2_iter(b':', b'=', bytes).filter_map(move |at| {
         if at < read {
             return None;
         }
-        let found = match bytes[at] {
-            b':' => in_json(bytes, at),
-            _ => in_form(bytes, at).or_else(|| in_part(bytes, at)),
+        let (name, value, is_member) = match bytes[at] {
+            b':' => in_json(bytes, at)?,
+            _ => in_form(bytes, at).or_else(|| in_part(bytes, at)).map(|it| (it.0, it.1, false))?,
         };
-        found.inspect(|(_, value)| read = value.end).filter(|(_, value)| !value.is_empty())
+        let length = match is_member && is_json {
+            true => string_length(value, is_form),
+            false => value
+                .iter()
+                .take_while(|it| it.is_ascii_alphanumeric() || IN_WORD.contains(it))
+                .count(),
+        };
+        let start = bytes.len() - value.len();
+        read = start + length;
+        (length > 0).then_some((name, start..read))
     })
 }
 
-/// Reads `"name": "value"`, also within a JSON string.
-fn in_json(bytes: &[u8], colon: usize) -> Option<(&'static str, Range<usize>)> {
+/// Returns the length of the content of a JSON string. curl sends JSON as a form, in which `&` ends a field.
+fn string_length(bytes: &[u8], is_form: bool) -> usize {
+    let mut is_escaped = false;
+    let end = bytes.iter().position(|byte| {
+        let is_end = *byte == b'"' && !is_escaped || *byte == b'\n' || *byte == b'&' && is_form;
+        is_escaped = *byte == b'\\' && !is_escaped;
+        is_end
+    });
+    end.unwrap_or(bytes.len())
+}
+
+/// Reads `"name": "`. Returns the name, the rest, and whether that is not itself within a JSON string.
+fn in_json(bytes: &[u8], colon: usize) -> Option<(&'static str, &[u8], bool)> {
     let key = bytes[..colon].trim_ascii_end().strip_suffix(b"\"")?;
-    let (key, quote) = key.strip_suffix(b"\\").map_or((key, &b"\""[..]), |key| (key, b"\\\""));
-    let (name, _) = name_at_end(key).filter(|(_, before)| before.ends_with(b"\""))?;
-    let value = bytes[colon + 1..].trim_ascii_start().strip_prefix(quote)?;
-    // Within a string, each escape is itself escaped.
-    let escape = &b"\\\\"[..quote.len()];
-    let mut rest = value;
-    while !rest.is_empty() && !rest.starts_with(quote) {
-        let escaped = rest.strip_prefix(escape);
-        let skipped = escaped.map_or(1, |it| if it.starts_with(b"\\") { quote.len() } else { 1 });
-        rest = escaped.unwrap_or(rest).get(skipped..).unwrap_or_default();
-    }
-    Some((name, bytes.len() - value.len()..bytes.len() - rest.len()))
+    let nested = key.strip_suffix(b"\\");
+    let (name, _) =
+        name_at_end(nested.unwrap_or(key)).filter(|(_, before)| before.ends_with(b"\""))?;
+    let quote = if nested.is_some() { &b"\\\""[..] } else { b"\"" };
+    Some((name, bytes[colon + 1..].trim_ascii_start().strip_prefix(quote)?, nested.is_none()))
 }
 
-/// Reads `name=value` or `user[name]=value`.
-fn in_form(bytes: &[u8], equals: usize) -> Option<(&'static str, Range<usize>)> {
+/// Reads `name=` or `user[name]=`, and returns the name and the rest.
+fn in_form(bytes: &[u8], equals: usize) -> Option<(&'static str, &[u8])> {
     let key = &bytes[..equals];
-    let (name, before) = match key.strip_suffix(b"%5D") {
-        Some(inner) => NAMES.iter().find_map(|name| {
-            Some((
-                *name,
-                inner.strip_suffix(name.as_bytes())?.strip_suffix(b"%5B").map(|_| &[][..])?,
-            ))
-        })?,
-        None => name_at_end(key.strip_suffix(b"]").unwrap_or(key))?,
-    };
-    before.last().is_none_or(|it| b"&?#[".contains(it)).then_some(())?;
-    let is_end = |byte: &u8| b"&\"<".contains(byte) || byte.is_ascii_whitespace();
-    let length = bytes[equals + 1..].iter().take_while(|it| !is_end(it)).count();
-    Some((name, equals + 1..equals + 1 + length))
+    let inner = key.strip_suffix(b"%5D").or_else(|| key.strip_suffix(b"]"));
+    let (name, before) = name_at_end(inner.unwrap_or(key))?;
+    let is_start = before.last().is_none_or(|it| b"&?#[".contains(it)) || before.ends_with(b"%5B");
+    is_start.then(|| (name, &bytes[equals + 1..]))
 }
 
-/// Reads a field of `multipart/form-data` that has no further header.
-fn in_part(bytes: &[u8], equals: usize) -> Option<(&'static str, Range<usize>)> {
+/// Reads the head of a field of `multipart/form-data` that has no further header.
+fn in_part(bytes: &[u8], equals: usize) -> Option<(&'static str, &[u8])> {
     let key =
         bytes[equals + 1..].strip_prefix(b"\"").filter(|_| bytes[..equals].ends_with(b"; name"))?;
-    let (name, value) = NAMES.iter().find_map(|name| {
+    NAMES.iter().find_map(|name| {
         Some((
             *name,
             key.strip_prefix(name.as_bytes())?.strip_prefix(b"\"")?.strip_prefix(HEADERS_END)?,
         ))
-    })?;
-    let start = bytes.len() - value.len();
-    Some((name, start..start + memchr::memmem::find(value, b"\r\n--").unwrap_or(value.len())))
+    })
 }
 
 /// Returns the name that `key` ends with, in any case and with any separator, and the bytes before it.
@@ -147,17 +158,21 @@ fn name_at_end(key: &[u8]) -> Option<(&'static str, &[u8])> {
     })
 }
 
-const NAMES: [&str; 9] = [
+const NAMES: [&str; 11] = [
     "access_token",
     "client_secret",
+    "current_password",
     "id_token",
     "new_password",
+    "old_password",
     "passwd",
     "password",
     "private_key",
     "pwd",
     "refresh_token",
 ];
+/// The characters of a token, or of an encoded password, besides letters and digits.
+const IN_WORD: &[u8] = b"-._~+/=%*!@$";
 /// The bytes of a body that the node looks at during a call.
 const NOTICED_MAX: usize = 16 << 10;
 
@@ -165,29 +180,30 @@ const NOTICED_MAX: usize = 16 << 10;
 mod tests {
     use super::*;
 
+    fn with_mask(text: &str, is_form: bool) -> String {
+        mask(text.as_bytes(), is_form).map_or(text.into(), |it| String::from_utf8_lossy(&it).into())
+    }
+
     #[test]
     fn a_value_is_masked_in_every_usual_notation() {
         // [WHD-6]
         for (text, expected) in [
             (
-                r#"{"user":"a","password" : "b\"é\\","n":1}"#,
-                r#"{"user":"a","password" : "*******","n":1}"#,
+                r#"{"user":"a","password" : "b&\"é\\","n":1}"#,
+                r#"{"user":"a","password" : "********","n":1}"#,
             ),
             (r#"{"data":{"accessToken":"abc"}}"#, r#"{"data":{"accessToken":"***"}}"#),
-            (
-                r#"{"text":"{\"pwd\":\"a\\\"b\",\"n\":1}"}"#,
-                r#"{"text":"{\"pwd\":\"******\",\"n\":1}"}"#,
-            ),
+            (r#"{"text":"{\"pwd\":\"a.b\",\"n\":1}"}"#, r#"{"text":"{\"pwd\":\"***\",\"n\":1}"}"#),
             (r#"{"Password":"cu"#, r#"{"Password":"**"#),
             ("password=a%26b&user=c&client-secret=d", "password=*****&user=c&client-secret=*"),
             ("/a?access_token=x=y", "/a?access_token=***"),
             ("user[password]=a&user%5Bpassword%5D=b", "user[password]=*&user%5Bpassword%5D=*"),
             (
-                "form-data; name=\"pwd\"\r\n\r\na b\r\n--B",
-                "form-data; name=\"pwd\"\r\n\r\n***\r\n--B",
+                "form-data; name=\"pwd\"\r\n\r\nab\r\n--B",
+                "form-data; name=\"pwd\"\r\n\r\n**\r\n--B",
             ),
         ] {
-            assert_eq!(masked(text), expected);
+            assert_eq!(with_mask(text, false), expected);
             assert!(secret_field_in(text.as_bytes()).is_some(), "{text}");
         }
         for text in [
@@ -196,7 +212,28 @@ mod tests {
             "grant_type=password&password=&oldpwd=a",
             "Your password: see the letter. <input name=\"password\"> let password=1",
         ] {
-            assert_eq!((secret_field_in(text.as_bytes()), masked(text)), (None, text.into()));
+            assert_eq!(
+                (secret_field_in(text.as_bytes()), with_mask(text, false)),
+                (None, text.into())
+            );
+        }
+    }
+
+    #[test]
+    fn no_mask_hides_another_field() {
+        let starts = ["\"pwd\":\"", r#"\"pwd\":\""#, "&pwd=", "?pwd=x", "; name=\"pwd\"\r\n\r\n"];
+        for start in starts {
+            let quoted = serde_json::Value::from(start);
+            for (text, is_form) in [
+                (format!(r#"{{"note":{quoted},"to":"mallory"}}"#), false),
+                (format!("note={start}&to=mallory"), true),
+                (format!("{{{start}&to=mallory\"}}"), true),
+                (format!("<note>{start}</note><to>mallory</to>"), false),
+                (format!("note,{start}\nto,mallory"), false),
+            ] {
+                assert!(with_mask(&text, is_form).contains("mallory"), "{text}");
+            }
+            assert!(masked(&format!("/a{}/mallory", start.replace('?', ""))).ends_with("mallory"));
         }
     }
 }

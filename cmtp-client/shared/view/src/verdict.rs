@@ -306,7 +306,7 @@ fn decide(exchange: &Exchange, expected: &Expectations<'_>) -> ProofVerdict {
     // [EXP-9] A reader who knows the time of a theft has asked for a timestamp from before it.
     let is_attested = expected.is_exported
         && expected.timestamps.cutoff.is_none()
-        && exchange.unproved.is_some_and(is_about_keys)
+        && exchange.unproved.is_some_and(|it| is_outweighed_by_export(it, expected))
         && exchange.peer_missing.is_none()
         && is_witnessed
         && !lacks_stamp;
@@ -333,16 +333,16 @@ fn decide(exchange: &Exchange, expected: &Expectations<'_>) -> ProofVerdict {
     }
 }
 
-/// Returns whether the only doubt is that the sealing key was the operator's.
-const fn is_about_keys(unproved: Unproved) -> bool {
-    matches!(
-        unproved,
-        Unproved::UnknownNode(_)
-            | Unproved::CompromisedKey
-            | Unproved::ExpiredKey
-            | Unproved::RevokedNode
-            | Unproved::StampedBeforeTheft { .. }
-    )
+/// Returns whether the word of an export's signer settles this doubt. The thief of a revoked node has its export key.
+fn is_outweighed_by_export(unproved: Unproved, expected: &Expectations<'_>) -> bool {
+    match unproved {
+        // An issuer certifies many signers, so a reader's own list of nodes is the stricter check.
+        Unproved::UnknownNode(_) => expected.known_nodes.is_empty(),
+        Unproved::CompromisedKey | Unproved::ExpiredKey | Unproved::StampedBeforeTheft { .. } => {
+            true
+        }
+        _ => false,
+    }
 }
 
 fn invalid(cause: InvalidCause, fault: impl ToString) -> ProofVerdict {

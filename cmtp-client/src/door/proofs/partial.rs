@@ -93,7 +93,9 @@ impl PartialProof {
     }
 
     /// Makes the file durable under its final name, and returns whether that succeeded.
-    pub(crate) async fn finish(self) -> bool {
+    pub(crate) async fn finish(mut self) -> bool {
+        // The final seal has the key list, and no file may have both.
+        self.keys = None;
         let finished = self.update(|directory, entry, file| {
             file.sync_data()?;
             let complete = ProofFile::new(entry.id, entry.size, true).owned_by(entry.owner);

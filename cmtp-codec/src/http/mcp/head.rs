@@ -57,7 +57,7 @@ impl McpHead {
             return Err(Fault::NotPost);
         }
         let path = if is_read { path.to_owned() } else { endpoint.path_of(SESSION) };
-        Ok(Self(Kind::Bodiless(McpCall { path, is_write: !is_read, id: None, task: None })))
+        Ok(Self(Kind::Bodiless(McpCall { path, is_write: !is_read, id: None, tasks: Vec::new() })))
     }
 
     /// Reads the whole body, in time that is linear in its size.

@@ -14,6 +14,7 @@ pub(super) struct Message<'a> {
     id: Option<&'a str>,
     kind: Kind,
     params: Object<'a>,
+    tasks: Vec<String>,
 }
 
 enum Kind {
@@ -31,10 +32,10 @@ impl<'a> Message<'a> {
         if id.is_some_and(|it| !is_id(it)) {
             return Err(Fault::Id.into());
         }
-        match read_content(&object) {
-            Ok((kind, params)) => Ok(Self { id, kind, params }),
-            Err(fault) => Err(McpError { fault, id: id.map(str::to_owned) }),
-        }
+        let message = read_content(&object).and_then(|(kind, params)| {
+            Ok(Self { id, tasks: task_ids(&kind, &params)?, kind, params })
+        });
+        message.map_err(|fault| McpError { fault, id: id.map(str::to_owned) })
     }
 
     pub(super) fn method(&self) -> Option<&str> {
@@ -60,16 +61,13 @@ impl<'a> Message<'a> {
     /// [MCP-5] Returns the message's path and form.
     pub(super) fn into_call(self, endpoint: &McpEndpoint) -> McpCall {
         let id = self.method().and(self.id).map(str::to_owned);
-        // Some servers ignore the case of a key, and the type of its value.
-        let task = self.params.members().find(|(key, _)| key.eq_ignore_ascii_case("taskId"));
-        let task = task.map(|(_, value)| string(value).unwrap_or_else(|| value.to_owned()));
         let (path, is_write) = match self.kind {
             Kind::Response => (endpoint.path_of(RESPONSE), false),
             Kind::Read(method) => (endpoint.path_of(method), false),
             Kind::Tool(name) => (endpoint.path_of(&format!("{TOOL_CALL}/{name}")), true),
             Kind::Other(method) => (endpoint.path_of(&format!("{OTHER}/{method}")), true),
         };
-        McpCall { path, is_write, id, task }
+        McpCall { path, is_write, id, tasks: self.tasks }
     }
 }
 
@@ -100,6 +98,24 @@ fn read_content<'a>(object: &Object<'a>) -> Result<(Kind, Object<'a>), Fault> {
     Ok((kind, params))
 }
 
+/// [MCP-13] Returns the tasks that `params` name. Some servers ignore the case of a key, and the type of its value.
+fn task_ids(kind: &Kind, params: &Object<'_>) -> Result<Vec<String>, Fault> {
+    fn member<'a>(object: &'a Object<'_>, name: &str) -> Option<&'a str> {
+        let found = object.members().find(|(key, _)| key.eq_ignore_ascii_case(name));
+        found.map(|(_, value)| value).filter(|it| *it != "null")
+    }
+    let mut ids = Vec::from_iter(
+        member(params, "taskId").map(|it| string(it).unwrap_or_else(|| it.to_owned())),
+    );
+    let filter = member(params, "notifications").filter(|_| matches!(kind, Kind::Read(LISTEN)));
+    let filter = filter.map(Object::parse).transpose()?;
+    if let Some(list) = filter.as_ref().and_then(|it| member(it, "taskIds")) {
+        let list = Some(list).filter(|it| it.len() <= TASK_LIST_MAX).ok_or(Fault::Shape)?;
+        ids.extend(serde_json::from_str::<Vec<String>>(list).map_err(|_other| Fault::Shape)?);
+    }
+    Ok(ids)
+}
+
 fn tool_name(params: &Object<'_>) -> Result<String, Fault> {
     // A lenient server might prefer another key, such as `tool`.
     let is_listed = |key: &str| binding::MCP_CALL_PARAMS.split(' ').any(|it| it == key);
@@ -125,3 +141,7 @@ fn is_id(json: &str) -> bool {
     json.len() as u64 <= limits::MCP_ID_MAX
         && json.starts_with(|first: char| matches!(first, '"' | '-' | '0'..='9'))
 }
+
+const LISTEN: &str = "subscriptions/listen";
+/// Bytes of JSON, for about 25,000 UUIDs.
+const TASK_LIST_MAX: usize = 1 << 20;

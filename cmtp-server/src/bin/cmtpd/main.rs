@@ -83,7 +83,7 @@ enum Command {
     // Each must be in `HEADINGS`.
     Demo(demo::Demo),
     Init(init::Init),
-    Serve(serve::Serve),
+    Serve(Box<serve::Serve>),
     ApiKey(door::key::Key),
     Console(console::Console),
     Status(status::Status),

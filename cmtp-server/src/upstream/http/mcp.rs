@@ -88,12 +88,12 @@ impl McpCheck {
                 self.id.get_or_init(|| id.to_owned());
             }
             // [MCP-13]
-            return match (self.tasks, call.task()) {
-                (Some(_), _) if !self.is_write && self.path.ends_with("/tasks/list") => {
+            return match self.tasks {
+                Some(_) if !self.is_write && self.path.ends_with("/tasks/list") => {
                     Err(Refusal::forbidden(NO_LIST).without_effect())
                 }
-                (Some(tasks), Some(id)) => tasks.check(id),
-                _ => Ok(()),
+                Some(tasks) => call.tasks().iter().try_for_each(|id| tasks.check(id)),
+                None => Ok(()),
             };
         }
         let form = if call.is_write() { "write" } else { "read" };

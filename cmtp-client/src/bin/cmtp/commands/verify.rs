@@ -62,8 +62,8 @@ use crate::{did_web, inclusion, terminal};
 /// also has the target, the names of secret headers and the grade of each layer.
 ///
 /// For an .asice file from `cmtp export`, it checks the signature, the name and hash of each file, and
-/// that the statement describes the proof in it. The verdict is then that of the proof. If the node is
-/// unknown or has disowned its key, a signer that --export-roots confirms makes it "accepted" (exit 0).
+/// that the statement describes the proof in it. The verdict is then that of the proof. If you know no
+/// node, or it has disowned its key, a signer that --export-roots confirms makes it "accepted" (exit 0).
 ///
 /// For a streamed upload, a WebSocket or full-duplex gRPC, the output has the length and SHA-256 of
 /// the caller's input. It says if part of that is only hashed, or if it has no last piece.

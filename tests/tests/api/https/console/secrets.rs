@@ -36,14 +36,14 @@ fn doing_what_the_notices_say_leaves_no_secret() {
         console.call_with(console.call("POST /"), 200, &[], TOKEN);
         let echo = console.call("GET /whoami").header("x-vault-token", "repeated-4711");
         console.call_with(echo, 200, &[], b"you are repeated-4711");
-        console.call_with(console.call("POST /orders").body("order-7"), 200, &[], b"{}");
+        console.call_with(console.call("POST /files/7/orders").body("order-7"), 200, &[], b"{}");
     };
     calls();
     calls();
     let found = notices(&console);
     let quoted = |notice: &str, at| notice.rsplit('\'').nth(at).unwrap().to_owned();
     let paths = Vec::from_iter(found.iter().map(|it| it.split(' ').next().unwrap()));
-    assert_eq!(paths, ["/", "/files/*", "/users/*/login", "/whoami"]);
+    assert_eq!(paths, ["/", "/files/*/", "/users/*/login", "/whoami"]);
     assert_eq!(console.log().matches("stores secrets").count(), 4);
     assert_eq!(console.json("/session")["apis"][0]["notices"], Value::from(found.clone()));
     console.allow("console/shop/my", "api_key/shop");
@@ -73,9 +73,10 @@ fn doing_what_the_notices_say_leaves_no_secret() {
 fn notices_are_bounded() {
     let public = Public::new("");
     for letter in 'a'..='z' {
-        public.link(&public.call(&format!("GET /{letter}?pwd=1")));
+        public.link(&public.call(&format!("GET /{letter}?pwd=1").replace("/a", "/7")));
     }
     let found = notices(&public);
+    assert!(found[0].starts_with("/*/") && !found[0].contains("erase"), "{}", found[0]);
     assert!(found.len() == 21 && found[20].starts_with("further paths"), "{found:?}");
 }
 

@@ -128,3 +128,17 @@ fn an_interrupted_call_saves_the_proof_of_what_it_has_printed() {
     let verify = ["verify", &part, "--pin", &public.scene.node.did, "--key-list", &keys];
     assert_has(&public.scene.home.cmtp(verify).exited(5).out(), &["incomplete"]);
 }
+
+#[test]
+fn a_whole_proof_that_cannot_be_renamed_stays_authentic() {
+    let public = Public::new("");
+    let door = public.own_door();
+    let mut stream = public.scene.stream(&door, "GET /events");
+    stream.pass(EVENTS[0]);
+    let file = door.proof(&stream.id);
+    fs::create_dir(&file).unwrap();
+    stream.upstream.chunk("");
+    door.await_log("is incomplete");
+    until("the link is stored", || file.with_added_extension("link").exists().then_some(()));
+    public.scene.verify([file.with_added_extension("part")]);
+}

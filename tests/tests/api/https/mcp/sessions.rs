@@ -132,6 +132,7 @@ fn only_its_creator_can_ask_about_a_task() {
         }
     }
     bot.stopped(ask("tasks/result", r#""taskId":3"#), 404);
+    bot.stopped(ask("subscriptions/listen", r#""notifications":{"taskIds":["t0","t1"]}"#), 404);
     tools.each_way(|way| {
         let denial = super::rpc_error(&way.stopped(ask("tasks/list", ""), 200), -32003);
         assert!(denial.contains("the tasks of all users"), "{denial}");

@@ -6,7 +6,7 @@ use cmtp_codec::input::Total;
 use cmtp_codec::{DecodeErrorKind, Grade, LogInclusion, ProcessVerdict};
 use cmtp_spec::{FieldIndex, binding};
 use cmtp_view::{
-    Exchange, Input, InvalidCause, LayerGrades, Listed, PeerEvidence, Postdated, ProofVerdict,
+    Cut, Exchange, Input, InvalidCause, LayerGrades, Listed, PeerEvidence, Postdated, ProofVerdict,
     Report, ResponseDigest, SecretNames, StatusText, TimestampCheck, Unproved, listed_layers,
     omitted_text, printable, value,
 };
@@ -47,7 +47,7 @@ pub(crate) fn cause(verdict: &ProofVerdict, pin: Option<Pin>) -> String {
                 "{fault}; get a whole copy, or name it NAME.cmtp.part if it is the start of a stream"
             )
         }
-        ProofVerdict::Invalid { cause: InvalidCause::Damaged, fault } => {
+        ProofVerdict::Invalid { cause: InvalidCause::Damaged, fault } if !fault.ends_with('?') => {
             format!("{fault}; the file was changed or damaged")
         }
         verdict => verdict.cause(),
@@ -104,7 +104,12 @@ impl Facts<'_> {
         let values = exchange.values().into_iter();
         lines.extend(values.map(|it| printable(&format!("value {} is {}", it.pointer, it.json))));
         lines.extend(self.checked.iter().cloned());
-        lines.extend(exchange.full_caveats().iter().map(|it| style.paint(Paint::Yellow, it)));
+        let cut = Cut::of(&message.links).map(|it| it.to_string());
+        for caveat in exchange.full_caveats() {
+            // A cut changes the meaning of the status, so it comes first.
+            let at = if cut.as_ref() == Some(&caveat) { self.is_brief.into() } else { lines.len() };
+            lines.insert(at, style.paint(Paint::Yellow, &caveat));
+        }
         let secrets = SecretNames::of(message).text().filter(|_| !self.is_brief);
         lines.extend(secrets.map(|names| format!("sent, but not part of the evidence: {names}")));
         lines.extend(self.log_and_times());

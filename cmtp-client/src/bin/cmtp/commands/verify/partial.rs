@@ -15,8 +15,10 @@ pub(crate) fn has_name(file: &str) -> bool {
 pub(crate) fn headline(exchange: &Exchange) -> String {
     let signer = match (signer(exchange), exchange.unproved) {
         (Some(node), _) => format!("are signed by {node}"),
-        (None, None | Some(Unproved::NoKeyList)) => format!("{UNTIED}; pass --pin, and --key-list"),
-        (None, Some(Unproved::UnknownNode(_))) => format!("{UNTIED}; pass its DID as --pin"),
+        (None, None | Some(Unproved::NoKeyList)) => {
+            format!("{UNTIED}; pass --pin, and --key-list unless the file is from ?partial=keys")
+        }
+        (None, Some(Unproved::UnknownNode(_))) => format!("{UNTIED}; pass --pin, or check its DID"),
         (None, Some(cause)) => format!("{UNTIED}: {cause}"),
     };
     let layers = exchange.replay.message.links.len();

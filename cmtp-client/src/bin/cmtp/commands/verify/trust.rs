@@ -8,7 +8,7 @@ use cmtp_client::audit::kept_roster;
 use cmtp_client::{Home, HomeError, KnownKeys, KnownNodes};
 use cmtp_codec::fleet::Pin;
 use cmtp_codec::{ProcessVerdict, Replay, Verified};
-use cmtp_view::{Exchange, Expectations, ProofVerdict, Report, evaluate};
+use cmtp_view::{Exchange, Expectations, ProofVerdict, Report, Unproved, evaluate};
 
 use crate::commands::verify::{display, partial};
 use crate::exit::{Exit, Failure, Outcome};
@@ -62,6 +62,13 @@ pub(crate) fn valid(report: &Report, pin: Option<Pin>) -> Outcome<&Exchange> {
 /// Like [`valid`], but also returns the start of a stream.
 pub(crate) fn valid_or_partial(report: &Report, pin: Option<Pin>) -> Outcome<&Exchange> {
     let exchange = readable(report, pin)?;
+    if pin.is_some()
+        && report.partial().is_some_and(|it| matches!(it.unproved, Some(Unproved::UnknownNode(_))))
+    {
+        return Err(Failure::invalid(anyhow!(
+            "invalid: check the DID in --pin, because another node signed the file"
+        )));
+    }
     match &exchange.replay.process {
         ProcessVerdict::Breaks(deviation) => Err(Failure::new(
             Exit::NotAuthentic,
