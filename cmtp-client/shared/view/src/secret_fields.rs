@@ -143,7 +143,7 @@ fn in_part(bytes: &[u8], equals: usize) -> Option<(&'static str, &[u8])> {
 fn name_at_end(key: &[u8]) -> Option<(&'static str, &[u8])> {
     // Nearly every call passes here, so most keys must cost no more than this.
     let end = key.last_chunk::<2>()?.map(|it| it | 0x20);
-    NAMES.iter().filter(|name| name.as_bytes().ends_with(&end)).find_map(|name| {
+    NAMES.iter().filter(|name| name.as_bytes().last_chunk() == Some(&end)).find_map(|name| {
         let mut rest = key;
         for letter in name.bytes().rev() {
             let (last, before) = rest.split_last()?;
