@@ -86,7 +86,13 @@ pub(super) fn readable(report: &Report, pin: Option<Pin>) -> Outcome<&Exchange> 
         (ProofVerdict::Mismatch(_), _) | (_, None) => Exit::Invalid,
         (_, Some(exchange)) => return Ok(exchange),
     };
-    Err(Failure::new(exit, anyhow!("{}: {}", verdict.name(), display::cause(verdict, pin))))
+    let start = match (verdict, report.partial()) {
+        (ProofVerdict::Mismatch(_), Some(_)) => {
+            "the file is incomplete, and the comparison failed: "
+        }
+        _ => "",
+    };
+    Err(Failure::new(exit, anyhow!("{}: {start}{}", verdict.name(), display::cause(verdict, pin))))
 }
 
 /// Fails if `known_nodes` is needed but unreadable, which must not be mistaken for an empty list.
