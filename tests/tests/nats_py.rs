@@ -98,13 +98,13 @@ fn a_service_of_another_nats_client_is_reached() {
     let output = call("0xS:0x001:greet", &[]);
     output.exited(1);
     assert!(
-        output.err().contains("400 Bad Request (from the service); nobody to greet"),
+        output.err().contains("400 Bad Request (from the service): nobody to greet"),
         "{}",
         output.err()
     );
     let output = call("0xS:0x001:greet", &["--data", "no json"]);
     assert!(
-        output.err().contains("400 Bad Request (from the service); expected a JSON array"),
+        output.err().contains("400 Bad Request (from the service): expected a JSON array"),
         "{}",
         output.err()
     );

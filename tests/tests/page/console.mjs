@@ -146,7 +146,7 @@ const scenarios = {
 
   async mixed() {
     const total = Number(process.env.CALLS);
-    await scene.call(acme, "POST", "/v1/orders", { order: "ORD-4711" });
+    await scene.call(acme, "POST", "/v1/orders", { order: "ORD-0471" });
     let made = 0;
     await Promise.all(Array.from({ length: 16 }, async () => {
       for (let at = made++; at < total; at = made++) {
@@ -158,7 +158,7 @@ const scenarios = {
     }));
     await user.reload();
     await user.shows("Show older calls", "#end");
-    await search("ord-4711");
+    await search("ord-0471");
     await searched("1 call.");
     await user.shows(`${(total / 10).toLocaleString("en")} calls could not be fully searched`, "#unsearched");
     assert.deepEqual(await user.texts("#calls .line, #unsearched li"), ["POST /v1/orders"]);

@@ -161,7 +161,8 @@ fn a_duplex_proof_shows_each_side_under_its_own_name() {
     assert_shows(&shown[1]["text"], &["Part of the input is only hashed", "signed by caller"]);
     assert_shows(&shown[1]["response"], &["stored"]);
     assert!(!shown[1]["response"].as_str().unwrap().contains("uploaded"));
-    assert_shows(&shown[2]["summary"], &["502 cut", "The call was cut; the node's stated cause: "]);
+    assert_shows(&shown[2]["summary"], &["502 cut"]);
+    assert_shows(&shown[2]["text"], &["The call was cut; the node's stated cause: "]);
     assert_shows(&shown[3]["conversation"], &["0 messages", "its body is withheld"]);
 }
 

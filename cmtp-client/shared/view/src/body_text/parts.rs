@@ -132,9 +132,9 @@ mod tests {
         let content_type = Some("multipart/form-data; boundary=B");
         let format = BodyFormat { content_type, content_encoding: None };
         for (body, expected) in [
-            ("--B|a: 1||one|--B|||two||three|--B--|", Some(vec!["one", "two||three"])),
-            ("--B|a: 1|||--B||not--B|--B--", None),
-            ("--B|a: 1|||--B|||not--B|--B--", Some(vec!["", "not--B"])),
+            ("--B|a: 1||one|--B||two||three|--B--|", Some(vec!["one", "two||three"])),
+            ("--B|a: 1|||--B|not--B|--B--", None),
+            ("--B|a: 1|||--B||not--B|--B--", Some(vec!["", "not--B"])),
             ("a: 1||before|--B|a: 1||one|--B--|", None),
             ("--B|a: 1||one|--B--|a: 1||after", None),
             ("--B|a: 1||one|--B--|a: 1||after|--B--", None),

@@ -21,6 +21,11 @@ fn each_vector_has_its_path_or_never_reaches_the_server() {
             ada.stopped(vector.call(), status as u16);
             continue;
         }
+        // [MCP-13]
+        if vector.text("derived") == "/mcp/tasks/list" {
+            rpc_error(&ada.stopped(vector.call(), 200), -32003);
+            continue;
+        }
         let arrived = ada.scene.passes(ada.door, &ada.signed_in(vector.call()));
         let path = ApiPath::parse(vector.text("derived")).unwrap();
         let target = path.target(&"shop".parse().unwrap(), vector.0["isWrite"] == true);

@@ -136,6 +136,7 @@ fn parts(proof: &Replay) -> Vec<Withheld> {
 
 /// The seal attests this of every layer. Input is left with it if its signature is withheld.
 const VOUCHED: &str = "vouched by node";
+const CUT: &str = "the call was cut";
 
 fn is_about_withholding(text: &str) -> bool {
     ["withh", "only hashed", "does not name", "unknown length"].iter().any(|it| text.contains(it))
@@ -173,9 +174,11 @@ fn assert_states_less(copy: &Value, original: &Value, path: &str) {
             });
         }
         (Value::Array(items), Value::Array(all)) => {
-            let added = items
-                .iter()
-                .filter(|it| !all.contains(it) && !is_about_withholding(&it.to_string()));
+            // The cause of a cut is in a layer that can be withheld.
+            let is_cut = all.iter().filter_map(Value::as_str).any(|it| it.starts_with(CUT));
+            let is_stated = |it: &Value| all.contains(it) || is_cut && it == CUT;
+            let added =
+                items.iter().filter(|it| !is_stated(it) && !is_about_withholding(&it.to_string()));
             assert_eq!(Vec::from_iter(added), [&Value::Null; 0], "{path}");
         }
         (Value::String(text), _) if is_about_withholding(text) => {}
