@@ -163,7 +163,7 @@ const scenarios = {
     await user.shows(`${(total / 10).toLocaleString("en")} calls could not be fully searched`, "#unsearched");
     assert.deepEqual(await user.texts("#calls .line, #unsearched li"), ["POST /v1/orders"]);
     await user.tap("#unsearched summary");
-    await user.shows("Show more", "#unsearched");
+    await user.shows("a body has a PDF", "#unsearched ul");
     assert.ok((await user.texts("#unsearched li:not(.more)")).every(it => /invoices.*a body has a PDF/.test(it)));
     await checkView("unsearched");
     assert.match((await user.download("#csv")).toString(), new RegExp(`^.*\r\n"20.*\r\n,+"calls that were not fully searched, and may match: ${total / 10}"\r\n$`));

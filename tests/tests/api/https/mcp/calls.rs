@@ -23,7 +23,7 @@ fn each_vector_has_its_path_or_never_reaches_the_server() {
         }
         // [MCP-13]
         if vector.text("derived") == "/mcp/tasks/list" {
-            rpc_error(&ada.stopped(vector.call(), 200), -32003);
+            assert!(ada.stopped(vector.call(), 200).text().contains("the tasks of all users"));
             continue;
         }
         let arrived = ada.scene.passes(ada.door, &ada.signed_in(vector.call()));
