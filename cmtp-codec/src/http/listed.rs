@@ -33,8 +33,7 @@ enum End {
 }
 
 impl PathList {
-    /// Returns `None` if an item is not a valid path, has a `*` inside a segment, or looks like a template such as `{id}`, a
-    /// regular expression or a list.
+    /// Returns `None` if an item is not a valid path, has a `*` inside a segment, or has a template such as `{id}`.
     pub fn new(items: &[impl AsRef<str>]) -> Option<Self> {
         items.iter().map(|it| Listed::new(it.as_ref())).collect::<Option<_>>().map(Self)
     }
@@ -63,11 +62,7 @@ impl Listed {
         // A template such as `{id}` would match only itself, and so protect nothing.
         let is_valid = |it: &str| !it.starts_with([':', '<']) && !it.contains(['*', '{']);
         let (inner, last) = path.as_str().rsplit_once('/')?;
-        // The same goes for a regular expression, and for several paths in one item.
-        let is_pattern = text.contains(['[', '^', '|'])
-            || [".*", ".+", "$"].iter().any(|end| text.ends_with(end))
-            || text.contains(",/");
-        if is_pattern || !inner.split('/').all(|it| it == ANY || is_valid(it)) || !is_valid(last) {
+        if !inner.split('/').all(|it| it == ANY || is_valid(it)) || !is_valid(last) {
             return None;
         }
         let end = match start {
@@ -133,7 +128,6 @@ mod tests {
             ("/%C4%B0l", "/il /Il /%C4%B0l", "/l"),
             ("/caf%C3%A9", "/caf%c3%a9 /CAF%C3%89", "/cafe"),
             ("/stra%C3%9Fe", "/STRASSE /STRA%E1%BA%9EE", "/strase"),
-            ("/$batch/a,b", "/$batch/a,b", "/$batch"),
             ("/", "/ /;a", "/a"),
             ("/*", "/ /a /a/b", ""),
         ] {
@@ -159,12 +153,6 @@ mod tests {
             "/a b",
             "/a/../b",
             "//a",
-            "/v1/cards.*",
-            "/v1/cards/.+",
-            "/users/[id]/cards",
-            "/(login|pay)",
-            "/login$",
-            "/login,/pay",
         ] {
             assert_eq!(PathList::new(&[item]), None, "{item}");
         }

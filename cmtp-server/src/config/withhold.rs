@@ -150,7 +150,7 @@ impl BitOr for Withheld {
     }
 }
 
-const EXPECTED_PATHS: &str = "expected paths such as \"/login\", \"/users/*/cards\" with * for any one segment, or prefixes such as \"/v1/cards*\"; one for each item, and no regular expression";
+const EXPECTED_PATHS: &str = "expected paths such as \"/login\", \"/users/*/cards\" with * for any one segment, or prefixes such as \"/v1/cards*\"";
 const EXPECTED_CALLS: &str = "an item matches no MCP call; with mcp = \"/mcp\", expected \"/mcp\", \"/mcp/tools/call/*\" or a tool such as \"/mcp/tools/call/pay\"";
 const EXPECTED_MCP: &str =
     "tools have their own paths only if the route has the key mcp; add it, or list the endpoint";

@@ -155,7 +155,7 @@ fn a_flag_withholds_a_path() {
         ]);
         serve
     };
-    assert_has(&serve("/login$").output().unwrap().err(), &["--withhold", "no regular expression"]);
+    assert_has(&serve("/users/{id}").output().unwrap().err(), &["--withhold", "expected paths"]);
     let _node = Running::start(&mut serve("/login"));
     for (path, is_stored) in [("login", false), ("orders", true)] {
         until("the listener serves", || {
