@@ -10,7 +10,7 @@ use cmtp_tests::{files, python, stdout_of};
 
 use super::super::super::duplex::scene::{ACCEPT, handshake};
 use super::super::super::message::Message;
-use super::super::super::upstream::HOLD;
+use super::super::super::upstream::{HOLD, Held};
 use super::super::{authentic, with};
 use super::{Console, SMALL_SEGMENTS, column, proof_of, request};
 
@@ -113,10 +113,9 @@ pub(super) fn unzip(console: &Console, path: &str) -> (Vec<PathBuf>, String) {
     (files(&home.file("all"), &["cmtp"]), fs::read_to_string(home.file("all/calls.csv")).unwrap())
 }
 
-#[test]
-fn an_open_websocket_is_listed_without_a_proof() {
-    let console = Console::new("");
-    let call = handshake(console.call("GET /chat")).header(HOLD, "1");
+/// Returns the client's socket and the upstream's, after the handshake.
+pub(super) fn open_websocket(console: &Console, line: &str) -> (TcpStream, Held) {
+    let call = handshake(console.call(line)).header(HOLD, "1");
     let headers = String::from_iter(
         call.0.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")),
     );
@@ -125,6 +124,13 @@ fn an_open_websocket_is_listed_without_a_proof() {
     let mut held = console.scene.upstream.held();
     write!(held.0, "{ACCEPT}\r\n").unwrap();
     assert_eq!(Message::read_head(&mut BufReader::new(&client)).unwrap().status(), 101);
+    (client, held)
+}
+
+#[test]
+fn an_open_websocket_is_listed_without_a_proof() {
+    let console = Console::new("");
+    let _open = open_websocket(&console, "GET /chat");
 
     assert_eq!(column(&console.calls("/shop/calls?"), "outcome"), ["open"]);
     let (proofs, list) = unzip(&console, "/shop/proofs");

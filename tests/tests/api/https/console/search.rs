@@ -1,13 +1,9 @@
 //! The parameters `search` and `unsearched`, and the cost of a search.
 
-use std::io::{BufReader, Write};
-use std::net::TcpStream;
+use std::io::{Read, Write};
 
-use super::super::super::duplex::scene::{ACCEPT, handshake};
-use super::super::super::message::Message;
-use super::super::super::upstream::HOLD;
 use super::super::with;
-use super::downloads::unzip;
+use super::downloads::{open_websocket, unzip};
 use super::{Console, column, request};
 
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
@@ -106,23 +102,14 @@ fn a_result_has_only_matches_and_counts_the_calls_that_it_could_not_search() {
 fn a_call_that_decodes_to_gigabytes_is_unsearched_and_delays_no_other_viewer() {
     let console = Console::new("");
     console.allow("console/shop/my", "api_key/shop");
-    let call = handshake(console.call("GET /feed")).header(HOLD, "1");
-    let headers = String::from_iter(
-        call.0.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")),
-    );
-    let mut client = TcpStream::connect(&console.door.address).unwrap();
-    write!(client, "{}\r\nhost: shop\r\n{headers}\r\n", call.0.line).unwrap();
-    let mut held = console.scene.upstream.held();
-    write!(held.0, "{ACCEPT}\r\n").unwrap();
-    let mut reader = BufReader::new(&client);
-    assert_eq!(Message::read_head(&mut reader).unwrap().status(), 101);
+    let (mut client, mut held) = open_websocket(&console, "GET /feed");
     // Each block repeats one byte 128 Ki times, so each message has 3.6 MiB.
     let message =
         [&b"\x28\xb5\x2f\xfd\0\x38"[..], &b"\x02\0\x10a".repeat(28), b"\x03\0\x10a"].concat();
     let frames = [&[0x82, message.len() as u8][..], &message].concat().repeat(50_000);
     std::thread::scope(|scope| {
         scope.spawn(|| held.0.write_all(&frames).unwrap());
-        std::io::Read::read_exact(&mut reader, &mut vec![0; frames.len()]).unwrap();
+        client.read_exact(&mut vec![0; frames.len()]).unwrap();
     });
 
     let search =
