@@ -77,7 +77,6 @@ mod state;
 mod tamper;
 mod teams;
 mod terminal;
-mod terms;
 mod unlock;
 mod users;
 mod verdicts;

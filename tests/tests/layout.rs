@@ -1,7 +1,5 @@
 //! Imports run in one direction in the node and in the client. See `ARCHITECTURE.md`.
 
-mod bindings;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
