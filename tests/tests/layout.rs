@@ -214,9 +214,13 @@ fn the_http_mapping_uses_the_node_and_the_proofs_through_the_backend() {
     let (mut channel, mut store) = (names("&Channel)"), names("ProofStore"));
     channel.extend(names("Channel,"));
     channel.retain(|it| !it.starts_with("upkeep"));
-    channel.retain(|it| !["remote.rs", "gateway.rs", "relay.rs", "routes.rs"].contains(&&**it));
+    channel.retain(|it| {
+        !["backend/remote.rs", "gateway.rs", "backend/relay.rs", "backend/routes.rs"]
+            .contains(&&**it)
+    });
     store.retain(|it| {
-        !["remote.rs", "config.rs", "gateway.rs", "https.rs", "proofs.rs"].contains(&&**it)
+        !["backend/remote.rs", "config.rs", "gateway.rs", "mapping/https.rs", "proofs.rs"]
+            .contains(&&**it)
     });
     assert!(channel.is_empty() && store.is_empty(), "{channel:?} {store:?}");
 }

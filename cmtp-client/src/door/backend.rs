@@ -1,4 +1,16 @@
-//! The node and the store of proofs, as the mapping for an API uses them.
+//! The node and the store of proofs, as the mappings use them.
+
+mod frames;
+pub(super) mod https_stream;
+pub(super) mod input;
+pub(super) mod lapse;
+pub(super) mod link_token;
+pub(super) mod local;
+pub(super) mod received;
+pub(super) mod recording;
+pub(super) mod relay;
+pub(super) mod remote;
+pub(super) mod routes;
 
 use std::sync::Arc;
 
@@ -6,17 +18,16 @@ use axum::http::StatusCode;
 use cmtp_codec::http::{ApiName, DoorUser};
 use uuid::Uuid;
 
-use crate::door::link_token::LinkToken;
-use crate::door::local;
-use crate::door::local::{LocalHead, LocalNode, Sender};
+use crate::door::backend::link_token::LinkToken;
+use crate::door::backend::local::{LocalHead, LocalNode, Sender};
+use crate::door::backend::received::{Proof, Received};
+use crate::door::backend::recording::Recorded;
+use crate::door::backend::relay::Relay;
+use crate::door::backend::remote::RemoteNode;
+use crate::door::backend::routes::Route;
 use crate::door::problem::Problem;
 use crate::door::proofs::Owner;
-use crate::door::received::{Proof, Received};
 use crate::door::recent::Recent;
-use crate::door::recording::Recorded;
-use crate::door::relay::Relay;
-use crate::door::remote::RemoteNode;
-use crate::door::routes::Route;
 use crate::door::user::User;
 use crate::door::warnings::Warnings;
 use crate::identity::Identity;
@@ -29,7 +40,7 @@ pub(super) enum Backend {
     Remote(Box<RemoteNode>),
     /// The gateway runs in the node, whose journal has the proofs.
     Local(Arc<dyn LocalNode>),
-    /// The node's listener maps each call itself, so the gateway passes them to `door::https` instead.
+    /// The node's listener maps each call itself, so the gateway passes them to `mapping::https` instead.
     Https,
 }
 

@@ -11,9 +11,9 @@ use serde_json::{Map, Value, json};
 
 use crate::api::peers::PeerLookupError;
 use crate::connection::channel::ChannelError;
+use crate::door::backend::routes::RoutesError;
 use crate::door::error_log::Cause;
 use crate::door::error_word::ErrorWord;
-use crate::door::routes::RoutesError;
 use crate::message::error::CallError;
 use crate::message::request::PrepareError;
 use crate::message::response::ResponseView;

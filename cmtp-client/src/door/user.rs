@@ -12,10 +12,10 @@ use cmtp_codec::http::DoorUser;
 use cmtp_spec::binding;
 use uuid::Uuid;
 
-use crate::door::body::read_body;
 use crate::door::memory::Memory;
 use crate::door::problem::Problem;
 use crate::door::proofs::Owner;
+use crate::door::server::body::read_body;
 
 /// One user's part of a gateway's memory and of its space for proofs.
 #[derive(Clone, Debug)]

@@ -10,18 +10,18 @@ use tokio_util::sync::CancellationToken;
 use crate::https::ProvedResponse;
 
 /// Its body and its proof, as far as they are sealed.
-pub(super) struct HttpsStream {
-    pub(super) response: ProvedResponse,
+pub(in crate::door) struct HttpsStream {
+    pub(in crate::door) response: ProvedResponse,
     /// HTTP can't ask for a final seal, so this only ends the reading.
-    pub(super) stop: CancellationToken,
-    pub(super) last_segment: Option<Layer>,
+    pub(in crate::door) stop: CancellationToken,
+    pub(in crate::door) last_segment: Option<Layer>,
     /// The pieces of the body that have not been read.
     bodies: VecDeque<Bytes>,
     recorded: BytesMut,
 }
 
 impl HttpsStream {
-    pub(super) fn new(response: ProvedResponse) -> Self {
+    pub(in crate::door) fn new(response: ProvedResponse) -> Self {
         Self {
             response,
             stop: CancellationToken::new(),
@@ -34,7 +34,7 @@ impl HttpsStream {
     /// Returns the next sealed bytes, or `None` after the final seal. Cancel safe.
     ///
     /// Each seal first gives an empty piece, so that its proof is recorded before its bytes are released.
-    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, String> {
+    pub(in crate::door) async fn next(&mut self) -> Result<Option<Bytes>, String> {
         if let Some(body) = self.bodies.pop_front() {
             return Ok(Some(body));
         }
@@ -51,7 +51,7 @@ impl HttpsStream {
         Ok(Some(Bytes::new()))
     }
 
-    pub(super) fn take_recorded(&mut self) -> Bytes {
+    pub(in crate::door) fn take_recorded(&mut self) -> Bytes {
         std::mem::take(&mut self.recorded).freeze()
     }
 }

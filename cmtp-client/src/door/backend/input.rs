@@ -13,17 +13,17 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::door::body::BodyReader;
+use crate::door::backend::routes::InputKind;
 use crate::door::problem::Problem;
-use crate::door::routes::InputKind;
+use crate::door::server::body::BodyReader;
 use crate::identity::Identity;
 use crate::message::input::{InputSender, input_channel};
 use crate::message::request::PreparedRequest;
 
 /// A request body that has not ended.
-pub(super) struct Input {
-    pub(super) kind: InputKind,
-    pub(super) length: InputLength,
+pub(in crate::door) struct Input {
+    pub(in crate::door) kind: InputKind,
+    pub(in crate::door) length: InputLength,
     /// Taken at the first credit. Until then, a new request can have them.
     parts: Mutex<Option<BoxStream<'static, Result<Bytes, Problem>>>>,
     /// The reason that the door has aborted the input.
@@ -42,7 +42,7 @@ struct Pieces {
 }
 
 impl Input {
-    pub(super) fn new(kind: InputKind, body: BodyReader) -> Arc<Self> {
+    pub(in crate::door) fn new(kind: InputKind, body: BodyReader) -> Arc<Self> {
         let length = InputLength(body.length().filter(|_| kind != InputKind::WebSocket));
         let parts = Mutex::new(Some(body.into_parts()));
         Arc::new(Self { kind, length, parts, failure: OnceLock::new() })
@@ -50,7 +50,7 @@ impl Input {
 
     /// Starts to send the input of `request`, which `signer` has signed. It is aborted once `lapse`
     /// ends, and a conversation also once `stopping` is cancelled.
-    pub(super) fn start(
+    pub(in crate::door) fn start(
         self: &Arc<Self>,
         request: &mut PreparedRequest,
         signer: Arc<Identity>,
@@ -77,7 +77,7 @@ impl Input {
     }
 
     /// Returns the reason that the door has aborted the input, if it has.
-    pub(super) fn failure(&self) -> Option<Problem> {
+    pub(in crate::door) fn failure(&self) -> Option<Problem> {
         self.failure.get().cloned()
     }
 

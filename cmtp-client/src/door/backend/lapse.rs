@@ -43,7 +43,7 @@ impl Lapse {
 
     /// Returns a future that ends with the credential of a request, and gives the reason and the error.
     /// It never ends for a request without a user.
-    pub(super) fn of(
+    pub(in crate::door) fn of(
         head: &request::Parts,
     ) -> impl Future<Output = (&'static str, Problem)> + use<> {
         let lapse = head.extensions.get::<Self>().cloned();

@@ -13,7 +13,7 @@ use cmtp_codec::inline::link_salt;
 pub struct LinkToken(pub [u8; 16]);
 
 impl LinkToken {
-    pub(super) fn generate() -> Result<Self, NoEntropy> {
+    pub(in crate::door) fn generate() -> Result<Self, NoEntropy> {
         let mut token = [0; 16];
         entropy::fill(&mut token).map(|()| Self(token))
     }

@@ -22,17 +22,17 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::door::frames::FrameWriter;
-use crate::door::lapse::CutCause;
+use crate::door::backend::frames::FrameWriter;
+use crate::door::backend::lapse::CutCause;
+use crate::door::backend::relay::{Relay, unsent};
+use crate::door::backend::routes::Route;
 use crate::door::problem::Problem;
-use crate::door::relay::{Relay, unsent};
-use crate::door::routes::Route;
 use crate::identity::Identity;
 use crate::message::input::InputReceiver;
 use crate::message::request::{PreparedRequest, Request};
 use crate::message::trace_parent::TraceParent;
 
-/// The node that a [`Gateway`](super::Gateway) runs in. Only `cmtpd` implements it.
+/// The node that a [`Gateway`](crate::door::Gateway) runs in. Only `cmtpd` implements it.
 pub trait LocalNode: Debug + Send + Sync {
     /// Returns the route of an API, as the node would list it for a door.
     ///
@@ -128,7 +128,7 @@ pub struct Sender {
     /// The listener's span, if it makes spans.
     pub span: Option<TraceParent>,
     /// Whether the user gets the response's frames.
-    pub(super) wants_frames: bool,
+    pub(in crate::door) wants_frames: bool,
 }
 
 /// The caller of an API that checks its own credentials, as an extension of the HTTP request.
@@ -158,14 +158,14 @@ pub struct SecretSides {
 pub struct JournalIndex(pub u64);
 
 /// A streamed response. Dropping it ends the stream.
-pub(super) struct LocalStream {
+pub(in crate::door) struct LocalStream {
     reader: PartReader,
-    pub(super) head: Option<Layer>,
-    pub(super) secrets: Secrets,
-    pub(super) index: Option<JournalIndex>,
-    pub(super) stop: CancellationToken,
-    pub(super) cut_cause: CutCause,
-    pub(super) last_segment: Option<Layer>,
+    pub(in crate::door) head: Option<Layer>,
+    pub(in crate::door) secrets: Secrets,
+    pub(in crate::door) index: Option<JournalIndex>,
+    pub(in crate::door) stop: CancellationToken,
+    pub(in crate::door) cut_cause: CutCause,
+    pub(in crate::door) last_segment: Option<Layer>,
     /// The bodies that have arrived, and have not been read.
     bodies: VecDeque<Bytes>,
     is_over: bool,
@@ -183,7 +183,7 @@ struct PartReader {
 }
 
 /// Signs a request whose body has `bytes`.
-pub(super) async fn prepare(
+pub(in crate::door) async fn prepare(
     node: &dyn LocalNode,
     request: Request,
     bytes: usize,
@@ -204,14 +204,14 @@ pub(super) async fn prepare(
 }
 
 /// A response whose head has arrived.
-pub(super) enum LocalResponse {
+pub(in crate::door) enum LocalResponse {
     /// The message has no input layers. The bytes are its frames, if the user wants them.
     Complete(Box<(Message, Secrets)>, Option<JournalIndex>, Bytes),
     Streamed(Box<LocalStream>),
 }
 
 /// Executes a request, and waits for the head of its response.
-pub(super) async fn call(
+pub(in crate::door) async fn call(
     node: &Arc<dyn LocalNode>,
     relay: &Relay,
     sender: Sender,
@@ -292,12 +292,12 @@ impl JournalIndex {
 
 impl LocalStream {
     /// Returns whether its bytes are frames, and not the API's body.
-    pub(super) const fn is_framed(&self) -> bool {
+    pub(in crate::door) const fn is_framed(&self) -> bool {
         self.reader.frames.is_some()
     }
 
     /// Returns the next bytes, or `None` after the final seal. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
+    pub(in crate::door) async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
         while self.bodies.is_empty() && !self.is_over {
             let SealedPart { links, is_final, .. } = self.reader.next().await?;
             let is_framed = self.is_framed();

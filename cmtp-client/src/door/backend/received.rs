@@ -7,29 +7,31 @@ use cmtp_spec::{FieldIndex, LayerFlags};
 use cmtp_view::{secret_field_in, secret_field_in_request};
 
 use crate::connection::streaming::Streaming;
-use crate::door::https_stream::HttpsStream;
-use crate::door::lapse::CutCause;
-use crate::door::local::{IdentifiedUser, JournalIndex, LocalResponse, LocalStream, SecretSides};
+use crate::door::backend::https_stream::HttpsStream;
+use crate::door::backend::lapse::CutCause;
+use crate::door::backend::local::{
+    IdentifiedUser, JournalIndex, LocalResponse, LocalStream, SecretSides,
+};
+use crate::door::backend::recording::{Recorded, Recording};
+use crate::door::backend::relay::NodeResponse;
 use crate::door::problem::Problem;
-use crate::door::recording::{Recorded, Recording};
-use crate::door::relay::NodeResponse;
 use crate::message::response::{Answer, ResponseView};
 
 /// A response whose head may be forwarded.
-pub(super) enum Received {
+pub(in crate::door) enum Received {
     Complete(Complete, Proof),
     Streamed(Chunks, Recording),
 }
 
 /// A response with its final seal.
-pub(super) enum Complete {
+pub(in crate::door) enum Complete {
     Remote(Box<Answer>),
     /// It has only the layers that the HTTP response needs. The index is that of a local node's journal.
     Outline(Box<(Message, Secrets)>, Option<JournalIndex>),
 }
 
 /// The proof of a complete response.
-pub(super) enum Proof {
+pub(in crate::door) enum Proof {
     /// The exchange in stored form, if the gateway stores exchanges. In the node, it is the frames for the user.
     Whole(Bytes),
     /// The proof of a duplex call, which was written as it arrived.
@@ -37,19 +39,19 @@ pub(super) enum Proof {
 }
 
 /// A streamed response. Dropping it cancels the request.
-pub(super) enum Chunks {
+pub(in crate::door) enum Chunks {
     Remote(Box<Streaming>),
     Local(Box<LocalStream>),
     Https(Box<HttpsStream>),
 }
 
 /// The end of a stream that has its final seal.
-pub(super) struct StreamEnd {
-    pub(super) last_segment: Option<Layer>,
+pub(in crate::door) struct StreamEnd {
+    pub(in crate::door) last_segment: Option<Layer>,
 }
 
 impl Received {
-    pub(super) fn journal_index(&self) -> Option<JournalIndex> {
+    pub(in crate::door) fn journal_index(&self) -> Option<JournalIndex> {
         match self {
             Self::Complete(Complete::Outline(_, index), _) => *index,
             Self::Streamed(Chunks::Local(stream), _) => stream.index,
@@ -57,7 +59,7 @@ impl Received {
         }
     }
 
-    pub(super) fn secret_sides(&self, origin: &Layer) -> SecretSides {
+    pub(in crate::door) fn secret_sides(&self, origin: &Layer) -> SecretSides {
         let serve = match self {
             Self::Complete(complete, _) => complete.view().serve_layer(),
             Self::Streamed(chunks, _) => chunks.head().ok(),
@@ -69,7 +71,7 @@ impl Received {
     }
 
     /// [DOR-34] Returns the user that the API has named to a node in this process.
-    pub(super) fn identified_user(&self) -> Option<IdentifiedUser> {
+    pub(in crate::door) fn identified_user(&self) -> Option<IdentifiedUser> {
         let serve = match self {
             Self::Complete(complete @ Complete::Outline(..), _) => complete.view().serve_layer(),
             Self::Streamed(Chunks::Local(stream), _) => stream.head.as_ref(),
@@ -106,7 +108,7 @@ impl From<LocalResponse> for Received {
 }
 
 impl Complete {
-    pub(super) fn view(&self) -> ResponseView<'_> {
+    pub(in crate::door) fn view(&self) -> ResponseView<'_> {
         match self {
             Self::Remote(answer) => answer.view(),
             Self::Outline(outline, _) => ResponseView {
@@ -120,7 +122,7 @@ impl Complete {
 
 impl Chunks {
     /// Returns the layer with the status and the headers.
-    pub(super) fn head(&self) -> Result<&Layer, Problem> {
+    pub(in crate::door) fn head(&self) -> Result<&Layer, Problem> {
         let head = match self {
             Self::Remote(streaming) => streaming.deciding(),
             Self::Local(stream) => stream.head.as_ref(),
@@ -129,7 +131,7 @@ impl Chunks {
         head.ok_or_else(|| Problem::bad_gateway("the node streams a response without a status"))
     }
 
-    pub(super) fn secrets(&self) -> Vec<(&str, &Bytes)> {
+    pub(in crate::door) fn secrets(&self) -> Vec<(&str, &Bytes)> {
         match self {
             Self::Remote(streaming) => streaming.secrets().collect(),
             Self::Local(stream) => {
@@ -140,17 +142,17 @@ impl Chunks {
     }
 
     /// Returns the length that the service announced for the body.
-    pub(super) fn announced_length(&self) -> Option<u64> {
+    pub(in crate::door) fn announced_length(&self) -> Option<u64> {
         announced_length(self.head().ok().filter(|_| !self.is_framed())?)
     }
 
     /// Returns whether its bytes are frames, which say themselves that a stream was cut.
-    pub(super) fn is_framed(&self) -> bool {
+    pub(in crate::door) fn is_framed(&self) -> bool {
         matches!(self, Self::Local(stream) if stream.is_framed())
     }
 
     /// Returns the next sealed bytes, which may be empty, or `None` after the final seal. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, String> {
+    pub(in crate::door) async fn next(&mut self) -> Result<Option<Bytes>, String> {
         match self {
             Self::Remote(streaming) => streaming.next_sealed().await.map_err(|it| it.to_string()),
             Self::Local(stream) => stream.next().await.map_err(|error| error.to_string()),
@@ -159,7 +161,7 @@ impl Chunks {
     }
 
     /// Returns the place for the reason of a stop, if the node can take one.
-    pub(super) fn cut_cause(&self) -> Option<&CutCause> {
+    pub(in crate::door) fn cut_cause(&self) -> Option<&CutCause> {
         match self {
             Self::Remote(_) | Self::Https(_) => None,
             Self::Local(stream) => Some(&stream.cut_cause),
@@ -167,7 +169,7 @@ impl Chunks {
     }
 
     /// Asks the node to end the stream with a final seal.
-    pub(super) fn stop(&self) {
+    pub(in crate::door) fn stop(&self) {
         match self {
             Self::Remote(streaming) => streaming.stop(),
             Self::Local(stream) => stream.stop.cancel(),
@@ -176,7 +178,7 @@ impl Chunks {
     }
 
     /// Returns the next bytes of the stored form, if the gateway stores the exchange.
-    pub(super) fn take_recorded(&mut self) -> Bytes {
+    pub(in crate::door) fn take_recorded(&mut self) -> Bytes {
         match self {
             Self::Remote(streaming) => streaming.take_recorded(),
             Self::Local(_) => Bytes::new(),
@@ -185,7 +187,7 @@ impl Chunks {
     }
 
     /// Returns the end of a stream that has been read.
-    pub(super) async fn finish(self) -> Option<StreamEnd> {
+    pub(in crate::door) async fn finish(self) -> Option<StreamEnd> {
         let last_segment = match self {
             Self::Remote(streaming) => streaming.finish().await.ok()?.last_segment().cloned(),
             Self::Local(stream) => stream.last_segment,
@@ -196,16 +198,16 @@ impl Chunks {
 }
 
 impl StreamEnd {
-    pub(super) fn is_cut(&self) -> bool {
+    pub(in crate::door) fn is_cut(&self) -> bool {
         self.last_segment.as_ref().is_some_and(|layer| layer.has(LayerFlags::CUT))
     }
 
-    pub(super) fn cut_because(&self) -> Option<&str> {
+    pub(in crate::door) fn cut_because(&self) -> Option<&str> {
         self.last_segment.as_ref().filter(|_| self.is_cut())?.text(FieldIndex::DETAIL)
     }
 }
 
 /// Returns the length that a service has announced in the serve layer of a stream.
-pub(super) fn announced_length(head: &Layer) -> Option<u64> {
+pub(in crate::door) fn announced_length(head: &Layer) -> Option<u64> {
     head.literal("http-content-length")?.parse().ok()
 }

@@ -13,7 +13,7 @@ use crate::https::{HttpsUrl, ProvedResponse};
 
 /// The stored form of one exchange, up to its latest seal.
 #[derive(Default)]
-pub(super) struct Recording {
+pub(in crate::door) struct Recording {
     proof: Option<PartialProof>,
     /// The exchange for the list of recent ones, while it is small enough.
     recent: Option<BytesMut>,
@@ -29,18 +29,22 @@ struct Extras {
 }
 
 /// A complete exchange that the door has tried to store.
-pub(super) struct Recorded {
-    pub(super) has_proof: bool,
-    pub(super) recent: Option<Bytes>,
+pub(in crate::door) struct Recorded {
+    pub(in crate::door) has_proof: bool,
+    pub(in crate::door) recent: Option<Bytes>,
 }
 
 impl Recording {
-    pub(super) fn new(proof: Option<PartialProof>, is_for_recent: bool) -> Self {
+    pub(in crate::door) fn new(proof: Option<PartialProof>, is_for_recent: bool) -> Self {
         Self { proof, recent: is_for_recent.then(BytesMut::new), extras: None }
     }
 
     /// Keeps the key list and the link of `response`, for the case that its proof stays partial.
-    pub(super) fn with_extras(mut self, store: Amender, response: &ProvedResponse) -> Self {
+    pub(in crate::door) fn with_extras(
+        mut self,
+        store: Amender,
+        response: &ProvedResponse,
+    ) -> Self {
         let extras =
             Extras { store, id: response.id(), keys: None, link: response.link().cloned() };
         self.extras = self.has_proof().then(|| Box::new(extras));
@@ -49,7 +53,7 @@ impl Recording {
     }
 
     /// Follows a key rotation in that response.
-    pub(super) fn update_keys(&mut self, response: &ProvedResponse) {
+    pub(in crate::door) fn update_keys(&mut self, response: &ProvedResponse) {
         if let Some((extras, keys)) = self.extras.as_mut().zip(response.keys())
             && !extras.keys.as_ref().is_some_and(|it| Arc::ptr_eq(it, keys))
         {
@@ -58,12 +62,12 @@ impl Recording {
         }
     }
 
-    pub(super) const fn has_proof(&self) -> bool {
+    pub(in crate::door) const fn has_proof(&self) -> bool {
         self.proof.is_some()
     }
 
     /// Adds bytes that end with a seal.
-    pub(super) async fn append(&mut self, bytes: Bytes) {
+    pub(in crate::door) async fn append(&mut self, bytes: Bytes) {
         if bytes.is_empty() {
             return;
         }
@@ -77,7 +81,7 @@ impl Recording {
     }
 
     /// Makes an exchange durable that has its final seal.
-    pub(super) async fn finish(self) -> Recorded {
+    pub(in crate::door) async fn finish(self) -> Recorded {
         let has_proof = match self.proof {
             Some(proof) => proof.finish().await,
             None => false,
@@ -89,7 +93,7 @@ impl Recording {
     }
 
     /// Makes an exchange durable that gets no final seal.
-    pub(super) async fn abandon(self) {
+    pub(in crate::door) async fn abandon(self) {
         // The export needs the link once the proof is closed.
         if let Some(extras) = self.extras {
             extras.store().await;

@@ -16,37 +16,37 @@ use uuid::Uuid;
 use crate::connection::channel::{Channel, ChannelError};
 use crate::connection::retry::RetryBackoff;
 use crate::connection::streaming::Streaming;
-use crate::door::input::Input;
-use crate::door::lapse::CutCause;
+use crate::door::backend::input::Input;
+use crate::door::backend::lapse::CutCause;
 use crate::door::problem::Problem;
 use crate::message::error::CallError;
 use crate::message::request::PreparedRequest;
 use crate::message::response::Answer;
 
 /// A request to relay to the node.
-pub(super) struct Relay {
-    pub(super) request: PreparedRequest,
-    pub(super) method: Method,
-    pub(super) is_write: bool,
-    pub(super) is_grpc: bool,
+pub(in crate::door) struct Relay {
+    pub(in crate::door) request: PreparedRequest,
+    pub(in crate::door) method: Method,
+    pub(in crate::door) is_write: bool,
+    pub(in crate::door) is_grpc: bool,
     /// Whether it is a `POST` to an API, which is not sent twice even as a read.
-    pub(super) is_api_post: bool,
+    pub(in crate::door) is_api_post: bool,
     /// Whether the response comes with the exchange in stored form.
-    pub(super) is_recorded: bool,
+    pub(in crate::door) is_recorded: bool,
     /// Whether a streamed response is collected, and returned as a complete one.
-    pub(super) is_buffered: bool,
+    pub(in crate::door) is_buffered: bool,
     /// Set for a write that ends with its client. It is cancelled once that client has left.
-    pub(super) departure: Option<CancellationToken>,
+    pub(in crate::door) departure: Option<CancellationToken>,
     /// The reason that the listener has ended the exchange, for a node in the same process.
-    pub(super) cut_cause: CutCause,
+    pub(in crate::door) cut_cause: CutCause,
     /// Whether the response is read to its end even if the client has left.
-    pub(super) must_finish: bool,
+    pub(in crate::door) must_finish: bool,
     /// Set for a duplex call, with the bytes of it that the journal stores.
-    pub(super) input: Option<(Arc<Input>, u64)>,
+    pub(in crate::door) input: Option<(Arc<Input>, u64)>,
 }
 
 /// A complete response, a streamed one whose head is verified, or a duplex call that has credit.
-pub(super) enum NodeResponse {
+pub(in crate::door) enum NodeResponse {
     Complete {
         answer: Box<Answer>,
         /// The exchange in stored form, if the gateway stores exchanges.
@@ -57,7 +57,7 @@ pub(super) enum NodeResponse {
 
 impl NodeResponse {
     /// The targets that the request's name resolved to, as the node signed them.
-    pub(super) fn resolved(&self) -> Vec<&str> {
+    pub(in crate::door) fn resolved(&self) -> Vec<&str> {
         match self {
             Self::Complete { answer, .. } => {
                 let layers = answer.replay().message.links.iter().filter_map(Link::layer);
@@ -69,12 +69,12 @@ impl NodeResponse {
 }
 
 impl Relay {
-    pub(super) const fn id(&self) -> Uuid {
+    pub(in crate::door) const fn id(&self) -> Uuid {
         Uuid::from_bytes(self.request.message_id())
     }
 
     /// Waits until the client of a write has left.
-    pub(super) async fn departed(&self) {
+    pub(in crate::door) async fn departed(&self) {
         match &self.departure {
             Some(departure) => departure.cancelled().await,
             None => pending().await,
@@ -82,7 +82,7 @@ impl Relay {
     }
 
     /// Adds the header by which the exchange can be found.
-    pub(super) fn identify(&self, mut response: Response) -> Response {
+    pub(in crate::door) fn identify(&self, mut response: Response) -> Response {
         if let Ok(id) =
             HeaderValue::from_str(self.id().hyphenated().encode_lower(&mut Uuid::encode_buffer()))
         {
@@ -92,7 +92,7 @@ impl Relay {
     }
 
     /// Sends the same bytes again if no response arrived, for as long as that is safe.
-    pub(super) async fn send(&self, channel: &Channel) -> Result<NodeResponse, Problem> {
+    pub(in crate::door) async fn send(&self, channel: &Channel) -> Result<NodeResponse, Problem> {
         let (mut backoff, mut is_unknown) = (RetryBackoff::new(), false);
         let mut retry_until = None;
         let failed = |error: ChannelError, is_unknown| {
@@ -190,16 +190,17 @@ async fn cancel(streaming: &mut Streaming) -> Result<(), CallError> {
 }
 
 /// Returns the error for a client that has left, which only the log sees.
-pub(super) fn unsent() -> Problem {
+pub(in crate::door) fn unsent() -> Problem {
     Problem::new(StatusCode::REQUEST_TIMEOUT, "the client left before the request was sent")
 }
 
 /// The header with the message id, for finding the exchange in the node's journal or with
 /// `cmtp proofs`.
-pub(super) const MESSAGE_ID: HeaderName = HeaderName::from_static("cmtp-message-id");
+pub(in crate::door) const MESSAGE_ID: HeaderName = HeaderName::from_static("cmtp-message-id");
 /// Time to reach the node, both at first and after a connection was lost: its longest stop, and
 /// a start.
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(limits::DRAIN_TIMEOUT + 20);
+pub(in crate::door) const CONNECT_TIMEOUT: Duration =
+    Duration::from_secs(limits::DRAIN_TIMEOUT + 20);
 const STOP_INTERVAL: Duration = Duration::from_millis(250);
 /// Time to wait for one of the connection's request streams.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(limits::SERVICE_DEADLINE / 2);

@@ -10,13 +10,13 @@ use uuid::Uuid;
 
 use crate::connection::channel::{Channel, ChannelError};
 use crate::connection::streaming::Streaming;
+use crate::door::backend::received::{Chunks, Complete, Proof, Received, announced_length};
+use crate::door::backend::recording::Recording;
+use crate::door::backend::relay::{CONNECT_TIMEOUT, NodeResponse, Relay};
+use crate::door::backend::routes::{Route, RouteCache, RoutesError};
 use crate::door::problem::Problem;
 use crate::door::proofs::{Owner, ProofStore};
-use crate::door::received::{Chunks, Complete, Proof, Received, announced_length};
 use crate::door::recent::Recent;
-use crate::door::recording::Recording;
-use crate::door::relay::{CONNECT_TIMEOUT, NodeResponse, Relay};
-use crate::door::routes::{Route, RouteCache, RoutesError};
 use crate::door::warnings::Warnings;
 use crate::identity::Identity;
 use crate::message::error::CallError;
@@ -27,7 +27,7 @@ use crate::url::peer::PeerRef;
 
 /// A node at the other end of a [`Channel`].
 #[derive(Debug)]
-pub(super) struct RemoteNode {
+pub(in crate::door) struct RemoteNode {
     channel: Channel,
     routes: RouteCache,
     peers: KnownPeers,
@@ -38,7 +38,7 @@ pub(super) struct RemoteNode {
 }
 
 impl RemoteNode {
-    pub(super) fn new(
+    pub(in crate::door) fn new(
         channel: Channel,
         peers: KnownPeers,
         proofs: Option<Arc<ProofStore>>,
@@ -47,7 +47,7 @@ impl RemoteNode {
     }
 
     /// Returns the route of an API. With `as_door`, the node must admit this door as a shared one.
-    pub(super) async fn api_route(
+    pub(in crate::door) async fn api_route(
         &self,
         name: &ApiName,
         as_door: bool,
@@ -56,7 +56,7 @@ impl RemoteNode {
     }
 
     /// Returns the route of a target, from a newer list if the cached one is not sufficient.
-    pub(super) async fn route(
+    pub(in crate::door) async fn route(
         &self,
         target: &Fqmn,
         is_sufficient: impl Fn(Option<&Route>) -> bool,
@@ -64,16 +64,16 @@ impl RemoteNode {
         self.routes.of_target(&self.channel, target, is_sufficient).await
     }
 
-    pub(super) async fn forget(&self, outdated: &Arc<Route>) {
+    pub(in crate::door) async fn forget(&self, outdated: &Arc<Route>) {
         self.routes.forget(outdated).await;
     }
 
-    pub(super) async fn forget_unless_new(&self, route: &Arc<Route>) {
+    pub(in crate::door) async fn forget_unless_new(&self, route: &Arc<Route>) {
         self.routes.forget_unless_new(route).await;
     }
 
     /// Returns the key of one of the node's peers. `notify` learns of a newly pinned one.
-    pub(super) async fn peer(
+    pub(in crate::door) async fn peer(
         &self,
         peer: &PeerRef,
         notify: impl FnOnce(&str),
@@ -82,20 +82,23 @@ impl RemoteNode {
     }
 
     /// Connects if necessary, and returns the node's limit for a request body in bytes.
-    pub(super) async fn body_max(&self) -> Result<u64, Problem> {
+    pub(in crate::door) async fn body_max(&self) -> Result<u64, Problem> {
         self.check_log()?;
         let connection = self.channel.connect_within(CONNECT_TIMEOUT).await;
         Ok(connection.map_err(|error| Problem::from_error(&error, false))?.settings().body_max)
     }
 
     /// Signs a request.
-    pub(super) async fn prepare(&self, request: Request) -> Result<PreparedRequest, Problem> {
+    pub(in crate::door) async fn prepare(
+        &self,
+        request: Request,
+    ) -> Result<PreparedRequest, Problem> {
         self.channel.prepare(request).await.map_err(|error| Problem::from_error(&error, false))
     }
 
     /// Sends a request and waits for the head of its response. Call [`Self::check_log_after`]
     /// before the response leaves.
-    pub(super) async fn call(
+    pub(in crate::door) async fn call(
         &self,
         relay: &Relay,
         warnings: &Warnings,
@@ -108,7 +111,7 @@ impl RemoteNode {
     }
 
     /// Checks that the proof of a request with a body of `bytes` could be stored.
-    pub(super) fn check_space(&self, bytes: usize) -> Result<(), Problem> {
+    pub(in crate::door) fn check_space(&self, bytes: usize) -> Result<(), Problem> {
         match &self.proofs {
             Some(proofs) => proofs.check_space(bytes),
             None => Ok(()),
@@ -116,14 +119,14 @@ impl RemoteNode {
     }
 
     /// Stores a proof durably, and returns whether that succeeded.
-    pub(super) async fn store_proof(&self, id: Uuid, owner: Owner, proof: Bytes) -> bool {
+    pub(in crate::door) async fn store_proof(&self, id: Uuid, owner: Owner, proof: Bytes) -> bool {
         let Some(proofs) = &self.proofs else { return false };
         proofs.store(id, owner, proof).await
     }
 
     /// Like [`Self::call`], for an API. The proof of a stream or of a duplex call is written as it
     /// arrives, for `owner`.
-    pub(super) async fn call_api(
+    pub(in crate::door) async fn call_api(
         &self,
         relay: &Relay,
         owner: Owner,
@@ -164,12 +167,12 @@ impl RemoteNode {
     }
 
     /// Returns the identity that signs requests.
-    pub(super) fn signer(&self) -> Arc<Identity> {
+    pub(in crate::door) fn signer(&self) -> Arc<Identity> {
         self.channel.identity()
     }
 
     /// Checks that the node is reachable.
-    pub(super) async fn check_connection(&self) -> Result<(), RoutesError> {
+    pub(in crate::door) async fn check_connection(&self) -> Result<(), RoutesError> {
         self.channel
             .connect()
             .await
@@ -178,12 +181,12 @@ impl RemoteNode {
     }
 
     /// Fails if the node's log was found to be inconsistent while `relay` was in flight.
-    pub(super) fn check_log_after(&self, relay: &Relay) -> Result<(), Problem> {
+    pub(in crate::door) fn check_log_after(&self, relay: &Relay) -> Result<(), Problem> {
         // A write may have been executed, which a 502 would deny.
         self.check_log().map_err(|problem| problem.with_unknown_outcome(relay.is_write))
     }
 
-    pub(super) fn broken_log(&self) -> Option<&LogBroken> {
+    pub(in crate::door) fn broken_log(&self) -> Option<&LogBroken> {
         // The log is checked concurrently with responses. Do not wait for the result.
         if let Some(broken) = self.channel.broken_log() {
             self.mark_log_broken(broken);
@@ -191,7 +194,7 @@ impl RemoteNode {
         self.broken.get().map(|broken| &**broken)
     }
 
-    pub(super) fn mark_log_broken(&self, broken: Arc<LogBroken>) {
+    pub(in crate::door) fn mark_log_broken(&self, broken: Arc<LogBroken>) {
         // Only the first inconsistency is stored.
         let _known = self.broken.set(broken);
     }

@@ -22,7 +22,7 @@ pub struct Route(RouteDescription);
 
 /// The kind of a duplex call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum InputKind {
+pub(in crate::door) enum InputKind {
     Upload,
     Grpc,
     WebSocket,
@@ -30,7 +30,7 @@ pub(super) enum InputKind {
 
 impl Route {
     /// Returns the settings to assume for an API of a peer, which lists its routes to nobody.
-    pub(super) fn at_peer(name: &ApiName) -> Self {
+    pub(in crate::door) fn at_peer(name: &ApiName) -> Self {
         let api = ApiDescription { name: name.to_string(), ..ApiDescription::default() };
         Self(RouteDescription {
             http: true,
@@ -41,7 +41,11 @@ impl Route {
     }
 
     /// [DUP-1] Returns the reason that the route takes no duplex call of this kind, if it takes none.
-    pub(super) fn lacks(&self, kind: InputKind, is_searched: bool) -> Option<&'static str> {
+    pub(in crate::door) fn lacks(
+        &self,
+        kind: InputKind,
+        is_searched: bool,
+    ) -> Option<&'static str> {
         let api = self.api.as_ref().filter(|api| api.knows_duplex());
         Some(match api {
             None => "the API's route has duplex = false, or is at a peer or an older node",
@@ -64,14 +68,14 @@ impl Route {
     }
 
     /// Returns the bytes of input that the journal stores for a call of this kind.
-    pub(super) fn stored_input(&self, kind: InputKind) -> u64 {
+    pub(in crate::door) fn stored_input(&self, kind: InputKind) -> u64 {
         let api = self.api.as_ref().filter(|_| kind == InputKind::Upload);
         api.map_or(u64::MAX, |api| api.store_max)
     }
 
     /// Returns how long a request must stay valid, so that the route's timeout is the one that
     /// applies even if the clocks differ, the node restarts or a body of `bytes` is slow to send.
-    pub(super) fn validity(&self, bytes: usize) -> Duration {
+    pub(in crate::door) fn validity(&self, bytes: usize) -> Duration {
         let upload = Duration::from_secs(bytes as u64 / limits::BODY_RATE_MIN);
         (Duration::from_millis(self.timeout_ms) + MARGIN + upload).min(VALIDITY_MAX)
     }
@@ -93,7 +97,7 @@ impl Deref for Route {
 
 /// The node's latest list of routes.
 #[derive(Debug, Default)]
-pub(super) struct RouteCache(Mutex<Option<Arc<Listing>>>);
+pub(in crate::door) struct RouteCache(Mutex<Option<Arc<Listing>>>);
 
 #[derive(Debug)]
 struct Listing {
@@ -113,7 +117,7 @@ struct ListedRoute {
 impl RouteCache {
     /// Returns the API route called `name`. With `as_door`, the node must admit this gateway to it as
     /// a shared door.
-    pub(super) async fn api(
+    pub(in crate::door) async fn api(
         &self,
         channel: &Channel,
         name: &ApiName,
@@ -147,7 +151,7 @@ impl RouteCache {
     }
 
     /// Drops the listing, unless it has replaced the one that `outdated` is from.
-    pub(super) async fn forget(&self, outdated: &Arc<Route>) {
+    pub(in crate::door) async fn forget(&self, outdated: &Arc<Route>) {
         let has_route = |it: &mut Arc<Listing>| {
             it.routes.iter().flatten().any(|it| Arc::ptr_eq(&it.route, outdated))
         };
@@ -155,7 +159,7 @@ impl RouteCache {
     }
 
     /// Like [`Self::forget`], unless the listing is so new that no other would be better.
-    pub(super) async fn forget_unless_new(&self, route: &Arc<Route>) {
+    pub(in crate::door) async fn forget_unless_new(&self, route: &Arc<Route>) {
         let is_old =
             self.0.lock().await.as_ref().is_some_and(|it| it.time.elapsed() >= AGE_IF_MISSING);
         if is_old {
@@ -165,7 +169,7 @@ impl RouteCache {
 
     /// Returns the route for `target`, if the node lists one. The list is refreshed sooner if the
     /// route is not `is_sufficient`.
-    pub(super) async fn of_target(
+    pub(in crate::door) async fn of_target(
         &self,
         channel: &Channel,
         target: &Fqmn,
@@ -273,4 +277,4 @@ const TIMEOUT: Duration = Duration::from_secs(limits::SERVICE_DEADLINE);
 /// Thirty seconds for the clocks, after a wait for a node that stops.
 const MARGIN: Duration = Duration::from_secs(30 + limits::DRAIN_TIMEOUT);
 /// Maximum validity of a request. It is below the node's limit to allow for clock skew.
-pub(super) const VALIDITY_MAX: Duration = Duration::from_secs(limits::NOT_AFTER_MAX - 600);
+pub(in crate::door) const VALIDITY_MAX: Duration = Duration::from_secs(limits::NOT_AFTER_MAX - 600);

@@ -17,31 +17,34 @@ use cmtp_spec::{Status, Step};
 use futures::future::{Either, FutureExt};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::door::api::body::{BodyLimits, CallBody};
-use crate::door::api::request::ApiRequest;
-use crate::door::api::response::HttpClient;
+use crate::door::backend::lapse::{CutCause, Lapse};
+use crate::door::backend::local::{LocalHead, Sender};
+use crate::door::backend::received::{Proof, Received};
+use crate::door::backend::relay::Relay;
+use crate::door::backend::routes::{InputKind, Route};
 use crate::door::context::Context;
-use crate::door::inline::InlineProof;
-use crate::door::lapse::{CutCause, Lapse};
-use crate::door::local::{LocalHead, Sender};
+use crate::door::mapping::api::body::{BodyLimits, CallBody};
+use crate::door::mapping::api::request::ApiRequest;
+use crate::door::mapping::api::response::HttpClient;
+use crate::door::mapping::grpc;
+use crate::door::mapping::headers;
+use crate::door::mapping::inline::InlineProof;
+use crate::door::mapping::mcp;
+use crate::door::mapping::stream::ResponseStream;
 use crate::door::problem::{Problem, http_status};
-use crate::door::received::{Proof, Received};
 use crate::door::recent::Exchange;
-use crate::door::relay::Relay;
-use crate::door::routes::{InputKind, Route};
 use crate::door::scope::Scope;
-use crate::door::stream::ResponseStream;
+use crate::door::server::websocket;
 use crate::door::user::{ClientAddress, SentId, Share, User};
-use crate::door::{grpc, headers, mcp, websocket};
 use crate::message::request::Request;
 
 /// Maps HTTP requests to one API, and its responses back.
 #[derive(Debug)]
-pub(super) struct ApiProxy {
-    pub(super) context: Arc<Context>,
-    pub(super) name: ApiName,
+pub(in crate::door) struct ApiProxy {
+    pub(in crate::door) context: Arc<Context>,
+    pub(in crate::door) name: ApiName,
     /// The peer of the node that serves the API.
-    pub(super) peer: Option<PublicKey>,
+    pub(in crate::door) peer: Option<PublicKey>,
 }
 
 /// An HTTP request that has been read, and the resources that it holds.
@@ -59,7 +62,7 @@ struct MayBeOutdated;
 
 impl ApiProxy {
     /// Forwards a request to the API, and stores the proof before the response leaves.
-    pub(super) async fn forward(
+    pub(in crate::door) async fn forward(
         self: &Arc<Self>,
         user: Option<User>,
         http: http::Request<Body>,
@@ -128,7 +131,7 @@ impl ApiProxy {
     }
 
     /// Returns whether the API's route leaves requests from other sites' pages to the API.
-    pub(super) async fn handles_cors(&self) -> bool {
+    pub(in crate::door) async fn handles_cors(&self) -> bool {
         let route = self.route(false).await;
         route.is_ok_and(|route| route.api.as_ref().is_some_and(|api| api.cors))
     }
@@ -404,4 +407,4 @@ impl Call {
 }
 
 /// The header that tells a client that the door could not store the proof.
-pub(super) const PROOF: HeaderName = HeaderName::from_static("cmtp-proof");
+pub(in crate::door) const PROOF: HeaderName = HeaderName::from_static("cmtp-proof");

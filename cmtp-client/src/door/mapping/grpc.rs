@@ -17,22 +17,24 @@ use cmtp_spec::{Status, Step, binding, limits};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use tokio::time::Instant;
 
-use crate::door::body::{BodyReader, Unread};
 use crate::door::error_log::{Cause, ErrorLog};
-use crate::door::headers::DROPPED;
+use crate::door::mapping::headers::DROPPED;
 use crate::door::memory::Memory;
 use crate::door::problem::{Problem, grpc_status};
+use crate::door::server::body::{BodyReader, Unread};
 use crate::message::response::ResponseView;
 
 /// [HTP-25] Returns whether a request is a gRPC call.
-pub(super) fn is_call(request: &Request) -> bool {
+pub(in crate::door) fn is_call(request: &Request) -> bool {
     let content_type = request.headers().get(header::CONTENT_TYPE);
     request.method() == Method::POST
         && content_type.is_some_and(|it| grpc::is_content_type(it.as_bytes()))
 }
 
 /// Checks the head of a call, and removes its timeout. Returns the deadline.
-pub(super) fn take_deadline(head: &mut request::Parts) -> Result<Option<Instant>, Problem> {
+pub(in crate::door) fn take_deadline(
+    head: &mut request::Parts,
+) -> Result<Option<Instant>, Problem> {
     if head.version != Version::HTTP_2 {
         let detail = "gRPC needs HTTP/2; with curl, pass --http2-prior-knowledge";
         return Err(Problem::new(StatusCode::HTTP_VERSION_NOT_SUPPORTED, detail));
@@ -45,7 +47,10 @@ pub(super) fn take_deadline(head: &mut request::Parts) -> Result<Option<Instant>
 }
 
 /// [HTP-28] Adds the time that is left until `deadline`.
-pub(super) fn add_timeout(headers: &mut Headers, deadline: Instant) -> Result<(), Problem> {
+pub(in crate::door) fn add_timeout(
+    headers: &mut Headers,
+    deadline: Instant,
+) -> Result<(), Problem> {
     let left = deadline.checked_duration_since(Instant::now()).ok_or_else(|| {
         Problem::new(StatusCode::GATEWAY_TIMEOUT, "the deadline passed before the call was sent")
     })?;
@@ -54,7 +59,7 @@ pub(super) fn add_timeout(headers: &mut Headers, deadline: Instant) -> Result<()
 
 /// Reads the body of a call. With `may_stream`, it stops waiting for a client that keeps its request
 /// open.
-pub(super) async fn read_request(
+pub(in crate::door) async fn read_request(
     reader: &mut BodyReader,
     max: u64,
     memory: &Arc<Memory>,
@@ -87,7 +92,7 @@ pub(super) async fn read_request(
 
 /// A request whose body is being read. A client that gives up first sees only its own deadline, so
 /// the reason goes to the log.
-pub(super) struct OpenRequest<'a> {
+pub(in crate::door) struct OpenRequest<'a> {
     errors: &'a ErrorLog,
     path: &'a str,
     /// The reason that the route takes no duplex call, if it takes none.
@@ -96,7 +101,11 @@ pub(super) struct OpenRequest<'a> {
 }
 
 impl<'a> OpenRequest<'a> {
-    pub(super) fn new(errors: &'a ErrorLog, path: &'a str, cause: Option<&'static str>) -> Self {
+    pub(in crate::door) fn new(
+        errors: &'a ErrorLog,
+        path: &'a str,
+        cause: Option<&'static str>,
+    ) -> Self {
         Self { errors, path, cause, since: Instant::now() }
     }
 
@@ -117,7 +126,7 @@ impl Drop for OpenRequest<'_> {
 }
 
 /// Adds the trailers of `answer` to its response, and restores the HTTP status that gRPC uses.
-pub(super) fn complete(mut response: Response, answer: ResponseView<'_>) -> Response {
+pub(in crate::door) fn complete(mut response: Response, answer: ResponseView<'_>) -> Response {
     let mut layers = answer.message.links.iter().rev().filter_map(Link::layer);
     let mut trailers = trailers(layers.find(|it| matches!(it.step, Step::SERVE | Step::SEGMENT)));
     for (name, value) in answer.secrets() {
@@ -142,7 +151,7 @@ pub(super) fn complete(mut response: Response, answer: ResponseView<'_>) -> Resp
 }
 
 /// [HTP-26] Returns the trailers in a layer.
-pub(super) fn trailers(layer: Option<&Layer>) -> HeaderMap {
+pub(in crate::door) fn trailers(layer: Option<&Layer>) -> HeaderMap {
     let mut trailers = HeaderMap::new();
     for (name, value) in layer.into_iter().flat_map(grpc::trailers) {
         if let (Ok(name), Ok(value)) =
@@ -155,12 +164,12 @@ pub(super) fn trailers(layer: Option<&Layer>) -> HeaderMap {
 }
 
 /// Returns the trailers for a stream that ended early.
-pub(super) fn cut(cause: &str, is_write: bool) -> HeaderMap {
+pub(in crate::door) fn cut(cause: &str, is_write: bool) -> HeaderMap {
     grpc_status(Code::of_rejection(Status::UNAVAILABLE, is_write), cause)
 }
 
 /// [HTP-30] Converts an error of the door or the node to a gRPC status.
-pub(super) fn convert_error(mut response: Response) -> Response {
+pub(in crate::door) fn convert_error(mut response: Response) -> Response {
     let Some(Cause { detail, code, .. }) = response.extensions_mut().remove() else {
         return response;
     };

@@ -11,7 +11,7 @@ use percent_encoding::{CONTROLS, utf8_percent_encode};
 use crate::door::problem::Problem;
 
 /// Gives a request the headers that it would have in HTTP/1.1 with a relative target.
-pub(super) fn normalize(request: &mut Request) {
+pub(in crate::door) fn normalize(request: &mut Request) {
     let is_http2 = request.version() == Version::HTTP_2;
     let host = request.uri().authority().and_then(|it| HeaderValue::from_str(it.as_str()).ok());
     let headers = request.headers_mut();
@@ -42,7 +42,7 @@ pub fn end_to_end(headers: &HeaderMap) -> impl Iterator<Item = (&str, &[u8])> {
 }
 
 /// Returns the field for a request's query. Bytes outside ASCII are percent-encoded.
-pub(super) fn query_field(uri: &Uri) -> Result<Option<Field>, Problem> {
+pub(in crate::door) fn query_field(uri: &Uri) -> Result<Option<Field>, Problem> {
     let field = |query| {
         Field::new(binding::HTTP_QUERY, utf8_percent_encode(query, CONTROLS).to_string()).map_err(
             |_too_long| {
@@ -56,7 +56,7 @@ pub(super) fn query_field(uri: &Uri) -> Result<Option<Field>, Problem> {
 }
 
 /// Returns all headers of an HTTP service's response.
-pub(super) fn of_service<'a>(
+pub(in crate::door) fn of_service<'a>(
     layer: &'a Layer,
     secrets: impl Iterator<Item = (&'a str, &'a Bytes)>,
 ) -> HeaderMap {
@@ -77,7 +77,7 @@ pub(super) fn of_service<'a>(
 }
 
 /// Replaces each URL in the values of the header `name` for which `map` returns another.
-pub(super) fn rewrite_urls(
+pub(in crate::door) fn rewrite_urls(
     headers: &mut HeaderMap,
     name: &HeaderName,
     map: impl Fn(&str) -> Option<String>,
@@ -106,7 +106,7 @@ pub(super) fn rewrite_urls(
 }
 
 /// Adds the header that names the request headers which the door did not forward.
-pub(super) fn report_dropped(headers: &mut HeaderMap, dropped: &[String]) {
+pub(in crate::door) fn report_dropped(headers: &mut HeaderMap, dropped: &[String]) {
     if !dropped.is_empty()
         && let Ok(names) = HeaderValue::try_from(dropped.join(", "))
     {
@@ -115,7 +115,7 @@ pub(super) fn report_dropped(headers: &mut HeaderMap, dropped: &[String]) {
 }
 
 /// Returns whether a client would not expect this header to reach a service.
-pub(super) fn is_for_this_hop(name: &str) -> bool {
+pub(in crate::door) fn is_for_this_hop(name: &str) -> bool {
     HOP_BY_HOP.contains(&name) || name.starts_with("proxy-")
 }
 
@@ -125,7 +125,7 @@ impl From<HeadersTooLarge> for Problem {
     }
 }
 
-pub(super) const DROPPED: HeaderName = HeaderName::from_static("cmtp-dropped");
+pub(in crate::door) const DROPPED: HeaderName = HeaderName::from_static("cmtp-dropped");
 const HOP_BY_HOP: [&str; 8] = [
     "connection",
     "content-length",

@@ -13,24 +13,26 @@ use cmtp_codec::Message;
 use cmtp_codec::http::{McpCall, McpEndpoint, is_reserved, is_signature, strip_origin};
 use tokio::time::timeout;
 
-use crate::door::api::PROOF;
-use crate::door::api::request::ApiRequest;
-use crate::door::api::response::HttpClient;
-use crate::door::body::read_body;
+use crate::door::backend::https_stream::HttpsStream;
+use crate::door::backend::received::{Chunks, announced_length};
+use crate::door::backend::recording::Recording;
+use crate::door::backend::relay::MESSAGE_ID;
+use crate::door::backend::routes::{Route, VALIDITY_MAX};
 use crate::door::context::Context;
-use crate::door::https_stream::HttpsStream;
-use crate::door::mcp::{self, UnprovedDenial};
+use crate::door::mapping::api::PROOF;
+use crate::door::mapping::api::request::ApiRequest;
+use crate::door::mapping::api::response::HttpClient;
+use crate::door::mapping::grpc;
+use crate::door::mapping::headers;
+use crate::door::mapping::mcp::{self, UnprovedDenial};
+use crate::door::mapping::stream::{ResponseStream, StreamedCall};
 use crate::door::memory::Charge;
 use crate::door::problem::{Problem, http_status};
 use crate::door::proofs::ProofStore;
-use crate::door::received::{Chunks, announced_length};
 use crate::door::recent::Exchange;
-use crate::door::recording::Recording;
-use crate::door::relay::MESSAGE_ID;
-use crate::door::routes::{Route, VALIDITY_MAX};
-use crate::door::stream::{ResponseStream, StreamedCall};
+use crate::door::server::body::read_body;
+use crate::door::server::websocket;
 use crate::door::user::Share;
-use crate::door::{grpc, headers, websocket};
 use crate::https::{
     HttpsError, HttpsNode, HttpsRequest, HttpsResponse, HttpsUrl, ProvedResponse, UnprovedResponse,
 };
@@ -38,7 +40,7 @@ use crate::message::response::ResponseView;
 
 /// Passes HTTP requests to a listener, and builds each response from its proof.
 #[derive(Clone, Debug)]
-pub(super) struct HttpsProxy {
+pub(in crate::door) struct HttpsProxy {
     node: HttpsNode,
     proofs: Arc<ProofStore>,
     /// The settings to assume for the API's route, which only the node knows.
@@ -55,12 +57,12 @@ struct Call {
 }
 
 impl HttpsProxy {
-    pub(super) fn new(node: HttpsNode, proofs: Arc<ProofStore>) -> Self {
+    pub(in crate::door) fn new(node: HttpsNode, proofs: Arc<ProofStore>) -> Self {
         Self { route: Arc::new(Route::at_peer(node.api())), node, proofs }
     }
 
     /// Forwards a request once, and stores the proof before the response leaves.
-    pub(super) async fn forward(
+    pub(in crate::door) async fn forward(
         &self,
         context: &Arc<Context>,
         http: Request,

@@ -8,22 +8,24 @@ use cmtp_codec::Layer;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::inline::{self, InlineRequest, Nonce};
 
-use crate::door::guard::single;
-use crate::door::link_token::LinkToken;
+use crate::door::backend::link_token::LinkToken;
+use crate::door::mapping::grpc;
+use crate::door::mapping::headers;
 use crate::door::problem::Problem;
-use crate::door::{grpc, headers, websocket};
+use crate::door::server::guard::single;
+use crate::door::server::websocket;
 use crate::https::rename_header;
 
 /// An extension of an HTTP request that has asked for its proof.
 #[derive(Clone, Copy, Debug)]
 pub struct InlineProof {
-    pub(super) token: LinkToken,
+    pub(in crate::door) token: LinkToken,
     nonce: Nonce,
 }
 
 /// An extension of an HTTP response whose body is frames, and whose head is still that of the API.
 #[derive(Clone)]
-pub(super) struct Framed {
+pub(in crate::door) struct Framed {
     nonce: Nonce,
     secret_names: Vec<String>,
 }
@@ -71,7 +73,7 @@ impl InlineProof {
     }
 
     /// Returns the mark for its response. `head` is the API's layer, if there is one.
-    pub(super) fn framed(self, head: Option<&Layer>) -> Framed {
+    pub(in crate::door) fn framed(self, head: Option<&Layer>) -> Framed {
         let secret_names =
             head.into_iter().flat_map(Secrets::named_by).map(str::to_owned).collect();
         Framed { nonce: self.nonce, secret_names }
@@ -80,7 +82,7 @@ impl InlineProof {
 
 impl Framed {
     /// [INL-3] [INL-4] Replaces the head of a marked response. Logs and metrics have seen the real one by now.
-    pub(super) fn finish(mut response: Response) -> Response {
+    pub(in crate::door) fn finish(mut response: Response) -> Response {
         let Some(Self { nonce, secret_names }) = response.extensions_mut().remove() else {
             return response;
         };

@@ -6,8 +6,8 @@ use cmtp_codec::http::strip_base;
 use cmtp_codec::mesh::{ForwardedTarget, served_target};
 use cmtp_spec::{FieldIndex, Step};
 
-use crate::door::headers::rewrite_urls;
-use crate::door::target;
+use crate::door::mapping::headers::rewrite_urls;
+use crate::door::mapping::target;
 use crate::message::response::Answer;
 
 /// Changes the URLs in `headers` to paths of the door. A location that no target maps to is

@@ -9,13 +9,13 @@ use cmtp_codec::http::{ApiName, ApiPath, McpCall, McpEndpoint, McpError, McpHead
 use cmtp_spec::remedies;
 
 use crate::door::error_log::Cause;
-use crate::door::headers;
-use crate::door::inline::InlineProof;
+use crate::door::mapping::headers;
+use crate::door::mapping::inline::InlineProof;
 use crate::door::problem::{Problem, SHOULD_RETRY, http_status};
 
 /// The cause of a node's 403 without a proof, as an extension of the response.
 #[derive(Clone)]
-pub(super) struct UnprovedDenial(pub(super) String);
+pub(in crate::door) struct UnprovedDenial(pub(in crate::door) String);
 
 /// The path of an MCP call, as an extension of the response.
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ enum Reworded {
 }
 
 /// Checks a request before its body is read.
-pub(super) fn read_head(
+pub(in crate::door) fn read_head(
     endpoint: &McpEndpoint,
     head: &request::Parts,
     method: &str,
@@ -40,7 +40,7 @@ pub(super) fn read_head(
 }
 
 /// Reads a request's body, and passes its call to `send`, unless it is invalid.
-pub(super) async fn forward<F: Future<Output = Result<Response, Problem>>>(
+pub(in crate::door) async fn forward<F: Future<Output = Result<Response, Problem>>>(
     mcp: McpHead,
     audience: Audience,
     body: Bytes,
@@ -81,13 +81,13 @@ pub(super) async fn forward<F: Future<Output = Result<Response, Problem>>>(
 
 /// The facts about a request that determine the form of its errors.
 #[derive(Clone, Copy)]
-pub(super) struct Audience {
+pub(in crate::door) struct Audience {
     ends_session: bool,
     wants_proof: bool,
 }
 
 impl Audience {
-    pub(super) fn of(head: &request::Parts) -> Self {
+    pub(in crate::door) fn of(head: &request::Parts) -> Self {
         Self {
             ends_session: head.method == Method::DELETE,
             wants_proof: head.extensions.get::<InlineProof>().is_some(),
@@ -96,14 +96,14 @@ impl Audience {
 }
 
 /// [MCP-5] Returns the target that stands for a call.
-pub(super) fn target(call: &McpCall, api: &ApiName) -> Result<Fqmn, Problem> {
+pub(in crate::door) fn target(call: &McpCall, api: &ApiName) -> Result<Fqmn, Problem> {
     let path = ApiPath::parse(call.path())
         .map_err(|error| Problem::new(http_status(error.status(), false), error.to_string()))?;
     Ok(path.target(api, call.is_write()))
 }
 
 /// [MCP-9] Gives an error the form that [`forward`] has chosen. Logs and metrics have seen the real one by now.
-pub(super) fn finish(mut response: Response) -> Response {
+pub(in crate::door) fn finish(mut response: Response) -> Response {
     if !response.status().is_client_error() {
         return response;
     }

@@ -16,10 +16,10 @@ use http_body_util::{BodyExt, Limited, StreamBody};
 use hyper::body::Frame;
 use tokio::time::timeout;
 
-use crate::door::api::ApiProxy;
-use crate::door::grpc;
+use crate::door::mapping::api::ApiProxy;
+use crate::door::mapping::grpc;
+use crate::door::mapping::responder::Responder;
 use crate::door::problem::{Problem, grpc_status};
-use crate::door::responder::Responder;
 use crate::door::user::User;
 
 /// One call of the reflection method.
@@ -34,14 +34,18 @@ struct Reflection {
 }
 
 /// Returns whether a request is a call of gRPC's reflection method.
-pub(super) fn is_reflection(request: &Request) -> bool {
+pub(in crate::door) fn is_reflection(request: &Request) -> bool {
     request.version() == Version::HTTP_2
         && grpc::is_call(request)
         && protocol::is_reflection(request.uri().path())
 }
 
 /// [HTP-31] Responds to each message of a reflection call as it arrives.
-pub(super) fn reflect(api: Arc<ApiProxy>, user: Option<User>, mut request: Request) -> Response {
+pub(in crate::door) fn reflect(
+    api: Arc<ApiProxy>,
+    user: Option<User>,
+    mut request: Request,
+) -> Response {
     let responder = Responder::begin(&mut request);
     let (head, body) = request.into_parts();
     let (body, buffer) = (body.into_data_stream(), BytesMut::new());

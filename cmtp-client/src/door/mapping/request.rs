@@ -7,10 +7,10 @@ use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{FieldIndex, binding, remedies};
 use uuid::{Uuid, Variant, Version};
 
-use crate::door::guard::single;
-use crate::door::headers::{end_to_end, is_for_this_hop, query_field};
+use crate::door::backend::routes::{Route, VALIDITY_MAX};
+use crate::door::mapping::headers::{end_to_end, is_for_this_hop, query_field};
 use crate::door::problem::Problem;
-use crate::door::routes::{Route, VALIDITY_MAX};
+use crate::door::server::guard::single;
 use crate::message::request::Request;
 
 /// A parsed HTTP request.

@@ -6,9 +6,11 @@ use axum::http::{HeaderValue, Method, Uri, Version, header};
 use axum::response::{IntoResponse, Response};
 
 use crate::door::error_log::ErrorLog;
-use crate::door::inline::Framed;
+use crate::door::mapping::grpc;
+use crate::door::mapping::headers;
+use crate::door::mapping::inline::Framed;
+use crate::door::mapping::mcp;
 use crate::door::problem::Problem;
-use crate::door::{grpc, headers, mcp};
 
 /// The facts about a request that determine the form of its errors.
 #[derive(Debug)]

@@ -11,12 +11,13 @@ use cmtp_codec::{Field, Layer};
 use cmtp_spec::FieldIndex;
 use futures::stream;
 
+use crate::door::backend::received::Chunks;
+use crate::door::backend::routes::Route;
+use crate::door::mapping::headers;
+use crate::door::mapping::location;
+use crate::door::mapping::request::{EXCHANGE, HttpRequest, STATE_TAG};
 use crate::door::memory::Memory;
 use crate::door::problem::{Problem, http_status, keeps_status};
-use crate::door::received::Chunks;
-use crate::door::request::{EXCHANGE, HttpRequest, STATE_TAG};
-use crate::door::routes::Route;
-use crate::door::{headers, location};
 use crate::message::response::{Answer, ResponseView};
 
 /// Converts a complete response. The HTTP body is the response's body, or the stored exchange if

@@ -15,12 +15,12 @@ use hyper::body::Frame;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
+use crate::door::backend::received::Chunks;
+use crate::door::backend::recording::Recording;
+use crate::door::backend::relay::Relay;
 use crate::door::context::Context;
-use crate::door::grpc;
-use crate::door::received::Chunks;
+use crate::door::mapping::grpc;
 use crate::door::recent::Exchange;
-use crate::door::recording::Recording;
-use crate::door::relay::Relay;
 
 /// A streamed response whose head is verified.
 pub(super) struct ResponseStream {

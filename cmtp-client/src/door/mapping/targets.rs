@@ -8,22 +8,24 @@ use axum::response::{IntoResponse, Response};
 use cmtp_codec::Fqmn;
 use cmtp_codec::mesh::ForwardedTarget;
 
-use crate::door::body::read_body;
+use crate::door::backend::lapse::CutCause;
+use crate::door::backend::received::Chunks;
+use crate::door::backend::recording::Recording;
+use crate::door::backend::relay::{NodeResponse, Relay};
+use crate::door::backend::remote::RemoteNode;
+use crate::door::backend::routes::Route;
 use crate::door::context::Context;
-use crate::door::lapse::CutCause;
+use crate::door::mapping::headers;
+use crate::door::mapping::request::{HttpRequest, allowed, dropped_headers};
+use crate::door::mapping::response;
+use crate::door::mapping::stream::ResponseStream;
+use crate::door::mapping::target;
 use crate::door::problem::Problem;
-use crate::door::received::Chunks;
 use crate::door::recent::Exchange;
-use crate::door::recording::Recording;
-use crate::door::relay::{NodeResponse, Relay};
-use crate::door::remote::RemoteNode;
-use crate::door::request::{HttpRequest, allowed, dropped_headers};
-use crate::door::routes::Route;
-use crate::door::stream::ResponseStream;
-use crate::door::{headers, response, target};
+use crate::door::server::body::read_body;
 
 /// Forwards a request to the target that its path names.
-pub(super) async fn call_target(
+pub(in crate::door) async fn call_target(
     context: &Arc<Context>,
     http: Request,
 ) -> Result<Response, Problem> {

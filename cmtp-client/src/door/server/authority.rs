@@ -12,8 +12,8 @@ use loona_hpack::encoder::encode_integer;
 use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
 use tokio_util::io::StreamReader;
 
-use crate::door::http2::{HEAD_MAX, PREFACE};
-use crate::door::pacing::{FRAME_HEADER_SIZE, HEADERS};
+use crate::door::server::http2::{HEAD_MAX, PREFACE};
+use crate::door::server::pacing::{FRAME_HEADER_SIZE, HEADERS};
 
 /// Returns the bytes of an HTTP/2 client, with `localhost` for each authority that is a path.
 pub(super) fn without_socket_path(client: impl AsyncRead + Unpin) -> impl AsyncRead {

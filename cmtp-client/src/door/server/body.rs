@@ -17,7 +17,7 @@ use crate::door::memory::{Charge, Memory};
 use crate::door::problem::Problem;
 
 /// A request body that is read into memory, because an origin is signed as a whole.
-pub(super) struct BodyReader {
+pub(in crate::door) struct BodyReader {
     parts: BodyDataStream,
     length: Option<u64>,
     read: BytesMut,
@@ -27,14 +27,14 @@ pub(super) struct BodyReader {
 }
 
 /// The reason that a body is not in memory.
-pub(super) enum Unread {
+pub(in crate::door) enum Unread {
     /// It is too large or too slow, but a duplex call could pass it.
     Open(Problem),
     Broken(Problem),
 }
 
 /// Reads a body of at most `max` bytes.
-pub(super) async fn read_body(
+pub(in crate::door) async fn read_body(
     body: Body,
     max: u64,
     memory: &Arc<Memory>,
@@ -47,7 +47,7 @@ pub(super) async fn read_body(
 }
 
 impl BodyReader {
-    pub(super) fn new(body: Body) -> Self {
+    pub(in crate::door) fn new(body: Body) -> Self {
         let length = body.size_hint().exact();
         let (read, pending) = Default::default();
         Self { parts: body.into_data_stream(), length, read, pending, charge: None }
@@ -55,7 +55,7 @@ impl BodyReader {
 
     /// Reads up to `max` bytes. `patience` gets the bytes so far, and returns the time at which to stop
     /// waiting for more.
-    pub(super) async fn read(
+    pub(in crate::door) async fn read(
         &mut self,
         max: u64,
         memory: &Arc<Memory>,
@@ -94,18 +94,18 @@ impl BodyReader {
     }
 
     /// Returns a body that has been read to its end.
-    pub(super) fn into_whole(self) -> (Bytes, Option<Charge>) {
+    pub(in crate::door) fn into_whole(self) -> (Bytes, Option<Charge>) {
         (self.read.freeze(), self.charge)
     }
 
     /// Returns the length that the client has announced.
-    pub(super) const fn length(&self) -> Option<u64> {
+    pub(in crate::door) const fn length(&self) -> Option<u64> {
         self.length
     }
 
     /// Returns all parts of the body, from its start. The memory of those that were read is released
     /// once they have passed.
-    pub(super) fn into_parts(self) -> BoxStream<'static, Result<Bytes, Problem>> {
+    pub(in crate::door) fn into_parts(self) -> BoxStream<'static, Result<Bytes, Problem>> {
         let read = match self.charge {
             Some(charge) => charge.attach(self.read.freeze()),
             None => Bytes::new(),

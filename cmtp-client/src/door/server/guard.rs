@@ -7,8 +7,8 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use cmtp_codec::http::is_loopback_host;
 
-use crate::door::origin::is_same_origin;
 use crate::door::problem::Problem;
+use crate::door::server::origin::is_same_origin;
 
 /// Axum middleware that rejects requests for other hosts and from other sites' pages.
 ///
@@ -33,22 +33,26 @@ pub async fn guard(request: Request, next: Next) -> Response {
 
 /// The exceptions that a listener needs from the checks.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Policy {
+pub(in crate::door) struct Policy {
     /// Whether `Host` may be any name without dots.
-    pub(super) accepts_any_label: bool,
+    pub(in crate::door) accepts_any_label: bool,
     /// Whether `/` is a static page, or an error, so that any site may link to it.
-    pub(super) has_page: bool,
+    pub(in crate::door) has_page: bool,
 }
 
 /// Adds the headers that prevent caching, content sniffing and scripts, unless they are set.
-pub(super) fn add_default_headers(headers: &mut HeaderMap) {
+pub(in crate::door) fn add_default_headers(headers: &mut HeaderMap) {
     for (name, value) in DEFAULT_HEADERS {
         headers.entry(name).or_insert(HeaderValue::from_static(value));
     }
 }
 
 /// Rejects a request for another host or from another site's page.
-pub(super) fn check(uri: &Uri, headers: &HeaderMap, policy: Policy) -> Result<(), Problem> {
+pub(in crate::door) fn check(
+    uri: &Uri,
+    headers: &HeaderMap,
+    policy: Policy,
+) -> Result<(), Problem> {
     let host = single(headers, &header::HOST)?;
     let host =
         host.ok_or_else(|| Problem::bad_request("the request has no Host header; add one"))?;
@@ -79,7 +83,7 @@ pub(super) fn check(uri: &Uri, headers: &HeaderMap, policy: Policy) -> Result<()
 }
 
 /// Returns the value of a header that may appear at most once.
-pub(super) fn single<'a>(
+pub(in crate::door) fn single<'a>(
     headers: &'a HeaderMap,
     name: &HeaderName,
 ) -> Result<Option<&'a str>, Problem> {

@@ -6,12 +6,12 @@ use axum::http::{HeaderMap, HeaderName, Method, StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
 use cmtp_codec::http::check_repeats;
 
-use crate::door::guard::single;
 use crate::door::problem::Problem;
+use crate::door::server::guard::single;
 
 /// RFC 9112 section 3.2: rejects a request without exactly one valid `Host`, which only HTTP/1.0 may
 /// omit.
-pub(super) fn check_host(request: &Request) -> Result<(), Problem> {
+pub(in crate::door) fn check_host(request: &Request) -> Result<(), Problem> {
     match single(request.headers(), &header::HOST)? {
         None if request.version() == Version::HTTP_10 => Ok(()),
         None => Err(Problem::bad_request("the request has no Host header; add one")),
@@ -41,7 +41,7 @@ pub fn check_headers(headers: &HeaderMap) -> Result<(), Problem> {
 
 /// RFC 9112 section 6.1: rejects a coding that the server does not remove, because its header does
 /// not pass.
-pub(super) fn check_transfer_coding(headers: &HeaderMap) -> Result<(), Problem> {
+pub(in crate::door) fn check_transfer_coding(headers: &HeaderMap) -> Result<(), Problem> {
     let mut codings = headers.get_all(header::TRANSFER_ENCODING).iter();
     if codings.all(|it| it.as_bytes().eq_ignore_ascii_case(b"chunked")) {
         return Ok(());
@@ -53,7 +53,7 @@ pub(super) fn check_transfer_coding(headers: &HeaderMap) -> Result<(), Problem> 
 
 /// Returns the response to an `OPTIONS` request that is meant for the door, or else counts this hop
 /// in `Max-Forwards` (RFC 9110 sections 7.6.2 and 9.3.7).
-pub(super) fn answer_options(request: &mut Request) -> Option<Response> {
+pub(in crate::door) fn answer_options(request: &mut Request) -> Option<Response> {
     if request.method() != Method::OPTIONS {
         return None;
     }
@@ -74,4 +74,4 @@ const SHORT_LISTS: [HeaderName; 4] = [
     header::UPGRADE,
 ];
 /// Bytes, which are enough for about 50 names.
-pub(super) const SHORT_LIST_MAX: usize = 1024;
+pub(in crate::door) const SHORT_LIST_MAX: usize = 1024;

@@ -20,10 +20,10 @@ use tokio::io::{AsyncRead, AsyncWrite, join, split};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::door::http2::discard::Discards;
-use crate::door::http2::frames::OpenBodies;
-use crate::door::http2::liveness::Liveness;
-use crate::door::pacing::{Paced, Turns};
+use crate::door::server::http2::discard::Discards;
+use crate::door::server::http2::frames::OpenBodies;
+use crate::door::server::http2::liveness::Liveness;
+use crate::door::server::pacing::{Paced, Turns};
 
 /// Serves requests until the client closes, is idle or is dead, or until `stop` is cancelled and
 /// the requests in flight have finished. Returns whether a dead client had requests in flight.

@@ -23,8 +23,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 pub use self::spelling::spell_handshake;
-use crate::door::hop::SHORT_LIST_MAX;
 use crate::door::problem::Problem;
+use crate::door::server::hop::SHORT_LIST_MAX;
 
 /// The extension of a request whose body is the client's side of a WebSocket.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +32,7 @@ pub struct WebSocket;
 
 /// The WebSocket of one connection.
 #[derive(Default)]
-pub(super) struct Tunnel {
+pub(in crate::door) struct Tunnel {
     /// An empty part is the end. A channel that closes without one has broken.
     input: Mutex<Option<mpsc::Sender<Bytes>>>,
     output: Mutex<Option<Body>>,
@@ -40,7 +40,7 @@ pub(super) struct Tunnel {
 
 /// Returns whether a request asks for a WebSocket. Other upgrades, such as `h2c`, are optional and
 /// ignored.
-pub(super) fn is_requested(headers: &HeaderMap) -> bool {
+pub(in crate::door) fn is_requested(headers: &HeaderMap) -> bool {
     let offers = headers.get_all(header::UPGRADE).iter().filter_map(|it| it.to_str().ok());
     // This runs before the check that rejects a longer list.
     offers
@@ -50,19 +50,19 @@ pub(super) fn is_requested(headers: &HeaderMap) -> bool {
 }
 
 /// Returns the error for a WebSocket that would otherwise reach the service as a plain request.
-pub(super) fn unsupported() -> Problem {
+pub(in crate::door) fn unsupported() -> Problem {
     Problem::new(StatusCode::NOT_IMPLEMENTED, "WebSockets cannot pass here")
 }
 
 /// Adds the headers of a 101, which belong to the connection.
-pub(super) fn accept(headers: &mut HeaderMap) {
+pub(in crate::door) fn accept(headers: &mut HeaderMap) {
     headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
 }
 
 impl Tunnel {
     /// Returns whether a request is a handshake.
-    pub(super) fn is_handshake(request: &Request<Incoming>) -> bool {
+    pub(in crate::door) fn is_handshake(request: &Request<Incoming>) -> bool {
         is_requested(request.headers())
             && request.method() == Method::GET
             && request.version() == Version::HTTP_11
@@ -70,7 +70,7 @@ impl Tunnel {
     }
 
     /// Gives a handshake the bytes that follow its 101 as its body.
-    pub(super) fn offer(&self, mut request: Request<Incoming>) -> Request<Body> {
+    pub(in crate::door) fn offer(&self, mut request: Request<Incoming>) -> Request<Body> {
         let (sender, receiver) = mpsc::channel::<Bytes>(1);
         *self.input.lock() = Some(sender);
         let parts = stream::try_unfold(receiver, |mut receiver| async {
@@ -82,7 +82,7 @@ impl Tunnel {
     }
 
     /// Takes the body of a 101, which [`Self::run`] sends.
-    pub(super) fn take_output(&self, response: &mut Response) {
+    pub(in crate::door) fn take_output(&self, response: &mut Response) {
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             spell_handshake(response.extensions_mut());
             *self.output.lock() = Some(std::mem::take(response.body_mut()));
@@ -91,7 +91,7 @@ impl Tunnel {
 
     /// Passes both directions until the response ends, if there was a 101. `early` was read after the
     /// handshake.
-    pub(super) async fn run(self, stream: impl AsyncRead + AsyncWrite, early: Bytes) {
+    pub(in crate::door) async fn run(self, stream: impl AsyncRead + AsyncWrite, early: Bytes) {
         let (Some(input), Some(output)) = (self.input.into_inner(), self.output.into_inner())
         else {
             return;

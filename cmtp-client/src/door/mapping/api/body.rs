@@ -8,15 +8,15 @@ use bytes::Bytes;
 use cmtp_codec::http::grpc::is_standard_read;
 use cmtp_spec::binding;
 
-use crate::door::body::{BodyReader, Unread};
+use crate::door::backend::input::Input;
+use crate::door::backend::routes::{InputKind, Route};
 use crate::door::error_log::ErrorLog;
-use crate::door::grpc::{self, OpenRequest};
-use crate::door::inline::InlineProof;
-use crate::door::input::Input;
+use crate::door::mapping::grpc::{self, OpenRequest};
+use crate::door::mapping::inline::InlineProof;
 use crate::door::memory::{Charge, Memory};
 use crate::door::problem::Problem;
-use crate::door::routes::{InputKind, Route};
-use crate::door::websocket::{self, WebSocket};
+use crate::door::server::body::{BodyReader, Unread};
+use crate::door::server::websocket::{self, WebSocket};
 
 /// The body of a request, as it goes to the node.
 #[derive(Default)]

@@ -7,10 +7,11 @@ use cmtp_codec::Layer;
 use cmtp_codec::http::{is_service_error, strip_base};
 use cmtp_spec::binding;
 
+use crate::door::mapping::grpc;
+use crate::door::mapping::headers;
+use crate::door::mapping::response::complete_body;
 use crate::door::problem::{Problem, http_status};
-use crate::door::response::complete_body;
 use crate::door::user::Share;
-use crate::door::{grpc, headers};
 use crate::message::response::ResponseView;
 
 /// The facts about a client's request that shape its response.

@@ -8,7 +8,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::door::http2::frames::Frames;
+use crate::door::server::http2::frames::Frames;
 
 /// The body of a request. A reset is an error, so that a part of an upload never looks complete.
 pub(super) struct RequestBody {

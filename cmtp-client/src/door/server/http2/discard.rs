@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::door::http2::body::RequestBody;
+use crate::door::server::http2::body::RequestBody;
 
 /// A request body whose short rest is read and discarded when it is dropped.
 ///

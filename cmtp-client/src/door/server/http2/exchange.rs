@@ -19,9 +19,9 @@ use jiff::fmt::rfc2822::DateTimePrinter;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::door::http2::body::RequestBody;
-use crate::door::http2::discard::{DiscardOnDrop, Discards};
-use crate::door::http2::frames::Frames;
+use crate::door::server::http2::body::RequestBody;
+use crate::door::server::http2::discard::{DiscardOnDrop, Discards};
+use crate::door::server::http2::frames::Frames;
 
 /// Passes a request to the router and sends the response. A reset drops the handler.
 pub(super) fn respond(

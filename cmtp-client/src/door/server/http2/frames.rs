@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use h2::RecvStream;
 use parking_lot::Mutex;
 
-use crate::door::pacing::SHORT_FRAME;
+use crate::door::server::pacing::SHORT_FRAME;
 
 /// The source of one body's bytes.
 pub(super) struct Frames(Arc<Mutex<Unread>>);
