@@ -36,7 +36,7 @@ named_suite fleet-speed "the cost of an archive, CPU per call in fleets of 1 and
 fleet_speed() {
     tests/install python fleet
     cargo build --release --workspace --locked --bins
-    CMTP_BIN="$CARGO_TARGET_DIR/release" tests/fleet/run speed.py 9>&-
+    CMTP_BIN="$CARGO_TARGET_DIR/release" tests/interop/fleet/run speed.py 9>&-
 }
 
 named_suite claims-speed "the time to make and verify a claim, and the cost of a value and an amount to a route"

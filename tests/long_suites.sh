@@ -48,14 +48,14 @@ long_suite https-proxies "HTTP clients get proofs with Squid as the only way out
 https_proxies() {
     tests/install parity javascript https-proxies released
     cargo build --profile test --workspace --locked --lib --bins --test all
-    CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" tests/proxies/run 9>&-
+    CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" tests/interop/proxies/run 9>&-
 }
 
 long_suite mcp "MCP's Python and TypeScript SDKs, their OAuth login and its conformance suite, through the listener and a caller's door"
 mcp() {
     tests/install parity mcp released
     cargo build --profile test --workspace --locked --bins --test all
-    CMTP_MCP="$CARGO_TARGET_DIR/mcp" CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" tests/mcp/run 9>&-
+    CMTP_MCP="$CARGO_TARGET_DIR/mcp" CMTP_RELEASED="$CARGO_TARGET_DIR/released/debug" tests/interop/mcp/run 9>&-
 }
 
 long_suite apps "git, S3, Temporal, providers' SDKs and web applications in Chromium, called directly and through the gateways"
@@ -108,35 +108,35 @@ traces() {
     tests/install traces
     cargo build --profile test --workspace --locked --bins --test all
     CMTP_SYSLOG_NG="$CARGO_TARGET_DIR/syslog-ng-core" unshare --net sh -c 'ip link set lo up && exec "$@"' sh \
-        "$CMTP_APPS/traces-python/bin/python" -B tests/traces/test_traces.py 9>&-
+        "$CMTP_APPS/traces-python/bin/python" -B tests/interop/traces/test_traces.py 9>&-
 }
 
 long_suite withholding "Django and FastAPI leave no password or card in a journal, archive, log or span; the last release audits that; as root"
 withholding() {
     tests/install python parity fleet released-https
     cargo build --profile test --workspace --locked --bins --test all
-    CMTP_RELEASED="$CARGO_TARGET_DIR/released-https/debug" tests/fleet/all test_withholding 9>&-
+    CMTP_RELEASED="$CARGO_TARGET_DIR/released-https/debug" tests/interop/fleet/all test_withholding 9>&-
 }
 
 long_suite kubernetes "the Helm chart with Kubernetes' API server and controllers; its pods run in namespaces, as root"
 kubernetes() {
     tests/install system kubernetes s3
     cargo build --profile test --workspace --locked --bins --test all
-    tests/kubernetes/run 9>&-
+    tests/interop/kubernetes/run 9>&-
 }
 
 long_suite fleet "archives and fleets, with SeaweedFS and HAProxy, under kills, lost volumes and outages; as root"
 fleet() {
     tests/install python fleet released
     cargo build --profile test --workspace --locked --bins --test all
-    tests/fleet/all 9>&-
+    tests/interop/fleet/all 9>&-
 }
 
 long_suite minio "archives and restores on MinIO, over TLS with a private authority; as root"
 minio() {
     tests/install python minio
     cargo build --profile test --workspace --locked --bins --test all
-    CMTP_MINIO="$CARGO_TARGET_DIR/minio/bin/minio" tests/fleet/all test_archive test_restore test_strays test_tls 9>&-
+    CMTP_MINIO="$CARGO_TARGET_DIR/minio/bin/minio" tests/interop/fleet/all test_archive test_restore test_strays test_tls 9>&-
 }
 
 long_suite mirror "cmtp-mirror with a real node and Hypercore peers, under kills, forked logs and a restore"

@@ -25,7 +25,7 @@ def check(stage: Stage, listener: Listener, title: str, options: str) -> bool:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, epilog="Needs openssl.")
     parser.add_argument("binaries", type=Path, help="directory with cmtp and cmtpd")
-    parser.add_argument("program", type=Path, help="the program of tests/grpc-go")
+    parser.add_argument("program", type=Path, help="the program of tests/interop/grpc-go")
     parser.add_argument("--rounds", type=int, default=30, help="connections with one call; other checks get a sixth")
     options = parser.parse_args()
     service = (options.program.resolve(), "serve")

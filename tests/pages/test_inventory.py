@@ -12,7 +12,7 @@ from untested import UNTESTED
 
 DOCS = ROOT / "docs"
 PAGES = ["../README.md", *(str(it.relative_to(DOCS)) for it in DOCS.rglob("*.md") if it.parent.name != "reference")]
-TESTS = ["pages/test_*.py", "fleet/test_pages.py", "kubernetes/test_pages.py", "packaging/install", "packaging/try.sh"]
+TESTS = ["pages/test_*.py", "interop/*/test_pages.py", "packaging/install", "packaging/try.sh"]
 # A call of a `Shell`, or of blocks.py.
 CALLS = [r'\.(?:run|repeat|save)\("(\S+\.md)", "(.+?)"', r"blocks\.py (\S+\.md) '(.+?)'"]
 # Tests that read a page themselves: the page, a text of each block, and the test's file in tests/tests.

@@ -71,5 +71,5 @@ class Irma(Page):
             shell.type("""export GOFLAGS="'-gcflags=all=-N -l -dwarf=false' -ldflags=-s" CGO_ENABLED=0""")
         else:
             # Linking takes long, so the default tests use the program that tests/install has built.
-            shell.substitutions["go run -C tests/irma ./attestation"] = f"{installed}/attestation"
+            shell.substitutions["go run -C tests/interop/irma ./attestation"] = f"{installed}/attestation"
         self.assertIn('university = "Radboud"', shell.run("guides/irma.md", "./attestation"))

@@ -41,7 +41,7 @@ class Micro(unittest.TestCase):
         self.follow_guide(lambda: self.shell.run("guides/nats-services.md", "node shop.mjs", serves={"node": "is ready"}))
 
     def test_micro_go(self):
-        self.shell.type(f"cp {ROOT}/tests/nats-micro/go.* . && export GOMODCACHE={os.environ['CMTP_APPS']}/nats-micro")
+        self.shell.type(f"cp {ROOT}/tests/interop/nats-micro/go.* . && export GOMODCACHE={os.environ['CMTP_APPS']}/nats-micro")
         self.shell.save("guides/nats-services.md", "package main", "shop.go")
         self.follow_guide(lambda: self.shell.run("guides/nats-services.md", "go run", serves={"go run": "is ready"}))
 

@@ -4,6 +4,6 @@ use cmtp_tests::{OutputExt, python, root};
 
 #[test]
 fn an_archive_is_audited_erased_and_restored() {
-    let test = root().join("tests/fleet/test_archive.py");
+    let test = root().join("tests/interop/fleet/test_archive.py");
     python().arg("-B").arg(test).arg("Basics").output().unwrap().succeeded();
 }

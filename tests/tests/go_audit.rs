@@ -1,4 +1,4 @@
-//! Verifies a growing log with the code that verifies Go's checksum database (`tests/go-audit`).
+//! Verifies a growing log with the code that verifies Go's checksum database (`tests/interop/go-audit`).
 
 use std::collections::HashMap;
 use std::process::{Command, Output};

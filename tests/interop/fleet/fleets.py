@@ -1,4 +1,4 @@
-"""A fleet of nodes, as processes. It needs the host names of tests/fleet/run."""
+"""A fleet of nodes, as processes. It needs the host names of tests/interop/fleet/run."""
 
 import json
 import os

@@ -15,7 +15,7 @@ from pathlib import Path
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from parts import Parts
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "peer"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "peer"))
 import journal
 
 SUMMARY_MAGIC = b"cmtp summary 2\n"

@@ -12,7 +12,7 @@ from scene import Orders
 from storage import until
 from test_archive import Single
 
-sys.path.append(str(Path(__file__).parents[2] / "cmtp-spec/vectors"))
+sys.path.append(str(Path(__file__).parents[3] / "cmtp-spec/vectors"))
 import ed25519
 
 

@@ -19,7 +19,7 @@ from fleets import Fleet, short_silence
 from scene import Node, Orders, send
 from storage import until
 
-sys.path.append(str(Path(__file__).parents[2] / "cmtp-spec/vectors"))
+sys.path.append(str(Path(__file__).parents[3] / "cmtp-spec/vectors"))
 import reader
 
 

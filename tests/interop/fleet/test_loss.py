@@ -10,7 +10,7 @@ from pathlib import Path
 from fleets import Fleet, short_silence
 from storage import until
 
-sys.path.append(str(Path(__file__).parents[2] / "cmtp-spec/vectors"))
+sys.path.append(str(Path(__file__).parents[3] / "cmtp-spec/vectors"))
 import ed25519
 
 

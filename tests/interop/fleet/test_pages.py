@@ -5,7 +5,7 @@ from pathlib import Path
 
 from scene import Scene
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "pages"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "pages"))
 
 from blocks import first
 from shell import LISTENS, Shell, until

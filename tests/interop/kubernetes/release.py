@@ -18,7 +18,7 @@ def yaml_blocks(page):
     return re.findall(r"```yaml\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
 
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 CHART = ROOT / "cmtp-server/helm"
 ALERTS = ROOT / "cmtp-server/monitoring/alerts.yaml"
 VALUES, CLUSTER, INGRESS, PLATFORM, PRIVATE_AUTHORITY, AUTOSCALING = yaml_blocks("docs/guides/kubernetes.md")

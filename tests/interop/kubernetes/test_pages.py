@@ -1,4 +1,4 @@
-"""The manual's shell blocks with Helm and kubectl. tests/kubernetes/run starts this."""
+"""The manual's shell blocks with Helm and kubectl. tests/interop/kubernetes/run starts this."""
 
 import os
 import re

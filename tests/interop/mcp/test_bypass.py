@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 import pytest
 from world import HERE, PREVIOUS, RELEASED
 
-GROUPS = json.loads((HERE / "../../cmtp-spec/vectors/mcp.json").read_text())["testGroups"]
+GROUPS = json.loads((HERE / "../../../cmtp-spec/vectors/mcp.json").read_text())["testGroups"]
 POSTS = [case for group in GROUPS if group.get("endpoint") == "/mcp" for case in group["tests"] if case["method"] == "POST"]
 JSON = ("content-type", "application/json")
 

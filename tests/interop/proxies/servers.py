@@ -1,4 +1,4 @@
-"""Squid, and the operator's nodes and proxies, in the networks of tests/proxies/run."""
+"""Squid, and the operator's nodes and proxies, in the networks of tests/interop/proxies/run."""
 
 import os
 import shutil

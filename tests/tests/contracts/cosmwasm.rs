@@ -57,7 +57,8 @@ async fn the_greeter_runs_on_cosmwasm_std_3() {
 fn the_rust_template_builds_and_a_rejected_instruction_is_named_by_its_line() {
     let workshop = Workshop::new();
     has(&workshop.run("new rust --lang rust"), "0: created");
-    fs::copy(root().join("tests/published/Cargo.lock"), workshop.file("rust/Cargo.lock")).unwrap();
+    fs::copy(root().join("tests/interop/published/Cargo.lock"), workshop.file("rust/Cargo.lock"))
+        .unwrap();
     has(&workshop.run("test rust"), "0: 6 passed, 0 failed");
     let simd = "+ 1; std::hint::black_box(std::arch::wasm32::u64x2_splat(count))";
     let line = workshop.edit("rust/src/lib.rs", "+ 1", simd);
