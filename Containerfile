@@ -6,7 +6,7 @@
 # Options after the image's name override those of ENTRYPOINT. To let other containers reach /metrics, add --http 0.0.0.0:9433.
 FROM docker.io/library/rust:1.95-bookworm AS build
 COPY . /cmtp
-RUN /cmtp/tests/package debian
+RUN /cmtp/cmtp-server/packaging/build debian
 
 FROM docker.io/library/debian:bookworm-slim
 # Fixed ids, for Kubernetes' runAsNonRoot. They are the ones that adduser picks here, so existing volumes keep their owner.

@@ -189,11 +189,11 @@ packages() {
     # pip builds a clone with other features, so it gets a build directory of its own.
     local for_pip=(CARGO_TARGET_DIR="$CARGO_TARGET_DIR/pip")
     if [ "${CMTP_PROFILE:-}" = dev ]; then
-        tests/package --binaries "$CMTP_BIN" wheel npm
+        cmtp-server/packaging/build --binaries "$CMTP_BIN" wheel npm
         install --strip "$CMTP_BIN/libcmtp_python.so" "$CMTP_INSTALLED"
-        for_pip+=(CARGO="$PWD/tests/packaging/prebuilt" LIBRARY="$CMTP_INSTALLED/libcmtp_python.so")
+        for_pip+=(CARGO="$PWD/cmtp-server/packaging/prebuilt" LIBRARY="$CMTP_INSTALLED/libcmtp_python.so")
     else
-        tests/package wheel npm
+        cmtp-server/packaging/build wheel npm
     fi
     env "${for_pip[@]}" tests/packaging/install "$CARGO_TARGET_DIR/package" "$CMTP_INSTALLED"
     RUST_LOG=error cargo test --workspace --test all --locked -- sdk::installed --ignored 9>&-

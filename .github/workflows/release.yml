@@ -33,7 +33,7 @@ jobs:
       - name: Install Rust
         run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - name: Build
-        run: tests/package --release
+        run: cmtp-server/packaging/build --release
       - name: Test in Debian 11
         if: runner.os == 'Linux'
         # This packages the same programs again, so that the uploaded files are the tested ones.
@@ -41,7 +41,7 @@ jobs:
           sudo apt-get update
           sudo apt-get install --yes debootstrap debian-archive-keyring systemd-container
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" \
-            tests/package --release --try --binaries "$PWD/target/$(uname -m)-unknown-linux-gnu/dist"
+            cmtp-server/packaging/build --release --try --binaries "$PWD/target/$(uname -m)-unknown-linux-gnu/dist"
       - uses: actions/upload-artifact@v5
         with:
           name: ${{ matrix.runner }}

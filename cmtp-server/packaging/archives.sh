@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2154 # tests/package sets the variables.
+# shellcheck shell=bash disable=SC2154 # cmtp-server/packaging/build sets the variables.
 # The tar archives, verify.html, and the files that all packages share. This also runs with macOS's Bash 3.2 and BSD tools.
 
 # An archive has the layout of /usr/local.

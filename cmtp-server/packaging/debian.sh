@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2154 # tests/package sets the variables.
+# shellcheck shell=bash disable=SC2154 # cmtp-server/packaging/build sets the variables.
 # The Debian packages.
 
 # There are two packages, because a caller needs no system user, units or configuration.

@@ -1,11 +1,11 @@
-# shellcheck shell=bash disable=SC2154 # tests/package sets the variables.
+# shellcheck shell=bash disable=SC2154 # cmtp-server/packaging/build sets the variables.
 # The wheel and the npm package.
 
 make_wheel() {
     local tag=()
     [ -z "$release" ] || tag=(--compatibility "manylinux_${glibc/./_}")
     install --strip "$binaries/libcmtp_python.so" "$work"
-    CARGO=$PWD/tests/packaging/prebuilt LIBRARY=$work/libcmtp_python.so CARGO_TARGET_DIR=$work/maturin \
+    CARGO=$PWD/cmtp-server/packaging/prebuilt LIBRARY=$work/libcmtp_python.so CARGO_TARGET_DIR=$work/maturin \
         "$tools/maturin" build --quiet --locked --manifest-path cmtp-client/sdk/python/Cargo.toml --out "$work/wheel" "${tag[@]}"
     "$tools/wheel" unpack --dest "$work/unpacked" "$work"/wheel/*.whl >/dev/null
     library_licence | add "$(echo "$work"/unpacked/*/*.dist-info)/licenses/LICENSE"

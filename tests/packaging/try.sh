@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2154 # tests/package sets the variables.
+# shellcheck shell=bash disable=SC2154 # cmtp-server/packaging/build sets the variables.
 # Installs the files in a minimal Debian, in a container without network.
 
 try_files() {

@@ -10,7 +10,7 @@ UNTESTED = [
     ("start/install.md", "cargo install", "It is a release build of the last commit, from scratch."),
     ("guides/certificates.md", "--acme", "It needs Let's Encrypt."),
     ("guides/console.md", "--acme", "It needs Let's Encrypt."),
-    ("guides/deployment.md", "tests/package", "tests/package --try builds the packages, and then runs the block."),
+    ("guides/deployment.md", "cmtp-server/packaging/build", "cmtp-server/packaging/build --try builds the packages, and then runs the block."),
     ("guides/deployment.md", "systemctl stop", SOCKET),
     ("guides/deployment.md", "cmtpd.socket", SOCKET),
     ("guides/deployment.md", "systemctl start", SOCKET),
@@ -19,7 +19,7 @@ UNTESTED = [
     ("guides/irma.md", "scheme download", "It needs the scheme's server on the internet."),
     ("guides/nats-services.md", "npm install", "It needs the internet. tests/install fetches a pinned version."),
     ("guides/nats-services.md", "go mod tidy", "It needs the internet. tests/install fetches a pinned version."),
-    ("guides/nodejs.md", "tests/package", "The suite packages builds the package, and then runs the block."),
+    ("guides/nodejs.md", "cmtp-server/packaging/build", "The suite packages builds the package, and then runs the block."),
     ("guides/rust-client.md", "Client::from_home", "It has no main function. The page runs the example `call`, which is like it."),
     ("operations/nats.md", "nats stream edit", "The tests do not install the NATS command line."),
 ]

@@ -1,4 +1,5 @@
-//! The scripts that run the checks and make a release: `.ci/changed`, `tests/run`, `tests/lint/run` and `tests/package`.
+//! The scripts that run the checks and make a release: `.ci/changed`, `tests/run`, `tests/lint/run` and
+//! `cmtp-server/packaging/build`.
 
 mod linters;
 mod release;

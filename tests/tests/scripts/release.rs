@@ -107,7 +107,7 @@ fn draft(directory: &Path) -> Output {
     job.current_dir(directory).output().unwrap()
 }
 
-/// Returns a command that runs a script in the root of the checkout, with the options of `tests/package`.
+/// Returns a command that runs a script in the root of the checkout, with the options of `cmtp-server/packaging/build`.
 fn bash(script: &str) -> Command {
     let mut command = Command::new("bash");
     command.args(["-euo", "pipefail", "-c", script]).current_dir(root());
@@ -136,8 +136,8 @@ gh() {
 /// Makes the archives and the Debian packages, with a line of text for each program.
 const PACKAGE: &str = r#"
 umask 022
-source tests/packaging/archives.sh
-source tests/packaging/debian.sh
+source cmtp-server/packaging/archives.sh
+source cmtp-server/packaging/debian.sh
 add_program() { echo "$1" | add "$2/bin/$1"; }
 add_node() { echo | add "$1/etc/cmtpd/cmtpd.toml"; }
 check_packages() { true; }
@@ -151,7 +151,7 @@ sha256 "${made[@]}" >SHA256SUMS
 
 /// Prints the suite and the mirror that `debootstrap` gets.
 const PREPARE_SYSTEM: &str = r#"
-eval "$(grep '^glibc=' tests/package)"
+eval "$(grep '^glibc=' cmtp-server/packaging/build)"
 source tests/packaging/try.sh
 debootstrap() {
     while [[ $1 = --* ]]; do shift; done
