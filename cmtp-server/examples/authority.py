@@ -14,6 +14,7 @@ import re
 import subprocess
 import sys
 import threading
+from collections.abc import Callable
 from email.utils import formatdate
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -93,11 +94,11 @@ lock = threading.Lock()
 limit_lock = threading.Lock()
 
 
-def openssl(*arguments, data=None):
+def openssl(*arguments: str, data: bytes | None = None) -> bytes:
     return subprocess.run(["openssl", *arguments], cwd=directory, input=data, capture_output=True, check=True).stdout
 
 
-def issue(name):
+def issue(name: str) -> list[str]:
     """Returns the options that name the certificate and its key. NAME.csr may exist already."""
     key, extensions, issuer, end = PROFILES.get(name, PROFILES["bank"])
     if not (directory / f"{name}.pem").exists():
@@ -112,14 +113,14 @@ def issue(name):
     return ["-signer", f"{name}.pem", "-inkey", f"{name}.key"]
 
 
-def stamp(request, name="tsa", section="plain"):
+def stamp(request: bytes, name: str = "tsa", section: str = "plain") -> bytes:
     (directory / "request").write_bytes(request)
     issuer = PROFILES[name][2]
     chain = [] if issuer == "root" else ["-chain", f"{issuer}.pem"]
     return openssl("ts", "-reply", "-config", "openssl.cnf", "-section", section, "-queryfile", "request", *issue(name), *chain)
 
 
-def sign_again(reply, name, time, *options):
+def sign_again(reply: bytes, name: str, time: str | None, *options: str) -> bytes:
     """Returns a reply that `openssl ts` would not make: with another time, or by an unsuitable certificate."""
     (directory / "reply").write_bytes(reply)
     token = openssl("ts", "-reply", "-in", "reply", "-token_out")
@@ -131,14 +132,14 @@ def sign_again(reply, name, time, *options):
     return b"\x30\x82" + (len(granted) + len(token)).to_bytes(2, "big") + granted + token
 
 
-def flip(data, at):
+def flip(data: bytes, at: int) -> bytes:
     return data[:at] + bytes([data[at] ^ 1]) + data[at + 1:]
 
 
-def reply(request, mode="tsa", time=None):
+def reply(request: bytes, mode: str = "tsa", time: str | None = None) -> bytes:
     if time or mode == "bank":
         return sign_again(stamp(request), mode, time)
-    return {
+    faults: dict[str, Callable[[], bytes]] = {
         "other-hash": lambda: stamp(flip(request, 30)),
         "other-nonce": lambda: stamp(flip(request, len(request) - 4)),
         "bad-signature": lambda: flip(good := stamp(request), len(good) - 1),
@@ -149,13 +150,14 @@ def reply(request, mode="tsa", time=None):
         "pss": lambda: sign_again(stamp(request), "tsa-rsa", None, "-keyopt", "rsa_padding_mode:pss",
                                   "-keyopt", "rsa_pss_saltlen:digest", "-certfile", "intermediate.pem"),
         "tsa-rsa": lambda: stamp(request, mode, "older"),
-    }.get(mode, lambda: stamp(request, mode))()
+    }
+    return faults.get(mode, lambda: stamp(request, mode))()
 
 
 class Handler(BaseHTTPRequestHandler):
     last_granted = 0.0
 
-    def is_limited(self, status, seconds, form="seconds"):
+    def is_limited(self, status: str, seconds: str, form: str = "seconds") -> bool:
         """Rejects a request that is too early. Like most limiters, it is a little lenient."""
         with limit_lock, (directory / "statuses").open("a") as log:
             end = Handler.last_granted + float(seconds)
@@ -165,12 +167,12 @@ class Handler(BaseHTTPRequestHandler):
                 Handler.last_granted = now()
                 return False
         self.send_response(int(status))
-        self.send_header("retry-after", formatdate(math.ceil(end), usegmt=True) if form == "date" else math.ceil(end - now()))
+        self.send_header("retry-after", formatdate(math.ceil(end), usegmt=True) if form == "date" else str(math.ceil(end - now())))
         self.send_header("content-length", "0")
         self.end_headers()
         return True
 
-    def do_POST(self):
+    def do_POST(self) -> None:
         request = self.rfile.read(int(self.headers["content-length"]))
         words = (directory / "mode").read_text().split() if (directory / "mode").exists() else []
         with (directory / "requests").open("a") as log:
@@ -192,7 +194,7 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body)
 
-    def log_message(self, *_):
+    def log_message(self, format: str, *arguments: object) -> None:
         pass
 
 

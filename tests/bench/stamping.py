@@ -15,7 +15,7 @@ from cluster import free_address
 from door import IN_FLIGHT, Servers, run
 from gateways import make_cases, start_node, start_service
 
-AUTHORITY = Path(__file__).resolve().parents[1] / "authority.py"
+AUTHORITY = Path(__file__).resolve().parents[2] / "cmtp-server/examples/authority.py"
 ROUNDS = 10
 # A door stamps once a minute, so its load must last longer than that.
 DOOR_SECONDS = 75

@@ -66,10 +66,10 @@ class Irma(Page):
         shell.type("export CMTP_HOME=~/caller && cmtp id new --no-passphrase && cmtp login cmtp://$DID@node.example --yes")
         if "CMTP_ALL" in os.environ:
             modules = subprocess.check_output(["go", "env", "GOMODCACHE"], text=True).strip()
-            shell.type(f"ln -s {ROOT}/tests . && export GOMODCACHE={modules} GOCACHE={os.environ['GOCACHE']} GOPROXY=off")
+            shell.type(f"ln -s {ROOT}/cmtp-client . && export GOMODCACHE={modules} GOCACHE={os.environ['GOCACHE']} GOPROXY=off")
             # With the flags of tests/install, Go reuses the compiled packages.
             shell.type("""export GOFLAGS="'-gcflags=all=-N -l -dwarf=false' -ldflags=-s" CGO_ENABLED=0""")
         else:
             # Linking takes long, so the default tests use the program that tests/install has built.
-            shell.substitutions["go run -C tests/interop/irma ./attestation"] = f"{installed}/attestation"
+            shell.substitutions["go run -C cmtp-client/examples/irma ./attestation"] = f"{installed}/attestation"
         self.assertIn('university = "Radboud"', shell.run("guides/irma.md", "./attestation"))

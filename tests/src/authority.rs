@@ -1,5 +1,5 @@
-//! A certificate authority and a timestamp authority, both OpenSSL: `tests/authority.py`. All helpers
-//! panic on failure.
+//! A certificate authority and a timestamp authority, both OpenSSL:
+//! `cmtp-server/examples/authority.py`. All helpers panic on failure.
 
 use std::fs;
 use std::process::Command;
@@ -79,6 +79,6 @@ impl Authority {
 
 fn script(folder: &TempDir) -> Command {
     let mut command = python();
-    command.arg(root().join("tests/authority.py")).arg(folder.path());
+    command.arg(root().join("cmtp-server/examples/authority.py")).arg(folder.path());
     command
 }

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use cmtp_tests::witness::until;
 use cmtp_tests::{Home, NatsServer, Node, OutputExt, Running, python, root};
 
-/// A running `tests/peer/plain_service.py`, ready once constructed.
+/// A running `cmtp-server/examples/plain_service.py`, ready once constructed.
 struct PlainService {
     child: Running,
     id: String,
@@ -17,7 +17,7 @@ struct PlainService {
 impl PlainService {
     fn start(server: &NatsServer, name: &str) -> Self {
         let mut child = python()
-            .arg(root().join("tests/peer/plain_service.py"))
+            .arg(root().join("cmtp-server/examples/plain_service.py"))
             .args([&server.url, name])
             .stdout(Stdio::piped())
             .spawn()

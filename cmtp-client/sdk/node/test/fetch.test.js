@@ -165,7 +165,7 @@ test("a clone has the proof, and mistakes with it are explained", async () => {
 test("proofs get timestamps and inclusion proofs", async () => {
   const [folder, policy] = [local("authority"), local("policy")];
   fs.mkdirSync(folder);
-  const [address] = await start("/usr/bin/env", ["python3", source("tests/authority.py"), folder, "serve"]).says(/127\.0\.0\.1:\d+/);
+  const [address] = await start("/usr/bin/env", ["python3", source("cmtp-server/examples/authority.py"), folder, "serve"]).says(/127\.0\.0\.1:\d+/);
   fs.writeFileSync(policy, `${await server.cmtpd("did", "--log", "0")}\nquorum none\n`);
   for (const name of ["tsa", "witnesses"]) assert.throws(() => node.fetchFor("llm", { [name]: "nowhere" }), new RegExp(`invalid ${name}`));
   const response = await node.fetchFor("llm", { proofs: local("stamped"), tsa: `http://${address}`, witnesses: policy })("http://llm/a");

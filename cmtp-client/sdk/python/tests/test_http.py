@@ -182,7 +182,7 @@ def check_chat(node, proof, part):
 
 
 def test_proofs_get_timestamps_and_inclusion_proofs(world, server, tmp_path):
-    authority = world.start(sys.executable, ROOT / "tests/authority.py", tmp_path, "serve")
+    authority = world.start(sys.executable, ROOT / "cmtp-server/examples/authority.py", tmp_path, "serve")
     url = f"http://{authority.says(r'127.0.0.1:[0-9]+').group()}"
     (tmp_path / "policy").write_text(server.cmtpd("did", "--log", "0") + "\nquorum none\n")
     with cmtp.connect(server.url, home=world.home, login=True) as node:

@@ -1,0 +1,1 @@
+../cmtp-server/examples/authority.py

@@ -1,0 +1,1 @@
+../../cmtp-server/examples/plain_service.py
