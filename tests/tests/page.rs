@@ -21,7 +21,7 @@ use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
 /// The build of `cmtp-client/browser` that is embedded in `cmtp`.
-const VERIFIER: &str = "cmtp-client/src/bin/cmtp/commands/door/page/verifier.wasm";
+const VERIFIER: &str = "cmtp-client/browser/verifier.wasm";
 
 #[test]
 fn browser_verifier_agrees_with_the_codec_on_each_vector() {

@@ -70,4 +70,4 @@ const SCRIPTS: [&str; 9] = [
     include_str!("page/form.js"),
 ];
 /// Built from `cmtp-client/browser`; see CONTRIBUTING.md.
-const MODULE: &[u8] = include_bytes!("../door/page/verifier.wasm");
+const MODULE: &[u8] = include_bytes!("../../../../../browser/verifier.wasm");

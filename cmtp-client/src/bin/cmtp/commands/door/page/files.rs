@@ -47,7 +47,11 @@ const FILES: [(&str, &str, &[u8]); 15] = [
     ("/names.js", SCRIPT, include_bytes!("names.js")),
     ("/channels.js", SCRIPT, include_bytes!("channels.js")),
     // Built from `cmtp-client/browser`; see CONTRIBUTING.md.
-    ("/verifier.wasm", "application/wasm", include_bytes!("verifier.wasm")),
+    (
+        "/verifier.wasm",
+        "application/wasm",
+        include_bytes!("../../../../../../browser/verifier.wasm"),
+    ),
 ];
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
