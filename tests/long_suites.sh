@@ -166,6 +166,15 @@ semver() {
     tests/semver
 }
 
+long_suite verifier-bytes "verifier.wasm has the bytes of a rebuild in another directory, with the pinned compiler"
+verifier_bytes() {
+    # The copy and the empty build directory show that the bytes do not depend on either path.
+    copy=$(mktemp -d)
+    trap 'rm -rf "$copy"' EXIT
+    git ls-files --cached --others --exclude-standard | tar --create --files-from - | tar --extract --directory "$copy"
+    CARGO_TARGET_DIR=$copy/target "$copy/cmtp-client/browser/build" --check
+}
+
 long_suite fuel "10,000 calls use the same fuel with the previous wasmtime release"
 fuel() {
     tests/install contracts
