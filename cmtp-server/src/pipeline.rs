@@ -74,6 +74,7 @@ use crate::service::plan::Role;
 use crate::storage::ledger::Ledger;
 use crate::storage::log::TransparencyLog;
 use crate::storage::quota::Payer;
+use crate::storage::task_creators::TaskCreators;
 use crate::telemetry::AccessRecord;
 use crate::upstream::peer::Links;
 
@@ -82,6 +83,7 @@ pub(crate) struct Pipeline {
     pub(crate) iam: Iam,
     pub(crate) ledger: Ledger,
     pub(crate) order: Order,
+    pub(crate) tasks: Arc<TaskCreators>,
     pub(crate) unauthenticated: Unauthenticated,
     pub(crate) traffic: Traffic,
     pub(crate) budget: Budget,
@@ -102,6 +104,7 @@ pub(crate) struct Subsystems {
     pub(crate) iam: Iam,
     pub(crate) ledger: Ledger,
     pub(crate) order: Order,
+    pub(crate) tasks: Arc<TaskCreators>,
     pub(crate) log: Arc<TransparencyLog>,
     pub(crate) links: Links,
 }
@@ -172,11 +175,12 @@ impl Verdict {
 
 impl Pipeline {
     pub(crate) fn new(subsystems: Subsystems, limits: Limits, live: LiveConfig) -> Self {
-        let Subsystems { iam, ledger, order, log, links } = subsystems;
+        let Subsystems { iam, ledger, order, tasks, log, links } = subsystems;
         Self {
             iam,
             ledger,
             order,
+            tasks,
             log,
             links,
             peer_statements: Arc::default(),

@@ -12,5 +12,6 @@ pub(crate) mod ledger;
 pub(crate) mod log;
 pub(crate) mod quota;
 pub(crate) mod summaries;
+pub(crate) mod task_creators;
 pub(crate) mod withheld_secrets;
 pub(crate) mod writes;

@@ -33,7 +33,7 @@ from session import read_message, read_revoked
 FILE_MAGIC, COMMIT_MAGIC = (bytes.fromhex(BINDING[f"{name}-magic"].removeprefix("hex:")) for name in ("journal", "commit"))
 HEADER, ENTRY, ALIGN = 64, 68, 8
 TYPE_NAME = {number: name for name, number in ENTRY_TYPE.items()}
-OWN_TYPES = ("api-keys", "changes", "expired", "opened", "keys", "config", "members", "peers", "peer-keys", "policy", "revoked", "summary", "team")
+OWN_TYPES = ("api-keys", "changes", "expired", "opened", "keys", "config", "members", "peers", "peer-keys", "policy", "revoked", "summary", "task", "team")
 ERASURES = {"redacted": 1, "forgotten": 2}           # how much of a message is erased: its content, or its cores, too
 END_TYPES = ("outcome", "exchange", "refusal")
 WRITES = {number for name, number in OPCODE.items() if name.endswith("W")}

@@ -77,6 +77,9 @@ impl Archiving {
             )
         });
         let fleet = fleet.transpose()?.map(Arc::new);
+        if fleet.is_some() {
+            pipeline.tasks.share(&archive);
+        }
         let lease = fleet.as_ref().map(|it| it.lease.clone()).unwrap_or_default();
         let reporter = fleet.is_none().then(|| {
             let keys = pipeline.iam.keys.clone();

@@ -59,9 +59,11 @@ impl<'a> LostEntries<'a> {
     /// Returns whether an entry's content affects later responses.
     fn is_needed(&self, at: u64, piece: &Record) -> bool {
         match piece.entry.entry_type {
-            EntryType::EXCHANGE | EntryType::SEGMENT | EntryType::SUMMARY | EntryType::API_KEYS => {
-                false
-            }
+            EntryType::EXCHANGE
+            | EntryType::SEGMENT
+            | EntryType::SUMMARY
+            | EntryType::API_KEYS
+            | EntryType::TASK => false,
             EntryType::OUTCOME if is_local_write(at, piece) => true,
             // These only prevent a second execution, until their id expires.
             EntryType::INTENT | EntryType::OUTCOME | EntryType::REFUSAL => {

@@ -45,6 +45,7 @@ use crate::storage::journal::{Draft, Journal, JournalConfig, JournalReport, Reco
 use crate::storage::ledger::{Ledger, RebuildError};
 use crate::storage::log::{Cosigners, KnownCheckpoints, LogConfig, LogError, TransparencyLog};
 use crate::storage::quota::Quota;
+use crate::storage::task_creators::TaskCreators;
 use crate::storage::writes::Writes;
 use crate::upstream::nats::Bus;
 use crate::upstream::peer::Links;
@@ -240,10 +241,12 @@ impl Node {
             journal.reserve().free(),
         );
         let peers = Peers::open(Arc::clone(&index), &journal).map_err(RebuildError::from)?;
+        let tasks = Arc::new(TaskCreators::new(Arc::clone(&journal), Arc::clone(&index)));
         let order = Order::new(index, &journal, setbacks);
         let ledger = Ledger::new(journal, writes, quota, no_writes_until).pausing(pauses_writes);
         let iam = Iam { keys: current, sessions, policies, peers };
-        let subsystems = Subsystems { iam, ledger, order, log, links: Links::new(&config.data) };
+        let subsystems =
+            Subsystems { iam, ledger, order, tasks, log, links: Links::new(&config.data) };
         let pipeline = Arc::new(Pipeline::new(subsystems, config.limits.clone(), live));
         let witnesses = config.log.witnesses.iter().map(|witness| witness.key.clone()).collect();
         let publishes = publishing.is_some();

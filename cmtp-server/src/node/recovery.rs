@@ -18,7 +18,7 @@ use crate::node_keys::NodeKeys;
 use crate::storage::index::{Index, Row};
 use crate::storage::journal::{Draft, History, Pending, RecoveredJournal, unfinished};
 use crate::storage::ledger::RebuildError;
-use crate::storage::writes;
+use crate::storage::{task_creators, writes};
 
 /// Returns the index rows that follow from an entry, apart from those that its service supplies.
 ///
@@ -29,6 +29,7 @@ pub(crate) fn derive_rows(index: &Index, at: u64, piece: &Record) -> io::Result<
     rows.extend(sessions::rows(at, piece));
     rows.extend(NodeNotes::row(piece));
     rows.extend(key_history::rows(piece));
+    rows.extend(task_creators::row(piece));
     rows.extend(peers::rows::rows(index, piece)?);
     if let Some(degree) = Degree::of(piece.entry.entry_type)
         && let Some(erasure) = Erasure::read(piece)

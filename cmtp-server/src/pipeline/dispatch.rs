@@ -194,6 +194,7 @@ impl<'a> Exchange<'a, '_> {
             budget: &mut self.share.response,
             rights,
             order: &self.pipeline.order,
+            tasks: &self.pipeline.tasks,
             time: job.time,
             input: None,
             span,

@@ -136,6 +136,7 @@ async fn await_head(
         budget: &mut exchange.share.response,
         rights,
         order: &exchange.pipeline.order,
+        tasks: &exchange.pipeline.tasks,
         time: job.time,
         input: Some(input),
         span,

@@ -23,6 +23,7 @@ use crate::service::order::{BatchSlot, Command, Order};
 use crate::service::{BoxFuture, Call, Reply};
 use crate::share::pool::Portion;
 use crate::storage::journal::JournalError;
+use crate::storage::task_creators::TaskCreators;
 
 /// A service that can be routed to.
 pub(crate) trait Planner: Send + Sync {
@@ -202,6 +203,7 @@ pub(crate) struct Context<'a, 'p> {
     /// Captures the caller's authorization, for work that checks further targets or checks again.
     pub(crate) rights: &'a (dyn Fn() -> CallerRights + Sync),
     pub(crate) order: &'a Order,
+    pub(crate) tasks: &'a Arc<TaskCreators>,
     /// The time of the request's last layer, in microseconds since 1970.
     pub(crate) time: u64,
     /// Set for a duplex call.

@@ -60,7 +60,7 @@ use crate::upstream::http::connections::Connections;
 use crate::upstream::http::duplex::DuplexRoute;
 use crate::upstream::http::echo::SentSecrets;
 use crate::upstream::http::grpc::GrpcCall;
-use crate::upstream::http::mcp::{InSession, SessionKey, Tasks};
+use crate::upstream::http::mcp::{InSession, SessionKey};
 use crate::upstream::http::request::{RequestLine, RequestMapper};
 use crate::upstream::http::response::ResponseReader;
 use crate::upstream::http::signature::Signer;
@@ -277,7 +277,8 @@ impl HttpService {
             *request;
         let address = client_address(request)?;
         let mut headers = self.responses.filter.request(origin, secrets)?;
-        let body = CallBody::Whole(origin.data().map_or(&[], |body| body));
+        let data = origin.data().map_or(&[][..], |body| body);
+        let body = CallBody::Whole(data);
         let Mapped { line, readings, grpc, mut body_rule } =
             self.map(ApiCall { target, origin, body }, &mut headers)?;
         if let Some(mapper) = &self.api {
@@ -288,8 +289,8 @@ impl HttpService {
                 let caller = user.map_or(&origin.actor.0[..], str::as_bytes);
                 let knows_caller =
                     request.is_in_node && self.api().is_some_and(|it| it.checks_credentials);
-                let tasks = (!knows_caller).then(|| Tasks::new(&self.name, caller));
-                Some(Box::new(check.enter(key.owner(caller), tasks, &mut headers)?))
+                let tasks = (!knows_caller).then(|| key.tasks(caller));
+                Some(Box::new(check.enter(key.owner(caller), tasks, &mut headers, data)?))
             }
             _ => None,
         };

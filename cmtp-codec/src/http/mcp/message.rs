@@ -104,9 +104,14 @@ fn task_ids(kind: &Kind, params: &Object<'_>) -> Result<Vec<String>, Fault> {
         let found = object.members().find(|(key, _)| key.eq_ignore_ascii_case(name));
         found.map(|(_, value)| value).filter(|it| *it != "null")
     }
-    let mut ids = Vec::from_iter(
-        member(params, "taskId").map(|it| string(it).unwrap_or_else(|| it.to_owned())),
-    );
+    // `notifications/tasks/status` is about one of the client's own tasks.
+    let is_about_task = match kind {
+        Kind::Read(method) => method.starts_with(TASK),
+        Kind::Other(method) => method.to_ascii_lowercase().starts_with(TASK),
+        Kind::Response | Kind::Tool(_) => false,
+    };
+    let id = member(params, "taskId").filter(|_| is_about_task);
+    let mut ids = Vec::from_iter(id.map(|it| string(it).unwrap_or_else(|| it.to_owned())));
     let filter = member(params, "notifications").filter(|_| matches!(kind, Kind::Read(LISTEN)));
     let filter = filter.map(Object::parse).transpose()?;
     if let Some(list) = filter.as_ref().and_then(|it| member(it, "taskIds")) {
@@ -142,6 +147,7 @@ fn is_id(json: &str) -> bool {
         && json.starts_with(|first: char| matches!(first, '"' | '-' | '0'..='9'))
 }
 
+const TASK: &str = "task";
 const LISTEN: &str = "subscriptions/listen";
 /// Bytes of JSON, for about 25,000 UUIDs.
 const TASK_LIST_MAX: usize = 1 << 20;

@@ -1,5 +1,6 @@
 //! The node's own reading of a call to an MCP route. See `cmtp-spec/spec/41-mcp.md`.
 
+mod creation;
 mod session;
 mod tasks;
 mod turn;
@@ -8,13 +9,15 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use cmtp_codec::Digest;
-use cmtp_codec::http::{McpEndpoint, McpError, McpHead, with_hyphens};
+use cmtp_codec::http::{McpCall, McpEndpoint, McpError, McpHead, with_hyphens};
 use cmtp_spec::remedies;
-use hyper::header::HeaderMap;
+use hyper::header::{ACCEPT_ENCODING, HeaderMap, HeaderValue};
+use memchr::memmem;
 
 use crate::refusal::Refusal;
 use crate::service::Reply;
 use crate::service::plan::BodyCheck;
+use crate::storage::task_creators::TaskCreators;
 use crate::upstream::fields::bad;
 pub(super) use crate::upstream::http::mcp::session::SessionKey;
 use crate::upstream::http::mcp::session::{Owner, SESSION};
@@ -27,20 +30,22 @@ pub(super) struct McpCheck {
     head: McpHead,
     path: String,
     is_write: bool,
-    /// The JSON text of the request's ID, once the body has been read.
-    id: Arc<OnceLock<String>>,
-    /// Set if the server can't tell its callers apart.
-    tasks: Option<Tasks>,
+    /// Set once the body has been read.
+    call: Arc<OnceLock<McpCall>>,
+    /// Whether the server can't tell its callers apart.
+    binds_tasks: bool,
 }
 
 /// The place of a request among its caller's sessions.
 pub(super) struct InSession {
     owner: Owner,
     session: Option<Digest>,
-    id: Arc<OnceLock<String>>,
+    call: Arc<OnceLock<McpCall>>,
     turn: Option<Turn>,
-    /// Set for a write, which may create a task.
+    /// Set if the server can't tell its callers apart.
     tasks: Option<Tasks>,
+    /// Whether the response may create a task.
+    may_create: bool,
 }
 
 impl McpCheck {
@@ -53,14 +58,20 @@ impl McpCheck {
     ) -> Result<Self, Refusal> {
         let path = endpoint.server_path(&line.path);
         // [MCP-11] Some servers respond to every path alike.
-        let is_of_stream = |name: &str| [SESSION, "last-event-id"].contains(&&*with_hyphens(name));
+        let is_of_stream = |name: &str| [SESSION, LAST_EVENT].contains(&&*with_hyphens(name));
         if path != endpoint.as_str() && headers.keys().any(|it| is_of_stream(it.as_str())) {
             return Err(bad("only the MCP endpoint takes mcp-session-id and last-event-id"));
         }
         let headers = headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
         let head = endpoint.head(line.method.as_str(), path, Some(line.query.as_str()), headers);
         let head = head.map_err(|it| rejection(&it))?;
-        Ok(Self { head, path: line.path.clone(), is_write, id: Arc::default(), tasks: None })
+        Ok(Self {
+            head,
+            path: line.path.clone(),
+            is_write,
+            call: Arc::default(),
+            binds_tasks: false,
+        })
     }
 
     /// Checks that the session in `headers` is the owner's, and gives it the server's own ID.
@@ -69,11 +80,23 @@ impl McpCheck {
         owner: Owner,
         tasks: Option<Tasks>,
         headers: &mut HeaderMap,
+        body: &[u8],
     ) -> Result<InSession, Refusal> {
         let session = owner.check(headers)?;
-        self.tasks = tasks;
-        let tasks = tasks.filter(|_| self.is_write);
-        Ok(InSession { owner, session, id: Arc::clone(&self.id), turn: None, tasks })
+        self.binds_tasks = tasks.is_some();
+        let may_create = self.binds_tasks && (self.is_write || headers.contains_key(LAST_EVENT));
+        // [MCP-14] A client asks for a task, or declares that it takes one, in the request.
+        if may_create && (body.is_empty() || memmem::find(body, b"task").is_some()) {
+            headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+        }
+        Ok(InSession {
+            owner,
+            session,
+            call: Arc::clone(&self.call),
+            turn: None,
+            tasks,
+            may_create,
+        })
     }
 
     /// Returns the work of reading `body`. An empty body needs it too.
@@ -84,17 +107,12 @@ impl McpCheck {
     fn compare(self, body: &[u8]) -> Result<(), Refusal> {
         let call = self.head.call(body).map_err(|it| rejection(&it))?;
         if call.path() == self.path && call.is_write() == self.is_write {
-            if let Some(id) = call.id() {
-                self.id.get_or_init(|| id.to_owned());
-            }
             // [MCP-13]
-            return match self.tasks {
-                Some(_) if !self.is_write && self.path.ends_with("/tasks/list") => {
-                    Err(Refusal::forbidden(NO_LIST).without_effect())
-                }
-                Some(tasks) => call.tasks().iter().try_for_each(|id| tasks.check(id)),
-                None => Ok(()),
-            };
+            if self.binds_tasks && !self.is_write && self.path.ends_with("/tasks/list") {
+                return Err(Refusal::forbidden(NO_LIST).without_effect());
+            }
+            self.call.get_or_init(|| call);
+            return Ok(());
         }
         let form = if call.is_write() { "write" } else { "read" };
         Err(bad(format!(
@@ -105,9 +123,15 @@ impl McpCheck {
 }
 
 impl InSession {
-    /// Waits until the request may be sent.
-    pub(super) async fn wait_for_turn(&mut self) -> Result<(), Refusal> {
-        if let Some((session, id)) = self.session.zip(self.id.get()) {
+    /// Checks the tasks that the request is about, and waits until it may be sent.
+    pub(super) async fn start(&mut self, table: &TaskCreators) -> Result<(), Refusal> {
+        let call = self.call.get().ok_or_else(|| Refusal::internal("the MCP message is unread"))?;
+        if let Some(tasks) = &self.tasks {
+            tasks.check(call.tasks(), table).await?;
+            // The response to `tasks/cancel` looks like a creation.
+            self.may_create &= call.tasks().is_empty();
+        }
+        if let Some((session, id)) = self.session.zip(call.id()) {
             self.turn = Some(Turn::wait(session, id).await?);
         }
         Ok(())
@@ -118,10 +142,14 @@ impl InSession {
         self.owner.bind(headers);
     }
 
-    /// Lets the next request with the same ID follow the end of `reply`.
-    pub(super) fn end_with(self, reply: &mut Result<Reply, Refusal>) {
-        if let Some((tasks, reply)) = self.tasks.zip(reply.as_mut().ok()) {
-            tasks.watch(reply);
+    /// Watches `reply` for a new task, and lets the next request with the same ID follow its end.
+    pub(super) async fn end_with(
+        self,
+        reply: &mut Result<Reply, Refusal>,
+        table: &Arc<TaskCreators>,
+    ) {
+        if let (Some(tasks), Ok(reply), true) = (self.tasks, &mut *reply, self.may_create) {
+            tasks.watch(reply, table).await;
         }
         if let Some(turn) = self.turn {
             turn.end_with(reply);
@@ -129,10 +157,18 @@ impl InSession {
     }
 }
 
+fn has_events(reply: &Reply) -> bool {
+    reply.fields.iter().any(|field| {
+        field.name.as_str() == "content-type"
+            && field.value.to_ascii_lowercase().starts_with(b"text/event-stream")
+    })
+}
+
 fn rejection(error: &McpError) -> Refusal {
     let refusal = Refusal::new(error.status(), error.to_string());
     refusal.without_effect().with_remedy(remedies::FIX_REQUEST)
 }
 
+const LAST_EVENT: &str = "last-event-id";
 const NO_LIST: &str =
     "tasks/list would show the tasks of all users; keep the ID of each task, and ask for that";

@@ -1,6 +1,7 @@
 //! The phases of an authorized call to an HTTP service. [`HttpRequest::call`] lists them.
 
 use std::mem;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use cmtp_codec::input::InputLength;
@@ -18,6 +19,7 @@ use crate::service::plan::{Context, Extras, Outcome, Running, Work};
 use crate::service::{Call, Reply};
 use crate::share::offload::Offload;
 use crate::share::pool::Portion;
+use crate::storage::task_creators::TaskCreators;
 use crate::telemetry::ClientSpan;
 use crate::upstream::http::api::FORWARDED_HOST;
 use crate::upstream::http::connections::{HttpExchange, SendOptions};
@@ -34,7 +36,7 @@ impl Work for HttpRequest<'_> {
     where
         Self: 'a,
     {
-        let Context { call, budget, input, span, .. } = context;
+        let Context { call, budget, input, span, tasks, .. } = context;
         Box::pin(async move {
             if self.kind.is_websocket() {
                 self.line.method = Method::GET;
@@ -45,7 +47,7 @@ impl Work for HttpRequest<'_> {
                 name_span(&mut self.headers, &self.line.query, &span);
             }
             let mut extras = Extras::default();
-            let reply = self.call(input, call, budget, &mut extras, &mut span).await;
+            let reply = self.call(input, call, tasks, budget, &mut extras, &mut span).await;
             span.end(reply.as_ref().err());
             Ok(Outcome { reply, extras })
         })
@@ -58,13 +60,14 @@ impl HttpRequest<'_> {
         &mut self,
         mut input: Option<Input>,
         call: &Call<'_>,
+        tasks: &Arc<TaskCreators>,
         budget: &mut Portion<'_>,
         extras: &mut Extras,
         span: &mut ClientSpan,
     ) -> Result<Reply, Refusal> {
         let replaced = self.service.replaced_field(call.origin)?;
         if let Some(mcp) = &mut self.mcp {
-            Box::pin(mcp.wait_for_turn()).await?;
+            Box::pin(mcp.start(tasks)).await?;
         }
         let body = call.origin.data().cloned().unwrap_or_default();
         self.complete_head(call, &body)?;
@@ -84,16 +87,20 @@ impl HttpRequest<'_> {
             is_of_listener: self.is_of_listener,
             deadline: options.deadline,
         };
-        let reply = match self.service.connections.send(request, options, budget.account()).await {
-            Ok(mut exchange) => {
-                self.note_response(&exchange, span);
-                let status = exchange.response.status();
-                exchange.lease.success = unsent.and_then(|it| it.check_for(status));
-                self.read_response(exchange, input, info, budget, extras).await
-            }
-            Err(failure) => Err(failure.refusal(!info.is_write)),
-        };
-        self.finish(reply)
+        let mut reply =
+            match self.service.connections.send(request, options, budget.account()).await {
+                Ok(mut exchange) => {
+                    self.note_response(&exchange, span);
+                    let status = exchange.response.status();
+                    exchange.lease.success = unsent.and_then(|it| it.check_for(status));
+                    self.read_response(exchange, input, info, budget, extras).await
+                }
+                Err(failure) => Err(failure.refusal(!info.is_write)),
+            };
+        if let Some(mcp) = self.mcp.take() {
+            Box::pin(mcp.end_with(&mut reply, tasks)).await;
+        }
+        self.explain(reply)
     }
 
     /// Gives the request its final path, and the node's headers.
@@ -216,11 +223,8 @@ impl HttpRequest<'_> {
         responses.read(exchange, info, budget, extras).await.and_then(Reply::checked)
     }
 
-    /// Ends the turn in an MCP session, and explains a gRPC call's error.
-    fn finish(&mut self, mut reply: Result<Reply, Refusal>) -> Result<Reply, Refusal> {
-        if let Some(mcp) = self.mcp.take() {
-            mcp.end_with(&mut reply);
-        }
+    /// Explains a gRPC call's error.
+    fn explain(&self, reply: Result<Reply, Refusal>) -> Result<Reply, Refusal> {
         match self.kind.grpc() {
             Some(grpc) => reply.map_err(|refusal| grpc.explain(refusal)),
             None => reply,

@@ -6,6 +6,7 @@ mod operation;
 mod parsers;
 mod policies;
 mod sessions;
+mod tasks;
 
 use std::fs;
 

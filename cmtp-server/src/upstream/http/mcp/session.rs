@@ -12,8 +12,9 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::upstream::fields::bad;
+use crate::upstream::http::mcp::Tasks;
 
-/// The key that binds the sessions of one route to their owners.
+/// The key that binds the sessions and tasks of one route to their owners.
 pub(in crate::upstream::http) struct SessionKey(hmac::Key);
 
 /// One caller's access to the sessions of a route.
@@ -30,6 +31,12 @@ impl SessionKey {
     /// `caller` is a user's ID, or the key of a caller without a user.
     pub(in crate::upstream::http) fn owner(&self, caller: &[u8]) -> Owner {
         Owner(derive(&self.0, caller))
+    }
+
+    /// Returns the same caller's access to tasks. No user's ID has a zero byte.
+    pub(in crate::upstream::http) fn tasks(&self, caller: &[u8]) -> Tasks {
+        let key = derive(&self.0, b"\0tasks");
+        Tasks { route: derive(&key, b""), caller: derive(&key, &[b"of ", caller].concat()) }
     }
 }
 

@@ -1,83 +1,76 @@
-//! [MCP-13] The tasks of an MCP server, each of which belongs to the caller who has created it.
+//! The tasks of an MCP server, each of which belongs to the caller who has created it.
 //!
 //! The node checks the credentials, so the server itself would give a tool's result to any agent.
 
-use std::sync::LazyLock;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use aws_lc_rs::hmac;
 use cmtp_codec::Digest;
 use futures::{StreamExt, TryStreamExt};
-use memchr::memmem;
-use quick_cache::sync::Cache;
-use serde::Deserialize;
 
 use crate::refusal::Refusal;
 use crate::service::Reply;
+use crate::storage::task_creators::TaskCreators;
+use crate::upstream::http::mcp::creation::CreationReader;
+use crate::upstream::http::mcp::has_events;
 
 /// One caller's access to the tasks of a route.
-#[derive(Clone, Copy)]
 pub(in crate::upstream::http) struct Tasks {
-    route: Digest,
-    caller: Digest,
-}
-
-/// A response that creates a task. A tool's own output lies deeper, and so can't pose as one.
-#[derive(Deserialize)]
-struct Creation {
-    result: Task,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Task {
-    task_id: Option<String>,
-    task: Option<Box<Task>>,
+    /// The key of the MAC that names a task.
+    pub(super) route: hmac::Key,
+    /// The key of the MAC that names its creator.
+    pub(super) caller: hmac::Key,
 }
 
 impl Tasks {
-    /// `caller` is a user's ID, or the key of a caller without a user.
-    pub(in crate::upstream::http) fn new(route: &str, caller: &[u8]) -> Self {
-        Self { route: Digest::of(route.as_bytes()), caller: Digest::of(caller) }
-    }
-
-    /// Rejects a request about a task that another caller has created.
-    pub(super) fn check(self, id: &str) -> Result<(), Refusal> {
-        match CREATORS.get(&self.key(id)).is_some_and(|it| it != self.caller) {
-            true => Err(Refusal::not_found("you have no task with this ID").without_effect()),
-            false => Ok(()),
-        }
-    }
-
-    /// Notes the task that `reply` creates, before the caller learns of it.
-    pub(super) fn watch(self, reply: &mut Reply) {
-        reply.body.iter().for_each(|body| self.note(body));
-        let watched =
-            reply.segments.take().map(|rest| rest.inspect_ok(move |part| self.note(part)));
-        reply.segments = watched.map(|it| it.fuse().boxed());
-    }
-
-    /// Reads a JSON body, or some server-sent events.
-    fn note(self, bytes: &[u8]) {
-        if bytes.len() > CREATION_MAX || memmem::find(bytes, b"\"taskId\"").is_none() {
-            return;
-        }
-        let events =
-            bytes.split(|it| b"\r\n".contains(it)).filter_map(|it| it.strip_prefix(b"data:"));
-        for message in [bytes].into_iter().chain(events) {
-            let Ok(Creation { result }) = serde_json::from_slice(message) else { continue };
-            if let Some(id) = result.task.and_then(|it| it.task_id).or(result.task_id) {
-                CREATORS.insert(self.key(&id), self.caller);
+    /// [MCP-13] Denies a request unless the caller has created all of these tasks.
+    pub(super) async fn check(&self, ids: &[String], table: &TaskCreators) -> Result<(), Refusal> {
+        for id in BTreeSet::from_iter(ids) {
+            match table.has(mac(&self.route, id), mac(&self.caller, id)).await {
+                Ok(true) => {}
+                Ok(false) => return Err(Refusal::forbidden(NOT_YOURS).without_effect()),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot look up the creator of an MCP task");
+                    return Err(Refusal::unavailable(NO_LOOKUP).without_effect().after(1));
+                }
             }
         }
+        Ok(())
     }
 
-    fn key(self, id: &str) -> Digest {
-        Digest::of(&[&self.route.0, id.as_bytes()].concat())
+    /// [MCP-14] Records the task that `reply` creates, before the caller learns of it.
+    pub(super) async fn watch(self, reply: &mut Reply, table: &Arc<TaskCreators>) {
+        let mut reader = CreationReader::new(has_events(reply));
+        if let Some(id) = reply.body.as_ref().and_then(|body| reader.push(body)) {
+            return self.record(&id, table).await;
+        }
+        let Some(rest) = reply.segments.take() else { return };
+        let mut waiting = Some((self, Arc::clone(table)));
+        let watched = rest.and_then(move |part| {
+            let id = waiting.as_ref().and_then(|_| reader.push(&part));
+            let created = id.and_then(|id| Some((id, waiting.take()?)));
+            async move {
+                if let Some((id, (tasks, table))) = created {
+                    tasks.record(&id, &table).await;
+                }
+                Ok(part)
+            }
+        });
+        reply.segments = Some(watched.fuse().boxed());
+    }
+
+    /// The tool has started, so its response passes even after an error.
+    async fn record(&self, id: &str, table: &TaskCreators) {
+        if let Err(error) = table.record(mac(&self.route, id), mac(&self.caller, id)).await {
+            tracing::warn!(%error, "cannot store the creator of an MCP task, who may be denied its result");
+        }
     }
 }
 
-/// It is shared by all routes, so that it outlasts a reload.
-static CREATORS: LazyLock<Cache<Digest, Digest>> = LazyLock::new(|| Cache::new(TASKS_MAX));
-/// They take about 20 MB.
-const TASKS_MAX: usize = 200_000;
-/// Such a response has no result of the tool yet.
-const CREATION_MAX: usize = 64 << 10;
+fn mac(key: &hmac::Key, id: &str) -> Digest {
+    Digest::of(hmac::sign(key, id.as_bytes()).as_ref())
+}
+
+const NOT_YOURS: &str = "you have no task with this ID";
+const NO_LOOKUP: &str = "the node cannot find out whose task this is; try again";

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::refusal::Refusal;
 use crate::service::Reply;
+use crate::upstream::http::mcp::has_events;
 
 /// The right to send a request with one `id`. If it is dropped early, the server may still respond to that.
 pub(super) struct Turn {
@@ -70,11 +71,7 @@ impl Turn {
                 return;
             }
         };
-        let has_events = reply.fields.iter().any(|field| {
-            field.name.as_str() == "content-type"
-                && field.value.to_ascii_lowercase().starts_with(b"text/event-stream")
-        });
-        let mut events = has_events.then(EventTail::default);
+        let mut events = has_events(reply).then(EventTail::default);
         if let Some((events, body)) = events.as_mut().zip(reply.body.as_ref()) {
             events.push(body);
         }

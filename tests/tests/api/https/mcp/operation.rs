@@ -9,7 +9,7 @@ use cmtp_tests::{OutputExt, assert_has, reserve_port};
 use serde_json::{Value, json};
 
 use super::super::{CONFIG, Public, add_key, with};
-use super::{SEARCH, Tools, config, message, post, rpc_error, tool_call};
+use super::{SEARCH, Tools, config, message, post, rpc_error, tasks, tool_call};
 use crate::api::client::Call;
 use crate::api::scene::Stream;
 use crate::api::upstream::{DROP, HOLD, Upstream};
@@ -66,7 +66,7 @@ fn a_read_has_an_entry_if_its_client_leaves_and_no_message_is_sent_twice() {
 
 #[test]
 fn a_new_leader_checks_calls_and_does_not_repeat_a_tool_call() {
-    // [MCP-6] [DOR-25]
+    // [MCP-6] [MCP-14] [DOR-25]
     let upstream = Upstream::start();
     let config = config("").replace("UPSTREAM", &upstream.url());
     let mut cluster = Cluster::single_node(&config.replace("PORT", "0"), None);
@@ -93,6 +93,11 @@ fn a_new_leader_checks_calls_and_does_not_repeat_a_tool_call() {
         post(&tool_call(tool, "tea")).header("authorization", &format!("Bearer {key}"))
     };
     let first = serving();
+    let signed_in = |call: Call| call.header("authorization", &format!("Bearer {key}"));
+    let sent = signed_in(tasks::start()).header(HOLD, "1").send(&addresses[&first]).unwrap();
+    upstream.held().respond(200, &[("connection", "close")], tasks::creation("t1").as_bytes());
+    sent.response().unwrap().finish().unwrap();
+    upstream.take_one();
     let sent = call("refund").header(HOLD, "1").send(&addresses[&first]).unwrap();
     let held = upstream.held();
     cluster[first].kill();
@@ -104,6 +109,10 @@ fn a_new_leader_checks_calls_and_does_not_repeat_a_tool_call() {
     let targets =
         Vec::from_iter(upstream.take().iter().map(|it| it.header("cmtp-target").to_owned()));
     assert_eq!(targets, ["0xSW:shop:mcp:tools:call:refund", "0xSW:shop:mcp:tools:call:search"]);
+    for (id, passed) in [("t1", 1), ("t2", 0)] {
+        signed_in(tasks::result_of(id)).try_to(&addresses[&second]).unwrap();
+        assert_eq!(upstream.take().len(), passed, "{id}");
+    }
 
     // A former leader ends its writes, so that none is sent after the next leader has closed its entry.
     let sent = call("refund").header(HOLD, "1").send(&addresses[&second]).unwrap();

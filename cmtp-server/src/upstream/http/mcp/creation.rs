@@ -1,0 +1,95 @@
+//! [MCP-14] The search for the message that creates a task, in a response that arrives in parts.
+
+use std::mem;
+
+use memchr::memmem;
+use serde::Deserialize;
+
+/// A reader of a JSON body or of server-sent events.
+pub(super) struct CreationReader {
+    has_events: bool,
+    /// The first bytes of the body, or of the current event.
+    text: Vec<u8>,
+    /// Whether the current line has anything but a carriage return.
+    is_in_line: bool,
+}
+
+/// A tool's own output lies deeper than these members, and so can't pose as a task.
+#[derive(Deserialize)]
+struct Creation {
+    result: Task,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Task {
+    task_id: Option<String>,
+    task: Option<Box<Task>>,
+}
+
+impl CreationReader {
+    pub(super) const fn new(has_events: bool) -> Self {
+        Self { has_events, text: Vec::new(), is_in_line: false }
+    }
+
+    /// Returns the ID of a task if `bytes` end the message that creates it.
+    pub(super) fn push(&mut self, bytes: &[u8]) -> Option<String> {
+        if !self.has_events {
+            let may_end = self.text.len() < TEXT_MAX && bytes.trim_ascii_end().ends_with(b"}");
+            self.append(bytes);
+            return may_end.then(|| created(&self.text))?;
+        }
+        bytes.split_inclusive(|it| *it == b'\n').find_map(|part| {
+            self.append(part);
+            self.is_in_line |= part.iter().any(|it| !b"\r\n".contains(it));
+            if !part.ends_with(b"\n") || mem::take(&mut self.is_in_line) {
+                return None;
+            }
+            let event = mem::take(&mut self.text);
+            let data = event.split(|it| *it == b'\n').filter_map(|it| it.strip_prefix(b"data:"));
+            created(&Vec::from_iter(data).concat())
+        })
+    }
+
+    fn append(&mut self, bytes: &[u8]) {
+        self.text.extend_from_slice(&bytes[..bytes.len().min(TEXT_MAX - self.text.len())]);
+    }
+}
+
+fn created(message: &[u8]) -> Option<String> {
+    memmem::find(message, b"\"taskId\"")?;
+    let Creation { result } = serde_json::from_slice(message).ok()?;
+    result.task.and_then(|it| it.task_id).or(result.task_id)
+}
+
+/// Such a message has no result of the tool yet, and so fits in 64 KiB. The rest is for an event's other lines.
+const TEXT_MAX: usize = 80 << 10;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_task_is_found_however_its_response_is_split() {
+        let creation = r#"{"id":7,"result":{"task":{"taskId":"t1"}}}"#;
+        let output = r#"{"id":7,"result":{"structuredContent":{"taskId":"t1"}}}"#;
+        let status = r#"{"method":"notifications/tasks/status","params":{"taskId":"t0"}}"#;
+        let long = format!(r#"{{"params":"{}"}}"#, "a".repeat(TEXT_MAX));
+        for (has_events, text, is_created) in [
+            (false, creation.to_owned(), true),
+            (false, r#"{"result":{"resultType":"task","taskId":"t1"}}"#.to_owned() + "\n", true),
+            (false, output.to_owned(), false),
+            (true, format!("event: message\r\ndata: {creation}\r\n\r\n"), true),
+            (true, format!("id: 1\ndata:\n\ndata: {status}\n\ndata:{creation}\n\n"), true),
+            (true, format!("data: {long}\n\ndata: {creation}\n\n"), true),
+            (true, format!("data: {}\n\n", creation.replace(',', ",\ndata: ")), true),
+            (true, format!("data: {output}\n\n: {creation}\n\n"), false),
+        ] {
+            for size in [1, 2, 7, 40, usize::MAX] {
+                let mut reader = CreationReader::new(has_events);
+                let id = text.as_bytes().chunks(size).find_map(|part| reader.push(part));
+                assert_eq!(id.as_deref(), is_created.then_some("t1"), "{size}: {text:.200}");
+            }
+        }
+    }
+}

@@ -1,0 +1,62 @@
+"""MCP tasks in a fleet."""
+
+import http.client
+import http.server
+import json
+import threading
+
+from fleets import Fleet
+from scene import Api
+
+
+class Tools(http.server.BaseHTTPRequestHandler):
+    """Names each task after its tool."""
+
+    def do_POST(self):
+        params = json.loads(self.rfile.read(int(self.headers["content-length"])))["params"]
+        result = {"task": {"taskId": params["name"]}} if "task" in params else {"content": []}
+        self.wfile.write(b"HTTP/1.0 200 OK\r\n\r\n" + json.dumps({"jsonrpc": "2.0", "id": 7, "result": result}).encode())
+
+
+def outcome(node, key, method, **params):
+    """Returns `result`, `error` or an HTTP status."""
+    connection = http.client.HTTPConnection("127.0.0.1", node.port, timeout=60)
+    body = json.dumps({"jsonrpc": "2.0", "id": 7, "method": method, "params": params})
+    connection.request("POST", "/mcp", body, {"authorization": f"Bearer {key}", "host": "api.test", "content-type": "application/json"})
+    response = connection.getresponse()
+    message = json.load(response)
+    connection.close()
+    return response.status if response.status != 200 else "result" if "result" in message else "error"
+
+
+class Tasks(Fleet):
+    def add_node(self):
+        node = super().add_node()
+        node.config.write_text(node.config.read_text().replace("public = ", 'mcp = "/mcp", public = '))
+        return node
+
+    def test_every_node_knows_the_creator_of_a_task(self):
+        # [MCP-15]
+        server = Api(("127.0.0.1", 0), Tools)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        self.addCleanup(server.server_close)
+        self.addCleanup(server.shutdown)
+        self.api_port = server.server_port
+        first, second = self.start(2)
+
+        def results(node, task):
+            return [outcome(node, key, "tasks/result", taskId=task) for key in (self.ada, self.bob)]
+
+        self.assertEqual(outcome(first, self.ada, "tools/call", name="t1", task={}), "result")
+        self.assertEqual([results(first, "t1"), results(second, "t1")], [["result", "error"]] * 2)
+        self.assertEqual(results(second, "t2"), ["error", "error"])
+        # A server may use an ID again.
+        self.assertEqual(outcome(second, self.bob, "tools/call", name="t1", task={}), "result")
+        self.assertEqual(results(first, "t1"), ["error", "result"])
+
+        for node in first, second:
+            node.line.cut(rb"^[A-Z]+ /\S*/tasks/")
+        self.assertEqual(outcome(first, self.ada, "tools/call", name="t3", task={}), "result")
+        self.assertEqual([results(first, "t3"), results(second, "t3")], [["result", "error"], [503, 503]])
+        self.maintain()
+        self.audit()
