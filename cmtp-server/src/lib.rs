@@ -51,6 +51,8 @@ pub mod service;
 mod share;
 mod storage;
 mod telemetry;
+#[doc(hidden)]
+pub mod test_hooks;
 mod upstream;
 mod weak_map;
 mod witness;

@@ -1,15 +1,12 @@
 //! A door on a TCP port, as a reverse proxy for an API.
 
-use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
-use std::sync::Mutex;
 use std::sync::mpsc::{self, Receiver};
+use std::sync::{Arc, Mutex};
 
-use tempfile::NamedTempFile;
-
-use crate::{Home, Node, Running, binary, signal};
+use crate::{Capture, Home, Node, Running, binary, signal};
 
 /// A `cmtp door --for` or a `cmtpd door` on a free loopback port, killed on drop, or a node's own
 /// HTTPS listener.
@@ -20,16 +17,13 @@ pub struct ApiDoor {
     /// The directory of the proofs.
     pub proofs: PathBuf,
     kind: Kind,
-    log: PathBuf,
+    capture: Arc<Capture>,
     output: Mutex<Receiver<String>>,
 }
 
 #[derive(Debug)]
 enum Kind {
-    Process {
-        child: Running,
-        _log: NamedTempFile,
-    },
+    Process(Running),
     /// The process id and the data directory of a node.
     InNode(u32, PathBuf),
 }
@@ -63,9 +57,8 @@ impl ApiDoor {
     /// # Panics
     /// If it does not start. The message has its log.
     pub fn shared(command: &mut Command, proofs: PathBuf) -> Self {
-        let log = NamedTempFile::new().expect("the temporary directory is writable");
-        let stderr: File = log.reopen().expect("the file exists");
-        command.args(["--listen", "127.0.0.1:0"]).stdout(Stdio::piped()).stderr(stderr);
+        let capture = Arc::new(Capture::new());
+        capture.attach(command).args(["--listen", "127.0.0.1:0"]).stdout(Stdio::piped());
         let mut process = command.spawn().expect("the program is built");
         let stdout = BufReader::new(process.stdout.take().expect("stdout is piped"));
         let (mut lines, (sender, output)) = (stdout.lines().map_while(Result::ok), mpsc::channel());
@@ -79,9 +72,8 @@ impl ApiDoor {
         });
         std::thread::spawn(move || lines.try_for_each(|it| sender.send(it)));
         let output = Mutex::new(output);
-        let (log, kind) =
-            (log.path().to_owned(), Kind::Process { child: process.into(), _log: log });
-        let mut door = Self { address: String::new(), proofs, kind, log, output };
+        let kind = Kind::Process(process.into());
+        let mut door = Self { address: String::new(), proofs, kind, capture, output };
         door.address = address.unwrap_or_else(|| panic!("{}", door.log()));
         door
     }
@@ -114,16 +106,13 @@ impl ApiDoor {
         file
     }
 
-    /// Returns the HTTPS listener of a node that [`Node::relaunch`] has started. Proofs that are taken from
-    /// its journal go to `proofs`.
+    /// Returns the HTTPS listener of a node. Proofs that are taken from its journal go to `proofs`.
     pub fn in_node(node: &Node, port: u16, proofs: PathBuf) -> Self {
-        let (kind, log) =
-            (Kind::InNode(node.id(), node.data().to_owned()), node.data().join("stderr"));
         Self {
             address: format!("127.0.0.1:{port}"),
             proofs,
-            kind,
-            log,
+            kind: Kind::InNode(node.id(), node.data().to_owned()),
+            capture: Arc::clone(&node.capture),
             output: Mutex::new(mpsc::channel().1),
         }
     }
@@ -133,20 +122,20 @@ impl ApiDoor {
         matches!(self.kind, Kind::InNode(..))
     }
 
-    /// Returns what the door has written to standard error so far.
-    ///
-    /// # Panics
-    /// If the log cannot be read.
+    /// Returns the door's standard error. See [`Capture::log`].
     pub fn log(&self) -> String {
-        fs::read_to_string(&self.log).expect("the log is text")
+        self.capture.log()
     }
 
-    /// Waits until the log contains `text`, and returns it. `cmtpd` writes its log in the background.
-    ///
-    /// # Panics
-    /// On timeout.
+    /// Waits until the log contains `text`, and returns the log.
     pub fn await_log(&self, text: &str) -> String {
-        crate::witness::until(text, || Some(self.log()).filter(|log| log.contains(text)))
+        self.capture.await_log(text)
+    }
+
+    /// See [`Capture::assert_log_lacks`].
+    #[track_caller]
+    pub fn assert_log_lacks(&self, secret: &str) {
+        self.capture.assert_log_lacks(secret);
     }
 
     /// Waits for the next line of standard output that contains `start`, and returns the rest of it.
@@ -162,7 +151,7 @@ impl ApiDoor {
     /// Returns the process id.
     pub fn id(&self) -> u32 {
         match &self.kind {
-            Kind::Process { child, .. } => child.id(),
+            Kind::Process(child) => child.id(),
             Kind::InNode(id, _) => *id,
         }
     }
@@ -181,9 +170,7 @@ impl ApiDoor {
     /// # Panics
     /// If it cannot be waited for.
     pub fn wait(&mut self) -> ExitStatus {
-        let Kind::Process { child, .. } = &mut self.kind else {
-            panic!("the node owns its listener")
-        };
+        let Kind::Process(child) = &mut self.kind else { panic!("the node owns its listener") };
         child.wait().expect("the door is a child process")
     }
 }

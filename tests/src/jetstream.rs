@@ -7,9 +7,8 @@ use std::time::Duration;
 use async_nats::jetstream::consumer::pull::OrderedConfig;
 use async_nats::jetstream::{self, Context, Message, stream};
 use futures::{Stream, StreamExt};
-use tempfile::NamedTempFile;
 
-use crate::{Home, NatsServer, Node, reserve_port, signal, stop, until};
+use crate::{Capture, Home, NatsServer, Node, reserve_port, signal, stop, until};
 
 /// A server with the stream `SHOP`, which has the subjects `shop.>`. All methods panic on failure.
 pub struct Shop {
@@ -114,20 +113,25 @@ fn serve(home: &Home, name: &str, settings: &str, rest: &str) -> NatsServer {
 /// methods panic on failure.
 pub struct Bridge {
     child: Child,
-    log: NamedTempFile,
+    capture: Capture,
 }
 
 impl Bridge {
     /// Starts the command.
     pub fn start(command: &mut Command) -> Self {
-        let log = NamedTempFile::new().expect("a temporary file");
-        let child = command.stderr(log.reopen().expect("the file opens")).spawn();
-        Self { child: child.expect("cmtp starts"), log }
+        let capture = Capture::new();
+        Self { child: capture.attach(command).spawn().expect("cmtp starts"), capture }
     }
 
     /// Its standard error so far.
     pub fn log(&self) -> String {
-        fs::read_to_string(self.log.path()).expect("the log is text")
+        self.capture.log()
+    }
+
+    /// See [`Capture::assert_log_lacks`].
+    #[track_caller]
+    pub fn assert_log_lacks(&self, secret: &str) {
+        self.capture.assert_log_lacks(secret);
     }
 
     /// Waits until it has printed `text`.
@@ -137,25 +141,26 @@ impl Bridge {
 
     /// Waits until it exits, and checks that it did so with this code and printed `text`.
     pub async fn exits(mut self, code: i32, text: &str) {
-        until("cmtp exits", async || self.child.try_wait().expect("it was started").is_some())
-            .await;
-        assert_eq!(self.child.wait().expect("it has exited").code(), Some(code));
+        self.await_exit(code).await;
         assert!(self.log().contains(text), "{text}");
     }
 
+    async fn await_exit(&mut self, code: i32) {
+        until("cmtp exits", async || self.child.try_wait().expect("it was started").is_some())
+            .await;
+        assert_eq!(self.child.wait().expect("it has exited").code(), Some(code));
+    }
+
     /// Sends SIGTERM, waits for a clean exit, and returns its standard error.
-    pub async fn terminate(self) -> String {
+    pub async fn terminate(mut self) -> String {
         signal(self.child.id(), "TERM");
-        let log = self.log.reopen().expect("the file opens");
-        self.exits(143, "").await;
-        std::io::read_to_string(log).expect("the log is text")
+        self.await_exit(143).await;
+        self.log()
     }
 }
 
 impl Drop for Bridge {
     fn drop(&mut self) {
         stop(&mut self.child);
-        // For the output of a failed test.
-        eprint!("{}", fs::read_to_string(self.log.path()).unwrap_or_default());
     }
 }

@@ -4,6 +4,7 @@
 
 pub mod archive;
 pub mod authority;
+mod capture;
 pub mod clock;
 pub mod cluster;
 pub mod contracts;
@@ -39,13 +40,15 @@ use std::io::{BufRead, BufReader};
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use cmtp_codec::log::SignedCheckpoint;
 pub use cmtp_harness::{OutputExt, assert_has, reserve_port, text};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
+pub use crate::capture::Capture;
 pub use crate::fixture::Fixture;
 pub use crate::kill_point::KillPoint;
 pub use crate::nats::round_trip;
@@ -54,6 +57,9 @@ pub use crate::verdict::Verdict;
 pub use crate::volume::{Ballast, Frozen, Volume};
 
 /// A `cmtpd serve`, on a free loopback port, with a data directory of its own.
+///
+/// The node writes its log, the entries of reads, and checkpoints in the background. [`Node::log`],
+/// [`Node::data`] and [`Node::checkpoint`] wait for them.
 #[derive(Debug)]
 pub struct Node {
     child: Mutex<Option<Child>>,
@@ -65,6 +71,7 @@ pub struct Node {
     /// Removes the data directory on drop, if this node owns it.
     _folder: Option<TempDir>,
     wrapper: Vec<String>,
+    capture: Arc<Capture>,
 }
 
 impl Node {
@@ -100,12 +107,16 @@ impl Node {
     /// # Panics
     /// If the configuration can't be written.
     pub fn try_start_in(data: &Path, config: &str, wrapper: &[&str]) -> Option<Self> {
-        std::fs::write(data.join("cmtpd.toml"), config).expect("the configuration is written");
-        let wrapper: Vec<String> = wrapper.iter().map(|&word| word.to_owned()).collect();
-        let (child, address, did) =
-            spawn(data, &format!("127.0.0.1:{}", reserve_port()), &wrapper)?;
-        let child = Mutex::new(Some(child));
-        Some(Self { child, address, did, data: data.to_owned(), _folder: None, wrapper })
+        Some(Self::launch_in(data, config, wrapper)).filter(Self::is_started)
+    }
+
+    /// Like [`Node::start_in`], but returns a stopped node, with its log, if it exits before it listens.
+    ///
+    /// # Panics
+    /// If the configuration can't be written.
+    pub fn launch_in(data: &Path, config: &str, wrapper: &[&str]) -> Self {
+        let wrapper = wrapper.iter().map(|&word| word.to_owned()).collect();
+        Self::launch_at(data, config, &format!("127.0.0.1:{}", reserve_port()), wrapper)
     }
 
     /// Starts a node that listens on `listen`. Creates `data` if necessary.
@@ -114,17 +125,21 @@ impl Node {
     /// If the node does not come up.
     pub fn start_at(data: &Path, config: &str, listen: &str, wrapper: Vec<String>) -> Self {
         std::fs::create_dir_all(data).expect("the data directory is created");
+        let node = Self::launch_at(data, config, listen, wrapper);
+        assert!(node.is_started(), "cmtpd says that it listens");
+        node
+    }
+
+    fn launch_at(data: &Path, config: &str, listen: &str, wrapper: Vec<String>) -> Self {
         std::fs::write(data.join("cmtpd.toml"), config).expect("the configuration is written");
-        let (child, address, did) =
-            spawn(data, listen, &wrapper).expect("cmtpd says that it listens");
-        Self {
-            child: Mutex::new(Some(child)),
-            address,
-            did,
-            data: data.to_owned(),
-            _folder: None,
-            wrapper,
+        let mut node = Self::stopped(data);
+        node.wrapper = wrapper;
+        if let Some((child, address, did)) = node.spawn(listen) {
+            *node.child() = Some(child);
+            node.address = address;
+            node.did = did;
         }
+        node
     }
 
     /// Whether it was started, and not killed since.
@@ -132,27 +147,34 @@ impl Node {
         self.child().is_some()
     }
 
-    /// Starts a node and captures its most detailed log for [`Node::into_log`].
+    /// Starts a node with its most detailed log.
     ///
     /// # Panics
     /// If the node does not come up.
     pub fn start_logging(config: &str) -> Self {
-        let log = "exec 2>\"$0\"; RUST_LOG=trace,access=info exec \"$@\"";
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let file = folder.path().join("stderr");
-        let wrapper = ["sh", "-c", log, file.to_str().expect("a path is text")];
-        let mut node = Self::start_in(folder.path(), config, &wrapper);
-        node._folder = Some(folder);
-        node
+        Self::start_wrapped(config, &["env", "RUST_LOG=trace,access=info"])
+    }
+
+    /// Returns the log of all its starts. See [`Capture::log`].
+    pub fn log(&self) -> String {
+        self.capture.log()
+    }
+
+    /// Waits until the log contains `text`, and returns the log.
+    pub fn await_log(&self, text: &str) -> String {
+        self.capture.await_log(text)
+    }
+
+    /// See [`Capture::assert_log_lacks`].
+    #[track_caller]
+    pub fn assert_log_lacks(&self, secret: &str) {
+        self.capture.assert_log_lacks(secret);
     }
 
     /// Waits for the node to exit and returns its log.
-    ///
-    /// # Panics
-    /// If the log was not captured.
     pub fn into_log(mut self) -> String {
         self.wait();
-        std::fs::read_to_string(self.data.join("stderr")).expect("the log was kept")
+        self.log()
     }
 
     /// Restarts a stopped node on the same address.
@@ -160,11 +182,10 @@ impl Node {
     /// # Panics
     /// If the node does not come up.
     pub fn restart(&mut self) {
-        let spawned = spawn(&self.data, &self.address, &self.wrapper);
-        *self.child() = Some(spawned.expect("cmtpd says that it listens").0);
+        *self.child() = Some(self.spawn(&self.address).expect("cmtpd says that it listens").0);
     }
 
-    /// Stops the node, and starts it with its log appended to the file `stderr` in its data directory.
+    /// Stops the node if it runs, and starts it again.
     ///
     /// # Panics
     /// If it does not start.
@@ -176,12 +197,40 @@ impl Node {
             signal(running.id(), "TERM");
             running.wait().expect("it ends");
         }
-        let log = self.data.join("stderr");
-        let logging =
-            ["sh", "-c", "exec 2>>\"$0\"; exec \"$@\"", log.to_str().expect("a path is text")];
-        let wrapper = [&logging.map(str::to_owned)[..], &self.wrapper].concat();
-        let spawned = spawn(&self.data, &self.address, &wrapper);
-        *child = Some(spawned.unwrap_or_else(|| panic!("{:?}", std::fs::read_to_string(log))).0);
+        *child = Some(self.spawn(&self.address).expect("cmtpd says that it listens").0);
+    }
+
+    /// Returns the process, its address and its DID, or `None` if it exits before it listens.
+    fn spawn(&self, listen: &str) -> Option<(Child, String, String)> {
+        let program = binary("cmtpd");
+        let mut command = match self.wrapper.split_first() {
+            None => Command::new(&program),
+            Some((wrapper, arguments)) => {
+                let mut command = Command::new(wrapper);
+                command.args(arguments).arg(&program);
+                command
+            }
+        };
+        let mut child = self
+            .capture
+            .attach(&mut command)
+            .args(["serve", "--listen", listen, "--config"])
+            .arg(self.data.join("cmtpd.toml"))
+            .arg("--data")
+            .arg(&self.data)
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("cmtpd starts");
+        let stdout = child.stdout.take().expect("stdout is piped");
+        let Some(line) = BufReader::new(stdout).lines().next() else {
+            stop(&mut child);
+            return None;
+        };
+        let line = line.expect("its line is text");
+        let mut words = line.split_whitespace();
+        let address = words.nth(3).expect("an address").to_owned();
+        let did = words.nth(1).expect("a DID").to_owned();
+        Some((child, address, did))
     }
 
     fn child(&self) -> MutexGuard<'_, Option<Child>> {
@@ -203,6 +252,7 @@ impl Node {
             data: data.to_owned(),
             _folder: None,
             wrapper: Vec::new(),
+            capture: Arc::default(),
         }
     }
 
@@ -227,6 +277,11 @@ impl Node {
     /// # Panics
     /// If there is no such process.
     pub fn signal(&self, name: &str) {
+        if name == "STOP" {
+            // A later reader would wait for the queues of a stopped process.
+            self.capture.await_lines();
+            self.capture.await_entries();
+        }
         signal(self.id(), name);
     }
 
@@ -266,11 +321,14 @@ impl Node {
         self.child().as_mut().expect("the node was started").wait().expect("it ends")
     }
 
-    /// Runs `cmtpd` with this node's data directory.
+    /// Runs `cmtpd` with this node's data directory. `cmtpd journal` waits as [`Node::data`] does.
     ///
     /// # Panics
     /// If it does not start.
     pub fn cmtpd(&self, arguments: &[&str]) -> Output {
+        if arguments.first() == Some(&"journal") {
+            self.capture.await_entries();
+        }
         Command::new(binary("cmtpd"))
             .args(arguments)
             .arg("--data")
@@ -286,7 +344,7 @@ impl Node {
     pub fn read_by_peer(&self) -> serde_json::Value {
         let output = python()
             .arg(root().join("tests/peer/journal.py"))
-            .arg(self.data.join("journal"))
+            .arg(self.data().join("journal"))
             .arg(&self.did)
             .output()
             .expect("the reader starts");
@@ -309,9 +367,21 @@ impl Node {
         format!("cmtp://{}/{target}", self.address)
     }
 
-    /// The node's data directory.
+    /// Returns the data directory, once its journal has the entry of each response so far.
+    ///
+    /// Call this again for each reader of the journal, instead of storing the path.
     pub fn data(&self) -> &Path {
+        self.capture.await_entries();
         &self.data
+    }
+
+    /// Waits for a checkpoint of the first transparency log that covers all entries so far.
+    pub fn checkpoint(&self) -> SignedCheckpoint {
+        let entries = load::entries(self).len() as u64;
+        witness::until("a checkpoint covers all entries", || {
+            let note = std::fs::read_to_string(self.data.join("log/0/checkpoint")).ok()?;
+            SignedCheckpoint::parse(&note).ok().filter(|it| it.untrusted().size >= entries)
+        })
     }
 }
 
@@ -319,37 +389,6 @@ impl Drop for Node {
     fn drop(&mut self) {
         self.kill();
     }
-}
-
-/// Returns the process, its address and its DID, or `None` if it exits before it listens.
-fn spawn(data: &Path, listen: &str, wrapper: &[String]) -> Option<(Child, String, String)> {
-    let program = binary("cmtpd");
-    let mut command = match wrapper.split_first() {
-        None => Command::new(&program),
-        Some((wrapper, arguments)) => {
-            let mut command = Command::new(wrapper);
-            command.args(arguments).arg(&program);
-            command
-        }
-    };
-    let mut child = command
-        .args(["serve", "--listen", listen, "--config"])
-        .arg(data.join("cmtpd.toml"))
-        .arg("--data")
-        .arg(data)
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("cmtpd starts");
-    let stdout = child.stdout.take().expect("stdout is piped");
-    let Some(line) = BufReader::new(stdout).lines().next() else {
-        stop(&mut child);
-        return None;
-    };
-    let line = line.expect("its line is text");
-    let mut words = line.split_whitespace();
-    let address = words.nth(3).expect("an address").to_owned();
-    let did = words.nth(1).expect("a DID").to_owned();
-    Some((child, address, did))
 }
 
 /// A user's home directory with an identity.
@@ -584,6 +623,9 @@ fn spawn_nats(port: &str, arguments: &[String]) -> (Child, String) {
 ///
 /// The node lowers the priority of contracts by 10. Beside other tests they would miss their deadlines; this cancels it out.
 pub const CONTRACT_PRIORITY: [&str; 3] = ["nice", "-n", "-10"];
+
+/// A command prefix for a node that writes the access log.
+pub const ACCESS_LOG: [&str; 4] = ["sh", "-c", "exec \"$@\" --access-log", "sh"];
 
 /// Variables of `cmtp` that the developer may have set.
 const OWN: [&str; 6] = [

@@ -56,19 +56,6 @@ fn calls(node: &Node, home: &Home, count: usize) -> Vec<PathBuf> {
     (0..count).map(call).collect()
 }
 
-/// Waits until the log's checkpoint covers `size` entries.
-fn logged(node: &Node, size: u64) -> SignedCheckpoint {
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-    loop {
-        let note = fs::read_to_string(node.data().join("log/0/checkpoint")).unwrap_or_default();
-        match SignedCheckpoint::parse(&note) {
-            Ok(checkpoint) if checkpoint.untrusted().size >= size => return checkpoint,
-            _ => assert!(std::time::Instant::now() < deadline, "no checkpoint over {size} entries"),
-        }
-        std::thread::sleep(PACE);
-    }
-}
-
 #[test]
 fn running_node_and_its_archive_are_sound() {
     // [AUD-1] [AUD-9] [AUD-10] [AUD-12]
@@ -76,7 +63,7 @@ fn running_node_and_its_archive_are_sound() {
     let node = Node::start(&format!("{CONFIG}[http]\nlisten = \"127.0.0.1:{port}\"\n"));
     let (home, data) = (Home::new(), node.data().to_owned());
     let saved = calls(&node, &home, 20);
-    let size = logged(&node, 24).untrusted().size;
+    let size = node.checkpoint().untrusted().size;
     let (exit, view) = verify(
         &home,
         &[arg(&data), "--pin", &node.did, "--receipt", arg(&saved[3]), arg(&saved[9])],
@@ -132,7 +119,7 @@ fn erased_entries_are_counted_and_verify() {
     for (degree, index) in [("--redact", "4"), ("--forget", "5")] {
         node.cmtpd(&["erase", degree, index, "--yes"]).succeeded();
     }
-    logged(&node, 9);
+    node.checkpoint();
     // A caller's saved receipt still matches the entry.
     let data = arg(node.data()).to_owned();
     let (exit, view) = verify(&home, &[&data, "--receipt", arg(&saved[0])]);
@@ -151,7 +138,7 @@ fn served_log_is_enough_to_audit() {
     let node = Node::start(&format!("{CONFIG}[http]\nlisten = \"127.0.0.1:{port}\"\n"));
     let home = Home::new();
     let saved = calls(&node, &home, 3);
-    logged(&node, 7);
+    node.checkpoint();
     let archive = home.file("archive");
     let output = home.cmtp(["audit", "export", arg(node.data()), arg(&archive)]);
     assert_eq!(code(&output), Some(0), "{}", output.err());
@@ -181,7 +168,7 @@ fn search_filters_entries() {
     let node = Node::start(CONFIG);
     let home = Home::new();
     calls(&node, &home, 5);
-    logged(&node, 9);
+    node.checkpoint();
     let run = |arguments: &[&str]| {
         let output = home.cmtp([&["audit"], arguments].concat());
         assert_eq!(code(&output), Some(0), "{}", output.err());

@@ -244,13 +244,8 @@ async fn a_wait_for_the_duplicate_window_is_logged() {
     published(&stream, &node).await;
     node.kill();
     stream.purge().await.unwrap();
-    let log = folder.path().join("stderr");
-    let keep_log = ["sh", "-c", "exec 2>\"$0\"; exec \"$@\"", log.to_str().unwrap()];
-    let node = Node::start_in(folder.path(), &server.config(), &keep_log);
-    until("the node logs it", async || {
-        std::fs::read_to_string(&log).unwrap().contains("entry 0 as a duplicate")
-    })
-    .await;
+    let node = Node::start_in(folder.path(), &server.config(), &[]);
+    until("the node logs it", async || node.log().contains("entry 0 as a duplicate")).await;
     // nats-server 2.15 starts to expire ids before it stores a new window, and may then sleep through
     // the old one. A second change wakes it again.
     for duplicate_window in [200, 100].map(Duration::from_millis) {
@@ -287,10 +282,9 @@ async fn a_node_on_a_restored_backup_publishes_nothing() {
     let context = server.context().await;
     let folder = tempfile::tempdir().unwrap();
     let (data, backup) = (folder.path().join("data"), folder.path().join("backup"));
-    let log = folder.path().join("log");
+
     std::fs::create_dir(&data).unwrap();
-    let keep_log = ["sh", "-c", "exec 2>\"$0\"; exec \"$@\"", log.to_str().unwrap()];
-    let mut node = Node::start_in(&data, &server.config(), &keep_log);
+    let mut node = Node::start_in(&data, &server.config(), &[]);
     let caller = Caller::new(&node);
     node.signal("TERM");
     node.wait();
@@ -307,7 +301,7 @@ async fn a_node_on_a_restored_backup_publishes_nothing() {
     std::fs::remove_dir_all(&data).unwrap();
     copy(&backup, &data);
     node.restart();
-    let says = |what: &str| std::fs::read_to_string(&log).unwrap().contains(what);
+    let says = |what: &str| node.log().contains(what);
     until("the node logs it", async || says("restored backup") && says(&stream_name(&node))).await;
     // The node still publishes nothing once the journal has as many, but different, entries. Use a
     // new caller: the first knows the lost entries, and would close the connection on a checkpoint

@@ -71,22 +71,20 @@ fn on_volumes() -> ([Volume; 2], Cluster) {
     (volumes, cluster)
 }
 
-/// A member that was restarted with its HTTP endpoints, and with its log in a file.
+/// A member that was restarted with its HTTP endpoints.
 struct Watched {
     port: u16,
-    log: PathBuf,
 }
 
 impl Watched {
     /// Restarts member `id` with `wrapper` as a command prefix.
     fn restart(cluster: &mut Cluster, id: u64, wrapper: &[&str]) -> Self {
-        let (port, log) = (reserve_port(), cluster.file(&format!("log-{id}")));
-        let logging = ["sh", "-c", "exec 2>>\"$0\"; exec \"$@\"", log.to_str().unwrap()];
-        let wrapper = logging.iter().chain(wrapper).map(|word| (*word).to_owned()).collect();
+        let port = reserve_port();
+        let wrapper = wrapper.iter().map(|word| (*word).to_owned()).collect();
         let config = format!("{CONFIG}[http]\nlisten = \"127.0.0.1:{port}\"\n");
         cluster[id].kill();
         cluster[id] = Node::start_at(cluster[id].data(), &config, &cluster[id].address, wrapper);
-        Self { port, log }
+        Self { port }
     }
 
     /// Waits until the page has `expected` in its status line or its body.
@@ -95,12 +93,6 @@ impl Watched {
             let (head, body) = http::get(self.port, path).ok()?;
             let page = head + &text(&body);
             expected.iter().all(|part| page.contains(part)).then_some(())
-        });
-    }
-
-    fn logs(&self, expected: &str) {
-        until(&format!("the log has {expected:?}"), || {
-            std::fs::read_to_string(&self.log).ok()?.contains(expected).then_some(())
         });
     }
 }

@@ -200,10 +200,7 @@ fn a_reload_adds_an_issuer_and_fetches_its_keys_in_the_background() {
     write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n{keys}").unwrap();
     // The node releases the connection once it has read the response, and then closes it.
     drop(listener);
-    let stderr = node.data().join("stderr");
-    witness::until("the keys are fetched", || {
-        fs::read_to_string(&stderr).unwrap().find("fetched issuer keys")
-    });
+    node.await_log("fetched issuer keys");
     node.signal("TERM");
     assert_eq!(node.wait().code(), Some(0));
 }

@@ -8,7 +8,7 @@ use cmtp_codec::{Frame, FrameReader, SigningKey};
 use cmtp_spec::{CloseCode, Status};
 use cmtp_tests::clock::Clock;
 use cmtp_tests::wire::{Ending, Forge, Wire, salt, signed};
-use cmtp_tests::{Home, NatsServer, Node, OutputExt, binary, root, round_trip, until};
+use cmtp_tests::{ACCESS_LOG, Home, NatsServer, Node, OutputExt, binary, root, round_trip, until};
 use futures::StreamExt;
 
 fn key() -> SigningKey {
@@ -262,7 +262,7 @@ async fn a_stream_is_sealed_incrementally_and_ends_with_its_token() {
 
 #[tokio::test]
 async fn the_log_contains_no_secret() {
-    let node = Node::start_logging("");
+    let mut node = Node::start_logging("");
     let wire = Wire::connect(&node).await;
     let token = Forge::new(&node, key().public()).token();
     let args = cmtp_codec::Field::bytes(cmtp_spec::FieldIndex::ARGS, "[\"secret-argument\"]");
@@ -274,33 +274,31 @@ async fn the_log_contains_no_secret() {
     assert_eq!(answer.status(), Status::OK);
     node.signal("TERM");
     wire.close_code().await;
-    let log = node.into_log();
+    node.wait();
+    let log = node.log();
     assert!(log.contains("answered") && log.contains("0xS:echo"), "{log}");
     for secret in ["secret-", &token, token.rsplit('.').next().unwrap()] {
-        assert!(!log.contains(secret), "{secret} stands in the log");
+        node.assert_log_lacks(secret);
     }
 }
 
 #[test]
 fn requests_are_logged_only_with_the_access_log_flag() {
-    for (flag, lines) in [("", 0), ("--access-log", 1)] {
-        let folder = tempfile::tempdir().unwrap();
-        let log = "exec 2>\"$0\"; flag=$1; shift; exec \"$@\" $flag";
-        let file = folder.path().join("stderr");
-        let wrapper = ["sh", "-c", log, file.to_str().unwrap(), flag];
-        let node = Node::start_in(folder.path(), "", &wrapper);
+    for (wrapper, lines) in [(&[][..], 0), (&ACCESS_LOG, 1)] {
+        let mut node = Node::start_wrapped("", wrapper);
         let home = Home::new();
         let token = node.grant(&home.did, &["--scope", "0xS:**"]);
         let url = node.url("0xS:echo");
         let called = home.cmtp(["call", &url, "--token", &token, "--data", "a secret"]);
         called.succeeded();
         node.signal("TERM");
-        let log = node.into_log();
+        node.wait();
+        let log = node.log();
         let access: Vec<_> = log.lines().filter(|line| line.contains(" access: ")).collect();
         assert_eq!(access.len(), lines, "{log}");
         for part in ["0xS:echo", "200", "127.0.0.1", &home.did] {
             assert!(access.iter().all(|line| line.contains(part)), "{part}: {access:?}");
         }
-        assert!(!log.contains("a secret"));
+        node.assert_log_lacks("a secret");
     }
 }

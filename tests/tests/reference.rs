@@ -51,8 +51,11 @@ fn variables() {
         for file in files(&root().join(directory), &["rs"]) {
             let text = fs::read_to_string(&file).unwrap();
             let is_name = |it: &&str| it.chars().all(|it| it == '_' || it.is_ascii_uppercase());
-            // Only unit tests read these.
-            let is_public = |it: &&str| !["CMTP_ALL", "CMTP_SEEDS", "CMTP_FIRST_SEED"].contains(it);
+            // Only tests set these.
+            let is_public = |it: &&str| {
+                !["CMTP_ALL", "CMTP_SEEDS", "CMTP_FIRST_SEED"].contains(it)
+                    && !it.starts_with("CMTP_TEST_")
+            };
             let names = text.split('"').filter(is_name).filter(is_public);
             for name in names.filter(|it| it.starts_with("CMTP_") || it.starts_with("CMTPD_")) {
                 assert!(page.contains(&format!("| `{name}` |")), "{}: {name}", file.display());

@@ -183,7 +183,7 @@ fn an_invalid_entry_of_the_key_file_admits_nobody_and_can_be_removed() {
     assert_eq!(shop.status(bob.trim()), 200);
     node.cmtpd(&["api-key", "add", "group", "--next"]).exited(1);
     let warnings = node.cmtpd(&["api-key", "list"]).succeeded().err();
-    let log = || fs::read_to_string(node.data().join("stderr")).unwrap();
+    let log = || node.log();
     for fault in [
         r#"2 (api_key/) admits nobody: invalid name """#,
         r#"3 (api_key/a%20b) admits nobody: invalid name "a b""#,

@@ -433,24 +433,18 @@ async fn only_one_of_two_node_copies_is_cosigned() {
     let common = witness.seen(key.name()).unwrap().untrusted().size;
     // The fork is undetectable while the witness is down.
     witness.kill();
-    let log = "exec 2>\"$0\"; exec \"$@\"";
-    let file = |site: &Site| site.folder.path().join("log");
-    let start = |site: &Site, witness: &Witness| {
-        site.start(&[witness], &["sh", "-c", log, file(site).to_str().unwrap()])
-    };
-    let nodes = [start(&one, &witness), start(&two, &witness)];
+    let nodes = [&one, &two].map(|site| site.start(&[&witness], &[]));
     for (count, node) in (1..).zip(&nodes) {
         for _ in 0..count * 3 {
             echo(node).await;
         }
     }
     witness.restart();
-    let says = |site: &Site| {
-        let log = std::fs::read_to_string(file(site)).unwrap();
-        log.contains("another copy of this node may have extended").then_some(())
+    let says = |node: &Node| {
+        node.log().contains("another copy of this node may have extended").then_some(())
     };
     let (lost, won) = until("one of them is refused", || {
-        says(&one).map(|()| (&one, &two)).or_else(|| says(&two).map(|()| (&two, &one)))
+        says(&nodes[0]).map(|()| (&one, &two)).or_else(|| says(&nodes[1]).map(|()| (&two, &one)))
     });
     let is_cosigned = |site: &Site| {
         let note = site.published(0)?;

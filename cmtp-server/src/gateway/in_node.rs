@@ -42,6 +42,7 @@ use crate::node::Node;
 use crate::node::warnings::ListenerReport;
 use crate::node_keys::NodeKeys;
 use crate::pem::{self, CertificateError, ReadFile};
+use crate::test_hooks;
 
 /// The HTTPS listener of a single node, or of a cluster member in any role.
 pub struct Https {
@@ -261,6 +262,7 @@ impl Https {
                 current.node.set_listener_report(self.report());
             }
             sleep(INTERVAL).await;
+            test_hooks::delay_task().await;
         }
     }
 

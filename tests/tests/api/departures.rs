@@ -1,8 +1,8 @@
 //! Clients that leave, and a node that stops, while the API is still working.
 
 use std::io::Write;
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
 use cmtp_spec::{FieldIndex, Status, Step};
 use cmtp_tests::until;
@@ -99,16 +99,13 @@ fn a_client_may_close_its_sending_side_after_its_last_request() {
 #[test]
 fn a_long_poll_does_not_delay_a_stop_and_is_repeated_after_the_start() {
     // [QUI-31]
-    let log = tempfile::NamedTempFile::new().unwrap();
-    let logging =
-        ["sh", "-c", "exec 2>>\"$0\"; RUST_LOG=info exec \"$@\"", log.path().to_str().unwrap()];
-    let mut scene = Scene::wrapped(&format!("{SHOP}{PATIENT}"), &logging);
+    let mut scene = Scene::wrapped(&format!("{SHOP}{PATIENT}"), &["env", "RUST_LOG=info"]);
     let door = scene.door(&[]);
     let poll = Call::new("GET /poll").header(HOLD, "1").send(&door.address).unwrap();
     let _first = scene.upstream.held();
     scene.node.signal("TERM");
     scene.node.wait();
-    assert!(fs::read_to_string(&log).unwrap().contains("all requests have finished"));
+    assert!(scene.node.log().contains("all requests have finished"));
     scene.node.restart();
     scene.upstream.held().respond(200, &[], b"news");
     assert_eq!(poll.response().unwrap().finish().unwrap().text(), "news");

@@ -30,7 +30,7 @@ use std::path::Path;
 
 use cmtp_codec::{Replay, Unverified, Verdict, Verified};
 use cmtp_tests::door::ApiDoor;
-use cmtp_tests::{Home, Node, OutputExt, reserve_port};
+use cmtp_tests::{ACCESS_LOG, Home, Node, OutputExt, reserve_port};
 
 use super::client::Call;
 use super::message::Message;
@@ -56,22 +56,25 @@ impl Public {
     fn with_config(config: &str, data: Option<&Path>) -> Self {
         let (upstream, home, port) = (Upstream::start(), Home::new(), reserve_port());
         let config = config.replace("UPSTREAM", &upstream.url()).replace("PORT", &port.to_string());
-        let (log, own) = (home.file("log"), home.file("data"));
-        let logging =
-            ["sh", "-c", "exec 2>>\"$0\"; exec \"$@\" --access-log", log.to_str().unwrap()];
+        let own = home.file("data");
         let listen = format!("127.0.0.1:{}", reserve_port());
         let node = Node::start_at(
             data.unwrap_or(&own),
             &config,
             &listen,
-            logging.map(str::to_owned).into(),
+            ACCESS_LOG.map(str::to_owned).into(),
         );
         let (key, door) = (add_key(&node, &["ada"]), ApiDoor::in_node(&node, port, home.file("")));
         Self { scene: Scene { node, upstream, home }, door, key }
     }
 
     fn log(&self) -> String {
-        fs::read_to_string(self.scene.home.file("log")).unwrap()
+        self.scene.node.log()
+    }
+
+    #[track_caller]
+    fn assert_log_lacks(&self, secret: &str) {
+        self.scene.node.assert_log_lacks(secret);
     }
 
     fn call(&self, line: &str) -> Call {

@@ -51,7 +51,7 @@ fn foreign_hosts_and_pages_are_rejected_and_logged() {
         scene.rejects(&door, &call(foreign), status);
         assert!(door.log()[logged..].contains(&format!("{status} POST /a: ")), "{}", door.log());
     }
-    assert!(!door.log().contains("a-query-that-may-be-secret"));
+    door.assert_log_lacks("a-query-that-may-be-secret");
     let navigation = [("sec-fetch-site", "cross-site"), ("sec-fetch-dest", "document")];
     scene.rejects(&door, &Call::new("GET /").headers(&navigation), 403);
     // The node does not exist, so a door that accepted the address would still not serve.

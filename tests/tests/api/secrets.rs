@@ -8,6 +8,7 @@ use bytes::BytesMut;
 use cmtp_codec::http::Secrets;
 use cmtp_codec::{Field, Frame, SigningKey};
 use cmtp_spec::CloseCode;
+use cmtp_tests::ACCESS_LOG;
 use cmtp_tests::Home;
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::load::entries;
@@ -48,11 +49,9 @@ fn from_page(door: &ApiDoor, ids: &[String]) -> Vec<Vec<u8>> {
 #[tokio::test]
 async fn secret_headers_arrive_and_are_stored_nowhere() {
     // [HTP-12] [HTP-13] [FRM-22] [STO-2]
-    let logs = Home::empty();
-    let log = logs.file("node.log");
-    let wrapper = "exec 2>\"$0\"; RUST_LOG=trace exec \"$@\" --access-log";
+    let wrapper = [&["env", "RUST_LOG=trace"][..], &ACCESS_LOG].concat();
     let config = format!("{SHOP}secrets = [\"X-Pin\"]\n");
-    let mut scene = Scene::wrapped(&config, &["sh", "-c", wrapper, log.to_str().unwrap()]);
+    let mut scene = Scene::wrapped(&config, &wrapper);
     let token = scene.node.grant(&scene.home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
     let mut command = scene.door_command("shop");
     command.args(["--token", &token, "--write", "0xS:shop:**", "--open"]);
@@ -102,7 +101,8 @@ async fn secret_headers_arrive_and_are_stored_nowhere() {
     assert!(any_file_has(&scene.home.file(""), TENANT));
     assert!(!any_file_has(&scene.home.file(""), SECRET));
     assert!(door.stop().success());
-    assert!(door.log().contains("431 GET /a") && !door.log().contains(SECRET), "{}", door.log());
+    assert!(door.log().contains("431 GET /a"), "{}", door.log());
+    door.assert_log_lacks(SECRET);
 
     scene.node.signal("TERM");
     scene.node.wait();
@@ -113,9 +113,9 @@ async fn secret_headers_arrive_and_are_stored_nowhere() {
     assert!(exported.iter().filter(|it| has(it, TENANT)).count() >= ids.len());
     assert!(!exported.iter().any(|it| has(it, SECRET)));
     assert!(!any_file_has(scene.node.data(), SECRET));
-    let log = fs::read_to_string(log).unwrap();
+    let log = scene.node.log();
     assert_eq!(log.lines().filter(|it| it.contains(TRACE)).count(), ids.len(), "{log}");
-    assert!(!log.contains(SECRET));
+    scene.node.assert_log_lacks(SECRET);
 }
 
 #[tokio::test]

@@ -63,12 +63,8 @@ fn a_clone_of_the_leader_stops_itself() {
     let cluster = Cluster::start(CONFIG, 3);
     let (user, data) = (User::new(cluster.any()), snapshot(&cluster, cluster.leader()));
     move_member_port(&data);
-    let log = cluster.file("log");
-    let logging = ["sh", "-c", "exec 2>\"$0\"; exec \"$@\"", log.to_str().unwrap()];
-    let _clone = Node::try_start_in(&data, CONFIG, &logging);
-    until("the clone stops", || {
-        fs::read_to_string(&log).unwrap().contains("another process runs as member").then_some(())
-    });
+    let clone = Node::launch_in(&data, CONFIG, &[]);
+    clone.await_log("another process runs as member");
     write_color(&user, &cluster, "blue");
     cluster.command(&["cluster", "check"]);
 }
@@ -101,7 +97,7 @@ fn a_member_with_another_history_stops_and_keeps_its_data() {
 
     let returned = Watched::restart(&mut cluster, 1, &[]);
     // Either the leader's entries or the comparison of the journals shows the conflict first.
-    returned.logs("To continue with the majority's history, replace this member");
+    cluster[1].await_log("To continue with the majority's history, replace this member");
     assert_eq!(cluster[1].wait().code(), Some(1));
     cluster[1].kill();
     let error = fails(&cluster[1], &["serve", "--listen", "127.0.0.1:0"]);
@@ -207,7 +203,7 @@ fn a_member_with_older_or_damaged_online_keys_does_not_use_them() {
     fs::write(&file, older).unwrap();
     let member = Watched::restart(&mut cluster, 2, &[]);
     write_color(&User::new(&cluster[1]), &cluster, "blue");
-    member.logs("online.keys has key list 1, but the cluster uses list 2");
+    cluster[2].await_log("online.keys has key list 1, but the cluster uses list 2");
 
     // No signature covers the secret.
     let current = fs::read_to_string(&other).unwrap();
@@ -265,7 +261,7 @@ fn a_wrong_clock_dates_no_entry() {
     // It jumps on the leader.
     clock.set("+1d");
     write_color(&user, &cluster, "blue");
-    wrong.logs("has a clock that differs from the majority's");
+    cluster[3].await_log("has a clock that differs from the majority's");
 
     // It stays wrong on one of two survivors.
     cluster.command(&["cluster", "transfer", "1"]);

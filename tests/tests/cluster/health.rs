@@ -22,7 +22,7 @@ fn hung_disks_are_named() {
     await_status(&cluster[1], "  stalled\n");
     follower.shows("/healthz", &[" 503 ", "this member has a disk that hangs"]);
     leader.shows("/metrics", &["voters_reachable 2\n", "member_problem{member=\"2\"} 1\n"]);
-    leader.logs("has a disk that hangs");
+    cluster[1].await_log("has a disk that hangs");
 
     let _second = volumes[1].freeze();
     let _waiting = Running::start(&mut user.command(&["call", &cluster.url("0xS:echo")]));
@@ -53,7 +53,7 @@ fn a_member_that_cannot_relay_is_not_ready() {
     cluster[1].restart();
     let learner = Watched::restart(&mut cluster, id, &[]);
     learner.shows("/healthz", &[" 503 ", "cannot relay its clients to the leader at 127.0.0.1:"]);
-    learner.logs("cannot relay its clients to the leader at 127.0.0.1:");
+    cluster[id].await_log("cannot relay its clients to the leader at 127.0.0.1:");
     await_status(&cluster[1], "  cannot relay\n");
     await_status(&cluster[1], "note: the learner does not vote: the number of voters must be odd");
 }
@@ -65,7 +65,7 @@ fn a_member_says_why_it_cannot_reach_the_others() {
     [2, 3].into_iter().for_each(|id| cluster[id].kill());
     let member = Watched::restart(&mut cluster, 1, &[]);
     await_status(&cluster[1], "is not reachable: no response");
-    member.logs("is not reachable: no response");
+    cluster[1].await_log("is not reachable: no response");
 }
 
 #[test]
@@ -129,5 +129,5 @@ fn a_leader_that_alone_cannot_reach_a_service_hands_over() {
         let output = user.command(&["call", &cluster.url("0xS:web:page")]).output().unwrap();
         (output.out().trim_end() == "hi").then_some(())
     });
-    cut_off.logs("cannot reach the service of 0xS:web");
+    cluster[1].await_log("cannot reach the service of 0xS:web");
 }

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use cmtp_tests::cluster::{Cluster, fails, succeeds};
 use cmtp_tests::witness::{http, until};
-use cmtp_tests::{Node, Running, binary, copy, reserve_port, signal, text};
+use cmtp_tests::{Capture, Node, Running, binary, copy, reserve_port, signal, text};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -23,6 +23,7 @@ struct Machine {
     clients: String,
     http: String,
     process: Option<Running>,
+    capture: Capture,
     folder: TempDir,
 }
 
@@ -37,6 +38,7 @@ impl Machine {
             clients: free_address(),
             http: free_address(),
             process: None,
+            capture: Capture::new(),
             folder,
         }
     }
@@ -73,8 +75,9 @@ impl Machine {
         command.args(["serve", "--listen", &self.clients, "--http", &self.http]);
         command.arg("--config").arg(self.folder.path().join("cmtpd.toml"));
         command.arg("--data").arg(self.node.data()).envs(&self.variables).env_remove("RUST_LOG");
-        let log = File::create(self.folder.path().join("log")).unwrap();
-        self.process = Some(Running::start(command.stdout(Stdio::null()).stderr(log)));
+        self.capture = Capture::new();
+        self.process =
+            Some(Running::start(self.capture.attach(&mut command).stdout(Stdio::null())));
     }
 
     fn lose_disk(&mut self) {
@@ -83,7 +86,7 @@ impl Machine {
     }
 
     fn log(&self) -> String {
-        fs::read_to_string(self.folder.path().join("log")).unwrap()
+        self.capture.log()
     }
 
     /// Returns the head and the body of the response to `/healthz`.
@@ -136,14 +139,6 @@ impl Machine {
 
     fn url(&self, target: &str) -> String {
         format!("cmtp://{}@{}/{target}", self.did(), self.clients)
-    }
-}
-
-impl Drop for Machine {
-    fn drop(&mut self) {
-        if std::thread::panicking() && self.process.is_some() {
-            eprintln!("log of {}:\n{}", self.address(), self.log());
-        }
     }
 }
 

@@ -90,7 +90,7 @@ async fn damage_while_the_node_runs_stops_it_until_a_restart() {
         assert_eq!(response.status(), Status::INTERNAL_ERROR);
     }
     assert_eq!(node.wait().code(), Some(1));
-    let log = fs::read_to_string(node.data().join("stderr")).unwrap();
+    let log = node.log();
     assert!(log.contains("start the node again to rebuild the index"), "{log}");
     node.restart();
     assert_is_paid(&node, &home);

@@ -34,7 +34,7 @@ fn a_nats_password_is_not_journalled_logged_or_printed() {
     let (_server, place) = guarded_bus();
     for scheme in ["", "nats://"] {
         let bus = format!("nats={scheme}ann:{SECRET}@{place}");
-        let node = Node::start_logging(&format!("bus = \"{bus}\"\n"));
+        let mut node = Node::start_logging(&format!("bus = \"{bus}\"\n"));
         let file = node.data().join("cmtpd.toml");
         let shown = format!("bus = \"nats={scheme}{place}\"");
         let journal = notes(&node, EntryType::CONFIG).concat();
@@ -43,8 +43,8 @@ fn a_nats_password_is_not_journalled_logged_or_printed() {
             assert!(text.contains(&shown) && !text.contains(SECRET), "{text}");
         }
         node.signal("TERM");
-        let log = node.into_log();
-        assert!(!log.contains(SECRET), "{log}");
+        node.wait();
+        node.assert_log_lacks(SECRET);
     }
 }
 
@@ -73,10 +73,11 @@ fn an_error_does_not_reveal_a_url_password() {
         assert!(!output.both().contains(SECRET), "{}", output.both());
     }
     // The node waits for an unreachable NATS server.
-    let node = Node::start_logging(&format!("bus = \"nats=ann:{SECRET}@127.0.0.1:1\"\n"));
+    let mut node = Node::start_logging(&format!("bus = \"nats=ann:{SECRET}@127.0.0.1:1\"\n"));
     node.signal("TERM");
-    let log = node.into_log();
-    assert!(log.contains("NATS is unreachable") && !log.contains(SECRET), "{log}");
+    node.wait();
+    assert!(node.log().contains("NATS is unreachable"));
+    node.assert_log_lacks(SECRET);
 }
 
 #[test]
@@ -283,18 +284,10 @@ async fn a_jetstream_error_cannot_inject_log_lines() {
             client.publish(reply, answer.into()).await.unwrap();
         }
     });
-    let data = tempfile::tempdir().unwrap();
-    let log = data.path().join("stderr");
+
     let config = format!("bus = \"nats={}\"\n[audit]\nstream = true\n", server.url);
-    let wrapper = ["sh", "-c", "exec 2>\"$0\"; exec \"$@\"", log.to_str().unwrap()];
-    let _node = tokio::task::block_in_place(|| Node::start_in(data.path(), &config, &wrapper));
-    let text = loop {
-        let text = fs::read_to_string(&log).unwrap();
-        if text.contains("all is lost") && text.ends_with('\n') {
-            break text;
-        }
-        tokio::time::sleep(PACE).await;
-    };
+    let node = tokio::task::block_in_place(|| Node::start(&config));
+    let text = tokio::task::block_in_place(|| node.await_log("all is lost"));
     let lines = text.lines().filter(|line| line.starts_with("2026-01-01"));
     assert_eq!(lines.count(), 0, "{text}");
 }

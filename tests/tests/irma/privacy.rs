@@ -26,11 +26,12 @@ fn the_result_is_not_stored_and_attributes_can_be_erased() {
         !stdout_of(grep.args(["audit", "grep"]).arg(node.data()).arg(format!("--text={text}")))
             .is_empty()
     };
-    let log = fs::read_to_string(node.data().join("stderr")).unwrap();
     for secret in [&token, &proof[..40], &result[200..240], &result[result.len() - 40..]] {
-        assert!(!is_journalled(secret) && !log.contains(secret), "{secret}");
+        assert!(!is_journalled(secret), "{secret}");
+        node.assert_log_lacks(secret);
     }
-    assert!(is_journalled("s1234567") && !log.contains("s1234567"));
+    assert!(is_journalled("s1234567"));
+    node.assert_log_lacks("s1234567");
     succeeds(&node, &["erase", "--redact", "--of", &home.did, "--yes"]);
     assert!(!is_journalled("s1234567"));
 }
@@ -100,7 +101,7 @@ fn traces(node: &Node) -> Vec<Vec<u8>> {
         rows.iter().unwrap().flatten().map(|(key, row)| [key.value(), row.value().1].concat()),
     );
     assert!(traces.len() > before, "the index has no rows");
-    let log = fs::read_to_string(node.data().join("stderr")).unwrap();
+    let log = node.log();
     // The traces of quinn and rustls have packet sizes and shuffled parameters, which match by chance.
     traces.extend(
         log.lines().filter(|line| line.contains(" cmtp")).map(|line| line.as_bytes().to_vec()),

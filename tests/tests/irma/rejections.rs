@@ -115,11 +115,7 @@ fn each_bad_result_is_rejected_by_name() {
     fs::write(&file, &result).unwrap();
     let replayed = Login::start(&home, &node, &["--outside", file.to_str().unwrap()]).finish();
     assert!(replayed.code == Some(1) && replayed.stderr.contains("401"), "{replayed:?}");
-    // A background thread writes the log.
-    until("the node logs the reason", || {
-        let log = fs::read_to_string(node.data().join("stderr")).unwrap();
-        log.contains("signed for another connection").then_some(())
-    });
+    node.await_log("signed for another connection");
 }
 
 #[test]

@@ -57,7 +57,7 @@ async fn special_characters_need_no_encoding() {
     for mut node in nodes(&home, &url) {
         let node = Bridge::start(node.env("RUST_LOG", "debug"));
         node.says("connected successfully").await;
-        assert!(!node.log().contains("hush"));
+        node.assert_log_lacks("hush");
     }
 }
 

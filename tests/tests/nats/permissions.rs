@@ -70,7 +70,7 @@ async fn a_node_needs_its_subjects_and_inbox_and_no_more() {
     let answer = site.call("0xSW:other", "x").await;
     assert_eq!((answer.status(), outcome(&answer)), (Status::UNAVAILABLE, "no effect"));
     site.logged("does not let the node publish to other").await;
-    assert!(!site.log().contains("pw@"), "{}", site.log());
+    site.node.assert_log_lacks("pw@");
     // The node detects that it cannot receive replies without its inbox.
     tokio::task::block_in_place(|| server.again(&users("svc, other", "nothing")));
     site.healthy("subscribe to _INBOX.> (permissions violation)").await;

@@ -96,7 +96,8 @@ async fn node_meets_the_servers_tls_requirements() {
                 site.logged(trouble).await;
             }
         }
-        assert!(!site.log().contains("secret") && !site.page("/healthz").contains("secret"));
+        site.node.assert_log_lacks("secret");
+        assert!(!site.page("/healthz").contains("secret"));
     }
 }
 
@@ -200,7 +201,7 @@ async fn nkey_authenticates_the_node() {
     std::fs::write(&file, user.seed()).unwrap();
     let site = Site::new(&format!("{}?nkey={}", server.url, file.display()), &plain("svc")).await;
     is_connected(&site).await;
-    assert!(!site.log().contains(&user.seed()));
+    site.node.assert_log_lacks(&user.seed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -246,5 +247,6 @@ async fn expired_credentials_file_is_replaced_without_a_restart() {
     site.healthy("authorization violation").await;
     write(now() + 3600);
     is_connected(&site).await;
-    assert!(!site.log().contains(&user.seed()) && !site.log().contains(".eyJ"));
+    site.node.assert_log_lacks(&user.seed());
+    site.node.assert_log_lacks(".eyJ");
 }

@@ -1,6 +1,5 @@
 //! A node on any NATS server, with access to its responses, log, `/healthz` and `/metrics`.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use cmtp_client::{Answer, Connection};
@@ -11,13 +10,13 @@ use tempfile::TempDir;
 
 use super::scene::has;
 
-/// A node whose log is captured, and a caller.
+/// A node and a caller.
 pub(crate) struct Site {
     pub(crate) node: Node,
     pub(crate) caller: Arc<Caller>,
     connection: Connection,
     http: u16,
-    log: PathBuf,
+
     folder: TempDir,
 }
 
@@ -30,18 +29,15 @@ impl Site {
     /// Like [`Self::new`], with an environment variable set.
     pub(crate) async fn in_environment(url: &str, config: &str, set: (&str, &str)) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let (log, http) = (folder.path().join("stderr"), reserve_port());
+        let http = reserve_port();
         let config = format!("bus = \"{url}\"\n[http]\nlisten = \"127.0.0.1:{http}\"\n{config}");
-        let keep = "exec 2>>\"$0\"; exec \"$@\"";
         let variable = format!("{}={}", set.0, set.1);
-        let wrapper = ["env", &variable, "sh", "-c", keep, log.to_str().unwrap()];
-        let node =
-            tokio::task::block_in_place(|| Node::try_start_in(folder.path(), &config, &wrapper));
-        let said = || std::fs::read_to_string(&log).unwrap_or_default();
-        let node = node.unwrap_or_else(|| panic!("the node does not start: {}", said()));
+        let node = tokio::task::block_in_place(|| {
+            Node::start_in(folder.path(), &config, &["env", &variable])
+        });
         let caller = Arc::new(Caller::new(&node));
         let connection = caller.connect().await;
-        Self { node, caller, connection, http, log, folder }
+        Self { node, caller, connection, http, folder }
     }
 
     /// Replaces text in the configuration and makes the node reload it.
@@ -72,7 +68,7 @@ impl Site {
     }
 
     pub(crate) fn log(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap()
+        self.node.log()
     }
 
     /// Waits until the log contains `text`.

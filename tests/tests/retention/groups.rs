@@ -24,16 +24,16 @@ async fn the_log_the_list_and_a_member_report_events_that_expired_unfinished() {
     // [GRP-10] [RET-4]
     let mut scene = Scene::new("age = \"3h\"");
     scene.stop();
-    let (data, log) = (scene.node.data().to_owned(), scene.home.file("log"));
+    let data = scene.node.data().to_owned();
     let config = fs::read_to_string(data.join("cmtpd.toml")).unwrap();
-    let logging = ["sh", "-c", "exec 2>>\"$0\"; RUST_LOG=warn exec \"$@\"", log.to_str().unwrap()];
-    scene.node = scene.clock.start_wrapped(&data, &config, &logging).unwrap();
+
+    scene.node = scene.clock.start_wrapped(&data, &config, &["env", "RUST_LOG=warn"]).unwrap();
     (1..=6).for_each(|_| drop(scene.says("pub ~orders old-order")));
     scene.says("call ~0xEW:orders:billing -H verb:ack -H events:1-2,4");
     scene.says("call ~0xEW:orders:stock -H verb:ack -H events:1-6");
     scene.at(4);
     scene.loses("old-order").await;
-    let logged = || fs::read_to_string(&log).unwrap();
+    let logged = || scene.node.log();
     until("the sweep warns", async || logged().contains("before a group finished them")).await;
     assert!(logged().contains("billing") && !logged().contains("stock"), "{}", logged());
     let listed = "billing: 0 events left, 0 of them with members, 0 dead letters, 3 expired\n\

@@ -208,7 +208,7 @@ fn a_user_of_the_listener_gets_each_format_from_the_link() {
     let [ada, bob] = ["ada", "bob"]
         .map(|it| shop.node.cmtpd(&["door", "key", "add", it, "--for", "shop"]).succeeded().out());
     let door = ApiDoor::in_node(&shop.node, port, shop.home.file(""));
-    fs::write(shop.node.data().join("stderr"), "").unwrap();
+
     let get = |key: &str, path: &str| {
         Call::new(&format!("GET {path}")).header("x-api-key", key.trim()).to(&door)
     };

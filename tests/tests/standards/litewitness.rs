@@ -152,10 +152,7 @@ fn litewitness_cosigns_a_restored_log_only_once_it_is_registered() {
 
     let early = fixture.home.file("early.cmtp");
     fixture.succeeds("call", ECHO, &["--receipt", "proof", "--save", early.to_str().unwrap()]);
-    until("litewitness rejects the new log", || {
-        let log = fs::read_to_string(site.data().join("stderr")).unwrap();
-        log.contains("HTTP status 404").then_some(())
-    });
+    fixture.node.await_log("HTTP status 404");
     assert!(matches!(site.published(1).unwrap().signed_by(&witness.key), Ok(None)));
     verify(&fixture, &early, &policy).exited(5);
 

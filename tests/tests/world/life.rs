@@ -291,11 +291,9 @@ async fn write_is_executed_once_despite_clock_changes() {
 #[test]
 fn a_start_after_a_restore_says_that_erased_values_are_back() {
     let (node, folder) = (Node::start(""), tempfile::tempdir().unwrap());
-    let (copy, log) = (folder.path().join("copy"), folder.path().join("log"));
+    let copy = folder.path().join("copy");
     assert!(node.cmtpd(&["backup", copy.to_str().unwrap()]).status.success());
-    let wrapper = ["sh", "-c", "exec 2>\"$0\"; RUST_LOG=warn exec \"$@\"", log.to_str().unwrap()];
-    stop(Node::start_in(&copy, "", &wrapper));
-    let log = fs::read_to_string(log).unwrap();
+    let log = Node::start_in(&copy, "", &["env", "RUST_LOG=warn"]).log();
     assert!(log.contains("values erased and sessions revoked after the backup are back"), "{log}");
 }
 
@@ -582,11 +580,9 @@ async fn operator_can_raise_the_body_limit() {
 #[test]
 fn caller_is_told_of_the_connection_limit() {
     // [LIM-6]
-    let folder = tempfile::tempdir().unwrap();
-    let log = folder.path().join("stderr");
-    let wrapper = ["sh", "-c", "exec 2>\"$0\"; exec \"$@\"", log.to_str().unwrap()];
+
     let config = "[session]\nopen = false\n[limits]\nconnections-per-address-max = 1\n";
-    let mut node = Node::start_in(folder.path(), config, &wrapper);
+    let mut node = Node::start(config);
     let home = Home::new();
     let token = node.grant(&home.did, &["--scope", "0xS:**"]);
     let (url, ticks) = (node.url("0xS:echo"), node.url("0xS:time:ticks"));
@@ -601,8 +597,7 @@ fn caller_is_told_of_the_connection_limit() {
     first.wait().unwrap();
     // The log is complete once the node has exited.
     node.signal("TERM");
-    node.wait();
-    let log = fs::read_to_string(log).unwrap();
+    let log = node.into_log();
     assert!(log.contains("limits.connections-per-address-max is reached"), "{log}");
 }
 

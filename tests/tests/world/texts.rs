@@ -272,14 +272,12 @@ fn node_warns_about_ineffective_configuration() {
     fs::create_dir(at("policies")).unwrap();
     fs::write(at("policies/a.cedar"), "permit (principal, action, resource);\n").unwrap();
     fs::write(at("policies/deny.CEDAR"), "forbid (principal, action, resource);\n").unwrap();
-    let log = at("stderr");
-    let logging = ["sh", "-c", "exec 2>\"$0\"; exec \"$@\"", path(&log)];
+
     let configuration = "body-max = 100000000\n[names]\n\"hello:world\" = \"0xS:echo\"\n";
-    let _node = Node::start_in(folder.path(), configuration, &logging);
-    // The log has its own thread, so it can lag behind the line that says that the node listens.
+    let node = Node::start_in(folder.path(), configuration, &[]);
     for part in ["deny.CEDAR", "capped at 16777216", "\"hello:world\": this name cannot be called"]
     {
-        until(part, || fs::read_to_string(&log).unwrap().contains(part).then_some(()));
+        node.await_log(part);
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use cmtp_server::test_hooks;
 use parking_lot::{Condvar, Mutex};
 use tracing_subscriber::fmt::MakeWriter;
 
@@ -16,8 +17,9 @@ use crate::terminal::Stream;
 #[derive(Clone, Debug)]
 pub(crate) struct LogWriter(Arc<LogQueue>);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct LogQueue {
+    to: Stream,
     backlog: Mutex<Backlog>,
     /// Notified on every change of the backlog.
     changed: Condvar,
@@ -36,11 +38,12 @@ struct Backlog {
 impl LogWriter {
     /// Starts the thread that writes to `to`.
     pub(crate) fn start(to: Stream) -> Self {
-        let log = Self(Arc::default());
+        let log =
+            Self(Arc::new(LogQueue { to, backlog: Mutex::default(), changed: Condvar::new() }));
         let writer = log.clone();
         let thread = thread::Builder::new().name("cmtpd-log".to_owned());
         // Without the thread there is no log. The shortage of threads surfaces elsewhere.
-        let _no_thread = thread.spawn(move || writer.write(to));
+        let _no_thread = thread.spawn(move || writer.write());
         log
     }
 
@@ -53,6 +56,9 @@ impl LogWriter {
         }
         backlog.bytes += line.len();
         backlog.lines.push_back(line);
+        if self.0.to == Stream::Error {
+            test_hooks::LINES_QUEUED.increment();
+        }
         drop(backlog);
         self.0.changed.notify_all();
     }
@@ -63,7 +69,8 @@ impl LogWriter {
         self.0.changed.wait_while_for(&mut self.0.backlog.lock(), is_busy, FLUSH_TIMEOUT);
     }
 
-    fn write(&self, mut to: Stream) {
+    fn write(&self) {
+        let mut to = self.0.to;
         // Whether the last line was written only in part, as on a full disk.
         let mut is_torn = false;
         loop {
@@ -71,13 +78,20 @@ impl LogWriter {
             backlog.is_writing = false;
             self.0.changed.notify_all();
             let idle = |backlog: &mut Backlog| backlog.lines.is_empty();
+            let was_idle = idle(&mut backlog);
             self.0.changed.wait_while(&mut backlog, idle);
             let Some(line) = backlog.lines.pop_front() else { continue };
             backlog.bytes -= line.len();
             backlog.is_writing = true;
             drop(backlog);
+            if was_idle && to == Stream::Error {
+                test_hooks::delay_thread();
+            }
             let terminated = if is_torn { to.write_all(b"\n") } else { Ok(()) };
             let written = terminated.and_then(|()| write_line(to, &line, &mut is_torn));
+            if to == Stream::Error {
+                test_hooks::LINES_WRITTEN.increment();
+            }
             let mut backlog = self.0.backlog.lock();
             if written.is_err() {
                 backlog.lost += 1;

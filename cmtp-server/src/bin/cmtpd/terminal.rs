@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
+use cmtp_server::test_hooks;
 use jiff::Timestamp;
 use rustix::io::Errno;
 use serde_json::json;
@@ -107,6 +108,7 @@ pub(crate) fn confirm(action: &str) -> anyhow::Result<bool> {
 
 /// Moves the log, [`print_line`] and [`note`] to background threads, and returns the log writer.
 pub(crate) fn start_log() -> &'static LogWriter {
+    test_hooks::open_counters();
     let log = LOG.get_or_init(|| LogWriter::start(Stream::Error));
     // Each stream has its own thread, so a stalled reader of one does not block the other.
     OUTPUT.get_or_init(|| LogWriter::start(Stream::Out));

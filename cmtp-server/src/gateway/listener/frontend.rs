@@ -28,6 +28,7 @@ use crate::gateway::users::limits::UserLimits;
 use crate::gateway::users::queue::Backlog;
 use crate::gateway::users::rejections::Rejections;
 use crate::gateway::users::strangers::{AllApis, Conduct, KeyCheck, Stranger, Strangers};
+use crate::test_hooks;
 use crate::weak_map::WeakMap;
 
 /// The APIs behind a listener. Every method is quick, and gives the state that is in force now.
@@ -255,6 +256,7 @@ impl Frontend {
             }
             reported = warnings;
             sleep(INTERVAL).await;
+            test_hooks::delay_task().await;
         }
     }
 }

@@ -25,6 +25,7 @@ use crate::storage::journal::messages::{
     Watermark, WriterCommand,
 };
 use crate::storage::journal::signer::CommitSigner;
+use crate::test_hooks;
 
 /// Permission for the batcher to sign entries ahead of the writer.
 ///
@@ -170,6 +171,9 @@ impl SubmissionQueue {
         let lease = self.lease.as_ref().filter(|lease| self.watermark.bytes <= lease.until);
         let (signed, results) =
             lease.and_then(|lease| sign(&lease.signer, self.time, &mut self.pending)).unzip();
+        if signed.is_some() {
+            test_hooks::COMMITS_QUEUED.increment();
+        }
         // Drain, so that the queue retains its capacity for the next turn.
         let submissions: Vec<_> = self.pending.drain(..).collect();
         let opens = |it: &Submission| it.entry.entry_type == EntryType::OPENED;

@@ -15,7 +15,6 @@ use parking_lot::{Mutex, RwLock};
 use rustix::io::Errno;
 use tokio::sync::watch;
 
-use crate::descriptors;
 use crate::node_keys::NodeKeys;
 use crate::storage::files::is_full;
 use crate::storage::index::{Index, Row};
@@ -31,6 +30,7 @@ use crate::storage::journal::reserve::Reserve;
 use crate::storage::journal::store::JournalStore;
 use crate::storage::journal::wal::{self, Spare, Wal};
 use crate::storage::journal::{DeriveRows, JournalError, JournalMetrics};
+use crate::{descriptors, test_hooks};
 
 /// State of the writer thread.
 pub(crate) struct Writer {
@@ -102,6 +102,9 @@ impl Writer {
     fn commit_group(&mut self, group: Group) {
         let Group { signed, unsynced, durable, urgent, commands, time, watermark } = group;
         self.time = time;
+        if !signed.is_empty() {
+            test_hooks::delay_thread();
+        }
         signed.into_iter().for_each(|commit| self.write_signed(commit));
         let has_async = !unsynced.is_empty();
         self.commit(JournalMode::ASYNC, unsynced, false);
@@ -126,6 +129,7 @@ impl Writer {
             let lost = commit.pieces.len();
             tracing::error!(%error, lost, "responses were sent in mode async but could not be journalled");
         }
+        test_hooks::COMMITS_WRITTEN.increment();
     }
 
     /// Lets the batcher sign entries of mode `async`, up to the free space in the current WAL file.

@@ -15,7 +15,6 @@ use parking_lot::Mutex;
 use tlog_tiles::tlog::{self, check_tree, prove_tree};
 use tokio::sync::watch;
 
-use crate::descriptors;
 use crate::storage::journal::{EntryBytes, Follower};
 use crate::storage::log::cosigned::RecentCheckpoints;
 use crate::storage::log::cosigners::Cosigners;
@@ -23,6 +22,7 @@ use crate::storage::log::directory::LogDir;
 use crate::storage::log::edge::{Edge, TileFile};
 use crate::storage::log::subtrees::KnownTiles;
 use crate::storage::log::{KnownCheckpoints, LogError, SignedTree, consistency, read};
+use crate::{descriptors, test_hooks};
 
 /// State of the sequencer thread.
 pub(crate) struct Sequencer {
@@ -138,6 +138,7 @@ impl Sequencer {
         if durable == self.last.size {
             return Ok(None);
         }
+        test_hooks::delay_thread();
         self.extend(durable)?;
         let (size, root) = (self.edge.size(), self.edge.root());
         self.check_consistent(size, root)?;

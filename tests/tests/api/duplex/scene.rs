@@ -10,7 +10,7 @@ use cmtp_spec::{FieldIndex, LayerFlags, Step};
 use cmtp_tests::door::ApiDoor;
 use cmtp_tests::shared_door::DoorState;
 use cmtp_tests::witness::until;
-use cmtp_tests::{Home, Node, OutputExt, reserve_port, stdout_of};
+use cmtp_tests::{ACCESS_LOG, Home, Node, OutputExt, reserve_port, stdout_of};
 
 use crate::api::client::Call;
 use crate::api::message::{Message, PATIENCE, read_line};
@@ -64,10 +64,7 @@ impl Duplex {
         fs::write(data.join("policies/test.cedar"), PERMIT_ALL).unwrap();
         let (config, listen) =
             (api.config(route, https, tables), format!("127.0.0.1:{}", reserve_port()));
-        let log = home.file("log");
-        let logging =
-            ["sh", "-c", "exec 2>>\"$0\"; exec \"$@\" --access-log", log.to_str().unwrap()];
-        let wrapper = logging.iter().chain(wrapper).map(|it| (*it).to_owned()).collect();
+        let wrapper = ACCESS_LOG.iter().chain(wrapper).map(|it| (*it).to_owned()).collect();
         Self { node: Node::start_at(&data, &config, &listen, wrapper), api, home, https }
     }
 
@@ -99,7 +96,7 @@ impl Duplex {
     }
 
     pub fn log(&self) -> String {
-        fs::read_to_string(self.home.file("log")).unwrap()
+        self.node.log()
     }
 
     /// Waits for the proof of the exchange that `response` is from, verifies it, and returns its layers.

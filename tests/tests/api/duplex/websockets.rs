@@ -189,8 +189,8 @@ fn a_browser_sends_its_key_as_a_subprotocol() {
 
         let alone = duplex.api.converse_at(&entrance.door.address, &offering(&bearer));
         assert_eq!(alone.head.header("sec-websocket-protocol"), bearer);
-        let door_log = if entrance.door.is_in_node() { String::new() } else { entrance.door.log() };
-        assert!(!(duplex.log() + &door_log).contains(entrance.key.as_ref().unwrap()));
+        duplex.node.assert_log_lacks(entrance.key.as_ref().unwrap());
+        entrance.door.assert_log_lacks(entrance.key.as_ref().unwrap());
     }
 }
 

@@ -86,21 +86,21 @@ impl Pebble {
 #[test]
 fn a_certificate_is_issued_and_renewed_under_load() {
     let (upstream, mut pebble, port) = (Upstream::start(), Pebble::new(), reserve_port());
-    let (trusted, log) = (pebble.files.file("cert.pem"), pebble.files.file("node.log"));
+    let trusted = pebble.files.file("cert.pem");
     let serve = format!(
-        "SSL_CERT_FILE={trusted:?} NO_PROXY='*' exec \"$@\" --api shop={} --https shop.test --acme https://localhost:{}/dir 2>>{log:?}",
+        "SSL_CERT_FILE={trusted:?} NO_PROXY='*' exec \"$@\" --api shop={} --https shop.test --acme https://localhost:{}/dir",
         upstream.url(),
         pebble.directory
     );
     let config = format!("[https]\nlisten = \"127.0.0.1:{port}\"\nrate = 100000\n");
     let mut node = Node::start_wrapped(&config, &["sh", "-c", &serve, "sh"]);
-    let logs = |text: &str, times: usize| {
-        (fs::read_to_string(&log).unwrap().matches(text).count() >= times).then_some(())
+    let logs = |node: &Node, text: &str, times: usize| {
+        (node.log().matches(text).count() >= times).then_some(())
     };
     // The node starts while the authority is down.
-    until("the node warns", || logs("can't get a certificate", 1));
+    until("the node warns", || logs(&node, "can't get a certificate", 1));
     pebble.start(port);
-    until("the node has a certificate", || logs("obtained a certificate", 1));
+    until("the node has a certificate", || logs(&node, "obtained a certificate", 1));
 
     let (key, root) = (add_key(&node, &["ada"]), pebble.files.file("root.pem"));
     let curl = |host: &str| {

@@ -217,7 +217,8 @@ fn each_call_is_attributed_as_far_as_the_node_knows() {
     assert_eq!(public.user_of("/failed"), "api/acme");
     let others = ["/other", "/key"].map(|path| public.user_of(path));
     assert!(others.iter().all(|it| it.starts_with("credential/") && *it != credential));
-    assert!(!public.scene.journal_has("sk_1") && !public.log().contains("sk_1"));
+    assert!(!public.scene.journal_has("sk_1"));
+    public.assert_log_lacks("sk_1");
     public.scene.audit();
 }
 

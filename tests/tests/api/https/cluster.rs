@@ -126,7 +126,7 @@ fn a_leader_with_an_expired_certificate_hands_over_only_to_a_usable_one() {
     for id in members.keys() {
         cluster[*id].relaunch();
     }
-    let log = |id: u64| fs::read_to_string(cluster[id].data().join("stderr")).unwrap();
+    let log = |id: u64| cluster[id].log();
     let hand_overs = || {
         members
             .keys()

@@ -180,7 +180,7 @@ fn the_provider_gets_no_credential_that_is_meant_for_the_node() {
             );
         }
         let signature = ours.rsplit('.').next().unwrap();
-        assert!(!public.log().contains(signature), "{}", public.log());
+        public.assert_log_lacks(signature);
         // The journal has a write before its response is sent, and keeps the order of calls.
         public.scene.passes(&public.door, &public.hosted_call("POST /last"));
         assert!(public.scene.journal_has("/last") && !public.scene.journal_has(signature));

@@ -404,7 +404,7 @@ fn reading_a_proof_counts_against_the_daily_bytes_even_if_it_is_not_sent() {
     // [DOR-13] The rest of a link is a credential.
     let (id, secret) = link.split_at("/.cmtp/".len() + 32);
     until("the error is logged", || public.log().contains(&format!("429 HEAD {id}")).then_some(()));
-    assert!(!public.log().contains(secret));
+    public.assert_log_lacks(secret);
 }
 
 #[test]

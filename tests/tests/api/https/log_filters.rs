@@ -22,13 +22,9 @@ fn a_filter_selects_modules_by_their_current_and_former_names() {
         ("cmtp_server::services::iam=off,cmtp_server::services=info", [false, false]),
         ("cmtp_server::access=off,cmtp_server::services=info", [false, false]),
     ] {
-        let folder = tempfile::tempdir().unwrap();
         let config = CONFIG.replace("UPSTREAM", &upstream.url());
         let config = config.replace("PORT", &reserve_port().to_string());
-        let script = format!("exec 2>\"$0\"; RUST_LOG={filter} exec \"$@\"");
-        let file = folder.path().join("stderr");
-        let wrapper = ["sh", "-c", &script, file.to_str().unwrap()];
-        let node = Node::start_in(folder.path(), &config, &wrapper);
+        let node = Node::start_wrapped(&config, &["env", &format!("RUST_LOG={filter}")]);
         node.signal("TERM");
         let log = node.into_log();
         assert_eq!([GATEWAY, ACCESS].map(|line| log.contains(line)), expected, "{filter}: {log}");

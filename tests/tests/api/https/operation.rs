@@ -73,12 +73,9 @@ fn health_and_the_access_log_say_what_happened() {
     });
     let log = public.log();
     assert!(log.contains(&line), "{log}");
-    assert!(
-        !log.contains("pin=")
-            && !log.contains(&link[link.len() - 32..])
-            && !log.contains(&public.key),
-        "{log}"
-    );
+    for secret in ["pin=", &link[link.len() - 32..], &public.key] {
+        public.assert_log_lacks(secret);
+    }
 
     let warns = |text| {
         let health =

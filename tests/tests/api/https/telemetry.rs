@@ -31,11 +31,10 @@ impl Public {
         let home = Home::new();
         let port = reserve_port();
         let config = config.replace("UPSTREAM", &upstream.url()).replace("PORT", &port.to_string());
-        let log = home.file("log");
+
         let mut wrapper = vec!["env".to_owned(), "RUST_LOG=info".to_owned()];
         wrapper.extend_from_slice(variables);
-        let logging = "exec 2>>\"$0\"; exec \"$@\" --log json";
-        wrapper.extend(["sh", "-c", logging, log.to_str().unwrap()].map(str::to_owned));
+        wrapper.extend(["sh", "-c", "exec \"$@\" --log json", "sh"].map(str::to_owned));
         let listen = format!("127.0.0.1:{}", reserve_port());
         let config = format!("access-log = true\n{config}");
         let node = Node::start_at(&home.file("data"), &config, &listen, wrapper);

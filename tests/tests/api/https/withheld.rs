@@ -66,7 +66,8 @@ impl Public {
 
     #[track_caller]
     fn assert_lacks_card(&self) {
-        assert!(!has(self.scene.node.data(), CARD) && !self.log().contains(CARD));
+        self.assert_log_lacks(CARD);
+        assert!(!has(self.scene.node.data(), CARD));
     }
 
     pub(super) fn audited(&self) -> Value {

@@ -117,7 +117,8 @@ fn a_key_in_a_path_is_not_logged() {
         403,
     );
     let log = shared.door.await_log("403 POST /");
-    assert!(log.contains("/v1/cmtp_…/orders") && !log.contains(&key[..16]), "{log}");
+    assert!(log.contains("/v1/cmtp_…/orders"), "{log}");
+    shared.door.assert_log_lacks(&key[..16]);
 }
 
 #[test]

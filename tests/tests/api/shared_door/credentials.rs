@@ -32,7 +32,8 @@ fn an_api_key_names_its_user_and_goes_no_further() {
     ] {
         assert!(shared.rejects(&call, 401).contains("send the API key only as"));
     }
-    assert!(!shared.scene.journal_has(key) && !shared.door.log().contains(key));
+    assert!(!shared.scene.journal_has(key));
+    shared.door.assert_log_lacks(key);
     assert!(
         !std::fs::read_to_string(shared.state.file("shop/api-keys.json")).unwrap().contains(key)
     );

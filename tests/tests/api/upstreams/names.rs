@@ -31,7 +31,7 @@ impl Named {
         fs::write(files.file("hosts"), hosts(name, addresses)).unwrap();
         fs::write(files.file("nsswitch"), "hosts: files\n").unwrap();
         let script = "mount --bind \"$0/hosts\" /etc/hosts; mount --bind \"$0/nsswitch\" /etc/nsswitch.conf; \
-                      exec 2>>\"$0/log\"; RESOLV_MULTI=on exec \"$@\"";
+                      RESOLV_MULTI=on exec \"$@\"";
         let plain = if name == "localhost" { "" } else { "plain = true" };
         let config = format!(
             "[[route]]\napi = \"shop\"\nto = \"http://{name}:{port}\"\n{plain}\n{keys}\n\
@@ -60,11 +60,11 @@ impl Named {
     }
 
     fn log(&self) -> String {
-        fs::read_to_string(self.files.file("log")).unwrap()
+        self.scene.node.log()
     }
 
     fn await_log(&self, text: &str) {
-        until(text, || self.log().contains(text).then_some(()));
+        self.scene.node.await_log(text);
     }
 
     fn is_up(&self) -> bool {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cmtp_server::{Config, Node};
+use cmtp_server::{Config, Node, test_hooks};
 use tokio::time::timeout;
 
 use crate::reload::{Report, Request};
@@ -14,6 +14,7 @@ use crate::{error_chain, service_manager};
 /// configuration at the node's start.
 pub(super) async fn apply(options: &Serve, started: &Config, node: &Node) -> Report {
     service_manager::reloading();
+    test_hooks::delay_task().await;
     let mut report = Report::default();
     if options.config.is_none() {
         report.warnings.push(NO_FILE.to_owned());

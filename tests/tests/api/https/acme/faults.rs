@@ -52,9 +52,9 @@ impl Orders {
     }
 
     fn start(&mut self, hosts: &[&str], source: &str) {
-        let [trusted, log, data] = ["cert.pem", "log", "data"].map(|it| self.pebble.files.file(it));
+        let [trusted, data] = ["cert.pem", "data"].map(|it| self.pebble.files.file(it));
         fs::create_dir(&data).unwrap();
-        let serve = format!("SSL_CERT_FILE={trusted:?} NO_PROXY='*' exec \"$@\" 2>>{log:?}");
+        let serve = format!("SSL_CERT_FILE={trusted:?} NO_PROXY='*' exec \"$@\"");
         self.node =
             Some(Node::start_in(&data, &self.config(hosts, source), &["sh", "-c", &serve, "sh"]));
     }
@@ -70,6 +70,10 @@ impl Orders {
         fs::rename(new, file).unwrap();
     }
 
+    fn log(&self) -> String {
+        self.node.as_ref().unwrap().log()
+    }
+
     fn read(&self, name: &str) -> String {
         fs::read_to_string(self.pebble.files.file(name)).unwrap_or_default()
     }
@@ -81,7 +85,7 @@ impl Orders {
     /// Waits until the node has logged this many failed attempts, and returns the line of the last.
     fn failure(&self, number: usize) -> String {
         until("an attempt fails", || {
-            let log = self.read("log");
+            let log = self.log();
             log.lines()
                 .filter(|it| it.contains("; trying again in"))
                 .nth(number - 1)
@@ -132,7 +136,7 @@ fn no_fault_after_finalization_costs_a_second_certificate() {
     for fault in &faults[1..] {
         orders.node().kill();
         orders.inject(fault);
-        let failures = orders.count("log", "; trying again in");
+        let failures = orders.log().matches("; trying again in").count();
         orders.node().restart();
         orders.failure(failures + 1);
         assert_eq!(orders.count("requests", "/order-plz"), 1, "{fault}");
@@ -152,7 +156,7 @@ fn a_slow_order_is_polled_until_it_is_done() {
     orders.start(&["shop.test"], &orders.acme());
     // An interval that keeps doubling allows only eight polls in two minutes.
     until("the node keeps polling", || {
-        assert_eq!(orders.count("log", "trying again"), 0, "{}", orders.read("log"));
+        assert_eq!(orders.log().matches("trying again").count(), 0, "{}", orders.log());
         (orders.count("requests", "/my-order") > 8).then_some(())
     });
     orders.inject(&Value::Null);
@@ -288,7 +292,7 @@ fn names_that_hang_delay_no_other_and_share_its_account() {
     orders.inject(&json!({ "path": "/order-plz", "payload": "slow", "hang": true }));
     orders.start(&["a.slow.test", "b.slow.test", "z.test"], &orders.acme());
     orders.until_works("z.test");
-    assert_eq!(orders.count("log", "trying again"), 0, "{}", orders.read("log"));
+    assert_eq!(orders.log().matches("trying again").count(), 0, "{}", orders.log());
     assert_eq!(orders.count("requests", "/sign-me-up"), 1);
 }
 
@@ -297,15 +301,15 @@ fn a_reload_ends_the_nodes_own_delay_but_not_the_authoritys() {
     let mut orders = Orders::new(&json!({}));
     orders.inject(&json!({ "path": "/dir", "status": 503, "body": "<html>" }));
     orders.start(&["a.test"], &orders.acme());
-    assert!(orders.failure(1).contains("responded with 503"), "{}", orders.read("log"));
+    assert!(orders.failure(1).contains("responded with 503"), "{}", orders.log());
     let reject = json!({ "path": "/order-plz", "status": 400, "body": problem("caa", "no") });
     orders.inject(&reject);
     // The last of these delays is far longer than the test waits.
     until("the delay is long", || {
-        let failures = orders.count("log", "; trying again in");
+        let failures = orders.log().matches("; trying again in").count();
         orders.reload();
         orders.failure(failures + 1);
-        orders.read("log").contains("again in 2592 s").then_some(())
+        orders.log().contains("again in 2592 s").then_some(())
     });
 
     for (number, value) in ["7000", "Tue, 31 Dec 2999 23:59:59 GMT"].into_iter().enumerate() {
@@ -317,9 +321,9 @@ fn a_reload_ends_the_nodes_own_delay_but_not_the_authoritys() {
         fs::write(orders.node().data().join("cmtpd.toml"), config).unwrap();
         orders.reload();
         let expected = ["again in 7000 s", "again in 86400 s"][number];
-        until(expected, || orders.read("log").contains(expected).then_some(()));
+        until(expected, || orders.log().contains(expected).then_some(()));
     }
-    assert!(orders.read("log").contains("429 Too Many Requests: too many"));
+    assert!(orders.log().contains("429 Too Many Requests: too many"));
     orders.inject(&Value::Null);
     let config = orders.config(&["a.test", "b.test", "c.test"], &orders.acme());
     fs::write(orders.node().data().join("cmtpd.toml"), config).unwrap();
@@ -355,11 +359,7 @@ fn an_account_is_bound_to_the_operators() {
         &json!({ "externalAccountBindingRequired": true, "externalAccountMACKeys": keys }),
     );
     orders.start(&["shop.test"], &orders.acme());
-    assert!(
-        orders.failure(1).contains("set eab-key-id and eab-key-file"),
-        "{}",
-        orders.read("log")
-    );
+    assert!(orders.failure(1).contains("set eab-key-id and eab-key-file"), "{}", orders.log());
 
     // The path is relative to the configuration file.
     let source = orders.acme() + "eab-key-id = \"kid-1\"\neab-key-file = \"eab.key\"\n";
@@ -380,7 +380,7 @@ fn an_account_is_bound_to_the_operators() {
     orders.inject(&json!({ "path": "/sign-me-up", "status": 400, "body": spent }));
     orders.reload();
     until("the node names the fix", || {
-        orders.read("log").contains("may be spent, so get a new one").then_some(())
+        orders.log().contains("may be spent, so get a new one").then_some(())
     });
     orders.inject(&Value::Null);
     orders.reload();
@@ -404,7 +404,7 @@ fn switching_between_files_and_acme_fails_no_name() {
     fs::write(&config_file, orders.config(&["shop.test"], &orders.acme())).unwrap();
     orders.reload();
     until("the new certificate is held back", || {
-        let is_held_back = orders.read("log").contains("new certificate has no intermediates");
+        let is_held_back = orders.log().contains("new certificate has no intermediates");
         assert!(is_accepted("shop.test", orders.port, &own_root));
         is_held_back.then_some(())
     });
@@ -416,8 +416,6 @@ fn switching_between_files_and_acme_fails_no_name() {
     fs::write(&file, issuer.chain(&["other.test"], VALID)).unwrap();
     fs::write(&config_file, orders.config(&["shop.test"], &files)).unwrap();
     orders.reload();
-    until("the files are held back", || {
-        orders.read("log").contains("not for shop.test").then_some(())
-    });
+    until("the files are held back", || orders.log().contains("not for shop.test").then_some(()));
     assert!(orders.works("shop.test"));
 }

@@ -38,16 +38,14 @@ fn a_complete_response_is_not_logged_as_cut() {
 
 #[test]
 fn the_json_log_has_the_unknown_host_and_a_numeric_duration() {
-    let home = Home::new();
-    let (log, port) = (home.file("log"), reserve_port());
+    let port = reserve_port();
     let config = CONFIG.replace("UPSTREAM", "http://127.0.0.1:1").replace('*', "shop.test");
-    let logging = "exec 2>\"$0\"; exec \"$@\" --access-log --log json";
-    let wrapper = ["sh", "-c", logging, log.to_str().unwrap()];
-    let _node = Node::start_wrapped(&config.replace("PORT", &port.to_string()), &wrapper);
+    let wrapper = ["sh", "-c", "exec \"$@\" --access-log --log json", "sh"];
+    let node = Node::start_wrapped(&config.replace("PORT", &port.to_string()), &wrapper);
     let call = Call::new("GET /").header("host", "other.test");
     assert_eq!(call.try_to(&format!("127.0.0.1:{port}")).unwrap().status(), 421);
     let lines = until("the request is logged", || {
-        let log = fs::read_to_string(&log).unwrap();
+        let log = node.log();
         let lines = log.lines().filter_map(|line| serde_json::from_str(line).ok());
         let lines: Vec<serde_json::Value> = lines.collect();
         lines.iter().any(|it| it["fields"]["status"] == 421).then_some(lines)

@@ -281,7 +281,8 @@ fn the_link_of_the_local_console_works_once() {
     let policy = page.header("content-security-policy");
     assert!(policy.contains("script-src 'self';") && policy.contains("frame-ancestors 'none'"));
     assert!(page.values("access-control-allow-origin").is_empty());
-    assert!(!public.log().contains(&first) && !public.log().contains(token));
+    public.assert_log_lacks(&first);
+    public.assert_log_lacks(token);
 
     let backup = public.scene.home.file("backup");
     public.scene.node.cmtpd(&["backup", backup.to_str().unwrap()]).succeeded();

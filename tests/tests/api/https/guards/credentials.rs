@@ -118,12 +118,11 @@ fn the_key_of_one_api_reaches_no_other() {
     let foreign = format!("cmtp_{}", "7".repeat(48));
     public.passes(&public.call("GET /").header(&foreign, "1"));
     public.rejects(&public.call(&format!("{foreign} /")), 501);
-    let log = until("the last request is logged", || {
-        Some(public.log()).filter(|log| log.contains("status=501"))
-    });
+    let log = public.scene.node.await_log("status=501");
     assert!(log.contains("cmtp_… was not forwarded"), "{log}");
     for key in [&other, &public.key, &foreign] {
-        assert!(!public.scene.journal_has(&key[5..]) && !log.contains(&key[5..]), "{log}");
+        assert!(!public.scene.journal_has(&key[5..]));
+        public.assert_log_lacks(&key[5..]);
     }
 }
 
@@ -170,11 +169,9 @@ fn a_link_in_a_wrong_path_is_in_no_journal_or_log() {
     let token = public.scene.node.grant(&public.scene.home.did, &["--read", "0xS:shop:**"]);
     public.scene.home.cmtp(["call", &url, "--token", &token]).exited(1);
     public.passes(&public.call("GET /favicon.ico").header("referer", &public.door.url(&link)));
-    assert!(
-        !public.scene.journal_has(secret)
-            && !public.log().contains(secret)
-            && !own.log().contains(secret)
-    );
+    assert!(!public.scene.journal_has(secret));
+    public.assert_log_lacks(secret);
+    own.assert_log_lacks(secret);
     assert!(cmtp_tests::files(&own.proofs, &["cmtp"]).is_empty());
 }
 

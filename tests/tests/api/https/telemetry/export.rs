@@ -42,7 +42,8 @@ fn nothing_runs_without_a_usable_endpoint() {
         public.stop_cleanly();
         let log = public.log();
         assert_eq!(log.contains("no spans"), warning.is_some(), "{variable}: {log}");
-        assert!(warning.is_none_or(|it| log.contains(it)) && !log.contains("hush"), "{log}");
+        assert!(warning.is_none_or(|it| log.contains(it)), "{log}");
+        public.assert_log_lacks("hush");
     }
     assert!(collector.server.take().is_empty());
 }
@@ -133,7 +134,8 @@ fn an_outage_of_the_collector_is_logged_once() {
     public.await_line("the collector accepts spans again");
     let log = public.log();
     assert_eq!(log.matches("accepts no spans").count(), 1, "{log}");
-    assert!(!log.contains("hush") && !log.contains("\"ERROR\""), "{log}");
+    public.assert_log_lacks("hush");
+    assert!(!log.contains("\"ERROR\""), "{log}");
 }
 
 #[test]

@@ -53,7 +53,7 @@ fn the_https_listener_writes_these_fields() {
     public.send(&public.call("GET /invalid").header("traceparent", SECRET));
     let record = public.record("path", "/invalid");
     assert!(record["traceparent"].is_null() && record["trace_id"].is_null(), "{record}");
-    assert!(!public.log().contains(SECRET), "{}", public.log());
+    public.assert_log_lacks(SECRET);
 }
 
 #[test]
@@ -78,7 +78,8 @@ fn a_shared_door_and_its_node_write_these_fields() {
     assert!(take(&mut record, "micros").is_u64() && take(&mut record, "caller").is_string());
     assert_eq!(take(&mut record, "target"), "0xSW:shop:orders:7");
     assert_eq!(record, common);
-    assert!(!(public.log() + &shared.door.log()).contains(SECRET));
+    public.assert_log_lacks(SECRET);
+    shared.door.assert_log_lacks(SECRET);
 }
 
 #[test]
@@ -199,11 +200,7 @@ fn no_general_level_turns_the_access_log_on() {
         ("warn,access=info", "", 1),
         ("error", "access-log = true", 1),
     ] {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("stderr");
-        let script = format!("exec 2>\"$0\"; RUST_LOG={filter} exec \"$@\"");
-        let node =
-            Node::start_in(folder.path(), config, &["sh", "-c", &script, file.to_str().unwrap()]);
+        let node = Node::start_wrapped(config, &["env", &format!("RUST_LOG={filter}")]);
         let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
         home.cmtp(["call", &node.url("0xS:echo"), "--token", &token]).succeeded();
         node.signal("TERM");

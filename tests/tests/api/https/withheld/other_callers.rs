@@ -42,6 +42,7 @@ fn a_duplex_call_stores_no_piece_and_no_digest() {
         assert_eq!(conversation.client.read(CARD.len()), CARD.as_bytes());
     }
     duplex.audit();
+    duplex.node.assert_log_lacks(CARD);
     assert!(!has(duplex.node.data(), CARD));
 }
 
@@ -70,6 +71,7 @@ fn a_separate_shared_door_cannot_call_a_listed_path() {
     assert!(denied.status() >= 400, "{denied}");
     let state = shared.state.as_ref().unwrap().file("");
     assert!(grep(&state, CARD.as_bytes()).is_empty() && !grep(&state, b"/orders").is_empty());
+    duplex.node.assert_log_lacks(CARD);
     assert!(!has(duplex.node.data(), CARD));
 }
 
@@ -106,6 +108,7 @@ async fn a_signed_request_is_withheld_under_any_target_and_runs_once() {
     for write in &writes {
         assert!(connection.send(write).await.unwrap().is_success());
     }
+    scene.node.assert_log_lacks(CARD);
     assert!(!has(scene.node.data(), CARD));
     scene.node.kill();
     scene.node.restart();
