@@ -11,11 +11,12 @@ mod refill;
 mod removed;
 mod stopped;
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use cmtp_base::platform;
 use cmtp_client::archive::{Archive, BucketUrl, NodeArchive};
 use cmtp_client::audit::AuditError;
 use cmtp_codec::fleet::Certificate;
@@ -263,8 +264,7 @@ impl Restore<'_> {
             .and_then(|()| keep_root_key_location(&earlier, staging))
             .map_err(at(staging))?;
         chown_tree(staging, data)?;
-        let directory = File::open(staging).map_err(at(staging))?;
-        rustix::fs::syncfs(&directory).map_err(|error| at(staging)(error.into()))?;
+        platform::sync_tree(staging).map_err(at(staging))?;
         // The node may have started during the download.
         stopped.as_ref().map(Stopped::check).transpose()?;
         Ok(Restored {

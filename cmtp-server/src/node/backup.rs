@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cmtp_base::files::{Existing, write_whole};
+use cmtp_base::platform;
 use cmtp_codec::{Mark, PublicKey};
 
 use crate::builtin::evidence::erase::EraseError;
@@ -212,9 +213,7 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
         mark_as_copy(to, entries).map_err(at(&to.join(COPIED)))?;
     }
     let bytes = chown_tree(to, data)?;
-    let dir = File::open(to).map_err(at(to))?;
-    // There are many tiles. One `syncfs` takes a second, and one sync per file takes minutes.
-    rustix::fs::syncfs(&dir).map_err(|error| at(to)(error.into()))?;
+    platform::sync_tree(to).map_err(at(to))?;
     Ok(BackedUp {
         node,
         entries,

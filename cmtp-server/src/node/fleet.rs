@@ -98,8 +98,7 @@ impl Membership {
         did: PublicKey,
         archived_before: u64,
     ) -> Result<Self, ConfigError> {
-        let host =
-            std::fs::read_to_string(HOST_NAME).unwrap_or_default().trim().to_ascii_lowercase();
+        let host = cmtp_base::platform::host_name().unwrap_or_default().to_ascii_lowercase();
         let name =
             settings.name.as_deref().or(host.split('.').next()).unwrap_or_default().to_owned();
         if !RosterNode::is_name(&name) {
@@ -173,5 +172,3 @@ impl Node {
         self.archiving.as_ref()?.fleet.as_ref()
     }
 }
-
-const HOST_NAME: &str = "/proc/sys/kernel/hostname";

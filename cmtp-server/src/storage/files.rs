@@ -5,7 +5,7 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
-use rustix::fs::{FallocateFlags, fallocate};
+use cmtp_base::platform;
 
 /// Restricts a new file to its owner. The journal holds the keys to its own content.
 pub(crate) fn private(options: &mut OpenOptions) -> &mut OpenOptions {
@@ -14,10 +14,10 @@ pub(crate) fn private(options: &mut OpenOptions) -> &mut OpenOptions {
 
 /// Preallocates a range of bytes after the file's contents.
 pub(crate) fn allocate(file: &File, bytes: Range<u64>) -> io::Result<()> {
-    match fallocate(file, FallocateFlags::empty(), bytes.start, bytes.end - bytes.start) {
+    match platform::allocate(file, bytes.clone()) {
         // Fall back to writing zeros if the file system cannot preallocate.
-        Err(rustix::io::Errno::OPNOTSUPP) => write_zeros(file, bytes),
-        allocated => Ok(allocated?),
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => write_zeros(file, bytes),
+        allocated => allocated,
     }
 }
 

@@ -134,20 +134,11 @@ fn destination(path: &Path) -> io::Result<Destination> {
     if is_open_elsewhere || !file.metadata()?.is_file() {
         return Ok(Destination::Open(file));
     }
-    path_of(&file).or_else(|_unnamed| fs::canonicalize(path)).map(Destination::File)
-}
-
-/// Returns the path of an open file, on systems that have `/proc`.
-#[cfg(unix)]
-fn path_of(file: &File) -> io::Result<PathBuf> {
-    use std::os::fd::AsRawFd;
-
-    fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))
-}
-
-#[cfg(not(unix))]
-fn path_of(_file: &File) -> io::Result<PathBuf> {
-    Err(io::ErrorKind::Unsupported.into())
+    #[cfg(unix)]
+    if let Ok(opened) = crate::platform::path_of(&file) {
+        return Ok(Destination::File(opened));
+    }
+    fs::canonicalize(path).map(Destination::File)
 }
 
 /// Whether a path names a process's file descriptor, which may have other writers.

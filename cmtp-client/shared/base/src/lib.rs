@@ -13,6 +13,9 @@ mod issuer_nonce;
 mod journal_lock;
 #[cfg(feature = "manual")]
 pub mod manual;
+#[cfg(unix)]
+#[doc(hidden)]
+pub mod platform;
 mod plural;
 #[cfg(feature = "program")]
 pub mod program;

@@ -3,6 +3,11 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
+/// Always fails.
+pub fn be_preemptible(_nice: i32) -> io::Result<()> {
+    Err(ErrorKind::Unsupported.into())
+}
+
 /// Fails, because idle scheduling is unsupported.
 ///
 /// # Errors

@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cmtp_base::platform;
 use cmtp_codec::StoredHeader;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
@@ -16,7 +17,6 @@ use crate::door::proofs::attachment::Attachment;
 use crate::door::proofs::backlog::Backlog;
 use crate::door::proofs::directory::Directory;
 use crate::door::proofs::file::ProofFile;
-use crate::door::proofs::log::sync_files;
 
 /// A handle with which a background task reads and extends proofs. Its methods block on the disk.
 #[derive(Clone, Debug)]
@@ -64,7 +64,8 @@ impl Amender {
             staging.file(id)?.write_all(&content)?;
             sizes.push((id, content.len() as u64));
         }
-        sync_files(staging.directory.path(), sizes.iter().map(|(id, _)| staging.path(*id)))?;
+        let paths = Vec::from_iter(sizes.iter().map(|(id, _)| staging.path(*id)));
+        platform::sync_files(staging.directory.path(), &paths)?;
         for (id, size) in sizes {
             let (from, to) = (staging.path(id), kind.path(self.path(), id));
             match renameat_with(CWD, &from, CWD, &to, RenameFlags::NOREPLACE) {

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::BufMut;
+use cmtp_base::platform;
 use cmtp_codec::{Digest, Unverified};
 use uuid::Uuid;
 
@@ -109,7 +110,7 @@ impl Log {
 
     fn sync_files(&self, directory: &Directory) -> io::Result<()> {
         let paths = self.ids.iter().map(|id| ProofFile::new(*id, 0, true).path(directory.path()));
-        sync_files(directory.path(), paths)?;
+        platform::sync_files(directory.path(), &Vec::from_iter(paths))?;
         directory.sync()
     }
 
@@ -128,26 +129,6 @@ impl Log {
         }
         Ok(())
     }
-}
-
-/// Makes the content of files in `directory` durable. A missing one is skipped.
-pub(super) fn sync_files(
-    directory: &Path,
-    paths: impl ExactSizeIterator<Item = PathBuf>,
-) -> io::Result<()> {
-    let _directory = File::open(directory)?;
-    // This also waits for the writes of other programs, so it pays off only for many files.
-    #[cfg(target_os = "linux")]
-    if paths.len() > SINGLE_SYNCS_MAX {
-        return Ok(rustix::fs::syncfs(&_directory)?);
-    }
-    for path in paths {
-        match File::open(path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            file => file?.sync_data()?,
-        }
-    }
-    Ok(())
 }
 
 /// Returns whether `stored` is `proof`, or has gained an inclusion proof since.
@@ -171,5 +152,3 @@ const PREFIX: &str = ".cmtp-log-";
 /// Size in bytes and age at which a log is replaced.
 const SIZE_MAX: usize = 16 << 20;
 const AGE_MAX: Duration = Duration::from_secs(30);
-#[cfg(target_os = "linux")]
-const SINGLE_SYNCS_MAX: usize = 256;

@@ -115,9 +115,7 @@ async fn on_own_thread<T: Send + 'static>(
     let (sender, result) = oneshot::channel();
     thread::Builder::new().name("stamps".to_owned()).spawn(move || {
         if count > YIELDS_ABOVE {
-            #[cfg(target_os = "linux")]
-            let _optional =
-                rustix::process::setpriority_process(Some(rustix::thread::gettid()), 19);
+            let _optional = cmtp_base::platform::lower_priority(19);
         }
         let _door_has_stopped = sender.send(work(&store));
     })?;

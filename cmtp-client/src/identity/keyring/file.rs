@@ -94,7 +94,7 @@ fn is_exposed(metadata: &fs::Metadata) -> bool {
         0 => false,
         // Kubernetes mounts secrets group-readable for the process's group, and the mode can't be
         // changed there.
-        GROUP_READS => !own_groups().contains(&metadata.gid()),
+        GROUP_READS => !cmtp_base::platform::group_ids().contains(&metadata.gid()),
         _ => true,
     }
 }
@@ -102,15 +102,6 @@ fn is_exposed(metadata: &fs::Metadata) -> bool {
 #[cfg(not(unix))]
 const fn is_exposed(_metadata: &fs::Metadata) -> bool {
     false
-}
-
-/// Returns the group ids of this process, or none if they are unavailable.
-#[cfg(unix)]
-fn own_groups() -> Vec<u32> {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let lines = status.lines();
-    let lines = lines.filter_map(|it| it.strip_prefix("Gid:").or(it.strip_prefix("Groups:")));
-    lines.flat_map(str::split_whitespace).filter_map(|group| group.parse().ok()).collect()
 }
 
 /// Maximum file size: a thousand imported personas, encrypted and armored.

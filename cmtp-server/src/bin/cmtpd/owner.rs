@@ -14,15 +14,12 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use anyhow::{Context, ensure};
+use cmtp_base::platform::switch_user;
 use cmtp_server::Config;
 use parking_lot::Mutex;
 use rustix::fs::{Access, AtFlags, Dir, FileType, Mode, OFlags, access, openat, statat};
 use rustix::io::Errno;
-use rustix::process::{Gid, Uid, geteuid};
-use rustix::thread::{
-    CapabilitySet, capabilities, set_capabilities, set_thread_groups, set_thread_res_gid,
-    set_thread_res_uid,
-};
+use rustix::process::geteuid;
 use tracing::Level;
 
 use crate::owner::path::{controller, has_planted_link, is_open_to};
@@ -42,7 +39,7 @@ pub(crate) fn assume(directory: &Path) -> anyhow::Result<()> {
         return Ok(());
     };
     give_to(owner, directory);
-    switch_to(owner).with_context(|| {
+    switch_user(owner.uid, owner.gid).with_context(|| {
         format!(
             "can't become the owner of {}; run the command as user {}",
             directory.display(),
@@ -193,7 +190,7 @@ fn run_as<T>(user: User, work: impl FnOnce() -> T) -> T {
     let Some(own) = own.filter(|own| *own != user) else { return work() };
     let switch = |user: User| {
         // Continuing as the wrong user is never safe.
-        if let Err(error) = switch_to(user) {
+        if let Err(error) = switch_user(user.uid, user.gid) {
             note_at(Level::ERROR, format_args!("can't become user {}: {error}", user.uid));
             std::process::exit(1);
         }
@@ -202,19 +199,6 @@ fn run_as<T>(user: User, work: impl FnOnce() -> T) -> T {
     let result = work();
     switch(own);
     result
-}
-
-/// Changes this thread's user. The saved id stays root's, which no child process inherits.
-fn switch_to(user: User) -> io::Result<()> {
-    let (uid, gid) = (Uid::from_raw(user.uid), Gid::from_raw(user.gid));
-    set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT)?;
-    set_thread_groups(&[gid])?;
-    set_thread_res_gid(gid, gid, gid)?;
-    set_thread_res_uid(uid, uid, Uid::ROOT)?;
-    // A node or a door may listen on port 443.
-    let mut sets = capabilities(None)?;
-    sets.effective |= sets.permitted & CapabilitySet::NET_BIND_SERVICE;
-    Ok(set_capabilities(None, sets)?)
 }
 
 /// Gives the files that root has left in `data` to `user`, who must own that directory.

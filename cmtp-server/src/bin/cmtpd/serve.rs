@@ -177,10 +177,7 @@ impl Serve {
         raise_descriptor_limit();
         // The allocator requests huge pages. Zeroing 2 MB for each large request head takes longer
         // than verifying it.
-        #[cfg(target_os = "linux")]
-        if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-            tracing::debug!(%error, "can't disable transparent huge pages");
-        }
+        cmtp_base::platform::disable_huge_pages();
         // HTTP connections use all cores. QUIC then gets threads of its own.
         let has_gateway = self.https.has_gateway(&config);
         let runtime = match has_gateway {

@@ -27,11 +27,8 @@ static WORKERS: Pool = Pool::new(|threads| {
 /// Lowers the thread's priority, so that requests and the journal run first. Compilers inherit the
 /// priority. Only Linux can set it per thread.
 fn lower_priority() {
-    #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::process::nice(10)
-        .map_err(std::io::Error::from)
-        .and_then(cmtp_contract::scheduling::be_preemptible)
-    {
+    let nice = cmtp_base::platform::lower_priority(10);
+    if let Err(error) = nice.and_then(cmtp_contract::scheduling::be_preemptible) {
         tracing::debug!(%error, "cannot lower the priority of a contract thread; contracts may delay other work");
     }
 }

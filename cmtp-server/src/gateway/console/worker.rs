@@ -122,14 +122,11 @@ fn serve(jobs: &Mutex<mpsc::Receiver<Job>>) {
 }
 
 fn lower_priority() {
-    // Only Linux has a priority for each thread.
-    #[cfg(target_os = "linux")]
-    let _optional = rustix::process::nice(NICENESS);
+    let _optional = cmtp_base::platform::lower_priority(NICENESS);
 }
 
 const THREADS: usize = 4;
 /// Less than the 30 s after which many clients give up.
 const STORAGE_TIME: Duration = Duration::from_secs(20);
 /// Beside one busy thread, it gets a tenth of a core.
-#[cfg(target_os = "linux")]
 const NICENESS: i32 = 10;

@@ -2,7 +2,6 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
-use std::num::NonZero;
 use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,13 +10,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use cmtp_base::files::sync_parent;
+use cmtp_base::platform;
 use cmtp_codec::Digest;
 use redb::backends::FileBackend;
 use redb::{
     AccessGuard, Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable,
     StorageBackend, TableDefinition, TableHandle,
 };
-use rustix::fs::{Advice, fadvise};
 
 use crate::storage::index::backlog::BackloggedFile;
 use crate::storage::index::checksums::{Checksummed, Damage, PAGE};
@@ -326,7 +325,7 @@ pub(super) fn open_verified(
 /// slow on a cold cache.
 pub(super) fn read_ahead(file: &File) -> io::Result<()> {
     for offset in (0..file.metadata()?.len()).step_by(READ_AHEAD as usize) {
-        let _only_a_hint = fadvise(file, offset, NonZero::new(READ_AHEAD), Advice::WillNeed);
+        platform::read_ahead(file, offset..offset + READ_AHEAD);
     }
     Ok(())
 }

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cmtp_base::platform;
 use cmtp_codec::journal::{Commit, HEADER, Record, Scanned};
 use cmtp_codec::{Entry, PublicKey};
-use rustix::fs::FallocateFlags;
 
 use crate::storage::files::{allocate, is_full};
 use crate::storage::index::Seals;
@@ -238,10 +238,10 @@ fn fill_holes(file: &File, end: u64, size: u64) -> io::Result<bool> {
     if allocated >= size || end >= size {
         return Ok(true);
     }
-    let filled = rustix::fs::fallocate(file, FallocateFlags::empty(), end, size - end);
+    let filled = platform::allocate(file, end..size);
     // Ignore other errors. If the file system cannot allocate, or under-reports its blocks, the
     // file is no worse than before.
-    Ok(!filled.is_err_and(|error| is_full(&error.into())))
+    Ok(!filled.is_err_and(|error| is_full(&error)))
 }
 
 fn remove_unfinished(dir: &Path) -> Result<(), JournalOpenError> {

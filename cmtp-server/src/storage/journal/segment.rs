@@ -8,6 +8,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use cmtp_base::files::sync_parent;
+use cmtp_base::platform;
 use cmtp_codec::journal::{Commit, Degree, EncryptionKeys, HEADER, Hidden, header};
 use cmtp_codec::{Entry, PublicKey};
 use cmtp_spec::EntryType;
@@ -88,7 +89,7 @@ impl RecordsWriter {
             if !std::mem::take(&mut self.has_write) {
                 // Only auditors read these bytes. Caching them would evict the index and the
                 // values.
-                wal::uncache(self.part.out.get_ref(), self.synced..self.size);
+                platform::uncache(self.part.out.get_ref(), self.synced..self.size);
             }
             self.synced = self.size;
         }

@@ -3,13 +3,13 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
-use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use cmtp_base::files::sync_parent;
+use cmtp_base::platform;
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{Commit, HEADER, header};
 use cmtp_spec::JournalMode;
@@ -51,7 +51,7 @@ impl LogFile for File {
     }
 
     fn begin_write_back(&self, bytes: Range<u64>) {
-        uncache(self, bytes);
+        platform::uncache(self, bytes);
     }
 }
 
@@ -255,7 +255,7 @@ impl Spare {
         let mut options = OpenOptions::new();
         options.create(true).truncate(false).read(true).write(true);
         let file = private(&mut options).open(&path)?;
-        let is_blank = mode == JournalMode::ASYNC && blank(&file, size);
+        let is_blank = mode == JournalMode::ASYNC && platform::blank(&file, size);
         let step = background_step(old.map_or(0, |old| old.commit_bytes));
         let created = if is_blank { Ok(()) } else { write_zeros_in_steps(&file, 0..size, step) };
         let created = created.and_then(|()| file.set_len(size)).and_then(|()| file.sync_all());
@@ -299,21 +299,6 @@ pub(crate) fn first_of(path: &Path, extension: &str) -> Option<u64> {
 /// Returns the path of the file whose first entry is `first`.
 pub(crate) fn path(dir: &Path, first: u64, extension: &str) -> PathBuf {
     dir.join(format!("{first:020}.{extension}"))
-}
-
-/// Advises the kernel that these bytes will not be read soon. Linux drops the clean pages and
-/// starts writing the dirty ones.
-pub(crate) fn uncache(file: &File, bytes: Range<u64>) {
-    use rustix::fs::{Advice, fadvise};
-    // This is only a hint. The next sync reports any write error.
-    let _hint =
-        fadvise(file, bytes.start, NonZeroU64::new(bytes.end - bytes.start), Advice::DontNeed);
-}
-
-/// Allocates `size` bytes that read as zeros, without writing them. Returns whether the file system
-/// did so.
-fn blank(file: &File, size: u64) -> bool {
-    rustix::fs::fallocate(file, rustix::fs::FallocateFlags::ZERO_RANGE, 0, size).is_ok()
 }
 
 /// Number of spares that this process has created.

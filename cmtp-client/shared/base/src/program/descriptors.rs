@@ -10,7 +10,12 @@ pub fn raise_descriptor_limit() {
     if current == maximum {
         return;
     }
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+    let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum });
+    // macOS reports no hard limit, but may reject more than this.
+    let raised = raise(maximum).or_else(|_too_high| raise(current.max(Some(OPEN_MAX))));
+    if let Err(error) = raised {
         tracing::warn!(%error, ?current, "cannot raise the limit on open files");
     }
 }
+
+const OPEN_MAX: u64 = 10_240;

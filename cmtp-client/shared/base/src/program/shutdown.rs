@@ -3,10 +3,12 @@
 use std::future::pending;
 use std::io::{self, Write};
 use std::time::Duration;
-use std::{fmt, fs, process, thread};
+use std::{fmt, process, thread};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
+
+use crate::platform;
 
 /// Receives the signals that ask a program to stop, so that it can finish its work and close its
 /// connections.
@@ -122,7 +124,7 @@ struct Handlers {
 
 impl Handlers {
     fn install(role: Role) -> io::Result<Self> {
-        let catches_hangup = role == Role::Command && is_hangup_ignored() == Some(false);
+        let catches_hangup = role == Role::Command && platform::is_hangup_ignored() == Some(false);
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
@@ -169,13 +171,6 @@ fn exit(signal: StopSignal) -> ! {
         thread::sleep(Duration::from_millis(100));
     }
     process::exit(signal.exit_code().into())
-}
-
-/// Returns `None` if the system does not report it.
-fn is_hangup_ignored() -> Option<bool> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
-    Some(u64::from_str_radix(mask.trim(), 16).ok()? & 1 != 0)
 }
 
 const GRACE: Duration = Duration::from_secs(5);

@@ -115,8 +115,7 @@ impl Serve {
         let spans = Spans::start("cmtpd-door", read_certificate);
         raise_descriptor_limit();
         // Huge pages triple an idle door's memory, and make it grow in steps of 2 MiB.
-        #[cfg(target_os = "linux")]
-        let _optional = rustix::thread::disable_transparent_huge_pages(true);
+        cmtp_base::platform::disable_huge_pages();
         let served = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
             .build()?

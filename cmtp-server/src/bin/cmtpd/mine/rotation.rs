@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 use std::fs::{self, File, Metadata};
 use std::io;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -216,23 +215,6 @@ impl Finished {
 /// Returns the error for files that changed during a poll. The miner then polls again.
 pub(super) fn changed() -> io::Error {
     io::ErrorKind::Interrupted.into()
-}
-
-/// Returns whether another process has `file` open for writing. This works only on Linux, and only
-/// for processes of the same user unless run as root.
-pub(super) fn has_writer(file: &File) -> bool {
-    let Ok(path) = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())) else {
-        return false;
-    };
-    let entries = |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten();
-    let is_other = |name: &str| name.parse().is_ok_and(|id: u32| id != std::process::id());
-    let processes = entries("/proc".into());
-    let processes = processes.filter(|it| it.file_name().to_str().is_some_and(is_other));
-    processes.flat_map(|process| entries(process.path().join("fd"))).any(|descriptor| {
-        // The mode of the link is that of the descriptor.
-        fs::read_link(descriptor.path()).is_ok_and(|target| target == path)
-            && descriptor.metadata().is_ok_and(|link| link.mode() & 0o200 != 0)
-    })
 }
 
 pub(super) fn nanos(time: SystemTime) -> u64 {

@@ -15,11 +15,12 @@ use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
 use aws_lc_rs::digest::Context;
+use cmtp_base::platform::has_writer;
 use serde::{Deserialize, Serialize};
 
 use crate::mine::cursor::{self, Fingerprint, Prefix, Samples, TAIL, read_range, tail_hash};
 use crate::mine::records::{End, Next, Record, Records};
-use crate::mine::rotation::{FileId, Rotated, RotationHistory, Stamp, changed, has_writer, nanos};
+use crate::mine::rotation::{FileId, Rotated, RotationHistory, Stamp, changed, nanos};
 use crate::mine::saved_position::Span;
 use crate::mine::source::{BATCH_MAX, Input, Inputs, Plan, QueuePosition, deliver};
 use crate::mine::tail::leave::Leaving;

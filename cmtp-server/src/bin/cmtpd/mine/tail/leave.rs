@@ -4,9 +4,11 @@ use std::fs::File;
 use std::io;
 use std::time::{Duration, Instant};
 
+use cmtp_base::platform::has_writer;
+
 use crate::mine::cursor::{self, Fingerprint, Samples, tail_hash};
 use crate::mine::records::End;
-use crate::mine::rotation::{Rotated, RotationHistory, Stamp, has_writer};
+use crate::mine::rotation::{Rotated, RotationHistory, Stamp};
 use crate::mine::source::{Input, QueuePosition, deliver};
 use crate::mine::tail::locate::Role;
 use crate::mine::tail::{ABANDONED, FileTail, Poll, age};
