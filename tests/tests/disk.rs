@@ -2,6 +2,7 @@
 
 mod index;
 mod lost_keys;
+mod portable;
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -35,9 +36,13 @@ fn write_on(load: &Arc<Load>, caller: &Arc<Caller>) -> Vec<tokio::task::JoinHand
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_survive_a_power_cut() {
+    cut_power(&[]).await;
+}
+
+async fn cut_power(wrapper: &[&str]) {
     let cuts: usize = std::env::var("CMTP_POWER_CUTS").map_or(3, |it| it.parse().unwrap());
     let volume = Volume::new(64);
-    let node = Node::start_in(volume.path(), CONFIG, &[]);
+    let node = Node::start_in(volume.path(), CONFIG, wrapper);
     let load = Arc::new(Load::default());
     let caller = Arc::new(Caller::new(&node));
     let slots = write_on(&load, &caller);
