@@ -90,7 +90,7 @@ impl Scene {
     }
 
     fn audit(&self, policies: &str) -> (Option<i32>, Value) {
-        audit(self.folder.path(), &self.node.did, policies)
+        audit(self.node.data(), &self.node.did, policies)
     }
 }
 

@@ -1,6 +1,5 @@
 //! A node, and a door to it.
 
-use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -8,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use cmtp_tests::{Home, Node, OutputExt, Running, binary};
+use cmtp_tests::{Capture, Home, Node, OutputExt, Running, binary};
 
 /// A door and its owner.
 pub struct Door {
@@ -20,6 +19,7 @@ pub struct Door {
     pub socket: PathBuf,
     /// The first line of output, which has the port if there is one.
     pub announcement: String,
+    capture: Capture,
 }
 
 /// An HTTP response.
@@ -50,17 +50,19 @@ impl Door {
         let mut command = home.command_of(program);
         command.args(["door", &format!("cmtp://{}", node.address), "--token", &token, "--socket"]);
         command.arg(&socket).args(options).stdout(Stdio::piped());
-        let mut process = command.stderr(File::create(home.file(LOG)).unwrap()).spawn().unwrap();
+        let capture = Capture::new();
+        let mut process = capture.attach(&mut command).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(process.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let door = Self { home, token, socket, announcement: line, process: process.into() };
+        let door =
+            Self { home, token, socket, announcement: line, process: process.into(), capture };
         assert!(door.announcement.contains("listens on"), "{}", door.log());
         door
     }
 
     /// Returns what the door has written to standard error so far.
     pub fn log(&self) -> String {
-        fs::read_to_string(self.home.file(LOG)).unwrap()
+        self.capture.log()
     }
 
     /// Sends these bytes, and reads until the door closes the connection.
@@ -142,5 +144,3 @@ pub fn uuid() -> String {
     let (count, time) = (COUNT.fetch_add(1, Ordering::Relaxed), format!("{time:012x}"));
     format!("{}-{}-7000-8000-{count:012x}", &time[..8], &time[8..])
 }
-
-const LOG: &str = "door.log";

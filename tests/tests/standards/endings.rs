@@ -73,7 +73,6 @@ fn every_output_has_the_same_facts_about_each_ending() {
     get("/.cmtp/healthz", &[]);
     let desk = format!("Bearer {}", desk.trim());
     let staff = [("host", "console.test"), ("authorization", &desk)];
-    let data = shop.node.data().display().to_string();
     let did = &shop.node.did;
 
     let mut outputs = Vec::new();
@@ -98,6 +97,7 @@ fn every_output_has_the_same_facts_about_each_ending() {
             calls["calls"][0]["name"].as_str().unwrap()
         );
         let cmtp = |arguments: &[&str]| shop.home.cmtp([arguments, &["--pin", did]].concat());
+        let data = shop.node.data().display().to_string();
         outputs.push(vec![
             ("text", cmtp(&["verify", &file]).succeeded().out()),
             ("JSON", cmtp(&["verify", &file, "--json"]).json()["caveats"].to_string()),

@@ -172,9 +172,9 @@ fn the_journal_gets_no_copy_of_an_exported_exchange() {
     // [EXP-3]
     let shop = Shop::new(|it| it.export_table("bank"));
     let proof = shop.order(&shop.door(&[]));
-    let data = shop.node.data().to_str().unwrap();
+    let data = || shop.node.data().to_str().unwrap();
     let count = |text: &str| {
-        shop.home.cmtp(["audit", "search", data, "--text", text, "--json"]).out().lines().count()
+        shop.home.cmtp(["audit", "search", data(), "--text", text, "--json"]).out().lines().count()
     };
     let before = [count("two pounds"), count("in-toto")];
     shop.export(&proof, "sigstore", "order").succeeded();
@@ -193,7 +193,7 @@ fn the_journal_gets_no_copy_of_an_exported_exchange() {
     ]);
     assert_has(&rejected.err(), &["403"]);
     assert_eq!(count("two pounds"), 1);
-    let calls = shop.home.cmtp(["audit", "search", data, "--json"]).succeeded().out();
+    let calls = shop.home.cmtp(["audit", "search", data(), "--json"]).succeeded().out();
     assert_eq!(calls.matches("0xI:log:proof").count(), 3, "{calls}");
     shop.audit();
 }

@@ -46,9 +46,7 @@ fn commands_that_only_read_work_without_warnings() {
                 ["can't", "failed", "warn", "os error"].iter().any(|it| error.contains(it));
             assert!(!complains, "{cause:?} {arguments:?}: {error}");
         }
-        until("the log has a checkpoint", || {
-            node.data().join("log/0/checkpoint").exists().then_some(())
-        });
+        node.checkpoint();
         let audit = run(&home, cause, &["audit", "verify", data, "--pin", &node.did]);
         assert!(
             audit.succeeded().err().contains("home directory is read-only"),
