@@ -14,6 +14,7 @@ from pydantic import BaseModel
 
 app = FastAPI()
 app.add_middleware(GZipMiddleware, minimum_size=1)
+released = asyncio.Event()
 
 
 class Account(BaseModel):
@@ -39,7 +40,7 @@ async def account(name: str, response: Response) -> Account:
 async def raw(request: Request, body: str = "", status: int = 200, shape: str = ""):
     async def slowly():
         yield body[:1]
-        await asyncio.sleep({"slow": 0.1, "streamed": 1.5}[shape])
+        await (released.wait() if shape == "held" else asyncio.sleep(0.1))
         yield body[1:]
 
     if shape == "compressed":
@@ -48,6 +49,12 @@ async def raw(request: Request, body: str = "", status: int = 200, shape: str = 
         return StreamingResponse(slowly(), media_type="application/json")
     forged = request.headers.get("x-forge")
     return Response(body, status, {"cmtp-value": forged} if forged else {})
+
+
+@app.get("/release")
+async def release():
+    """Ends the responses of the shape `held`."""
+    released.set()
 
 
 listener = socket.create_server(("127.0.0.1", 0))

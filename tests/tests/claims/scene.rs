@@ -16,9 +16,9 @@ pub(super) struct Scene {
     pub(super) file: PathBuf,
     /// The port of the first node's metrics.
     pub(super) metrics: u16,
+    pub(super) bank: Service,
     tokens: [String; 2],
     calls: Cell<u32>,
-    _bank: Service,
 }
 
 impl Scene {
@@ -41,9 +41,9 @@ impl Scene {
             file: home.file("funds.claim"),
             home,
             metrics,
+            bank,
             tokens,
             calls: Cell::new(0),
-            _bank: bank,
         }
     }
 

@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::{env, fs, slice};
+use std::{env, fs, slice, thread};
 
+use cmtp_tests::witness::until;
 use cmtp_tests::{OutputExt, assert_has, http};
 use serde_json::json;
 
@@ -37,8 +38,9 @@ fn one_value_is_disclosed_without_the_body() {
 fn an_unusable_body_passes_without_fields_and_is_counted() {
     // [CLM-1] [CLM-2]
     let scene = Scene::new();
+    let port = scene.metrics;
     let skipped = |reason: &str| {
-        let metrics = String::from_utf8(http::get(scene.metrics, "/metrics").unwrap().1).unwrap();
+        let metrics = String::from_utf8(http::get(port, "/metrics").unwrap().1).unwrap();
         let series = format!("cmtpd_values_skipped_total{{api=\"bank\",reason=\"{reason}\"}} ");
         metrics.lines().find_map(|it| it.strip_prefix(&series)).unwrap().parse::<u64>().unwrap()
     };
@@ -50,13 +52,23 @@ fn an_unusable_body_passes_without_fields_and_is_counted() {
         (r#"{"balance":1,"balance":2}"#, "", Some("invalid")),
         (r#"{"balance":1} x"#, "", Some("body")),
         (r#"{"balance":1}"#, "&shape=compressed", Some("body")),
-        (r#"{"balance":1}"#, "&shape=streamed", Some("body")),
         (r#"{"balance":1}"#, "&status=206", None),
     ] {
         let before = reason.map(skipped);
         scene.claim(&[scene.raw(0, body, more)], "--at-least 0").exited(2);
         assert!(reason.is_none() || reason.map(skipped) > before, "{body} {more}");
     }
+    // The bank holds the rest of this body until the node has begun to stream it.
+    let before = skipped("body");
+    let bank = scene.bank.port();
+    let streamed = thread::scope(|scope| {
+        scope.spawn(|| {
+            until("the node skips the body", || (skipped("body") > before).then_some(()));
+            http::get(bank, "/release").unwrap();
+        });
+        scene.raw(0, r#"{"balance":1}"#, "&shape=held")
+    });
+    scene.claim(&[streamed], "--at-least 0").exited(2);
     scene
         .claim(
             &[scene.raw(0, "\u{feff}{\"balance\":1.5e1}", "&shape=slow")],

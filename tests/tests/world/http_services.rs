@@ -6,7 +6,6 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use std::sync::Barrier;
-use std::time::Duration;
 
 use cmtp_client::{Answer, Connection, Request};
 use cmtp_codec::{Field, Fqmn, Link};
@@ -166,8 +165,18 @@ fn service_with_an_api_key_is_called_with_every_method() {
     assert!(!config.unwrap_or_default().contains("shop-secret-key"));
 }
 
-/// Holds back the end of `unending`. A body that breaks before the node streams it is a 502.
+/// Holds back the end of `events` and of `unending` until the caller has their start. A body that
+/// breaks before the node streams it is a 502.
 static STREAMING: Barrier = Barrier::new(2);
+
+/// Reads the first chunk of a response, releases the service, and reads the rest.
+async fn stream_of(connection: &Connection, target: &str) -> Answer {
+    let request = Request::new(Fqmn::parse(target).unwrap());
+    let mut stream = connection.open(request).await.unwrap().keeping();
+    assert!(stream.next().await.unwrap().is_some());
+    STREAMING.wait();
+    stream.finish().await.unwrap().into_answer().unwrap()
+}
 
 /// Writes the raw response that the request's path selects.
 fn misbehave(mut stream: TcpStream) {
@@ -208,11 +217,9 @@ fn misbehave(mut stream: TcpStream) {
         "events" => {
             let events = "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\r\n";
             stream.write_all(events.as_bytes()).unwrap();
-            for number in 0..3 {
-                write!(stream, "data: {number}\n\n").unwrap();
-                std::thread::sleep(Duration::from_millis(100));
-            }
-            ""
+            stream.write_all(b"data: 0\n\n").unwrap();
+            STREAMING.wait();
+            "data: 1\n\ndata: 2\n\n"
         }
         "unending" => {
             stream
@@ -295,15 +302,11 @@ async fn each_failure_reports_its_cause_and_write_outcome() {
     // This service announces more than it sends.
     assert!(ask(&connection, "GET", "0xS:odd:large").await.is_cut());
     // An unbounded response is streamed byte for byte.
-    let answer = ask(&connection, "GET", "0xS:odd:events").await;
+    let answer = stream_of(&connection, "0xS:odd:events").await;
     assert_eq!(answer.body().as_deref(), Some(&b"data: 0\n\ndata: 1\n\ndata: 2\n\n"[..]));
     let segments = answer.replay().message.links.iter().filter(|link| link.step() == Step::SEGMENT);
     assert!(segments.count() > 1 && !answer.is_cut());
-    let request = Request::new(Fqmn::parse("0xS:sure:unending").unwrap());
-    let mut stream = connection.open(request).await.unwrap().keeping();
-    assert!(stream.next().await.unwrap().is_some());
-    STREAMING.wait();
-    let answer = stream.finish().await.unwrap().into_answer().unwrap();
+    let answer = stream_of(&connection, "0xS:sure:unending").await;
     assert!(answer.is_cut() && answer.body().as_deref() == Some(&b"onetwo"[..]), "{answer:?}");
 }
 
