@@ -321,6 +321,16 @@ impl Node {
         self.child().as_mut().expect("the node was started").wait().expect("it ends")
     }
 
+    /// Sends SIGTERM, and waits for the process to exit.
+    ///
+    /// # Panics
+    /// If its exit code is not 0.
+    #[track_caller]
+    pub fn stop(&mut self) {
+        self.signal("TERM");
+        assert_eq!(self.wait().code(), Some(0), "the node stops in order");
+    }
+
     /// Runs `cmtpd` with this node's data directory. `cmtpd journal` waits as [`Node::data`] does.
     ///
     /// # Panics

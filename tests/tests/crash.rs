@@ -39,8 +39,7 @@ async fn acknowledged_writes_survive_kill_9_and_run_once() {
         slot.await.unwrap();
     }
     assert!(caller.interrupted() > 0, "no kill hit a write in flight");
-    node.signal("TERM");
-    assert_eq!(node.wait().code(), Some(0));
+    node.stop();
     let received = load.received();
     let journal = check(&node, &received, rounds);
     independent_reader_agrees(&node);

@@ -49,8 +49,7 @@ async fn load_continues_across_restarts() {
     let report: Value = serde_json::from_slice(&report).unwrap();
     assert_eq!((status.code(), &report["errors"]), (Some(130), &json!({})), "{report}");
     assert!(report["reconnects"].as_u64().unwrap() >= stops as u64, "{report}");
-    node.signal("TERM");
-    assert_eq!(node.wait().code(), Some(0));
+    node.stop();
     let received = receipts.received();
     assert_eq!(received.len() as u64, report["requests"].as_u64().unwrap());
     let entries = check(&node, received, stops);

@@ -226,8 +226,7 @@ async fn erased_while_it_runs_and_while_it_does_not(mode: &str) {
     is_gone(&node, &ticked, "forgotten");
 
     // Erase while the node is stopped.
-    node.signal("TERM");
-    assert_eq!(node.wait().code(), Some(0));
+    node.stop();
     assert!(!node.data().join("address").exists(), "nobody listens");
     erase(&node, "--redact", &echoed.seal);
     is_gone(&node, &echoed, "redacted");

@@ -201,8 +201,7 @@ fn a_reload_adds_an_issuer_and_fetches_its_keys_in_the_background() {
     // The node releases the connection once it has read the response, and then closes it.
     drop(listener);
     node.await_log("fetched issuer keys");
-    node.signal("TERM");
-    assert_eq!(node.wait().code(), Some(0));
+    node.stop();
 }
 
 /// Logs in with a token from the issuer, and returns success and the output.

@@ -64,20 +64,15 @@ async fn expect_events(events: &mut Events, numbers: RangeInclusive<u32>) {
     }
 }
 
-fn stop(node: &mut Node) {
-    node.signal("TERM");
-    assert!(node.wait().success());
-}
-
 /// Copies the data of a stopped node. Unlike a backup, such a copy does not know later that it was restored.
 fn snapshot(node: &mut Node, to: &Path) {
-    stop(node);
+    node.stop();
     stdout_of(Command::new("cp").arg("-a").arg(node.data()).arg(to));
     node.restart();
 }
 
 fn restore(node: &mut Node, from: &Path) {
-    stop(node);
+    node.stop();
     fs::remove_dir_all(node.data()).unwrap();
     stdout_of(Command::new("cp").arg("-a").arg(from).arg(node.data()));
     fs::write(node.data().join("cmtpd.toml"), "").unwrap();

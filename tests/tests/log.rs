@@ -210,8 +210,7 @@ async fn a_split_view_is_detected_at_the_next_connection() {
     let config = "[log]\ninterval-ms = 20";
     let mut node = Node::start(config);
     LibraryCaller(load::Caller::new(&node)).call(&node, 3).await;
-    node.signal("TERM");
-    assert!(node.wait().success());
+    node.stop();
     let fork = copied(node.data());
     node.restart();
     let other = Node::start_in(fork.path(), config, &[]);

@@ -92,8 +92,7 @@ async fn five_minutes_of_silence() {
 #[tokio::test]
 async fn a_node_restart() {
     let mut scene = start(Credential::Session).await;
-    scene.node.signal("TERM");
-    assert!(scene.node.wait().success());
+    scene.node.stop();
     scene.node.restart();
     check(&mut scene, Event::Restart, 2).await;
 }

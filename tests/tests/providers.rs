@@ -55,8 +55,7 @@ async fn each_provider_is_swapped_and_restored_under_load() {
 
     assert!(connection.is_open());
     connection.close();
-    node.signal("TERM");
-    assert!(node.wait().success());
+    node.stop();
     let receipts: Vec<_> = exchanges.iter().map(|it| Receipt::of(&it.response)).collect();
     check(&node, &receipts, 0);
     let auditor = Home::empty();

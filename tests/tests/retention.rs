@@ -141,8 +141,7 @@ impl Scene {
     }
 
     fn stop(&mut self) {
-        self.node.signal("TERM");
-        assert!(self.node.wait().success());
+        self.node.stop();
     }
 
     /// [RET-5] Checks the journal with the auditor, the node's own check and the independent

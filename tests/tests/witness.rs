@@ -479,7 +479,7 @@ async fn restored_backup_is_rejected_and_a_successor_log_records_the_loss() {
         leaves.push(echo(&node).await);
     }
     seen(0, leaves[2].0.index().unwrap());
-    stop(&mut node);
+    node.stop();
     copy(&site.data(), backup.path());
     node.restart();
     assert_eq!(ask(&node, "0xSW:0x001:lost").await.status(), Status::CREATED);
@@ -487,7 +487,7 @@ async fn restored_backup_is_rejected_and_a_successor_log_records_the_loss() {
         leaves.push(echo(&node).await);
     }
     let mut newest = seen(0, leaves[5].0.index().unwrap()).untrusted().clone();
-    stop(&mut node);
+    node.stop();
     for (number, key) in (0..).zip(&keys).skip(1) {
         // The first round truncates the old log. The second loses its whole successor.
         std::fs::remove_dir_all(site.data()).unwrap();
@@ -530,7 +530,7 @@ async fn restored_backup_is_rejected_and_a_successor_log_records_the_loss() {
             published.untrusted().root
         );
         // Later starts need no further confirmation.
-        stop(&mut node);
+        node.stop();
         let node = site.start(&[&witness], &[]);
         assert_eq!(ask(&node, "0xSW:0x001:color").await.status(), Status::UNAVAILABLE);
         leaves.push(echo(&node).await);
@@ -558,11 +558,11 @@ async fn a_node_without_witnesses_knows_its_own_checkpoint() {
     let backup = tempfile::tempdir().unwrap();
     let mut node = site.start(&[], &[]);
     echo(&node).await;
-    stop(&mut node);
+    node.stop();
     copy(&site.data().join("journal"), backup.path());
     node.restart();
     echo(&node).await;
-    stop(&mut node);
+    node.stop();
     std::fs::remove_dir_all(site.data().join("journal")).unwrap();
     copy(backup.path(), &site.data().join("journal"));
     let refused = site.refused().err();
@@ -579,11 +579,6 @@ async fn a_node_without_witnesses_knows_its_own_checkpoint() {
     let node = site.start(&[], &["sh", "-c", "exec \"$@\" --follow-log", "sh"]);
     let (receipt, _) = echo(&node).await;
     assert!(number(&receipt) > first);
-}
-
-fn stop(node: &mut Node) {
-    node.signal("TERM");
-    assert!(node.wait().success());
 }
 
 /// Counts the journal entries of a stopped node.

@@ -34,8 +34,7 @@ fn two_commands_say_who_changed_order_7_in_march_and_to_what() {
         assert!(output.status.success(), "{line}: {output:?}");
     };
     let mut stop = |day: Option<i64>| {
-        scene.node.signal("TERM");
-        assert!(scene.node.wait().success());
+        scene.node.stop();
         if let Some(day) = day {
             set_day(day);
             scene.node.restart();

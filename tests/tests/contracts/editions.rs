@@ -6,7 +6,7 @@ use std::process::Command;
 
 use cmtp_tests::{CONTRACT_PRIORITY, Home, Node, Verdict, copy, root, stdout_of};
 
-use super::scene::{ALL, Shell, has, printed, stop};
+use super::scene::{ALL, Shell, has, printed};
 
 fn unpack(name: &str) -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
@@ -51,7 +51,7 @@ fn old_calls_replay_and_old_contracts_work_until_their_upgrade() {
     has(&cmtp(read), "probe has not declared that it reads 0xS:0x001:color");
     has(&cmtp("contract upgrade ~probe probe.wasm --version 3.0.0 --reads 0xS:0x001:*"), "0: ");
     has(&cmtp(read), "0: red");
-    stop(&mut node);
+    node.stop();
 
     for saved in ["two-members", "sends-two-members", "array", "reads-state", "behind-state"] {
         let line = format!("audit replay {saved}.cmtp --execute --archive node --pin {}", node.did);
@@ -85,7 +85,7 @@ fn second_edition_calls_replay_and_the_names_of_that_release_stay() {
         assert_eq!(shell.ok(&format!("cmtp call $NODE/{name} --data hi")), "hi");
     }
     has(&shell.run("cmtp name register $NODE/paypa1.mcom 0xS:echo"), "name paypal.mcom");
-    stop(&mut shell.node);
+    shell.node.stop();
 
     let audit = Verdict::of(shell.node.data(), &shell.node.did, "--decide --execute");
     audit.assert_sound();

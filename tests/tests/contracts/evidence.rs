@@ -10,7 +10,7 @@ use cmtp_tests::archive::{Maker, Plan};
 use cmtp_tests::{Node, Verdict, until};
 use serde_json::json;
 
-use super::scene::{ALL, Person, Shell, executed_again, has, rebuild, start, stop};
+use super::scene::{ALL, Person, Shell, executed_again, has, rebuild, start};
 
 fn pieces(node: &Node) -> Vec<Record> {
     let mut journal = Journal::open(&node.data().join("journal"), RecordKeys::Beside).unwrap();
@@ -40,7 +40,7 @@ async fn storage_is_hidden_from_callers_and_an_audit_finds_forged_changes() {
     let answer = dora
         .send("0xAW:auction", json!({ "do": [["scan", "", "", 1], ["count", "n"]] }).to_string())
         .await;
-    stop(&mut node);
+    node.stop();
     let pieces = pieces(&node);
     let last = pieces.iter().rev().find_map(Changes::of).unwrap();
     for text in ["bid-of-ada", "sealed-bid", "7654321"] {
@@ -121,7 +121,7 @@ async fn old_contract_storage_expires_and_live_storage_stays() {
     rebuild(&mut shell.node);
     assert_eq!(does(&shell, r#"["scan","","","1"]"#, "new"), "a=1 n=1");
     assert_eq!(does(&shell, r#"["get","a"]"#, "newer"), "1");
-    stop(&mut shell.node);
+    shell.node.stop();
     for (file, expected) in
         [("old", "has expired"), ("kept", "0: "), ("new", "as the node reports them")]
     {

@@ -6,7 +6,7 @@ use cmtp_tests::{CONTRACT_PRIORITY, Node};
 use data_encoding::{BASE64, HEXLOWER};
 use serde_json::{Value, json};
 
-use super::scene::{ALL, Person, executed_again, has, reads_all, rebuild, said, start, stop};
+use super::scene::{ALL, Person, executed_again, has, reads_all, rebuild, said, start};
 
 async fn probes(node: &Node) -> (Person, String) {
     let ada = Person::new(node, ALL).await;
@@ -59,7 +59,7 @@ async fn scans_cover_file_memory_and_pending_changes_in_both_directions() {
     ada.does("0xAW:b", json!([["put", "other", 0]])).await;
     ada.does("0xAW:a", json!([["put", "a", 1], ["put", "c", 1], ["put", "e", 1], ["put", "g", 1]]))
         .await;
-    stop(&mut node);
+    node.stop();
     node.restart();
     ada.reconnect().await;
     ada.does("0xAW:a", json!([["put", "b", 2], ["del", "g"], ["put", "c", 2]])).await;

@@ -124,11 +124,6 @@ impl Shell {
     }
 }
 
-pub fn stop(node: &mut Node) {
-    node.signal("TERM");
-    assert!(node.wait().success());
-}
-
 /// Restarts the node with a rebuilt index.
 pub fn rebuild(node: &mut Node) {
     node.kill();

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use cmtp_tests::modules::built;
 use cmtp_tests::{Home, root, size};
 
-use super::scene::{Shell, has, printed, stop};
+use super::scene::{Shell, has, printed};
 
 /// A directory in which an author runs `cmtp contract`.
 pub struct Workshop(Home);
@@ -77,7 +77,7 @@ fn examples_are_built_tested_deployed_upgraded_audited_and_executed_again() {
         has(&shell.ok(&format!("cmtp contract query $NODE/{name} {query} --save asked")), answer);
     }
     assert_eq!(shell.ok("cmtp contract list $NODE"), size("token", "consents\ngreeter\ntoken"));
-    stop(&mut shell.node);
+    shell.node.stop();
     shell.node.read_by_peer();
     shell.ok("cmtp audit export $CMTPD_DATA archive --with-keys keys; cmtp audit verify archive --keys keys --decide --execute");
     let again = |file: &str| {

@@ -11,13 +11,8 @@ use cmtp_tests::{Home, Node, copy};
 use super::program::Program;
 use super::{ALL, follow, write};
 
-fn stop(node: &mut Node) {
-    node.signal("TERM");
-    assert!(node.wait().success());
-}
-
 fn restore(node: &mut Node, backup: &Path) {
-    stop(node);
+    node.stop();
     let config = node.data().join("cmtpd.toml");
     fs::remove_dir_all(node.data()).unwrap();
     fs::rename(backup, node.data()).unwrap();
@@ -33,7 +28,7 @@ async fn a_position_is_checked_even_after_its_number_was_reused() {
     let channel = caller.channel();
     write(&channel, "0xEW:orders", "kept").await;
     // A node that starts from a plain copy does not know that it was restored, and accepts writes at once.
-    stop(&mut node);
+    node.stop();
     copy(node.data(), &folder.path().join("copy"));
     node.restart();
     write(&channel, "0xEW:orders", "lost").await;

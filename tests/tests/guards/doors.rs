@@ -35,11 +35,6 @@ fn echo(home: &Home, node: &Node) {
     home.cmtp(["call", &node.url("0xS:echo"), "hi", "--token", &token]).succeeded();
 }
 
-fn stop(node: &mut Node) {
-    node.signal("TERM");
-    assert!(node.wait().success());
-}
-
 /// Waits until the witness has the node's published checkpoint, with more than `size` entries.
 fn cosigned(site: &Site, witness: &Witness, size: u64) -> SignedCheckpoint {
     until("it is cosigned", || {
@@ -57,13 +52,13 @@ fn a_forged_signature_line_does_not_replace_the_logs_at_a_witness() {
     let mut node = site.start(&[&witness], &[]);
     echo(&home, &node);
     let before = cosigned(&site, &witness, 0).untrusted().size;
-    stop(&mut node);
+    node.stop();
     let backup = tempfile::tempdir().unwrap();
     copy(&site.data(), backup.path());
     node.restart();
     echo(&home, &node);
     let published = cosigned(&site, &witness, before);
-    stop(&mut node);
+    node.stop();
     let newest = witness.seen(key.name()).unwrap();
     assert!(newest.untrusted().size >= published.untrusted().size);
     let (status, answer) = witness.post(with_forged_line(&newest).as_bytes()).unwrap();
@@ -93,7 +88,7 @@ fn a_witness_recognizes_its_stored_checkpoint_by_its_own_signature() {
     let mut node = site.start(&[&witness], &[]);
     echo(&home, &node);
     cosigned(&site, &witness, 0);
-    stop(&mut node);
+    node.stop();
     witness.kill();
     let file = memory(&witness, key.name());
     let kept = SignedCheckpoint::parse(&fs::read_to_string(&file).unwrap()).unwrap();

@@ -13,7 +13,6 @@ use cmtp_tests::{Home, Node, binary, round_trip, stdout_of, until};
 
 use super::{
     connect, expect_messages, forget_checkpoints, next_event, publish, restore, scene, snapshot,
-    stop,
 };
 
 fn export(shop: &Shop, node: &Node, options: &[&str]) -> Bridge {
@@ -111,11 +110,11 @@ async fn expired_events_are_reported() {
         let line = ["pub", &node.url("orders"), number, "--token", token.trim()];
         assert!(clock.cmtp(&home, &line).status.success());
     }
-    stop(&mut node);
+    node.stop();
     clock.set("+0");
     node.restart();
     publish(&connect(&node), 3..=3).await;
-    stop(&mut node);
+    node.stop();
     fs::write(data.path().join("cmtpd.toml"), "[retention]\nclock-wait = \"0s\"\nage = \"7d\"")
         .unwrap();
     node.restart();

@@ -52,8 +52,7 @@ fn greeter() -> Vec<u8> {
 /// Restarts both nodes without their indexes, and waits for their link.
 async fn rebuild(mesh: &mut Mesh) {
     for node in [&mut mesh.shop, &mut mesh.bank] {
-        node.signal("TERM");
-        assert!(node.wait().success());
+        node.stop();
         succeeds(node, &["journal", "check"]);
         node.read_by_peer();
         fs::remove_file(node.data().join("index")).unwrap();

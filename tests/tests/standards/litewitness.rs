@@ -142,8 +142,7 @@ fn litewitness_cosigns_a_restored_log_only_once_it_is_registered() {
     fixture.node.cmtpd(&["backup", &backup]).succeeded();
     let lost = call_witnessed(&fixture, &old_policy, "lost.cmtp");
 
-    fixture.node.signal("TERM");
-    assert!(fixture.node.wait().success());
+    fixture.node.stop();
     fixture.node.cmtpd(&["restore", &backup]).succeeded();
     fixture.node.relaunch();
     fixture.token = fixture.node.grant(&fixture.home.did, &GRANT);

@@ -22,11 +22,6 @@ fn arg(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-fn stop(node: &mut Node) {
-    node.signal("TERM");
-    assert!(node.wait().success());
-}
-
 /// Copies a node's data to a new directory.
 fn backup(node: &Node, to: &Path) -> String {
     node.cmtpd(&["backup", arg(to)]).succeeded().both()
@@ -140,7 +135,7 @@ fn backup_matches_the_directory_and_is_private() {
         assert!(!to.join(gone).exists(), "{gone}");
     }
     // A stopped node cannot have added anything since the backup, so the copy resumes as it was.
-    stop(&mut node);
+    node.stop();
     let moved = folder.path().join("moved");
     let text = backup(&node, &moved);
     assert!(!text.contains("the node was running"), "{text}");
@@ -208,7 +203,7 @@ fn erasure_during_a_backup_applies_to_the_backup() {
 #[test]
 fn backup_made_by_root_belongs_to_the_nodes_user() {
     let mut node = Node::start(CONFIG);
-    stop(&mut node);
+    node.stop();
     let owned = Command::new("chown").args(["-R", "65534:65534", arg(node.data())]).status();
     assert!(owned.unwrap().success(), "this test needs root");
     let folder = tempfile::tempdir().unwrap();
@@ -253,7 +248,7 @@ fn restored_backup_is_announced_once() {
     copy(&folder.path().join("copy"), &untouched);
     assert_eq!(person.call(&node, "0xSW:0x001:color", &["--data", "new"]).0, Some(0));
     person.knows_all(&node);
-    stop(&mut node);
+    node.stop();
     let mut restored = Node::start_in(&folder.path().join("copy"), CONFIG, &[]);
     let (code, text) = person.call(&restored, "0xS:0x001:color", &[]);
     assert_eq!((code, text.contains("old")), (Some(0), true), "{text}");
@@ -277,7 +272,7 @@ fn restored_backup_is_announced_once() {
     // After a restart it behaves like any other node.
     let logs = || fs::read_dir(folder.path().join("copy/log")).unwrap().count();
     let before = logs();
-    stop(&mut restored);
+    restored.stop();
     restored.restart();
     let person = Person::new(&restored);
     assert_eq!(person.call(&restored, "0xSW:0x001:color", &["--data", "newer"]).0, Some(0));
@@ -294,12 +289,12 @@ fn log_loss_is_reported_and_the_remainder_verifies() {
     let person = Person::new(&node);
     let folder = tempfile::tempdir().unwrap();
     person.knows_all(&node);
-    stop(&mut node);
+    node.stop();
     copy(node.data(), folder.path());
     node.restart();
     (0..5).for_each(|_| person.knows_all(&node));
     assert_eq!(person.audit(node.data(), &node).0, Some(0));
-    stop(&mut node);
+    node.stop();
     // Journal and log are equally old, so the node detects no loss and relies on the operator's
     // declaration.
     let mut restored = Node::start_in(folder.path(), CONFIG, &FOLLOW);
@@ -311,7 +306,7 @@ fn log_loss_is_reported_and_the_remainder_verifies() {
     assert_eq!((code, text.contains("lost entries")), (Some(4), true), "{text}");
     person.home.cmtp(["audit", "accept", &restored.did]).succeeded();
     assert_eq!(person.audit(restored.data(), &restored).0, Some(0));
-    stop(&mut restored);
+    restored.stop();
     let (code, text) = person.audit(node.data(), &node);
     assert_eq!((code, text.contains("a copy from before a restore")), (Some(0), true), "{text}");
 }
@@ -323,11 +318,11 @@ fn caller_accepts_a_rolled_back_log() {
     let person = Person::new(&node);
     let folder = tempfile::tempdir().unwrap();
     person.knows_all(&node);
-    stop(&mut node);
+    node.stop();
     copy(node.data(), folder.path());
     node.restart();
     (0..3).for_each(|_| person.knows_all(&node));
-    stop(&mut node);
+    node.stop();
     // The operator forgot to declare the restore.
     let restored = Node::start_in(folder.path(), CONFIG, &[]);
     let call = || person.call(&restored, "0xS:echo", &["--data", "x"]);
@@ -408,7 +403,7 @@ fn file_by_file_copy_is_detected() {
 fn sparse_copy_gets_its_reserved_space_back() {
     // [JRN-20]
     let mut node = Node::start(CONFIG);
-    stop(&mut node);
+    node.stop();
     let folder = tempfile::tempdir().unwrap();
     let copied = Command::new("cp")
         .args(["-a", "--sparse=always", arg(node.data())])
@@ -430,7 +425,7 @@ fn a_web_server_can_read_the_log_and_nothing_else() {
     // [LOG-6]
     let mut node = Node::start(CONFIG);
     Person::new(&node).knows_all(&node);
-    stop(&mut node);
+    node.stop();
     let mut folders = vec![node.data().join("log")];
     let mut files = 0;
     while let Some(folder) = folders.pop() {
@@ -541,17 +536,17 @@ fn witness_is_queried_for_its_size_whatever_it_serves() {
     };
     seen(4);
     let old = witness.seen(key.name()).unwrap().note().to_owned();
-    stop(&mut node);
+    node.stop();
     let backup = tempfile::tempdir().unwrap();
     copy(&site.data(), backup.path());
     node.restart();
     let before = seen(4);
     person.knows_all(&node);
     seen(before);
-    stop(&mut node);
+    node.stop();
     *served.lock().unwrap() = (200, old.clone());
     node.restart();
-    stop(&mut node);
+    node.stop();
     fs::remove_dir_all(site.data()).unwrap();
     copy(backup.path(), &site.data());
     // The old checkpoint fits the backup.
@@ -574,7 +569,7 @@ fn witness_is_queried_for_its_size_whatever_it_serves() {
 #[test]
 fn a_start_does_not_write_the_checksum_of_mounted_keys_in_place() {
     let mut node = Node::start(CONFIG);
-    stop(&mut node);
+    node.stop();
     let file = node.data().join("online.keys");
     let text = fs::read_to_string(&file).unwrap();
     let older =

@@ -62,8 +62,7 @@ async fn unread_log_does_not_block_the_node() {
     node.signal("HUP");
     fs::remove_file(policies.join("none.cedar")).unwrap();
     until("the node goes on", async || status(&caller, "0xS:echo").await == Some(Status::OK)).await;
-    node.signal("TERM");
-    assert_eq!(node.wait().code(), Some(0));
+    node.stop();
 }
 
 #[tokio::test]
@@ -158,8 +157,7 @@ fn node_stops_on_a_signal_during_startup() {
 }
 
 fn stop(mut node: Node) {
-    node.signal("TERM");
-    assert_eq!(node.wait().code(), Some(0));
+    node.stop();
 }
 
 /// Asserts that the journal passes the audit, and returns the `clock-behind` count: messages that

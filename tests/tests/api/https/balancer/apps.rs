@@ -132,8 +132,7 @@ fn restart_both_nodes(example: usize) {
                 });
             }
             if let Some(node) = number.map(|number: usize| &mut nodes[number].scene.node) {
-                node.signal("TERM");
-                assert!(node.wait().success());
+                node.stop();
                 node.restart();
             }
         }

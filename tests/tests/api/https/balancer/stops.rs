@@ -32,8 +32,7 @@ fn during_the_stop_delay_health_checks_fail_and_all_calls_are_served() {
     assert_eq!(with(&key, "POST /").to(&door).status(), 200);
     // A second signal ends the delay.
     assert!(door.stop().success());
-    public.scene.node.signal("TERM");
-    assert!(public.scene.node.wait().success());
+    public.scene.node.stop();
 }
 
 #[test]
