@@ -122,6 +122,20 @@ impl Cluster {
         self[id].kill();
     }
 
+    /// Restarts each member with `config`, in which `PORT` becomes a free port. Returns the loopback
+    /// address of each port.
+    pub fn restart_with_ports(&mut self, config: &str) -> BTreeMap<u64, String> {
+        let mut addresses = BTreeMap::new();
+        for id in self.ids() {
+            let port = reserve_port().to_string();
+            fs::write(self[id].data().join("cmtpd.toml"), config.replace("PORT", &port)).unwrap();
+            self.stop(id);
+            self[id].restart();
+            addresses.insert(id, format!("127.0.0.1:{port}"));
+        }
+        addresses
+    }
+
     /// Waits for a leader, and returns its `cmtpd cluster status`.
     pub fn status(&self) -> Value {
         until("the cluster has a leader", || {

@@ -23,14 +23,7 @@ fn keys_and_links_follow_the_leader_and_no_write_runs_twice() {
     let (ada, removed) = (add_key(&cluster[1], &["ada"]), add_key(&cluster[1], &["bob"]));
     cluster.init();
     cluster.grow(3);
-    let mut addresses = BTreeMap::new();
-    for id in cluster.ids() {
-        let port = reserve_port().to_string();
-        fs::write(cluster[id].data().join("cmtpd.toml"), config.replace("PORT", &port)).unwrap();
-        cluster.stop(id);
-        cluster[id].restart();
-        addresses.insert(id, format!("127.0.0.1:{port}"));
-    }
+    let addresses = cluster.restart_with_ports(&config);
     let send = |id: u64, call: &Call| call.try_to(&addresses[&id]).unwrap();
     let serving = |cluster: &Cluster, except: u64| {
         let is_ready =

@@ -1,11 +1,8 @@
 //! The links to proofs, which no credential of the node protects.
 
-use std::collections::BTreeMap;
-use std::fs;
-
+use cmtp_tests::OutputExt;
 use cmtp_tests::cluster::Cluster;
 use cmtp_tests::witness::until;
-use cmtp_tests::{OutputExt, reserve_port};
 
 use super::AUTH_API;
 use crate::api::client::Call;
@@ -191,14 +188,7 @@ fn users_and_links_outlast_a_failover() {
     let mut cluster = Cluster::single_node(&config.replace("PORT", "0"), None);
     cluster.init();
     cluster.grow(3);
-    let mut addresses = BTreeMap::new();
-    for id in cluster.ids() {
-        let port = reserve_port().to_string();
-        fs::write(cluster[id].data().join("cmtpd.toml"), config.replace("PORT", &port)).unwrap();
-        cluster.stop(id);
-        cluster[id].restart();
-        addresses.insert(id, format!("127.0.0.1:{port}"));
-    }
+    let addresses = cluster.restart_with_ports(&config);
     let at_leader = |line: &str| {
         until("a member serves", || {
             addresses.iter().find_map(|(id, address)| {

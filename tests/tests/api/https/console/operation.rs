@@ -1,11 +1,10 @@
 //! The console during an operator's other work.
 
-use std::collections::BTreeMap;
 use std::fs;
 
 use cmtp_tests::cluster::{Cluster, succeeds};
 use cmtp_tests::witness::until;
-use cmtp_tests::{OutputExt, Volume, reserve_port};
+use cmtp_tests::{OutputExt, Volume};
 
 use super::super::super::client::Call;
 use super::super::super::upstream::Upstream;
@@ -103,14 +102,7 @@ fn the_leader_serves_the_console_with_the_same_keys_and_cursors() {
     let ada = add_key(&cluster[1], &["ada"]);
     cluster.init();
     cluster.grow(3);
-    let mut addresses = BTreeMap::new();
-    for id in cluster.ids() {
-        let port = reserve_port().to_string();
-        fs::write(cluster[id].data().join("cmtpd.toml"), config.replace("PORT", &port)).unwrap();
-        cluster.stop(id);
-        cluster[id].restart();
-        addresses.insert(id, format!("127.0.0.1:{port}"));
-    }
+    let addresses = cluster.restart_with_ports(&config);
     let send = |id: u64, call: &Call| call.try_to(&addresses[&id]).unwrap();
     let serving = |except: u64| {
         let is_ready =

@@ -1,11 +1,8 @@
 //! Tool calls during a reload, a failover or a withdrawal, and in the journal afterwards.
 
-use std::collections::BTreeMap;
-use std::fs;
-
 use cmtp_tests::cluster::Cluster;
 use cmtp_tests::witness::until;
-use cmtp_tests::{OutputExt, assert_has, reserve_port};
+use cmtp_tests::{OutputExt, assert_has};
 use serde_json::{Value, json};
 
 use super::super::{CONFIG, Public, add_key, with};
@@ -73,14 +70,7 @@ fn a_new_leader_checks_calls_and_does_not_repeat_a_tool_call() {
     let key = add_key(&cluster[1], &["ada"]);
     cluster.init();
     cluster.grow(3);
-    let mut addresses = BTreeMap::new();
-    for id in cluster.ids() {
-        let port = reserve_port().to_string();
-        fs::write(cluster[id].data().join("cmtpd.toml"), config.replace("PORT", &port)).unwrap();
-        cluster.stop(id);
-        cluster[id].restart();
-        addresses.insert(id, format!("127.0.0.1:{port}"));
-    }
+    let addresses = cluster.restart_with_ports(&config);
     let serving = || {
         let is_ready = |address: &str| {
             Call::new("GET /.cmtp/healthz").try_to(address).is_ok_and(|it| it.status() == 200)
