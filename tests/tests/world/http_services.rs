@@ -169,11 +169,11 @@ fn service_with_an_api_key_is_called_with_every_method() {
 /// breaks before the node streams it is a 502.
 static STREAMING: Barrier = Barrier::new(2);
 
-/// Reads the first chunk of a response, releases the service, and reads the rest.
+/// Reads a response up to its first seal, releases the service, and reads the rest.
 async fn stream_of(connection: &Connection, target: &str) -> Answer {
     let request = Request::new(Fqmn::parse(target).unwrap());
     let mut stream = connection.open(request).await.unwrap().keeping();
-    assert!(stream.next().await.unwrap().is_some());
+    while !stream.next().await.unwrap().expect("the service is held").is_sealed() {}
     STREAMING.wait();
     stream.finish().await.unwrap().into_answer().unwrap()
 }
